@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_stands_at_zero_until_it_starts() {
+    fn the_clock_reads_zero_until_it_starts() {
         let clock = Clock::starting_in(Duration::from_secs(3600));
         assert_eq!(clock.now_ns(), 0);
         assert!(clock.until(0) > Duration::from_secs(3000));

@@ -101,7 +101,7 @@ enum Unit {
 
 /// One metric, with its value in both results.
 #[derive(Debug, Clone, Serialize)]
-struct Figure {
+struct Metric {
     /// Identifies the metric in JSON output.
     name: String,
     /// The metric's name in the table.
@@ -128,7 +128,7 @@ struct Difference {
 struct Comparison {
     a: String,
     b: String,
-    figures: Vec<Figure>,
+    figures: Vec<Metric>,
     /// The workload settings that differ between the runs.
     differences: Vec<Difference>,
     /// Other reasons why the ratios may be misleading.
@@ -136,12 +136,12 @@ struct Comparison {
 }
 
 /// Settings that cause no warning, because comparing brokers or topics is often the purpose.
-const MAY_DIFFER: [&str; 2] = ["bootstrap", "topic"];
+const IGNORED_SETTINGS: [&str; 2] = ["bootstrap", "topic"];
 /// A ratio of hardware limits outside this range indicates a different machine, or one in a different state.
-const SAME_MACHINE: std::ops::RangeInclusive<f64> = 0.8..=1.25;
+const SAME_MACHINE_RATIO: std::ops::RangeInclusive<f64> = 0.8..=1.25;
 
 pub fn run(args: &CompareArgs) -> Result<(), BenchError> {
-    let comparison = Comparison::of(&args.a, &read(&args.a)?, &args.b, &read(&args.b)?);
+    let comparison = Comparison::new(&args.a, &read(&args.a)?, &args.b, &read(&args.b)?);
     if args.json {
         let text = serde_json::to_string_pretty(&comparison).expect("a comparison holds only plain values");
         terminal::print(&(text + "\n"))
@@ -155,15 +155,15 @@ fn read(path: &Path) -> Result<Past, BenchError> {
 }
 
 impl Comparison {
-    fn of(a_path: &Path, a: &Past, b_path: &Path, b: &Past) -> Comparison {
-        let mut figures = figures(("", ""), a, b);
+    fn new(a_path: &Path, a: &Past, b_path: &Path, b: &Past) -> Comparison {
+        let mut metrics = metrics(("", ""), a, b);
         if let (Some(a), Some(b)) = (&a.end_to_end, &b.end_to_end) {
-            figures.extend(self::figures(("end to end ", "end-to-end "), a, b));
+            metrics.extend(self::metrics(("end to end ", "end-to-end "), a, b));
         }
         Comparison {
             a: a_path.display().to_string(),
             b: b_path.display().to_string(),
-            figures,
+            figures: metrics,
             differences: differences(a, b),
             warnings: warnings(a, b),
         }
@@ -172,15 +172,15 @@ impl Comparison {
     fn render(&self) -> String {
         let mut out = format!("A  {}\nB  {}\n\n", self.a, self.b);
         let _ = writeln!(out, "  {:<32} {:>12} {:>12} {:>8}", "", "A", "B", "B / A");
-        for figure in &self.figures {
+        for metric in &self.figures {
             let _ = writeln!(
                 out,
                 "  {:<32} {:>12} {:>12} {:>8}  {}",
-                figure.label,
-                figure.unit.text(figure.a),
-                figure.unit.text(figure.b),
-                figure.ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}")),
-                figure.judgement()
+                metric.label,
+                metric.unit.format(metric.a),
+                metric.unit.format(metric.b),
+                metric.ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}")),
+                metric.verdict()
             );
         }
         for Difference { setting, a, b } in &self.differences {
@@ -195,7 +195,7 @@ impl Comparison {
 }
 
 impl Unit {
-    fn text(self, value: f64) -> String {
+    fn format(self, value: f64) -> String {
         match self {
             Unit::RecordsPerSecond => format!("{} /s", units::count(value)),
             Unit::BytesPerSecond => units::bytes_per_second(value),
@@ -204,9 +204,9 @@ impl Unit {
     }
 }
 
-impl Figure {
+impl Metric {
     /// Names the better result. Empty for differences of up to 3%, which are noise.
-    fn judgement(&self) -> &'static str {
+    fn verdict(&self) -> &'static str {
         let Some(ratio) = self.ratio else { return "" };
         match (ratio, self.better) {
             (ratio, _) if (0.97..=1.03).contains(&ratio) => "",
@@ -218,14 +218,15 @@ impl Figure {
 }
 
 /// The metrics of both results. `prefix` and `label_prefix` precede their names in JSON and in the table.
-fn figures((prefix, label_prefix): (&str, &str), a: &Past, b: &Past) -> Vec<Figure> {
+fn metrics((prefix, label_prefix): (&str, &str), a: &Past, b: &Past) -> Vec<Metric> {
     use Better::{Higher, Lower};
     use Unit::{BytesPerSecond, Nanoseconds, RecordsPerSecond};
     const CLIENT_CPU: &str = "generator's time per record";
     const BROKER_CPU: &str = "broker's time per record";
-    let latency = |of: fn(&PastLatency) -> f64| (a.latency.as_ref().map(of), b.latency.as_ref().map(of));
-    let generator = |past: &Past| past.cpu.as_ref().map(|cpu| cpu.generator.ns_per_record);
-    let broker = |past: &Past| past.cpu.as_ref()?.broker.as_ref().map(|cost| cost.ns_per_record);
+    let latency =
+        |field: fn(&PastLatency) -> f64| (a.latency.as_ref().map(field), b.latency.as_ref().map(field));
+    let generator = |saved: &Past| saved.cpu.as_ref().map(|cpu| cpu.generator.ns_per_record);
+    let broker = |saved: &Past| saved.cpu.as_ref()?.broker.as_ref().map(|cost| cost.ns_per_record);
     let rows = [
         ("rate", RecordsPerSecond, Higher, (Some(a.records_per_second), Some(b.records_per_second))),
         (
@@ -241,7 +242,7 @@ fn figures((prefix, label_prefix): (&str, &str), a: &Past, b: &Past) -> Vec<Figu
         (CLIENT_CPU, Nanoseconds, Lower, (generator(a), generator(b))),
         (BROKER_CPU, Nanoseconds, Lower, (broker(a), broker(b))),
     ];
-    let figure = |(name, unit, better, pair): (&str, Unit, Better, (Option<f64>, Option<f64>))| match pair {
+    let metric = |(name, unit, better, pair): (&str, Unit, Better, (Option<f64>, Option<f64>))| match pair {
         // Show a zero if the other result has a value, so that it is not mistaken for a missing measurement.
         (Some(a), Some(b)) if a > 0.0 || b > 0.0 => {
             let ratio = (a > 0.0 && b > 0.0).then(|| b / a);
@@ -251,26 +252,26 @@ fn figures((prefix, label_prefix): (&str, &str), a: &Past, b: &Past) -> Vec<Figu
                 name => name,
             };
             let (name, label) = (format!("{prefix}{name}"), format!("{label_prefix}{label}"));
-            Some(Figure { name, label, unit, better, a, b, ratio })
+            Some(Metric { name, label, unit, better, a, b, ratio })
         }
         _ => None,
     };
-    rows.into_iter().filter_map(figure).collect()
+    rows.into_iter().filter_map(metric).collect()
 }
 
 fn differences(a: &Past, b: &Past) -> Vec<Difference> {
-    let mut found = Vec::new();
+    let mut differences = Vec::new();
     let mut compare = |setting: &str, a: Option<String>, b: Option<String>| {
         if a != b {
-            found.push(Difference { setting: setting.to_owned(), a, b });
+            differences.push(Difference { setting: setting.to_owned(), a, b });
         }
     };
     compare("command", Some(a.command.clone()), Some(b.command.clone()));
     let names: BTreeSet<&String> = a.settings.keys().chain(b.settings.keys()).collect();
-    for name in names.into_iter().filter(|name| !MAY_DIFFER.contains(&name.as_str())) {
+    for name in names.into_iter().filter(|name| !IGNORED_SETTINGS.contains(&name.as_str())) {
         compare(name, a.settings.get(name).cloned(), b.settings.get(name).cloned());
     }
-    found
+    differences
 }
 
 fn warnings(a: &Past, b: &Past) -> Vec<String> {
@@ -279,40 +280,41 @@ fn warnings(a: &Past, b: &Past) -> Vec<String> {
         warnings
             .push(format!("the results are from different bench versions: {} and {}", a.version, b.version));
     }
-    for (name, past) in [("A", a), ("B", b)] {
-        if past.is_overloaded() {
+    for (name, saved) in [("A", a), ("B", b)] {
+        if saved.is_overloaded() {
             warnings.push(format!(
                 "{name} did not sustain its target rate: its latency depends on the run's duration"
             ));
         }
-        if past.unfinished > 0 {
-            warnings.push(format!("{name} has {} unacknowledged records", past.unfinished));
+        if saved.unfinished > 0 {
+            warnings.push(format!("{name} has {} unacknowledged records", saved.unfinished));
         }
-        if past.latency_lower_bounds > 0 {
-            warnings.push(format!("{} of {name}'s latencies are lower bounds", past.latency_lower_bounds));
+        if saved.latency_lower_bounds > 0 {
+            warnings.push(format!("{} of {name}'s latencies are lower bounds", saved.latency_lower_bounds));
         }
-        let sides = || std::iter::once(past).chain(past.end_to_end.as_deref());
+        let reports = || std::iter::once(saved).chain(saved.end_to_end.as_deref());
         let errors: BTreeSet<&str> =
-            sides().flat_map(|side| side.errors.keys()).map(String::as_str).collect();
+            reports().flat_map(|report| report.errors.keys()).map(String::as_str).collect();
         if !errors.is_empty() {
             warnings.push(format!("{name} had errors: {}", Vec::from_iter(errors).join(", ")));
         }
-        for remark in sides().flat_map(|side| &side.remarks) {
+        for remark in reports().flat_map(|report| &report.remarks) {
             if remark.starts_with(INTERRUPTED) || remark.starts_with(CONSUMER_LAG) {
                 warnings.push(format!("{name}: {remark}"));
             }
         }
-        if sides().filter_map(|side| side.verification.as_ref()).any(PastVerification::is_wrong) {
+        if reports().filter_map(|report| report.verification.as_ref()).any(PastVerification::has_violations) {
             warnings.push(format!("{name} failed verification"));
         }
     }
     if let (Some(a), Some(b)) = (&a.limits, &b.limits) {
-        for (what, a, b) in [
+        for (limit_name, a, b) in [
             ("loopback throughput", a.tcp_bytes_per_second, b.tcp_bytes_per_second),
             ("loopback round trip", a.ping_pong_p50_ns, b.ping_pong_p50_ns),
         ] {
-            if !SAME_MACHINE.contains(&(b / a)) {
-                warnings.push(format!("the hardware limits differ: {what} by a factor of {:.2}", b / a));
+            if !SAME_MACHINE_RATIO.contains(&(b / a)) {
+                warnings
+                    .push(format!("the hardware limits differ: {limit_name} by a factor of {:.2}", b / a));
             }
         }
     }
@@ -333,7 +335,7 @@ impl Past {
 }
 
 impl PastVerification {
-    fn is_wrong(&self) -> bool {
+    fn has_violations(&self) -> bool {
         self.lost + self.duplicated + self.reordered + self.aborted + self.damaged + self.wrong_batches > 0
     }
 }
@@ -346,17 +348,16 @@ mod tests {
     use crate::report::tests::sample;
 
     /// Round-trips a report through JSON.
-    fn past(report: &Report) -> Past {
-        serde_json::from_str(&serde_json::to_string(report).expect("plain values"))
-            .expect("a valid report")
+    fn saved(report: &Report) -> Past {
+        serde_json::from_str(&serde_json::to_string(report).expect("plain values")).expect("a valid report")
     }
 
     fn compare(a: &Report, b: &Report) -> Comparison {
-        Comparison::of(Path::new("a.json"), &past(a), Path::new("b.json"), &past(b))
+        Comparison::new(Path::new("a.json"), &saved(a), Path::new("b.json"), &saved(b))
     }
 
-    fn figure<'c>(comparison: &'c Comparison, name: &str) -> &'c Figure {
-        comparison.figures.iter().find(|figure| figure.name == name).expect(name)
+    fn metric<'c>(comparison: &'c Comparison, name: &str) -> &'c Metric {
+        comparison.figures.iter().find(|metric| metric.name == name).expect(name)
     }
 
     #[test]
@@ -366,10 +367,7 @@ mod tests {
         let comparison = compare(&report, &report);
         assert!(comparison.figures.len() >= 6);
         assert!(
-            comparison
-                .figures
-                .iter()
-                .all(|figure| figure.ratio == Some(1.0) && figure.judgement().is_empty())
+            comparison.figures.iter().all(|metric| metric.ratio == Some(1.0) && metric.verdict().is_empty())
         );
         assert!(
             comparison.differences.is_empty() && comparison.warnings.is_empty(),
@@ -379,31 +377,31 @@ mod tests {
     }
 
     #[test]
-    fn ratios_say_which_result_is_better() {
+    fn ratios_show_which_result_is_better() {
         let (a, mut b) = (sample(), sample());
         b.records_per_second *= 2.0;
         b.latency.as_mut().expect("latencies").p99_ns *= 3;
         b.end_to_end = Some(Box::new(sample()));
         let comparison = compare(&a, &b);
-        let rate = figure(&comparison, "rate");
-        assert_eq!((rate.ratio, rate.judgement()), (Some(2.0), "B better"));
-        let p99 = figure(&comparison, "latency p99");
-        assert_eq!((p99.ratio, p99.judgement()), (Some(3.0), "A better"));
+        let rate = metric(&comparison, "rate");
+        assert_eq!((rate.ratio, rate.verdict()), (Some(2.0), "B better"));
+        let p99 = metric(&comparison, "latency p99");
+        assert_eq!((p99.ratio, p99.verdict()), (Some(3.0), "A better"));
         let text = comparison.render();
         assert!(text.contains("latency p99.9") && text.contains("3.00  A better"), "{text}");
         assert!(!text.contains("end-to-end"), "only one of them has it");
         let both = compare(&b, &b);
-        assert_eq!(figure(&both, "end to end latency p99").ratio, Some(1.0));
+        assert_eq!(metric(&both, "end to end latency p99").ratio, Some(1.0));
     }
 
     #[test]
-    fn a_figure_that_only_one_result_reached_is_shown_without_a_ratio() {
+    fn a_metric_that_is_zero_in_one_result_has_no_ratio() {
         let (a, mut b) = (sample(), sample());
         b.records_per_second = 0.0;
         for (comparison, zero_first) in [(compare(&a, &b), false), (compare(&b, &a), true)] {
-            let rate = figure(&comparison, "rate");
+            let rate = metric(&comparison, "rate");
             assert_eq!((rate.a == 0.0, rate.b == 0.0), (zero_first, !zero_first));
-            assert_eq!((rate.ratio, rate.judgement()), (None, ""));
+            assert_eq!((rate.ratio, rate.verdict()), (None, ""));
             let text = comparison.render();
             let line = text.lines().find(|line| line.starts_with("  rate ")).expect("the rate");
             assert!(line.trim_end().ends_with(" -"), "{line}");
@@ -412,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn loads_that_differ_are_called_so() {
+    fn different_workload_settings_are_reported() {
         let (mut a, mut b) = (sample(), sample());
         a.settings.insert("acks", "all".to_owned());
         b.settings.insert("acks", "1".to_owned());
@@ -428,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn results_that_say_little_are_called_so() {
+    fn unreliable_results_cause_warnings() {
         let (mut a, mut b) = (sample(), sample());
         a.unfinished = 5;
         b.final_backlog = 1_000_000;
@@ -446,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn the_runs_own_verdict_decides_whether_it_was_sustained() {
+    fn the_sustained_field_takes_precedence_over_the_backlog() {
         let distant = Report { sustained: Some(true), final_backlog: 300, ..sample() };
         let slow = Report { sustained: Some(false), ..sample() };
         let text = compare(&distant, &slow).render();
@@ -462,11 +460,11 @@ mod tests {
     }
 
     #[test]
-    fn incomplete_latencies_are_called_so() {
+    fn incomplete_latencies_cause_warnings() {
         let a = Report { latency_lower_bounds: 5, remarks: vec![format!("{INTERRUPTED} early")], ..sample() };
-        let mut reading = Report { remarks: vec![format!("{CONSUMER_LAG}: 7 records")], ..sample() };
-        reading.errors.insert("CONNECTION_LOST".to_owned(), 1);
-        let text = compare(&a, &Report { end_to_end: Some(Box::new(reading)), ..sample() }).render();
+        let mut consumer_report = Report { remarks: vec![format!("{CONSUMER_LAG}: 7 records")], ..sample() };
+        consumer_report.errors.insert("CONNECTION_LOST".to_owned(), 1);
+        let text = compare(&a, &Report { end_to_end: Some(Box::new(consumer_report)), ..sample() }).render();
         for part in
             ["5 of A's latencies", "A: interrupted", "B: consumer lag", "B had errors: CONNECTION_LOST"]
         {
@@ -475,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_result_is_named() {
+    fn the_error_for_an_invalid_result_names_the_file() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("x.json");
         std::fs::write(&path, "{}").expect("writable");

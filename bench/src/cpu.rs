@@ -16,7 +16,7 @@ struct CpuTime {
 }
 
 impl CpuTime {
-    fn of_this_process() -> CpuTime {
+    fn for_current_process() -> CpuTime {
         // SAFETY: `rusage` consists of integers, so all zeros is a valid value. The kernel writes only to
         // that struct.
         let usage = unsafe {
@@ -31,7 +31,7 @@ impl CpuTime {
     }
 
     /// The CPU time of all threads of process `pid`.
-    fn of_process(pid: u32) -> io::Result<CpuTime> {
+    fn for_process(pid: u32) -> io::Result<CpuTime> {
         let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         // SAFETY: the call takes no pointers.
         let ticks_per_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
@@ -75,13 +75,13 @@ pub struct CpuCost {
 }
 
 impl CpuCost {
-    fn of(time: CpuTime, elapsed: Duration) -> CpuCost {
+    fn new(time: CpuTime, elapsed: Duration) -> CpuCost {
         let (user_seconds, system_seconds) = (time.user.as_secs_f64(), time.system.as_secs_f64());
         let cores = (user_seconds + system_seconds) / elapsed.as_secs_f64().max(1e-9);
         CpuCost { user_seconds, system_seconds, cores, ..CpuCost::default() }
     }
 
-    fn divided(self, records: u64, payload_bytes: u64) -> CpuCost {
+    fn with_unit_costs(self, records: u64, payload_bytes: u64) -> CpuCost {
         let ns_per = |count: u64| if count == 0 { 0.0 } else { self.seconds() * 1e9 / count as f64 };
         CpuCost { ns_per_record: ns_per(records), seconds_per_gb: ns_per(payload_bytes), ..self }
     }
@@ -103,17 +103,17 @@ pub struct CpuCosts {
 
 impl CpuCosts {
     /// Fills in the cost per record and per GB.
-    pub fn divided(self, records: u64, payload_bytes: u64) -> CpuCosts {
+    pub fn with_unit_costs(self, records: u64, payload_bytes: u64) -> CpuCosts {
         CpuCosts {
-            generator: self.generator.divided(records, payload_bytes),
-            broker: self.broker.map(|cost| cost.divided(records, payload_bytes)),
+            generator: self.generator.with_unit_costs(records, payload_bytes),
+            broker: self.broker.map(|cost| cost.with_unit_costs(records, payload_bytes)),
         }
     }
 }
 
 /// Rejects process ids that do not exist or whose CPU time cannot be read.
 pub fn check_processes(pids: &[u32]) -> Result<(), BenchError> {
-    pids.iter().try_for_each(|pid| match CpuTime::of_process(*pid) {
+    pids.iter().try_for_each(|pid| match CpuTime::for_process(*pid) {
         Ok(_) => Ok(()),
         Err(error) => Err(BenchError::Option(format!(
             "--broker-pid: cannot read the CPU time of process {pid}: {error}"
@@ -123,32 +123,32 @@ pub fn check_processes(pids: &[u32]) -> Result<(), BenchError> {
 
 /// The CPU time counters at one instant.
 #[derive(Debug, Clone, Copy)]
-pub struct CpuMark {
+pub struct CpuSnapshot {
     at: Instant,
     generator: CpuTime,
     broker: Option<CpuTime>,
 }
 
-impl CpuMark {
+impl CpuSnapshot {
     /// Reads the counters. `broker` lists the broker's process ids. If it is empty or one has exited, only
     /// this process is measured.
-    pub fn now(broker: &[u32]) -> CpuMark {
-        let times: io::Result<Vec<CpuTime>> = broker.iter().map(|pid| CpuTime::of_process(*pid)).collect();
+    pub fn now(broker: &[u32]) -> CpuSnapshot {
+        let times: io::Result<Vec<CpuTime>> = broker.iter().map(|pid| CpuTime::for_process(*pid)).collect();
         let broker = times.ok().filter(|times| !times.is_empty());
-        CpuMark {
+        CpuSnapshot {
             at: Instant::now(),
-            generator: CpuTime::of_this_process(),
+            generator: CpuTime::for_current_process(),
             broker: broker.map(|times| times.into_iter().fold(CpuTime::default(), CpuTime::add)),
         }
     }
 
     /// The CPU usage since `before`.
-    pub fn since(&self, before: &CpuMark) -> CpuCosts {
+    pub fn since(&self, before: &CpuSnapshot) -> CpuCosts {
         let elapsed = self.at - before.at;
         let broker = self.broker.zip(before.broker).map(|(now, then)| now.since(then));
         CpuCosts {
-            generator: CpuCost::of(self.generator.since(before.generator), elapsed),
-            broker: broker.map(|time| CpuCost::of(time, elapsed)),
+            generator: CpuCost::new(self.generator.since(before.generator), elapsed),
+            broker: broker.map(|time| CpuCost::new(time, elapsed)),
         }
     }
 }
@@ -167,25 +167,25 @@ mod tests {
 
     #[test]
     fn there_is_no_cost_per_record_without_records() {
-        let cost = CpuCost { user_seconds: 2.0, ..CpuCost::default() }.divided(0, 0);
+        let cost = CpuCost { user_seconds: 2.0, ..CpuCost::default() }.with_unit_costs(0, 0);
         assert_eq!((cost.ns_per_record, cost.seconds_per_gb), (0.0, 0.0));
     }
 
     #[test]
-    fn time_spent_by_a_process_is_seen_from_inside_and_from_outside() {
+    fn getrusage_and_proc_stat_both_report_cpu_time() {
         let pid = std::process::id();
-        let before = CpuMark::now(&[pid]);
+        let before = CpuSnapshot::now(&[pid]);
         let mut sum = 0u64;
         // `/proc` reports CPU time in ticks of 10 ms.
-        while CpuMark::now(&[pid]).since(&before).broker.is_some_and(|cost| cost.seconds() < 0.02) {
+        while CpuSnapshot::now(&[pid]).since(&before).broker.is_some_and(|cost| cost.seconds() < 0.02) {
             sum = std::hint::black_box(sum.wrapping_mul(31) + 1);
         }
-        let costs = CpuMark::now(&[pid]).since(&before);
+        let costs = CpuSnapshot::now(&[pid]).since(&before);
         assert!(costs.generator.seconds() > 0.0 && costs.generator.cores > 0.0);
-        let generator = costs.divided(1000, 1_000_000_000).generator;
+        let generator = costs.with_unit_costs(1000, 1_000_000_000).generator;
         assert!((generator.ns_per_record - generator.seconds() * 1e6).abs() < 1e-3);
         assert!((generator.seconds_per_gb - generator.seconds()).abs() < 1e-9);
-        assert!(CpuMark::now(&[]).since(&before).broker.is_none());
+        assert!(CpuSnapshot::now(&[]).since(&before).broker.is_none());
         check_processes(&[pid]).expect("this process exists");
         let error = check_processes(&[pid, u32::MAX]).expect_err("no such process").to_string();
         assert!(

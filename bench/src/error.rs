@@ -23,22 +23,13 @@ pub enum BenchError {
     NoSuchTopic(String),
     /// An input file is unreadable or invalid.
     #[error("cannot read {path}: {reason}")]
-    Input {
-        path: PathBuf,
-        reason: String,
-    },
+    Input { path: PathBuf, reason: String },
     /// A result file could not be written.
     #[error("cannot write {path}: {source}")]
-    Output {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Output { path: PathBuf, source: io::Error },
     /// A hardware limit could not be measured.
-    #[error("cannot measure {what}: {source}")]
-    Limit {
-        what: String,
-        source: io::Error,
-    },
+    #[error("cannot measure {name}: {source}")]
+    Limit { name: String, source: io::Error },
     /// The consumed records differ from the produced ones.
     #[error("verification failed: {0}")]
     Verification(String),
@@ -49,6 +40,6 @@ pub enum BenchError {
 
 /// The name under which a failed request is counted in reports: that of its error code, if a broker
 /// responded.
-pub fn counted_name(error: &ClientError) -> &'static str {
+pub fn error_name(error: &ClientError) -> &'static str {
     error.code().map_or(CONNECTION_LOST, ErrorCode::name)
 }

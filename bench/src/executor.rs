@@ -6,31 +6,31 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use broker_runtime::{EventLoop, ExecutorOptions, ExecutorThread, Timer, spawn_executor, uring};
+use broker_runtime::{EventLoopKind, ExecutorOptions, ExecutorThread, Timer, spawn_executor, uring};
 
 use crate::error::BenchError;
 use crate::sys;
 
 thread_local! {
-    static SPINS: Cell<bool> = const { Cell::new(false) };
+    static IS_SPINNING: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether the tasks of this executor busy-poll. They then poll sockets and deadlines directly, because going
 /// through the executor's ring would cost more than the wake-up that spinning avoids.
-pub fn spins() -> bool {
-    SPINS.get()
+pub fn is_spinning() -> bool {
+    IS_SPINNING.get()
 }
 
 /// The cores that this process may use, ascending.
 pub fn allowed_cores() -> Result<Vec<usize>, BenchError> {
     sys::allowed_cores()
-        .map_err(|source| BenchError::Limit { what: "the available CPU cores".to_owned(), source })
+        .map_err(|source| BenchError::Limit { name: "the available CPU cores".to_owned(), source })
 }
 
 /// Validates the requested cores. Defaults to the last core that this process may use.
-pub fn choose_cores(asked: Option<&[usize]>) -> Result<Vec<usize>, BenchError> {
+pub fn choose_cores(requested: Option<&[usize]>) -> Result<Vec<usize>, BenchError> {
     let allowed = allowed_cores()?;
-    match asked {
+    match requested {
         None => Ok(allowed.last().into_iter().copied().collect()),
         Some(cores) => match cores.iter().find(|core| !allowed.contains(core)) {
             None => Ok(cores.to_vec()),
@@ -55,7 +55,7 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
-    let event_loop = if uring::check().is_ok() { EventLoop::IoUring } else { EventLoop::Epoll };
+    let event_loop = if uring::check().is_ok() { EventLoopKind::IoUring } else { EventLoopKind::Epoll };
     let options = ExecutorOptions {
         core: Some(core),
         name: "bench".into(),
@@ -64,24 +64,24 @@ where
         ..Default::default()
     };
     let start = move || {
-        SPINS.set(spin);
+        IS_SPINNING.set(spin);
         task()
     };
-    spawn_executor(options, start).map_err(refused)
+    spawn_executor(options, start).map_err(start_error)
 }
 
 /// Returns the output of `future`, or `None` if `timeout` expires first.
-pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
-    let until = Instant::now() + limit;
-    let (mut work, mut timer) = (pin!(work), pin!(Timer::after(limit)));
-    poll_fn(|cx| match work.as_mut().poll(cx) {
+pub async fn with_timeout<T>(timeout: Duration, future: impl Future<Output = T>) -> Option<T> {
+    let deadline = Instant::now() + timeout;
+    let (mut future, mut timer) = (pin!(future), pin!(Timer::after(timeout)));
+    poll_fn(|cx| match future.as_mut().poll(cx) {
         Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
         // A spinning task checks the clock instead, because every poll would re-arm the timer.
-        Poll::Pending if spins() && Instant::now() < until => {
+        Poll::Pending if is_spinning() && Instant::now() < deadline => {
             cx.waker().wake_by_ref();
             Poll::Pending
         }
-        Poll::Pending if spins() => Poll::Ready(None),
+        Poll::Pending if is_spinning() => Poll::Ready(None),
         Poll::Pending => timer.as_mut().poll(cx).map(|_| None),
     })
     .await
@@ -89,9 +89,9 @@ pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option
 
 /// Runs `task` to completion on the current thread, for setup and cleanup.
 pub fn run<T>(task: impl Future<Output = T> + 'static) -> Result<T, BenchError> {
-    broker_runtime::block_on(task).map_err(refused)
+    broker_runtime::block_on(task).map_err(start_error)
 }
 
-fn refused(error: std::io::Error) -> BenchError {
+fn start_error(error: std::io::Error) -> BenchError {
     BenchError::Option(format!("cannot start an executor: {error}"))
 }

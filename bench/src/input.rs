@@ -8,11 +8,11 @@ use serde::de::DeserializeOwned;
 use crate::error::BenchError;
 
 /// Reads JSON from a UTF-8 or UTF-16 file. `expected` describes the contents for error messages.
-pub fn read_json<T: DeserializeOwned>(path: &Path, origin: &str) -> Result<T, BenchError> {
-    let unreadable = |reason: String| BenchError::Input { path: path.to_owned(), reason };
-    let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-    let text = decode(&bytes).map_err(&unreadable)?;
-    serde_json::from_str(&text).map_err(|error| unreadable(format!("{error}; expected {origin}")))
+pub fn read_json<T: DeserializeOwned>(path: &Path, expected: &str) -> Result<T, BenchError> {
+    let input_error = |reason: String| BenchError::Input { path: path.to_owned(), reason };
+    let bytes = std::fs::read(path).map_err(|error| input_error(error.to_string()))?;
+    let text = decode(&bytes).map_err(&input_error)?;
+    serde_json::from_str(&text).map_err(|error| input_error(format!("{error}; expected {expected}")))
 }
 
 #[cfg(test)]
@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_result_is_read_however_it_was_saved() {
+    fn results_are_read_from_utf_8_and_utf_16_files() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         let utf_16: Vec<u8> = "\u{feff}[1,2]\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [b"[1,2]".to_vec(), b"\xEF\xBB\xBF[1,2]\r\n".to_vec(), utf_16] {

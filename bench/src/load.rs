@@ -38,13 +38,13 @@ pub struct TargetArgs {
 impl TargetArgs {
     /// The cores to run on.
     pub fn cores(&self) -> Result<Vec<usize>, BenchError> {
-        let asked = match &self.cores {
+        let requested = match &self.cores {
             None => None,
             Some(text) => Some(
                 units::parse_cores(text).map_err(|error| BenchError::Option(format!("--cores: {error}")))?,
             ),
         };
-        crate::executor::choose_cores(asked.as_deref())
+        crate::executor::choose_cores(requested.as_deref())
     }
 
     /// The settings for the report, excluding the connection settings.
@@ -75,7 +75,7 @@ pub struct WithLimitsArgs {
 
 impl WithLimitsArgs {
     /// Reads or measures the limits, if the options request them.
-    pub fn find(&self) -> Result<Option<Limits>, BenchError> {
+    pub fn resolve(&self) -> Result<Option<Limits>, BenchError> {
         match &self.limits {
             Some(path) => Limits::read(path).map(Some),
             None => self.with_limits.then(|| Limits::measure(&self.how)).transpose(),
@@ -92,7 +92,7 @@ pub fn measure_and_report(
     measure: impl FnOnce() -> Result<Report, BenchError>,
 ) -> Result<(), BenchError> {
     check_outputs(output, has_consumers)?;
-    let limits = limits.find()?;
+    let limits = limits.resolve()?;
     let mut report = measure()?;
     if let Some(limits) = limits {
         report.compare_with(limits);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn looking_whether_results_can_be_written_leaves_no_trace() {
+    fn checking_the_outputs_changes_no_files() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (old, new, link) = (dir.path().join("old.hgrm"), dir.path().join("new"), dir.path().join("link"));
         fs::write(&old, "an earlier result").expect("writable");
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn every_file_that_will_be_written_is_looked_at() {
+    fn every_output_file_is_checked() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("a.hgrm");
         // Not even root can open a directory for writing.
@@ -154,8 +154,9 @@ mod tests {
         check_outputs(&output(&path, None), false).expect("no consumers, no such file");
         let error = check_outputs(&output(&path, None), true).expect_err("a directory").to_string();
         assert!(error.contains("a.end-to-end.hgrm"), "{error}");
-        let nowhere = dir.path().join("missing/a.html");
-        let error = check_outputs(&output(&path, Some(&nowhere)), false).expect_err("no directory").to_string();
+        let missing = dir.path().join("missing/a.html");
+        let error =
+            check_outputs(&output(&path, Some(&missing)), false).expect_err("no directory").to_string();
         assert!(error.contains("missing/a.html"), "{error}");
     }
 }

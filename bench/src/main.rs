@@ -6,7 +6,6 @@ mod commits;
 mod compare;
 mod consume;
 mod cpu;
-mod crew;
 mod discard;
 mod error;
 mod executor;
@@ -18,6 +17,7 @@ mod member;
 mod payload;
 mod produce;
 mod report;
+mod runner;
 mod schedule;
 mod signal;
 mod stats;
@@ -74,7 +74,7 @@ fn main() -> ExitCode {
     // Before any thread starts. A failure is reported when Kerberos is used.
     let _ = client_security::JvmOptions::from_environment().apply_krb5_conf();
     let command = Cli::try_parse().unwrap_or_else(|error| client_security::exit_with_usage(&error)).command;
-    let is_distorted = cfg!(debug_assertions) && !matches!(command, Command::Compare(_));
+    let warn_debug_build = cfg!(debug_assertions) && !matches!(command, Command::Compare(_));
     let result = match command {
         Command::Commits(args) => commits::run(&args),
         Command::Compare(args) => compare::run(&args),
@@ -85,14 +85,16 @@ fn main() -> ExitCode {
     };
     match result {
         Ok(()) => {
-            if is_distorted {
-                terminal::tell("bench: a development build distorts results; use: cargo build --release");
+            if warn_debug_build {
+                terminal::print_status(
+                    "bench: a development build distorts results; use: cargo build --release",
+                );
             }
             ExitCode::SUCCESS
         }
         Err(error) => {
             // The error may contain text from a broker.
-            terminal::tell(printable(&format!("bench: {error}")));
+            terminal::print_status(printable(&format!("bench: {error}")));
             ExitCode::FAILURE
         }
     }

@@ -37,8 +37,8 @@ impl Member {
                 }
                 result => result?,
             }
-            let found = client.find_group(group).await?;
-            if found.is_some_and(|group| group.state == "Stable" && group.members.len() == members) {
+            let description = client.find_group(group).await?;
+            if description.is_some_and(|group| group.state == "Stable" && group.members.len() == members) {
                 return Ok(Member { client, membership, coordinator: None });
             }
             sleep(RETRY_BACKOFF).await;
@@ -53,7 +53,7 @@ impl Member {
 
     /// Connects to the coordinator unless already connected. Call it before a commit that is timed.
     pub async fn connect(&mut self) -> Result<(), ClientError> {
-        connected(&mut self.coordinator, &self.client, self.membership.group()).await.map(drop)
+        ensure_connected(&mut self.coordinator, &self.client, self.membership.group()).await.map(drop)
     }
 
     /// The partitions assigned to this member.
@@ -63,16 +63,18 @@ impl Member {
 
     /// The committed offsets of the assigned partitions that have one.
     pub async fn committed(&self) -> Result<BTreeMap<i32, i64>, ClientError> {
-        let all = self.client.committed(self.membership.group()).await?;
-        let of_topic = all.into_iter().filter(|(partition, _)| partition.topic == self.membership.topic());
+        let group_offsets = self.client.committed(self.membership.group()).await?;
+        let topic_offsets =
+            group_offsets.into_iter().filter(|(partition, _)| partition.topic == self.membership.topic());
         let offsets: BTreeMap<i32, i64> =
-            of_topic.map(|(partition, committed)| (partition.partition, committed.offset)).collect();
+            topic_offsets.map(|(partition, committed)| (partition.partition, committed.offset)).collect();
         Ok(self.assigned().iter().filter_map(|index| Some((*index, *offsets.get(index)?))).collect())
     }
 
     /// Commits offsets by partition index, without retrying.
     pub async fn commit(&mut self, offsets: &[(i32, i64)]) -> Result<(), ClientError> {
-        let coordinator = connected(&mut self.coordinator, &self.client, self.membership.group()).await?;
+        let coordinator =
+            ensure_connected(&mut self.coordinator, &self.client, self.membership.group()).await?;
         let result = self.membership.commit(coordinator, offsets).await;
         if result.as_ref().is_err_and(|error| matches!(error.code(), None | Some(ErrorCode::NOT_COORDINATOR)))
         {
@@ -90,7 +92,7 @@ impl Member {
 }
 
 /// Does not wait for a missing coordinator, which would delay the end of the run.
-async fn connected<'a>(
+async fn ensure_connected<'a>(
     coordinator: &'a mut Option<Connection>,
     client: &Client,
     group: &str,

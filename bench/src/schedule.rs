@@ -37,8 +37,8 @@ impl Schedule {
 
     /// Delays the schedule by `fraction` (in `0..1`) of a period, so that the schedules of several producers
     /// interleave evenly.
-    pub fn later_by(self, part: f64) -> Schedule {
-        Schedule { phase: (part.clamp(0.0, 0.999) * self.period as f64) as u128, ..self }
+    pub fn with_phase(self, fraction: f64) -> Schedule {
+        Schedule { phase: (fraction.clamp(0.0, 0.999) * self.period as f64) as u128, ..self }
     }
 
     /// Drops the records that are due after `end_ns`.
@@ -73,33 +73,33 @@ impl Schedule {
 /// record `i` has key `i mod k`, whose hash selects the partition. Each partition owns a set of positions in
 /// the cycle.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Share {
+pub struct ScheduleSlice {
     /// Length of the cycle: the number of partitions or of keys.
     cycle: u64,
     /// This partition's positions in the cycle, ascending.
-    places: Vec<u64>,
+    positions: Vec<u64>,
 }
 
-impl Share {
+impl ScheduleSlice {
     /// Creates the slice that owns `positions` in every cycle of `cycle` records.
     ///
     /// # Panics
     /// If a position is outside the cycle or the positions are not ascending.
-    pub fn new(cycle: u64, places: Vec<u64>) -> Share {
-        assert!(places.windows(2).all(|pair| pair[0] < pair[1]), "positions must ascend");
-        assert!(places.last().is_none_or(|last| *last < cycle), "positions must lie in the cycle");
-        Share { cycle, places }
+    pub fn new(cycle: u64, positions: Vec<u64>) -> ScheduleSlice {
+        assert!(positions.windows(2).all(|pair| pair[0] < pair[1]), "positions must ascend");
+        assert!(positions.last().is_none_or(|last| *last < cycle), "positions must lie in the cycle");
+        ScheduleSlice { cycle, positions }
     }
 
     /// Counts this partition's records among the first `records` of the schedule.
     #[inline]
     pub fn count_in(&self, records: u64) -> u64 {
-        let rest = records % self.cycle;
-        let in_rest = match self.places.as_slice() {
-            [only] => u64::from(*only < rest),
-            places => places.partition_point(|place| *place < rest) as u64,
+        let remainder = records % self.cycle;
+        let in_remainder = match self.positions.as_slice() {
+            [only] => u64::from(*only < remainder),
+            positions => positions.partition_point(|position| *position < remainder) as u64,
         };
-        records / self.cycle * self.places.len() as u64 + in_rest
+        records / self.cycle * self.positions.len() as u64 + in_remainder
     }
 
     /// The schedule index of this partition's `j`-th record.
@@ -108,24 +108,24 @@ impl Share {
     /// If the slice is empty.
     #[inline]
     pub fn index_of(&self, j: u64) -> u64 {
-        match self.places.as_slice() {
+        match self.positions.as_slice() {
             [only] => j * self.cycle + only,
-            places => {
-                let turns = j / places.len() as u64;
-                turns * self.cycle + places[(j % places.len() as u64) as usize]
+            positions => {
+                let cycles = j / positions.len() as u64;
+                cycles * self.cycle + positions[(j % positions.len() as u64) as usize]
             }
         }
     }
 
     /// The cycle position of this partition's `j`-th record. With keys, it is the key's number.
     #[inline]
-    pub fn place_of(&self, j: u64) -> u64 {
-        self.places[(j % self.places.len() as u64) as usize]
+    pub fn position_of(&self, j: u64) -> u64 {
+        self.positions[(j % self.positions.len() as u64) as usize]
     }
 
     /// Whether no record ever goes to this partition (possible with few keys).
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.positions.is_empty()
     }
 }
 
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn a_record_is_due_exactly_from_its_intended_time_on() {
         for rate in [0.7, 3.0, 999.0, 1e6, 1e6 / 3.0, 123_456_789.0] {
-            let schedule = Schedule::new(rate, 1000 * SECOND).later_by(rate % 1.0);
+            let schedule = Schedule::new(rate, 1000 * SECOND).with_phase(rate % 1.0);
             for index in [0, 1, 2, 17, 699, 1_000_003].into_iter().filter(|i| *i < schedule.total()) {
                 let intended = schedule.intended_ns(index);
                 assert!(schedule.due(intended) > index, "rate {rate}, record {index} not due at its time");
@@ -159,10 +159,10 @@ mod tests {
     }
 
     #[test]
-    fn schedules_that_share_a_rate_are_as_even_as_one() {
+    fn phase_shifted_schedules_interleave_evenly() {
         let whole = Schedule::new(1000.0, SECOND);
         let parts: Vec<Schedule> =
-            (0..4).map(|n| Schedule::new(250.0, SECOND).later_by(f64::from(n) / 4.0)).collect();
+            (0..4).map(|n| Schedule::new(250.0, SECOND).with_phase(f64::from(n) / 4.0)).collect();
         let mut intended: Vec<u64> =
             parts.iter().flat_map(|part| (0..part.total()).map(|index| part.intended_ns(index))).collect();
         intended.sort_unstable();
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_that_is_cut_ends_with_what_was_due_by_then() {
+    fn a_truncated_schedule_ends_with_the_last_due_record() {
         let schedule = Schedule::new(1000.0, 10 * SECOND).until(SECOND);
         assert_eq!((schedule.total(), schedule.due(5 * SECOND)), (1001, 1001));
         assert_eq!(schedule.intended_ns(1000), SECOND);
@@ -195,29 +195,29 @@ mod tests {
     }
 
     #[test]
-    fn shares_divide_the_schedule_without_gap_or_overlap() {
-        let shares = [
-            Share::new(7, vec![0, 3]),
-            Share::new(7, vec![1]),
-            Share::new(7, vec![2, 4, 5, 6]),
-            Share::new(7, vec![]),
+    fn slices_divide_the_schedule_without_gap_or_overlap() {
+        let slices = [
+            ScheduleSlice::new(7, vec![0, 3]),
+            ScheduleSlice::new(7, vec![1]),
+            ScheduleSlice::new(7, vec![2, 4, 5, 6]),
+            ScheduleSlice::new(7, vec![]),
         ];
         for records in 0..100 {
-            let sum: u64 = shares.iter().map(|share| share.count_in(records)).sum();
+            let sum: u64 = slices.iter().map(|slice| slice.count_in(records)).sum();
             assert_eq!(sum, records);
         }
         let mut seen: Vec<u64> = Vec::new();
-        for share in shares.iter().filter(|share| !share.is_empty()) {
-            seen.extend((0..share.count_in(70)).map(|j| share.index_of(j)));
+        for slice in slices.iter().filter(|slice| !slice.is_empty()) {
+            seen.extend((0..slice.count_in(70)).map(|j| slice.index_of(j)));
         }
         seen.sort_unstable();
         assert_eq!(seen, (0..70).collect::<Vec<_>>());
     }
 
     #[test]
-    fn a_share_knows_the_key_of_each_of_its_records() {
-        let share = Share::new(10, vec![2, 7]);
-        assert_eq!((0..4).map(|j| share.place_of(j)).collect::<Vec<_>>(), [2, 7, 2, 7]);
-        assert_eq!((0..4).map(|j| share.index_of(j)).collect::<Vec<_>>(), [2, 7, 12, 17]);
+    fn a_slice_maps_its_records_to_keys() {
+        let slice = ScheduleSlice::new(10, vec![2, 7]);
+        assert_eq!((0..4).map(|j| slice.position_of(j)).collect::<Vec<_>>(), [2, 7, 2, 7]);
+        assert_eq!((0..4).map(|j| slice.index_of(j)).collect::<Vec<_>>(), [2, 7, 12, 17]);
     }
 }

@@ -10,32 +10,32 @@ use crate::executor;
 /// Stores a notification until its single waiter consumes it.
 #[derive(Debug, Default)]
 pub struct Signal {
-    raised: Cell<bool>,
+    notified: Cell<bool>,
     waiter: RefCell<Option<Waker>>,
 }
 
 impl Signal {
     /// Wakes the waiter, or makes its next wait return immediately.
-    pub fn raise(&self) {
-        self.raised.set(true);
+    pub fn notify(&self) {
+        self.notified.set(true);
         if let Some(waiter) = self.waiter.take() {
             waiter.wake();
         }
     }
 
     /// Waits for [`Signal::notify`] or until `timeout` expires.
-    pub async fn wait(&self, limit: Option<Duration>) {
-        match limit {
-            None => self.raised().await,
-            Some(limit) => {
-                executor::within(limit, self.raised()).await;
+    pub async fn wait(&self, timeout: Option<Duration>) {
+        match timeout {
+            None => self.notified().await,
+            Some(timeout) => {
+                executor::with_timeout(timeout, self.notified()).await;
             }
         }
     }
 
-    async fn raised(&self) {
+    async fn notified(&self) {
         poll_fn(|cx| {
-            if self.raised.take() {
+            if self.notified.take() {
                 Poll::Ready(())
             } else {
                 *self.waiter.borrow_mut() = Some(cx.waker().clone());

@@ -93,7 +93,7 @@ impl Interval {
     }
 
     /// Merges another worker's statistics for the same second, or adds an interval to the totals.
-    pub fn add(&mut self, other: &Interval) {
+    pub fn merge(&mut self, other: &Interval) {
         self.latency.add(&other.latency).expect("all histograms have the same bounds");
         if let Some(latency) = &other.warmup_latency {
             let sum = self.warmup_latency.get_or_insert_with(new_histogram);
@@ -155,7 +155,7 @@ impl Point {
     }
 
     /// Whether the interval lasts a full second, so that its counts are rates.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_full_second(&self) -> bool {
         self.seconds >= 1.0
     }
 }
@@ -166,7 +166,7 @@ pub struct Collector {
     workers: usize,
     warmup_seconds: u64,
     /// Intervals that some workers have not delivered yet, each with the number of workers that have.
-    open: BTreeMap<u64, (usize, Interval)>,
+    pending: BTreeMap<u64, (usize, Interval)>,
     points: Vec<Point>,
     total: Interval,
 }
@@ -177,7 +177,7 @@ impl Collector {
         Collector {
             workers,
             warmup_seconds,
-            open: BTreeMap::new(),
+            pending: BTreeMap::new(),
             points: Vec::new(),
             total: Interval::new(0),
         }
@@ -186,32 +186,32 @@ impl Collector {
     /// Adds one worker's interval. Returns the merged interval once every worker has delivered it.
     pub fn deliver(&mut self, interval: Interval) -> Option<(Point, Interval)> {
         let second = interval.second;
-        let joined = match self.open.remove(&second) {
+        let merged = match self.pending.remove(&second) {
             None => (1, interval),
             Some((count, mut sum)) => {
-                sum.add(&interval);
+                sum.merge(&interval);
                 (count + 1, sum)
             }
         };
-        if joined.0 < self.workers {
-            self.open.insert(second, joined);
+        if merged.0 < self.workers {
+            self.pending.insert(second, merged);
             return None;
         }
-        Some(self.join(joined.1))
+        Some(self.complete(merged.1))
     }
 
     /// Completes the pending intervals at the end of the run. A worker that finishes early does not deliver
     /// the last ones.
     pub fn close(&mut self) -> Vec<(Point, Interval)> {
-        let open = std::mem::take(&mut self.open);
-        open.into_values().map(|(_, interval)| self.join(interval)).collect()
+        let pending = std::mem::take(&mut self.pending);
+        pending.into_values().map(|(_, interval)| self.complete(interval)).collect()
     }
 
-    fn join(&mut self, interval: Interval) -> (Point, Interval) {
+    fn complete(&mut self, interval: Interval) -> (Point, Interval) {
         let point = self.point(&interval);
         self.points.push(point);
         if !point.warmup {
-            self.total.add(&interval);
+            self.total.merge(&interval);
         }
         (point, interval)
     }
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_server_is_charged_for_every_record_that_was_due_meanwhile() {
+    fn a_stall_shows_in_the_latency_of_every_record_due_during_it() {
         const MS: u64 = 1_000_000;
         // 1,000 records a second for ten seconds, 0.1 ms each; the server stalls once, for a whole second.
         let histogram = simulate(1000.0, 10, MS / 10, 5000 * MS, 6000 * MS);
@@ -301,8 +301,8 @@ mod tests {
 
         // With coordinated omission, the client would see one slow record in ten thousand, and the same p99
         // of 0.1 ms as without a stall.
-        let calm = simulate(1000.0, 10, MS / 10, 0, 0);
-        assert!(calm.value_at_quantile(0.99) < MS / 5);
+        let without_stall = simulate(1000.0, 10, MS / 10, 0, 0);
+        assert!(without_stall.value_at_quantile(0.99) < MS / 5);
     }
 
     #[test]
@@ -317,14 +317,14 @@ mod tests {
         second.latency.record_n(3_000_000, 5).expect("in range");
         assert!(collector.deliver(first).is_none());
         assert!(collector.deliver(Interval::new(1)).is_none());
-        let (point, joined) = collector.deliver(second).expect("both workers delivered");
+        let (point, merged) = collector.deliver(second).expect("both workers delivered");
         assert_eq!((point.second, point.records, point.backlog), (0, 15, 3));
-        assert_eq!(joined.latency.len(), 15);
+        assert_eq!(merged.latency.len(), 15);
         assert!(point.max_ns >= 2_990_000);
     }
 
     #[test]
-    fn seconds_that_one_worker_did_not_live_to_see_count_in_the_end() {
+    fn closing_counts_intervals_that_a_worker_never_delivered() {
         let mut collector = Collector::new(2, 0);
         let mut interval = Interval::new(0);
         interval.records = 7;
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn late_records_of_the_warm_up_have_a_latency_only_in_the_time_line() {
+    fn late_warm_up_records_have_a_latency_only_in_the_timeline() {
         let mut collector = Collector::new(2, 1);
         let mut late = Interval::new(1);
         late.record_warmup_latency(900_000_000);

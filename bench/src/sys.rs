@@ -36,7 +36,7 @@ pub fn allowed_cores() -> io::Result<Vec<usize>> {
 }
 
 /// The CPU time of the calling thread.
-pub fn thread_time() -> Duration {
+pub fn thread_cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the kernel writes one timespec, which lives for the duration of the call.
     let outcome = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
@@ -46,18 +46,19 @@ pub fn thread_time() -> Duration {
 
 /// Reads from a socket without blocking, bypassing the executor. Fails with [`io::ErrorKind::WouldBlock`] if
 /// no data is available.
-pub fn receive_now(socket: RawFd, into: &mut [u8]) -> io::Result<usize> {
+pub fn try_receive(socket: RawFd, buffer: &mut [u8]) -> io::Result<usize> {
     // SAFETY: the pointer and length come from a slice that is exclusively borrowed for the call. An invalid
     // descriptor only causes an error.
-    let received = unsafe { libc::recv(socket, into.as_mut_ptr().cast(), into.len(), libc::MSG_DONTWAIT) };
+    let received =
+        unsafe { libc::recv(socket, buffer.as_mut_ptr().cast(), buffer.len(), libc::MSG_DONTWAIT) };
     usize::try_from(received).map_err(|_| io::Error::last_os_error())
 }
 
 /// Preallocates a range of a file, which then reads as zeros.
-pub fn reserve(file: &File, from: u64, bytes: u64) -> io::Result<()> {
-    let [from, bytes] = [from, bytes].map(|n| libc::off_t::try_from(n).map_err(io::Error::other));
+pub fn preallocate(file: &File, position: u64, bytes: u64) -> io::Result<()> {
+    let [position, bytes] = [position, bytes].map(|n| libc::off_t::try_from(n).map_err(io::Error::other));
     // SAFETY: the call takes no pointers, and the descriptor stays open during it.
-    match unsafe { libc::posix_fallocate(file.as_raw_fd(), from?, bytes?) } {
+    match unsafe { libc::posix_fallocate(file.as_raw_fd(), position?, bytes?) } {
         0 => Ok(()),
         error => Err(io::Error::from_raw_os_error(error)),
     }

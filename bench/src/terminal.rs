@@ -24,6 +24,6 @@ pub fn print_to(out: &mut impl Write, text: &str) -> Result<(), BenchError> {
 
 /// Prints a line to standard error, with secrets redacted. Write errors are ignored, because they do not
 /// affect the run.
-pub fn tell(line: impl Display) {
+pub fn print_status(line: impl Display) {
     let _ = io::stderr().write_all(printable_lines(&redact::message(&format!("{line}\n"))).as_bytes());
 }

@@ -6,24 +6,24 @@
 
 use std::cell::{Cell, RefCell, RefMut};
 
-use crate::crew::Seconds;
+use crate::runner::IntervalSender;
 use crate::stats::{INTERVAL_NS, Interval};
 
 /// The timeline of one worker. Times are nanoseconds since the start of the run.
 pub struct Timeline {
     current: RefCell<Interval>,
-    seconds: Seconds,
+    sender: IntervalSender,
     is_finished: Cell<bool>,
 }
 
 impl Timeline {
-    pub fn new(seconds: Seconds) -> Timeline {
-        Timeline { current: RefCell::new(Interval::new(0)), seconds, is_finished: Cell::new(false) }
+    pub fn new(sender: IntervalSender) -> Timeline {
+        Timeline { current: RefCell::new(Interval::new(0)), sender, is_finished: Cell::new(false) }
     }
 
     /// When the schedule ends: earlier than planned if the run was interrupted.
     pub fn end_ns(&self) -> u64 {
-        self.seconds.end_ns()
+        self.sender.end_ns()
     }
 
     /// The current interval as of the last `roll`.
@@ -43,14 +43,14 @@ impl Timeline {
             if now_ns < boundary_ns {
                 return;
             }
-            self.hand_over(boundary_ns, backlog(boundary_ns - 1));
+            self.publish(boundary_ns, backlog(boundary_ns - 1));
         }
     }
 
     /// Publishes the last interval, which ends at `now_ns`. Later events are ignored.
     pub fn finish(&self, now_ns: u64, backlog: u64) {
         self.roll(now_ns);
-        self.hand_over(now_ns, backlog);
+        self.publish(now_ns, backlog);
         self.is_finished.set(true);
     }
 
@@ -60,14 +60,14 @@ impl Timeline {
         if start_ns < end_ns { end_ns.min(start_ns + INTERVAL_NS) } else { start_ns + INTERVAL_NS }
     }
 
-    fn hand_over(&self, at_ns: u64, backlog: u64) {
+    fn publish(&self, at_ns: u64, backlog: u64) {
         let next = Interval { start_ns: at_ns, ..Interval::new(self.current.borrow().second + 1) };
-        let past = self.current.replace(next);
-        self.seconds.hand_over(Interval {
-            duration_ns: at_ns.saturating_sub(past.start_ns),
-            is_drain: past.start_ns >= self.end_ns(),
+        let interval = self.current.replace(next);
+        self.sender.publish(Interval {
+            duration_ns: at_ns.saturating_sub(interval.start_ns),
+            is_drain: interval.start_ns >= self.end_ns(),
             backlog,
-            ..past
+            ..interval
         });
     }
 }
@@ -81,15 +81,18 @@ mod tests {
     /// One record completes every 100 ms until `finish_ms`. Returns each interval's length in ms, records and
     /// drain flag.
     fn intervals(end_ms: u64, finish_ms: u64) -> Vec<(u64, u64, bool)> {
-        let (seconds, handed_over) = Seconds::recording(end_ms * MS);
-        let timeline = Timeline::new(seconds);
+        let (sender, published) = IntervalSender::recording(end_ms * MS);
+        let timeline = Timeline::new(sender);
         for now_ms in (50..finish_ms).step_by(100) {
             timeline.roll(now_ms * MS);
             timeline.current().records += 1;
         }
         timeline.finish(finish_ms * MS, 0);
         timeline.roll(10 * finish_ms * MS);
-        handed_over().iter().map(|past| (past.duration_ns / MS, past.records, past.is_drain)).collect()
+        published()
+            .iter()
+            .map(|interval| (interval.duration_ns / MS, interval.records, interval.is_drain))
+            .collect()
     }
 
     #[test]
@@ -111,8 +114,11 @@ mod tests {
 
     #[test]
     fn each_interval_of_a_stall_has_the_backlog_at_its_own_end() {
-        let (seconds, handed_over) = Seconds::recording(2500 * MS);
-        Timeline::new(seconds).roll_with_backlog(2600 * MS, |at_ns| at_ns / MS);
-        assert_eq!(handed_over().iter().map(|past| past.backlog).collect::<Vec<_>>(), [999, 1999, 2499]);
+        let (sender, published) = IntervalSender::recording(2500 * MS);
+        Timeline::new(sender).roll_with_backlog(2600 * MS, |at_ns| at_ns / MS);
+        assert_eq!(
+            published().iter().map(|interval| interval.backlog).collect::<Vec<_>>(),
+            [999, 1999, 2499]
+        );
     }
 }

@@ -8,12 +8,12 @@ use crate::error::BenchError;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnitError {
     /// The text is not a number followed by a known suffix.
-    #[error("invalid {what} '{text}': expected {allowed}")]
+    #[error("invalid {kind} '{text}': expected {allowed}")]
     Malformed {
         /// The input.
         text: String,
         /// The kind of value, such as "rate" or "size".
-        what: &'static str,
+        kind: &'static str,
         /// Examples of valid values.
         allowed: &'static str,
     },
@@ -28,12 +28,12 @@ fn split(text: &str) -> Option<(f64, &str)> {
 }
 
 /// Rounds a duration up to whole seconds.
-pub fn whole_seconds(duration: Duration) -> u64 {
+pub fn ceil_seconds(duration: Duration) -> u64 {
     duration.as_secs_f64().ceil() as u64
 }
 
 /// Rejects a measurement time below one second.
-pub fn check_measured(duration: Duration) -> Result<(), BenchError> {
+pub fn validate_duration(duration: Duration) -> Result<(), BenchError> {
     if duration < Duration::from_secs(1) {
         return Err(BenchError::Option(format!("--duration must be at least 1s, got {duration:?}")));
     }
@@ -52,7 +52,7 @@ pub enum Rate {
 /// Parses `1000`, `50k`, `1M`, `1.5M/s` or `max`.
 pub fn parse_rate(text: &str) -> Result<Rate, UnitError> {
     const ALLOWED: &str = "records per second, such as 1000, 50k or 1M, or 'max' for a closed loop";
-    let malformed = || UnitError::Malformed { text: text.to_owned(), what: "rate", allowed: ALLOWED };
+    let malformed = || UnitError::Malformed { text: text.to_owned(), kind: "rate", allowed: ALLOWED };
     if text.eq_ignore_ascii_case("max") {
         return Ok(Rate::Max);
     }
@@ -72,7 +72,7 @@ pub fn parse_rate(text: &str) -> Result<Rate, UnitError> {
 /// `KiB`).
 pub fn parse_size(text: &str) -> Result<usize, UnitError> {
     const ALLOWED: &str = "a number of bytes, such as 100, 1KiB, 16k, 1MiB, 1MB or 1GiB";
-    let malformed = || UnitError::Malformed { text: text.to_owned(), what: "size", allowed: ALLOWED };
+    let malformed = || UnitError::Malformed { text: text.to_owned(), kind: "size", allowed: ALLOWED };
     let (number, suffix) = split(text).ok_or_else(malformed)?;
     let factor: f64 = match suffix.to_ascii_lowercase().as_str() {
         "" | "b" => 1.0,
@@ -91,7 +91,7 @@ pub fn parse_size(text: &str) -> Result<usize, UnitError> {
 /// Parses `30`, `30s`, `500ms`, `2m`, `1h` (a bare number is seconds).
 pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     const ALLOWED: &str = "a value such as 30s, 500ms, 250us, 2m or 1h";
-    let malformed = || UnitError::Malformed { text: text.to_owned(), what: "duration", allowed: ALLOWED };
+    let malformed = || UnitError::Malformed { text: text.to_owned(), kind: "duration", allowed: ALLOWED };
     let (number, suffix) = split(text).ok_or_else(malformed)?;
     let factor = match suffix {
         "us" | "µs" => 1e-6,
@@ -109,7 +109,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
 pub fn parse_cores(text: &str) -> Result<Vec<usize>, UnitError> {
     let malformed = || UnitError::Malformed {
         text: text.to_owned(),
-        what: "core list",
+        kind: "core list",
         allowed: "a value such as 1, 0-3 or 0,2,4-5",
     };
     let mut cores = Vec::new();
@@ -148,8 +148,8 @@ pub fn nanos(value: u64) -> String {
 }
 
 /// A fraction as `41.2 %`.
-pub fn percent(share: f64) -> String {
-    format!("{:.1} %", share * 100.0)
+pub fn percent(fraction: f64) -> String {
+    format!("{:.1} %", fraction * 100.0)
 }
 
 fn scaled(value: f64, base: f64, suffixes: &[&str]) -> String {
@@ -160,8 +160,8 @@ fn scaled(value: f64, base: f64, suffixes: &[&str]) -> String {
         value /= base;
         suffix += 1;
     }
-    let whole = suffix == 0 && value.fract() == 0.0;
-    let digits = if whole || value.abs() >= 100.0 {
+    let is_integer = suffix == 0 && value.fract() == 0.0;
+    let digits = if is_integer || value.abs() >= 100.0 {
         0
     } else if value.abs() >= 10.0 {
         1
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_read_as_people_write_them() {
+    fn rates_accept_suffixes_and_separators() {
         assert_eq!(parse_rate("1M"), Ok(Rate::PerSecond(1e6)));
         assert_eq!(parse_rate("50k"), Ok(Rate::PerSecond(5e4)));
         assert_eq!(parse_rate("1_000/s"), Ok(Rate::PerSecond(1e3)));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_is_allowed() {
+    fn an_error_lists_the_accepted_forms() {
         let message = parse_size("12 parsecs").unwrap_err().to_string();
         assert!(message.contains("'12 parsecs'") && message.contains("1KiB"), "{message}");
     }

@@ -55,7 +55,7 @@ impl Discard {
     }
 
     /// Runs `bench produce`, saves its JSON result in `dir`, and returns the path.
-    fn result_in(&self, dir: &Path) -> PathBuf {
+    fn save_result(&self, dir: &Path) -> PathBuf {
         let result = dir.join("a.json");
         let mut run = self.produce("--json");
         assert!(status(run.stdout(File::create(&result).expect("writable"))).success());
@@ -71,10 +71,10 @@ impl Drop for Discard {
 }
 
 #[test]
-fn a_reader_that_goes_away_ends_nothing() {
+fn a_closed_pipe_is_not_an_error() {
     let discard = Discard::start();
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let result = discard.result_in(dir.path());
+    let result = discard.save_result(dir.path());
     let result = result.display();
     for line in [
         format!("compare {result} {result}"),
@@ -94,7 +94,7 @@ fn a_reader_that_goes_away_ends_nothing() {
 fn a_result_that_cannot_be_written_is_an_error() {
     let discard = Discard::start();
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let result = discard.result_in(dir.path());
+    let result = discard.save_result(dir.path());
     let line = format!("compare {0} {0}", result.display());
     let output = bench(&line).stdout(full_disk()).stderr(Stdio::piped()).output().expect("bench starts");
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -105,28 +105,28 @@ fn a_result_that_cannot_be_written_is_an_error() {
 }
 
 #[test]
-fn an_error_that_cannot_be_told_is_no_panic() {
+fn an_unwritable_stderr_does_not_cause_a_panic() {
     assert!(!Path::new("/nowhere").exists());
     let code = status(bench("compare /nowhere/a /nowhere/b").stderr(full_disk())).code();
     assert_eq!(code, Some(1));
 }
 
 #[test]
-fn a_run_says_that_it_waits_for_an_offline_partition() {
+fn a_run_reports_that_it_waits_for_an_offline_partition() {
     let broker = FakeBroker::start().with_topic("t", 2);
-    broker.lead("t", 1, false);
+    broker.set_online("t", 1, false);
     let line = format!("produce --bootstrap {} --topic t --rate 1k --warmup 0 --duration 1s", broker.address);
     let mut run = bench(&line).stderr(Stdio::piped()).spawn().expect("bench starts");
     let mut lines = BufReader::new(run.stderr.take().expect("piped")).lines().map_while(Result::ok);
     let first = lines.next().expect("a line");
-    broker.lead("t", 1, true);
+    broker.set_online("t", 1, true);
     let rest: Vec<String> = lines.collect();
     assert!(run.wait().expect("bench exits").success(), "{first} {rest:?}");
     assert!(first.contains("for every partition of 't' to have a leader"), "{first}");
 }
 
 #[test]
-fn a_development_build_says_that_its_results_are_distorted() {
+fn a_development_build_warns_that_its_results_are_distorted() {
     let discard = Discard::start();
     let output = discard.produce("").stderr(Stdio::piped()).output().expect("bench starts");
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -138,7 +138,7 @@ fn interrupt(process: &Child) {
 }
 
 #[test]
-fn a_run_that_is_interrupted_reports_what_it_has_measured() {
+fn an_interrupted_run_reports_partial_results() {
     let discard = Discard::start();
     for command in [
         "produce --warmup 0 --rate 1k",
@@ -148,10 +148,10 @@ fn a_run_that_is_interrupted_reports_what_it_has_measured() {
         let line = format!("{command} --bootstrap {} --duration 600s --json", discard.address);
         let mut run =
             bench(&line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("bench starts");
-        let live = BufReader::new(run.stderr.take().expect("piped")).lines();
+        let progress = BufReader::new(run.stderr.take().expect("piped")).lines();
         // The third progress line is the first after the default warm-up.
         let seconds = if line.contains("--warmup 0") { 1 } else { 3 };
-        assert_eq!(live.take(seconds).filter_map(Result::ok).count(), seconds, "{line}");
+        assert_eq!(progress.take(seconds).filter_map(Result::ok).count(), seconds, "{line}");
         interrupt(&run);
         let output = run.wait_with_output().expect("bench exits");
         assert!(output.status.success(), "{line}: {:?}", output.status);
@@ -182,19 +182,19 @@ fn a_consumer_of_an_idle_topic_suggests_reading_from_the_beginning_while_it_runs
 }
 
 #[test]
-fn limits_that_are_killed_leave_nothing_behind() {
+fn killing_bench_limits_leaves_no_files() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut run = bench(&format!("limits --limits-dir {} --limits-seconds 500ms", dir.path().display()))
         .spawn()
         .expect("bench starts");
     let descriptors = format!("/proc/{}/fd", run.id());
-    let has_nameless_file = || {
+    let has_unlinked_file = || {
         let links = std::fs::read_dir(&descriptors).expect("bench is running").flatten();
         let mut targets = links.filter_map(|link| std::fs::read_link(link.path()).ok());
         targets
             .any(|target| target.starts_with(dir.path()) && target.to_string_lossy().ends_with(" (deleted)"))
     };
-    while !has_nameless_file() {
+    while !has_unlinked_file() {
         assert_eq!(run.try_wait().expect("a child"), None, "bench exited without a scratch file");
         std::thread::yield_now();
     }
@@ -204,7 +204,7 @@ fn limits_that_are_killed_leave_nothing_behind() {
 }
 
 #[test]
-fn a_password_in_an_address_is_not_repeated() {
+fn a_password_in_an_address_is_redacted() {
     let output =
         bench("produce -b ann:hunter2@127.0.0.1:1").stderr(Stdio::piped()).output().expect("bench starts");
     let error = String::from_utf8(output.stderr).expect("text");

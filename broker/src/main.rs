@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 use broker::process::ports::PortTable;
-use broker::process::preflight::{Prepared, Problems};
-use broker::process::{neighbours, server, signals};
-use broker_config::sources::Merged;
+use broker::process::preflight::{Preflight, Problems};
+use broker::process::{local_cluster, server, signals};
+use broker_config::sources::MergedConfig;
 use broker_config::sources::from_kafka::{chroot_of, port_of};
 use broker_config::{Flags, LogFormat, example, read, read_all};
 use broker_engine::node::Error;
@@ -23,9 +23,9 @@ static ALLOCATOR: Allocator = Allocator;
 fn main() -> ExitCode {
     runtime::memory::tune_allocator();
     runtime::abort_on_panic();
-    forbid_core_files();
-    create_private_files();
-    let flags = Flags::of_process();
+    disable_core_dumps();
+    restrict_umask();
+    let flags = Flags::from_args();
     match run(&flags) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -36,7 +36,7 @@ fn main() -> ExitCode {
 }
 
 /// A core file would hold keys, passwords and records.
-fn forbid_core_files() {
+fn disable_core_dumps() {
     // SAFETY: the pointer is to a valid rlimit that the kernel only reads. Lowering a limit cannot fail.
     unsafe { libc::setrlimit(libc::RLIMIT_CORE, &libc::rlimit { rlim_cur: 0, rlim_max: 0 }) };
     // The limit is ignored if core dumps are piped to a program, so also exclude all memory from them. A
@@ -46,7 +46,7 @@ fn forbid_core_files() {
 
 /// Libraries create files too, such as the objects of a `file://` bucket, and only the umask decides their
 /// mode. The operator's choice for the group stays, because nodes and backups may share files through it.
-fn create_private_files() {
+fn restrict_umask() {
     const OTHERS: libc::mode_t = 0o007;
     // SAFETY: takes no pointers, and cannot fail.
     unsafe { libc::umask(libc::umask(OTHERS) | OTHERS) };
@@ -61,20 +61,20 @@ fn run(flags: &Flags) -> Result<(), Error> {
     if flags.print_config {
         let mut loaded = read(file, std::env::vars_os(), &overrides)?;
         loaded.merged.config.hide_misplaced_secrets();
-        print!("{}", example::file(&loaded));
+        print!("{}", example::render(&loaded));
         return Ok(());
     }
     let loaded = read_all(file, std::env::vars_os(), &overrides)?;
     let mut problems = Problems::default();
     for problem in &loaded.problems {
-        problems.note::<()>(Err(problem));
+        problems.record::<()>(Err(problem));
     }
     let connect = loaded.from_kafka.zookeeper_connect();
     let zookeeper = connect.and_then(|connect| Some((port_of(connect)?, chroot_of(connect))));
-    let elsewhere = connect.filter(|_| zookeeper.is_none());
+    let remote_connect = connect.filter(|_| zookeeper.is_none());
     let notes = [loaded.from_kafka.notes(), loaded.security_warnings()].concat();
     let notes: Vec<String> = notes.iter().map(|note| redact::message(note)).collect();
-    let Merged { mut config, origins } = loaded.merged;
+    let MergedConfig { mut config, origins } = loaded.merged;
     config.hide_misplaced_secrets();
     if let Some(path) = &config.sasl_kerberos_config {
         // SAFETY: no other thread exists yet.
@@ -89,31 +89,31 @@ fn run(flags: &Flags) -> Result<(), Error> {
     }
     let mut planned = config.clone();
     if let Some((port, chroot)) = zookeeper {
-        problems.note(neighbours::preview(&mut planned, port, chroot));
+        problems.record(local_cluster::preview(&mut planned, port, chroot));
     }
     if flags.check {
-        problems.note(logging::check_filter(&config.log_filter));
+        problems.record(logging::check_filter(&config.log_filter));
         notes.iter().for_each(|note| println!("{note}"));
-        Prepared::check(&planned, problems)?.iter().for_each(|warning| println!("{warning}"));
+        Preflight::check(&planned, problems)?.iter().for_each(|warning| println!("{warning}"));
         print!("{}", PortTable::planned(&planned));
         println!("The configuration is valid.");
         return Ok(());
     }
-    problems.note(logging::start(&config.log_filter, config.log_format == LogFormat::Json));
+    problems.record(logging::start(&config.log_filter, config.log_format == LogFormat::Json));
     notes.iter().for_each(|note| broker_log::warn!("{note}"));
     signals::block().map_err(|error| Error::system("cannot block signals", error))?;
-    let prepared = Prepared::new(&planned, problems)?;
+    let prepared = Preflight::new(&planned, problems)?;
     prepared.warnings.iter().for_each(|warning| broker_log::warn!("{warning}"));
-    let neighbours = match zookeeper {
-        Some((port, chroot)) => neighbours::join(&mut config, port, chroot).map_err(Error::Unsuitable)?,
+    let membership = match zookeeper {
+        Some((port, chroot)) => local_cluster::join(&mut config, port, chroot).map_err(Error::Other)?,
         None => None,
     };
-    if let Some(connect) = elsewhere.filter(|_| !config.is_clustered() && !config.cluster_standalone) {
+    if let Some(connect) = remote_connect.filter(|_| !config.is_clustered() && !config.cluster_standalone) {
         broker_log::warn!(
             { zookeeper.connect = redact::rejected(connect) },
             "running standalone; to form a cluster across machines, give all nodes controller.quorum.voters=ID@HOST:PORT,… and the same \
              cluster.secret.file=FILE (create it with: head -c 32 /dev/urandom | base64 > FILE)"
         );
     }
-    server::run(Merged { config, origins }, prepared, neighbours)
+    server::run(MergedConfig { config, origins }, prepared, membership)
 }

@@ -38,12 +38,12 @@ const RECORD_BYTES: usize = 1024;
 const WARM_UP: usize = 500;
 /// Requests per round. The minimum of many short rounds is used, because a busy machine needs more event loop
 /// iterations for the same requests.
-const COUNTED: usize = 20;
+const REQUESTS_PER_ROUND: usize = 20;
 const ROUNDS: usize = 50;
 /// Requests when sites are recorded, which captures a backtrace per allocation.
-const COUNTED_WITH_SITES: usize = 20;
+const REQUESTS_WITH_SITES: usize = 20;
 
-struct Counting;
+struct CountingAllocator;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 static COLLECTS_SITES: AtomicBool = AtomicBool::new(false);
@@ -55,7 +55,7 @@ thread_local! {
 }
 
 // SAFETY: every call is forwarded unchanged to the system allocator.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count();
         // SAFETY: the caller upholds the contract of `alloc`.
@@ -75,7 +75,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn count() {
     if IS_EXEMPT.get() {
@@ -95,16 +95,21 @@ fn count() {
 /// The innermost frames of a backtrace that belong to this workspace.
 fn site(backtrace: &str) -> String {
     let lines: Vec<&str> = backtrace.lines().map(str::trim).collect();
-    let ours = lines.windows(2).filter_map(|pair| {
-        let at = pair[1].strip_prefix("at ")?;
-        let is_ours = ["./", "broker/", "storage/", "protocol/", "coord/"].iter().any(|dir| at.contains(dir));
-        (is_ours && at.contains("/src/") && !at.contains("/.cargo/") && !at.contains("/rustc/")).then(|| {
+    let workspace_frames = lines.windows(2).filter_map(|pair| {
+        let location = pair[1].strip_prefix("at ")?;
+        let is_in_workspace =
+            ["./", "broker/", "storage/", "protocol/", "coord/"].iter().any(|dir| location.contains(dir));
+        (is_in_workspace
+            && location.contains("/src/")
+            && !location.contains("/.cargo/")
+            && !location.contains("/rustc/"))
+        .then(|| {
             let name = pair[0].split_once(": ").map_or(pair[0], |(_, name)| name);
-            let file = at.rsplit('/').take(2).collect::<Vec<_>>();
+            let file = location.rsplit('/').take(2).collect::<Vec<_>>();
             format!("    {name} ({}/{})", file[1], file[0])
         })
     });
-    let frames: Vec<String> = ours.take(4).collect();
+    let frames: Vec<String> = workspace_frames.take(4).collect();
     let outer = lines.iter().find(|line| line.contains("glommio::") || line.contains("alloc::")).copied();
     if frames.is_empty() { format!("    {}", outer.unwrap_or("elsewhere")) } else { frames.join("\n") }
 }
@@ -117,13 +122,13 @@ struct Client {
 
 impl Client {
     /// Sends `frames` in one write, reads `responses` responses, and returns the last one.
-    fn exchange(&mut self, frames: &[u8], answers: usize) -> &[u8] {
+    fn exchange(&mut self, frames: &[u8], responses: usize) -> &[u8] {
         self.stream.write_all(frames).expect("the broker accepts requests");
         let mut length = 0;
-        for _ in 0..answers {
-            let mut head = [0; 4];
-            self.stream.read_exact(&mut head).expect("a response");
-            length = u32::from_be_bytes(head) as usize;
+        for _ in 0..responses {
+            let mut prefix = [0; 4];
+            self.stream.read_exact(&mut prefix).expect("a response");
+            length = u32::from_be_bytes(prefix) as usize;
             self.stream.read_exact(&mut self.buffer[..length]).expect("the response body");
         }
         &self.buffer[..length]
@@ -168,27 +173,28 @@ fn fetch(session_id: i32, session_epoch: i32, fetch_offset: i64, max_bytes: i32)
 }
 
 /// Measures the broker's allocations per call of `work`, after a warm-up.
-fn allocations_per_call(what: &str, mut work: impl FnMut()) -> f64 {
+fn allocations_per_call(label: &str, mut work: impl FnMut()) -> f64 {
     (0..WARM_UP).for_each(|_| work());
     let wants_sites = std::env::var_os("ALLOCATION_SITES").is_some();
-    let (counted, rounds) = if wants_sites { (COUNTED_WITH_SITES, 1) } else { (COUNTED, ROUNDS) };
+    let (requests, rounds) =
+        if wants_sites { (REQUESTS_WITH_SITES, 1) } else { (REQUESTS_PER_ROUND, ROUNDS) };
     if wants_sites {
         *SITES.lock().expect("no panic while locked") = Some(HashMap::new());
         COLLECTS_SITES.store(true, Ordering::Relaxed);
     }
-    let least = (0..rounds).map(|_| {
+    let per_round = (0..rounds).map(|_| {
         let before = ALLOCATIONS.load(Ordering::Relaxed);
-        (0..counted).for_each(|_| work());
+        (0..requests).for_each(|_| work());
         ALLOCATIONS.load(Ordering::Relaxed) - before
     });
-    let per_call = least.min().unwrap_or(0) as f64 / counted as f64;
+    let per_call = per_round.min().unwrap_or(0) as f64 / requests as f64;
     COLLECTS_SITES.store(false, Ordering::Relaxed);
-    println!("{what}: {per_call:.2} allocations");
+    println!("{label}: {per_call:.2} allocations");
     let sites = SITES.lock().expect("no panic while locked").take().unwrap_or_default();
     let mut sites: Vec<_> = sites.into_iter().filter(|(_, times)| *times > 1).collect();
     sites.sort_by_key(|(_, times)| std::cmp::Reverse(*times));
     for (site, times) in sites {
-        println!("  {:.2} times at\n{site}", times as f64 / counted as f64);
+        println!("  {:.2} times at\n{site}", times as f64 / requests as f64);
     }
     per_call
 }
@@ -210,8 +216,8 @@ fn start(dir: &Path) -> (std::thread::JoinHandle<()>, std::net::SocketAddr) {
     let config = load(None, std::iter::empty(), &settings).expect("a valid configuration");
     let broker = std::thread::spawn(move || {
         server::run(
-            broker_config::sources::Merged { config: config.clone(), ..Default::default() },
-            broker::process::preflight::Prepared::new(&config, Default::default()).expect("valid"),
+            broker_config::sources::MergedConfig { config: config.clone(), ..Default::default() },
+            broker::process::preflight::Preflight::new(&config, Default::default()).expect("valid"),
             None,
         )
         .expect("the broker runs and stops")
@@ -227,7 +233,7 @@ fn start(dir: &Path) -> (std::thread::JoinHandle<()>, std::net::SocketAddr) {
 }
 
 /// Whether the test harness arguments exclude this test.
-fn is_left_out() -> bool {
+fn is_filtered_out() -> bool {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let mut filters = arguments.iter().filter(|argument| !argument.starts_with('-')).peekable();
     let is_filtered =
@@ -236,7 +242,7 @@ fn is_left_out() -> bool {
 }
 
 fn main() {
-    if is_left_out() {
+    if is_filtered_out() {
         return;
     }
     signals::block().expect("blocked");
@@ -248,26 +254,26 @@ fn main() {
     stream.set_nodelay(true).expect("set");
     let mut client = Client { stream, buffer: vec![0; 4 << 20] };
     client.exchange(&create_topic(), 1);
-    requests_allocate_no_more_than_they_did(&mut client);
+    requests_stay_within_their_allocation_bounds(&mut client);
     drop(client);
     // SAFETY: takes no pointers. The signal is blocked, and the broker's thread waits for it.
     assert_eq!(unsafe { libc::kill(libc::getpid(), libc::SIGTERM) }, 0);
     broker.join().expect("an orderly stop");
 }
 
-fn requests_allocate_no_more_than_they_did(client: &mut Client) {
-    let one = produce();
+fn requests_stay_within_their_allocation_bounds(client: &mut Client) {
+    let produce_frame = produce();
     let produce_alone = allocations_per_call("a produce of 1 KiB", || {
-        client.exchange(&one, 1);
+        client.exchange(&produce_frame, 1);
     });
     const PIPELINED: usize = 20;
-    let many = one.repeat(PIPELINED);
+    let pipelined_frames = produce_frame.repeat(PIPELINED);
     let pipelined = allocations_per_call("20 pipelined produces of 1 KiB", || {
-        client.exchange(&many, PIPELINED);
+        client.exchange(&pipelined_frames, PIPELINED);
     }) / PIPELINED as f64;
 
-    let answer = client.exchange(&fetch(0, 0, 0, 1), 1).to_vec();
-    let (_, first) = decode_response::<FetchResponse<'_>>(&answer, FETCH_VERSION).expect("decodable");
+    let response = client.exchange(&fetch(0, 0, 0, 1), 1).to_vec();
+    let (_, first) = decode_response::<FetchResponse<'_>>(&response, FETCH_VERSION).expect("decodable");
     let session_id = first.session_id;
     assert!(session_id > 0, "a session is created");
     let cached = fetch(0, -1, 0, 1 << 20);
@@ -284,7 +290,7 @@ fn requests_allocate_no_more_than_they_did(client: &mut Client) {
             epoch += 1;
             tail.clear();
             tail.extend(fetch(session_id, epoch, end, 1 << 20));
-            tail.extend(&one);
+            tail.extend(&produce_frame);
             client.exchange(&tail, 2);
             end += 1;
         });

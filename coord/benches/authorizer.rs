@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use coord::security::authorizer::decide;
 use coord::security::{
-    AclBinding, Acls, Allowed, Asker, Operation, PatternType, Permission, Principal, Question, ResourceType,
-    Rules,
+    AccessRequest, AclBinding, Acls, AuthorizationCache, Operation, PatternType, Permission, Principal,
+    Requester, ResourceType, Rules,
 };
 use divan::Bencher;
 
@@ -32,25 +32,25 @@ fn acls(users: usize) -> Acls {
     acls
 }
 
-const QUESTION: Question<'static> =
-    Question { operation: Operation::Write, resource_type: ResourceType::Topic, name: "orders" };
+const ACTION: AccessRequest<'static> =
+    AccessRequest { operation: Operation::Write, resource_type: ResourceType::Topic, name: "orders" };
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 #[divan::bench(args = USERS)]
 fn uncached(bencher: Bencher, users: usize) {
     let (acls, rules, principal) = (acls(users), Rules::default(), Principal::user("0"));
-    let asker = Asker { principal: &principal, host: HOST };
-    bencher.bench_local(|| decide(black_box(&acls), &rules, asker, black_box(QUESTION)).is_allowed());
+    let requester = Requester { principal: &principal, host: HOST };
+    bencher.bench_local(|| decide(black_box(&acls), &rules, requester, black_box(ACTION)).is_allowed());
 }
 
 #[divan::bench(args = USERS)]
 fn cached(bencher: Bencher, users: usize) {
     let (acls, rules, principal) = (acls(users), Arc::new(Rules::default()), Principal::user("0"));
-    let asker = Asker { principal: &principal, host: HOST };
-    let is_allowed = || decide(&acls, &rules, asker, QUESTION).is_allowed();
-    let mut allowed = Allowed::default();
+    let requester = Requester { principal: &principal, host: HOST };
+    let is_allowed = || decide(&acls, &rules, requester, ACTION).is_allowed();
+    let mut cache = AuthorizationCache::default();
     bencher
-        .bench_local(|| allowed.or_decide(black_box(&acls), &rules, asker, black_box(QUESTION), is_allowed));
+        .bench_local(|| cache.authorize(black_box(&acls), &rules, requester, black_box(ACTION), is_allowed));
 }
 
 fn main() {

@@ -13,7 +13,7 @@ use crate::metadata::{
     MetadataImage, MetadataRecord, PartitionImage, TopicImage, decode_entry, encode_entry,
 };
 use crate::quorum::journal::{EntryKind, JournalSnapshot, Vote};
-use crate::quorum::{JournalRecord, LogPosition, Members, Recovered};
+use crate::quorum::{JournalRecord, LogPosition, Members, RecoveredState};
 use crate::types::{BrokerId, LeaderEpoch};
 
 /// The bits of a log index above these count the recoveries.
@@ -33,10 +33,10 @@ pub fn recoveries_before(index: u64) -> u64 {
 /// their histories have diverged.
 pub fn find_lost_topic<'a>(earlier: &'a MetadataImage, later: &MetadataImage) -> Option<&'a str> {
     // The limit has a margin, because an id leaves the set of deleted topics when it is created again.
-    let knows_all_deletions =
+    let has_all_deletions =
         earlier.format_version() >= FormatVersion::V3 && later.deleted_topics().len() < DELETIONS_MAX / 2;
     let is_lost = |topic: &TopicImage| match later.topic_by_id(topic.id) {
-        None => knows_all_deletions && !later.is_deleted(topic.id),
+        None => has_all_deletions && !later.is_deleted(topic.id),
         Some(found) => topic.indexed_partitions().any(|(index, state)| {
             found.partition(index).is_none_or(|found| found.partition_epoch < state.partition_epoch)
         }),
@@ -61,7 +61,7 @@ pub struct Survivor {
 
 impl Survivor {
     /// Replays a log. The error describes why the log is unusable.
-    pub fn read(log: &Recovered) -> Result<Survivor, String> {
+    pub fn read(log: &RecoveredState) -> Result<Survivor, String> {
         let decode = |data: &[u8]| match data.is_empty() {
             true => Ok(Vec::new()),
             false => decode_entry(data).map_err(|error| error.to_string()),
@@ -69,11 +69,13 @@ impl Survivor {
         let snapshot = log.snapshot.as_ref().ok_or("it is empty")?;
         let mut image = MetadataImage::new();
         image.replay_all(&decode(&snapshot.data)?).map_err(|error| error.to_string())?;
-        for (at, entry) in log.entries.iter().enumerate().filter(|(_, entry)| entry.kind == EntryKind::Data) {
+        for (index, entry) in
+            log.entries.iter().enumerate().filter(|(_, entry)| entry.kind == EntryKind::Data)
+        {
             // An entry that cannot be decoded comes from a newer release, and is not a conflict.
-            if let Err(why) = image.replay_all(&decode(&entry.data)?) {
-                let before = Recovered { entries: log.entries[..at].to_vec(), ..log.clone() };
-                return Ok(Survivor { conflict: Some(why.to_string()), ..Survivor::read(&before)? });
+            if let Err(reason) = image.replay_all(&decode(&entry.data)?) {
+                let before = RecoveredState { entries: log.entries[..index].to_vec(), ..log.clone() };
+                return Ok(Survivor { conflict: Some(reason.to_string()), ..Survivor::read(&before)? });
             }
         }
         if image.cluster_id().is_nil() {
@@ -85,7 +87,7 @@ impl Survivor {
     }
 
     /// Returns the log of a quorum in which `node_id` is the only voter.
-    pub fn rebuild(&self, me: BrokerId) -> Vec<JournalRecord> {
+    pub fn rebuild(&self, node_id: BrokerId) -> Vec<JournalRecord> {
         let mut records: Vec<MetadataRecord> =
             self.image.snapshot().into_iter().map(after_recovery).collect();
         let producer_ids = MetadataRecord::ProducerIds {
@@ -100,8 +102,8 @@ impl Survivor {
         };
         // A broker that is still running does not register again, so it must already be a learner to receive
         // the log.
-        let learners = self.image.brokers().map(|broker| broker.id).filter(|id| *id != me).collect();
-        let members = Members { voters: vec![me], learners };
+        let learners = self.image.brokers().map(|broker| broker.id).filter(|id| *id != node_id).collect();
+        let members = Members { voters: vec![node_id], learners };
         vec![
             JournalRecord::Snapshot(JournalSnapshot {
                 position,
@@ -123,7 +125,7 @@ fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
             }
         }
         MetadataRecord::Topic { partitions, .. } => {
-            partitions.iter_mut().map(std::sync::Arc::make_mut).for_each(await_election)
+            partitions.iter_mut().map(std::sync::Arc::make_mut).for_each(reset_for_election)
         }
         MetadataRecord::SnapshotEnd { next_offset } => *next_offset = next_offset.saturating_add(ID_JUMP),
         _ => {}
@@ -132,7 +134,7 @@ fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
 }
 
 /// Clears the leader and the ISR, so that the first complete replica to return is elected.
-fn await_election(state: &mut PartitionImage) {
+fn reset_for_election(state: &mut PartitionImage) {
     state.eligible_leader_replicas =
         state.replicas.iter().copied().filter(|id| state.is_complete(*id)).collect();
     (state.leader, state.in_sync_replicas) = (BrokerId::NONE, Box::default());
@@ -150,7 +152,7 @@ mod tests {
     use crate::quorum::journal::LogEntry;
     use crate::quorum::{bootstrap, recover};
 
-    fn log() -> Recovered {
+    fn log() -> RecoveredState {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Box<[_]>>();
         let records = [
             MetadataRecord::Cluster { cluster_id: Uuid::from_u128(1) },
@@ -168,13 +170,14 @@ mod tests {
     }
 
     #[test]
-    fn each_recovery_keeps_the_complete_replicas_eligible_and_reuses_no_number() {
+    fn each_recovery_keeps_the_complete_replicas_eligible_and_reuses_no_epoch_or_id() {
         let mut before = Survivor::read(&log()).unwrap();
         for count in 1..3 {
             let after = Survivor::read(&recover(before.rebuild(BrokerId(3))).unwrap()).unwrap();
             assert_eq!(after.members.voters, [BrokerId(3)]);
             assert_eq!(recoveries_before(after.last.index), count);
-            let [old, new] = [&before, &after].map(|it| &it.image.topic("t").unwrap().partitions[0]);
+            let [old, new] =
+                [&before, &after].map(|survivor| &survivor.image.topic("t").unwrap().partitions[0]);
             assert_eq!(*new.eligible_leader_replicas, [BrokerId(1), BrokerId(3)]);
             assert!(
                 new.leader_epoch.0 > old.leader_epoch.0 + 1000 && after.last.term > before.last.term + 1000
@@ -217,7 +220,7 @@ mod tests {
 
     #[test]
     fn a_log_without_a_cluster_cannot_be_recovered_from() {
-        assert!(Survivor::read(&Recovered::default()).is_err());
+        assert!(Survivor::read(&RecoveredState::default()).is_err());
         assert!(Survivor::read(&recover(bootstrap(&[BrokerId(1)], Default::default())).unwrap()).is_err());
     }
 }

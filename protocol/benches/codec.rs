@@ -99,9 +99,9 @@ fn metadata_response(partitions: i32) -> MetadataResponse<'static> {
 }
 
 fn encode<'a, M: Message<'a>>(message: &M, version: i16) -> Encoder {
-    let mut e = Encoder::with_capacity(256);
-    message.encode(&mut e, version).expect("a valid message");
-    e
+    let mut encoder = Encoder::with_capacity(256);
+    message.encode(&mut encoder, version).expect("a valid message");
+    encoder
 }
 
 #[divan::bench(args = [1, 100])]

@@ -30,8 +30,8 @@ fn shapes(codecs: &[Compression]) -> impl Iterator<Item = Shape> {
     codecs.iter().flat_map(|codec| [Shape(1 << 20, 1 << 10, *codec), Shape(16 << 10, 100, *codec)])
 }
 
-const PLAIN: [Compression; 1] = [Compression::None];
-const ALL: [Compression; 5] =
+const UNCOMPRESSED: [Compression; 1] = [Compression::None];
+const ALL_CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
 /// Text-like values that compress about as well as JSON does.
@@ -40,9 +40,13 @@ fn values(record_bytes: usize) -> Vec<Vec<u8>> {
     (0..64)
         .map(|_| {
             (0..record_bytes)
-                .map(|at| {
+                .map(|index| {
                     state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                    if at % 3 == 0 { b'0' + (state >> 60) as u8 } else { b"{\"id\": , \"name\""[at % 15] }
+                    if index % 3 == 0 {
+                        b'0' + (state >> 60) as u8
+                    } else {
+                        b"{\"id\": , \"name\""[index % 15]
+                    }
                 })
                 .collect()
         })
@@ -72,24 +76,24 @@ fn limits(depth: Depth) -> ValidationLimits {
     ValidationLimits { max_message_bytes: usize::MAX, depth, ..ValidationLimits::default() }
 }
 
-#[divan::bench(args = shapes(&PLAIN))]
+#[divan::bench(args = shapes(&UNCOMPRESSED))]
 fn crc(bencher: Bencher, shape: Shape) {
     measure(bencher, shape, |_, view| view.computed_crc());
 }
 
-#[divan::bench(args = shapes(&PLAIN))]
+#[divan::bench(args = shapes(&UNCOMPRESSED))]
 fn validate_header(bencher: Bencher, shape: Shape) {
     let limits = limits(Depth::Header);
     measure(bencher, shape, |batch, _| validate(batch, &limits, NOW_MS).expect("valid"));
 }
 
-#[divan::bench(args = shapes(&ALL))]
+#[divan::bench(args = shapes(&ALL_CODECS))]
 fn validate_records(bencher: Bencher, shape: Shape) {
     let limits = limits(ValidationLimits::default().depth);
     measure(bencher, shape, |batch, _| validate(batch, &limits, NOW_MS).expect("valid"));
 }
 
-#[divan::bench(args = shapes(&PLAIN))]
+#[divan::bench(args = shapes(&UNCOMPRESSED))]
 fn iterate(bencher: Bencher, shape: Shape) {
     measure(bencher, shape, |_, view| {
         RecordIter::new(&view, view.payload())
@@ -98,12 +102,12 @@ fn iterate(bencher: Bencher, shape: Shape) {
     });
 }
 
-#[divan::bench(args = shapes(&ALL[1..]))]
+#[divan::bench(args = shapes(&ALL_CODECS[1..]))]
 fn decompress_records(bencher: Bencher, shape: Shape) {
     measure(bencher, shape, |_, view| decompress(&view, usize::MAX).expect("valid").len());
 }
 
-#[divan::bench(args = shapes(&ALL))]
+#[divan::bench(args = shapes(&ALL_CODECS))]
 fn build(bencher: Bencher, shape: Shape) {
     let values = values(shape.1);
     bencher.counter(BytesCount::new(shape.0)).bench(|| batch(shape, &values));

@@ -64,9 +64,9 @@ fn impl_generics(message: &Message, s: &Struct) -> &'static str {
 }
 
 fn definition(out: &mut String, message: &Message, s: &Struct) {
-    let top = s.name == message.name;
+    let is_top_level = s.name == message.name;
     let doc = match message.kind {
-        _ if !top => format!("Part of [`{}`], versions {}.", message.name, versions(s.versions)),
+        _ if !is_top_level => format!("Part of [`{}`], versions {}.", message.name, versions(s.versions)),
         Kind::Request => format!("Request, versions {}.", versions(s.versions)),
         Kind::Response => format!("Response, versions {}.", versions(s.versions)),
         Kind::Data => format!("Versions {}.", versions(s.versions)),
@@ -305,9 +305,10 @@ pub fn api_key(modules: &[Module]) -> String {
     )
     .unwrap();
     out.push_str(&name_arms(&|module| {
-        let of = |kind| module.messages.iter().find(|message| message.kind == kind);
-        let both = of(Kind::Request)?.versions.intersect(of(Kind::Response)?.versions);
-        Some(format!("Some({}..={})", both.low, both.high))
+        let message_of_kind = |kind| module.messages.iter().find(|message| message.kind == kind);
+        let common =
+            message_of_kind(Kind::Request)?.versions.intersect(message_of_kind(Kind::Response)?.versions);
+        Some(format!("Some({}..={})", common.low, common.high))
     }));
     if apis.iter().any(|(_, module)| module.messages.is_empty()) {
         writeln!(out, "_ => None,").unwrap();

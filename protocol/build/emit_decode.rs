@@ -40,7 +40,7 @@ pub fn decode(out: &mut String, message: &Message, s: &Struct) {
     )
     .unwrap();
     flexible_binding(out, message, s);
-    for field in s.plain() {
+    for field in s.untagged() {
         let read = read(field, message);
         let value = match field.versions.condition(s.versions) {
             None => read,

@@ -15,13 +15,14 @@ pub fn encode(out: &mut String, message: &Message, s: &Struct) {
     )
     .unwrap();
     flexible_binding(out, message, s);
-    for field in s.plain() {
+    for field in s.untagged() {
         let write = write_field(field, s);
         match field.versions.condition(s.versions) {
             None => writeln!(out, "{write}").unwrap(),
             Some(condition) if field.ignorable => writeln!(out, "if {condition} {{ {write} }}").unwrap(),
             Some(condition) => {
-                writeln!(out, "if {condition} {{ {write} }} else {}", refuse(field, s, "")).unwrap();
+                writeln!(out, "if {condition} {{ {write} }} else {}", reject_non_default(field, s, ""))
+                    .unwrap();
             }
         }
     }
@@ -32,7 +33,7 @@ pub fn encode(out: &mut String, message: &Message, s: &Struct) {
 }
 
 /// The statement that rejects a non-default value in a version that lacks the field.
-fn refuse(field: &Field, s: &Struct, versions: &str) -> String {
+fn reject_non_default(field: &Field, s: &Struct, versions: &str) -> String {
     format!(
         "if {versions}{} {{ return Err(EncodeError::FieldNotInVersion {{ structure: {:?}, field: {:?}, version }}); }}",
         differs_from_default(field),
@@ -50,9 +51,12 @@ fn tags(out: &mut String, message: &Message, s: &Struct) {
             None => present,
             Some(condition) => {
                 if !field.ignorable {
-                    assert!(field.versions.high >= s.versions.high, "tagged fields must have an open-ended version range");
+                    assert!(
+                        field.versions.high >= s.versions.high,
+                        "tagged fields must have an open-ended version range"
+                    );
                     let before = format!("version < {} && ", field.versions.low);
-                    writeln!(out, "{}", refuse(field, s, &before)).unwrap();
+                    writeln!(out, "{}", reject_non_default(field, s, &before)).unwrap();
                 }
                 format!("({condition}) && ({present})")
             }
@@ -115,13 +119,13 @@ fn write_field(field: &Field, s: &Struct) -> String {
         return write_value(field, &format!("&{value}"));
     };
     let null = write_null(field);
-    let refuse = format!(
+    let reject_null = format!(
         "return Err(EncodeError::UnexpectedNull {{ structure: {:?}, field: {:?}, version }})",
         s.name, field.name
     );
     let null = match nullable.intersect(field.versions).condition(field.versions) {
         None => null,
-        Some(condition) => format!("if {condition} {{ {null} }} else {{ {refuse}; }}"),
+        Some(condition) => format!("if {condition} {{ {null} }} else {{ {reject_null}; }}"),
     };
     let mut present = write_value(field, "value");
     if !field.array && matches!(field.base, Base::Struct(_)) {

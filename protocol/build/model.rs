@@ -160,7 +160,7 @@ pub struct Struct {
 
 impl Struct {
     /// The untagged fields, in wire order.
-    pub fn plain(&self) -> impl Iterator<Item = &Field> {
+    pub fn untagged(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(|field| field.tag.is_none())
     }
 

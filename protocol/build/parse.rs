@@ -3,9 +3,9 @@
 use crate::model::{Api, Base, Field, Kind, Message, Module, Range, Struct};
 
 /// A line number and an error message.
-type Problem = (usize, String);
+type ParseError = (usize, String);
 
-pub fn parse(text: &str) -> Result<Vec<Module>, Problem> {
+pub fn parse(text: &str) -> Result<Vec<Module>, ParseError> {
     let lines: Vec<Line> = text
         .lines()
         .enumerate()
@@ -14,37 +14,37 @@ pub fn parse(text: &str) -> Result<Vec<Module>, Problem> {
         .collect();
 
     let mut modules: Vec<Module> = Vec::new();
-    let mut at = 0;
-    while at < lines.len() {
-        let line = &lines[at];
-        let problem = |text: &str| Err((line.number, text.to_string()));
+    let mut index = 0;
+    while index < lines.len() {
+        let line = &lines[index];
+        let error = |text: &str| Err((line.number, text.to_string()));
         if line.indent != 0 {
-            return problem("expected api, module, request, response, data or struct");
+            return error("expected api, module, request, response, data or struct");
         }
         let words = &line.words;
-        at += 1;
+        index += 1;
         match words[0].as_str() {
             "api" => modules.push(api(line)?),
             "module" if words.len() == 2 => {
                 modules.push(Module { name: words[1].clone(), api: None, messages: Vec::new() })
             }
             "request" | "response" | "data" => {
-                let Some(module) = modules.last_mut() else { return problem("no api or module before") };
-                let mut message = message_head(line, module)?;
+                let Some(module) = modules.last_mut() else { return error("no api or module before") };
+                let mut message = message_header(line, module)?;
                 let mut fields = Vec::new();
                 let range = message.versions;
-                at = block(&lines, at, 2, range, &mut message, &mut fields)?;
+                index = block(&lines, index, 2, range, &mut message, &mut fields)?;
                 let top = Struct { name: message.name.clone(), versions: range, fields };
                 message.structs.insert(0, top);
                 module.messages.push(message);
             }
             "struct" if words.len() == 2 => {
                 let Some(message) = modules.last_mut().and_then(|module| module.messages.last_mut()) else {
-                    return problem("no message before");
+                    return error("no message before");
                 };
                 let mut fields = Vec::new();
                 let range = message.versions;
-                at = block(&lines, at, 2, range, message, &mut fields)?;
+                index = block(&lines, index, 2, range, message, &mut fields)?;
                 message.structs.push(Struct { name: words[1].clone(), versions: range, fields });
             }
             other => return Err((line.number, format!("unexpected {other:?}"))),
@@ -70,7 +70,7 @@ impl Line {
 }
 
 /// `api NAME KEY [flexible N+]`
-fn api(line: &Line) -> Result<Module, Problem> {
+fn api(line: &Line) -> Result<Module, ParseError> {
     let words = &line.words;
     let key =
         words.get(2).and_then(|word| word.parse().ok()).ok_or((line.number, "api NAME KEY".to_string()))?;
@@ -83,7 +83,7 @@ fn api(line: &Line) -> Result<Module, Problem> {
 }
 
 /// `request VERSIONS [flexible N+]`, `response …`, `data NAME …`
-fn message_head(line: &Line, module: &Module) -> Result<Message, Problem> {
+fn message_header(line: &Line, module: &Module) -> Result<Message, ParseError> {
     let words = &line.words;
     let api_name = module.api.as_ref().map(|api| api.name.clone());
     let (kind, name, next) = match (words[0].as_str(), api_name) {
@@ -92,19 +92,19 @@ fn message_head(line: &Line, module: &Module) -> Result<Message, Problem> {
         ("data", _) if words.len() > 2 => (Kind::Data, words[1].clone(), 2),
         _ => return Err((line.number, "a request or response needs an api, data a name".to_string())),
     };
-    let everything = Range { low: 0, high: i16::MAX };
-    let versions = words.get(next).and_then(|word| range(word, everything));
+    let all_versions = Range { low: 0, high: i16::MAX };
+    let versions = words.get(next).and_then(|word| range(word, all_versions));
     let versions = versions.ok_or((line.number, "expected the versions".to_string()))?;
     let flexible_from = flexible(line, next + 1)?;
     Ok(Message { name, kind, versions, flexible_from, structs: Vec::new() })
 }
 
-fn flexible(line: &Line, at: usize) -> Result<Option<i16>, Problem> {
-    match line.words.get(at).map(String::as_str) {
+fn flexible(line: &Line, index: usize) -> Result<Option<i16>, ParseError> {
+    match line.words.get(index).map(String::as_str) {
         None => Ok(None),
         Some("flexible") => line
             .words
-            .get(at + 1)
+            .get(index + 1)
             .and_then(|word| word.strip_suffix('+'))
             .and_then(|word| word.parse().ok())
             .map(Some)
@@ -117,20 +117,20 @@ fn flexible(line: &Line, at: usize) -> Result<Option<i16>, Problem> {
 /// them.
 fn block(
     lines: &[Line],
-    mut at: usize,
+    mut index: usize,
     indent: usize,
     valid: Range,
     message: &mut Message,
     fields: &mut Vec<Field>,
-) -> Result<usize, Problem> {
-    while at < lines.len() && lines[at].indent >= indent {
-        let line = &lines[at];
+) -> Result<usize, ParseError> {
+    while index < lines.len() && lines[index].indent >= indent {
+        let line = &lines[index];
         if line.indent > indent {
             return Err((line.number, format!("expected {indent} spaces")));
         }
         let field = field(line, valid)?;
-        at += 1;
-        if lines.get(at).is_some_and(|next| next.indent > indent) {
+        index += 1;
+        if lines.get(index).is_some_and(|next| next.indent > indent) {
             let Base::Struct(name) = field.base.clone() else {
                 return Err((line.number, "only structs have fields".to_string()));
             };
@@ -138,20 +138,20 @@ fn block(
                 return Err((line.number, format!("struct {name} is defined twice")));
             }
             let mut inner = Vec::new();
-            at = block(lines, at, indent + 2, field.versions, message, &mut inner)?;
+            index = block(lines, index, indent + 2, field.versions, message, &mut inner)?;
             message.structs.push(Struct { name, versions: field.versions, fields: inner });
         }
         fields.push(field);
     }
-    Ok(at)
+    Ok(index)
 }
 
 /// `NAME TYPE [VERSIONS] [tag N] [= DEFAULT] [ignorable] [classic] [few]`
-fn field(line: &Line, valid: Range) -> Result<Field, Problem> {
-    let problem = |text: String| (line.number, text);
+fn field(line: &Line, valid: Range) -> Result<Field, ParseError> {
+    let error = |text: String| (line.number, text);
     let words = &line.words;
     let [name, kind, attributes @ ..] = words.as_slice() else {
-        return Err(problem("expected a name and a type".to_string()));
+        return Err(error("expected a name and a type".to_string()));
     };
     let (base, null) = kind.split_once('?').map_or((kind.as_str(), None), |(base, null)| (base, Some(null)));
     let element = base.strip_prefix('[').and_then(|base| base.strip_suffix(']'));
@@ -170,15 +170,15 @@ fn field(line: &Line, valid: Range) -> Result<Field, Problem> {
     };
     let mut words = attributes.iter();
     while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or(problem(format!("{word} needs a value")));
+        let mut value = || words.next().ok_or(error(format!("{word} needs a value")));
         match word.as_str() {
-            "tag" => field.tag = Some(value()?.parse().map_err(|_| problem("tag N".to_string()))?),
+            "tag" => field.tag = Some(value()?.parse().map_err(|_| error("tag N".to_string()))?),
             "=" => field.default = Some(value()?.clone()),
             "ignorable" => field.ignorable = true,
             "classic" => field.classic = true,
             "few" if field.array => field.few = true,
             word => {
-                let versions = range(word, valid).ok_or(problem(format!("unexpected {word:?}")))?;
+                let versions = range(word, valid).ok_or(error(format!("unexpected {word:?}")))?;
                 field.versions = versions;
             }
         }
@@ -186,13 +186,13 @@ fn field(line: &Line, valid: Range) -> Result<Field, Problem> {
     field.nullable = match null {
         None => None,
         Some("") => Some(field.versions),
-        Some(word) => Some(range(word, field.versions).ok_or(problem("TYPE?VERSIONS".to_string()))?),
+        Some(word) => Some(range(word, field.versions).ok_or(error("TYPE?VERSIONS".to_string()))?),
     };
     if field.versions.low > field.versions.high {
-        return Err(problem(format!("{name} occurs in no version")));
+        return Err(error(format!("{name} occurs in no version")));
     }
     if field.null_default() && field.nullable.is_none() {
-        return Err(problem(format!("{name} cannot be null")));
+        return Err(error(format!("{name} cannot be null")));
     }
     Ok(field)
 }

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_and_their_numbers_belong_together() {
+    fn api_keys_round_trip_through_their_numbers() {
         for &key in ApiKey::ALL {
             assert_eq!(ApiKey::from_i16(key as i16), Some(key));
         }
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_flexible_with_their_api_except_in_answers_to_api_versions() {
+    fn headers_are_flexible_with_their_api_except_in_api_versions_responses() {
         assert_eq!(request_header_version(ApiKey::Produce, 8), 1);
         assert_eq!(request_header_version(ApiKey::Produce, 9), 2);
         assert_eq!(response_header_version(ApiKey::Produce, 9), 1);

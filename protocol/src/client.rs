@@ -27,7 +27,7 @@ pub const EARLIEST_TIMESTAMP: i64 = -2;
 
 /// A pseudo-config with the reason that this broker rejects produce requests. It is returned only when
 /// requested by name. Other implementations omit it.
-pub const PRODUCE_REFUSAL_CONFIG: &str = "broker.produce.refusal";
+pub const PRODUCE_REJECTION_CONFIG: &str = "broker.produce.refusal";
 
 /// Like [`PRODUCE_REJECTION_CONFIG`], for the reason that tiered storage is failing on a broker.
 pub const TIERING_FAILURE_CONFIG: &str = "broker.tiering.failure";
@@ -165,12 +165,12 @@ mod tests {
             leader_id: 10 + partition_index,
             ..Default::default()
         };
-        let answer = MetadataResponseTopic {
+        let response = MetadataResponseTopic {
             name: Some("t".into()),
             partitions: vec![partition(2), partition(0)],
             ..Default::default()
         };
-        let topic = Topic::from(&answer);
+        let topic = Topic::from(&response);
         assert_eq!(topic.topic_partitions().map(|p| p.to_string()).collect::<Vec<_>>(), ["t-0", "t-2"]);
         assert_eq!(topic.partition(2).map(|partition| partition.leader), Some(12));
         assert_eq!(topic.partition(1), None);

@@ -18,8 +18,8 @@ pub fn hmac_sha256(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
 }
 
 /// Compares in a time that depends only on the lengths.
-pub fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
-    constant_time::verify_slices_are_equal(one, other).is_ok()
+pub fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
+    constant_time::verify_slices_are_equal(a, b).is_ok()
 }
 
 fn hash<const BYTES: usize>(algorithm: &'static digest::Algorithm, parts: &[&[u8]]) -> [u8; BYTES] {

@@ -59,7 +59,7 @@ pub fn parse_modules(text: &str) -> Result<Vec<LoginModule>, JaasError> {
 pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasError> {
     let (mut parser, mut sections) = (Parser { text, rest: text }, BTreeMap::new());
     while parser.peek().is_some() {
-        let name = parser.word(NAME_ENDS)?;
+        let name = parser.word(NAME_DELIMITERS)?;
         if sections.contains_key(&name) {
             return Err(parser.error("each section only once"));
         }
@@ -91,8 +91,8 @@ pub fn quote(text: &str) -> String {
 }
 
 const QUOTES: [char; 2] = ['"', '\''];
-const NAME_ENDS: &str = "=;{}/\"'";
-const VALUE_ENDS: &str = ";";
+const NAME_DELIMITERS: &str = "=;{}/\"'";
+const VALUE_DELIMITERS: &str = ";";
 
 struct Parser<'t> {
     text: &'t str,
@@ -113,9 +113,9 @@ impl Parser<'_> {
     fn module(&mut self) -> Result<LoginModule, JaasError> {
         let (mut module, mut bare_words) = (LoginModule::default(), 0);
         while !matches!(self.peek(), None | Some(';' | '}')) {
-            let name = self.word(NAME_ENDS)?;
+            let name = self.word(NAME_DELIMITERS)?;
             if self.skip('=') {
-                module.options.insert(name, self.word(VALUE_ENDS)?);
+                module.options.insert(name, self.word(VALUE_DELIMITERS)?);
                 continue;
             }
             bare_words += 1;
@@ -152,11 +152,11 @@ impl Parser<'_> {
         self.rest.strip_prefix(expected).map(|rest| self.rest = rest).is_some()
     }
 
-    fn word(&mut self, ends: &str) -> Result<String, JaasError> {
+    fn word(&mut self, delimiters: &str) -> Result<String, JaasError> {
         if let Some(quote) = self.peek().filter(|first| QUOTES.contains(first)) {
             return self.quoted(quote).ok_or_else(|| self.error("a closing quote"));
         }
-        let end = self.rest.find(|next: char| next.is_whitespace() || ends.contains(next));
+        let end = self.rest.find(|next: char| next.is_whitespace() || delimiters.contains(next));
         let (word, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
         self.rest = rest;
         if word.is_empty() { Err(self.error("a name or a value")) } else { Ok(word.to_owned()) }

@@ -87,7 +87,7 @@ fn decode_metric(
         match field {
             (1, Value::Bytes(bytes)) => name = text(bytes)?,
             (5, Value::Bytes(gauge)) => (data, is_counter) = (gauge, false),
-            (7, Value::Bytes(sum)) => (data, is_counter) = (sum, only_grows(sum)?),
+            (7, Value::Bytes(sum)) => (data, is_counter) = (sum, is_cumulative_monotonic(sum)?),
             _ => {}
         }
     }
@@ -109,7 +109,7 @@ fn decode_metric(
     })
 }
 
-fn only_grows(sum: &[u8]) -> Result<bool, OtlpError> {
+fn is_cumulative_monotonic(sum: &[u8]) -> Result<bool, OtlpError> {
     let (mut is_cumulative, mut is_monotonic) = (false, false);
     let mut fields = Fields(sum);
     while let Some(field) = fields.read()? {

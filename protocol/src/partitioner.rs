@@ -15,11 +15,11 @@ pub fn partition_for_key(key: &[u8], partitions: u32) -> u32 {
 ///
 /// # Panics
 /// If `partitions` is 0.
-pub fn partition_without_key(turn: usize, partitions: u32, has_leader: impl Fn(u32) -> bool) -> u32 {
+pub fn partition_without_key(counter: usize, partitions: u32, has_leader: impl Fn(u32) -> bool) -> u32 {
     let available: Vec<u32> = (0..partitions).filter(|partition| has_leader(*partition)).collect();
     match available.len() {
-        0 => (turn % partitions as usize) as u32,
-        count => available[turn % count],
+        0 => (counter % partitions as usize) as u32,
+        count => available[counter % count],
     }
 }
 
@@ -65,14 +65,15 @@ mod tests {
 
     #[test]
     fn records_without_a_key_avoid_offline_partitions() {
-        let chosen =
-            |has_leader: fn(u32) -> bool| [0, 1, 2].map(|turn| partition_without_key(turn, 3, has_leader));
+        let chosen = |has_leader: fn(u32) -> bool| {
+            [0, 1, 2].map(|counter| partition_without_key(counter, 3, has_leader))
+        };
         assert_eq!(chosen(|partition| partition != 1), [0, 2, 0]);
         assert_eq!(chosen(|_| false), [0, 1, 2]);
     }
 
     #[test]
-    fn murmur2_gives_what_kafka_documents() {
+    fn murmur2_matches_kafka_test_vectors() {
         for (text, hash) in [
             ("21", -973_932_308i32),
             ("foobar", -790_332_482),
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_have_the_partitions_that_java_gives_them() {
+    fn group_partitions_match_java() {
         // From a JVM: "…".hashCode().
         for (text, hash) in
             [("", 0), ("a", 97), ("my-group", -1_906_497_762), ("grüße", 98_768_023), ("😀", 1_772_899)]

@@ -115,7 +115,7 @@ fn unescape(text: &str) -> Option<String> {
     let mut units = Vec::new();
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
-        let meant = match character {
+        let unescaped = match character {
             '\\' => match characters.next() {
                 Some('t') => '\t',
                 Some('n') => '\n',
@@ -133,7 +133,7 @@ fn unescape(text: &str) -> Option<String> {
             other => other,
         };
         flush(&mut units, &mut result);
-        result.push(meant);
+        result.push(unescaped);
     }
     flush(&mut units, &mut result);
     Some(result)
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_line_ends_what_a_backslash_continues() {
+    fn an_empty_line_ends_a_continuation() {
         for end in ["\n", "\r\n", "\r"] {
             let text = format!("a=1,\\{end}  2,\\{end}{end}b=3\\");
             assert_eq!(read(&text), pairs(&[("a", "1,2,"), ("b", "3")]), "{end:?}");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_means_the_same_however_it_was_saved() {
+    fn all_encodings_and_line_endings_parse_identically() {
         let text = "name=Jürgen\r\nport=9092\r\n";
         let expected = pairs(&[("name", "Jürgen"), ("port", "9092")]);
         let units = || text.encode_utf16();
@@ -212,12 +212,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_comes_is_read_or_refused(bytes: Vec<u8>, text in "[\\\\u0-9a=: \r\n#]{0,60}") {
+        fn arbitrary_input_does_not_panic(bytes: Vec<u8>, text in "[\\\\u0-9a=: \r\n#]{0,60}") {
             let _ = (parse(&bytes), parse(text.as_bytes()));
         }
 
         #[test]
-        fn what_was_written_is_read(settings in proptest::collection::vec(("[a-zäß€. =:#!\\\\]{1,8}", "[ -~äß€\t\n\r]{0,12}"), 0..5)) {
+        fn escaped_properties_round_trip(settings in proptest::collection::vec(("[a-zäß€. =:#!\\\\]{1,8}", "[ -~äß€\t\n\r]{0,12}"), 0..5)) {
             // As Java's Properties.store writes them.
             let written = |text: &str, is_key: bool| {
                 let escape = |(index, character)| match character {

@@ -46,7 +46,7 @@ impl Provider {
 
 impl Providers {
     /// Reads `config.providers` and `config.providers.NAME.*` through `setting`.
-    pub fn declared<'s>(setting: impl Fn(&str) -> Option<&'s str>) -> Providers {
+    pub fn from_settings<'s>(setting: impl Fn(&str) -> Option<&'s str>) -> Providers {
         let names = setting("config.providers").unwrap_or_default().split(',').map(str::trim);
         let provider = |name| {
             let [class, allowlist_pattern, allowed_paths] =
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     fn providers() -> Providers {
-        Providers::declared(|name| match name {
+        Providers::from_settings(|name| match name {
             "config.providers" => Some("env, vault"),
             "config.providers.env.class" => {
                 Some("org.apache.kafka.common.config.provider.EnvVarConfigProvider")
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_resolved_is_an_error() {
+    fn an_unresolvable_reference_is_an_error() {
         let error = |value| providers().expand(value, &|_| None).unwrap_err();
         assert_eq!(error("${env:A}"), "cannot resolve ${env:A}: the environment variable is not set");
         assert!(error("${vault:a:b}").contains("com.example.Vault"));

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_written_as_kafka_does_and_read_again() {
+    fn ids_round_trip_through_the_kafka_format() {
         // org.apache.kafka.common.Uuid: METADATA_TOPIC_ID is 0, 1.
         assert_eq!(uuid_text(Uuid::from_u128(1)), "AAAAAAAAAAAAAAAAAAAAAQ");
         assert_eq!(uuid_text(Uuid::from_u128(u128::MAX)), "_____________________w");
@@ -35,10 +35,10 @@ mod tests {
         }
         assert_eq!(parse_uuid_text("AAAAAAAAAAAAAAAAAAAAAf"), Some(Uuid::from_u128(1)), "unused bits");
         assert_eq!(parse_uuid_text("AAAAAAAAAAAAAAAAAAAAAQ=="), None, "padding");
-        for wrong in
+        for invalid in
             ["", "short", "AAAAAAAAAAAAAAAAAAAAAQA", "AAAAAAAAAAAAAAAAAAAA+Q", "äAAAAAAAAAAAAAAAAAAAAQ"]
         {
-            assert_eq!(parse_uuid_text(wrong), None, "{wrong}");
+            assert_eq!(parse_uuid_text(invalid), None, "{invalid}");
         }
     }
 }

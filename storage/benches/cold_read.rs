@@ -28,31 +28,31 @@ use std::{
 
 /// The alignment of buffers and file positions for direct I/O.
 const ALIGN: usize = 4096;
-const RUN: Duration = Duration::from_secs(3);
-const RUN_WITHOUT_FILE: Duration = Duration::from_millis(50);
+const RUN_TIME: Duration = Duration::from_secs(3);
+const SMOKE_TEST_TIME: Duration = Duration::from_millis(50);
 
 fn main() -> io::Result<()> {
     let mut arguments = std::env::args().skip(1);
-    let mut given = None;
+    let mut file_arg = None;
     while let Some(argument) = arguments.next() {
         if argument == "--file" {
-            given = arguments.next().map(PathBuf::from);
+            file_arg = arguments.next().map(PathBuf::from);
         }
     }
     let scratch = tempfile::tempdir()?;
-    let (path, run) = match given {
-        Some(path) => (path, RUN),
+    let (path, duration) = match file_arg {
+        Some(path) => (path, RUN_TIME),
         None => {
             let path = scratch.path().join("segment");
             std::fs::write(&path, vec![7; 64 << 20])?;
-            (path, RUN_WITHOUT_FILE)
+            (path, SMOKE_TEST_TIME)
         }
     };
     let file_bytes = std::fs::metadata(&path)?.len();
     println!("{} of {} MiB", path.display(), file_bytes >> 20);
-    for piece_bytes in [256 << 10, 512 << 10, 1 << 20] {
-        for ahead in [2, 4, 8] {
-            let source = Source { path: path.clone(), file_bytes, piece_bytes, ahead, run };
+    for chunk_bytes in [256 << 10, 512 << 10, 1 << 20] {
+        for read_ahead in [2, 4, 8] {
+            let source = Source { path: path.clone(), file_bytes, chunk_bytes, read_ahead, duration };
             report("direct reads", &source, measure(&source, send_direct)?);
             report("sendfile", &source, measure(&source, send_from_page_cache)?);
         }
@@ -63,26 +63,26 @@ fn main() -> io::Result<()> {
 struct Source {
     path: PathBuf,
     file_bytes: u64,
-    piece_bytes: usize,
+    chunk_bytes: usize,
     /// The number of chunks that are loading or waiting for the sender.
-    ahead: usize,
-    run: Duration,
+    read_ahead: usize,
+    duration: Duration,
 }
 
-struct Measured {
+struct Measurement {
     bytes: u64,
     wall: Duration,
-    processor: Duration,
+    cpu: Duration,
 }
 
-fn report(name: &str, source: &Source, measured: Measured) {
-    let gb = measured.bytes as f64 / 1e9;
+fn report(name: &str, source: &Source, measurement: Measurement) {
+    let gb = measurement.bytes as f64 / 1e9;
     println!(
         "{name:<13} {:>5} KiB x {}   {:.2} GB/s   {:.0} ms of processor time per GB",
-        source.piece_bytes >> 10,
-        source.ahead,
-        gb / measured.wall.as_secs_f64(),
-        measured.processor.as_secs_f64() * 1e3 / gb
+        source.chunk_bytes >> 10,
+        source.read_ahead,
+        gb / measurement.wall.as_secs_f64(),
+        measurement.cpu.as_secs_f64() * 1e3 / gb
     );
 }
 
@@ -90,7 +90,7 @@ fn report(name: &str, source: &Source, measured: Measured) {
 fn measure(
     source: &Source,
     send: fn(&Source, &mut TcpStream, &AtomicU64) -> io::Result<u64>,
-) -> io::Result<Measured> {
+) -> io::Result<Measurement> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut sender = TcpStream::connect(listener.local_addr()?)?;
     let (mut receiver, _) = listener.accept()?;
@@ -100,78 +100,78 @@ fn measure(
         while receiver.read(&mut buffer).is_ok_and(|read| read > 0) {}
     });
     let helpers_ns = AtomicU64::new(0);
-    let measured = thread::scope(|scope| {
+    let measurement = thread::scope(|scope| {
         let sending = scope.spawn(|| {
             pin_to_core(0);
-            let begun = Instant::now();
+            let started = Instant::now();
             let bytes = send(source, &mut sender, &helpers_ns)?;
-            let own = thread_processor_time();
-            let processor = own + Duration::from_nanos(helpers_ns.load(Ordering::Relaxed));
-            io::Result::Ok(Measured { bytes, wall: begun.elapsed(), processor })
+            let sender_cpu = thread_cpu_time();
+            let cpu = sender_cpu + Duration::from_nanos(helpers_ns.load(Ordering::Relaxed));
+            io::Result::Ok(Measurement { bytes, wall: started.elapsed(), cpu })
         });
         sending.join().expect("the sender does not panic")
     });
     drop(sender);
     receiving.join().expect("the receiver does not panic");
-    measured
+    measurement
 }
 
 /// Loads chunks on helper threads, and passes them to `send` in order. Returns the bytes sent.
-fn in_order<T: Send>(
+fn load_and_send<T: Send>(
     source: &Source,
     helpers_ns: &AtomicU64,
-    bring_in: impl Fn(u64) -> io::Result<T> + Sync,
+    load: impl Fn(u64) -> io::Result<T> + Sync,
     mut send: impl FnMut(u64, T) -> io::Result<()>,
 ) -> io::Result<u64> {
-    let pieces = source.file_bytes / source.piece_bytes as u64;
-    let (brought, arrivals) = mpsc::channel();
-    let (ask, asked) = mpsc::channel::<u64>();
-    let asked = Arc::new(std::sync::Mutex::new(asked));
+    let chunks = source.file_bytes / source.chunk_bytes as u64;
+    let (result_tx, result_rx) = mpsc::channel();
+    let (request_tx, request_rx) = mpsc::channel::<u64>();
+    let request_rx = Arc::new(std::sync::Mutex::new(request_rx));
     thread::scope(|scope| {
-        for _ in 0..source.ahead {
-            let (asked, brought, bring_in) = (asked.clone(), brought.clone(), &bring_in);
+        for _ in 0..source.read_ahead {
+            let (request_rx, result_tx, load) = (request_rx.clone(), result_tx.clone(), &load);
             scope.spawn(move || {
                 loop {
-                    let Ok(n) = asked.lock().expect("not poisoned").recv() else { break };
-                    let _ = brought.send((n, bring_in(n % pieces * source.piece_bytes as u64)));
+                    let Ok(n) = request_rx.lock().expect("not poisoned").recv() else { break };
+                    let _ = result_tx.send((n, load(n % chunks * source.chunk_bytes as u64)));
                 }
-                helpers_ns.fetch_add(thread_processor_time().as_nanos() as u64, Ordering::Relaxed);
+                helpers_ns.fetch_add(thread_cpu_time().as_nanos() as u64, Ordering::Relaxed);
             });
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut waiting: VecDeque<Option<T>> = VecDeque::new();
-        let (mut next, mut asked_for) = (0, 0);
-        while begun.elapsed() < source.run {
-            while asked_for < next + source.ahead as u64 {
-                ask.send(asked_for).expect("the helpers are running");
+        let (mut next, mut requested) = (0, 0);
+        while started.elapsed() < source.duration {
+            while requested < next + source.read_ahead as u64 {
+                request_tx.send(requested).expect("the helpers are running");
                 waiting.push_back(None);
-                asked_for += 1;
+                requested += 1;
             }
             while !matches!(waiting.front(), Some(Some(_))) {
-                let (n, piece) = arrivals.recv().expect("the helpers are running");
-                waiting[(n - next) as usize] = Some(piece?);
+                let (n, chunk) = result_rx.recv().expect("the helpers are running");
+                waiting[(n - next) as usize] = Some(chunk?);
             }
-            let piece = waiting.pop_front().flatten().expect("the first chunk is loaded");
-            send(next % pieces * source.piece_bytes as u64, piece)?;
+            let chunk = waiting.pop_front().flatten().expect("the first chunk is loaded");
+            send(next % chunks * source.chunk_bytes as u64, chunk)?;
             next += 1;
         }
-        drop(ask);
-        Ok(next * source.piece_bytes as u64)
+        drop(request_tx);
+        Ok(next * source.chunk_bytes as u64)
     })
 }
 
 fn send_direct(source: &Source, socket: &mut TcpStream, helpers_ns: &AtomicU64) -> io::Result<u64> {
     let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(&source.path)?;
     let free = std::sync::Mutex::new(Vec::new());
-    let bring_in = |position: u64| {
+    let load = |position: u64| {
         let reused = free.lock().expect("not poisoned").pop();
-        let mut memory: Vec<u8> = reused.unwrap_or_else(|| vec![0; source.piece_bytes + ALIGN]);
+        let mut memory: Vec<u8> = reused.unwrap_or_else(|| vec![0; source.chunk_bytes + ALIGN]);
         let start = memory.as_ptr().align_offset(ALIGN);
-        file.read_exact_at(&mut memory[start..start + source.piece_bytes], position)?;
+        file.read_exact_at(&mut memory[start..start + source.chunk_bytes], position)?;
         Ok((start, memory))
     };
-    in_order(source, helpers_ns, bring_in, |_, (start, memory)| {
-        socket.write_all(&memory[start..start + source.piece_bytes])?;
+    load_and_send(source, helpers_ns, load, |_, (start, memory)| {
+        socket.write_all(&memory[start..start + source.chunk_bytes])?;
         free.lock().expect("not poisoned").push(memory);
         Ok(())
     })
@@ -180,28 +180,29 @@ fn send_direct(source: &Source, socket: &mut TcpStream, helpers_ns: &AtomicU64) 
 fn send_from_page_cache(source: &Source, socket: &mut TcpStream, helpers_ns: &AtomicU64) -> io::Result<u64> {
     let file = File::open(&source.path)?;
     advise(&file, 0, 0, libc::POSIX_FADV_DONTNEED)?;
-    let bring_in = |position: u64| {
-        advise(&file, position, source.piece_bytes, libc::POSIX_FADV_WILLNEED)?;
+    let load = |position: u64| {
+        advise(&file, position, source.chunk_bytes, libc::POSIX_FADV_WILLNEED)?;
         // Reading a byte blocks until its page is loaded. Pages may load out of order, so read one every 64
         // KiB.
-        for at in (0..source.piece_bytes).step_by(64 << 10).map(|at| at + (64 << 10) - 1) {
-            file.read_exact_at(&mut [0], position + at as u64)?;
+        for offset in (0..source.chunk_bytes).step_by(64 << 10).map(|offset| offset + (64 << 10) - 1) {
+            file.read_exact_at(&mut [0], position + offset as u64)?;
         }
         Ok(())
     };
-    in_order(source, helpers_ns, bring_in, |position, ()| {
-        let mut at = position as libc::off_t;
-        let end = at + source.piece_bytes as libc::off_t;
-        while at < end {
-            // SAFETY: both descriptors are open for the call, and `at` outlives it.
-            let sent =
-                unsafe { libc::sendfile(socket.as_raw_fd(), file.as_raw_fd(), &mut at, (end - at) as usize) };
+    load_and_send(source, helpers_ns, load, |position, ()| {
+        let mut offset = position as libc::off_t;
+        let end = offset + source.chunk_bytes as libc::off_t;
+        while offset < end {
+            // SAFETY: both descriptors are open for the call, and `offset` outlives it.
+            let sent = unsafe {
+                libc::sendfile(socket.as_raw_fd(), file.as_raw_fd(), &mut offset, (end - offset) as usize)
+            };
             if sent <= 0 {
                 return Err(io::Error::last_os_error());
             }
         }
         // The data is read only once, and should not fill the page cache.
-        advise(&file, position, source.piece_bytes, libc::POSIX_FADV_DONTNEED)
+        advise(&file, position, source.chunk_bytes, libc::POSIX_FADV_DONTNEED)
     })
 }
 
@@ -213,7 +214,7 @@ fn advise(file: &File, position: u64, len: usize, advice: i32) -> io::Result<()>
     }
 }
 
-fn thread_processor_time() -> Duration {
+fn thread_cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` outlives the call, which writes to it.
     unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };

@@ -28,8 +28,8 @@ const HEARTBEAT: Duration = Duration::from_millis(50);
 
 /// The number of iterations: `rounds` in a benchmark, and 10 in a smoke test.
 fn rounds(rounds: usize) -> usize {
-    let is_given = |wanted| std::env::args().any(|argument| argument == wanted);
-    if is_given("--bench") && !is_given("--test") { rounds } else { 10 }
+    let has_flag = |flag| std::env::args().any(|argument| argument == flag);
+    if has_flag("--bench") && !has_flag("--test") { rounds } else { 10 }
 }
 
 fn main() {
@@ -41,12 +41,12 @@ fn main() {
         .make()
         .expect("an executor")
         .run(async move {
-            let beat = async {
+            let heartbeat = async {
                 loop {
                     glommio::timer::sleep(HEARTBEAT).await;
                 }
             };
-            glommio::spawn_local(beat).detach();
+            glommio::spawn_local(heartbeat).detach();
             let disk = DirectDisk::new(&path, 64 << 20).await.expect("a disk");
             for bytes in [4 << 10, 64 << 10, 1 << 20] {
                 raw(&disk, &path, bytes).await;
@@ -90,16 +90,16 @@ async fn raw(disk: &DirectDisk, dir: &Path, bytes: usize) {
     disk.remove(&path).await.expect("removed");
 }
 
-fn report(what: &str, bytes: usize, mut times: Vec<Duration>) {
+fn report(label: &str, bytes: usize, mut times: Vec<Duration>) {
     let total: Duration = times.iter().sum();
     times.sort();
-    let at = |per_mille: usize| times[(times.len() - 1) * per_mille / 1000].as_secs_f64() * 1e3;
+    let percentile_ms = |per_mille: usize| times[(times.len() - 1) * per_mille / 1000].as_secs_f64() * 1e3;
     let rate = (bytes * times.len()) as f64 / total.as_secs_f64() / 1e9;
     println!(
-        "{what:48} p50 {:.3} ms  p99 {:.3} ms  p99.9 {:.3} ms  {rate:.3} GB/s",
-        at(500),
-        at(990),
-        at(999)
+        "{label:48} p50 {:.3} ms  p99 {:.3} ms  p99.9 {:.3} ms  {rate:.3} GB/s",
+        percentile_ms(500),
+        percentile_ms(990),
+        percentile_ms(999)
     );
 }
 
@@ -132,8 +132,9 @@ async fn journal(disk: &DirectDisk, dir: &Path, bytes: usize, in_flight: usize) 
                 };
                 for _ in 0..rounds {
                     let start = Instant::now();
-                    let appended =
-                        journal.add_entry(&header, Durability::Sync, &[&payload], |_| {}).expect("the journal has capacity");
+                    let appended = journal
+                        .add_entry(&header, Durability::Sync, &[&payload], |_| {})
+                        .expect("the journal has capacity");
                     journal.durable(appended.commit).await.expect("durable");
                     times.push(start.elapsed());
                     journal.release(journal.durable_end());
@@ -170,13 +171,13 @@ fn cpu_time() -> Duration {
 /// Compares computing a payload's checksum with deriving it from the record batch's CRC.
 fn checksums() {
     let payload = vec![0x33u8; 1 << 20];
-    let time = |what: &str, mut work: Box<dyn FnMut() -> u32 + '_>| {
+    let time = |label: &str, mut work: Box<dyn FnMut() -> u32 + '_>| {
         let start = Instant::now();
         let times = rounds(1000);
         for _ in 0..times {
             black_box(work());
         }
-        println!("{what:48} {:.2} us", start.elapsed().as_secs_f64() * 1e6 / times as f64);
+        println!("{label:48} {:.2} us", start.elapsed().as_secs_f64() * 1e6 / times as f64);
     };
     time("CRC-32C of 1 MiB", Box::new(|| crc32c::crc32c(black_box(&payload))));
     time(

@@ -42,11 +42,11 @@ fn store() -> (LocalPool, ShardStore<SimDisk>, PartitionLog<SimDisk>) {
         config: log_config,
         high_watermark: HighWatermarkMode::FollowsDurableEnd,
     };
-    let wanted = vec![spec.clone()];
+    let specs = vec![spec.clone()];
     let (store, _) = pool
         .run_until(async move {
             disk.create_dir_all(Path::new("/data")).await?;
-            ShardStore::open(disk, config, wanted, MonotonicMs(NOW)).await
+            ShardStore::open(disk, config, specs, MonotonicMs(NOW)).await
         })
         .expect("a new store opens");
     for task in store.run() {
@@ -79,8 +79,8 @@ fn append(bencher: Bencher, (records, value_bytes): (usize, usize)) {
     let validated = validate(&batch, &ValidationLimits::default(), NOW).expect("a valid batch");
     let mut appended = 0;
     bencher.counter(BytesCount::new(batch.len())).bench_local(|| {
-        if !store.has_room() {
-            pool.run_until(store.wait_for_room());
+        if !store.has_capacity() {
+            pool.run_until(store.wait_for_capacity());
         }
         black_box(log.append(&batch, &validated, CONTEXT)).expect("the store has capacity");
         appended += 1;
@@ -115,7 +115,7 @@ fn assemble_fetch(bencher: Bencher, (batches, records): (usize, usize)) {
 
 /// Looks up offsets in the index of a 1 GiB segment.
 #[divan::bench]
-fn look_up(bencher: Bencher) {
+fn index_lookup(bencher: Bencher) {
     let mut index = SegmentIndex::default();
     let batches = (1u64 << 30) / 4096;
     for i in 0..batches {
@@ -125,12 +125,12 @@ fn look_up(bencher: Bencher) {
             size: 4096,
             max_timestamp: NOW + i as i64,
         };
-        index.note(Offset(0), batch, 4096);
+        index.add_batch(Offset(0), batch, 4096);
     }
-    let mut at = 0u64;
+    let mut offset = 0u64;
     bencher.bench_local(|| {
-        at = (at + 7_919_993) % (batches * 40);
-        index.position_floor(Offset(0), Offset(at as i64))
+        offset = (offset + 7_919_993) % (batches * 40);
+        index.position_floor(Offset(0), Offset(offset as i64))
     });
 }
 

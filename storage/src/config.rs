@@ -98,7 +98,7 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
-    pub(crate) fn concerns_tiering(&self) -> bool {
+    pub(crate) fn was_ever_tiered(&self) -> bool {
         self.tiering.is_some() || self.tiering_epoch > 0
     }
 }

@@ -10,6 +10,8 @@ use std::{
     time::SystemTime,
 };
 
+const LOGGER: &str = "storage::data_dir";
+
 /// A version of everything that nodes store and exchange. A directory has the lowest one that describes its
 /// contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,10 +55,7 @@ pub enum DataDirError {
     Locked(PathBuf),
     /// The directory was written by a newer release.
     #[error("{} has format version {found}, but this broker supports up to {}: use a newer broker version", path.display(), FormatVersion::NEWEST)]
-    NewerFormat {
-        path: PathBuf,
-        found: u32,
-    },
+    NewerFormat { path: PathBuf, found: u32 },
     /// The format file cannot be parsed.
     #[error("{} is not a data directory of this broker: its \"{FORMAT_FILE}\" file is invalid", .0.display())]
     UnknownFormat(PathBuf),
@@ -65,12 +64,9 @@ pub enum DataDirError {
     Foreign(PathBuf),
     /// The directory belongs to an Apache Kafka broker.
     #[error("{} contains Apache Kafka data, which this broker cannot open and has not modified: use a new directory", .0.display())]
-    OfKafka(PathBuf),
+    KafkaData(PathBuf),
     #[error("cannot open the data directory {}: {source}{}", path.display(), permission_hint(source))]
-    Io {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }
 
 /// A locked data directory. The lock is released on drop.
@@ -86,30 +82,30 @@ pub struct DataDir {
 /// # Errors
 /// See [`DataDirError`].
 pub fn open(path: &Path) -> Result<DataDir, DataDirError> {
-    let failed = |source| DataDirError::Io { path: path.to_owned(), source };
-    fs::create_dir_all(path).map_err(failed)?;
+    let io_error = |source| DataDirError::Io { path: path.to_owned(), source };
+    fs::create_dir_all(path).map_err(io_error)?;
     let lock = File::options()
         .create(true)
         .truncate(false)
         .write(true)
         .open(path.join(LOCK_FILE))
-        .map_err(failed)?;
+        .map_err(io_error)?;
     match lock.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(DataDirError::Locked(path.to_owned())),
-        Err(TryLockError::Error(source)) => return Err(failed(source)),
+        Err(TryLockError::Error(source)) => return Err(io_error(source)),
     }
     if !has_format(path)? {
-        write_format(path, FormatVersion::V1).map_err(failed)?;
+        write_format(path, FormatVersion::V1).map_err(io_error)?;
     }
-    if let Some((name, text)) = crate::store::layout::replacement(path).map_err(failed)? {
-        tracing::warn!("the file \"{name}\" is missing or invalid; rebuilding it");
-        write_file(path, name, &text).map_err(failed)?;
+    if let Some((name, text)) = crate::store::layout::replacement(path).map_err(io_error)? {
+        tracing::warn!(target: LOGGER, "the file \"{name}\" is missing or invalid; rebuilding it");
+        write_file(path, name, &text).map_err(io_error)?;
     }
     for entry in PRIVATE_ENTRIES.map(|name| path.join(name)) {
         // Only the owner can change a mode, and a broker may have access through its group.
         if let Err(error) = restrict_to_owner(&entry) {
-            tracing::warn!(path = %entry.display(), %error, "cannot remove other users' access; run chmod go= on it");
+            tracing::warn!(target: LOGGER, path = %entry.display(), %error, "cannot remove other users' access; run chmod go= on it");
         }
     }
     Ok(DataDir { path: path.to_owned(), _lock: lock })
@@ -123,8 +119,9 @@ impl DataDir {
     /// The latest modification time of the journals and checkpoints, if there are any. Must be called before
     /// any shard runs.
     pub fn last_written(&self) -> Option<SystemTime> {
-        let entries =
-            |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        let entries = |directory: &Path| {
+            fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+        };
         let generations = entries(&self.path.join("shards"));
         let shards = generations.flat_map(|generation| entries(&generation).collect::<Vec<_>>());
         let files = shards
@@ -153,7 +150,7 @@ fn restrict_to_owner(path: &Path) -> io::Result<()> {
 pub fn raise_format(path: &Path, version: FormatVersion) -> io::Result<()> {
     if parse_format(&fs::read_to_string(path.join(FORMAT_FILE))?) < Some(version) {
         write_format(path, version)?;
-        tracing::info!(%version, "raised the format version of the data directory");
+        tracing::info!(target: LOGGER, %version, "raised the format version of the data directory");
     }
     Ok(())
 }
@@ -173,37 +170,37 @@ fn parse_format(text: &str) -> Option<FormatVersion> {
 
 /// Runs the checks of [`open`], except for the lock, without writing anything.
 pub fn check(path: &Path) -> Result<(), DataDirError> {
-    let failed = |source| DataDirError::Io { path: path.to_owned(), source };
-    let absolute = std::path::absolute(path).map_err(failed)?;
+    let io_error = |source| DataDirError::Io { path: path.to_owned(), source };
+    let absolute = std::path::absolute(path).map_err(io_error)?;
     let nearest = absolute.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(&absolute);
-    crate::disk::check_writable(&nearest.join(".")).map_err(failed)?;
+    crate::disk::check_writable(&nearest.join(".")).map_err(io_error)?;
     if path.exists() {
         has_format(path)?;
-        crate::store::layout::replacement(path).map_err(failed)?;
+        crate::store::layout::replacement(path).map_err(io_error)?;
     }
     Ok(())
 }
 
 /// False if the format file has to be written.
 fn has_format(path: &Path) -> Result<bool, DataDirError> {
-    let failed = |source| DataDirError::Io { path: path.to_owned(), source };
+    let io_error = |source| DataDirError::Io { path: path.to_owned(), source };
     let read = fs::read(path.join(FORMAT_FILE)).map(|bytes| parse_format(&String::from_utf8_lossy(&bytes)));
     let is_missing = read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
     match read {
         Ok(Some(found)) if found <= FormatVersion::NEWEST => Ok(true),
         Ok(Some(FormatVersion(found))) => Err(DataDirError::NewerFormat { path: path.to_owned(), found }),
-        Err(error) if !is_missing => Err(failed(error)),
+        Err(error) if !is_missing => Err(io_error(error)),
         // The metadata log has the version, which is raised again before any partition is opened.
         _ if path.join("metadata.log").exists()
             || ["shards", "topics"].iter().all(|name| path.join(name).is_dir()) =>
         {
-            tracing::warn!("the file \"{FORMAT_FILE}\" is missing or invalid; rebuilding it");
+            tracing::warn!(target: LOGGER, "the file \"{FORMAT_FILE}\" is missing or invalid; rebuilding it");
             Ok(false)
         }
         Ok(None) => Err(DataDirError::UnknownFormat(path.to_owned())),
         Err(_) => {
-            for entry in fs::read_dir(path).map_err(failed)? {
-                let name = entry.map_err(failed)?.file_name();
+            for entry in fs::read_dir(path).map_err(io_error)? {
+                let name = entry.map_err(io_error)?.file_name();
                 // `lost+found` exists at the root of a file system, and a crash in `write_format` leaves
                 // `format.tmp`.
                 let is_harmless = [LOCK_FILE, "lost+found", "format.tmp"].iter().any(|known| name == *known);
@@ -212,8 +209,8 @@ fn has_format(path: &Path) -> Result<bool, DataDirError> {
                     && fs::read_dir(path.join(&name)).is_ok_and(|mut entries| entries.next().is_none());
                 if !is_harmless && !is_unused && !is_configuration(&name) {
                     // This broker writes its own `meta.properties` only after the format file.
-                    let is_kafkas = path.join("meta.properties").exists();
-                    let foreign = if is_kafkas { DataDirError::OfKafka } else { DataDirError::Foreign };
+                    let is_kafka_dir = path.join("meta.properties").exists();
+                    let foreign = if is_kafka_dir { DataDirError::KafkaData } else { DataDirError::Foreign };
                     return Err(foreign(path.to_owned()));
                 }
             }
@@ -250,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_broker_is_told_that_the_directory_is_in_use() {
+    fn a_locked_directory_cannot_be_opened_again() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data");
         let first = open(&path).unwrap();
@@ -260,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn when_a_broker_last_wrote_is_when_its_newest_journal_or_checkpoint_was_changed() {
+    fn last_written_is_the_newest_journal_or_checkpoint_mtime() {
         let dir = tempfile::tempdir().unwrap();
         let data = open(dir.path()).unwrap();
         assert_eq!(data.last_written(), None);
@@ -336,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_and_foreign_files_are_refused() {
+    fn a_newer_format_and_foreign_files_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         drop(open(dir.path()).unwrap());
         fs::write(dir.path().join(FORMAT_FILE), "version: 4\n").unwrap();
@@ -350,6 +347,6 @@ mod tests {
         fs::write(dir.path().join("thesis.tex"), "").unwrap();
         assert!(matches!(open(dir.path()), Err(DataDirError::Foreign(_))));
         fs::write(dir.path().join("meta.properties"), "version=1\nnode.id=1\n").unwrap();
-        assert!(matches!(open(dir.path()), Err(DataDirError::OfKafka(_))));
+        assert!(matches!(open(dir.path()), Err(DataDirError::KafkaData(_))));
     }
 }

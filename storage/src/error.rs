@@ -106,12 +106,12 @@ pub enum StorageError {
     #[error(transparent)]
     Journal(#[from] JournalError),
     /// Acknowledged data in a file fails verification.
-    #[error("{} is corrupt at byte {position}: {what}", path.display())]
+    #[error("{} is corrupt at byte {position}: {reason}", path.display())]
     Corrupt {
         path: PathBuf,
         position: u64,
         /// The check that failed.
-        what: String,
+        reason: String,
         /// The partitions known to be affected.
         partitions: Vec<TopicIdPartition>,
     },
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn want_of_space_passes_and_a_failed_sync_never_does() {
+    fn out_of_space_is_transient_unless_a_sync_failed() {
         let error =
             |op: DiskOperation, kind: io::ErrorKind| DiskError::new(op, Path::new("/data"), kind.into());
         for kind in [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded] {

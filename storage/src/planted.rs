@@ -235,28 +235,28 @@ impl PlantedBug {
         PlantedBug::SchemaAppendUnchecked,
     ];
 
-    pub fn is_of_replication(self) -> bool {
+    pub fn affects_replication(self) -> bool {
         self < PlantedBug::TaskGrantedBeforeRevoked
     }
 
-    pub fn is_of_streams(self) -> bool {
+    pub fn affects_streams(self) -> bool {
         matches!(self, PlantedBug::TaskGrantedBeforeRevoked | PlantedBug::TaskTwiceInProcess)
     }
 
-    pub fn is_of_queues(self) -> bool {
+    pub fn affects_share_groups(self) -> bool {
         (PlantedBug::ShareAckBeforeDurable..PlantedBug::MarkerBeforePrepare).contains(&self)
     }
 
-    pub fn is_of_znodes(self) -> bool {
+    pub fn affects_znodes(self) -> bool {
         (PlantedBug::ZnodeAnsweredBeforeCommit..PlantedBug::ChecksumNotVerified).contains(&self)
     }
 
     /// Whether the bug is in repair, the health check or moves between directories.
-    pub fn is_of_repair(self) -> bool {
+    pub fn affects_repair(self) -> bool {
         (PlantedBug::ChecksumNotVerified..PlantedBug::UnstableRecordsUploaded).contains(&self)
     }
 
-    pub fn is_of_tiering(self) -> bool {
+    pub fn affects_tiering(self) -> bool {
         (PlantedBug::UnstableRecordsUploaded..PlantedBug::SchemaAppendUnchecked).contains(&self)
     }
 }

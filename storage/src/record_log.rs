@@ -28,6 +28,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+const LOGGER: &str = "storage::record_log";
+
 const FILE_MAGIC: [u8; 8] = *b"RECDLOG\0";
 const GROUP_MAGIC: [u8; 4] = *b"RGRP";
 const FORMAT_VERSION: u32 = 1;
@@ -53,14 +55,14 @@ pub struct RecordLog<D: Disk> {
     next_sequence: u64,
     /// Set while an operation is in progress. If it stays set, the operation did not complete and the state
     /// on disk is unknown.
-    is_unsettled: bool,
+    is_poisoned: bool,
 }
 
 impl<D: Disk> RecordLog<D> {
     /// Opens the log at `path`, or creates an empty one, and returns all its records in order. The directory
     /// must exist.
     pub async fn open(disk: D, path: &Path) -> Result<(Self, Vec<Bytes>), StorageError> {
-        match disk.remove(&new_path(path)).await {
+        match disk.remove(&temp_path(path)).await {
             Err(error) if !error.is_not_found() => return Err(error.into()),
             _ => {}
         }
@@ -73,36 +75,36 @@ impl<D: Disk> RecordLog<D> {
         let bytes = file.len().await?;
         let content = file.read_at(0, usize::try_from(bytes).map_err(|_| too_large(path))?).await?;
         let (records, layout) = parse(path, &content)?;
-        let is_shared = file.is_shared().await?;
-        let mut log = Self::with(disk, path, file, layout);
+        let is_shared = file.is_hard_linked().await?;
+        let mut log = Self::from_layout(disk, path, file, layout);
         if is_shared {
             // A backup has a hard link to the file, and appends must not modify the backup.
             log.rewrite(&records).await?;
             return Ok((log, records));
         }
-        log.clear_remains(&content).await?;
+        log.clear_torn_tail(&content).await?;
         Ok((log, records))
     }
 
     /// Durably creates a log with `records` at `path`, replacing any existing one.
     pub async fn replace<R: AsRef<[u8]>>(disk: D, path: &Path, records: &[R]) -> Result<Self, StorageError> {
-        let layout = Layout::of_new_file(records, path)?;
-        write_beside(&disk, path, &layout).await?;
-        let (file, layout) = put_in_place(&disk, path, &layout).await?;
-        Ok(Self::with(disk, path, file, layout))
+        let layout = Layout::for_new_file(records, path)?;
+        write_temp_file(&disk, path, &layout).await?;
+        let (file, layout) = install_temp_file(&disk, path, &layout).await?;
+        Ok(Self::from_layout(disk, path, file, layout))
     }
 
-    fn with(disk: D, path: &Path, file: D::File, layout: Layout) -> Self {
+    fn from_layout(disk: D, path: &Path, file: D::File, layout: Layout) -> Self {
         let Layout { allocated, end, tail, next_sequence, .. } = layout;
-        Self { disk, path: path.to_owned(), file, allocated, end, tail, next_sequence, is_unsettled: false }
+        Self { disk, path: path.to_owned(), file, allocated, end, tail, next_sequence, is_poisoned: false }
     }
 
     /// Zeroes the remains of an interrupted append after the end of the log, and syncs the valid data before
     /// them.
-    async fn clear_remains(&self, content: &[u8]) -> Result<(), StorageError> {
+    async fn clear_torn_tail(&self, content: &[u8]) -> Result<(), StorageError> {
         let remains = content.get(self.end as usize..).unwrap_or_default();
         if let Some(last) = without_trailing_zeros(remains).len().checked_sub(1) {
-            tracing::warn!(path = %self.path.display(), position = self.end, bytes = last + 1,
+            tracing::warn!(target: LOGGER, path = %self.path.display(), position = self.end, bytes = last + 1,
                 "discarding an incomplete append at the end of the log");
             let from = self.end - self.tail.len() as u64;
             let mut block = self.disk.alloc(BLOCK);
@@ -120,7 +122,7 @@ impl<D: Disk> RecordLog<D> {
     /// After an error, or if the future is dropped, the log rejects appends until it is reopened. Running out
     /// of space while growing the file is the exception: the append can be retried.
     pub async fn append<R: AsRef<[u8]>>(&mut self, records: &[R]) -> Result<(), StorageError> {
-        self.settled()?;
+        self.check_not_poisoned()?;
         if records.is_empty() {
             return Ok(());
         }
@@ -128,30 +130,30 @@ impl<D: Disk> RecordLog<D> {
         let mut bytes = self.tail.clone();
         encode_group(&mut bytes, self.next_sequence, records, &self.path)?;
         let padded = block_align(bytes.len());
-        self.is_unsettled = true;
+        self.is_poisoned = true;
         let grown = self.grow(start + padded as u64).await;
-        self.settle_if_only_space_lacks(&grown);
+        self.clear_poison_if_out_of_space(&grown);
         grown?;
         self.file.write_at(start, &padded_buffer(&self.disk, &bytes), padded).await?;
 
         self.end = start + bytes.len() as u64;
         self.tail = bytes.split_off(bytes.len() - bytes.len() % BLOCK);
         self.next_sequence += 1;
-        self.is_unsettled = false;
+        self.is_poisoned = false;
         Ok(())
     }
 
     /// Durably and atomically replaces the whole log with `records`: a crash leaves either the old log or the
     /// new one.
     pub async fn rewrite<R: AsRef<[u8]>>(&mut self, records: &[R]) -> Result<(), StorageError> {
-        self.settled()?;
-        let new = Layout::of_new_file(records, &self.path)?;
-        self.is_unsettled = true;
-        let written = write_beside(&self.disk, &self.path, &new).await;
-        self.settle_if_only_space_lacks(&written);
+        self.check_not_poisoned()?;
+        let new = Layout::for_new_file(records, &self.path)?;
+        self.is_poisoned = true;
+        let written = write_temp_file(&self.disk, &self.path, &new).await;
+        self.clear_poison_if_out_of_space(&written);
         written?;
-        let (file, layout) = put_in_place(&self.disk, &self.path, &new).await?;
-        *self = Self::with(self.disk.clone(), &self.path, file, layout);
+        let (file, layout) = install_temp_file(&self.disk, &self.path, &new).await?;
+        *self = Self::from_layout(self.disk.clone(), &self.path, file, layout);
         Ok(())
     }
 
@@ -160,18 +162,18 @@ impl<D: Disk> RecordLog<D> {
         self.end - BLOCK as u64
     }
 
-    fn settled(&self) -> Result<(), StorageError> {
-        if self.is_unsettled {
-            let what = io::Error::other("an earlier append or rewrite did not complete");
-            return Err(crate::DiskError::new("append to", &self.path, what).into());
+    fn check_not_poisoned(&self) -> Result<(), StorageError> {
+        if self.is_poisoned {
+            let cause = io::Error::other("an earlier append or rewrite did not complete");
+            return Err(crate::DiskError::new("append to", &self.path, cause).into());
         }
         Ok(())
     }
 
     /// Allows a retry after a preparatory step ran out of space, which leaves the log intact.
-    fn settle_if_only_space_lacks(&mut self, prepared: &Result<(), StorageError>) {
+    fn clear_poison_if_out_of_space(&mut self, prepared: &Result<(), StorageError>) {
         if prepared.as_ref().is_err_and(StorageError::is_out_of_space) {
-            self.is_unsettled = false;
+            self.is_poisoned = false;
         }
     }
 
@@ -198,7 +200,7 @@ struct Layout {
 }
 
 impl Layout {
-    fn of_new_file<R: AsRef<[u8]>>(records: &[R], path: &Path) -> Result<Self, StorageError> {
+    fn for_new_file<R: AsRef<[u8]>>(records: &[R], path: &Path) -> Result<Self, StorageError> {
         let mut content = vec![0; BLOCK];
         content[..8].copy_from_slice(&FILE_MAGIC);
         content[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
@@ -232,13 +234,13 @@ pub(crate) async fn read<D: Disk>(disk: &D, path: &Path) -> Result<Vec<Bytes>, S
 }
 
 /// Writes and syncs the new log under a temporary name.
-async fn write_beside<D: Disk>(disk: &D, path: &Path, layout: &Layout) -> Result<(), StorageError> {
-    let new = new_path(path);
-    match disk.remove(&new).await {
+async fn write_temp_file<D: Disk>(disk: &D, path: &Path, layout: &Layout) -> Result<(), StorageError> {
+    let temp = temp_path(path);
+    match disk.remove(&temp).await {
         Err(error) if !error.is_not_found() => return Err(error.into()),
         _ => {}
     }
-    let file = disk.open(&new, OpenMode::CREATE_NEW).await?;
+    let file = disk.open(&temp, OpenMode::CREATE_NEW).await?;
     file.preallocate(layout.allocated).await?;
     let padded = block_align(layout.content.len());
     file.write_at(0, &padded_buffer(disk, &layout.content), padded).await?;
@@ -248,7 +250,7 @@ async fn write_beside<D: Disk>(disk: &D, path: &Path, layout: &Layout) -> Result
 }
 
 /// Durably renames the temporary file to `path`, and opens it for appends.
-async fn put_in_place<D: Disk>(
+async fn install_temp_file<D: Disk>(
     disk: &D,
     path: &Path,
     layout: &Layout,
@@ -256,13 +258,13 @@ async fn put_in_place<D: Disk>(
     let dir = path
         .parent()
         .ok_or_else(|| StorageError::InvalidConfig("the log path has no parent directory".into()))?;
-    disk.rename(&new_path(path), path).await?;
+    disk.rename(&temp_path(path), path).await?;
     disk.sync_dir(dir).await?;
     let file = disk.open(path, OpenMode::WRITE_DSYNC).await?;
     Ok((file, Layout { content: Vec::new(), tail: layout.tail.clone(), ..*layout }))
 }
 
-fn new_path(path: &Path) -> PathBuf {
+fn temp_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     name.into()
@@ -344,23 +346,23 @@ pub fn decode_file(path: &Path, content: &Bytes) -> Result<Vec<Bytes>, StorageEr
 /// # Errors
 /// A record is too large.
 pub fn encode_file<R: AsRef<[u8]>>(path: &Path, records: &[R]) -> Result<Vec<u8>, StorageError> {
-    let Layout { mut content, allocated, .. } = Layout::of_new_file(records, path)?;
+    let Layout { mut content, allocated, .. } = Layout::for_new_file(records, path)?;
     content.resize(usize::try_from(allocated).map_err(|_| too_large(path))?, 0);
     Ok(content)
 }
 
 /// Returns the records and the layout of a log file.
 fn parse(path: &Path, content: &Bytes) -> Result<(Vec<Bytes>, Layout), StorageError> {
-    let corrupt = |position: usize, what: &str| StorageError::Corrupt {
+    let corrupt = |position: usize, reason: &str| StorageError::Corrupt {
         path: path.to_owned(),
         position: position as u64,
-        what: what.to_owned(),
+        reason: reason.to_owned(),
         partitions: Vec::new(),
     };
-    let is_sound = content.len() >= BLOCK
+    let is_valid = content.len() >= BLOCK
         && content[..8] == FILE_MAGIC
         && u32_at(content, 12) == Some(crc32c::crc32c(&content[..12]));
-    if !is_sound {
+    if !is_valid {
         return Err(corrupt(0, "invalid file header"));
     }
     match u32_at(content, 8) {

@@ -63,7 +63,7 @@ impl WakeSignal {
 }
 
 /// The number of most recent entries that `subscribe` checks for a duplicate.
-const LOOKED_THROUGH: usize = 16;
+const DEDUP_WINDOW: usize = 16;
 
 /// The signals subscribed to one event, in subscription order. Dropped signals and duplicates are swept out
 /// as the list grows. Duplicates arise when a fetch that other partitions wake keeps resubscribing to an idle
@@ -77,7 +77,7 @@ pub struct WakeList {
 impl WakeList {
     /// Registers a signal for the next [`wake_all`](Self::wake_all).
     pub fn subscribe(&mut self, signal: &Rc<WakeSignal>) {
-        if self.signals.iter().rev().take(LOOKED_THROUGH).any(|s| s.as_ptr() == Rc::as_ptr(signal)) {
+        if self.signals.iter().rev().take(DEDUP_WINDOW).any(|s| s.as_ptr() == Rc::as_ptr(signal)) {
             return;
         }
         if self.signals.len() >= self.sweep_at as usize {
@@ -90,8 +90,8 @@ impl WakeList {
     fn sweep(&mut self) {
         let mut seen = AHashSet::new();
         // A list this short has no duplicates, because `subscribe` checks all of it.
-        let has_repetitions = self.signals.len() > LOOKED_THROUGH;
-        self.signals.retain(|s| s.strong_count() > 0 && (!has_repetitions || seen.insert(s.as_ptr())));
+        let may_have_duplicates = self.signals.len() > DEDUP_WINDOW;
+        self.signals.retain(|s| s.strong_count() > 0 && (!may_have_duplicates || seen.insert(s.as_ptr())));
     }
 
     /// Fires and unsubscribes all signals.
@@ -164,12 +164,12 @@ pub(crate) struct ByteGate {
     limit: Cell<usize>,
     used: Cell<usize>,
     /// In arrival order, and therefore sorted by ticket.
-    waiting: RefCell<VecDeque<Waiting>>,
+    waiters: RefCell<VecDeque<Waiter>>,
     next_ticket: Cell<u64>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct Waiter {
     ticket: u64,
     waker: Waker,
 }
@@ -179,7 +179,7 @@ impl ByteGate {
         Self {
             limit: Cell::new(limit),
             used: Cell::default(),
-            waiting: RefCell::default(),
+            waiters: RefCell::default(),
             next_ticket: Cell::default(),
         }
     }
@@ -187,29 +187,29 @@ impl ByteGate {
     /// Changes the limit. Operations in flight are not affected.
     pub fn set_limit(&self, limit: usize) {
         if self.limit.replace(limit) < limit {
-            self.call_first();
+            self.wake_first();
         }
     }
 
     /// Waits until all earlier waiters have been admitted and `bytes` more fit. A request larger than the
     /// limit runs alone.
-    pub async fn enter(&self, bytes: usize) -> ByteGateGuard<'_> {
-        let place = Place { gate: self, ticket: self.next_ticket.get() };
-        self.next_ticket.set(place.ticket + 1);
-        poll_fn(|cx| place.poll_turn(bytes, cx.waker())).await;
+    pub async fn acquire(&self, bytes: usize) -> ByteGateGuard<'_> {
+        let pending = PendingAcquire { gate: self, ticket: self.next_ticket.get() };
+        self.next_ticket.set(pending.ticket + 1);
+        poll_fn(|cx| pending.poll_acquire(bytes, cx.waker())).await;
         self.used.set(self.used.get() + bytes);
         // Leaving the queue wakes the next waiter, which may fit too.
-        drop(place);
+        drop(pending);
         ByteGateGuard { gate: self, bytes }
     }
 
-    fn has_room(&self, bytes: usize) -> bool {
+    fn has_capacity(&self, bytes: usize) -> bool {
         self.used.get() == 0 || self.used.get() + bytes <= self.limit.get()
     }
 
     /// Wakes the first waiter, so that it checks the capacity again.
-    fn call_first(&self) {
-        let first = self.waiting.borrow().front().map(|first| first.waker.clone());
+    fn wake_first(&self) {
+        let first = self.waiters.borrow().front().map(|first| first.waker.clone());
         if let Some(waker) = first {
             waker.wake();
         }
@@ -217,37 +217,37 @@ impl ByteGate {
 }
 
 /// A pending `acquire`. Dropping it removes its waiter from the queue, if it had to wait.
-struct Place<'a> {
+struct PendingAcquire<'a> {
     gate: &'a ByteGate,
     ticket: u64,
 }
 
-impl Place<'_> {
-    fn poll_turn(&self, bytes: usize, waker: &Waker) -> Poll<()> {
+impl PendingAcquire<'_> {
+    fn poll_acquire(&self, bytes: usize, waker: &Waker) -> Poll<()> {
         // Declared first so that it is dropped after the borrow ends: dropping a waker can drop a task that
         // is also in this queue.
         let _old_waker;
-        let waiting = &mut *self.gate.waiting.borrow_mut();
-        let is_first = waiting.front().is_none_or(|first| first.ticket >= self.ticket);
-        if is_first && self.gate.has_room(bytes) {
+        let waiters = &mut *self.gate.waiters.borrow_mut();
+        let is_first = waiters.front().is_none_or(|first| first.ticket >= self.ticket);
+        if is_first && self.gate.has_capacity(bytes) {
             return Poll::Ready(());
         }
-        match waiting.binary_search_by_key(&self.ticket, |w| w.ticket) {
-            Ok(at) if waiting[at].waker.will_wake(waker) => {}
-            Ok(at) => _old_waker = std::mem::replace(&mut waiting[at].waker, waker.clone()),
-            Err(at) => waiting.insert(at, Waiting { ticket: self.ticket, waker: waker.clone() }),
+        match waiters.binary_search_by_key(&self.ticket, |w| w.ticket) {
+            Ok(index) if waiters[index].waker.will_wake(waker) => {}
+            Ok(index) => _old_waker = std::mem::replace(&mut waiters[index].waker, waker.clone()),
+            Err(index) => waiters.insert(index, Waiter { ticket: self.ticket, waker: waker.clone() }),
         }
         Poll::Pending
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for PendingAcquire<'_> {
     fn drop(&mut self) {
-        let found = self.gate.waiting.borrow().binary_search_by_key(&self.ticket, |w| w.ticket);
-        let Ok(at) = found else { return };
-        let _left = self.gate.waiting.borrow_mut().remove(at);
-        if at == 0 {
-            self.gate.call_first();
+        let found = self.gate.waiters.borrow().binary_search_by_key(&self.ticket, |w| w.ticket);
+        let Ok(index) = found else { return };
+        let _removed = self.gate.waiters.borrow_mut().remove(index);
+        if index == 0 {
+            self.gate.wake_first();
         }
     }
 }
@@ -261,7 +261,7 @@ pub(crate) struct ByteGateGuard<'a> {
 impl Drop for ByteGateGuard<'_> {
     fn drop(&mut self) {
         self.gate.used.set(self.gate.used.get() - self.bytes);
-        self.gate.call_first();
+        self.gate.wake_first();
     }
 }
 
@@ -282,8 +282,8 @@ mod tests {
         use futures::task::LocalSpawnExt;
 
         let state = Rc::new((Notify::default(), Cell::new(false)));
-        let waited_on = Rc::clone(&state);
-        let mut waiting = Box::pin(async move { waited_on.0.wait_until(|| waited_on.1.get()).await });
+        let shared_state = Rc::clone(&state);
+        let mut waiting = Box::pin(async move { shared_state.0.wait_until(|| shared_state.1.get()).await });
         assert!(waiting.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())).is_pending());
         let mut pool = futures::executor::LocalPool::new();
         pool.spawner().spawn_local(waiting).unwrap();
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn signals_of_fetches_that_gave_up_do_not_pile_up() {
+    fn dropped_signals_do_not_accumulate() {
         let mut list = WakeList::default();
         for _ in 0..10_000 {
             list.subscribe(&WakeSignal::new());
@@ -313,14 +313,14 @@ mod tests {
     }
 
     #[test]
-    fn the_gate_lets_in_no_more_than_its_limit_but_always_one() {
+    fn the_gate_enforces_its_limit_but_always_admits_one_request() {
         let mut pool = LocalPool::new();
         let gate = Rc::new(ByteGate::new(100));
         let peak = Rc::new(Cell::new(0));
         for bytes in [60, 60, 30, 500, 10] {
             let (gate, peak) = (gate.clone(), peak.clone());
             let task = async move {
-                let guard = gate.enter(bytes).await;
+                let guard = gate.acquire(bytes).await;
                 if bytes < 500 {
                     peak.set(peak.get().max(gate.used.get()));
                 }
@@ -335,11 +335,11 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_lowered_counts_for_those_who_come_and_one_that_is_raised_for_those_who_wait() {
+    fn a_lowered_limit_blocks_new_requests_and_a_raised_limit_admits_waiters() {
         let gate = ByteGate::new(100);
-        let first = gate.enter(60).now_or_never().expect("the gate is idle");
+        let first = gate.acquire(60).now_or_never().expect("the gate is idle");
         gate.set_limit(80);
-        let mut second = std::pin::pin!(gate.enter(30));
+        let mut second = std::pin::pin!(gate.acquire(30));
         assert!(second.as_mut().now_or_never().is_none(), "60 bytes are in flight");
         gate.set_limit(100);
         assert!(second.now_or_never().is_some());
@@ -347,16 +347,16 @@ mod tests {
     }
 
     #[test]
-    fn a_large_piece_is_not_passed_by_small_ones_for_ever() {
+    fn small_requests_do_not_starve_a_large_one() {
         let mut pool = LocalPool::new();
         let gate = Rc::new(ByteGate::new(256 << 10));
-        let is_over = Rc::new(Cell::new(false));
+        let is_done = Rc::new(Cell::new(false));
         let small_reads = Rc::new(Cell::new(0));
         for _ in 0..4 {
-            let (gate, is_over, small_reads) = (gate.clone(), is_over.clone(), small_reads.clone());
+            let (gate, is_done, small_reads) = (gate.clone(), is_done.clone(), small_reads.clone());
             let reader = async move {
-                while !is_over.get() && small_reads.get() < 10_000 {
-                    let _pass = gate.enter(124 << 10).await;
+                while !is_done.get() && small_reads.get() < 10_000 {
+                    let _guard = gate.acquire(124 << 10).await;
                     yield_now().await;
                     yield_now().await;
                     small_reads.set(small_reads.get() + 1);
@@ -367,44 +367,44 @@ mod tests {
         let large_gate = gate.clone();
         let large = async move {
             yield_now().await;
-            let _pass = large_gate.enter(1 << 20).await;
-            is_over.set(true);
+            let _guard = large_gate.acquire(1 << 20).await;
+            is_done.set(true);
         };
         pool.spawner().spawn_local(large).unwrap();
         pool.run();
         assert!(small_reads.get() < 20, "{} small reads came first", small_reads.get());
-        assert_eq!((gate.used.get(), gate.waiting.borrow().len()), (0, 0));
+        assert_eq!((gate.used.get(), gate.waiters.borrow().len()), (0, 0));
     }
 
     #[test]
-    fn who_gives_up_waiting_does_not_keep_back_those_behind() {
+    fn a_cancelled_waiter_does_not_block_later_ones() {
         let gate = ByteGate::new(100);
-        let inside = gate.enter(60).now_or_never().expect("the gate is idle");
-        let (mut large, mut small) = (Box::pin(gate.enter(500)), Box::pin(gate.enter(30)));
+        let guard = gate.acquire(60).now_or_never().expect("the gate is idle");
+        let (mut large, mut small) = (Box::pin(gate.acquire(500)), Box::pin(gate.acquire(30)));
         assert!(large.as_mut().now_or_never().is_none(), "60 bytes are in flight");
         assert!(small.as_mut().now_or_never().is_none(), "it is queued behind the large request");
-        assert!(gate.enter(10).now_or_never().is_none(), "a third request queues behind both");
-        let woken = Arc::new(Woken::default());
+        assert!(gate.acquire(10).now_or_never().is_none(), "a third request queues behind both");
+        let woken = Arc::new(WakeFlag::default());
         let waker = Waker::from(woken.clone());
         assert!(small.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         drop(large);
         assert!(woken.0.load(Relaxed), "it is now first in the queue");
         assert!(small.now_or_never().is_some());
-        drop(inside);
-        assert_eq!((gate.used.get(), gate.waiting.borrow().len()), (0, 0));
+        drop(guard);
+        assert_eq!((gate.used.get(), gate.waiters.borrow().len()), (0, 0));
     }
 
     #[derive(Default)]
-    struct Woken(AtomicBool);
+    struct WakeFlag(AtomicBool);
 
-    impl Wake for Woken {
+    impl Wake for WakeFlag {
         fn wake(self: Arc<Self>) {
             self.0.store(true, Relaxed);
         }
     }
 
     #[test]
-    fn fetches_that_share_a_busy_log_do_not_pile_up_at_a_quiet_one() {
+    fn fetches_woken_by_a_busy_log_do_not_accumulate_on_an_idle_one() {
         for fetches in [5, 17, 1000] {
             let (mut busy, mut quiet) = (WakeList::default(), WakeList::default());
             let fetches: Vec<_> = (0..fetches).map(|_| WakeSignal::new()).collect();

@@ -109,7 +109,7 @@ impl Sampler {
 
     /// Records a commit's latency. `has_demand` is whether the window was limiting any I/O when the commit
     /// ended.
-    pub fn note_commit(&mut self, latency: Duration, has_demand: bool) {
+    pub fn record_commit(&mut self, latency: Duration, has_demand: bool) {
         let (size, sample) = (self.size(), &mut self.sample);
         if sample.size != size || sample.commits == SAMPLE_COMMITS {
             *sample = Sample { size, ..Sample::default() };
@@ -145,7 +145,7 @@ mod tests {
             for (shard, sampler) in samplers.iter_mut().enumerate() {
                 let stall_ms = if commit % 10 == 0 { 500 } else { 0 };
                 let latency_ms = (1 + shard) * sampler.size().div_ceil(parallelism) + stall_ms;
-                sampler.note_commit(Duration::from_millis(latency_ms as u64), has_demand);
+                sampler.record_commit(Duration::from_millis(latency_ms as u64), has_demand);
                 sizes.push(sampler.size());
             }
         }
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn the_baseline_of_a_heavier_load_expires() {
         let mut samplers = samplers(1);
-        (0..1000).for_each(|_| samplers[0].note_commit(Duration::from_secs(1), true));
+        (0..1000).for_each(|_| samplers[0].record_commit(Duration::from_secs(1), true));
         assert_eq!(samplers[0].size(), 16);
         assert_eq!(sizes(&mut samplers, 1, true)[10_000], 1);
     }

@@ -8,7 +8,7 @@ use storage::disk::{DirectDisk, Disk, DiskFile, OpenMode};
 /// Just enough for an executor and this test.
 const OPEN_FILES: libc::rlim_t = 128;
 
-fn allow_few_files() {
+fn lower_open_file_limit() {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the pointer is to a valid rlimit that the kernel fills.
     assert_eq!(unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) }, 0);
@@ -18,29 +18,29 @@ fn allow_few_files() {
 }
 
 #[test]
-fn files_are_opened_as_soon_as_there_are_descriptors_again() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let dir = folder.path().to_owned();
-    allow_few_files();
+fn a_blocked_open_completes_when_descriptors_become_available() {
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let dir = temp_dir.path().to_owned();
+    lower_open_file_limit();
     LocalExecutorBuilder::default().make().expect("io_uring is allowed").run(async move {
         let disk = DirectDisk::new(&dir, 1 << 20).await.expect("a disk");
         let names = [dir.join("a"), dir.join("b")];
         let file = disk.open(&names[0], OpenMode::CREATE).await.expect("created");
         file.close().await.expect("closed");
 
-        let taken: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
-        assert!(!taken.is_empty());
+        let held_files: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
+        assert!(!held_files.is_empty());
         let path = dir.join("new");
         let mut opening = Box::pin(disk.open(&path, OpenMode::CREATE_NEW));
         // Operations that need no descriptor still proceed.
-        for turn in 0..20 {
+        for round in 0..20 {
             let opened = futures::poll!(&mut opening);
             assert!(opened.is_pending(), "{opened:?}");
-            disk.rename(&names[turn % 2], &names[(turn + 1) % 2]).await.expect("renamed");
+            disk.rename(&names[round % 2], &names[(round + 1) % 2]).await.expect("renamed");
         }
         let mut syncing = Box::pin(disk.sync_dir(&dir));
         assert!(futures::poll!(&mut syncing).is_pending());
-        drop(taken);
+        drop(held_files);
         syncing.await.expect("synced");
         opening.await.expect("opened");
     });

@@ -18,7 +18,7 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const PLAINTEXT: &str = "PLAINTEXT";
 
 /// The connection settings of a run, by option name.
-pub type Reached = Vec<(&'static str, String)>;
+pub type ConnectionSettings = Vec<(&'static str, String)>;
 
 /// The brokers of a run. Cheap to clone, and can be sent to other threads.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ pub struct Brokers(Arc<Cluster>);
 
 impl Brokers {
     /// Resolves the brokers from the command-line options.
-    pub fn find(args: &ConnectArgs) -> Result<Brokers, BenchError> {
+    pub fn from_args(args: &ConnectArgs) -> Result<Brokers, BenchError> {
         let cluster = args.cluster().map_err(|error| BenchError::Option(error.to_string()))?;
         Ok(Brokers(Arc::new(cluster)))
     }
@@ -47,7 +47,7 @@ impl Brokers {
     }
 
     /// The connection settings for the report, including the cipher that `client` negotiates.
-    pub async fn settings(&self, client: &Client) -> Result<Reached, ClientError> {
+    pub async fn settings(&self, client: &Client) -> Result<ConnectionSettings, ClientError> {
         let mut settings = vec![("bootstrap", self.0.bootstrap.join(","))];
         let protocol = self.0.connector.protocol();
         if protocol != PLAINTEXT {

@@ -16,7 +16,7 @@ mod tls;
 mod topic;
 mod transport;
 
-pub use brokers::{Brokers, CLIENT_ID, REQUEST_TIMEOUT, Reached, connect_to_broker};
+pub use brokers::{Brokers, CLIENT_ID, ConnectionSettings, REQUEST_TIMEOUT, connect_to_broker};
 pub use kafka_client::Topic;
 pub use socket::{FrameReader, Socket};
 pub use topic::{ensure_topic, leaders, list_offsets};

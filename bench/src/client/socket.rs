@@ -16,11 +16,11 @@ use bytes::Bytes;
 use client_security::{Connector, tls};
 use futures::io::{AsyncRead, AsyncWrite};
 use kafka_client::ClientError;
-use kafka_tls::session::Broken;
+use kafka_tls::session::SessionError;
 use protocol::wire::Few;
 use rustls::CipherSuite;
 
-use super::tls::{SEAL_BYTES, Tls};
+use super::tls::{SEND_BYTES, Tls};
 use crate::{executor, sys};
 
 /// The response size limit; fetches request less. No smaller length prefix starts like a TLS record.
@@ -48,37 +48,37 @@ impl Socket {
     ) -> Result<Socket, ClientError> {
         let timeout = timeout.min(CONNECT_TIMEOUT);
         let mut socket = Self::connect_plain(address, timeout).await?;
-        let refused = |reason: String| ClientError::Tls { address: address.to_owned(), reason };
+        let tls_error = |reason: String| ClientError::Tls { address: address.to_owned(), reason };
         if let Some((config, name)) =
-            connector.tls_with(address).map_err(|error| refused(error.to_string()))?
+            connector.tls_for(address).map_err(|error| tls_error(error.to_string()))?
         {
-            let session = Tls::new(config, name).map_err(|error| refused(error.to_string()))?;
-            socket.within(timeout, socket.handshake(&session)).await?;
+            let session = Tls::new(config, name).map_err(|error| tls_error(error.to_string()))?;
+            socket.with_timeout(timeout, socket.handshake(&session)).await?;
             socket.tls = Some(Box::new(session));
         }
         Ok(socket)
     }
 
     async fn connect_plain(address: &str, timeout: Duration) -> Result<Socket, ClientError> {
-        let failed = |source| ClientError::Connect { address: address.to_owned(), source };
-        let mut last =
+        let connect_error = |source| ClientError::Connect { address: address.to_owned(), source };
+        let mut last_error =
             io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve to any address");
         // Name resolution blocks the executor. Connections are normally opened before or at the start of a
         // run.
-        for target in address.to_socket_addrs().map_err(failed)? {
+        for target in address.to_socket_addrs().map_err(connect_error)? {
             match TcpStream::connect(target, timeout).await {
                 Ok(stream) => {
-                    stream.set_nodelay().map_err(failed)?;
+                    stream.set_nodelay().map_err(connect_error)?;
                     return Ok(Socket {
                         address: address.to_owned(),
                         stream: RefCell::new(stream),
                         tls: None,
                     });
                 }
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(failed(last))
+        Err(connect_error(last_error))
     }
 
     /// The error for a lost connection.
@@ -92,14 +92,14 @@ impl Socket {
     }
 
     /// Waits up to `timeout` for a response. After a timeout the socket must not be used again.
-    pub async fn within<T>(
+    pub async fn with_timeout<T>(
         &self,
-        limit: Duration,
+        timeout: Duration,
         response: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        executor::within(limit, response).await.unwrap_or_else(|| {
-            let waited = format!("no response within {limit:?}");
-            Err(self.io_error(io::Error::new(io::ErrorKind::TimedOut, waited)))
+        executor::with_timeout(timeout, response).await.unwrap_or_else(|| {
+            let message = format!("no response within {timeout:?}");
+            Err(self.io_error(io::Error::new(io::ErrorKind::TimedOut, message)))
         })
     }
 
@@ -110,17 +110,17 @@ impl Socket {
 
     async fn handshake(&self, session: &Tls) -> Result<(), ClientError> {
         let mut received = 0;
-        let mut memory = session.memory();
+        let mut buffer = session.take_receive_buffer();
         loop {
-            if let Err(broken) = session.open(memory, received, &mut []) {
-                return Err(self.fail_session(broken).await);
+            if let Err(failure) = session.decrypt(buffer, received, &mut []) {
+                return Err(self.fail_session(failure).await);
             }
-            self.send_all(&session.take_reply()).await?;
+            self.send_all(&session.take_control_messages()).await?;
             if !session.is_handshaking() {
                 return Ok(());
             }
-            memory = session.memory();
-            received = match self.receive_some(&mut memory).await {
+            buffer = session.take_receive_buffer();
+            received = match self.receive_some(&mut buffer).await {
                 Err(ClientError::Connection { source, .. })
                     if source.kind() == io::ErrorKind::UnexpectedEof =>
                 {
@@ -133,10 +133,10 @@ impl Socket {
     }
 
     /// Sends the TLS alert to the broker and returns the error.
-    async fn fail_session(&self, Broken { error, alert }: Broken) -> ClientError {
+    async fn fail_session(&self, SessionError { error, alert }: SessionError) -> ClientError {
         // The broker may have closed the connection already.
         let _ = self.send_all(&alert).await;
-        ClientError::Tls { address: self.address.clone(), reason: tls::explained(&error) }
+        ClientError::Tls { address: self.address.clone(), reason: tls::describe_error(&error) }
     }
 
     /// Writes an encoded request.
@@ -150,11 +150,11 @@ impl Socket {
     /// Writes all of `bytes`, encrypted if the connection uses TLS.
     pub async fn write_all(&self, bytes: &[u8]) -> Result<(), ClientError> {
         let Some(tls) = &self.tls else { return self.send_all(bytes).await };
-        for piece in bytes.chunks(SEAL_BYTES) {
-            let used_up = || self.io_error(io::Error::other("the TLS session cannot encrypt more data"));
-            let (memory, filled) = tls.seal(piece).ok_or_else(used_up)?;
-            self.send_all(&memory[..filled]).await?;
-            tls.give_back(memory);
+        for chunk in bytes.chunks(SEND_BYTES) {
+            let exhausted = || self.io_error(io::Error::other("the TLS session cannot encrypt more data"));
+            let (buffer, filled) = tls.encrypt(chunk).ok_or_else(exhausted)?;
+            self.send_all(&buffer[..filled]).await?;
+            tls.recycle_send_buffer(buffer);
         }
         Ok(())
     }
@@ -172,24 +172,24 @@ impl Socket {
         Ok(())
     }
 
-    async fn read_some(&self, into: &mut [u8]) -> Result<usize, ClientError> {
-        let Some(tls) = &self.tls else { return self.receive_some(into).await };
-        let mut read = tls.take(into);
+    async fn read_some(&self, out: &mut [u8]) -> Result<usize, ClientError> {
+        let Some(tls) = &self.tls else { return self.receive_some(out).await };
+        let mut read = tls.read_buffered(out);
         // TLS control records carry no application data.
         while read == 0 {
-            let mut memory = tls.memory();
-            let received = self.receive_some(&mut memory).await?;
-            read = match tls.open(memory, received, into) {
+            let mut buffer = tls.take_receive_buffer();
+            let received = self.receive_some(&mut buffer).await?;
+            read = match tls.decrypt(buffer, received, out) {
                 Ok(read) => read,
-                Err(broken) => return Err(self.fail_session(broken).await),
+                Err(failure) => return Err(self.fail_session(failure).await),
             };
         }
         Ok(read)
     }
 
-    async fn receive_some(&self, into: &mut [u8]) -> Result<usize, ClientError> {
+    async fn receive_some(&self, out: &mut [u8]) -> Result<usize, ClientError> {
         loop {
-            match poll_fn(|cx| self.poll_read(cx, into)).await {
+            match poll_fn(|cx| self.poll_read(cx, out)).await {
                 Ok(0) => return Err(self.io_error(io::ErrorKind::UnexpectedEof.into())),
                 Ok(read) => return Ok(read),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -202,9 +202,9 @@ impl Socket {
         Pin::new(&mut *self.stream.borrow_mut()).poll_write(cx, bytes)
     }
 
-    fn poll_read(&self, cx: &mut Context<'_>, into: &mut [u8]) -> Poll<io::Result<usize>> {
-        if executor::spins() {
-            return match sys::receive_now(self.stream.borrow().as_raw_fd(), into) {
+    fn poll_read(&self, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
+        if executor::is_spinning() {
+            return match sys::try_receive(self.stream.borrow().as_raw_fd(), out) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     cx.waker().wake_by_ref();
                     Poll::Pending
@@ -212,7 +212,7 @@ impl Socket {
                 received => Poll::Ready(received),
             };
         }
-        Pin::new(&mut *self.stream.borrow_mut()).poll_read(cx, into)
+        Pin::new(&mut *self.stream.borrow_mut()).poll_read(cx, out)
     }
 }
 
@@ -250,15 +250,15 @@ impl FrameReader {
     }
 
     /// Reads until at least `min_bytes` are buffered.
-    async fn fill(&mut self, socket: &Socket, wanted: usize) -> Result<(), ClientError> {
-        while self.end - self.start < wanted {
-            if self.start + wanted > self.buffer.len() || self.start == self.end {
+    async fn fill(&mut self, socket: &Socket, min_bytes: usize) -> Result<(), ClientError> {
+        while self.end - self.start < min_bytes {
+            if self.start + min_bytes > self.buffer.len() || self.start == self.end {
                 self.buffer.copy_within(self.start..self.end, 0);
                 self.end -= self.start;
                 self.start = 0;
             }
-            if self.buffer.len() < wanted {
-                self.buffer.resize(wanted.next_power_of_two(), 0);
+            if self.buffer.len() < min_bytes {
+                self.buffer.resize(min_bytes.next_power_of_two(), 0);
             }
             self.end += socket.read_some(&mut self.buffer[self.end..]).await?;
         }
@@ -274,17 +274,20 @@ mod tests {
 
     #[test]
     fn a_read_from_a_silent_broker_times_out() {
-        let mute = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-        let address = mute.local_addr().expect("bound").to_string();
+        let silent_listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
+        let address = silent_listener.local_addr().expect("bound").to_string();
         for spins in [false, true] {
             let address = address.clone();
-            let waiting =
+            let thread =
                 executor::spawn(executor::choose_cores(None).expect("a core")[0], spins, || async move {
                     let socket = Socket::connect(&Connector::default(), &address, CONNECT_TIMEOUT).await?;
                     let mut reader = FrameReader::new();
-                    socket.within(Duration::from_millis(50), reader.next(&socket)).await.map(<[u8]>::len)
+                    socket
+                        .with_timeout(Duration::from_millis(50), reader.next(&socket))
+                        .await
+                        .map(<[u8]>::len)
                 });
-            let outcome = waiting.expect("an executor").join().expect("no panic");
+            let outcome = thread.expect("an executor").join().expect("no panic");
             let error = outcome.expect_err("a timeout").to_string();
             assert!(error.contains("no response within 50ms"), "{error}");
         }

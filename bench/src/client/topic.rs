@@ -6,7 +6,7 @@ use std::time::Duration;
 use kafka_client::{ClientError, NewTopic, OffsetSpec, PartitionsByBroker, Topic};
 use protocol::error::ErrorCode;
 
-use super::{Brokers, Client, Reached};
+use super::{Brokers, Client, ConnectionSettings};
 
 /// How long a new topic may take to elect all its leaders.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -17,7 +17,7 @@ pub async fn ensure_topic(
     brokers: Brokers,
     name: String,
     partitions: u32,
-) -> Result<(Topic, Reached), ClientError> {
+) -> Result<(Topic, ConnectionSettings), ClientError> {
     let name = name.as_str();
     let client = brokers.client_with_retry_timeout(CREATION_TIMEOUT);
     match client.topic(name, false).await {

@@ -58,6 +58,6 @@ impl Stream for FramedSocket {
     }
 
     async fn receive(&mut self, timeout: Duration) -> Result<Bytes, ClientError> {
-        self.socket.within(timeout, self.reader.next(&self.socket)).await.map(Bytes::copy_from_slice)
+        self.socket.with_timeout(timeout, self.reader.next(&self.socket)).await.map(Bytes::copy_from_slice)
     }
 }

@@ -11,11 +11,11 @@ use client_security::ConnectArgs;
 
 use crate::client::{Brokers, ensure_topic};
 use crate::clock::unix_ms;
-use crate::crew::Crew;
 use crate::error::BenchError;
 use crate::executor;
 use crate::load::{TargetArgs, WithLimitsArgs, measure_and_report};
-use crate::report::{LiveLine, OutputArgs, Report};
+use crate::report::{OutputArgs, ProgressLine, Report};
+use crate::runner::Runner;
 use crate::stats::INTERVAL_NS;
 use crate::units;
 
@@ -73,7 +73,7 @@ impl CommitsArgs {
     }
 
     fn warmup_seconds(&self) -> u64 {
-        units::whole_seconds(self.warmup)
+        units::ceil_seconds(self.warmup)
     }
 
     /// The warm-up plus the measurement time.
@@ -96,40 +96,40 @@ impl CommitsArgs {
 }
 
 pub fn run(args: &CommitsArgs) -> Result<(), BenchError> {
-    units::check_measured(args.duration)?;
+    units::validate_duration(args.duration)?;
     measure_and_report(&args.output, &args.limits, false, || measure(args))
 }
 
 fn measure(args: &CommitsArgs) -> Result<Report, BenchError> {
-    let brokers = Brokers::find(&args.connect)?;
-    let (topic, reached) =
+    let brokers = Brokers::from_args(&args.connect)?;
+    let (topic, connection_settings) =
         executor::run(ensure_topic(brokers.clone(), args.topic.clone(), u32::from(args.members)))??;
     let started_unix_ms = unix_ms();
     let target = args.target();
-    let crew = Crew {
+    let runner = Runner {
         cores: target.cores()?,
         spin: target.spin,
         warmup_seconds: args.warmup_seconds(),
         end_ns: args.end_ns(),
         quiet: args.output.quiet,
-        sides: &[LiveLine { name: "", unit: "commits", latency: true }],
+        progress_lines: &[ProgressLine { name: "", unit: "commits", latency: true }],
         idle_hint: None,
         broker_pids: &target.broker_pid,
     };
     let partitions = topic.partitions.len() as i32;
-    let workers = crew.cores.len().min(usize::from(args.members));
+    let workers = runner.cores.len().min(usize::from(args.members));
     let setups =
-        (0..workers).map(|number| WorkerSetup::new(args, &brokers, partitions, number, workers)).collect();
-    let outcome = crew.run::<WorkerSetup>(setups)?;
+        (0..workers).map(|index| WorkerSetup::new(args, &brokers, partitions, index, workers)).collect();
+    let outcome = runner.run::<WorkerSetup>(setups)?;
     let collector = &outcome.collectors[0];
-    let end_ns = outcome.ends.iter().copied().fold(outcome.end_ns, u64::max);
+    let end_ns = outcome.summaries.iter().copied().fold(outcome.end_ns, u64::max);
     let measured_ns = end_ns.saturating_sub(args.warmup_seconds() * INTERVAL_NS).max(1);
     let seconds = measured_ns as f64 / INTERVAL_NS as f64;
     let mut report = Report::new("commits", started_unix_ms, collector, seconds, true);
     report.unit = "commits";
-    report.cpu = Some(outcome.cpu.divided(report.records, 0));
+    report.cpu = Some(outcome.cpu.with_unit_costs(report.records, 0));
     report.settings = args.settings();
-    report.settings.extend(reached);
+    report.settings.extend(connection_settings);
     report.remarks.extend(outcome.interruption);
     if i32::from(args.partitions_per_commit) > partitions {
         report.settings.insert("partitions-per-commit", partitions.to_string());
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct Cli {
         #[command(flatten)]
         args: CommitsArgs,
     }
@@ -163,8 +163,8 @@ mod tests {
             "bench --bootstrap {} --quiet --members 1 --partitions-per-commit 5 --warmup 0 --duration 1s",
             broker.address
         );
-        let report = measure(&Line::parse_from(line.split(' ')).args).expect("the run succeeds");
-        let commits = u64::from(broker.committed());
+        let report = measure(&Cli::parse_from(line.split(' ')).args).expect("the run succeeds");
+        let commits = u64::from(broker.commit_count());
         assert_eq!(
             (report.records, report.latency.as_ref().map(|latency| latency.count)),
             (commits, Some(commits))

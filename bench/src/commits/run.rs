@@ -13,14 +13,14 @@ use kafka_client::{ClassicMember, ClientError, Subscription};
 use super::CommitsArgs;
 use crate::client::Brokers;
 use crate::clock::Clock;
-use crate::crew::{Seconds, Worker};
 use crate::error::{BenchError, CONNECTION_LOST};
 use crate::member::Member;
+use crate::runner::{IntervalSender, Worker};
 use crate::stats::Interval;
 use crate::timeline::Timeline;
 
 const TICK: Duration = Duration::from_millis(20);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The configuration of a worker, which is sent to its thread.
 pub struct WorkerSetup {
@@ -36,38 +36,38 @@ impl WorkerSetup {
         args: &CommitsArgs,
         brokers: &Brokers,
         partitions: i32,
-        number: usize,
+        index: usize,
         workers: usize,
     ) -> WorkerSetup {
-        let of_member = |member: usize| {
+        let member_partitions = |member: usize| {
             let count = i32::from(args.partitions_per_commit).min(partitions);
             (0..count).map(|n| (member as i32 + n) % partitions).collect()
         };
-        let members = (number..usize::from(args.members)).step_by(workers).map(of_member).collect();
+        let members = (index..usize::from(args.members)).step_by(workers).map(member_partitions).collect();
         WorkerSetup { args: args.clone(), brokers: brokers.clone(), members }
     }
 }
 
 /// The statistics that the members of a worker share.
-struct Tally {
+struct CommitStats {
     clock: Clock,
     timeline: Timeline,
     last_completion_ns: Cell<u64>,
     has_failed: Cell<bool>,
 }
 
-impl Tally {
+impl CommitStats {
     /// Advances the timeline and returns the interval that contains `now_ns`.
     fn interval_at(&self, now_ns: u64) -> RefMut<'_, Interval> {
         self.timeline.roll(now_ns);
         self.timeline.current()
     }
 
-    fn count_commit(&self, began_ns: u64) {
+    fn count_commit(&self, start_ns: u64) {
         let now_ns = self.clock.now_ns();
         self.last_completion_ns.set(now_ns);
         let mut interval = self.interval_at(now_ns);
-        interval.latency.saturating_record(now_ns - began_ns);
+        interval.latency.saturating_record(now_ns - start_ns);
         interval.records += 1;
         interval.batches += 1;
         interval.requests += 1;
@@ -90,15 +90,15 @@ impl Worker for WorkerSetup {
     /// The members of the stable group, each with its partitions.
     type Ready = Vec<(Member, Vec<i32>)>;
     /// Completion time of the last commit, in nanoseconds since the start of the run.
-    type End = u64;
+    type Summary = u64;
 
     async fn prepare(self) -> Result<Self::Ready, BenchError> {
         let WorkerSetup { args, brokers, members } = self;
         // Members commit their configured partitions, regardless of the group's assignment.
-        let nothing = || Subscription { topic: args.topic.clone(), partitions: Vec::new() };
+        let no_partitions = || Subscription { topic: args.topic.clone(), partitions: Vec::new() };
         let join = async || {
             let mut member =
-                Member::join(&brokers, &args.group, nothing(), usize::from(args.members)).await?;
+                Member::join(&brokers, &args.group, no_partitions(), usize::from(args.members)).await?;
             member.connect().await?;
             Ok::<_, ClientError>(member)
         };
@@ -106,87 +106,87 @@ impl Worker for WorkerSetup {
         Ok(connected.into_iter().zip(members).collect())
     }
 
-    async fn run(members: Self::Ready, clock: Clock, seconds: Seconds) -> Result<u64, BenchError> {
-        let tally = Rc::new(Tally {
+    async fn run(members: Self::Ready, clock: Clock, intervals: IntervalSender) -> Result<u64, BenchError> {
+        let stats = Rc::new(CommitStats {
             clock,
-            timeline: Timeline::new(seconds),
+            timeline: Timeline::new(intervals),
             last_completion_ns: Cell::new(0),
             has_failed: Cell::new(false),
         });
         sleep(clock.until(0)).await;
-        let work = members.into_iter().map(|(member, partitions)| {
-            let tally = Rc::clone(&tally);
-            broker_runtime::spawn_task(async move { commit_until_end(member, &tally, &partitions).await })
+        let tasks = members.into_iter().map(|(member, partitions)| {
+            let stats = Rc::clone(&stats);
+            broker_runtime::spawn_task(async move { commit_until_end(member, &stats, &partitions).await })
         });
         // The commits in flight at the end count too: they are the slowest ones if the broker has stalled.
-        let members = match select(join_all(work), pin!(hand_over_seconds(&tally))).await {
+        let members = match select(join_all(tasks), pin!(publish_intervals(&stats))).await {
             Either::Left((members, _)) => members,
             Either::Right((never, _)) => match never {},
         };
         let members: Vec<Member> = members.into_iter().collect::<Result<_, _>>()?;
-        tally.timeline.finish(clock.now_ns(), 0);
+        stats.timeline.finish(clock.now_ns(), 0);
         join_all(members.into_iter().map(Member::leave)).await;
-        Ok(tally.last_completion_ns.get())
+        Ok(stats.last_completion_ns.get())
     }
 }
 
 async fn commit_until_end(
     mut member: Member,
-    tally: &Tally,
+    stats: &CommitStats,
     partitions: &[i32],
 ) -> Result<Member, BenchError> {
     let mut offset = 0;
     loop {
-        let began_ns = tally.clock.now_ns();
-        if began_ns >= tally.timeline.end_ns() || tally.has_failed.get() {
+        let start_ns = stats.clock.now_ns();
+        if start_ns >= stats.timeline.end_ns() || stats.has_failed.get() {
             return Ok(member);
         }
         let offsets: Vec<(i32, i64)> = partitions.iter().map(|partition| (*partition, offset)).collect();
         let outcome = member.commit(&offsets).await;
         offset += 1;
         match outcome {
-            Ok(()) => tally.count_commit(began_ns),
-            Err(error) => recover(&mut member, tally, error).await?,
+            Ok(()) => stats.count_commit(start_ns),
+            Err(error) => recover(&mut member, stats, error).await?,
         }
     }
 }
 
 /// Counts a failed commit and prepares the member for the next one.
-async fn recover(member: &mut Member, tally: &Tally, error: ClientError) -> Result<(), BenchError> {
+async fn recover(member: &mut Member, stats: &CommitStats, error: ClientError) -> Result<(), BenchError> {
     match error.code() {
         Some(code) => {
-            tally.interval_at(tally.clock.now_ns()).count_error(code.name(), 1);
-            sleep(RETRY_PAUSE).await;
+            stats.interval_at(stats.clock.now_ns()).count_error(code.name(), 1);
+            sleep(RETRY_BACKOFF).await;
         }
-        None if error.is_retriable() => tally.count_lost_connection(),
-        None => return tally.fail(error),
+        None if error.is_retriable() => stats.count_lost_connection(),
+        None => return stats.fail(error),
     }
     // After a retriable failure, the next commit is rejected and the member rejoins then.
     if ClassicMember::must_rejoin(&error)
         && let Err(error) = member.rejoin().await
         && !error.is_retriable()
     {
-        return tally.fail(error);
+        return stats.fail(error);
     }
-    reconnect(member, tally).await
+    reconnect(member, stats).await
 }
 
 /// Restores the member's connection if it has none, retrying until the run ends.
-async fn reconnect(member: &mut Member, tally: &Tally) -> Result<(), BenchError> {
-    while tally.clock.now_ns() < tally.timeline.end_ns() && !tally.has_failed.get() {
+async fn reconnect(member: &mut Member, stats: &CommitStats) -> Result<(), BenchError> {
+    while stats.clock.now_ns() < stats.timeline.end_ns() && !stats.has_failed.get() {
         match member.connect().await {
             Ok(()) => return Ok(()),
-            Err(error) if error.is_retriable() => sleep(RETRY_PAUSE).await,
-            Err(error) => return tally.fail(error),
+            Err(error) if error.is_retriable() => sleep(RETRY_BACKOFF).await,
+            Err(error) => return stats.fail(error),
         }
     }
     Ok(())
 }
 
 /// Advances the timeline, so that intervals are published even if no commit completes.
-async fn hand_over_seconds(tally: &Tally) -> Infallible {
+async fn publish_intervals(stats: &CommitStats) -> Infallible {
     loop {
         sleep(TICK).await;
-        tally.timeline.roll(tally.clock.now_ns());
+        stats.timeline.roll(stats.clock.now_ns());
     }
 }

@@ -12,11 +12,11 @@
 //! | `share/` | consumers of a share group |
 
 mod isolation;
+mod partition_checker;
 mod run;
 mod sequence;
 mod session;
 mod share;
-mod tally;
 mod verification;
 
 use std::collections::BTreeMap;
@@ -24,23 +24,23 @@ use std::time::Duration;
 
 use kafka_client::ClientError;
 
-use crate::client::{Brokers, Reached, Topic};
+use crate::client::{Brokers, ConnectionSettings, Topic};
 use crate::clock::{Clock, unix_ms};
-use crate::crew::{Crew, Seconds, Worker};
 use crate::error::BenchError;
 use crate::executor;
 use crate::load::{TargetArgs, WithLimitsArgs, measure_and_report};
-use crate::report::{CONSUMER_LAG, LiveLine, OutputArgs, Report};
+use crate::report::{CONSUMER_LAG, OutputArgs, ProgressLine, Report};
+use crate::runner::{IntervalSender, Runner, Worker};
 use crate::stats::{Collector, INTERVAL_NS};
 use crate::units;
 
 pub use isolation::Isolation;
-pub use run::{ConsumerEnd, ConsumerSetup, GroupPlan, ReadyConsumer, Until};
+pub use run::{ConsumerSetup, ConsumerSummary, GroupConfig, ReadyConsumer, StopCondition};
 pub use verification::Verification;
 
 /// The starting position of consumers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Start {
+pub enum StartPosition {
     /// Start at the log end offset and measure end-to-end latency
     Tail,
     /// Start at the log start offset and read up to the current log end offset
@@ -54,7 +54,7 @@ pub struct ConsumeArgs {
     target: TargetArgs,
     /// Starting position
     #[arg(long, value_enum, default_value = "tail")]
-    from: Start,
+    from: StartPosition,
     /// Measurement time, excluding the warm-up [default: 10s with --from tail, until the log end with --from
     /// beginning]
     #[arg(long, value_parser = units::parse_duration)]
@@ -112,7 +112,7 @@ pub struct FetchArgs {
 
 impl FetchArgs {
     /// Rejects fetch sizes above 256 MiB.
-    pub fn check(&self) -> Result<(), BenchError> {
+    pub fn validate(&self) -> Result<(), BenchError> {
         match self.fetch_max_bytes.max(self.partition_max_bytes) {
             bytes if bytes > 256 << 20 => Err(BenchError::Option(format!(
                 "--fetch-max-bytes and --partition-max-bytes must be at most 256MiB, got {bytes}"
@@ -122,7 +122,7 @@ impl FetchArgs {
     }
 
     /// Whether the isolation level is `read_committed`.
-    pub fn is_committed_only(&self) -> bool {
+    pub fn is_read_committed(&self) -> bool {
         self.isolation == Some(Isolation::ReadCommitted)
     }
 
@@ -140,7 +140,7 @@ impl FetchArgs {
             ("min-bytes", self.min_bytes.to_string()),
             ("max-wait-ms", self.max_wait_ms.to_string()),
         ];
-        if self.is_committed_only() {
+        if self.is_read_committed() {
             settings.push(("isolation", "read_committed".to_owned()));
         }
         settings
@@ -153,33 +153,33 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 const NO_LIMIT: Duration = Duration::from_secs(7 * 86_400);
 
 impl ConsumeArgs {
-    fn check(&self) -> Result<(), BenchError> {
-        self.duration.map_or(Ok(()), units::check_measured)?;
-        self.fetch.check()
+    fn validate(&self) -> Result<(), BenchError> {
+        self.duration.map_or(Ok(()), units::validate_duration)?;
+        self.fetch.validate()
     }
 
     fn warmup_seconds(&self) -> u64 {
-        units::whole_seconds(self.warmup)
+        units::ceil_seconds(self.warmup)
     }
 
     /// The warm-up plus the maximum measurement time.
     fn end_ns(&self) -> u64 {
         let duration = self.duration.unwrap_or(match self.from {
-            Start::Tail => DEFAULT_DURATION,
-            Start::Beginning => NO_LIMIT,
+            StartPosition::Tail => DEFAULT_DURATION,
+            StartPosition::Beginning => NO_LIMIT,
         });
         self.warmup_seconds() * INTERVAL_NS + duration.as_nanos() as u64
     }
 
-    fn crew<'a>(&'a self, cores: Vec<usize>, sides: &'a [LiveLine]) -> Crew<'a> {
-        Crew {
+    fn runner<'a>(&'a self, cores: Vec<usize>, progress_lines: &'a [ProgressLine]) -> Runner<'a> {
+        Runner {
             cores,
             spin: self.target.spin,
             warmup_seconds: self.warmup_seconds(),
             end_ns: self.end_ns(),
             quiet: self.output.quiet,
-            sides,
-            idle_hint: (self.from == Start::Tail).then(|| {
+            progress_lines,
+            idle_hint: (self.from == StartPosition::Tail).then(|| {
                 format!(
                     "bench: no new records in '{}' so far; to read its existing records, use --from beginning",
                     self.target.topic
@@ -193,7 +193,7 @@ impl ConsumeArgs {
         let mut settings = self.target.settings();
         settings.insert("from", format!("{:?}", self.from).to_lowercase());
         settings.extend(self.duration.map(|duration| ("duration", format!("{duration:?}"))));
-        if self.from == Start::Tail {
+        if self.from == StartPosition::Tail {
             settings.entry("duration").or_insert_with(|| format!("{DEFAULT_DURATION:?}"));
         }
         settings.insert("warmup", format!("{:?}", self.warmup));
@@ -205,70 +205,75 @@ impl ConsumeArgs {
 
 impl Worker for ConsumerSetup {
     type Ready = ReadyConsumer;
-    type End = ConsumerEnd;
+    type Summary = ConsumerSummary;
 
     async fn prepare(self) -> Result<ReadyConsumer, BenchError> {
         ConsumerSetup::prepare(self).await
     }
 
-    async fn run(ready: ReadyConsumer, clock: Clock, seconds: Seconds) -> Result<ConsumerEnd, BenchError> {
-        ready.run(clock, seconds).await
+    async fn run(
+        ready: ReadyConsumer,
+        clock: Clock,
+        intervals: IntervalSender,
+    ) -> Result<ConsumerSummary, BenchError> {
+        ready.run(clock, intervals).await
     }
 }
 
 pub fn run(args: &ConsumeArgs) -> Result<(), BenchError> {
-    args.check()?;
+    args.validate()?;
     let measure = if args.queue.share { share::measure } else { measure };
     measure_and_report(&args.output, &args.limits, false, || measure(args))
 }
 
 fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
-    let brokers = Brokers::find(&args.target.connect)?;
-    let (topic, reached) = executor::run(find(args.clone(), brokers.clone()))??;
+    let brokers = Brokers::from_args(&args.target.connect)?;
+    let (topic, connection_settings) = executor::run(describe_topic(args.clone(), brokers.clone()))??;
     let started_unix_ms = unix_ms();
-    let latency = args.from == Start::Tail;
+    let latency = args.from == StartPosition::Tail;
     let cores = args.target.cores()?;
     let consumers = args.consumers.map_or(cores.len(), usize::from);
-    let shares = if args.fan_out { 1 } else { consumers.min(topic.partitions.len()) };
-    let consumers = if args.fan_out { consumers } else { shares };
-    let sides = [LiveLine { name: "", unit: "rec", latency }];
-    let crew = args.crew(cores, &sides);
-    let setup = |number| ConsumerSetup {
+    let stride = if args.fan_out { 1 } else { consumers.min(topic.partitions.len()) };
+    let consumers = if args.fan_out { consumers } else { stride };
+    let progress_lines = [ProgressLine { name: "", unit: "rec", latency }];
+    let runner = args.runner(cores, &progress_lines);
+    let setup = |index| ConsumerSetup {
         target: args.target.clone(),
         brokers: brokers.clone(),
         fetch: args.fetch.clone(),
         partitions: topic
             .partitions
             .iter()
-            .skip(number % shares)
-            .step_by(shares)
+            .skip(index % stride)
+            .step_by(stride)
             .map(|info| info.index)
             .collect(),
         start: args.from,
-        group: args.group.as_ref().map(|group| GroupPlan { group: group.clone(), members: consumers }),
-        until: if args.from == Start::Beginning && args.duration.is_none() {
-            Until::End { give_up_after: args.give_up_after }
+        group: args.group.as_ref().map(|group| GroupConfig { group: group.clone(), members: consumers }),
+        stop_condition: if args.from == StartPosition::Beginning && args.duration.is_none() {
+            StopCondition::LogEnd { give_up_after: args.give_up_after }
         } else {
-            Until::Time
+            StopCondition::Time
         },
         warmup_ns: args.warmup_seconds() * INTERVAL_NS,
         latency,
     };
-    let outcome = crew.run::<ConsumerSetup>((0..consumers).map(setup).collect())?;
-    let mut end = ConsumerEnd::default();
-    outcome.ends.into_iter().for_each(|ended| end.add(ended));
-    let (last_arrival_ns, lag) = (end.last_arrival_ns, end.lag);
+    let outcome = runner.run::<ConsumerSetup>((0..consumers).map(setup).collect())?;
+    let mut summary = ConsumerSummary::default();
+    outcome.summaries.into_iter().for_each(|other| summary.merge(other));
+    let (last_arrival_ns, lag) = (summary.last_arrival_ns, summary.lag);
     let end_ns = match (args.from, args.duration, &outcome.interruption) {
         // A run that reads to the log end stops at its last record, not at the end of that interval.
-        (Start::Beginning, None, None) => last_arrival_ns,
+        (StartPosition::Beginning, None, None) => last_arrival_ns,
         // The records of the last fetch count, so its time does too.
         _ => outcome.end_ns.max(last_arrival_ns),
     };
     let warmup_ns = args.warmup_seconds() * INTERVAL_NS;
-    let mut report = reading_report(&outcome.collectors[0], end, started_unix_ms, end_ns, warmup_ns, latency);
-    report.cpu = Some(outcome.cpu.divided(report.records, report.payload_bytes));
+    let mut report =
+        consumer_report(&outcome.collectors[0], summary, started_unix_ms, end_ns, warmup_ns, latency);
+    report.cpu = Some(outcome.cpu.with_unit_costs(report.records, report.payload_bytes));
     report.settings = args.settings();
-    report.settings.extend(reached);
+    report.settings.extend(connection_settings);
     report.remarks.extend(outcome.interruption);
     report.set_final_backlog(lag);
     // A consumer that keeps up misses only what was produced since its last fetch.
@@ -292,9 +297,9 @@ fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
 }
 
 /// Builds the report of the consumers for the time between the warm-up and `end_ns`.
-pub fn reading_report(
+pub fn consumer_report(
     collector: &Collector,
-    end: ConsumerEnd,
+    summary: ConsumerSummary,
     started_unix_ms: u64,
     end_ns: u64,
     warmup_ns: u64,
@@ -303,18 +308,21 @@ pub fn reading_report(
     let measured_ns = end_ns.saturating_sub(warmup_ns).max(1);
     let mut report =
         Report::new("consume", started_unix_ms, collector, measured_ns as f64 / INTERVAL_NS as f64, latency);
-    if end.unstamped > 0 {
+    if summary.unstamped > 0 {
         report.remarks.push(format!(
             "{} records were not written by 'bench produce' and are excluded from verification and latency",
-            end.unstamped
+            summary.unstamped
         ));
     }
-    report.verification = Some(end.verification);
+    report.verification = Some(summary.verification);
     report
 }
 
 /// Returns the topic's metadata and the connection settings.
-async fn find(args: ConsumeArgs, brokers: Brokers) -> Result<(Topic, Reached), BenchError> {
+async fn describe_topic(
+    args: ConsumeArgs,
+    brokers: Brokers,
+) -> Result<(Topic, ConnectionSettings), BenchError> {
     let client = brokers.client();
     match client.topic(&args.target.topic, false).await {
         Ok(topic) if !topic.partitions.is_empty() => Ok((topic, brokers.settings(&client).await?)),
@@ -333,7 +341,7 @@ pub(crate) mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct Cli {
         #[command(flatten)]
         args: ConsumeArgs,
     }
@@ -348,13 +356,13 @@ pub(crate) mod tests {
 
     fn try_consume(address: &str, options: &str) -> Result<Report, BenchError> {
         let common = ["bench", "--bootstrap", address, "--quiet"];
-        let line = Line::try_parse_from(common.into_iter().chain(options.split_whitespace()))
-            .expect("valid options");
+        let line =
+            Cli::try_parse_from(common.into_iter().chain(options.split_whitespace())).expect("valid options");
         measure(&line.args)
     }
 
     #[test]
-    fn what_was_produced_is_read_to_its_end_and_verified() {
+    fn produced_records_are_read_to_the_log_end_and_verified() {
         let broker = FakeBroker::start();
         crate::produce::tests::produce(
             &broker,
@@ -364,14 +372,14 @@ pub(crate) mod tests {
             let report = consume(&broker, options);
             assert_eq!((report.records, report.payload_bytes), (1000, 100_000), "{options}");
             let verification = report.verification.as_ref().expect("verified");
-            assert_eq!((verification.checked, verification.is_sound()), (1000, true), "{verification:?}");
+            assert_eq!((verification.checked, verification.is_ok()), (1000, true), "{verification:?}");
             report.verdict().expect("the run passes");
         }
         assert!(consume(&broker, "--no-verify").verification.is_none());
     }
 
     #[test]
-    fn a_timed_run_is_never_faster_than_its_link_and_reports_what_is_left() {
+    fn a_timed_run_never_exceeds_the_link_speed_and_reports_its_lag() {
         const BYTES_PER_SECOND: u32 = 20_000;
         let broker = FakeBroker::start();
         crate::produce::tests::produce(
@@ -391,40 +399,40 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn reading_to_the_end_fails_when_there_is_nobody_left_to_read_from() {
+    fn reading_to_the_log_end_fails_if_no_broker_responds() {
         let broker = FakeBroker::start();
         crate::produce::tests::produce(&broker, "--rate 1k --partitions 1");
-        broker.hang_up_on_fetch();
+        broker.disconnect_on_fetch();
         let error = try_consume(&broker.address, "--from beginning --give-up-after 300ms")
             .expect_err("nothing can be read");
         assert!(matches!(&error, BenchError::Client(ClientError::Connection { .. })), "{error}");
     }
 
     #[test]
-    fn leaders_that_do_not_know_of_a_new_topic_yet_are_asked_again() {
+    fn list_offsets_is_retried_while_a_new_topic_propagates() {
         let broker = FakeBroker::start();
         crate::produce::tests::produce(&broker, "--rate 1k --partitions 1");
-        broker.refuse_offsets(2);
+        broker.reject_list_offsets(2);
         assert_eq!(consume(&broker, "").records, 1000);
     }
 
     #[test]
-    fn a_broker_that_loses_a_batch_or_tells_it_twice_is_found_out() {
+    fn a_lost_or_duplicated_batch_fails_verification() {
         let broker = FakeBroker::start();
         crate::produce::tests::produce(&broker, "--rate 1k --partitions 1 --linger-ms 20");
-        let whole = broker.log("bench", 0).expect("the topic");
-        for (number, expected) in [(3, (true, false)), (4, (false, true))] {
-            let mut log = whole.clone();
-            if number == 3 {
-                log.batches.remove(number);
+        let original = broker.log("bench", 0).expect("the topic");
+        for (index, expected) in [(3, (true, false)), (4, (false, true))] {
+            let mut log = original.clone();
+            if index == 3 {
+                log.batches.remove(index);
             } else {
-                let again = log.batches[number].clone();
-                log.batches.push(again);
+                let duplicate = log.batches[index].clone();
+                log.batches.push(duplicate);
             }
             broker.replace_log("bench", 0, renumbered(log));
             let report = consume(&broker, "");
-            let found = report.verification.clone().expect("verified");
-            assert_eq!((found.lost > 0, found.duplicated > 0), expected, "{found:?}");
+            let verification = report.verification.clone().expect("verified");
+            assert_eq!((verification.lost > 0, verification.duplicated > 0), expected, "{verification:?}");
             let verdict = report.verdict().expect_err("the run fails").to_string();
             assert!(verdict.contains("verification failed"), "{verdict}");
         }

@@ -17,20 +17,20 @@ use protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use protocol::messages::{FetchRequest, FetchResponse};
 use protocol::wire::{Few, Message};
 
-use super::session::Session;
-use super::tally::{Checks, Fetched, PartitionTally, next_offset};
+use super::partition_checker::{Checks, FetchedPartition, PartitionChecker, next_offset};
+use super::session::FetchSession;
 use super::verification::Verification;
-use super::{FetchArgs, Start};
+use super::{FetchArgs, StartPosition};
 use crate::client::{
     Brokers, CLIENT_ID, Client, Connection, FramedSocket, REQUEST_TIMEOUT, Socket, Topic, connect_to_broker,
     leaders, list_offsets,
 };
 use crate::clock::Clock;
-use crate::crew::Seconds;
-use crate::error::{BenchError, counted_name};
+use crate::error::{BenchError, error_name};
 use crate::executor;
 use crate::load::TargetArgs;
 use crate::member::Member;
+use crate::runner::IntervalSender;
 use crate::stats::Interval;
 use crate::timeline::Timeline;
 
@@ -41,28 +41,28 @@ mod code {
     pub const INVALID_FETCH_SESSION_EPOCH: i16 = 71;
 }
 const TICK: Duration = Duration::from_millis(100);
-const RESTART_PAUSE: Duration = Duration::from_millis(100);
+const RESTART_BACKOFF: Duration = Duration::from_millis(100);
 /// How long the end of a run waits for the log end offsets.
 const LAG_TIMEOUT: Duration = Duration::from_secs(5);
 /// Kafka's default `auto.commit.interval.ms`.
-const COMMIT_PERIOD_NS: u64 = 5_000_000_000;
+const COMMIT_INTERVAL_NS: u64 = 5_000_000_000;
 /// Older records are not from a running producer, and are excluded from the total latency.
-const OLDEST_STAMP_NS: u64 = 3_600_000_000_000;
+const MAX_STAMP_AGE_NS: u64 = 3_600_000_000_000;
 
 #[derive(Debug, Clone)]
-pub enum Until {
+pub enum StopCondition {
     /// Stop when the run's duration has elapsed.
     Time,
     /// Stop at the log end offsets from before the run.
-    End {
+    LogEnd {
         /// The consumer fails if no broker responds for this long.
         give_up_after: Duration,
     },
     /// Stop at the log end after the run's producers have finished, or at the latest twice `drain` after the
     /// end of the schedule.
-    Producers {
+    ProducersDone {
         /// The number of producers that are still running.
-        left: Arc<AtomicUsize>,
+        running: Arc<AtomicUsize>,
         /// The producers' drain timeout.
         drain: Duration,
     },
@@ -70,7 +70,7 @@ pub enum Until {
 
 /// The group of a run's consumers.
 #[derive(Debug, Clone)]
-pub struct GroupPlan {
+pub struct GroupConfig {
     pub group: String,
     /// The number of consumers in the run.
     pub members: usize,
@@ -84,9 +84,9 @@ pub struct ConsumerSetup {
     pub fetch: FetchArgs,
     /// The partitions to read. A group's assignment replaces them.
     pub partitions: Vec<i32>,
-    pub group: Option<GroupPlan>,
-    pub start: Start,
-    pub until: Until,
+    pub group: Option<GroupConfig>,
+    pub start: StartPosition,
+    pub stop_condition: StopCondition,
     /// The end of the warm-up, since the start of the run.
     pub warmup_ns: u64,
     /// Whether to measure latency.
@@ -94,7 +94,7 @@ pub struct ConsumerSetup {
 }
 
 #[derive(Debug, Default)]
-pub struct ConsumerEnd {
+pub struct ConsumerSummary {
     /// When the last records arrived, since the start of the run.
     pub last_arrival_ns: u64,
     /// Whether a consumer of the run's producers stopped before the log end.
@@ -108,13 +108,13 @@ pub struct ConsumerEnd {
     pub distinct: BTreeMap<(i32, u32), u64>,
 }
 
-impl ConsumerEnd {
-    pub fn add(&mut self, other: ConsumerEnd) {
+impl ConsumerSummary {
+    pub fn merge(&mut self, other: ConsumerSummary) {
         self.last_arrival_ns = self.last_arrival_ns.max(other.last_arrival_ns);
         self.stopped_early |= other.stopped_early;
         self.lag += other.lag;
         self.unstamped += other.unstamped;
-        self.verification.add(other.verification);
+        self.verification.merge(other.verification);
         self.distinct.extend(other.distinct);
     }
 }
@@ -126,24 +126,24 @@ pub struct ReadyConsumer {
     client: Client,
     member: Option<Member>,
     positions: BTreeMap<i32, i64>,
-    ends: Option<BTreeMap<i32, i64>>,
+    end_offsets: Option<BTreeMap<i32, i64>>,
 }
 
 /// The state of a running consumer.
-struct Reader {
+struct Consumer {
     setup: ConsumerSetup,
     /// For metadata and offsets. Fetches use their own connections.
     client: Client,
     clock: Clock,
     checks: Checks,
     /// The time of the latest fetch response, since the start of the run.
-    heard_ns: Cell<u64>,
+    last_response_ns: Cell<u64>,
     /// The next offset to fetch, by partition.
     positions: RefCell<BTreeMap<i32, i64>>,
     /// The offsets at which to stop, once they are known.
-    ends: RefCell<Option<BTreeMap<i32, i64>>>,
-    tallies: RefCell<BTreeMap<i32, PartitionTally>>,
-    end: RefCell<ConsumerEnd>,
+    end_offsets: RefCell<Option<BTreeMap<i32, i64>>>,
+    checkers: RefCell<BTreeMap<i32, PartitionChecker>>,
+    summary: RefCell<ConsumerSummary>,
     timeline: Timeline,
     stopped: Cell<bool>,
     /// Set when a connection fails or a leader changes. All fetch loops then end and are restarted.
@@ -161,33 +161,34 @@ impl ConsumerSetup {
         let spec = self.latest();
         let (topic, latest) =
             client.retry(async || self.offsets(&client, spec).await, ClientError::is_leaderless).await?;
-        let (mut positions, ends) = match self.start {
-            Start::Tail => (latest, None),
-            Start::Beginning => {
-                let ends = matches!(self.until, Until::End { .. }).then_some(latest);
-                (list_offsets(&client, &topic, &self.partitions, OffsetSpec::Earliest).await?, ends)
+        let (mut positions, end_offsets) = match self.start {
+            StartPosition::Tail => (latest, None),
+            StartPosition::Beginning => {
+                let end_offsets =
+                    matches!(self.stop_condition, StopCondition::LogEnd { .. }).then_some(latest);
+                (list_offsets(&client, &topic, &self.partitions, OffsetSpec::Earliest).await?, end_offsets)
             }
         };
         if let Some(member) = &member {
             positions.extend(member.committed().await?);
         }
-        Ok(ReadyConsumer { setup: self, topic, client, member, positions, ends })
+        Ok(ReadyConsumer { setup: self, topic, client, member, positions, end_offsets })
     }
 
     /// The last offset that is visible at the consumer's isolation level.
     fn latest(&self) -> OffsetSpec {
-        if self.fetch.is_committed_only() { OffsetSpec::LatestCommitted } else { OffsetSpec::Latest }
+        if self.fetch.is_read_committed() { OffsetSpec::LatestCommitted } else { OffsetSpec::Latest }
     }
 
     /// Joins the group, if any, and waits until all consumers of the run are members.
     async fn join(&self, client: &Client) -> Result<Option<Member>, ClientError> {
-        let Some(plan) = &self.group else {
+        let Some(config) = &self.group else {
             return Ok(None);
         };
         let topic = client.topic(&self.target.topic, false).await?;
         let partitions = topic.partitions.iter().map(|info| info.index).collect();
         let subscription = Subscription { topic: topic.name, partitions };
-        Member::join(&self.brokers, &plan.group, subscription, plan.members).await.map(Some)
+        Member::join(&self.brokers, &config.group, subscription, config.members).await.map(Some)
     }
 
     /// Fresh metadata of the topic, and an offset of each of this consumer's partitions.
@@ -204,57 +205,59 @@ impl ConsumerSetup {
 
 impl ReadyConsumer {
     /// Reads until the stop condition is met.
-    pub async fn run(self, clock: Clock, seconds: Seconds) -> Result<ConsumerEnd, BenchError> {
-        let ReadyConsumer { setup, topic, client, member, positions, ends } = self;
+    pub async fn run(self, clock: Clock, intervals: IntervalSender) -> Result<ConsumerSummary, BenchError> {
+        let ReadyConsumer { setup, topic, client, member, positions, end_offsets } = self;
         // The run's own producers share its schedule, so their warm-up records are excluded exactly. External
         // producers may be behind theirs.
-        let counted_from = match setup.until {
-            Until::Producers { .. } => clock.unix_ns(setup.warmup_ns),
-            Until::Time | Until::End { .. } => clock.unix_ns(setup.warmup_ns).saturating_sub(OLDEST_STAMP_NS),
+        let latency_from_ns = match setup.stop_condition {
+            StopCondition::ProducersDone { .. } => clock.unix_ns(setup.warmup_ns),
+            StopCondition::Time | StopCondition::LogEnd { .. } => {
+                clock.unix_ns(setup.warmup_ns).saturating_sub(MAX_STAMP_AGE_NS)
+            }
         };
-        let tally =
-            |(partition, offset): (&i32, &i64)| (*partition, PartitionTally::new(*partition, *offset == 0));
-        let reader = Rc::new(Reader {
+        let checker =
+            |(partition, offset): (&i32, &i64)| (*partition, PartitionChecker::new(*partition, *offset == 0));
+        let consumer = Rc::new(Consumer {
             checks: Checks {
-                latency_from: setup.latency.then_some(counted_from),
+                latency_from: setup.latency.then_some(latency_from_ns),
                 verify: !setup.fetch.no_verify,
-                committed_only: setup.fetch.is_committed_only(),
+                read_committed: setup.fetch.is_read_committed(),
             },
             clock,
-            heard_ns: Cell::new(0),
-            tallies: RefCell::new(positions.iter().map(tally).collect()),
+            last_response_ns: Cell::new(0),
+            checkers: RefCell::new(positions.iter().map(checker).collect()),
             positions: RefCell::new(positions),
-            ends: RefCell::new(ends),
-            end: RefCell::default(),
-            timeline: Timeline::new(seconds),
+            end_offsets: RefCell::new(end_offsets),
+            summary: RefCell::default(),
+            timeline: Timeline::new(intervals),
             stopped: Cell::new(false),
             restart: Cell::new(false),
             client,
             setup,
         });
         sleep(clock.until(0)).await;
-        broker_runtime::spawn(reader.clone().tick());
-        let committing =
-            member.map(|member| broker_runtime::spawn_task(reader.clone().commit_while_reading(member)));
-        let outcome = reader.read(topic).await;
-        reader.stopped.set(true);
+        broker_runtime::spawn(consumer.clone().tick());
+        let commit_task =
+            member.map(|member| broker_runtime::spawn_task(consumer.clone().commit_while_reading(member)));
+        let outcome = consumer.read(topic).await;
+        consumer.stopped.set(true);
         let finished_ns = clock.now_ns();
         // Measure the lag immediately, because the logs continue to grow.
-        let is_timed = outcome.is_ok() && matches!(reader.setup.until, Until::Time);
-        let lag = if is_timed { reader.lag().await } else { 0 };
-        if let Some(committing) = committing {
-            committing.await;
+        let is_timed = outcome.is_ok() && matches!(consumer.setup.stop_condition, StopCondition::Time);
+        let lag = if is_timed { consumer.lag().await } else { 0 };
+        if let Some(commit_task) = commit_task {
+            commit_task.await;
         }
         outcome?;
-        reader.timeline.finish(finished_ns, 0);
-        let stopped_early =
-            matches!(reader.setup.until, Until::Producers { .. }) && !reader.has_reached_the_end();
-        let mut end = ConsumerEnd { stopped_early, lag, ..reader.end.take() };
-        for (partition, tally) in reader.tallies.borrow().iter() {
-            let sources = tally.sequences.distinct();
-            end.distinct.extend(sources.map(|(source, distinct)| ((*partition, source), distinct)));
+        consumer.timeline.finish(finished_ns, 0);
+        let stopped_early = matches!(consumer.setup.stop_condition, StopCondition::ProducersDone { .. })
+            && !consumer.has_reached_end();
+        let mut summary = ConsumerSummary { stopped_early, lag, ..consumer.summary.take() };
+        for (partition, checker) in consumer.checkers.borrow().iter() {
+            let sources = checker.sequences.distinct();
+            summary.distinct.extend(sources.map(|(source, distinct)| ((*partition, source), distinct)));
         }
-        Ok(end)
+        Ok(summary)
     }
 }
 
@@ -269,68 +272,73 @@ fn by_connection(topic: &Topic, partitions: &[i32], connections: usize) -> BTree
     groups
 }
 
-impl Reader {
+impl Consumer {
     /// Reads until the stop condition is met, in rounds. A round lasts until a connection fails or a leader
     /// changes.
     async fn read(&self, mut topic: Topic) -> Result<(), ClientError> {
         loop {
             self.restart.set(false);
-            let partitions = self.unread();
+            let partitions = self.unfinished_partitions();
             let groups = by_connection(&topic, &partitions, usize::from(self.setup.target.connections));
-            let rounds =
+            let fetch_loops =
                 groups.into_iter().map(|((leader, _), group)| self.read_connection(&topic, leader, group));
-            let mut trouble = None;
-            for outcome in join_all(rounds).await {
+            let mut last_error = None;
+            for outcome in join_all(fetch_loops).await {
                 match outcome {
                     Ok(()) => {}
                     Err(error) if error.is_retriable() => {
-                        self.interval().count_error(counted_name(&error), 1);
-                        trouble = Some(error);
+                        self.interval().count_error(error_name(&error), 1);
+                        last_error = Some(error);
                     }
                     Err(error) => return Err(error),
                 }
             }
-            if let Some(error) = trouble.filter(|_| self.is_given_up()) {
+            if let Some(error) = last_error.filter(|_| self.has_timed_out()) {
                 return Err(error);
             }
-            if self.stopped.get() || self.has_reached_the_end() {
+            if self.stopped.get() || self.has_reached_end() {
                 self.stopped.set(true);
                 return Ok(());
             }
             self.interval().reconnects += 1;
-            sleep(RESTART_PAUSE).await;
+            sleep(RESTART_BACKOFF).await;
             if let Ok(refreshed) = self.client.topic(&topic.name, false).await {
                 topic = refreshed;
             }
         }
     }
 
-    async fn read_connection(&self, topic: &Topic, leader: i32, group: Vec<i32>) -> Result<(), ClientError> {
-        let outcome = self.fetch_loop(topic, leader, &group).await;
+    async fn read_connection(
+        &self,
+        topic: &Topic,
+        leader: i32,
+        partitions: Vec<i32>,
+    ) -> Result<(), ClientError> {
+        let outcome = self.fetch_loop(topic, leader, &partitions).await;
         // A connection that has reached its end offsets does not restart the others.
-        if !self.are_read(self.positions_of(&group)) {
+        if !self.are_all_at_end(self.positions_of(&partitions)) {
             self.restart.set(true);
         }
         outcome
     }
 
     /// Whether a run without a time limit has received no response for `give_up_after`.
-    fn is_given_up(&self) -> bool {
-        let silence = Duration::from_nanos(self.clock.now_ns().saturating_sub(self.heard_ns.get()));
-        matches!(self.setup.until, Until::End { give_up_after } if silence > give_up_after)
+    fn has_timed_out(&self) -> bool {
+        let silence = Duration::from_nanos(self.clock.now_ns().saturating_sub(self.last_response_ns.get()));
+        matches!(self.setup.stop_condition, StopCondition::LogEnd { give_up_after } if silence > give_up_after)
     }
 
-    fn is_over(&self) -> bool {
+    fn is_round_over(&self) -> bool {
         self.stopped.get() || self.restart.get()
     }
 
-    async fn fetch_loop(&self, topic: &Topic, leader: i32, group: &[i32]) -> Result<(), ClientError> {
-        if let (true, Some(partition)) = (leader < 0, group.first()) {
+    async fn fetch_loop(&self, topic: &Topic, leader: i32, partitions: &[i32]) -> Result<(), ClientError> {
+        if let (true, Some(partition)) = (leader < 0, partitions.first()) {
             // Fails, with the reason why the partition is offline.
             self.client.leader(topic, *partition).await?;
         }
         let mut connection = connect_to_broker(&self.client, leader).await?;
-        let mut session = Session::new(self.positions_of(group));
+        let mut session = FetchSession::new(self.positions_of(partitions));
         while self.pipeline(topic, &mut connection, &mut session).await? {
             connection.renew_session().await?;
         }
@@ -343,54 +351,54 @@ impl Reader {
         &self,
         topic: &Topic,
         connection: &mut Connection,
-        session: &mut Session,
+        session: &mut FetchSession,
     ) -> Result<bool, ClientError> {
         let version = connection.require_version::<FetchRequest<'_>>(FetchRequest::VERSIONS)?;
         let renewal_time = connection.renewal_time();
         let FramedSocket { socket, reader } = connection.stream_mut();
         let socket = &*socket;
         let mut correlation_id = 0i32;
-        let mut next_request = |session: &mut Session| {
+        let mut next_request = |session: &mut FetchSession| {
             correlation_id = correlation_id.wrapping_add(1);
             encode_request(correlation_id, Some(CLIENT_ID), &self.request(topic, session), version)
                 .map_err(|error| socket.protocol_error(error))
         };
         socket.write_frame(next_request(session)?).await?;
         loop {
-            let limit = REQUEST_TIMEOUT + Duration::from_millis(self.setup.fetch.max_wait_ms.into());
-            let frame = socket.within(limit, reader.next(socket)).await?;
+            let timeout = REQUEST_TIMEOUT + Duration::from_millis(self.setup.fetch.max_wait_ms.into());
+            let frame = socket.with_timeout(timeout, reader.next(socket)).await?;
             let arrived_ns = self.clock.now_ns();
-            self.heard_ns.set(arrived_ns);
+            self.last_response_ns.set(arrived_ns);
             let (_, response) = decode_response::<FetchResponse<'_>>(frame, version)
                 .map_err(|error| socket.protocol_error(error))?;
             self.timeline.roll(arrived_ns);
             self.timeline.current().requests += 1;
-            if !self.accept(session, &response) {
+            if !self.update_session(session, &response) {
                 return Ok(false);
             }
             // Send the next request before processing this response, so that the broker works concurrently.
-            let before: BTreeMap<i32, i64> = self.advance(socket, session, &response)?;
-            let over = self.is_over() || self.group_is_read(session);
-            let is_last = over || renewal_time.is_some_and(|time| Instant::now() >= time);
+            let previous_positions: BTreeMap<i32, i64> = self.advance(socket, session, &response)?;
+            let is_done = self.is_round_over() || self.is_session_at_end(session);
+            let is_last = is_done || renewal_time.is_some_and(|time| Instant::now() >= time);
             if !is_last {
                 socket.write_frame(next_request(session)?).await?;
             }
             for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
-                if let Some(position) = before.get(&data.partition_index) {
+                if let Some(position) = previous_positions.get(&data.partition_index) {
                     self.count(socket, data, *position, arrived_ns)?;
                 }
             }
             self.positions.borrow_mut().extend(session.positions());
             if is_last {
-                return Ok(!over);
+                return Ok(!is_done);
             }
         }
     }
 
-    fn request<'a>(&self, topic: &'a Topic, session: &mut Session) -> FetchRequest<'a> {
-        let (session_id, session_epoch) = session.identity();
+    fn request<'a>(&self, topic: &'a Topic, session: &mut FetchSession) -> FetchRequest<'a> {
+        let (session_id, session_epoch) = session.id_and_epoch();
         let partitions: Few<FetchPartition<'a>> = session
-            .name_partitions()
+            .take_changed_partitions()
             .into_iter()
             .map(|(partition, fetch_offset)| FetchPartition {
                 partition,
@@ -422,9 +430,9 @@ impl Reader {
 
     /// Applies the top-level error code and the session id of a response. Returns false if the fetch loop
     /// must restart.
-    fn accept(&self, session: &mut Session, response: &FetchResponse<'_>) -> bool {
+    fn update_session(&self, session: &mut FetchSession, response: &FetchResponse<'_>) -> bool {
         match response.error_code {
-            0 => session.answered(response.session_id),
+            0 => session.on_response(response.session_id),
             code::FETCH_SESSION_ID_NOT_FOUND | code::INVALID_FETCH_SESSION_EPOCH => session.reopen(),
             error_code => {
                 self.interval().count_error(ErrorCode(error_code).name(), 1);
@@ -439,10 +447,10 @@ impl Reader {
     fn advance(
         &self,
         socket: &Socket,
-        session: &mut Session,
+        session: &mut FetchSession,
         response: &FetchResponse<'_>,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
-        let mut before = BTreeMap::new();
+        let mut previous_positions = BTreeMap::new();
         for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
             let Some(position) = session.position(data.partition_index) else {
                 continue;
@@ -454,7 +462,7 @@ impl Reader {
                     let next =
                         next_offset(&records, position).map_err(|error| socket.protocol_error(error))?;
                     if next > position {
-                        before.insert(data.partition_index, position);
+                        previous_positions.insert(data.partition_index, position);
                         session.advance(data.partition_index, next);
                     }
                 }
@@ -469,7 +477,7 @@ impl Reader {
                 }
             }
         }
-        Ok(before)
+        Ok(previous_positions)
     }
 
     fn count(
@@ -480,49 +488,53 @@ impl Reader {
         arrived_ns: u64,
     ) -> Result<(), ClientError> {
         let records = data.records.as_ref().map(|records| records.contiguous()).unwrap_or_default();
-        let fetched = Fetched { bytes: &records, position, aborted: data.aborted_transactions.as_deref() };
+        let fetched =
+            FetchedPartition { bytes: &records, position, aborted: data.aborted_transactions.as_deref() };
         let arrived_unix_ns = self.clock.unix_ns(arrived_ns);
-        let mut tallies = self.tallies.borrow_mut();
-        let Some(tally) = tallies.get_mut(&data.partition_index) else {
+        let mut checkers = self.checkers.borrow_mut();
+        let Some(checker) = checkers.get_mut(&data.partition_index) else {
             return Err(socket.protocol_error("fetch response contains a partition that was not requested"));
         };
-        let (mut current, mut end) = (self.timeline.current(), self.end.borrow_mut());
-        let tallied = tally
-            .count(&fetched, self.checks, arrived_unix_ns, &mut current, &mut end.verification)
+        let (mut current, mut summary) = (self.timeline.current(), self.summary.borrow_mut());
+        let counts = checker
+            .count(&fetched, self.checks, arrived_unix_ns, &mut current, &mut summary.verification)
             .map_err(|error| socket.protocol_error(error))?;
-        end.last_arrival_ns = end.last_arrival_ns.max(arrived_ns);
-        end.unstamped += tallied.unstamped;
+        summary.last_arrival_ns = summary.last_arrival_ns.max(arrived_ns);
+        summary.unstamped += counts.unstamped;
         Ok(())
     }
 
-    fn group_is_read(&self, session: &Session) -> bool {
-        self.are_read(session.positions())
+    fn is_session_at_end(&self, session: &FetchSession) -> bool {
+        self.are_all_at_end(session.positions())
     }
 
-    fn has_reached_the_end(&self) -> bool {
-        self.are_read(self.positions.borrow().iter().map(|(partition, offset)| (*partition, *offset)))
+    fn has_reached_end(&self) -> bool {
+        self.are_all_at_end(self.positions.borrow().iter().map(|(partition, offset)| (*partition, *offset)))
     }
 
-    fn are_read(&self, mut positions: impl Iterator<Item = (i32, i64)>) -> bool {
-        self.ends.borrow().is_some() && positions.all(|(partition, offset)| self.is_read(partition, offset))
+    fn are_all_at_end(&self, mut positions: impl Iterator<Item = (i32, i64)>) -> bool {
+        self.end_offsets.borrow().is_some()
+            && positions.all(|(partition, offset)| self.is_at_end(partition, offset))
     }
 
     /// Whether the end offsets are known and `offset` has reached that of the partition.
-    fn is_read(&self, partition: i32, offset: i64) -> bool {
-        let ends = self.ends.borrow();
-        ends.as_ref().is_some_and(|ends| ends.get(&partition).is_none_or(|end| offset >= *end))
+    fn is_at_end(&self, partition: i32, offset: i64) -> bool {
+        let end_offsets = self.end_offsets.borrow();
+        end_offsets
+            .as_ref()
+            .is_some_and(|end_offsets| end_offsets.get(&partition).is_none_or(|end| offset >= *end))
     }
 
     /// The partitions that have not reached their end offsets.
-    fn unread(&self) -> Vec<i32> {
+    fn unfinished_partitions(&self) -> Vec<i32> {
         let positions = self.positions.borrow();
-        let unread = positions.iter().filter(|(partition, offset)| !self.is_read(**partition, **offset));
+        let unread = positions.iter().filter(|(partition, offset)| !self.is_at_end(**partition, **offset));
         unread.map(|(partition, _)| *partition).collect()
     }
 
-    fn positions_of(&self, group: &[i32]) -> impl Iterator<Item = (i32, i64)> {
+    fn positions_of(&self, partitions: &[i32]) -> impl Iterator<Item = (i32, i64)> {
         let positions = self.positions.borrow();
-        group.iter().map(move |partition| (*partition, positions[partition]))
+        partitions.iter().map(move |partition| (*partition, positions[partition]))
     }
 
     /// Publishes intervals while no records arrive, and checks the stop condition.
@@ -531,38 +543,40 @@ impl Reader {
             let end_ns = self.timeline.end_ns();
             let now = self.clock.now_ns();
             self.timeline.roll(now);
-            let mut pause = TICK.min(Duration::from_nanos(end_ns.saturating_sub(now).max(1)));
+            let mut delay = TICK.min(Duration::from_nanos(end_ns.saturating_sub(now).max(1)));
             if now >= end_ns {
-                pause = TICK;
-                match &self.setup.until {
-                    Until::Time | Until::End { .. } => self.stopped.set(true),
-                    Until::Producers { drain, .. } if now >= end_ns + 2 * drain.as_nanos() as u64 => {
+                delay = TICK;
+                match &self.setup.stop_condition {
+                    StopCondition::Time | StopCondition::LogEnd { .. } => self.stopped.set(true),
+                    StopCondition::ProducersDone { drain, .. }
+                        if now >= end_ns + 2 * drain.as_nanos() as u64 =>
+                    {
                         self.stopped.set(true);
                     }
-                    Until::Producers { left, .. } => {
-                        if left.load(Ordering::Acquire) == 0 && self.ends.borrow().is_none() {
+                    StopCondition::ProducersDone { running, .. } => {
+                        if running.load(Ordering::Acquire) == 0 && self.end_offsets.borrow().is_none() {
                             // On failure, the next tick retries.
-                            let ends = self.find_ends().await.ok();
-                            self.ends.replace(ends);
+                            let end_offsets = self.fetch_end_offsets().await.ok();
+                            self.end_offsets.replace(end_offsets);
                         }
                     }
                 }
             }
-            sleep(pause).await;
+            sleep(delay).await;
         }
     }
 
     /// Commits the positions periodically and at the end, then leaves the group.
     async fn commit_while_reading(self: Rc<Self>, mut member: Member) {
         loop {
-            let next_ns = self.clock.now_ns() + COMMIT_PERIOD_NS;
+            let next_ns = self.clock.now_ns() + COMMIT_INTERVAL_NS;
             while !self.stopped.get() && self.clock.now_ns() < next_ns {
                 sleep(TICK).await;
             }
             let offsets: Vec<(i32, i64)> =
                 self.positions.borrow().iter().map(|(partition, offset)| (*partition, *offset)).collect();
             if let Err(error) = member.commit(&offsets).await {
-                self.timeline.current().count_error(&format!("commit: {}", counted_name(&error)), 1);
+                self.timeline.current().count_error(&format!("commit: {}", error_name(&error)), 1);
             }
             if self.stopped.get() {
                 return member.leave().await;
@@ -572,18 +586,18 @@ impl Reader {
 
     /// Returns the high watermarks, even with `read_committed`: the last stable offset excludes committed
     /// transactions whose markers are still pending.
-    async fn find_ends(&self) -> Result<BTreeMap<i32, i64>, ClientError> {
+    async fn fetch_end_offsets(&self) -> Result<BTreeMap<i32, i64>, ClientError> {
         Ok(self.setup.offsets(&self.client, OffsetSpec::Latest).await?.1)
     }
 
     /// The offsets between the positions and the log ends; 0 if the brokers do not respond.
     async fn lag(&self) -> u64 {
         let latest =
-            executor::within(LAG_TIMEOUT, self.setup.offsets(&self.client, self.setup.latest())).await;
-        let Some(Ok((_, ends))) = latest else { return 0 };
+            executor::with_timeout(LAG_TIMEOUT, self.setup.offsets(&self.client, self.setup.latest())).await;
+        let Some(Ok((_, end_offsets))) = latest else { return 0 };
         let positions = self.positions.borrow();
         let lag = |(partition, end): (&i32, &i64)| u64::try_from(end - positions.get(partition)?).ok();
-        ends.iter().filter_map(lag).sum()
+        end_offsets.iter().filter_map(lag).sum()
     }
 
     /// Advances the timeline and returns the current interval.

@@ -4,27 +4,27 @@
 use std::collections::BTreeMap;
 
 /// Further gaps are not recorded, so a record that fills one counts as a duplicate.
-const MOST_GAPS: usize = 65_536;
+const MAX_GAPS: usize = 65_536;
 
 /// The order of a record relative to the earlier records of its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
-    Next,
+pub enum ArrivalOrder {
+    InOrder,
     /// This many records before it are missing.
-    After(u64),
+    Gap(u64),
     /// The record arrived after its successors and fills a gap.
     Late,
-    Again,
+    Duplicate,
 }
 
-impl Place {
+impl ArrivalOrder {
     /// The error name in progress lines and reports; `None` for a record that is in order.
-    pub fn name(self) -> Option<&'static str> {
+    pub fn error_name(self) -> Option<&'static str> {
         match self {
-            Place::Next => None,
-            Place::After(_) => Some("GAP"),
-            Place::Late => Some("LATE"),
-            Place::Again => Some("AGAIN"),
+            ArrivalOrder::InOrder => None,
+            ArrivalOrder::Gap(_) => Some("GAP"),
+            ArrivalOrder::Late => Some("LATE"),
+            ArrivalOrder::Duplicate => Some("AGAIN"),
         }
     }
 }
@@ -40,66 +40,66 @@ struct Sequence {
 }
 
 impl Sequence {
-    fn see(&mut self, number: u64) -> Place {
+    fn observe(&mut self, number: u64) -> ArrivalOrder {
         if number == self.next {
             self.next += 1;
             self.distinct += 1;
-            return Place::Next;
+            return ArrivalOrder::InOrder;
         }
         if number > self.next {
             let missing = number - self.next;
-            if self.gaps.len() < MOST_GAPS {
+            if self.gaps.len() < MAX_GAPS {
                 self.gaps.insert(self.next, number);
             }
             self.next = number + 1;
             self.distinct += 1;
-            return Place::After(missing);
+            return ArrivalOrder::Gap(missing);
         }
-        let gap = self.gaps.range(..=number).next_back().map(|(from, until)| (*from, *until));
+        let gap = self.gaps.range(..=number).next_back().map(|(start, end)| (*start, *end));
         match gap {
-            Some((from, until)) if number < until => {
-                self.gaps.remove(&from);
-                if from < number {
-                    self.gaps.insert(from, number);
+            Some((start, end)) if number < end => {
+                self.gaps.remove(&start);
+                if start < number {
+                    self.gaps.insert(start, number);
                 }
-                if number + 1 < until {
-                    self.gaps.insert(number + 1, until);
+                if number + 1 < end {
+                    self.gaps.insert(number + 1, end);
                 }
                 self.distinct += 1;
-                Place::Late
+                ArrivalOrder::Late
             }
-            _ => Place::Again,
+            _ => ArrivalOrder::Duplicate,
         }
     }
 }
 
 /// The sequence states of all sources in one partition.
 #[derive(Debug, Default)]
-pub struct Sequences {
+pub struct SequenceTracker {
     sources: Vec<(u32, Sequence)>,
     /// The index in `sources` of the previous record's source.
     last: usize,
     /// Whether reading began at offset 0, in which case each source must start at sequence number 0.
-    from_first: bool,
+    from_beginning: bool,
 }
 
-impl Sequences {
-    pub fn new(from_first: bool) -> Sequences {
-        Sequences { from_first, ..Sequences::default() }
+impl SequenceTracker {
+    pub fn new(from_beginning: bool) -> SequenceTracker {
+        SequenceTracker { from_beginning, ..SequenceTracker::default() }
     }
 
     /// Records the arrival of sequence number `number` from `source`.
     #[inline]
-    pub fn see(&mut self, source: u32, number: u64) -> Place {
-        if self.sources.get(self.last).is_none_or(|(known, _)| *known != source) {
-            self.last = self.position(source, number);
+    pub fn observe(&mut self, source: u32, number: u64) -> ArrivalOrder {
+        if self.sources.get(self.last).is_none_or(|(id, _)| *id != source) {
+            self.last = self.find_or_insert(source, number);
         }
-        self.sources[self.last].1.see(number)
+        self.sources[self.last].1.observe(number)
     }
 
-    fn position(&mut self, source: u32, number: u64) -> usize {
-        self.sources.iter().position(|(known, _)| *known == source).unwrap_or_else(|| {
-            let next = if self.from_first { 0 } else { number };
+    fn find_or_insert(&mut self, source: u32, number: u64) -> usize {
+        self.sources.iter().position(|(id, _)| *id == source).unwrap_or_else(|| {
+            let next = if self.from_beginning { 0 } else { number };
             self.sources.push((source, Sequence { next, ..Sequence::default() }));
             self.sources.len() - 1
         })
@@ -115,41 +115,50 @@ impl Sequences {
 mod tests {
     use super::*;
 
-    fn see(sequences: &mut Sequences, numbers: &[u64]) -> Vec<Place> {
-        numbers.iter().map(|number| sequences.see(7, *number)).collect()
+    fn observe(sequences: &mut SequenceTracker, numbers: &[u64]) -> Vec<ArrivalOrder> {
+        numbers.iter().map(|number| sequences.observe(7, *number)).collect()
     }
 
     #[test]
-    fn records_in_order_are_all_that_is_wanted() {
-        let mut sequences = Sequences::new(true);
-        assert!((0..1000).all(|number| sequences.see(7, number) == Place::Next));
-        assert!((0..1000).all(|number| sequences.see(8, number) == Place::Next), "sources are independent");
+    fn consecutive_records_are_in_order() {
+        let mut sequences = SequenceTracker::new(true);
+        assert!((0..1000).all(|number| sequences.observe(7, number) == ArrivalOrder::InOrder));
+        assert!(
+            (0..1000).all(|number| sequences.observe(8, number) == ArrivalOrder::InOrder),
+            "sources are independent"
+        );
         assert_eq!(sequences.distinct().collect::<Vec<_>>(), [(7, 1000), (8, 1000)]);
     }
 
     #[test]
-    fn a_gap_a_repetition_and_a_late_record_are_told_apart() {
-        use Place::{After, Again, Late, Next};
-        let mut sequences = Sequences::new(true);
-        let seen = see(&mut sequences, &[0, 1, 5, 1, 3, 3, 2, 4, 4, 6, 5]);
-        assert_eq!(seen, [Next, Next, After(3), Again, Late, Again, Late, Late, Again, Next, Again]);
+    fn gaps_duplicates_and_late_records_are_distinguished() {
+        use ArrivalOrder::{Duplicate, Gap, InOrder, Late};
+        let mut sequences = SequenceTracker::new(true);
+        let orders = observe(&mut sequences, &[0, 1, 5, 1, 3, 3, 2, 4, 4, 6, 5]);
+        assert_eq!(
+            orders,
+            [InOrder, InOrder, Gap(3), Duplicate, Late, Duplicate, Late, Late, Duplicate, InOrder, Duplicate]
+        );
         assert_eq!(sequences.distinct().collect::<Vec<_>>(), [(7, 7)]);
     }
 
     #[test]
-    fn who_begins_in_the_middle_accepts_the_first_number_and_no_gap_behind_it() {
-        let mut sequences = Sequences::new(false);
-        assert_eq!(see(&mut sequences, &[41, 42, 44]), [Place::Next, Place::Next, Place::After(1)]);
-        let mut sequences = Sequences::new(true);
-        assert_eq!(see(&mut sequences, &[41]), [Place::After(41)]);
+    fn a_consumer_that_starts_mid_log_accepts_any_first_sequence_number() {
+        let mut sequences = SequenceTracker::new(false);
+        assert_eq!(
+            observe(&mut sequences, &[41, 42, 44]),
+            [ArrivalOrder::InOrder, ArrivalOrder::InOrder, ArrivalOrder::Gap(1)]
+        );
+        let mut sequences = SequenceTracker::new(true);
+        assert_eq!(observe(&mut sequences, &[41]), [ArrivalOrder::Gap(41)]);
     }
 
     #[test]
-    fn gaps_without_end_take_no_memory_without_end() {
-        let mut sequences = Sequences::new(true);
+    fn the_number_of_tracked_gaps_is_bounded() {
+        let mut sequences = SequenceTracker::new(true);
         for number in 0..200_000u64 {
-            assert!(matches!(sequences.see(7, number * 2 + 1), Place::After(1)));
+            assert!(matches!(sequences.observe(7, number * 2 + 1), ArrivalOrder::Gap(1)));
         }
-        assert!(sequences.sources[0].1.gaps.len() <= MOST_GAPS);
+        assert!(sequences.sources[0].1.gaps.len() <= MAX_GAPS);
     }
 }

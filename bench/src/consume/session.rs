@@ -7,48 +7,48 @@
 use std::collections::BTreeMap;
 
 /// Session id and epoch of a request that opens a session.
-const OPENING: (i32, i32) = (0, 0);
+const INITIAL: (i32, i32) = (0, 0);
 
 /// The client's side of a fetch session.
 #[derive(Debug)]
-pub struct Session {
+pub struct FetchSession {
     id: i32,
     epoch: i32,
     /// The next offset of each partition, and whether it has been sent to the broker.
     positions: BTreeMap<i32, (i64, bool)>,
 }
 
-impl Session {
+impl FetchSession {
     /// Starts at these positions. The first request opens the session.
-    pub fn new(positions: impl IntoIterator<Item = (i32, i64)>) -> Session {
+    pub fn new(positions: impl IntoIterator<Item = (i32, i64)>) -> FetchSession {
         let positions =
             positions.into_iter().map(|(partition, offset)| (partition, (offset, false))).collect();
-        Session { id: OPENING.0, epoch: OPENING.1, positions }
+        FetchSession { id: INITIAL.0, epoch: INITIAL.1, positions }
     }
 
     /// Session id and epoch of the next request.
-    pub fn identity(&self) -> (i32, i32) {
+    pub fn id_and_epoch(&self) -> (i32, i32) {
         (self.id, self.epoch)
     }
 
     /// Returns the partitions and positions for the next request, and marks them as sent.
-    pub fn name_partitions(&mut self) -> Vec<(i32, i64)> {
-        let opening = (self.id, self.epoch) == OPENING;
-        let mut named = Vec::new();
-        for (partition, (offset, told)) in &mut self.positions {
-            if opening || !*told {
-                named.push((*partition, *offset));
-                *told = true;
+    pub fn take_changed_partitions(&mut self) -> Vec<(i32, i64)> {
+        let is_full_fetch = (self.id, self.epoch) == INITIAL;
+        let mut partitions = Vec::new();
+        for (partition, (offset, is_sent)) in &mut self.positions {
+            if is_full_fetch || !*is_sent {
+                partitions.push((*partition, *offset));
+                *is_sent = true;
             }
         }
-        named
+        partitions
     }
 
     /// Applies the session id of a successful response.
-    pub fn answered(&mut self, session_id: i32) {
+    pub fn on_response(&mut self, session_id: i32) {
         if session_id == 0 {
             // The broker has not created a session, so every request is a full fetch.
-            (self.id, self.epoch) = OPENING;
+            (self.id, self.epoch) = INITIAL;
         } else if self.id == session_id {
             // The epoch wraps from `i32::MAX` to 1 (`FetchMetadata.nextEpoch`).
             self.epoch = self.epoch.checked_add(1).unwrap_or(1);
@@ -59,7 +59,7 @@ impl Session {
 
     /// Makes the next request open a new session, after the broker has lost this one.
     pub fn reopen(&mut self) {
-        (self.id, self.epoch) = OPENING;
+        (self.id, self.epoch) = INITIAL;
     }
 
     /// The next offset of a partition, if the session reads it.
@@ -82,36 +82,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_the_first_request_only_partitions_that_moved_are_named() {
-        let mut session = Session::new([(0, 10), (1, 20), (2, 30)]);
-        assert_eq!(session.identity(), (0, 0));
-        assert_eq!(session.name_partitions().len(), 3);
-        session.answered(77);
+    fn incremental_fetches_list_only_changed_partitions() {
+        let mut session = FetchSession::new([(0, 10), (1, 20), (2, 30)]);
+        assert_eq!(session.id_and_epoch(), (0, 0));
+        assert_eq!(session.take_changed_partitions().len(), 3);
+        session.on_response(77);
         session.advance(1, 25);
-        assert_eq!(session.identity(), (77, 1));
-        assert_eq!(session.name_partitions(), [(1, 25)]);
-        session.answered(77);
-        assert_eq!(session.identity(), (77, 2));
-        assert_eq!(session.name_partitions(), []);
+        assert_eq!(session.id_and_epoch(), (77, 1));
+        assert_eq!(session.take_changed_partitions(), [(1, 25)]);
+        session.on_response(77);
+        assert_eq!(session.id_and_epoch(), (77, 2));
+        assert_eq!(session.take_changed_partitions(), []);
         assert_eq!(session.position(1), Some(25));
     }
 
     #[test]
-    fn a_broker_without_sessions_is_told_everything_each_time() {
-        let mut session = Session::new([(0, 10), (1, 20)]);
-        session.name_partitions();
-        session.answered(0);
-        assert_eq!(session.identity(), (0, 0));
-        assert_eq!(session.name_partitions().len(), 2);
+    fn a_broker_without_sessions_gets_only_full_fetches() {
+        let mut session = FetchSession::new([(0, 10), (1, 20)]);
+        session.take_changed_partitions();
+        session.on_response(0);
+        assert_eq!(session.id_and_epoch(), (0, 0));
+        assert_eq!(session.take_changed_partitions().len(), 2);
     }
 
     #[test]
-    fn a_lost_session_is_opened_again_with_all_partitions() {
-        let mut session = Session::new([(0, 10), (1, 20)]);
-        session.name_partitions();
-        session.answered(5);
+    fn a_lost_session_is_reopened_with_all_partitions() {
+        let mut session = FetchSession::new([(0, 10), (1, 20)]);
+        session.take_changed_partitions();
+        session.on_response(5);
         session.reopen();
-        assert_eq!(session.identity(), (0, 0));
-        assert_eq!(session.name_partitions(), [(0, 10), (1, 20)]);
+        assert_eq!(session.id_and_epoch(), (0, 0));
+        assert_eq!(session.take_changed_partitions(), [(0, 10), (1, 20)]);
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::sequence::Place;
+use super::sequence::ArrivalOrder;
 
 /// Counts of verified records and of each kind of violation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -33,60 +33,60 @@ pub struct Verification {
 impl Verification {
     /// Counts an intact record. `describe` returns its location if it is a violation.
     #[inline]
-    pub fn place(&mut self, place: Place, describe: impl Fn() -> String) {
+    pub fn record_order(&mut self, record_order: ArrivalOrder, describe: impl Fn() -> String) {
         self.checked += 1;
-        match place {
-            Place::Next => return,
-            Place::After(missing) => self.lost += missing,
-            Place::Again => self.duplicated += 1,
-            Place::Late => {
+        match record_order {
+            ArrivalOrder::InOrder => return,
+            ArrivalOrder::Gap(missing) => self.lost += missing,
+            ArrivalOrder::Duplicate => self.duplicated += 1,
+            ArrivalOrder::Late => {
                 self.lost = self.lost.saturating_sub(1);
                 self.reordered += 1;
             }
         }
-        self.note(|| {
-            let what = match place {
-                Place::After(missing) => {
+        self.record_first_error(|| {
+            let message = match record_order {
+                ArrivalOrder::Gap(missing) => {
                     format!("{missing} preceding records from the same producer are missing")
                 }
-                Place::Again => "duplicate record".to_owned(),
-                Place::Late | Place::Next => "record out of order".to_owned(),
+                ArrivalOrder::Duplicate => "duplicate record".to_owned(),
+                ArrivalOrder::Late | ArrivalOrder::InOrder => "record out of order".to_owned(),
             };
-            format!("{}: {what}", describe())
+            format!("{}: {message}", describe())
         });
     }
 
     /// Counts a record of an aborted transaction that a `read_committed` consumer received.
-    pub fn aborted(&mut self, describe: impl Fn() -> String) {
+    pub fn count_aborted(&mut self, describe: impl Fn() -> String) {
         self.aborted += 1;
-        self.note(|| format!("{}: record of an aborted transaction", describe()));
+        self.record_first_error(|| format!("{}: record of an aborted transaction", describe()));
     }
 
-    pub fn damaged(&mut self, describe: impl Fn() -> String) {
+    pub fn count_corrupt(&mut self, describe: impl Fn() -> String) {
         self.checked += 1;
         self.damaged += 1;
-        self.note(|| format!("{}: record checksum mismatch", describe()));
+        self.record_first_error(|| format!("{}: record checksum mismatch", describe()));
     }
 
     /// Replaces the number of lost records with an exact one. Gaps alone are inexact: they may be
     /// unacknowledged records, and do not reveal losses after the last record.
-    pub fn settle_lost(&mut self, lost: u64) {
+    pub fn set_lost(&mut self, lost: u64) {
         self.lost = lost;
         if lost > 0 {
-            self.note(|| format!("{lost} acknowledged records were never consumed"));
+            self.record_first_error(|| format!("{lost} acknowledged records were never consumed"));
         }
     }
 
-    pub fn wrong_batch(&mut self, what: String) {
+    pub fn count_invalid_batch(&mut self, message: String) {
         self.wrong_batches += 1;
-        self.note(|| what);
+        self.record_first_error(|| message);
     }
 
-    fn note(&mut self, what: impl FnOnce() -> String) {
-        self.first.get_or_insert_with(what);
+    fn record_first_error(&mut self, message: impl FnOnce() -> String) {
+        self.first.get_or_insert_with(message);
     }
 
-    pub fn is_sound(&self) -> bool {
+    pub fn is_ok(&self) -> bool {
         self.violations() == 0
     }
 
@@ -95,7 +95,7 @@ impl Verification {
         self.lost + self.duplicated + self.reordered + self.aborted + self.damaged + self.wrong_batches
     }
 
-    pub fn add(&mut self, other: Verification) {
+    pub fn merge(&mut self, other: Verification) {
         self.checked += other.checked;
         self.lost += other.lost;
         self.duplicated += other.duplicated;
@@ -108,11 +108,11 @@ impl Verification {
     }
 
     /// A one-line summary.
-    pub fn text(&self) -> String {
-        if self.checked == 0 && self.is_sound() {
+    pub fn summary(&self) -> String {
+        if self.checked == 0 && self.is_ok() {
             return "nothing to verify".to_owned();
         }
-        if self.is_sound() {
+        if self.is_ok() {
             let order = if self.is_unordered { "" } else { ", out of order" };
             return format!("{} records: none lost, duplicated{order} or corrupt", self.checked);
         }
@@ -137,18 +137,20 @@ mod tests {
     #[test]
     fn a_late_record_is_no_longer_lost() {
         let mut verification = Verification::default();
-        for place in [Place::Next, Place::After(2), Place::Late, Place::Again] {
-            verification.place(place, || "t-0 at offset 5".to_owned());
+        for order in
+            [ArrivalOrder::InOrder, ArrivalOrder::Gap(2), ArrivalOrder::Late, ArrivalOrder::Duplicate]
+        {
+            verification.record_order(order, || "t-0 at offset 5".to_owned());
         }
         assert_eq!((verification.lost, verification.reordered, verification.duplicated), (1, 1, 1));
-        assert!(!verification.is_sound());
-        let text = verification.text();
+        assert!(!verification.is_ok());
+        let text = verification.summary();
         assert!(text.contains("1 LOST") && text.contains("t-0 at offset 5: 2 preceding records"), "{text}");
     }
 
     #[test]
-    fn foreign_records_are_no_violation() {
+    fn foreign_records_are_not_violations() {
         let verification = Verification { foreign: 7, ..Verification::default() };
-        assert!(verification.is_sound());
+        assert!(verification.is_ok());
     }
 }

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::clock::unix_ms;
-use crate::payload::{BatchFields, Filling, Payload, PayloadPlan, Sizes, Stamp, finish};
+use crate::payload::{
+    BatchFields, BatchGenerator, FillerKind, PayloadConfig, SizeDistribution, Stamp, finish,
+};
 
 /// Record batches in one contiguous buffer.
 pub struct PreparedLog {
@@ -16,17 +18,22 @@ pub struct PreparedLog {
 
 impl PreparedLog {
     /// Generates as many batches as fit into `log_bytes`, but at least one.
-    pub fn new(sizes: Sizes, filling: Filling, batch_bytes: usize, log_bytes: usize) -> PreparedLog {
-        let payload = Payload::new(&PayloadPlan { sizes, filling, keyed: false, batch_bytes });
+    pub fn new(
+        sizes: SizeDistribution,
+        filler_kind: FillerKind,
+        batch_bytes: usize,
+        log_bytes: usize,
+    ) -> PreparedLog {
+        let payload = BatchGenerator::new(&PayloadConfig { sizes, filler_kind, keyed: false, batch_bytes });
         let source = Uuid::new_v4().as_u128() as u32;
         let now_ms = unix_ms();
         let mut bytes = Vec::with_capacity(log_bytes);
         let mut batches = vec![(0, 0)];
         let mut offset: i64 = 0;
         loop {
-            let count = payload.room(offset as u64);
+            let count = payload.batch_capacity(offset as u64);
             let start = bytes.len();
-            let end = start + payload.extent(offset as u64, count).batch_bytes;
+            let end = start + payload.batch_size(offset as u64, count).batch_bytes;
             if end > log_bytes && start > 0 {
                 return PreparedLog { bytes: bytes.into(), batches };
             }
@@ -62,8 +69,8 @@ impl PreparedLog {
         }
         let first = self.batches.partition_point(|(start, _)| *start <= offset).saturating_sub(1);
         let from = self.batches[first].1;
-        let behind = self.batches.partition_point(|(_, place)| *place <= from + max_bytes) - 1;
-        self.bytes.slice(from..self.batches[behind.max(first + 1)].1)
+        let end_index = self.batches.partition_point(|(_, position)| *position <= from + max_bytes) - 1;
+        self.bytes.slice(from..self.batches[end_index.max(first + 1)].1)
     }
 }
 
@@ -74,7 +81,7 @@ mod tests {
 
     #[test]
     fn reading_yields_whole_batches_from_any_offset() {
-        let log = PreparedLog::new("100".parse().expect("a size"), Filling::Zeros, 1000, 10_000);
+        let log = PreparedLog::new("100".parse().expect("a size"), FillerKind::Zeros, 1000, 10_000);
         let mut offset = 0;
         let mut reads = 0;
         while offset < log.end_offset() {

@@ -13,7 +13,7 @@ mod server;
 
 use crate::error::BenchError;
 use crate::executor;
-use crate::payload::{Filling, Sizes};
+use crate::payload::{FillerKind, SizeDistribution};
 use crate::{terminal, units};
 
 use log::PreparedLog;
@@ -36,7 +36,7 @@ pub struct DiscardArgs {
     log_bytes: usize,
     /// Record value size in the generated log, as in 'bench produce'
     #[arg(long, default_value = "1KiB")]
-    size: Sizes,
+    size: SizeDistribution,
     /// Record batch size in the generated log
     #[arg(long, default_value = "64KiB", value_parser = units::parse_size)]
     batch_bytes: usize,
@@ -53,7 +53,7 @@ pub fn run(args: &DiscardArgs) -> Result<(), BenchError> {
             "--log-bytes must be at most 8GiB and --batch-bytes at most 64MiB".to_owned(),
         ));
     }
-    let log = PreparedLog::new(args.size.clone(), Filling::Text, args.batch_bytes, args.log_bytes);
+    let log = PreparedLog::new(args.size.clone(), FillerKind::Text, args.batch_bytes, args.log_bytes);
     let server = Server::bind(&args.listen, args.partitions, Some(core), log)?;
     terminal::print(&format!("{}\n", server.address))?;
     server.serve()
@@ -66,7 +66,7 @@ mod tests {
     /// Starts a server on a detached thread and returns its address.
     fn start() -> String {
         let sizes = "200".parse().expect("a size");
-        let log = PreparedLog::new(sizes, Filling::Text, 8 << 10, 100 << 10);
+        let log = PreparedLog::new(sizes, FillerKind::Text, 8 << 10, 100 << 10);
         let server = Server::bind("127.0.0.1:0", 3, None, log).expect("a free port");
         let address = server.address.clone();
         std::thread::spawn(move || server.serve());
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_offered_to_it_is_acknowledged() {
+    fn every_produced_record_is_acknowledged() {
         let address = start();
         for options in [
             "--rate 2k --partitions 3",
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn without_acknowledgments_no_rate_is_called_sustained() {
+    fn with_acks_0_the_rate_is_never_reported_as_sustained() {
         let report = crate::produce::tests::produce_to(&start(), "--rate 100 --acks 0");
         assert_ne!(report.sustained, Some(true));
         assert!(report.remarks.iter().any(|remark| remark.starts_with("--acks 0")), "{:?}", report.remarks);
@@ -97,15 +97,15 @@ mod tests {
     #[test]
     fn with_fan_out_each_consumer_reads_everything() {
         let address = start();
-        let [shared, each] = ["", "--fan-out"].map(|option| {
+        let [shared, fan_out] = ["", "--fan-out"].map(|option| {
             crate::consume::tests::consume_from(&address, &format!("--from beginning --consumers 5 {option}"))
         });
-        assert!(shared.records > 0 && each.verification.is_some_and(|found| found.is_sound()));
-        assert_eq!(each.records, 5 * shared.records);
+        assert!(shared.records > 0 && fan_out.verification.is_some_and(|verification| verification.is_ok()));
+        assert_eq!(fan_out.records, 5 * shared.records);
     }
 
     #[test]
-    fn what_it_serves_to_consumers_passes_their_checks() {
+    fn served_records_pass_verification() {
         let address = start();
         for options in ["", "--connections 2"] {
             let report = crate::consume::tests::consume_from(
@@ -113,7 +113,7 @@ mod tests {
                 &format!("--from beginning --partition-max-bytes 20KiB --fetch-max-bytes 20KiB {options}"),
             );
             let verification = report.verification.as_ref().expect("verified");
-            assert!(verification.is_sound() && verification.checked == report.records, "{verification:?}");
+            assert!(verification.is_ok() && verification.checked == report.records, "{verification:?}");
             assert!(report.records > 3 * 400, "{}", report.records);
             assert_eq!(report.reconnects, 0, "a finished connection must not restart the other");
         }

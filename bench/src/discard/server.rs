@@ -31,7 +31,7 @@ use crate::sys::pin_to_core;
 use crate::terminal;
 
 /// The supported APIs, limited to versions that identify topics by name.
-const SERVED: [(ApiKey, i16, i16); 6] = [
+const SUPPORTED_APIS: [(ApiKey, i16, i16); 6] = [
     (ApiKey::Produce, 3, 12),
     (ApiKey::Fetch, 4, 12),
     (ApiKey::ListOffsets, 1, 7),
@@ -39,9 +39,9 @@ const SERVED: [(ApiKey, i16, i16); 6] = [
     (ApiKey::ApiVersions, 0, 3),
     (ApiKey::InitProducerId, 0, 4),
 ];
-const NODE: i32 = 1;
+const NODE_ID: i32 = 1;
 const RECEIVE_BYTES: usize = 2 << 20;
-const LARGEST_REQUEST_BYTES: usize = 600 << 20;
+const MAX_REQUEST_BYTES: usize = 600 << 20;
 
 /// A server that is listening.
 pub struct Server {
@@ -67,17 +67,17 @@ impl Server {
         core: Option<usize>,
         log: PreparedLog,
     ) -> Result<Server, BenchError> {
-        let failed = |error| BenchError::Option(format!("cannot listen on {address}: {error}"));
-        let listener = TcpListener::bind(address).map_err(failed)?;
-        let bound = listener.local_addr().map_err(failed)?;
+        let listen_error = |error| BenchError::Option(format!("cannot listen on {address}: {error}"));
+        let listener = TcpListener::bind(address).map_err(listen_error)?;
+        let local_address = listener.local_addr().map_err(listen_error)?;
         let state = State {
-            host: bound.ip().to_string(),
-            port: i32::from(bound.port()),
+            host: local_address.ip().to_string(),
+            port: i32::from(local_address.port()),
             partitions: partitions as i32,
             log,
             next_producer_id: AtomicI64::new(1),
         };
-        Ok(Server { address: bound.to_string(), listener, core, state: Arc::new(state) })
+        Ok(Server { address: local_address.to_string(), listener, core, state: Arc::new(state) })
     }
 
     /// Accepts connections indefinitely.
@@ -88,7 +88,7 @@ impl Server {
             let (state, core) = (Arc::clone(&self.state), self.core);
             thread::spawn(move || {
                 if let Err(error) = serve(stream, core, &state) {
-                    terminal::tell(format_args!("connection closed: {error}"));
+                    terminal::print_status(format_args!("connection closed: {error}"));
                 }
             });
         }
@@ -103,10 +103,10 @@ fn serve(mut stream: TcpStream, core: Option<usize>, state: &State) -> io::Resul
     let mut buffer = vec![0; RECEIVE_BYTES];
     let (mut start, mut end) = (0, 0);
     loop {
-        let whole = buffer[start..end].first_chunk().map(|prefix| i32::from_be_bytes(*prefix));
-        let needed = match whole.map(usize::try_from) {
+        let frame_len = buffer[start..end].first_chunk().map(|prefix| i32::from_be_bytes(*prefix));
+        let needed = match frame_len.map(usize::try_from) {
             None => 4,
-            Some(Ok(len)) if len <= LARGEST_REQUEST_BYTES => 4 + len,
+            Some(Ok(len)) if len <= MAX_REQUEST_BYTES => 4 + len,
             Some(_) => return Err(malformed("invalid request size")),
         };
         if end - start < needed {
@@ -122,12 +122,12 @@ fn serve(mut stream: TcpStream, core: Option<usize>, state: &State) -> io::Resul
             }
             continue;
         }
-        let answer = state.answer(&buffer[start + 4..start + needed])?;
+        let response = state.handle(&buffer[start + 4..start + needed])?;
         start += needed;
         if start == end {
             (start, end) = (0, 0);
         }
-        write_all(&mut stream, answer)?;
+        write_all(&mut stream, response)?;
     }
 }
 
@@ -154,7 +154,7 @@ fn malformed(error: impl ToString) -> io::Error {
 
 impl State {
     /// Returns the encoded response, which is empty with acks=0.
-    fn answer(&self, request: &[u8]) -> io::Result<Few<Bytes>> {
+    fn handle(&self, request: &[u8]) -> io::Result<Few<Bytes>> {
         let (header, d) = frame::decode_request_header(request).map_err(malformed)?;
         let (version, id) = (header.request_api_version, header.correlation_id);
         fn read<'a, M: Message<'a>>(mut d: Decoder<'a>, version: i16) -> io::Result<M> {
@@ -186,14 +186,14 @@ impl State {
     fn metadata<'a>(&self, request: &MetadataRequest<'a>) -> MetadataResponse<'a> {
         let partition = |partition_index| MetadataResponsePartition {
             partition_index,
-            leader_id: NODE,
-            replica_nodes: vec![NODE],
-            isr_nodes: vec![NODE],
+            leader_id: NODE_ID,
+            replica_nodes: vec![NODE_ID],
+            isr_nodes: vec![NODE_ID],
             ..Default::default()
         };
         let names = request.topics.iter().flatten().filter_map(|topic| topic.name.clone());
         let broker = MetadataResponseBroker {
-            node_id: NODE,
+            node_id: NODE_ID,
             host: self.host.clone().into(),
             port: self.port,
             ..Default::default()
@@ -217,9 +217,9 @@ impl State {
             partitions: topic
                 .partitions
                 .iter()
-                .map(|asked| ListOffsetsPartitionResponse {
-                    partition_index: asked.partition_index,
-                    offset: if asked.timestamp == client::EARLIEST_TIMESTAMP {
+                .map(|partition| ListOffsetsPartitionResponse {
+                    partition_index: partition.partition_index,
+                    offset: if partition.timestamp == client::EARLIEST_TIMESTAMP {
                         0
                     } else {
                         self.log.end_offset()
@@ -233,21 +233,21 @@ impl State {
     }
 
     fn fetch<'a>(&self, request: &FetchRequest<'a>) -> FetchResponse<'a> {
-        let mut left = request.max_bytes.max(0) as usize;
+        let mut remaining_bytes = request.max_bytes.max(0) as usize;
         let mut topic = |topic: &FetchTopic<'a>| FetchableTopicResponse {
             topic: topic.topic.clone(),
             partitions: topic
                 .partitions
                 .iter()
-                .map(|asked| {
-                    let max_bytes = left.min(asked.partition_max_bytes.max(0) as usize);
-                    let records = match left {
+                .map(|partition| {
+                    let max_bytes = remaining_bytes.min(partition.partition_max_bytes.max(0) as usize);
+                    let records = match remaining_bytes {
                         0 => Bytes::new(),
-                        _ => self.log.read(asked.fetch_offset, max_bytes),
+                        _ => self.log.read(partition.fetch_offset, max_bytes),
                     };
-                    left = left.saturating_sub(records.len());
+                    remaining_bytes = remaining_bytes.saturating_sub(records.len());
                     PartitionData {
-                        partition_index: asked.partition,
+                        partition_index: partition.partition,
                         high_watermark: self.log.end_offset(),
                         records: Some(Records::from(records)),
                         ..Default::default()
@@ -257,7 +257,7 @@ impl State {
             ..Default::default()
         };
         let responses = request.topics.iter().map(&mut topic).collect();
-        if left == request.max_bytes.max(0) as usize {
+        if remaining_bytes == request.max_bytes.max(0) as usize {
             thread::sleep(Duration::from_millis(request.max_wait_ms.clamp(0, 1000) as u64));
         }
         FetchResponse { responses, ..Default::default() }
@@ -289,5 +289,5 @@ fn api_versions() -> ApiVersionsResponse<'static> {
         max_version,
         ..Default::default()
     };
-    ApiVersionsResponse { api_keys: SERVED.map(api).to_vec(), ..Default::default() }
+    ApiVersionsResponse { api_keys: SUPPORTED_APIS.map(api).to_vec(), ..Default::default() }
 }

@@ -11,29 +11,29 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::scratch::Scratch;
+use super::scratch::ScratchFile;
 use crate::sys::AlignedBuffer;
 
 pub const READ_BYTES: usize = 1 << 20;
 pub const READS_IN_FLIGHT: usize = 4;
 /// The size of the reads that run concurrently with another measurement.
-pub const READ_BESIDE_BYTES: usize = 256 << 10;
+pub const BACKGROUND_READ_BYTES: usize = 256 << 10;
 const FILE_BYTES_MIN: u64 = 256 << 20;
 const FILE_BYTES_PER_SECOND: u64 = 1 << 30;
 
 /// A temporary file for read measurements.
-pub struct Readable {
+pub struct ReadFile {
     file: File,
     bytes: u64,
 }
 
-impl Readable {
+impl ReadFile {
     /// Creates and fills the file. Without direct I/O, falls back to buffered I/O and adds a remark.
-    pub fn filled(dir: &Path, duration: Duration, remarks: &mut Vec<String>) -> io::Result<Readable> {
-        let scratch = Scratch::create(dir)?;
+    pub fn create(dir: &Path, duration: Duration, remarks: &mut Vec<String>) -> io::Result<ReadFile> {
+        let scratch = ScratchFile::create(dir)?;
         let path = scratch.path();
-        let wanted = (FILE_BYTES_PER_SECOND as f64 * duration.as_secs_f64()) as u64;
-        let bytes = wanted.max(FILE_BYTES_MIN).next_multiple_of(READ_BYTES as u64);
+        let target_bytes = (FILE_BYTES_PER_SECOND as f64 * duration.as_secs_f64()) as u64;
+        let bytes = target_bytes.max(FILE_BYTES_MIN).next_multiple_of(READ_BYTES as u64);
         let is_direct = fill(&path, bytes)?;
         if !is_direct {
             remarks.push(
@@ -41,17 +41,18 @@ impl Readable {
             );
         }
         let file = open(&path, OpenOptions::new().read(true), is_direct)?;
-        Ok(Readable { file, bytes })
+        Ok(ReadFile { file, bytes })
     }
 
     /// Returns bytes per second with several large reads in flight.
     pub fn measure(&self, duration: Duration) -> io::Result<f64> {
         let next = AtomicU64::new(0);
         let start = Instant::now();
-        let goes_on = || start.elapsed() < duration;
+        let should_continue = || start.elapsed() < duration;
         thread::scope(|scope| {
-            let readers: Vec<_> =
-                (0..READS_IN_FLIGHT).map(|_| scope.spawn(|| self.read(&next, READ_BYTES, goes_on))).collect();
+            let readers: Vec<_> = (0..READS_IN_FLIGHT)
+                .map(|_| scope.spawn(|| self.read(&next, READ_BYTES, should_continue)))
+                .collect();
             readers.into_iter().try_for_each(|reader| reader.join().expect("a reader does not panic"))
         })?;
         let bytes = next.load(Ordering::Relaxed) * READ_BYTES as u64;
@@ -60,25 +61,30 @@ impl Readable {
 
     /// Runs `work` with one small read in flight. Returns its result and the read throughput in bytes per
     /// second.
-    pub fn beside<R>(&self, work: impl FnOnce() -> io::Result<R>) -> io::Result<(R, f64)> {
+    pub fn with_background_reads<R>(&self, work: impl FnOnce() -> io::Result<R>) -> io::Result<(R, f64)> {
         let next = AtomicU64::new(0);
-        let is_over = AtomicBool::new(false);
+        let is_done = AtomicBool::new(false);
         let start = Instant::now();
-        let goes_on = || !is_over.load(Ordering::Relaxed);
+        let should_continue = || !is_done.load(Ordering::Relaxed);
         thread::scope(|scope| {
-            let reader = scope.spawn(|| self.read(&next, READ_BESIDE_BYTES, goes_on));
-            let done = work();
-            is_over.store(true, Ordering::Relaxed);
+            let reader = scope.spawn(|| self.read(&next, BACKGROUND_READ_BYTES, should_continue));
+            let result = work();
+            is_done.store(true, Ordering::Relaxed);
             reader.join().expect("the reader does not panic")?;
-            let bytes = next.load(Ordering::Relaxed) * READ_BESIDE_BYTES as u64;
-            Ok((done?, bytes as f64 / start.elapsed().as_secs_f64()))
+            let bytes = next.load(Ordering::Relaxed) * BACKGROUND_READ_BYTES as u64;
+            Ok((result?, bytes as f64 / start.elapsed().as_secs_f64()))
         })
     }
 
     /// Reads the chunks that the shared counter `next` selects, wrapping around at the end of the file.
-    fn read(&self, next: &AtomicU64, read_bytes: usize, goes_on: impl Fn() -> bool) -> io::Result<()> {
+    fn read(
+        &self,
+        next: &AtomicU64,
+        read_bytes: usize,
+        should_continue: impl Fn() -> bool,
+    ) -> io::Result<()> {
         let mut buffer = AlignedBuffer::new(read_bytes);
-        while goes_on() || next.load(Ordering::Relaxed) == 0 {
+        while should_continue() || next.load(Ordering::Relaxed) == 0 {
             let position = next.fetch_add(1, Ordering::Relaxed) * read_bytes as u64 % self.bytes;
             self.file.read_exact_at(buffer.as_mut(), position)?;
         }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::scratch::{FILE_BYTES, Scratch};
+use super::scratch::{FILE_BYTES, ScratchFile};
 use crate::stats::new_histogram;
 use crate::sys::AlignedBuffer;
 
@@ -32,7 +32,7 @@ pub struct JournalLimit {
 /// Measures each write size with each sync method. Without direct I/O, falls back to buffered I/O and adds a
 /// remark.
 pub fn measure(
-    scratch: &Scratch,
+    scratch: &ScratchFile,
     duration: Duration,
     remarks: &mut Vec<String>,
 ) -> io::Result<Vec<JournalLimit>> {
@@ -54,12 +54,12 @@ fn measure_one(file: &File, write_bytes: usize, sync: &str, duration: Duration) 
     while histogram.is_empty() || start.elapsed() < duration {
         // Vary the data to defeat deduplication in the storage stack.
         buffer.as_mut()[..8].copy_from_slice(&histogram.len().to_le_bytes());
-        let began = Instant::now();
+        let write_start = Instant::now();
         file.write_all_at(buffer.as_ref(), position)?;
         if sync == "fdatasync" {
             file.sync_data()?;
         }
-        histogram.saturating_record(began.elapsed().as_nanos() as u64);
+        histogram.saturating_record(write_start.elapsed().as_nanos() as u64);
         position = (position + write_bytes as u64) % FILE_BYTES;
     }
     let bytes = histogram.len() as f64 * write_bytes as f64;

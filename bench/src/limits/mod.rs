@@ -4,12 +4,12 @@
 //! one step that every produce or fetch performs. The ratio of a result to these limits is comparable across
 //! machines.
 
+mod baseline;
 mod crc;
 mod disk_read;
 mod journal;
 mod scratch;
 mod segments;
-mod synced;
 mod tcp;
 mod tls;
 
@@ -54,8 +54,8 @@ fn parse_seconds(text: &str) -> Result<Duration, String> {
 
 fn parse_pair(text: &str) -> Result<(usize, usize), String> {
     match units::parse_cores(text).map_err(|error| error.to_string())?.as_slice() {
-        [one] => Ok((*one, *one)),
-        [one, two] => Ok((*one, *two)),
+        [first] => Ok((*first, *first)),
+        [first, second] => Ok((*first, *second)),
         _ => Err(format!("expected one or two cores, got '{text}'")),
     }
 }
@@ -121,11 +121,11 @@ pub struct Limits {
 impl Limits {
     /// Measures all limits. Takes about twelve times `--limits-seconds`.
     pub fn measure(args: &LimitsArgs) -> Result<Limits, BenchError> {
-        let failed = |what: &str| {
-            let what = what.to_owned();
-            move |source| BenchError::Limit { what, source }
+        let limit_error = |name: &str| {
+            let name = name.to_owned();
+            move |source| BenchError::Limit { name, source }
         };
-        let allowed = sys::allowed_cores().map_err(failed("the available CPU cores"))?;
+        let allowed = sys::allowed_cores().map_err(limit_error("the available CPU cores"))?;
         let cores = match (args.limits_cores, allowed.first(), allowed.last()) {
             (Some(pair), ..) => pair,
             (None, Some(first), Some(last)) => (*first, *last),
@@ -133,34 +133,35 @@ impl Limits {
         };
         let mut limits = Limits { cores: vec![cores.0, cores.1], ..Limits::default() };
         limits.tcp_bytes_per_second =
-            tcp::stream(cores, args.limits_seconds).map_err(failed("loopback TCP"))?;
+            tcp::stream(cores, args.limits_seconds).map_err(limit_error("loopback TCP"))?;
         let round_trips =
-            tcp::ping_pong(cores, args.limits_seconds).map_err(failed("the TCP round-trip time"))?;
+            tcp::ping_pong(cores, args.limits_seconds).map_err(limit_error("the TCP round-trip time"))?;
         limits.ping_pong_p50_ns = round_trips.value_at_quantile(0.5);
         limits.ping_pong_p99_ns = round_trips.value_at_quantile(0.99);
         limits
             .measure_disk(args, cores)
-            .map_err(failed(&format!("disk performance in {}", args.limits_dir.display())))?;
+            .map_err(limit_error(&format!("disk performance in {}", args.limits_dir.display())))?;
         limits.crc32c_bytes_per_second = crc::measure(args.limits_seconds);
-        limits.tls = tls::measure(cores, args.limits_seconds).map_err(failed("TLS throughput"))?;
+        limits.tls = tls::measure(cores, args.limits_seconds).map_err(limit_error("TLS throughput"))?;
         Ok(limits)
     }
 
     fn measure_disk(&mut self, args: &LimitsArgs, cores: (usize, usize)) -> io::Result<()> {
-        let scratch = scratch::Scratch::filled(&args.limits_dir)?;
+        let scratch = scratch::ScratchFile::zero_filled(&args.limits_dir)?;
         self.journal = journal::measure(&scratch, args.limits_seconds, &mut self.remarks)?;
         self.segments_bytes_per_second =
             segments::measure(&args.limits_dir, args.limits_seconds, &mut self.remarks)?;
         let file = scratch.open(libc::O_DSYNC, &mut self.remarks)?;
-        let synced = || synced::measure(&file, cores, args.limits_rate, args.limits_seconds);
+        let baseline = || baseline::measure(&file, cores, args.limits_rate, args.limits_seconds);
         self.synced_record_rate = args.limits_rate;
-        let latencies = synced()?;
+        let latencies = baseline()?;
         self.synced_record_p50_ns = latencies.value_at_quantile(0.5);
         self.synced_record_p99_ns = latencies.value_at_quantile(0.99);
         self.synced_record_p999_ns = latencies.value_at_quantile(0.999);
-        let readable = disk_read::Readable::filled(&args.limits_dir, args.limits_seconds, &mut self.remarks)?;
-        self.disk_read_bytes_per_second = readable.measure(args.limits_seconds)?;
-        let (latencies, reads) = readable.beside(synced)?;
+        let read_file =
+            disk_read::ReadFile::create(&args.limits_dir, args.limits_seconds, &mut self.remarks)?;
+        self.disk_read_bytes_per_second = read_file.measure(args.limits_seconds)?;
+        let (latencies, reads) = read_file.with_background_reads(baseline)?;
         self.beside_reads_p50_ns = latencies.value_at_quantile(0.5);
         self.beside_reads_p99_ns = latencies.value_at_quantile(0.99);
         self.beside_reads_p999_ns = latencies.value_at_quantile(0.999);
@@ -184,7 +185,7 @@ impl Limits {
     }
 
     /// The limit for a cipher suite such as `TLS13_AES_256_GCM_SHA384`.
-    pub fn tls_with(&self, suite: &str) -> Option<&TlsLimit> {
+    pub fn tls_limit(&self, suite: &str) -> Option<&TlsLimit> {
         self.tls.iter().find(|limit| suite.contains(&limit.cipher))
     }
 
@@ -223,7 +224,7 @@ impl Limits {
         }
         if self.synced_record_p50_ns > 0 {
             row(
-                &format!("baseline: {} receive, fsync, ack", units::bytes(synced::RECORD_BYTES as f64)),
+                &format!("baseline: {} receive, fsync, ack", units::bytes(baseline::RECORD_BYTES as f64)),
                 format!(
                     "{}/s   p50 {}   p99 {}   p99.9 {}",
                     self.synced_record_rate,
@@ -243,7 +244,7 @@ impl Limits {
         );
         if self.beside_reads_p50_ns > 0 {
             row(
-                &format!("baseline during {} reads", units::bytes(disk_read::READ_BESIDE_BYTES as f64)),
+                &format!("baseline during {} reads", units::bytes(disk_read::BACKGROUND_READ_BYTES as f64)),
                 format!(
                     "{}/s   p50 {}   p99 {}   p99.9 {}   reads {}",
                     self.synced_record_rate,
@@ -257,9 +258,9 @@ impl Limits {
         row("CRC-32C, one core", units::bytes_per_second(self.crc32c_bytes_per_second));
         for limit in &self.tls {
             let cipher = limit.cipher.replace('_', "-");
-            let mut pair = |what: &str, encrypted, decrypted| {
+            let mut pair = |name: &str, encrypted, decrypted| {
                 let [encrypted, decrypted] = [encrypted, decrypted].map(units::bytes_per_second);
-                row(&format!("TLS, {cipher}, {what}"), format!("encrypt {encrypted}   decrypt {decrypted}"));
+                row(&format!("TLS, {cipher}, {name}"), format!("encrypt {encrypted}   decrypt {decrypted}"));
             };
             pair("one core", limit.encrypt_bytes_per_second, limit.decrypt_bytes_per_second);
             if limit.encrypt_and_send_bytes_per_second > 0.0 {
@@ -308,12 +309,12 @@ mod tests {
         assert!(limits.reads_beside_bytes_per_second > 1e6);
         assert!(limits.crc32c_bytes_per_second > 1e6);
         assert_eq!(limits.journal.len(), 4);
-        let encrypted = limits.tls_with("TLS13_AES_256_GCM_SHA384").expect("measured");
+        let encrypted = limits.tls_limit("TLS13_AES_256_GCM_SHA384").expect("measured");
         assert!(encrypted.encrypt_bytes_per_second > 1e6 && encrypted.decrypt_bytes_per_second > 1e6);
         assert!(encrypted.encrypt_and_send_bytes_per_second > 1e6);
         assert!(encrypted.receive_and_decrypt_bytes_per_second > 1e6);
-        assert!(limits.tls_with("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256").is_some());
-        assert!(limits.tls_with("TLS13_CHACHA20_POLY1305_SHA256").is_none());
+        assert!(limits.tls_limit("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256").is_some());
+        assert!(limits.tls_limit("TLS13_CHACHA20_POLY1305_SHA256").is_none());
         assert!(limits.segments_bytes_per_second > 1e6);
         assert!(
             limits.synced_record_p50_ns > 0 && limits.synced_record_p50_ns <= limits.synced_record_p99_ns
@@ -327,8 +328,8 @@ mod tests {
         assert!(text.contains("TLS, AES-128-GCM, one core"), "{text}");
         assert!(text.contains("TLS, AES-128-GCM, with TCP"), "{text}");
         assert!(text.contains("4.00 KiB + fdatasync") && text.contains("1.00 MiB + O_DSYNC"), "{text}");
-        let left = std::fs::read_dir(dir.path()).expect("readable").count();
-        assert_eq!(left, 0, "a file was left behind");
+        let leftover_files = std::fs::read_dir(dir.path()).expect("readable").count();
+        assert_eq!(leftover_files, 0, "a file was left behind");
 
         let path = dir.path().join("limits.json");
         std::fs::write(&path, serde_json::to_vec(&limits).expect("plain values")).expect("writable");
@@ -339,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_that_are_measured_for_no_time_are_refused() {
+    fn a_zero_measurement_time_is_rejected() {
         assert_eq!(parse_seconds("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(parse_seconds("0").expect_err("too short"), "duration must be at least 1ms, got '0'");
     }

@@ -11,15 +11,15 @@ pub(super) const FILE_BYTES: u64 = 128 << 20;
 const FILL_BYTES: usize = 1 << 20;
 
 /// An unlinked file, which disappears even if the process is killed.
-pub(super) struct Scratch(File);
+pub(super) struct ScratchFile(File);
 
-impl Scratch {
+impl ScratchFile {
     /// An empty file on the file system of `dir`.
-    pub(super) fn create(dir: &Path) -> io::Result<Scratch> {
+    pub(super) fn create(dir: &Path) -> io::Result<ScratchFile> {
         let path = dir.join(format!(".bench-limits-{}.tmp", std::process::id()));
         let file = OpenOptions::new().write(true).create_new(true).open(&path)?;
         std::fs::remove_file(&path)?;
-        Ok(Scratch(file))
+        Ok(ScratchFile(file))
     }
 
     /// A path through which the file can be reopened.
@@ -28,8 +28,8 @@ impl Scratch {
     }
 
     /// A file filled with zeros.
-    pub(super) fn filled(dir: &Path) -> io::Result<Scratch> {
-        let scratch = Scratch::create(dir)?;
+    pub(super) fn zero_filled(dir: &Path) -> io::Result<ScratchFile> {
+        let scratch = ScratchFile::create(dir)?;
         let zeros = vec![0; FILL_BYTES];
         for position in (0..FILE_BYTES).step_by(FILL_BYTES) {
             scratch.0.write_all_at(&zeros, position)?;
@@ -44,7 +44,7 @@ impl Scratch {
         match OpenOptions::new().write(true).custom_flags(libc::O_DIRECT | flags).open(self.path()) {
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
                 let remark = "the file system does not support direct I/O: write results use the page cache";
-                if !remarks.iter().any(|known| known == remark) {
+                if !remarks.iter().any(|existing| existing == remark) {
                     remarks.push(remark.to_owned());
                 }
                 OpenOptions::new().write(true).custom_flags(flags).open(self.path())

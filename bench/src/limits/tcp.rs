@@ -27,7 +27,7 @@ pub(super) fn pair() -> io::Result<(TcpStream, TcpStream)> {
 /// each.
 pub fn stream(cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = pair()?;
-    let sending = thread::spawn(move || -> io::Result<()> {
+    let send_thread = thread::spawn(move || -> io::Result<()> {
         pin_to_core(cores.1)?;
         let block = vec![0x5a; STREAM_WRITE_BYTES];
         let start = Instant::now();
@@ -36,7 +36,7 @@ pub fn stream(cores: (usize, usize), duration: Duration) -> io::Result<f64> {
         }
         Ok(())
     });
-    let receiving = thread::spawn(move || -> io::Result<f64> {
+    let receive_thread = thread::spawn(move || -> io::Result<f64> {
         pin_to_core(cores.0)?;
         let mut block = vec![0; STREAM_WRITE_BYTES];
         let start = Instant::now();
@@ -48,14 +48,14 @@ pub fn stream(cores: (usize, usize), duration: Duration) -> io::Result<f64> {
             }
         }
     });
-    sending.join().expect("the sender does not panic")?;
-    receiving.join().expect("the receiver does not panic")
+    send_thread.join().expect("the sender does not panic")?;
+    receive_thread.join().expect("the receiver does not panic")
 }
 
 /// Returns the round-trip latencies of 100-byte messages, with both sides blocking in the kernel.
 pub fn ping_pong(cores: (usize, usize), duration: Duration) -> io::Result<Histogram<u64>> {
     let (mut client, mut server) = pair()?;
-    let answering = thread::spawn(move || -> io::Result<()> {
+    let server_thread = thread::spawn(move || -> io::Result<()> {
         pin_to_core(cores.0)?;
         let mut message = [0; PING_BYTES];
         loop {
@@ -66,20 +66,20 @@ pub fn ping_pong(cores: (usize, usize), duration: Duration) -> io::Result<Histog
             }
         }
     });
-    let asking = thread::spawn(move || -> io::Result<Histogram<u64>> {
+    let client_thread = thread::spawn(move || -> io::Result<Histogram<u64>> {
         pin_to_core(cores.1)?;
         let mut histogram = new_histogram();
         let mut message = [0; PING_BYTES];
         let start = Instant::now();
         while start.elapsed() < duration {
-            let sent = Instant::now();
+            let sent_at = Instant::now();
             client.write_all(&message)?;
             client.read_exact(&mut message)?;
-            histogram.saturating_record(sent.elapsed().as_nanos() as u64);
+            histogram.saturating_record(sent_at.elapsed().as_nanos() as u64);
         }
         Ok(histogram)
     });
-    let histogram = asking.join().expect("the client does not panic")?;
-    answering.join().expect("the server does not panic")?;
+    let histogram = client_thread.join().expect("the client does not panic")?;
+    server_thread.join().expect("the server does not panic")?;
     Ok(histogram)
 }

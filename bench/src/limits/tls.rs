@@ -10,14 +10,14 @@ use aws_lc_rs::aead::{AES_128_GCM, AES_256_GCM, Aad, Algorithm, LessSafeKey, NON
 use serde::{Deserialize, Serialize};
 
 use super::tcp;
-use crate::sys::{pin_to_core, thread_time};
+use crate::sys::{pin_to_core, thread_cpu_time};
 
 /// The maximum plaintext size of a TLS record.
 const RECORD_BYTES: usize = 16 << 10;
 const TAG_BYTES: usize = 16;
 const SEALED_BYTES: usize = RECORD_BYTES + TAG_BYTES;
 /// Records per socket write and per clock reading.
-const RECORDS_AT_ONCE: usize = 16;
+const RECORDS_PER_ROUND: usize = 16;
 /// The additional authenticated data: the record's type, version and length.
 const HEADER: [u8; 5] = [0x17, 3, 3, 0x40, 0x11];
 
@@ -78,53 +78,56 @@ fn measure_one(
     cores: (usize, usize),
     duration: Duration,
 ) -> io::Result<TlsLimit> {
-    let key = Key::new(algorithm).ok_or_else(wrong)?;
-    let (encrypt, decrypt) = in_cache(&key, duration).ok_or_else(wrong)?;
+    let key = Key::new(algorithm).ok_or_else(crypto_error)?;
+    let (encrypt, decrypt) = measure_in_cache(&key, duration).ok_or_else(crypto_error)?;
     Ok(TlsLimit {
         cipher: cipher.to_owned(),
         encrypt_bytes_per_second: encrypt,
         decrypt_bytes_per_second: decrypt,
-        encrypt_and_send_bytes_per_second: sending(&key, cores, duration)?,
-        receive_and_decrypt_bytes_per_second: receiving(&key, cores, duration)?,
+        encrypt_and_send_bytes_per_second: measure_send(&key, cores, duration)?,
+        receive_and_decrypt_bytes_per_second: measure_receive(&key, cores, duration)?,
     })
 }
 
 /// Calls `work` with the index and bytes of each record.
-fn each(records: &mut [u8], work: impl Fn(u64, &mut [u8]) -> Option<()>) -> Option<()> {
-    records.chunks_exact_mut(SEALED_BYTES).enumerate().try_for_each(|(at, record)| work(at as u64, record))
+fn for_each_record(records: &mut [u8], work: impl Fn(u64, &mut [u8]) -> Option<()>) -> Option<()> {
+    records
+        .chunks_exact_mut(SEALED_BYTES)
+        .enumerate()
+        .try_for_each(|(index, record)| work(index as u64, record))
 }
 
 fn new_records() -> Vec<u8> {
-    vec![0x5a; RECORDS_AT_ONCE * SEALED_BYTES]
+    vec![0x5a; RECORDS_PER_ROUND * SEALED_BYTES]
 }
 
 fn rate(rounds: usize, time: Duration) -> f64 {
-    (rounds * RECORDS_AT_ONCE * RECORD_BYTES) as f64 / time.as_secs_f64()
+    (rounds * RECORDS_PER_ROUND * RECORD_BYTES) as f64 / time.as_secs_f64()
 }
 
 /// Returns the encryption and decryption throughput in bytes per second.
-fn in_cache(key: &Key, duration: Duration) -> Option<(f64, f64)> {
+fn measure_in_cache(key: &Key, duration: Duration) -> Option<(f64, f64)> {
     let mut records = new_records();
-    let (mut sealing, mut opening) = (Duration::ZERO, Duration::ZERO);
+    let (mut encrypt_time, mut decrypt_time) = (Duration::ZERO, Duration::ZERO);
     let (start, mut rounds) = (Instant::now(), 0);
     while rounds == 0 || start.elapsed() < duration {
-        let begun = thread_time();
-        each(&mut records, |number, record| key.seal(number, record))?;
-        let sealed = thread_time();
-        each(&mut records, |number, record| key.open(number, record))?;
-        opening += thread_time() - sealed;
-        sealing += sealed - begun;
+        let cpu_start = thread_cpu_time();
+        for_each_record(&mut records, |number, record| key.seal(number, record))?;
+        let cpu_after_encrypt = thread_cpu_time();
+        for_each_record(&mut records, |number, record| key.open(number, record))?;
+        decrypt_time += thread_cpu_time() - cpu_after_encrypt;
+        encrypt_time += cpu_after_encrypt - cpu_start;
         rounds += 1;
     }
-    Some((rate(rounds, sealing), rate(rounds, opening)))
+    Some((rate(rounds, encrypt_time), rate(rounds, decrypt_time)))
 }
 
-fn wrong() -> io::Error {
+fn crypto_error() -> io::Error {
     io::Error::other("cannot encrypt or decrypt a TLS record")
 }
 
 /// Returns the bytes per second that the first core encrypts and sends. The second core discards them.
-fn sending(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
+fn measure_send(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = tcp::pair()?;
     thread::scope(|scope| {
         scope.spawn(move || -> io::Result<()> {
@@ -134,26 +137,27 @@ fn sending(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f
             while receiver.read(&mut records)? > 0 {}
             Ok(())
         });
-        let sending = scope.spawn(move || {
+        let send_thread = scope.spawn(move || {
             pin_to_core(cores.0)?;
             let (mut records, mut rounds) = (new_records(), 0);
-            let (start, used) = (Instant::now(), thread_time());
+            let (start, cpu_start) = (Instant::now(), thread_cpu_time());
             while rounds == 0 || start.elapsed() < duration {
-                each(&mut records, |number, record| key.seal(number, record)).ok_or_else(wrong)?;
+                for_each_record(&mut records, |number, record| key.seal(number, record))
+                    .ok_or_else(crypto_error)?;
                 sender.write_all(&records)?;
                 rounds += 1;
             }
-            Ok(rate(rounds, thread_time() - used))
+            Ok(rate(rounds, thread_cpu_time() - cpu_start))
         });
-        sending.join().expect("the sender does not panic")
+        send_thread.join().expect("the sender does not panic")
     })
 }
 
 /// Returns the bytes per second that the first core receives from the second and decrypts.
-fn receiving(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
+fn measure_receive(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = tcp::pair()?;
     let mut sealed = new_records();
-    each(&mut sealed, |number, record| key.seal(number, record)).ok_or_else(wrong)?;
+    for_each_record(&mut sealed, |number, record| key.seal(number, record)).ok_or_else(crypto_error)?;
     thread::scope(|scope| {
         scope.spawn(move || -> io::Result<()> {
             pin_to_core(cores.1)?;
@@ -162,17 +166,18 @@ fn receiving(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result
                 sender.write_all(&sealed)?;
             }
         });
-        let receiving = scope.spawn(move || {
+        let receive_thread = scope.spawn(move || {
             pin_to_core(cores.0)?;
             let (mut records, mut rounds) = (new_records(), 0);
-            let (start, used) = (Instant::now(), thread_time());
+            let (start, cpu_start) = (Instant::now(), thread_cpu_time());
             while rounds == 0 || start.elapsed() < duration {
                 receiver.read_exact(&mut records)?;
-                each(&mut records, |number, record| key.open(number, record)).ok_or_else(wrong)?;
+                for_each_record(&mut records, |number, record| key.open(number, record))
+                    .ok_or_else(crypto_error)?;
                 rounds += 1;
             }
-            Ok(rate(rounds, thread_time() - used))
+            Ok(rate(rounds, thread_cpu_time() - cpu_start))
         });
-        receiving.join().expect("the receiver does not panic")
+        receive_thread.join().expect("the receiver does not panic")
     })
 }

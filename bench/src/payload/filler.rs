@@ -4,7 +4,7 @@ use super::random::Random;
 
 /// Kinds of filler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Filling {
+pub enum FillerKind {
     /// JSON application events; compresses to about a third with zstd or gzip, and to half with lz4 or snappy
     Text,
     /// Incompressible random bytes
@@ -13,13 +13,13 @@ pub enum Filling {
     Zeros,
 }
 
-impl Filling {
+impl FillerKind {
     /// The value of `--payload`.
     pub fn name(self) -> &'static str {
         match self {
-            Filling::Text => "text",
-            Filling::Random => "random",
-            Filling::Zeros => "zeros",
+            FillerKind::Text => "text",
+            FillerKind::Random => "random",
+            FillerKind::Zeros => "zeros",
         }
     }
 }
@@ -32,45 +32,45 @@ const SYLLABLES: [&str; 32] = [
 
 /// An endless stream of filler bytes.
 pub struct Filler {
-    filling: Filling,
+    kind: FillerKind,
     random: Random,
     words: Vec<String>,
     /// The current text event, of which the first `consumed` bytes have been used.
-    ready: Vec<u8>,
-    taken: usize,
+    event: Vec<u8>,
+    consumed: usize,
 }
 
 impl Filler {
     /// The output is deterministic.
-    pub fn new(filling: Filling) -> Filler {
+    pub fn new(kind: FillerKind) -> Filler {
         let mut random = Random::new(0x0b5e_55ed);
         let mut word = || {
             let syllables = 1 + random.next() % 4;
             (0..syllables).map(|_| SYLLABLES[(random.next() % SYLLABLES.len() as u64) as usize]).collect()
         };
         let words = (0..WORDS).map(|_| word()).collect();
-        Filler { filling, random, words, ready: Vec::new(), taken: 0 }
+        Filler { kind, random, words, event: Vec::new(), consumed: 0 }
     }
 
     /// Appends the next `len` bytes to `out`.
     pub fn fill(&mut self, len: usize, out: &mut Vec<u8>) {
         let end = out.len() + len;
-        match self.filling {
-            Filling::Zeros => out.resize(end, 0),
-            Filling::Random => {
+        match self.kind {
+            FillerKind::Zeros => out.resize(end, 0),
+            FillerKind::Random => {
                 while out.len() < end {
                     let word = self.random.next().to_ne_bytes();
                     out.extend_from_slice(&word[..word.len().min(end - out.len())]);
                 }
             }
-            Filling::Text => {
+            FillerKind::Text => {
                 while out.len() < end {
-                    if self.taken == self.ready.len() {
+                    if self.consumed == self.event.len() {
                         self.make_event();
                     }
-                    let part = (end - out.len()).min(self.ready.len() - self.taken);
-                    out.extend_from_slice(&self.ready[self.taken..self.taken + part]);
-                    self.taken += part;
+                    let part = (end - out.len()).min(self.event.len() - self.consumed);
+                    out.extend_from_slice(&self.event[self.consumed..self.consumed + part]);
+                    self.consumed += part;
                 }
             }
         }
@@ -89,12 +89,12 @@ impl Filler {
         let millis = self.random.next() % 10_000;
         let count = 4 + self.random.next() % 20;
         let text: Vec<String> = (0..count).map(|_| self.word().to_owned()).collect();
-        self.ready = format!(
+        self.event = format!(
             "{{\"id\":\"{id:016x}\",\"level\":\"{level}\",\"service\":\"{service}\",\"took_ms\":{millis},\"message\":\"{}\"}}\n",
             text.join(" ")
         )
         .into_bytes();
-        self.taken = 0;
+        self.consumed = 0;
     }
 }
 
@@ -104,38 +104,38 @@ mod tests {
     use protocol::compression::{Compression, compress};
 
     /// The compressed size of 64 KiB of filler, divided by its original size.
-    fn left(filling: Filling, codec: Compression) -> f64 {
-        let mut plain = Vec::new();
-        Filler::new(filling).fill(64 << 10, &mut plain);
-        let mut packed = Vec::new();
-        compress(codec, None, &plain, &mut packed).expect("compresses");
-        packed.len() as f64 / plain.len() as f64
+    fn compression_ratio(kind: FillerKind, codec: Compression) -> f64 {
+        let mut uncompressed = Vec::new();
+        Filler::new(kind).fill(64 << 10, &mut uncompressed);
+        let mut compressed = Vec::new();
+        compress(codec, None, &uncompressed, &mut compressed).expect("compresses");
+        compressed.len() as f64 / uncompressed.len() as f64
     }
 
     #[test]
-    fn each_filling_compresses_as_its_description_says() {
+    fn each_filler_kind_compresses_as_documented() {
         for (codec, expected) in [
             (Compression::Zstd, 0.33),
             (Compression::Gzip, 0.33),
             (Compression::Lz4, 0.5),
             (Compression::Snappy, 0.5),
         ] {
-            let text = left(Filling::Text, codec);
+            let text = compression_ratio(FillerKind::Text, codec);
             assert!((text - expected).abs() < 0.08, "text with {codec}: {text}");
-            assert!(left(Filling::Random, codec) > 0.99, "{codec}");
-            assert!(left(Filling::Zeros, codec) < 0.06, "{codec}");
+            assert!(compression_ratio(FillerKind::Random, codec) > 0.99, "{codec}");
+            assert!(compression_ratio(FillerKind::Zeros, codec) < 0.06, "{codec}");
         }
     }
 
     #[test]
-    fn the_filler_is_the_same_in_every_run_however_it_is_taken() {
-        for filling in [Filling::Text, Filling::Random, Filling::Zeros] {
+    fn filler_is_deterministic_and_independent_of_chunking() {
+        for kind in [FillerKind::Text, FillerKind::Random, FillerKind::Zeros] {
             let (mut whole, mut parts) = (Vec::new(), Vec::new());
-            Filler::new(filling).fill(8000, &mut whole);
-            let mut filler = Filler::new(filling);
+            Filler::new(kind).fill(8000, &mut whole);
+            let mut filler = Filler::new(kind);
             // Random filler is made in words of eight bytes.
             (0..10).for_each(|_| filler.fill(800, &mut parts));
-            assert!(whole == parts, "{filling:?}");
+            assert!(whole == parts, "{kind:?}");
         }
     }
 }

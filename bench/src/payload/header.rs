@@ -19,11 +19,11 @@ use crc32c::{crc32c, crc32c_append};
 /// The size of the header, and thus the minimum value size.
 pub const VALUE_HEADER_BYTES: usize = 24;
 const MAGIC: [u8; 2] = [0xbe, 0x9c];
-const CRC_AT: usize = 20;
+const CRC_POSITION: usize = 20;
 /// The bit of the sequence number that encodes [`Stamp::is_aborted`].
-const ABORTED: u64 = 1 << 47;
+const ABORTED_BIT: u64 = 1 << 47;
 /// Sequence numbers wrap to 0 after this value.
-const LARGEST_NUMBER: u64 = ABORTED - 1;
+const MAX_SEQUENCE_NUMBER: u64 = ABORTED_BIT - 1;
 
 /// The metadata that a producer embeds in each record value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,24 +45,26 @@ pub fn filler_checksum(filler: &[u8]) -> u32 {
 
 /// Writes the header of a value. `filler_crc` is the checksum of the rest of the value.
 #[inline]
-pub fn seal(out: &mut [u8; VALUE_HEADER_BYTES], stamp: Stamp, filler: u32, key: &[u8]) {
+pub fn write_header(out: &mut [u8; VALUE_HEADER_BYTES], stamp: Stamp, filler_crc: u32, key: &[u8]) {
     out[..8].copy_from_slice(&stamp.intended_unix_ns.to_be_bytes());
     // The sequence number takes the low six bytes, and the magic overwrites the high two.
-    let outcome = if stamp.is_aborted { ABORTED } else { 0 };
-    out[8..16].copy_from_slice(&(stamp.number & LARGEST_NUMBER | outcome).to_be_bytes());
+    let aborted_bit = if stamp.is_aborted { ABORTED_BIT } else { 0 };
+    out[8..16].copy_from_slice(&(stamp.number & MAX_SEQUENCE_NUMBER | aborted_bit).to_be_bytes());
     out[8..10].copy_from_slice(&MAGIC);
     out[16..20].copy_from_slice(&stamp.source.to_be_bytes());
-    let checksum =
-        crc32c_append(if key.is_empty() { filler } else { crc32c_append(filler, key) }, &out[..CRC_AT]);
-    out[CRC_AT..].copy_from_slice(&checksum.to_be_bytes());
+    let checksum = crc32c_append(
+        if key.is_empty() { filler_crc } else { crc32c_append(filler_crc, key) },
+        &out[..CRC_POSITION],
+    );
+    out[CRC_POSITION..].copy_from_slice(&checksum.to_be_bytes());
 }
 
 /// The result of verifying a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Contents {
-    Sound(Stamp),
+pub enum ValueStatus {
+    Valid(Stamp),
     /// The value has the magic, but its checksum does not match.
-    Damaged,
+    Corrupt,
     /// The value was written by another program.
     Foreign,
 }
@@ -71,27 +73,28 @@ pub enum Contents {
 #[inline]
 pub fn stamp(value: &[u8]) -> Option<Stamp> {
     let header = value.first_chunk::<VALUE_HEADER_BYTES>().filter(|header| header[8..10] == MAGIC)?;
-    let word = |at: usize| u64::from_be_bytes(*header[at..].first_chunk().expect("inside the header"));
+    let word =
+        |position: usize| u64::from_be_bytes(*header[position..].first_chunk().expect("inside the header"));
     Some(Stamp {
         intended_unix_ns: word(0),
         source: (word(16) >> 32) as u32,
-        number: word(8) & LARGEST_NUMBER,
-        is_aborted: word(8) & ABORTED != 0,
+        number: word(8) & MAX_SEQUENCE_NUMBER,
+        is_aborted: word(8) & ABORTED_BIT != 0,
     })
 }
 
 /// Reads a value's stamp and verifies the checksum.
 #[inline]
-pub fn check(value: &[u8], key: &[u8]) -> Contents {
+pub fn check(value: &[u8], key: &[u8]) -> ValueStatus {
     let Some(stamp) = stamp(value) else {
-        return Contents::Foreign;
+        return ValueStatus::Foreign;
     };
-    let filler = filler_checksum(&value[VALUE_HEADER_BYTES..]);
-    let checksum = crc32c_append(crc32c_append(filler, key), &value[..CRC_AT]);
-    if value[CRC_AT..VALUE_HEADER_BYTES] == checksum.to_be_bytes() {
-        Contents::Sound(stamp)
+    let filler_crc = filler_checksum(&value[VALUE_HEADER_BYTES..]);
+    let checksum = crc32c_append(crc32c_append(filler_crc, key), &value[..CRC_POSITION]);
+    if value[CRC_POSITION..VALUE_HEADER_BYTES] == checksum.to_be_bytes() {
+        ValueStatus::Valid(stamp)
     } else {
-        Contents::Damaged
+        ValueStatus::Corrupt
     }
 }
 
@@ -99,7 +102,7 @@ pub fn check(value: &[u8], key: &[u8]) -> Contents {
 mod tests {
     use super::*;
 
-    fn sealed(filler: &[u8], key: &[u8]) -> (Stamp, Vec<u8>) {
+    fn stamped_value(filler: &[u8], key: &[u8]) -> (Stamp, Vec<u8>) {
         let stamp = Stamp {
             intended_unix_ns: 1_790_000_000_123_456_789,
             source: 0xdead_beef,
@@ -107,38 +110,38 @@ mod tests {
             is_aborted: key.is_empty(),
         };
         let mut value = [&[0; VALUE_HEADER_BYTES], filler].concat();
-        seal(value.first_chunk_mut().expect("long enough"), stamp, filler_checksum(filler), key);
+        write_header(value.first_chunk_mut().expect("long enough"), stamp, filler_checksum(filler), key);
         (stamp, value)
     }
 
     #[test]
-    fn a_sealed_value_is_read_as_it_was_meant() {
+    fn a_stamp_round_trips() {
         for (filler, key) in
             [(&b""[..], &b""[..]), (b"some text", b""), (b"", b"k"), (b"some text", b"0000000007")]
         {
-            let (meant, value) = sealed(filler, key);
-            assert_eq!(check(&value, key), Contents::Sound(meant));
-            assert_eq!(stamp(&value), Some(meant));
+            let (expected, value) = stamped_value(filler, key);
+            assert_eq!(check(&value, key), ValueStatus::Valid(expected));
+            assert_eq!(stamp(&value), Some(expected));
         }
     }
 
     #[test]
-    fn every_flipped_bit_is_noticed() {
-        let (_, value) = sealed(b"some text", b"key");
+    fn every_flipped_bit_is_detected() {
+        let (_, value) = stamped_value(b"some text", b"key");
         for bit in 0..value.len() * 8 {
             let mut flipped = value.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            let contents = check(&flipped, b"key");
-            assert!(matches!(contents, Contents::Damaged | Contents::Foreign), "bit {bit}: {contents:?}");
+            let status = check(&flipped, b"key");
+            assert!(matches!(status, ValueStatus::Corrupt | ValueStatus::Foreign), "bit {bit}: {status:?}");
         }
-        assert_eq!(check(&value, b"kez"), Contents::Damaged, "another key");
-        assert_eq!(check(&value[..value.len() - 1], b"key"), Contents::Damaged, "truncated");
+        assert_eq!(check(&value, b"kez"), ValueStatus::Corrupt, "another key");
+        assert_eq!(check(&value[..value.len() - 1], b"key"), ValueStatus::Corrupt, "truncated");
     }
 
     #[test]
-    fn what_others_wrote_is_not_taken_for_damage() {
+    fn foreign_values_are_not_reported_as_corrupt() {
         for value in [&b""[..], b"short", b"a text of more than twenty-four bytes"] {
-            assert_eq!(check(value, b""), Contents::Foreign);
+            assert_eq!(check(value, b""), ValueStatus::Foreign);
         }
     }
 }

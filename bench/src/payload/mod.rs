@@ -14,26 +14,26 @@ mod key;
 mod random;
 mod sizes;
 mod template;
-mod varied;
+mod variable_size;
 
 use template::Template;
-use varied::Varied;
+use variable_size::VariableSizeGenerator;
 
-pub use filler::Filling;
-pub use header::{Contents, Stamp, check, stamp};
+pub use filler::FillerKind;
+pub use header::{Stamp, ValueStatus, check, stamp};
 pub use key::partition_of;
 pub use random::scramble;
-pub use sizes::Sizes;
+pub use sizes::SizeDistribution;
 
 /// Bytes before the records of a batch (record batch format, magic 2).
 pub const BATCH_HEADER_BYTES: usize = protocol::records::BATCH_HEADER_BYTES;
 
 /// The shape of a run's records and batches.
 #[derive(Debug, Clone)]
-pub struct PayloadPlan {
+pub struct PayloadConfig {
     /// The distribution of value sizes.
-    pub sizes: Sizes,
-    pub filling: Filling,
+    pub sizes: SizeDistribution,
+    pub filler_kind: FillerKind,
     /// Whether records have keys.
     pub keyed: bool,
     /// Maximum batch size before compression. A larger record gets a batch of its own.
@@ -42,7 +42,7 @@ pub struct PayloadPlan {
 
 /// The size of a batch of consecutive records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Extent {
+pub struct BatchSize {
     /// The uncompressed size, including all headers.
     pub batch_bytes: usize,
     /// The size of the keys and values.
@@ -50,45 +50,49 @@ pub struct Extent {
 }
 
 /// Generates batches. Random record sizes and contents depend only on the record's `index`.
-pub enum Payload {
-    Equal(Template),
-    Varied(Varied),
+pub enum BatchGenerator {
+    Fixed(Template),
+    Variable(VariableSizeGenerator),
 }
 
-impl Payload {
-    pub fn new(plan: &PayloadPlan) -> Payload {
-        match plan.sizes {
-            Sizes::Fixed(value_bytes) => {
-                Payload::Equal(Template::new(value_bytes, plan.keyed, plan.filling, plan.batch_bytes))
-            }
-            _ => Payload::Varied(Varied::new(plan)),
+impl BatchGenerator {
+    pub fn new(config: &PayloadConfig) -> BatchGenerator {
+        match config.sizes {
+            SizeDistribution::Fixed(value_bytes) => BatchGenerator::Fixed(Template::new(
+                value_bytes,
+                config.keyed,
+                config.filler_kind,
+                config.batch_bytes,
+            )),
+            _ => BatchGenerator::Variable(VariableSizeGenerator::new(config)),
         }
     }
 
     /// The number of records starting at `index` that fit into a batch; at least one.
     #[inline]
-    pub fn room(&self, at: u64) -> u32 {
+    pub fn batch_capacity(&self, index: u64) -> u32 {
         match self {
-            Payload::Equal(template) => template.max_records(),
-            Payload::Varied(varied) => varied.room(at),
+            BatchGenerator::Fixed(template) => template.max_records(),
+            BatchGenerator::Variable(generator) => generator.batch_capacity(index),
         }
     }
 
     /// An upper bound on the uncompressed size of a batch.
-    pub fn largest_batch(&self) -> usize {
+    pub fn max_batch_bytes(&self) -> usize {
         match self {
-            Payload::Equal(template) => template.batch_len(template.max_records()),
-            Payload::Varied(varied) => varied.largest_batch(),
+            BatchGenerator::Fixed(template) => template.batch_len(template.max_records()),
+            BatchGenerator::Variable(generator) => generator.max_batch_bytes(),
         }
     }
 
     /// The size of a batch of `count` records starting at `index`.
-    pub fn extent(&self, at: u64, count: u32) -> Extent {
+    pub fn batch_size(&self, index: u64, count: u32) -> BatchSize {
         match self {
-            Payload::Equal(template) => {
-                Extent { batch_bytes: template.batch_len(count), payload_bytes: template.payload_len(count) }
-            }
-            Payload::Varied(varied) => varied.extent(at, count),
+            BatchGenerator::Fixed(template) => BatchSize {
+                batch_bytes: template.batch_len(count),
+                payload_bytes: template.payload_len(count),
+            },
+            BatchGenerator::Variable(generator) => generator.batch_size(index, count),
         }
     }
 
@@ -98,14 +102,14 @@ impl Payload {
     pub fn write_records(
         &self,
         out: &mut [u8],
-        at: u64,
+        index: u64,
         count: u32,
         patch: bool,
         stamp_and_key: impl FnMut(u32) -> (Stamp, u64),
     ) {
         match self {
-            Payload::Equal(template) => template.write_records(out, count, patch, stamp_and_key),
-            Payload::Varied(varied) => varied.write_records(out, at, count, stamp_and_key),
+            BatchGenerator::Fixed(template) => template.write_records(out, count, patch, stamp_and_key),
+            BatchGenerator::Variable(generator) => generator.write_records(out, index, count, stamp_and_key),
         }
     }
 }
@@ -128,7 +132,7 @@ pub struct BatchFields {
 }
 
 /// The position of the first byte that the CRC covers.
-const CRC_FROM: usize = protocol::records::CRC_START;
+const CRC_START: usize = protocol::records::CRC_START;
 
 /// Writes the header of the batch whose `count` records fill the rest of `batch`, checksum included.
 pub fn finish(batch: &mut [u8], count: u32, fields: &BatchFields) {
@@ -147,7 +151,7 @@ pub fn finish(batch: &mut [u8], count: u32, fields: &BatchFields) {
     header[53..57].copy_from_slice(&fields.base_sequence.to_be_bytes());
     header[57..61].copy_from_slice(&(count as i32).to_be_bytes());
     batch[..BATCH_HEADER_BYTES].copy_from_slice(&header);
-    let crc = crc32c::crc32c(&batch[CRC_FROM..]);
+    let crc = crc32c::crc32c(&batch[CRC_START..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
@@ -182,7 +186,7 @@ fn body_len(offset_delta: u32, key_bytes: usize, value_bytes: usize) -> usize {
 /// Writes the fields that precede a record's value, leaving space for the key. Returns the position of the
 /// value.
 #[inline]
-fn put_record_head(out: &mut [u8], offset_delta: u32, key_bytes: usize, value_bytes: usize) -> usize {
+fn put_record_prefix(out: &mut [u8], offset_delta: u32, key_bytes: usize, value_bytes: usize) -> usize {
     let mut end = put_varint(out, body_len(offset_delta, key_bytes, value_bytes) as i64);
     out[end] = 0; // attributes
     out[end + 1] = 0; // timestamp delta
@@ -211,25 +215,25 @@ mod tests {
     fn batches_of_every_shape_are_read_back_record_by_record() {
         for sizes in ["24", "100", "24..300", "lognormal:200:1", "mix:30=1,9000=1"] {
             for keyed in [false, true] {
-                let plan = PayloadPlan {
+                let config = PayloadConfig {
                     sizes: sizes.parse().expect("sizes"),
-                    filling: Filling::Text,
+                    filler_kind: FillerKind::Text,
                     keyed,
                     batch_bytes: 20_000,
                 };
-                let payload = Payload::new(&plan);
-                for at in [0, 1, 1_000_000] {
-                    let count = payload.room(at);
-                    let extent = payload.extent(at, count);
-                    assert!(extent.batch_bytes <= payload.largest_batch());
-                    assert!(extent.batch_bytes <= 20_000 && count >= 1, "{sizes}: {count}");
-                    let mut batch = vec![0xff; extent.batch_bytes];
-                    payload.write_records(&mut batch, at, count, false, |n| {
+                let generator = BatchGenerator::new(&config);
+                for index in [0, 1, 1_000_000] {
+                    let count = generator.batch_capacity(index);
+                    let batch_size = generator.batch_size(index, count);
+                    assert!(batch_size.batch_bytes <= generator.max_batch_bytes());
+                    assert!(batch_size.batch_bytes <= 20_000 && count >= 1, "{sizes}: {count}");
+                    let mut batch = vec![0xff; batch_size.batch_bytes];
+                    generator.write_records(&mut batch, index, count, false, |n| {
                         (
                             Stamp {
                                 intended_unix_ns: 7,
                                 source: 9,
-                                number: at + u64::from(n),
+                                number: index + u64::from(n),
                                 is_aborted: false,
                             },
                             u64::from(n % 3),
@@ -245,20 +249,20 @@ mod tests {
                         let stamp = Stamp {
                             intended_unix_ns: 7,
                             source: 9,
-                            number: at + n as u64,
+                            number: index + n as u64,
                             is_aborted: false,
                         };
-                        assert_eq!(check(value, key), Contents::Sound(stamp), "{sizes} {keyed}");
+                        assert_eq!(check(value, key), ValueStatus::Valid(stamp), "{sizes} {keyed}");
                         bytes += (key.len() + value.len()) as u64;
                     }
-                    assert_eq!(bytes, extent.payload_bytes);
+                    assert_eq!(bytes, batch_size.payload_bytes);
                 }
             }
         }
     }
 
     #[test]
-    fn varints_are_as_long_as_they_are_said_to_be() {
+    fn varint_len_matches_the_encoded_length() {
         let mut out = [0; 10];
         for value in [0, -1, 63, 64, -64, -65, 8191, 8192, i64::from(i32::MAX), i64::MIN] {
             assert_eq!(put_varint(&mut out, value), varint_len(value), "{value}");

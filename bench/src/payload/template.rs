@@ -5,28 +5,28 @@
 //! the same length is patched in place, without copying the payload again. The filler differs between the
 //! records of a batch, but is the same in every batch.
 
-use super::filler::{Filler, Filling};
-use super::header::{Stamp, VALUE_HEADER_BYTES, filler_checksum, seal};
+use super::filler::{Filler, FillerKind};
+use super::header::{Stamp, VALUE_HEADER_BYTES, filler_checksum, write_header};
 use super::key::{KEY_BYTES, write_key};
-use super::{BATCH_HEADER_BYTES, body_len, put_record_head, varint_len};
+use super::{BATCH_HEADER_BYTES, body_len, put_record_prefix, varint_len};
 
 /// One record in the template. Positions are relative to the start of the batch.
 #[derive(Debug, Clone, Copy)]
-struct Place {
-    value_at: u32,
+struct RecordLayout {
+    value_start: u32,
     end: u32,
-    filler: u32,
+    filler_crc: u32,
 }
 
 /// The largest batch of a run, encoded.
 #[derive(Debug)]
 pub struct Template {
     bytes: Vec<u8>,
-    records: Vec<Place>,
+    records: Vec<RecordLayout>,
     keyed: bool,
     value_bytes: usize,
     /// The size of the value length field, which separates the key from the value.
-    key_gap: usize,
+    value_length_bytes: usize,
 }
 
 impl Template {
@@ -34,12 +34,17 @@ impl Template {
     ///
     /// # Panics
     /// If a value cannot hold its header.
-    pub fn new(value_bytes: usize, keyed: bool, filling: Filling, batch_bytes: usize) -> Template {
+    pub fn new(value_bytes: usize, keyed: bool, filler_kind: FillerKind, batch_bytes: usize) -> Template {
         assert!(value_bytes >= VALUE_HEADER_BYTES, "a value holds at least its header");
-        let key_gap = varint_len(value_bytes as i64);
-        let mut template =
-            Template { bytes: vec![0; BATCH_HEADER_BYTES], records: Vec::new(), keyed, value_bytes, key_gap };
-        let mut filler = Filler::new(filling);
+        let value_length_bytes = varint_len(value_bytes as i64);
+        let mut template = Template {
+            bytes: vec![0; BATCH_HEADER_BYTES],
+            records: Vec::new(),
+            keyed,
+            value_bytes,
+            value_length_bytes,
+        };
+        let mut filler = Filler::new(filler_kind);
         loop {
             let delta = template.records.len() as u32;
             let body = body_len(delta, template.key_bytes(), value_bytes);
@@ -58,14 +63,15 @@ impl Template {
     fn push_record(&mut self, offset_delta: u32, end: usize, filler: &mut Filler) {
         let (start, key_bytes) = (self.bytes.len(), self.key_bytes());
         self.bytes.resize(end - self.value_bytes - 1, 0);
-        let head = put_record_head(&mut self.bytes[start..], offset_delta, key_bytes, self.value_bytes);
-        let value_at = start + head;
-        self.bytes.resize(value_at + VALUE_HEADER_BYTES, 0);
+        let prefix_len =
+            put_record_prefix(&mut self.bytes[start..], offset_delta, key_bytes, self.value_bytes);
+        let value_start = start + prefix_len;
+        self.bytes.resize(value_start + VALUE_HEADER_BYTES, 0);
         filler.fill(self.value_bytes - VALUE_HEADER_BYTES, &mut self.bytes);
-        let filler = filler_checksum(&self.bytes[value_at + VALUE_HEADER_BYTES..]);
+        let filler_crc = filler_checksum(&self.bytes[value_start + VALUE_HEADER_BYTES..]);
         self.bytes.push(0); // headers
         assert_eq!(self.bytes.len(), end, "a record has the length that was computed");
-        self.records.push(Place { value_at: value_at as u32, end: end as u32, filler });
+        self.records.push(RecordLayout { value_start: value_start as u32, end: end as u32, filler_crc });
     }
 
     /// Records in the largest batch.
@@ -97,17 +103,17 @@ impl Template {
         if !patch {
             out[BATCH_HEADER_BYTES..].copy_from_slice(&self.bytes[BATCH_HEADER_BYTES..self.batch_len(count)]);
         }
-        for (number, place) in self.records[..count as usize].iter().enumerate() {
+        for (number, layout) in self.records[..count as usize].iter().enumerate() {
             let (stamp, key) = stamp_and_key(number as u32);
-            let (before, value) = out.split_at_mut(place.value_at as usize);
+            let (prefix, value) = out.split_at_mut(layout.value_start as usize);
             let header = value.first_chunk_mut().expect("a value holds at least its header");
             if self.keyed {
-                let key_end = before.len() - self.key_gap;
-                let key_at = &mut before[key_end - KEY_BYTES..key_end];
-                write_key(key, key_at);
-                seal(header, stamp, place.filler, key_at);
+                let key_end = prefix.len() - self.value_length_bytes;
+                let key_buffer = &mut prefix[key_end - KEY_BYTES..key_end];
+                write_key(key, key_buffer);
+                write_header(header, stamp, layout.filler_crc, key_buffer);
             } else {
-                seal(header, stamp, place.filler, &[]);
+                write_header(header, stamp, layout.filler_crc, &[]);
             }
         }
     }
@@ -121,22 +127,22 @@ mod tests {
 
     #[test]
     fn the_largest_batch_fits_its_limit_and_one_record_more_would_not() {
-        let template = Template::new(100, false, Filling::Text, 16384);
+        let template = Template::new(100, false, FillerKind::Text, 16384);
         let largest = template.batch_len(template.max_records());
         assert!(largest <= 16384 && largest + 110 > 16384, "{largest}");
         assert_eq!(template.payload_len(3), 300);
     }
 
     #[test]
-    fn a_record_larger_than_the_batch_limit_travels_alone() {
-        let template = Template::new(5000, true, Filling::Text, 1000);
+    fn a_record_larger_than_the_batch_limit_gets_its_own_batch() {
+        let template = Template::new(5000, true, FillerKind::Text, 1000);
         assert_eq!(template.max_records(), 1);
         assert_eq!(template.payload_len(1), 5000 + KEY_BYTES as u64);
     }
 
     #[test]
-    fn a_patched_batch_equals_one_that_is_written_afresh() {
-        let template = Template::new(40, true, Filling::Text, 4096);
+    fn a_patched_batch_equals_a_newly_encoded_one() {
+        let template = Template::new(40, true, FillerKind::Text, 4096);
         let count = 20;
         let records = |from: u64, key: u64| {
             move |n: u32| {

@@ -31,16 +31,16 @@ pub struct Frame {
     bytes: Vec<u8>,
     len: usize,
     /// The position and record count of each uncompressed batch in the previous request.
-    known: Vec<(usize, u32)>,
+    previous_batches: Vec<(usize, u32)>,
     /// The number of batches written to the current request.
-    written: usize,
+    batch_count: usize,
 }
 
 impl Frame {
     /// Starts a request with `batches` batches.
     pub fn begin(&mut self, fields: &RequestFields, correlation_id: i32, batches: usize) {
         self.len = 0;
-        self.written = 0;
+        self.batch_count = 0;
         self.put(&[0; 4]);
         self.put(&PRODUCE.to_be_bytes());
         self.put(&fields.version.to_be_bytes());
@@ -70,15 +70,15 @@ impl Frame {
         self.put_uvarint(len + 1);
         let start = self.len;
         self.reserve(len);
-        let place = (start, count);
-        let patch = self.known.get(self.written) == Some(&place);
+        let layout = (start, count);
+        let patch = self.previous_batches.get(self.batch_count) == Some(&layout);
         write(&mut self.bytes[start..start + len], patch);
-        self.known.truncate(if patch { self.known.len() } else { self.written });
+        self.previous_batches.truncate(if patch { self.previous_batches.len() } else { self.batch_count });
         if !patch {
-            self.known.push(place);
+            self.previous_batches.push(layout);
         }
         self.len += len;
-        self.written += 1;
+        self.batch_count += 1;
         self.put(&[0]); // tagged fields of the partition
     }
 
@@ -92,8 +92,8 @@ impl Frame {
         self.put(&[0; BATCH_HEADER_BYTES]);
         self.put(payload);
         write(&mut self.bytes[start..start + len]);
-        self.known.clear();
-        self.written += 1;
+        self.previous_batches.clear();
+        self.batch_count += 1;
         self.put(&[0]);
     }
 
@@ -105,9 +105,9 @@ impl Frame {
         &self.bytes[..self.len]
     }
 
-    fn reserve(&mut self, more: usize) {
-        if self.bytes.len() < self.len + more {
-            self.bytes.resize((self.len + more).next_power_of_two(), 0);
+    fn reserve(&mut self, additional: usize) {
+        if self.bytes.len() < self.len + additional {
+            self.bytes.resize((self.len + additional).next_power_of_two(), 0);
         }
     }
 

@@ -11,11 +11,11 @@
 //! | `sustained` | whether the target rate was sustained |
 //! | `transactions` | transactional producers |
 
-mod feed;
+mod accumulator;
 mod frame;
-mod lane;
-mod parts;
+mod participant;
 mod run;
+mod sender;
 mod sustained;
 mod transactions;
 mod worker;
@@ -34,20 +34,22 @@ use uuid::Uuid;
 
 use crate::client::{Brokers, Topic, ensure_topic};
 use crate::clock::unix_ms;
-use crate::consume::{ConsumerEnd, ConsumerSetup, FetchArgs, Isolation, Start, Until, reading_report};
-use crate::crew::{Crew, Outcome};
+use crate::consume::{
+    ConsumerSetup, ConsumerSummary, FetchArgs, Isolation, StartPosition, StopCondition, consumer_report,
+};
 use crate::error::BenchError;
 use crate::executor;
 use crate::load::{TargetArgs, WithLimitsArgs, measure_and_report};
-use crate::payload::{Filling, Sizes};
-use crate::report::{CONSUMER_LAG, Latency, LiveLine, OutputArgs, Report, Transactions};
+use crate::payload::{FillerKind, SizeDistribution};
+use crate::report::{CONSUMER_LAG, Latency, OutputArgs, ProgressLine, Report, TransactionReport};
+use crate::runner::{RunOutcome, Runner};
 use crate::stats::INTERVAL_NS;
 use crate::units::{self, Rate};
 
-use parts::{Left, Part, PartEnd, READING, WRITING};
-use run::{ProducerEnd, ProducerSetup};
-use sustained::Load;
-use transactions::{TransactionArgs, TransactionsEnd};
+use participant::{CONSUMER_ROLE, PRODUCER_ROLE, Participant, ParticipantSummary, RunningGuard};
+use run::{ProducerSetup, ProducerSummary};
+use sustained::LoadStats;
+use transactions::{TransactionArgs, TransactionStats};
 
 /// Options of `bench produce`.
 #[derive(Debug, Clone, clap::Args)]
@@ -69,10 +71,10 @@ pub struct ProduceArgs {
     /// Record value size in bytes, at least 24: 1KiB (fixed), 100..2KiB (uniform), lognormal:1KiB:0.5
     /// (median, sigma) or mix:100=9,10KiB=1 (weighted)
     #[arg(long, default_value = "100")]
-    size: Sizes,
+    size: SizeDistribution,
     /// Content of record values
     #[arg(long, value_enum, default_value = "text")]
-    payload: Filling,
+    payload: FillerKind,
     /// Number of distinct keys; with 0, records have no key and are partitioned round-robin
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=100_000_000))]
     keys: u64,
@@ -120,23 +122,23 @@ pub struct ProduceArgs {
 }
 
 impl ProduceArgs {
-    fn check(&self) -> Result<(), BenchError> {
-        let refuse = |text: String| Err(BenchError::Option(text));
+    fn validate(&self) -> Result<(), BenchError> {
+        let reject = |text: String| Err(BenchError::Option(text));
         if self.batch_bytes > 512 << 20 {
-            return refuse(format!("--batch-bytes must be at most 512MiB, got {}", self.batch_bytes));
+            return reject(format!("--batch-bytes must be at most 512MiB, got {}", self.batch_bytes));
         }
-        units::check_measured(self.duration)?;
+        units::validate_duration(self.duration)?;
         if !(0.0..=60_000.0).contains(&self.linger_ms) {
-            return refuse(format!("--linger-ms must be between 0 and 60000, got {}", self.linger_ms));
+            return reject(format!("--linger-ms must be between 0 and 60000, got {}", self.linger_ms));
         }
-        let needs_order =
+        let idempotence_options =
             [(self.transactions.transactional, "--transactional"), (self.idempotent, "--idempotent")];
-        if let Some((_, option)) = needs_order.into_iter().find(|(is_set, _)| *is_set)
+        if let Some((_, option)) = idempotence_options.into_iter().find(|(is_set, _)| *is_set)
             && (self.acks != -1 || self.max_in_flight > 5)
         {
-            return refuse(format!("{option} requires --acks all and --max-in-flight of at most 5"));
+            return reject(format!("{option} requires --acks all and --max-in-flight of at most 5"));
         }
-        self.fetch.check()
+        self.fetch.validate()
     }
 
     /// The number of producers that share the rate.
@@ -146,22 +148,22 @@ impl ProduceArgs {
     }
 
     /// The number of records per schedule entry: those of a transaction, or one.
-    fn records_at_once(&self) -> f64 {
+    fn records_per_entry(&self) -> f64 {
         if self.transactions.transactional { f64::from(self.transactions.transaction_records) } else { 1.0 }
     }
 
     /// The fetch options of the run's consumers, with the default isolation level applied.
     fn fetch(&self) -> FetchArgs {
-        let usual = if self.transactions.transactional {
+        let default_isolation = if self.transactions.transactional {
             Isolation::ReadCommitted
         } else {
             Isolation::ReadUncommitted
         };
-        FetchArgs { isolation: Some(self.fetch.isolation.unwrap_or(usual)), ..self.fetch.clone() }
+        FetchArgs { isolation: Some(self.fetch.isolation.unwrap_or(default_isolation)), ..self.fetch.clone() }
     }
 
     fn warmup_seconds(&self) -> u64 {
-        units::whole_seconds(self.warmup)
+        units::ceil_seconds(self.warmup)
     }
 
     /// The warm-up plus the measurement time.
@@ -202,54 +204,57 @@ impl ProduceArgs {
 }
 
 pub fn run(args: &ProduceArgs) -> Result<(), BenchError> {
-    args.check()?;
+    args.validate()?;
     measure_and_report(&args.output, &args.limits, args.consumers > 0, || measure(args))
 }
 
 /// Runs the workload and builds its report.
 fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
-    let brokers = Brokers::find(&args.target.connect)?;
-    let (topic, reached) =
+    let brokers = Brokers::from_args(&args.target.connect)?;
+    let (topic, connection_settings) =
         executor::run(ensure_topic(brokers.clone(), args.target.topic.clone(), args.partitions))??;
     let cores = args.target.cores()?;
     let producers = args.producers.unwrap_or(cores.len().min(usize::from(u16::MAX)) as u16);
     let args = &ProduceArgs { producers: Some(producers), ..args.clone() };
     let started_unix_ms = unix_ms();
-    let writing =
-        LiveLine { name: if args.consumers > 0 { "produce " } else { "" }, unit: "rec", latency: true };
-    let reading = LiveLine { name: "consume ", unit: "rec", latency: true };
-    let sides = if args.consumers > 0 { vec![writing, reading] } else { vec![writing] };
-    let crew = Crew {
+    let produce_line =
+        ProgressLine { name: if args.consumers > 0 { "produce " } else { "" }, unit: "rec", latency: true };
+    let consume_line = ProgressLine { name: "consume ", unit: "rec", latency: true };
+    let progress_lines =
+        if args.consumers > 0 { vec![produce_line, consume_line] } else { vec![produce_line] };
+    let runner = Runner {
         cores,
         spin: args.target.spin,
         warmup_seconds: args.warmup_seconds(),
         end_ns: args.end_ns(),
         quiet: args.output.quiet,
-        sides: &sides,
+        progress_lines: &progress_lines,
         idle_hint: None,
         broker_pids: &args.target.broker_pid,
     };
-    let Outcome { collectors, ends, cpu, end_ns, interruption } = crew.run(parts(args, &brokers, &topic))?;
+    let RunOutcome { collectors, summaries, cpu, end_ns, interruption } =
+        runner.run(participants(args, &brokers, &topic))?;
     let mut producers = Vec::new();
-    let mut reading = ConsumerEnd::default();
-    for end in ends {
-        match end {
-            PartEnd::Producer(end) => producers.push(end),
-            PartEnd::Consumer(end) => reading.add(end),
+    let mut consumed = ConsumerSummary::default();
+    for summary in summaries {
+        match summary {
+            ParticipantSummary::Producer(summary) => producers.push(summary),
+            ParticipantSummary::Consumer(summary) => consumed.merge(summary),
         }
     }
-    let last_completion_ns = producers.iter().map(|end| end.last_completion_ns).max().unwrap_or_default();
+    let last_completion_ns =
+        producers.iter().map(|summary| summary.last_completion_ns).max().unwrap_or_default();
     let warmup_ns = args.warmup_seconds() * INTERVAL_NS;
     let measured_ns = last_completion_ns.max(end_ns).saturating_sub(warmup_ns).max(1);
-    let collector = &collectors[WRITING];
+    let collector = &collectors[PRODUCER_ROLE];
     let mut report =
         Report::new("produce", started_unix_ms, collector, measured_ns as f64 / INTERVAL_NS as f64, true);
-    report.cpu = Some(cpu.divided(report.records, report.payload_bytes));
+    report.cpu = Some(cpu.with_unit_costs(report.records, report.payload_bytes));
     report.settings = args.settings();
-    report.settings.extend(reached);
+    report.settings.extend(connection_settings);
     report.remarks.extend(interruption);
     report.settings.insert("partitions", topic.partitions.len().to_string());
-    report.unfinished = producers.iter().map(|end| end.unfinished + end.gave_up).sum();
+    report.unfinished = producers.iter().map(|summary| summary.unfinished + summary.failed_records).sum();
     if report.latency_lower_bounds > 0 {
         report.remarks.push(format!(
             "{} of the latencies are lower bounds: these records were never acknowledged, so they are measured up to the end of the run",
@@ -257,18 +262,18 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
         ));
     }
     if args.consumers > 0 {
-        let lost = acknowledged_and_not_read(&producers, &reading.distinct);
+        let lost = acknowledged_and_not_read(&producers, &consumed.distinct);
         // Only a consumer that has reached the log end can distinguish a lost record from a late one.
-        let is_conclusive = !reading.stopped_early && args.acks != 0;
-        let delay_ns = reading.last_arrival_ns.saturating_sub(last_completion_ns);
-        let end_ns = reading.last_arrival_ns.max(end_ns);
+        let is_conclusive = !consumed.stopped_early && args.acks != 0;
+        let delay_ns = consumed.last_arrival_ns.saturating_sub(last_completion_ns);
+        let end_ns = consumed.last_arrival_ns.max(end_ns);
         let mut end_to_end =
-            reading_report(&collectors[READING], reading, started_unix_ms, end_ns, warmup_ns, true);
+            consumer_report(&collectors[CONSUMER_ROLE], consumed, started_unix_ms, end_ns, warmup_ns, true);
         end_to_end.verification = end_to_end.verification.filter(|_| !args.fetch.no_verify);
         if let Some(verification) = &mut end_to_end.verification {
-            let proven = if is_conclusive { lost } else { lost.min(verification.lost) };
-            verification.settle_lost(proven);
-            end_to_end.unfinished = lost - proven;
+            let confirmed_lost = if is_conclusive { lost } else { lost.min(verification.lost) };
+            verification.set_lost(confirmed_lost);
+            end_to_end.unfinished = lost - confirmed_lost;
             if verification.duplicated > 0 && report.retried > 0 && !args.idempotent {
                 end_to_end.remarks.push(
                     "duplicates may be caused by producer retries, because --idempotent is not set"
@@ -279,7 +284,7 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
         add_consumer_lag(&mut end_to_end, delay_ns, &args.fetch);
         report.end_to_end = Some(Box::new(end_to_end));
     }
-    report.transactions = transactions_of(&producers, report.seconds);
+    report.transactions = transaction_report(&producers, report.seconds);
     if report.transactions.is_some() {
         report
             .remarks
@@ -296,15 +301,16 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
         )),
         Rate::PerSecond(rate) => {
             report.target_rate = Some(rate);
-            let gave_up = producers.iter().map(|end| end.gave_up).sum();
-            let is_sustained = load(args, &report, rate, topic.partitions.len(), gave_up).is_sustained();
+            let failed_records = producers.iter().map(|summary| summary.failed_records).sum();
+            let is_sustained =
+                load_stats(args, &report, rate, topic.partitions.len(), failed_records).is_sustained();
             // Without acknowledgments, socket buffers can hide a backlog of several megabytes.
             let is_known = end_ns > warmup_ns && (args.acks != 0 || !is_sustained);
             report.sustained = is_known.then_some(is_sustained);
             if report.sustained == Some(false) {
                 report.remarks.push(format!(
                     "NOT SUSTAINED: {} records were due but not written when the schedule ended; latency depends on the run's duration",
-                    units::count((report.final_backlog + gave_up) as f64)
+                    units::count((report.final_backlog + failed_records) as f64)
                 ));
             }
         }
@@ -324,34 +330,40 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
 }
 
 /// The measurements that decide whether `target_rate` was sustained.
-fn load(args: &ProduceArgs, report: &Report, target_rate: f64, partitions: usize, gave_up: u64) -> Load {
+fn load_stats(
+    args: &ProduceArgs,
+    report: &Report,
+    target_rate: f64,
+    partitions: usize,
+    failed_records: u64,
+) -> LoadStats {
     let producers = args.producers() as f64;
     // A full batch does not linger.
     let lingering =
         (target_rate * args.linger_ms / 1e3).min(producers * partitions as f64 * report.records_per_batch);
-    Load {
+    LoadStats {
         target_rate,
         seconds: report.seconds - report.drain_seconds,
         initial_backlog: report.points.iter().rfind(|point| point.warmup).map_or(0, |point| point.backlog),
-        final_backlog: report.final_backlog + gave_up,
+        final_backlog: report.final_backlog + failed_records,
         min_latency_seconds: report.latency.as_ref().map_or(0.0, |latency| latency.min_ns as f64 / 1e9),
-        batched_records: lingering + producers * args.records_at_once(),
+        batched_records: lingering + producers * args.records_per_entry(),
     }
 }
 
 /// Reports how far the run's consumers were behind. Their last record arrived `delay_ns` after the last
 /// acknowledgment.
-fn add_consumer_lag(reading: &mut Report, delay_ns: u64, fetch: &FetchArgs) {
-    reading.set_final_backlog(
-        reading.drain_points.iter().map(|point| point.records).sum::<u64>() + reading.unfinished,
+fn add_consumer_lag(report: &mut Report, delay_ns: u64, fetch: &FetchArgs) {
+    report.set_final_backlog(
+        report.drain_points.iter().map(|point| point.records).sum::<u64>() + report.unfinished,
     );
-    if reading.unfinished > 0 {
-        reading.remarks.push(format!(
+    if report.unfinished > 0 {
+        report.remarks.push(format!(
             "{CONSUMER_LAG}: {} records had not arrived when the consumers stopped, and are missing from the latencies",
-            units::count(reading.unfinished as f64)
+            units::count(report.unfinished as f64)
         ));
     } else if delay_ns > u64::from(fetch.max_wait_ms) * 1_000_000 + INTERVAL_NS / 10 {
-        reading.remarks.push(format!(
+        report.remarks.push(format!(
             "{CONSUMER_LAG}: the last record arrived {} after the last acknowledgment",
             units::nanos(delay_ns)
         ));
@@ -359,30 +371,30 @@ fn add_consumer_lag(reading: &mut Report, delay_ns: u64, fetch: &FetchArgs) {
 }
 
 /// Creates the run's producers and consumers, in the order in which they are assigned to cores.
-fn parts(args: &ProduceArgs, brokers: &Brokers, topic: &Topic) -> Vec<Part> {
-    let left = Arc::new(AtomicUsize::new(0));
-    let producer = |number| {
+fn participants(args: &ProduceArgs, brokers: &Brokers, topic: &Topic) -> Vec<Participant> {
+    let running = Arc::new(AtomicUsize::new(0));
+    let producer = |index| {
         // The low 32 bits of a random UUID, so that collisions between the producers of a topic are unlikely.
         let source = Uuid::new_v4().as_u128() as u32;
-        let setup = ProducerSetup::new(args, brokers, topic, number, source);
-        Part::Producer(Box::new(setup), Left::new(&left))
+        let setup = ProducerSetup::new(args, brokers, topic, index, source);
+        Participant::Producer(Box::new(setup), RunningGuard::new(&running))
     };
     let consumers = usize::from(args.consumers).min(topic.partitions.len());
-    let consumer = |number| {
-        Part::Consumer(Box::new(ConsumerSetup {
+    let consumer = |index| {
+        Participant::Consumer(Box::new(ConsumerSetup {
             target: args.target.clone(),
             brokers: brokers.clone(),
             fetch: args.fetch(),
             partitions: topic
                 .partitions
                 .iter()
-                .skip(number)
+                .skip(index)
                 .step_by(consumers)
                 .map(|info| info.index)
                 .collect(),
-            start: Start::Tail,
+            start: StartPosition::Tail,
             group: None,
-            until: Until::Producers { left: Arc::clone(&left), drain: args.drain },
+            stop_condition: StopCondition::ProducersDone { running: Arc::clone(&running), drain: args.drain },
             warmup_ns: args.warmup_seconds() * INTERVAL_NS,
             latency: true,
         }))
@@ -391,24 +403,24 @@ fn parts(args: &ProduceArgs, brokers: &Brokers, topic: &Topic) -> Vec<Part> {
 }
 
 /// Counts the acknowledged records that no consumer has received.
-fn acknowledged_and_not_read(producers: &[ProducerEnd], distinct: &BTreeMap<(i32, u32), u64>) -> u64 {
-    let of_producer = |end: &ProducerEnd| -> u64 {
+fn acknowledged_and_not_read(producers: &[ProducerSummary], distinct: &BTreeMap<(i32, u32), u64>) -> u64 {
+    let unread_records = |summary: &ProducerSummary| -> u64 {
         let unread = |(partition, written): &(i32, u64)| {
-            written.saturating_sub(distinct.get(&(*partition, end.source)).copied().unwrap_or_default())
+            written.saturating_sub(distinct.get(&(*partition, summary.source)).copied().unwrap_or_default())
         };
-        end.written.iter().map(unread).sum()
+        summary.written.iter().map(unread).sum()
     };
-    producers.iter().map(of_producer).sum()
+    producers.iter().map(unread_records).sum()
 }
 
 /// Merges the transaction statistics of all producers; `None` without transactions.
-fn transactions_of(producers: &[ProducerEnd], seconds: f64) -> Option<Transactions> {
-    let mut all: Option<TransactionsEnd> = None;
-    for end in producers.iter().filter_map(|producer| producer.transactions.as_ref()) {
-        all.get_or_insert_default().add(end);
+fn transaction_report(producers: &[ProducerSummary], seconds: f64) -> Option<TransactionReport> {
+    let mut total: Option<TransactionStats> = None;
+    for summary in producers.iter().filter_map(|producer| producer.transactions.as_ref()) {
+        total.get_or_insert_default().merge(summary);
     }
-    let TransactionsEnd { committed, aborted, writing, ending } = all?;
-    Some(Transactions {
+    let TransactionStats { committed, aborted, produce_latency: writing, end_txn_latency: ending } = total?;
+    Some(TransactionReport {
         committed,
         aborted,
         per_second: (committed + aborted) as f64 / seconds,

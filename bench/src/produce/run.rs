@@ -8,29 +8,29 @@ use broker_runtime::sleep;
 use protocol::messages::ProduceRequest;
 
 use super::ProduceArgs;
-use super::feed::{Feed, Pace};
+use super::accumulator::{Accumulator, Pace};
 use super::frame::{RequestFields, VERSIONS};
-use super::lane::Lane;
-use super::transactions::{Numbering, TransactionsEnd, write_all};
-use super::worker::{Slot, Worker, WorkerPlan};
+use super::sender::Sender;
+use super::transactions::{Numbering, TransactionStats, run_transactions};
+use super::worker::{PartitionState, Worker, WorkerConfig};
 use crate::client::{Brokers, CLIENT_ID, Client, Connection, Topic, TransactionalProducer, leaders};
 use crate::clock::Clock;
-use crate::crew::Seconds;
 use crate::error::BenchError;
-use crate::payload::{PayloadPlan, partition_of, scramble};
-use crate::schedule::{Schedule, Share};
+use crate::payload::{PayloadConfig, partition_of, scramble};
+use crate::runner::IntervalSender;
+use crate::schedule::{Schedule, ScheduleSlice};
 use crate::stats::INTERVAL_NS;
 use crate::units::Rate;
 
 const TICK: Duration = Duration::from_millis(100);
 const DRAIN_TICK: Duration = Duration::from_millis(5);
-const REFRESH_PAUSE: Duration = Duration::from_millis(100);
+const REFRESH_BACKOFF: Duration = Duration::from_millis(100);
 /// Kafka's default `transaction.timeout.ms`: after this long the transaction has been aborted anyway.
 const TRANSACTION_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes reserved for the fields of a request other than its batches.
 const REQUEST_OVERHEAD: usize = 1024;
 /// Kafka's default `max.request.size`.
-const REQUEST_BYTES: usize = 1 << 20;
+const MAX_REQUEST_BYTES: usize = 1 << 20;
 
 /// The configuration of a producer, which is sent to its thread.
 pub struct ProducerSetup {
@@ -38,7 +38,7 @@ pub struct ProducerSetup {
     brokers: Brokers,
     topic: Topic,
     /// The index among the run's producers.
-    number: usize,
+    index: usize,
     /// The id that identifies this producer in record stamps.
     source: u32,
 }
@@ -49,96 +49,99 @@ impl ProducerSetup {
         args: &ProduceArgs,
         brokers: &Brokers,
         topic: &Topic,
-        number: usize,
+        index: usize,
         source: u32,
     ) -> ProducerSetup {
-        ProducerSetup { args: args.clone(), brokers: brokers.clone(), topic: topic.clone(), number, source }
+        ProducerSetup { args: args.clone(), brokers: brokers.clone(), topic: topic.clone(), index, source }
     }
 
     /// Divides the producer's schedule among the partitions, in partition order.
-    fn shares(&self) -> Vec<Share> {
+    fn slices(&self) -> Vec<ScheduleSlice> {
         let partitions = self.topic.partitions.len();
         if self.args.keys == 0 {
             // Producers start at different partitions, so that they do not all write to the same one at the
             // same time.
-            let shift = self.number * partitions / self.args.producers();
-            let place = |position: usize| ((position + shift) % partitions) as u64;
+            let shift = self.index * partitions / self.args.producers();
+            let cycle_position = |position: usize| ((position + shift) % partitions) as u64;
             return (0..partitions)
-                .map(|position| Share::new(partitions as u64, vec![place(position)]))
+                .map(|position| ScheduleSlice::new(partitions as u64, vec![cycle_position(position)]))
                 .collect();
         }
-        let mut places = vec![Vec::new(); partitions];
+        let mut positions = vec![Vec::new(); partitions];
         for key in 0..self.args.keys {
-            places[partition_of(key, partitions as u32) as usize].push(key);
+            positions[partition_of(key, partitions as u32) as usize].push(key);
         }
-        places.into_iter().map(|places| Share::new(self.args.keys, places)).collect()
+        positions.into_iter().map(|positions| ScheduleSlice::new(self.args.keys, positions)).collect()
     }
 
     /// Connects to all leaders.
     pub async fn prepare(self) -> Result<ReadyProducer, BenchError> {
-        let shares = self.shares();
-        let ProducerSetup { args, brokers, topic, number, source } = self;
+        let slices = self.slices();
+        let ProducerSetup { args, brokers, topic, index, source } = self;
         let client = Rc::new(brokers.client());
         // Caches the addresses that the senders connect to.
         client.brokers().await?;
-        let lanes = Rc::new(Lanes {
+        let senders = Rc::new(SenderPool {
             list: RefCell::default(),
             connections: usize::from(args.target.connections),
             client,
         });
-        let mut slots = Vec::new();
-        for (position, (info, share)) in topic.partitions.iter().zip(shares).enumerate() {
-            let lane = lanes.lane_for(info.leader, position);
-            let origin = scramble((info.index as u64) << 32 | number as u64);
-            let (feed, numbering) = (Feed::new(share), Numbering::default());
-            slots.push((Slot { partition: info.index, origin, feed, round: 0, numbering }, lane));
+        let mut partitions = Vec::new();
+        for (position, (info, slice)) in topic.partitions.iter().zip(slices).enumerate() {
+            let sender = senders.sender_for(info.leader, position);
+            let payload_seed = scramble((info.index as u64) << 32 | index as u64);
+            let (accumulator, numbering) = (Accumulator::new(slice), Numbering::default());
+            partitions.push((
+                PartitionState { partition: info.index, payload_seed, accumulator, round: 0, numbering },
+                sender,
+            ));
         }
         let mut connections = Vec::new();
         let mut version = i16::MAX;
-        let list = lanes.list.borrow().clone();
-        for lane in &list {
-            let connection = lane.connect().await?;
+        let list = senders.list.borrow().clone();
+        for sender in &list {
+            let connection = sender.connect().await?;
             version = version.min(connection.require_version::<ProduceRequest<'_>>(VERSIONS)?);
             connections.push(connection);
         }
-        let mut plan = plan(&args, version, source);
+        let mut config = worker_config(&args, version, source);
         let mut transactional = None;
         if args.transactions.transactional {
-            let id = format!("{}-{number}", args.transactions.transactional_id);
+            let id = format!("{}-{index}", args.transactions.transactional_id);
             let client = brokers.client_with_retry_timeout(TRANSACTION_RETRY_TIMEOUT);
             let producer = TransactionalProducer::init(client, &id).await?;
             if !producer.adds_partitions_implicitly() {
-                plan.request.version = version.min(LAST_VERSION_WITHOUT_ADDING);
+                config.request.version = version.min(LAST_EXPLICIT_ADD_VERSION);
             }
-            plan.request.transactional_id = Some(id);
-            plan.producer = Some(producer.id_and_epoch());
+            config.request.transactional_id = Some(id);
+            config.producer = Some(producer.id_and_epoch());
             transactional = Some(producer);
         } else if args.idempotent {
-            plan.producer = Some(lanes.client.init_producer_id().await?);
+            config.producer = Some(senders.client.init_producer_id().await?);
         }
-        Ok(ReadyProducer { args, number, topic, lanes, slots, connections, transactional, plan })
+        Ok(ReadyProducer { args, index, topic, senders, partitions, connections, transactional, config })
     }
 }
 
 /// Later versions of Produce add their partitions to the transaction.
-const LAST_VERSION_WITHOUT_ADDING: i16 = 11;
+const LAST_EXPLICIT_ADD_VERSION: i16 = 11;
 
 /// A producer that waits for the start.
 pub struct ReadyProducer {
     args: ProduceArgs,
-    number: usize,
+    index: usize,
     topic: Topic,
-    lanes: Rc<Lanes>,
-    slots: Vec<(Slot, usize)>,
+    senders: Rc<SenderPool>,
+    partitions: Vec<(PartitionState, usize)>,
     /// The initial connection of each sender.
     connections: Vec<Connection>,
     /// Present with `--transactional`.
     transactional: Option<TransactionalProducer>,
-    plan: WorkerPlan,
+    config: WorkerConfig,
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct ProducerEnd {
+pub struct ProducerSummary {
     /// The id that identifies this producer in record stamps.
     pub source: u32,
     /// Records that were written, by partition.
@@ -146,35 +149,36 @@ pub struct ProducerEnd {
     /// Records that never completed.
     pub unfinished: u64,
     /// Records that failed permanently.
-    pub gave_up: u64,
+    pub failed_records: u64,
     /// When the last batch completed, since the start of the run.
     pub last_completion_ns: u64,
     /// Present with `--transactional`.
-    pub transactions: Option<TransactionsEnd>,
+    pub transactions: Option<TransactionStats>,
 }
 
 /// The connections of a producer.
-struct Lanes {
-    list: RefCell<Vec<Rc<Lane>>>,
+struct SenderPool {
+    list: RefCell<Vec<Rc<Sender>>>,
     connections: usize,
     /// Refreshes the metadata and caches the brokers' addresses.
     client: Rc<Client>,
 }
 
-impl Lanes {
+impl SenderPool {
     /// Returns the index of the sender to `broker` for the partition at `position`. Missing senders are added
     /// to `list`, unconnected.
-    fn lane_for(&self, broker: i32, position: usize) -> usize {
+    fn sender_for(&self, broker: i32, position: usize) -> usize {
         let mut list = self.list.borrow_mut();
-        let turn = position % self.connections;
-        if let Some((number, _)) = list.iter().enumerate().filter(|(_, lane)| lane.broker == broker).nth(turn)
+        let connection_index = position % self.connections;
+        if let Some((index, _)) =
+            list.iter().enumerate().filter(|(_, sender)| sender.broker_id == broker).nth(connection_index)
         {
-            return number;
+            return index;
         }
-        let present = list.iter().filter(|lane| lane.broker == broker).count();
-        for _ in present..=turn {
-            let lane = Lane::new(list.len(), broker, Rc::clone(&self.client));
-            list.push(Rc::new(lane));
+        let existing = list.iter().filter(|sender| sender.broker_id == broker).count();
+        for _ in existing..=connection_index {
+            let sender = Sender::new(list.len(), broker, Rc::clone(&self.client));
+            list.push(Rc::new(sender));
         }
         list.len() - 1
     }
@@ -182,54 +186,55 @@ impl Lanes {
 
 impl ReadyProducer {
     /// Sends until the end of the schedule, then drains the outstanding records.
-    pub async fn run(self, clock: Clock, seconds: Seconds) -> Result<ProducerEnd, BenchError> {
-        let ReadyProducer { args, number, topic, lanes, slots, connections, transactional, plan } = self;
-        let end_ns = seconds.end_ns();
+    pub async fn run(self, clock: Clock, intervals: IntervalSender) -> Result<ProducerSummary, BenchError> {
+        let ReadyProducer { args, index, topic, senders, partitions, connections, transactional, config } =
+            self;
+        let end_ns = intervals.end_ns();
         let producers = args.producers() as f64;
         let pace = match args.rate {
-            Rate::Max => Pace::Closed { end_ns },
-            Rate::PerSecond(rate) => Pace::Open {
-                schedule: Schedule::new(rate / producers / args.records_at_once(), end_ns)
-                    .later_by(number as f64 / producers),
+            Rate::Max => Pace::ClosedLoop { end_ns },
+            Rate::PerSecond(rate) => Pace::OpenLoop {
+                schedule: Schedule::new(rate / producers / args.records_per_entry(), end_ns)
+                    .with_phase(index as f64 / producers),
                 linger_ns: (args.linger_ms * 1e6) as u64,
             },
         };
-        let source = plan.source;
-        let worker = Rc::new(Worker::new(plan, clock, pace, slots, seconds));
+        let source = config.source;
+        let worker = Rc::new(Worker::new(config, clock, pace, partitions, intervals));
         sleep(clock.until(0)).await;
-        let list = lanes.list.borrow().clone();
-        for (lane, connection) in list.into_iter().zip(connections) {
-            spawn_lane(&worker, lane, Some(connection));
+        let list = senders.list.borrow().clone();
+        for (sender, connection) in list.into_iter().zip(connections) {
+            spawn_sender(&worker, sender, Some(connection));
         }
-        broker_runtime::spawn(follow_leaders(worker.clone(), lanes.clone(), topic.name));
+        broker_runtime::spawn(follow_leaders(worker.clone(), senders.clone(), topic.name));
         if let Some(producer) = transactional {
-            let (worker, lanes) = (worker.clone(), lanes.clone());
-            let wake = move || lanes.list.borrow().iter().for_each(|lane| lane.wake.raise());
-            broker_runtime::spawn(write_all(worker, producer, args.transactions.clone(), wake));
+            let (worker, senders) = (worker.clone(), senders.clone());
+            let wake = move || senders.list.borrow().iter().for_each(|sender| sender.wake.notify());
+            broker_runtime::spawn(run_transactions(worker, producer, args.transactions.clone(), wake));
         }
-        tick_until_done(&worker, &lanes, &args).await;
+        tick_until_done(&worker, &senders, &args).await;
         worker.stop();
-        worker.refresh.raise();
-        for lane in lanes.list.borrow().iter() {
-            lane.end();
+        worker.refresh.notify();
+        for sender in senders.list.borrow().iter() {
+            sender.close();
         }
         if let Some(error) = worker.take_fatal() {
             return Err(error);
         }
         worker.finish(worker.clock.now_ns());
-        Ok(ProducerEnd {
+        Ok(ProducerSummary {
             source,
             written: worker.written(),
             unfinished: worker.unfinished(),
-            gave_up: worker.gave_up(),
+            failed_records: worker.failed_records(),
             last_completion_ns: worker.last_completion_ns(),
-            transactions: worker.ledger.as_ref().map(|ledger| ledger.end.take()),
+            transactions: worker.transactions.as_ref().map(|tracker| tracker.stats.take()),
         })
     }
 }
 
-fn plan(args: &ProduceArgs, version: i16, source: u32) -> WorkerPlan {
-    WorkerPlan {
+fn worker_config(args: &ProduceArgs, version: i16, source: u32) -> WorkerConfig {
+    WorkerConfig {
         request: RequestFields {
             version,
             client_id: CLIENT_ID.to_owned(),
@@ -239,10 +244,10 @@ fn plan(args: &ProduceArgs, version: i16, source: u32) -> WorkerPlan {
             topic: args.target.topic.clone(),
         },
         max_in_flight: usize::from(args.max_in_flight),
-        max_request_bytes: REQUEST_BYTES.max(args.batch_bytes + REQUEST_OVERHEAD),
-        payload: PayloadPlan {
+        max_request_bytes: MAX_REQUEST_BYTES.max(args.batch_bytes + REQUEST_OVERHEAD),
+        payload: PayloadConfig {
             sizes: args.size.clone(),
-            filling: args.payload,
+            filler_kind: args.payload,
             keyed: args.keys > 0,
             batch_bytes: args.batch_bytes,
         },
@@ -254,29 +259,29 @@ fn plan(args: &ProduceArgs, version: i16, source: u32) -> WorkerPlan {
     }
 }
 
-fn spawn_lane(worker: &Rc<Worker>, lane: Rc<Lane>, connection: Option<Connection>) {
+fn spawn_sender(worker: &Rc<Worker>, sender: Rc<Sender>, connection: Option<Connection>) {
     let worker = worker.clone();
-    broker_runtime::spawn(async move { lane.run(worker, connection).await });
+    broker_runtime::spawn(async move { sender.run(worker, connection).await });
 }
 
 /// Publishes intervals and enforces request timeouts until all records have completed or the drain timeout
 /// expires.
-async fn tick_until_done(worker: &Worker, lanes: &Lanes, args: &ProduceArgs) {
+async fn tick_until_done(worker: &Worker, senders: &SenderPool, args: &ProduceArgs) {
     // The broker may use the full request timeout, so the client waits twice as long.
     let timeout_ns = 2 * args.request_timeout.as_nanos() as u64;
     loop {
-        if worker.heed_interruption() {
-            lanes.list.borrow().iter().for_each(|lane| lane.wake.raise());
+        if worker.check_interrupt() {
+            senders.list.borrow().iter().for_each(|sender| sender.wake.notify());
         }
         let end_ns = worker.end_ns();
-        let give_up_ns = end_ns + args.drain.as_nanos() as u64;
+        let drain_deadline_ns = end_ns + args.drain.as_nanos() as u64;
         let now = worker.clock.now_ns();
         worker.roll(now);
-        for lane in lanes.list.borrow().iter() {
-            lane.check_timeout(now, timeout_ns);
+        for sender in senders.list.borrow().iter() {
+            sender.check_timeout(now, timeout_ns);
         }
         let done = now >= end_ns && worker.unfinished() == 0;
-        if done || now >= give_up_ns || worker.has_failed() {
+        if done || now >= drain_deadline_ns || worker.has_failed() {
             return;
         }
         let until_end = Duration::from_nanos(end_ns.saturating_sub(now));
@@ -285,37 +290,37 @@ async fn tick_until_done(worker: &Worker, lanes: &Lanes, args: &ProduceArgs) {
 }
 
 /// Refreshes the metadata on demand, and moves partitions to the connections of their new leaders.
-async fn follow_leaders(worker: Rc<Worker>, lanes: Rc<Lanes>, name: String) {
+async fn follow_leaders(worker: Rc<Worker>, senders: Rc<SenderPool>, name: String) {
     loop {
         worker.refresh.wait(None).await;
         if worker.is_stopped() {
             return;
         }
-        match lanes.client.topic(&name, false).await {
-            Ok(topic) => move_partitions(&worker, &lanes, &topic),
-            Err(_) => worker.refresh.raise(),
+        match senders.client.topic(&name, false).await {
+            Ok(topic) => move_partitions(&worker, &senders, &topic),
+            Err(_) => worker.refresh.notify(),
         }
-        sleep(REFRESH_PAUSE).await;
+        sleep(REFRESH_BACKOFF).await;
     }
 }
 
-fn move_partitions(worker: &Rc<Worker>, lanes: &Lanes, topic: &Topic) {
-    let before = lanes.list.borrow().len();
+fn move_partitions(worker: &Rc<Worker>, senders: &SenderPool, topic: &Topic) {
+    let previous_len = senders.list.borrow().len();
     let mut leaderless = false;
-    let (leaders, live) = (leaders(topic), lanes.client.cached_brokers());
-    worker.choose_lanes(|position, partition| {
-        let leader = leaders.get(&partition).copied().filter(|leader| live.contains_key(leader));
+    let (leaders, live_brokers) = (leaders(topic), senders.client.cached_brokers());
+    worker.assign_senders(|position, partition| {
+        let leader = leaders.get(&partition).copied().filter(|leader| live_brokers.contains_key(leader));
         leaderless |= leader.is_none();
-        leader.map(|leader| lanes.lane_for(leader, position))
+        leader.map(|leader| senders.sender_for(leader, position))
     });
-    for lane in lanes.list.borrow().iter() {
-        lane.wake.raise();
+    for sender in senders.list.borrow().iter() {
+        sender.wake.notify();
     }
-    let new = lanes.list.borrow()[before..].to_vec();
-    for lane in new {
-        spawn_lane(worker, lane, None);
+    let new_senders = senders.list.borrow()[previous_len..].to_vec();
+    for sender in new_senders {
+        spawn_sender(worker, sender, None);
     }
     if leaderless {
-        worker.refresh.raise();
+        worker.refresh.notify();
     }
 }

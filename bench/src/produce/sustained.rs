@@ -7,11 +7,11 @@
 /// The backlog may grow by the records of this many seconds.
 const TOLERANCE_SECONDS: f64 = 0.1;
 /// A minimum latency above this fraction of the measurement time is a stall, not a round trip.
-const ROUND_TRIP_SHARE_MAX: f64 = 0.25;
+const ROUND_TRIP_FRACTION_MAX: f64 = 0.25;
 
 /// The measurements of an open-loop run that decide whether it was sustained.
 #[derive(Debug, Clone, Copy)]
-pub struct Load {
+pub struct LoadStats {
     /// Records per second.
     pub target_rate: f64,
     /// The measured part of the schedule.
@@ -25,10 +25,11 @@ pub struct Load {
     pub batched_records: f64,
 }
 
-impl Load {
+impl LoadStats {
     pub fn is_sustained(&self) -> bool {
         // Without a warm-up, the first round trip adds to the backlog too.
-        let in_flight = self.target_rate * self.min_latency_seconds.min(ROUND_TRIP_SHARE_MAX * self.seconds);
+        let in_flight =
+            self.target_rate * self.min_latency_seconds.min(ROUND_TRIP_FRACTION_MAX * self.seconds);
         let steady = in_flight.max(self.initial_backlog as f64) + self.batched_records;
         self.final_backlog as f64 <= steady + TOLERANCE_SECONDS * self.target_rate
     }
@@ -38,7 +39,7 @@ impl Load {
 mod tests {
     use super::*;
 
-    const HEALTHY: Load = Load {
+    const HEALTHY: LoadStats = LoadStats {
         target_rate: 1000.0,
         seconds: 10.0,
         initial_backlog: 0,
@@ -50,13 +51,13 @@ mod tests {
     #[test]
     fn a_backlog_that_grows_is_not_sustained() {
         for (case, load) in [
-            ("30 %", Load { final_backlog: 7000, ..HEALTHY }),
-            ("98 %", Load { final_backlog: 200, ..HEALTHY }),
+            ("30 %", LoadStats { final_backlog: 7000, ..HEALTHY }),
+            ("98 %", LoadStats { final_backlog: 200, ..HEALTHY }),
             (
                 "90 %",
-                Load { initial_backlog: 6000, final_backlog: 7000, min_latency_seconds: 6.6, ..HEALTHY },
+                LoadStats { initial_backlog: 6000, final_backlog: 7000, min_latency_seconds: 6.6, ..HEALTHY },
             ),
-            ("no response", Load { final_backlog: 10_000, min_latency_seconds: 10.0, ..HEALTHY }),
+            ("no response", LoadStats { final_backlog: 10_000, min_latency_seconds: 10.0, ..HEALTHY }),
         ] {
             assert!(!load.is_sustained(), "{case}");
         }
@@ -66,10 +67,10 @@ mod tests {
     fn a_steady_backlog_is_sustained() {
         for (case, load) in [
             ("fast broker", HEALTHY),
-            ("distant broker", Load { final_backlog: 320, min_latency_seconds: 0.3, ..HEALTHY }),
-            ("deep pipeline", Load { initial_backlog: 1500, final_backlog: 1550, ..HEALTHY }),
-            ("long linger", Load { final_backlog: 1000, batched_records: 1001.0, ..HEALTHY }),
-            ("low rate", Load { target_rate: 2.0, final_backlog: 1, batched_records: 1.0, ..HEALTHY }),
+            ("distant broker", LoadStats { final_backlog: 320, min_latency_seconds: 0.3, ..HEALTHY }),
+            ("deep pipeline", LoadStats { initial_backlog: 1500, final_backlog: 1550, ..HEALTHY }),
+            ("long linger", LoadStats { final_backlog: 1000, batched_records: 1001.0, ..HEALTHY }),
+            ("low rate", LoadStats { target_rate: 2.0, final_backlog: 1, batched_records: 1.0, ..HEALTHY }),
         ] {
             assert!(load.is_sustained(), "{case}");
         }

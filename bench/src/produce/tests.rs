@@ -10,17 +10,17 @@ use protocol::records::{BatchView, RecordIter, decompress};
 use protocol::wire::Message;
 
 use super::frame::{Frame, RequestFields, VERSIONS};
-use super::run::ProducerEnd;
+use super::run::ProducerSummary;
 use super::{ProduceArgs, acknowledged_and_not_read, measure};
 use crate::consume::tests::consume_from;
-use crate::payload::{BatchFields, Filling, Payload, PayloadPlan, Stamp, finish, stamp};
+use crate::payload::{BatchFields, BatchGenerator, FillerKind, PayloadConfig, Stamp, finish, stamp};
 use crate::report::Report;
 
 const NOT_LEADER: i16 = 6;
 
 #[derive(Parser)]
 #[command(args_override_self = true)]
-struct Line {
+struct Cli {
     #[command(flatten)]
     args: ProduceArgs,
 }
@@ -31,7 +31,7 @@ pub(crate) fn produce(broker: &FakeBroker, options: &str) -> Report {
 
 pub(crate) fn produce_to(address: &str, options: &str) -> Report {
     let common = ["bench", "--bootstrap", address, "--quiet", "--warmup", "0", "--duration", "1s"];
-    let line = Line::try_parse_from(common.into_iter().chain(options.split(' '))).expect("valid options");
+    let line = Cli::try_parse_from(common.into_iter().chain(options.split(' '))).expect("valid options");
     measure(&line.args).expect("the run succeeds")
 }
 
@@ -53,14 +53,14 @@ fn records(broker: &FakeBroker, topic: &str, partition: usize) -> Vec<(i32, Opti
 }
 
 #[test]
-fn requests_and_batches_written_by_hand_are_what_the_codec_reads() {
-    let plan = PayloadPlan {
+fn hand_encoded_requests_are_decoded_by_the_codec() {
+    let config = PayloadConfig {
         sizes: "50".parse().expect("a size"),
-        filling: Filling::Text,
+        filler_kind: FillerKind::Text,
         keyed: true,
         batch_bytes: 4096,
     };
-    let payload = Payload::new(&plan);
+    let payload = BatchGenerator::new(&config);
     let mut frame = Frame::default();
     for version in VERSIONS {
         // The second time the buffer holds an older request with other batch lengths, the third time the
@@ -76,7 +76,7 @@ fn requests_and_batches_written_by_hand_are_what_the_codec_reads() {
             };
             frame.begin(&fields, 77, counts.len());
             for (partition, count) in counts.into_iter().enumerate() {
-                let len = payload.extent(0, count).batch_bytes;
+                let len = payload.batch_size(0, count).batch_bytes;
                 frame.batch(partition as i32, len, count, |out, patch| {
                     payload.write_records(out, 0, count, patch, |number| {
                         let number = u64::from(number);
@@ -131,10 +131,10 @@ fn every_scheduled_record_arrives_once_and_in_order() {
         let mut stamps = Vec::new();
         for partition in 0..3 {
             let records = records(&broker, "bench", partition);
-            let of_partition: Vec<u64> =
+            let send_times: Vec<u64> =
                 records.iter().map(|(_, _, value)| stamp(value).expect("a stamp").intended_unix_ns).collect();
-            assert!(of_partition.is_sorted());
-            stamps.extend(of_partition);
+            assert!(send_times.is_sorted());
+            stamps.extend(send_times);
         }
         stamps.sort_unstable();
         assert_eq!(stamps.len(), 2000);
@@ -146,7 +146,7 @@ fn every_scheduled_record_arrives_once_and_in_order() {
 }
 
 #[test]
-fn keys_go_where_kafkas_partitioner_puts_them() {
+fn keys_are_partitioned_like_kafkas_default_partitioner() {
     let broker = FakeBroker::start();
     produce(&broker, "--rate 1k --keys 50 --partitions 4");
     let mut total = 0;
@@ -161,9 +161,9 @@ fn keys_go_where_kafkas_partitioner_puts_them() {
 }
 
 #[test]
-fn refused_batches_are_sent_again_in_order_and_counted_by_name() {
+fn rejected_batches_are_retried_in_order_and_counted_by_error() {
     let broker = FakeBroker::start();
-    broker.refuse_next(&[NOT_LEADER]);
+    broker.reject_next(&[NOT_LEADER]);
     let report = produce(&broker, "--rate 1k --partitions 1 --idempotent --linger-ms 0");
     assert_eq!((report.records, report.unfinished), (1000, 0));
     assert!(report.errors.contains_key("NOT_LEADER_OR_FOLLOWER"), "{:?}", report.errors);
@@ -176,19 +176,19 @@ fn refused_batches_are_sent_again_in_order_and_counted_by_name() {
 }
 
 #[test]
-fn a_broken_connection_is_made_again_and_nothing_is_lost() {
+fn a_lost_connection_is_reopened_without_losing_records() {
     let broker = FakeBroker::start();
-    broker.hang_up(1);
+    broker.disconnect_before_append(1);
     let report = produce(&broker, "--rate 1k --partitions 2 --idempotent");
     assert_eq!((report.records, report.unfinished, report.reconnects), (1000, 0, 1));
     assert!(report.errors.contains_key("CONNECTION_LOST"));
 }
 
 #[test]
-fn an_error_that_does_not_pass_leaves_records_unwritten_and_says_so() {
+fn a_non_retriable_error_is_reported_as_unfinished_records() {
     const MESSAGE_TOO_LARGE: i16 = 10;
     let broker = FakeBroker::start();
-    broker.refuse_next(&[MESSAGE_TOO_LARGE]);
+    broker.reject_next(&[MESSAGE_TOO_LARGE]);
     let report = produce(&broker, "--rate 1k --partitions 1 --linger-ms 0");
     assert!(report.unfinished > 0 && report.records + report.unfinished == 1000);
     assert_eq!(report.errors["MESSAGE_TOO_LARGE"], report.unfinished);
@@ -197,10 +197,10 @@ fn an_error_that_does_not_pass_leaves_records_unwritten_and_says_so() {
 }
 
 #[test]
-fn records_that_a_broker_never_takes_are_in_the_latencies() {
+fn unacknowledged_records_are_included_in_the_latencies() {
     for options in ["--rate 1k", "--rate 1k --warmup 1s"] {
         let broker = FakeBroker::start();
-        broker.refuse_next(&vec![NOT_LEADER; 100_000]);
+        broker.reject_next(&vec![NOT_LEADER; 100_000]);
         let report = produce(&broker, &format!("{options} --partitions 3 --drain 500ms"));
         let scheduled = if options.contains("warmup") { 2000 } else { 1000 };
         assert_eq!((report.records, report.unfinished), (0, scheduled), "{options}");
@@ -218,7 +218,7 @@ fn records_that_a_broker_never_takes_are_in_the_latencies() {
 const SLOW_LINK_BYTES_PER_SECOND: u32 = 30_000;
 
 #[test]
-fn a_slow_link_shows_in_every_figure() {
+fn a_slow_link_shows_in_every_metric() {
     for options in ["--producers 1", "--transactional --transaction-records 100"] {
         let broker = FakeBroker::start();
         broker.throttle(SLOW_LINK_BYTES_PER_SECOND);
@@ -235,7 +235,7 @@ fn a_slow_link_shows_in_every_figure() {
 }
 
 #[test]
-fn records_that_linger_until_the_end_are_no_overload() {
+fn records_that_linger_until_the_end_do_not_count_as_overload() {
     let report = produce(&FakeBroker::start(), "--rate 100 --partitions 1 --linger-ms 60000");
     assert_eq!((report.records, report.sustained), (100, Some(true)));
 }
@@ -243,12 +243,12 @@ fn records_that_linger_until_the_end_are_no_overload() {
 #[test]
 fn consumers_that_cannot_read_report_unread_records_instead_of_lost_ones() {
     let broker = FakeBroker::start();
-    broker.hang_up_on_fetch();
+    broker.disconnect_on_fetch();
     let report = produce(&broker, "--rate 100 --partitions 1 --consumers 1 --drain 1s");
-    let reading = report.end_to_end.as_ref().expect("consumers");
-    assert_eq!(reading.verification.as_ref().map(|found| found.lost), Some(0));
-    assert_eq!((reading.unfinished, reading.final_backlog), (report.records, report.records));
-    assert!(reading.errors.contains_key("CONNECTION_LOST"), "{:?}", reading.errors);
+    let consumer_report = report.end_to_end.as_ref().expect("consumers");
+    assert_eq!(consumer_report.verification.as_ref().map(|verification| verification.lost), Some(0));
+    assert_eq!((consumer_report.unfinished, consumer_report.final_backlog), (report.records, report.records));
+    assert!(consumer_report.errors.contains_key("CONNECTION_LOST"), "{:?}", consumer_report.errors);
     report.verdict().expect_err("nothing was read");
 }
 
@@ -258,7 +258,7 @@ fn a_closed_loop_sends_full_batches() {
     let report = produce(&broker, "--rate max --partitions 2 --batch-bytes 16KiB --acks 1");
     assert!(report.records > 0 && report.target_rate.is_none());
     assert!(report.records_per_batch > 100.0, "{}", report.records_per_batch);
-    assert!(broker.produced() > 0);
+    assert!(broker.produce_count() > 0);
 }
 
 #[test]
@@ -283,7 +283,7 @@ fn several_producers_share_the_rate_and_each_has_its_own_sequences() {
 }
 
 #[test]
-fn sizes_follow_their_distribution_in_batches_that_keep_their_limit() {
+fn sizes_follow_their_distribution_within_the_batch_limit() {
     let broker = FakeBroker::start();
     let report =
         produce(&broker, "--rate 5k --partitions 2 --size mix:50=3,1000=1 --batch-bytes 4000 --linger-ms 50");
@@ -307,20 +307,20 @@ fn the_runs_own_consumers_see_every_record_once() {
     let broker = FakeBroker::start();
     let report = produce(&broker, "--rate 1k --partitions 3 --producers 2 --consumers 2 --max-wait-ms 5");
     assert_eq!((report.records, report.unfinished), (1000, 0));
-    let reading = report.end_to_end.as_ref().expect("consumers");
-    let verification = reading.verification.as_ref().expect("verified");
-    assert_eq!((verification.checked, verification.is_sound()), (1000, true), "{verification:?}");
-    assert_eq!(reading.records, 1000);
-    assert_eq!(reading.latency.as_ref().map(|latency| latency.count), Some(1000));
+    let consumer_report = report.end_to_end.as_ref().expect("consumers");
+    let verification = consumer_report.verification.as_ref().expect("verified");
+    assert_eq!((verification.checked, verification.is_ok()), (1000, true), "{verification:?}");
+    assert_eq!(consumer_report.records, 1000);
+    assert_eq!(consumer_report.latency.as_ref().map(|latency| latency.count), Some(1000));
     report.verdict().expect("the run passes");
 }
 
 #[test]
-fn records_that_are_acknowledged_and_never_come_are_lost() {
-    let written = |source, written: &[(i32, u64)]| ProducerEnd {
+fn acknowledged_records_that_are_never_consumed_count_as_lost() {
+    let written = |source, written: &[(i32, u64)]| ProducerSummary {
         source,
         written: written.to_vec(),
-        ..ProducerEnd::default()
+        ..ProducerSummary::default()
     };
     let producers = [written(1, &[(0, 100), (1, 50)]), written(2, &[(0, 10)])];
     let mut distinct = BTreeMap::from([((0, 1), 100), ((1, 1), 50), ((0, 2), 10), ((0, 99), 7)]);
@@ -331,7 +331,7 @@ fn records_that_are_acknowledged_and_never_come_are_lost() {
 }
 
 #[test]
-fn readers_of_committed_records_get_each_of_them_once_and_no_aborted_one() {
+fn read_committed_consumers_get_exactly_the_committed_records() {
     // With transaction version 0, producers add partitions explicitly. With version 2, each transaction bumps
     // the epoch.
     for version in [0, 2] {
@@ -346,21 +346,21 @@ fn readers_of_committed_records_get_each_of_them_once_and_no_aborted_one() {
         assert_eq!((report.records, report.unfinished), (2000, 0));
         assert_eq!(report.latency.as_ref().map(|latency| latency.count), Some(64), "one for each commit");
         report.verdict().expect("the run passes");
-        assert_eq!(report.end_to_end.as_ref().map(|reading| reading.records), Some(1600));
+        assert_eq!(report.end_to_end.as_ref().map(|consumer_report| consumer_report.records), Some(1600));
         for (isolation, records) in [("read_committed", 1600), ("read_uncommitted", 2000)] {
             let options = format!("--from beginning --isolation {isolation}");
-            let reading = consume_from(&broker.address, &options);
-            assert_eq!(reading.records, records, "{isolation}");
-            reading.verdict().expect("the run passes");
+            let consumer_report = consume_from(&broker.address, &options);
+            assert_eq!(consumer_report.records, records, "{isolation}");
+            consumer_report.verdict().expect("the run passes");
         }
     }
 }
 
 #[test]
-fn a_transaction_whose_records_are_refused_for_a_while_is_committed_later() {
+fn a_transaction_commits_after_retriable_errors() {
     let broker = FakeBroker::start();
-    broker.refuse_next(&[NOT_LEADER]);
-    broker.hang_up(1);
+    broker.reject_next(&[NOT_LEADER]);
+    broker.disconnect_before_append(1);
     let report = produce(&broker, "--transactional --rate 1k --partitions 2 --consumers 1");
     let transactions = report.transactions.as_ref().expect("transactions");
     assert_eq!((transactions.committed, report.records, report.unfinished), (100, 1000, 0));

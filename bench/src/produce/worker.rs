@@ -10,13 +10,15 @@ use protocol::compression::{Compression, compress};
 use protocol::error::ErrorCode;
 use protocol::messages::ProduceResponse;
 
-use super::feed::{Batch, Feed, Next, Pace};
+use super::accumulator::{Accumulator, Batch, NextBatch, Pace};
 use super::frame::{BATCH_OVERHEAD, Frame, RequestFields};
-use super::transactions::{Ledger, Numbering, TRANSACTIONAL};
+use super::transactions::{Numbering, TRANSACTIONAL, TransactionTracker};
 use crate::clock::Clock;
-use crate::crew::Seconds;
 use crate::error::{BenchError, CONNECTION_LOST};
-use crate::payload::{BATCH_HEADER_BYTES, BatchFields, Extent, Payload, PayloadPlan, Stamp, finish};
+use crate::payload::{
+    BATCH_HEADER_BYTES, BatchFields, BatchGenerator, BatchSize, PayloadConfig, Stamp, finish,
+};
+use crate::runner::IntervalSender;
 use crate::signal::Signal;
 use crate::stats::Interval;
 use crate::timeline::Timeline;
@@ -31,16 +33,16 @@ mod code {
 /// The delay before a batch is retried.
 const RETRY_BACKOFF_NS: u64 = 100_000_000;
 /// A batch fails permanently after this many consecutive failures of its partition.
-const MOST_RETRIES: u32 = 1200;
+const MAX_RETRIES: u32 = 1200;
 
 #[derive(Debug, Clone)]
-pub struct WorkerPlan {
+pub struct WorkerConfig {
     pub request: RequestFields,
     /// Maximum requests in flight per connection.
     pub max_in_flight: usize,
     /// The request size limit, which only a single batch may exceed.
     pub max_request_bytes: usize,
-    pub payload: PayloadPlan,
+    pub payload: PayloadConfig,
     /// The id that identifies this producer in record stamps.
     pub source: u32,
     pub compression: Compression,
@@ -53,11 +55,11 @@ pub struct WorkerPlan {
 }
 
 /// The producer's state for one partition.
-pub struct Slot {
+pub struct PartitionState {
     pub partition: i32,
-    pub feed: Feed,
+    pub accumulator: Accumulator,
     /// The generator index of the partition's first record, which determines sizes and filler.
-    pub origin: u64,
+    pub payload_seed: u64,
     /// The latest round of [`Worker::collect`] that took a batch from this partition.
     pub round: u64,
     pub numbering: Numbering,
@@ -66,24 +68,24 @@ pub struct Slot {
 /// A partition's sender and wake-up times. They let scans skip idle partitions, as only a few of thousands
 /// may have data.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct DispatchState {
     /// The index of the sender to the partition's leader.
-    pub lane: usize,
+    pub sender: usize,
     /// The earliest time at which the partition triggers a request, since the start of the run; 0 if unknown.
-    at_rest_until_ns: u64,
+    ready_at_ns: u64,
     /// The earliest time at which the partition has records to add to another partition's request.
     empty_until_ns: u64,
 }
 
-impl Place {
-    pub fn new(lane: usize) -> Place {
-        Place { lane, at_rest_until_ns: 0, empty_until_ns: 0 }
+impl DispatchState {
+    pub fn new(sender: usize) -> DispatchState {
+        DispatchState { sender, ready_at_ns: 0, empty_until_ns: 0 }
     }
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Sent {
-    slot: usize,
+pub struct InFlightBatch {
+    state_index: usize,
     batch: Batch,
     wire_bytes: usize,
     payload_bytes: u64,
@@ -95,25 +97,25 @@ fn earlier(wake: Option<u64>, at: u64) -> Option<u64> {
 
 /// The state that the senders of one producer share.
 pub struct Worker {
-    pub plan: WorkerPlan,
+    pub config: WorkerConfig,
     /// Producer id and epoch, if idempotent.
     pub producer: Cell<Option<(i64, i16)>>,
     /// Present with `--transactional`.
-    pub ledger: Option<Ledger>,
+    pub transactions: Option<TransactionTracker>,
     pub clock: Clock,
     /// Paces records, or transactions if the producer is transactional.
     pub(super) pace: Cell<Pace>,
     /// The end of the run, as of the last check for an interrupt.
     end_ns: Cell<u64>,
-    payload: Payload,
-    pub(super) slots: RefCell<Vec<Slot>>,
+    generator: BatchGenerator,
+    pub(super) partitions: RefCell<Vec<PartitionState>>,
     /// Parallel to `partitions`, and stored separately because every request scans all entries.
-    pub(super) places: RefCell<Vec<Place>>,
+    pub(super) dispatch_states: RefCell<Vec<DispatchState>>,
     round: Cell<u64>,
     completed: Cell<u64>,
     timeline: Timeline,
     pub(super) last_completion_ns: Cell<u64>,
-    gave_up: Cell<u64>,
+    failed_records: Cell<u64>,
     fatal: RefCell<Option<BenchError>>,
     stopped: Cell<bool>,
     /// Notified to request a metadata refresh.
@@ -123,29 +125,30 @@ pub struct Worker {
 impl Worker {
     /// `partitions` pairs each partition with the index of its sender.
     pub fn new(
-        plan: WorkerPlan,
+        config: WorkerConfig,
         clock: Clock,
         pace: Pace,
-        slots: Vec<(Slot, usize)>,
-        seconds: Seconds,
+        partitions: Vec<(PartitionState, usize)>,
+        intervals: IntervalSender,
     ) -> Worker {
-        let (slots, places) = slots.into_iter().map(|(slot, lane)| (slot, Place::new(lane))).unzip();
-        let payload = Payload::new(&plan.payload);
+        let (partitions, dispatch_states) =
+            partitions.into_iter().map(|(state, sender)| (state, DispatchState::new(sender))).unzip();
+        let generator = BatchGenerator::new(&config.payload);
         Worker {
-            producer: Cell::new(plan.producer),
-            ledger: plan.transaction_records.map(Ledger::new),
-            plan,
+            producer: Cell::new(config.producer),
+            transactions: config.transaction_records.map(TransactionTracker::new),
+            config,
             clock,
             pace: Cell::new(pace),
-            end_ns: Cell::new(seconds.end_ns()),
-            payload,
-            slots: RefCell::new(slots),
-            places: RefCell::new(places),
+            end_ns: Cell::new(intervals.end_ns()),
+            generator,
+            partitions: RefCell::new(partitions),
+            dispatch_states: RefCell::new(dispatch_states),
             round: Cell::new(0),
             completed: Cell::new(0),
-            timeline: Timeline::new(seconds),
+            timeline: Timeline::new(intervals),
             last_completion_ns: Cell::new(0),
-            gave_up: Cell::new(0),
+            failed_records: Cell::new(0),
             fatal: RefCell::new(None),
             stopped: Cell::new(false),
             refresh: Signal::default(),
@@ -153,21 +156,27 @@ impl Worker {
     }
 
     /// The pace of the partitions' accumulators.
-    fn pace_of_slots(&self) -> Pace {
-        match &self.ledger {
-            Some(ledger) => Pace::Granted { begun_ns: ledger.begun_ns() },
+    fn partition_pace(&self) -> Pace {
+        match &self.transactions {
+            Some(transactions) => Pace::Granted { start_ns: transactions.start_ns() },
             None => self.pace.get(),
         }
     }
 
     /// Appends the ready batches of `sender` to `batches`, and returns when to poll again. `cursor` is where
     /// the next scan starts, so that no partition is favored when requests are full.
-    pub fn collect(&self, lane: usize, cursor: &Cell<usize>, sent: &mut Vec<Sent>) -> Option<u64> {
+    pub fn collect(
+        &self,
+        sender: usize,
+        cursor: &Cell<usize>,
+        batches: &mut Vec<InFlightBatch>,
+    ) -> Option<u64> {
         let now = self.clock.now_ns();
-        let pace = self.pace_of_slots();
-        let largest_batch = self.payload.largest_batch() + BATCH_OVERHEAD;
-        let (mut slots, mut places) = (self.slots.borrow_mut(), self.places.borrow_mut());
-        let count = slots.len();
+        let pace = self.partition_pace();
+        let max_batch_bytes = self.generator.max_batch_bytes() + BATCH_OVERHEAD;
+        let (mut partitions, mut dispatch_states) =
+            (self.partitions.borrow_mut(), self.dispatch_states.borrow_mut());
+        let count = partitions.len();
         let mut wake: Option<u64> = None;
         let mut bytes = 0;
         let start = cursor.get();
@@ -177,45 +186,51 @@ impl Worker {
         // to its request.
         for eager in [false, true] {
             for step in 0..count {
-                let number = if start + step < count { start + step } else { start + step - count };
-                let place = &mut places[number];
-                if place.lane != lane {
+                let index = if start + step < count { start + step } else { start + step - count };
+                let dispatch = &mut dispatch_states[index];
+                if dispatch.sender != sender {
                     continue;
                 }
-                let is_eager = eager || !sent.is_empty();
-                let rests_until = if is_eager { place.empty_until_ns } else { place.at_rest_until_ns };
-                if rests_until > now {
-                    wake = earlier(wake, place.at_rest_until_ns);
+                let is_eager = eager || !batches.is_empty();
+                let idle_until_ns = if is_eager { dispatch.empty_until_ns } else { dispatch.ready_at_ns };
+                if idle_until_ns > now {
+                    wake = earlier(wake, dispatch.ready_at_ns);
                     continue;
                 }
-                let slot = &mut slots[number];
-                if slot.round == round {
+                let state = &mut partitions[index];
+                if state.round == round {
                     continue;
                 }
-                let origin = slot.origin;
-                let room = |first: u64| self.payload.room(origin.wrapping_add(first));
-                match slot.feed.next(&pace, now, room, is_eager) {
-                    Next::Ready(batch) => {
-                        let Extent { batch_bytes, payload_bytes } =
-                            self.payload.extent(origin.wrapping_add(batch.first), batch.count);
-                        sent.push(Sent { slot: number, batch, wire_bytes: batch_bytes, payload_bytes });
-                        slot.round = round;
-                        *place = Place::new(lane);
+                let payload_seed = state.payload_seed;
+                let batch_capacity =
+                    |first: u64| self.generator.batch_capacity(payload_seed.wrapping_add(first));
+                match state.accumulator.next(&pace, now, batch_capacity, is_eager) {
+                    NextBatch::Ready(batch) => {
+                        let BatchSize { batch_bytes, payload_bytes } =
+                            self.generator.batch_size(payload_seed.wrapping_add(batch.first), batch.count);
+                        batches.push(InFlightBatch {
+                            state_index: index,
+                            batch,
+                            wire_bytes: batch_bytes,
+                            payload_bytes,
+                        });
+                        state.round = round;
+                        *dispatch = DispatchState::new(sender);
                         bytes += batch_bytes + BATCH_OVERHEAD;
-                        cursor.set((number + 1) % count);
+                        cursor.set((index + 1) % count);
                     }
-                    Next::At(at) => {
-                        let empty_until_ns = slot.feed.empty_until(&pace);
-                        *place = Place { lane, at_rest_until_ns: at, empty_until_ns };
+                    NextBatch::At(at) => {
+                        let empty_until_ns = state.accumulator.empty_until(&pace);
+                        *dispatch = DispatchState { sender, ready_at_ns: at, empty_until_ns };
                         wake = earlier(wake, at);
                     }
-                    Next::Blocked | Next::Finished => {}
+                    NextBatch::Blocked | NextBatch::Finished => {}
                 }
-                if !sent.is_empty() && bytes + largest_batch > self.plan.max_request_bytes {
+                if !batches.is_empty() && bytes + max_batch_bytes > self.config.max_request_bytes {
                     return None;
                 }
             }
-            if sent.is_empty() || count == sent.len() {
+            if batches.is_empty() || count == batches.len() {
                 break;
             }
         }
@@ -223,22 +238,23 @@ impl Worker {
     }
 
     /// Encodes the request for `batches`, and updates their sizes after compression.
-    pub fn build<'f>(
+    pub fn build_request<'f>(
         &self,
         frame: &'f mut Frame,
         correlation_id: i32,
-        sent: &mut [Sent],
+        batches: &mut [InFlightBatch],
     ) -> Result<&'f [u8], BenchError> {
-        frame.begin(&self.plan.request, correlation_id, sent.len());
-        let slots = self.slots.borrow();
-        let pace = self.pace_of_slots();
-        let attributes = if self.ledger.is_some() { TRANSACTIONAL } else { 0 };
+        frame.begin(&self.config.request, correlation_id, batches.len());
+        let partitions = self.partitions.borrow();
+        let pace = self.partition_pace();
+        let attributes = if self.transactions.is_some() { TRANSACTIONAL } else { 0 };
         let mut scratch = Vec::new();
-        let mut packed = Vec::new();
-        for entry in sent {
-            let Slot { partition, origin, feed, numbering, .. } = &slots[entry.slot];
+        let mut compressed = Vec::new();
+        for entry in batches {
+            let PartitionState { partition, payload_seed, accumulator, numbering, .. } =
+                &partitions[entry.state_index];
             let batch = entry.batch;
-            let stamp = |number| pace.intended_ns(&feed.share, &batch, number);
+            let stamp = |index| pace.intended_ns(&accumulator.slice, &batch, index);
             let (producer_id, producer_epoch, base_sequence) = match self.producer.get() {
                 Some((id, epoch)) => (id, epoch, batch.sequence),
                 None => (-1, -1, -1),
@@ -246,86 +262,93 @@ impl Worker {
             let fields = BatchFields {
                 base_offset: 0,
                 timestamp_ms: (self.clock.unix_ns(stamp(0)) / 1_000_000) as i64,
-                attributes: attributes | i16::from(self.plan.compression.id()),
+                attributes: attributes | i16::from(self.config.compression.id()),
                 producer_id,
                 producer_epoch,
                 base_sequence,
             };
             // Record i of the schedule has key i mod keys, which is its position in the cycle.
-            let key = |number: u32| match self.plan.payload.keyed {
-                true => feed.share.place_of(batch.first + u64::from(number)),
+            let key = |index: u32| match self.config.payload.keyed {
+                true => accumulator.slice.position_of(batch.first + u64::from(index)),
                 false => 0,
             };
-            let stamp_and_key = |number: u32| {
+            let stamp_and_key = |index: u32| {
                 let stamp = Stamp {
-                    intended_unix_ns: self.clock.unix_ns(stamp(number)),
-                    source: self.plan.source,
-                    number: numbering.number(batch.first + u64::from(number)),
+                    intended_unix_ns: self.clock.unix_ns(stamp(index)),
+                    source: self.config.source,
+                    number: numbering.number(batch.first + u64::from(index)),
                     is_aborted: numbering.is_aborted,
                 };
-                (stamp, key(number))
+                (stamp, key(index))
             };
-            let (at, len) = (origin.wrapping_add(batch.first), entry.wire_bytes);
-            if self.plan.compression == Compression::None {
+            let (first_index, len) = (payload_seed.wrapping_add(batch.first), entry.wire_bytes);
+            if self.config.compression == Compression::None {
                 frame.batch(*partition, len, batch.count, |out, patch| {
-                    self.payload.write_records(out, at, batch.count, patch, stamp_and_key);
+                    self.generator.write_records(out, first_index, batch.count, patch, stamp_and_key);
                     finish(out, batch.count, &fields);
                 });
             } else {
                 scratch.resize(len, 0);
-                self.payload.write_records(&mut scratch, at, batch.count, false, stamp_and_key);
-                packed.clear();
-                compress(self.plan.compression, None, &scratch[BATCH_HEADER_BYTES..], &mut packed).map_err(
-                    |error| BenchError::Option(format!("cannot compress a record batch: {error}")),
-                )?;
-                frame.compressed_batch(*partition, &packed, |out| finish(out, batch.count, &fields));
-                entry.wire_bytes = BATCH_HEADER_BYTES + packed.len();
+                self.generator.write_records(&mut scratch, first_index, batch.count, false, stamp_and_key);
+                compressed.clear();
+                compress(self.config.compression, None, &scratch[BATCH_HEADER_BYTES..], &mut compressed)
+                    .map_err(|error| {
+                        BenchError::Option(format!("cannot compress a record batch: {error}"))
+                    })?;
+                frame.compressed_batch(*partition, &compressed, |out| finish(out, batch.count, &fields));
+                entry.wire_bytes = BATCH_HEADER_BYTES + compressed.len();
             }
         }
         Ok(frame.finish())
     }
 
     /// Completes the batches of an acks=0 request that has been written to the socket.
-    pub fn written_without_answer(&self, sent: &[Sent]) {
+    pub fn on_sent_without_acks(&self, batches: &[InFlightBatch]) {
         self.count_request();
-        for entry in sent {
+        for entry in batches {
             self.complete(entry);
         }
     }
 
     /// Handles a produce response. Returns false if its partitions do not match the request.
-    pub fn answered(&self, sent: &[Sent], response: &ProduceResponse<'_>) -> bool {
+    pub fn on_response(&self, batches: &[InFlightBatch], response: &ProduceResponse<'_>) -> bool {
         self.count_request();
-        let mut open: Vec<Option<&Sent>> = sent.iter().map(Some).collect();
-        let answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        for (number, answer) in answers.enumerate() {
+        let mut pending: Vec<Option<&InFlightBatch>> = batches.iter().map(Some).collect();
+        let partition_responses = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        for (index, partition_response) in partition_responses.enumerate() {
             let position = {
-                let slots = self.slots.borrow();
-                let is_meant = |entry: &Option<&Sent>| {
-                    entry.is_some_and(|sent| slots[sent.slot].partition == answer.index)
+                let partitions = self.partitions.borrow();
+                let is_match = |entry: &Option<&InFlightBatch>| {
+                    entry.is_some_and(|batch| {
+                        partitions[batch.state_index].partition == partition_response.index
+                    })
                 };
                 // Brokers usually keep the order of the request, but the protocol does not require it.
-                let expected = open.get(number).is_some_and(is_meant).then_some(number);
-                expected.or_else(|| open.iter().position(is_meant))
+                let expected = pending.get(index).is_some_and(is_match).then_some(index);
+                expected.or_else(|| pending.iter().position(is_match))
             };
-            let Some(entry) = position.and_then(|position| open[position].take()) else {
+            let Some(entry) = position.and_then(|position| pending[position].take()) else {
                 return false;
             };
-            self.answered_batch(entry, answer.error_code, answer.error_message.as_deref());
+            self.on_batch_response(
+                entry,
+                partition_response.error_code,
+                partition_response.error_message.as_deref(),
+            );
         }
-        open.iter().all(Option::is_none)
+        pending.iter().all(Option::is_none)
     }
 
     /// The number of records that a `read_committed` consumer must receive, by partition.
     pub fn written(&self) -> Vec<(i32, u64)> {
-        let written = |slot: &Slot| match self.ledger {
-            Some(_) => slot.numbering.committed(),
-            None => slot.feed.written(),
+        let written = |state: &PartitionState| match self.transactions {
+            Some(_) => state.numbering.committed(),
+            None => state.accumulator.written(),
         };
-        self.slots.borrow().iter().map(|slot| (slot.partition, written(slot))).collect()
+        self.partitions.borrow().iter().map(|state| (state.partition, written(state))).collect()
     }
 
-    fn answered_batch(&self, entry: &Sent, error_code: i16, message: Option<&str>) {
+    fn on_batch_response(&self, entry: &InFlightBatch, error_code: i16, message: Option<&str>) {
         match error_code {
             code::NONE | code::DUPLICATE_SEQUENCE_NUMBER => self.complete(entry),
             error_code => {
@@ -333,34 +356,39 @@ impl Worker {
                 self.interval().count_error(error.name(), u64::from(entry.batch.count));
                 // After a failed batch, an idempotent producer's later batches are out of order until it is
                 // retried.
-                let order = error_code == code::OUT_OF_ORDER_SEQUENCE_NUMBER && self.plan.producer.is_some();
-                if error.is_retriable() || order {
-                    self.refresh.raise();
-                    self.send_again(entry);
+                let is_out_of_order =
+                    error_code == code::OUT_OF_ORDER_SEQUENCE_NUMBER && self.config.producer.is_some();
+                if error.is_retriable() || is_out_of_order {
+                    self.refresh.notify();
+                    self.retry(entry);
                 } else {
-                    self.give_up(entry, &code_text(error, message));
+                    self.fail_batch(entry, &code_text(error, message));
                 }
             }
         }
     }
 
     /// Retries the batches that were in flight on a lost connection.
-    pub fn connection_lost(&self, sent: &[Sent]) {
-        for entry in sent {
+    pub fn on_connection_lost(&self, batches: &[InFlightBatch]) {
+        for entry in batches {
             self.interval().count_error(CONNECTION_LOST, u64::from(entry.batch.count));
-            self.send_again(entry);
+            self.retry(entry);
         }
-        self.refresh.raise();
+        self.refresh.notify();
     }
 
     /// Moves each partition to the sender that `choose` returns for its position and partition index. `None`
     /// keeps the current sender.
-    pub fn choose_lanes(&self, mut choose: impl FnMut(usize, i32) -> Option<usize>) {
-        let (mut slots, mut places) = (self.slots.borrow_mut(), self.places.borrow_mut());
-        for (position, (slot, place)) in slots.iter_mut().zip(places.iter_mut()).enumerate() {
-            if let Some(lane) = choose(position, slot.partition).filter(|lane| *lane != place.lane) {
-                *place = Place::new(lane);
-                slot.feed.change_connection();
+    pub fn assign_senders(&self, mut choose: impl FnMut(usize, i32) -> Option<usize>) {
+        let (mut partitions, mut dispatch_states) =
+            (self.partitions.borrow_mut(), self.dispatch_states.borrow_mut());
+        for (position, (state, dispatch)) in partitions.iter_mut().zip(dispatch_states.iter_mut()).enumerate()
+        {
+            if let Some(sender) =
+                choose(position, state.partition).filter(|sender| *sender != dispatch.sender)
+            {
+                *dispatch = DispatchState::new(sender);
+                state.accumulator.change_connection();
             }
         }
     }
@@ -369,48 +397,48 @@ impl Worker {
         self.interval().reconnects += 1;
     }
 
-    fn send_again(&self, entry: &Sent) {
-        let failures = self.slots.borrow()[entry.slot].feed.failures_in_a_row();
-        if failures >= MOST_RETRIES {
-            return self.give_up(entry, "too many retries");
+    fn retry(&self, entry: &InFlightBatch) {
+        let failures = self.partitions.borrow()[entry.state_index].accumulator.consecutive_failures();
+        if failures >= MAX_RETRIES {
+            return self.fail_batch(entry, "too many retries");
         }
         self.interval().retried += u64::from(entry.batch.count);
         let not_before = self.clock.now_ns() + RETRY_BACKOFF_NS;
-        self.slots.borrow_mut()[entry.slot].feed.send_again(entry.batch, not_before);
-        let place = &mut self.places.borrow_mut()[entry.slot];
-        *place = Place::new(place.lane);
+        self.partitions.borrow_mut()[entry.state_index].accumulator.retry_after(entry.batch, not_before);
+        let dispatch = &mut self.dispatch_states.borrow_mut()[entry.state_index];
+        *dispatch = DispatchState::new(dispatch.sender);
     }
 
-    fn give_up(&self, entry: &Sent, why: &str) {
-        let mut slots = self.slots.borrow_mut();
-        slots[entry.slot].feed.give_up(&entry.batch);
-        self.gave_up.set(self.gave_up.get() + u64::from(entry.batch.count));
-        if self.plan.producer.is_some() {
+    fn fail_batch(&self, entry: &InFlightBatch, reason: &str) {
+        let mut partitions = self.partitions.borrow_mut();
+        partitions[entry.state_index].accumulator.fail(&entry.batch);
+        self.failed_records.set(self.failed_records.get() + u64::from(entry.batch.count));
+        if self.config.producer.is_some() {
             // The sequence now has a gap, so the broker would reject all later batches.
-            let partition = slots[entry.slot].partition;
-            self.fail(BenchError::Failed(format!("idempotent produce to partition {partition}: {why}")));
+            let partition = partitions[entry.state_index].partition;
+            self.fail(BenchError::Failed(format!("idempotent produce to partition {partition}: {reason}")));
         }
     }
 
-    fn complete(&self, entry: &Sent) {
+    fn complete(&self, entry: &InFlightBatch) {
         let now = self.clock.now_ns();
         let mut current = self.interval_at(now);
         self.last_completion_ns.set(now);
-        let mut slots = self.slots.borrow_mut();
-        let feed = &mut slots[entry.slot].feed;
-        feed.settle(&entry.batch);
+        let mut partitions = self.partitions.borrow_mut();
+        let accumulator = &mut partitions[entry.state_index].accumulator;
+        accumulator.complete(&entry.batch);
         let batch = &entry.batch;
-        if let Some(ledger) = &self.ledger {
-            return ledger.acknowledged(batch.count, entry.payload_bytes, entry.wire_bytes);
+        if let Some(transactions) = &self.transactions {
+            return transactions.on_acknowledged(batch.count, entry.payload_bytes, entry.wire_bytes);
         }
         match batch.closed_loop_ns {
-            Some(sent) => {
-                current.latency.saturating_record_n(now.saturating_sub(sent), u64::from(batch.count))
+            Some(sent_ns) => {
+                current.latency.saturating_record_n(now.saturating_sub(sent_ns), u64::from(batch.count))
             }
             None => {
                 let pace = self.pace.get();
-                for number in 0..batch.count {
-                    let intended = pace.intended_ns(&feed.share, batch, number);
+                for index in 0..batch.count {
+                    let intended = pace.intended_ns(&accumulator.slice, batch, index);
                     self.record_latency(&mut current, intended, now);
                 }
             }
@@ -427,7 +455,7 @@ impl Worker {
     #[inline]
     pub(super) fn record_latency(&self, interval: &mut Interval, intended_ns: u64, now_ns: u64) {
         let latency_ns = now_ns.saturating_sub(intended_ns);
-        if intended_ns >= self.plan.warmup_ns {
+        if intended_ns >= self.config.warmup_ns {
             interval.latency.saturating_record(latency_ns);
         } else {
             interval.record_warmup_latency(latency_ns);
@@ -456,13 +484,16 @@ impl Worker {
 
     /// Shortens the schedule if the run was interrupted, so that batches do not linger for cancelled records.
     /// Returns true if the end has changed.
-    pub fn heed_interruption(&self) -> bool {
+    pub fn check_interrupt(&self) -> bool {
         let end_ns = self.timeline.end_ns();
         if end_ns == self.end_ns.replace(end_ns) {
             return false;
         }
         self.pace.set(self.pace.get().until(end_ns));
-        self.places.borrow_mut().iter_mut().for_each(|place| *place = Place::new(place.lane));
+        self.dispatch_states
+            .borrow_mut()
+            .iter_mut()
+            .for_each(|dispatch| *dispatch = DispatchState::new(dispatch.sender));
         true
     }
 
@@ -477,12 +508,17 @@ impl Worker {
         {
             let mut current = self.interval_at(end_ns);
             let Interval { latency, lower_bounds, .. } = &mut *current;
-            let (pace, from_ns) = (self.pace.get(), self.plan.warmup_ns);
-            *lower_bounds += match &self.ledger {
-                Some(ledger) => ledger.charge_unfinished(&pace, from_ns, end_ns, latency),
+            let (pace, from_ns) = (self.pace.get(), self.config.warmup_ns);
+            *lower_bounds += match &self.transactions {
+                Some(transactions) => transactions.record_unfinished_latency(&pace, from_ns, end_ns, latency),
                 None => {
-                    let slots = self.slots.borrow();
-                    slots.iter().map(|slot| slot.feed.charge_unwritten(&pace, from_ns, end_ns, latency)).sum()
+                    let partitions = self.partitions.borrow();
+                    partitions
+                        .iter()
+                        .map(|state| {
+                            state.accumulator.record_unwritten_latency(&pace, from_ns, end_ns, latency)
+                        })
+                        .sum()
                 }
             };
         }
@@ -491,31 +527,35 @@ impl Worker {
 
     fn backlog(&self, now_ns: u64) -> u64 {
         let pace = self.pace.get();
-        match &self.ledger {
-            Some(ledger) => ledger.backlog(&pace, now_ns),
-            None => self.slots.borrow().iter().map(|slot| slot.feed.backlog(&pace, now_ns)).sum(),
+        match &self.transactions {
+            Some(transactions) => transactions.backlog(&pace, now_ns),
+            None => {
+                self.partitions.borrow().iter().map(|state| state.accumulator.backlog(&pace, now_ns)).sum()
+            }
         }
     }
 
     /// Scheduled records (in a closed loop, sent records) that have neither completed nor failed permanently.
     pub fn unfinished(&self) -> u64 {
-        if let Some(ledger) = &self.ledger {
-            return ledger.unfinished(&self.pace.get());
+        if let Some(transactions) = &self.transactions {
+            return transactions.unfinished(&self.pace.get());
         }
-        let slots = self.slots.borrow();
-        let all: u64 = match &self.pace.get() {
-            Pace::Open { schedule, .. } => {
-                slots.iter().map(|slot| slot.feed.share.count_in(schedule.total())).sum()
+        let partitions = self.partitions.borrow();
+        let total: u64 = match &self.pace.get() {
+            Pace::OpenLoop { schedule, .. } => {
+                partitions.iter().map(|state| state.accumulator.slice.count_in(schedule.total())).sum()
             }
-            Pace::Closed { .. } | Pace::Granted { .. } => slots.iter().map(|slot| slot.feed.taken()).sum(),
+            Pace::ClosedLoop { .. } | Pace::Granted { .. } => {
+                partitions.iter().map(|state| state.accumulator.taken()).sum()
+            }
         };
         // After an interrupt, more records may have been sent than the shortened schedule contains.
-        all.saturating_sub(self.completed.get() + self.gave_up.get())
+        total.saturating_sub(self.completed.get() + self.failed_records.get())
     }
 
     /// Records that failed permanently.
-    pub fn gave_up(&self) -> u64 {
-        self.gave_up.get()
+    pub fn failed_records(&self) -> u64 {
+        self.failed_records.get()
     }
 
     /// When the last batch completed, since the start of the run.

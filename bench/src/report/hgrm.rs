@@ -16,11 +16,11 @@ pub fn write_hgrm(histogram: &Histogram<u64>, out: &mut impl Write) -> io::Resul
     for value in histogram.iter_quantiles(TICKS_PER_HALF_DISTANCE) {
         total += value.count_since_last_iteration();
         let quantile = value.quantile_iterated_to();
-        let at = value.value_iterated_to() as f64 / NANOS_PER_MS;
+        let value_ms = value.value_iterated_to() as f64 / NANOS_PER_MS;
         if quantile < 1.0 {
-            writeln!(out, "{at:12.3} {quantile:1.12} {total:10} {:14.2}", 1.0 / (1.0 - quantile))?;
+            writeln!(out, "{value_ms:12.3} {quantile:1.12} {total:10} {:14.2}", 1.0 / (1.0 - quantile))?;
         } else {
-            writeln!(out, "{at:12.3} {quantile:1.12} {total:10}")?;
+            writeln!(out, "{value_ms:12.3} {quantile:1.12} {total:10}")?;
         }
     }
     writeln!(

@@ -37,19 +37,21 @@ pub fn page(report: &Report) -> String {
 }
 
 fn charts(report: &Report) -> Vec<Chart<'static>> {
-    let reading = report.end_to_end.as_deref();
+    let consumer_report = report.end_to_end.as_deref();
     // With consumers, each throughput chart has one series for producers and one for consumers.
-    let both = |value: fn(&Point) -> f64| match reading {
+    let rate_series = |value: fn(&Point) -> f64| match consumer_report {
         None => vec![rate("completed", report, value)],
-        Some(reading) => vec![rate("produced", report, value), rate("consumed", reading, value)],
+        Some(consumer_report) => {
+            vec![rate("produced", report, value), rate("consumed", consumer_report, value)]
+        }
     };
     let has_records = report.unit == "records";
     let title = if has_records { "Records per second" } else { "Commits per second" };
-    let mut charts = vec![over_time(title, both(|p| p.records as f64), Scale::Linear, units::count)];
+    let mut charts = vec![over_time(title, rate_series(|p| p.records as f64), Scale::Linear, units::count)];
     if has_records {
         charts.push(over_time(
             "Payload throughput (keys and values)",
-            both(|p| p.payload_bytes as f64),
+            rate_series(|p| p.payload_bytes as f64),
             Scale::Linear,
             units::bytes_per_second,
         ));
@@ -60,12 +62,13 @@ fn charts(report: &Report) -> Vec<Chart<'static>> {
         "Latency over time"
     };
     charts.extend(report.histogram.as_ref().map(|_| latency_over_time(title, report)));
-    charts.extend(reading.map(|reading| {
-        latency_over_time("End-to-end latency over time (scheduled send to consumer)", reading)
+    charts.extend(consumer_report.map(|consumer_report| {
+        latency_over_time("End-to-end latency over time (scheduled send to consumer)", consumer_report)
     }));
     if let Some(histogram) = &report.histogram {
-        let mut series = vec![percentiles(if reading.is_some() { "produce" } else { "latency" }, histogram)];
-        let end_to_end = reading.and_then(|reading| reading.histogram.as_ref());
+        let mut series =
+            vec![percentiles(if consumer_report.is_some() { "produce" } else { "latency" }, histogram)];
+        let end_to_end = consumer_report.and_then(|consumer_report| consumer_report.histogram.as_ref());
         series.extend(end_to_end.map(|histogram| percentiles("end-to-end", histogram)));
         charts.push(Chart {
             title: "Latency by percentile",
@@ -147,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_is_complete_without_any_other_file() {
+    fn the_page_is_self_contained() {
         let page = page(&super::super::tests::sample());
         for forbidden in ["http:", "https:", "src=", "href=", "@import", "url(", "<script"] {
             assert!(!page.contains(forbidden), "the page refers to something outside: {forbidden}");
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_runs_own_consumers_have_their_lines_and_a_chart_of_their_own() {
+    fn consumers_add_their_series_and_an_end_to_end_chart() {
         let mut report = super::super::tests::sample();
         report.end_to_end = Some(Box::new(super::super::tests::sample()));
         let page = page(&report);
@@ -175,13 +178,13 @@ mod tests {
     }
 
     #[test]
-    fn commits_are_not_called_records() {
+    fn commit_charts_are_labeled_as_commits() {
         let page = page(&Report { unit: "commits", ..super::super::tests::drained() });
         assert!(page.contains("Commits per second") && !page.contains("Payload throughput"));
     }
 
     #[test]
-    fn settings_cannot_break_out_of_the_page() {
+    fn settings_are_html_escaped() {
         let page = page(&super::super::tests::sample());
         assert!(page.contains("a &lt;topic&gt; &amp; more"));
     }

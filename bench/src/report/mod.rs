@@ -92,7 +92,7 @@ impl From<&Histogram<u64>> for Latency {
 
 /// The transaction statistics of a run.
 #[derive(Debug, Clone, Serialize)]
-pub struct Transactions {
+pub struct TransactionReport {
     pub committed: u64,
     /// Deliberately aborted transactions.
     pub aborted: u64,
@@ -107,7 +107,7 @@ pub struct Transactions {
 /// The unit of a hardware limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ShareKind {
+pub enum LimitUnit {
     /// Throughput: higher is better, and the ideal ratio is 1.
     BytesPerSecond,
     /// Latency: lower is better, and the ideal ratio is 1.
@@ -116,10 +116,10 @@ pub enum ShareKind {
 
 /// A result relative to a hardware limit.
 #[derive(Debug, Clone, Serialize)]
-pub struct Share {
+pub struct LimitRatio {
     /// The name of the metric.
     pub what: &'static str,
-    pub kind: ShareKind,
+    pub kind: LimitUnit,
     pub measured: f64,
     /// Identifies the limit in JSON output.
     pub limit_name: &'static str,
@@ -172,7 +172,7 @@ pub struct Report {
     /// The latency of ShareAcknowledge requests, in a share group.
     pub acknowledgement: Option<Latency>,
     /// Present with `--transactional`.
-    pub transactions: Option<Transactions>,
+    pub transactions: Option<TransactionReport>,
     /// The number of latencies that are lower bounds, because their records got no response or failed
     /// permanently.
     pub latency_lower_bounds: u64,
@@ -199,7 +199,7 @@ pub struct Report {
     /// The machine's limits, if they are known.
     pub limits: Option<Limits>,
     /// The results relative to `limits`.
-    pub shares: Vec<Share>,
+    pub shares: Vec<LimitRatio>,
     /// Per-second statistics until the end of the schedule.
     pub points: Vec<Point>,
     /// Per-second statistics after the end of the schedule.
@@ -271,11 +271,11 @@ impl Report {
 
     /// Adds the hardware limits and the ratios of the results to them.
     pub fn compare_with(&mut self, limits: Limits) {
-        use ShareKind::{BytesPerSecond, Nanoseconds};
-        let mut share = |what, kind, measured, (limit_name, limit_label), limit: f64| {
+        use LimitUnit::{BytesPerSecond, Nanoseconds};
+        let mut add_ratio = |metric, kind, measured, (limit_name, limit_label), limit: f64| {
             if limit > 0.0 && measured > 0.0 {
-                self.shares.push(Share {
-                    what,
+                self.shares.push(LimitRatio {
+                    what: metric,
                     kind,
                     measured,
                     limit_name,
@@ -287,7 +287,7 @@ impl Report {
         };
         // Use the wire size, because sockets and disks see only compressed batches.
         let throughput = self.wire_bytes_per_second;
-        share(
+        add_ratio(
             "throughput",
             BytesPerSecond,
             throughput,
@@ -296,7 +296,7 @@ impl Report {
         );
         if self.command == "produce" {
             let journal = limits.journal_bytes_per_second();
-            share(
+            add_ratio(
                 "throughput",
                 BytesPerSecond,
                 throughput,
@@ -304,7 +304,7 @@ impl Report {
                 journal,
             );
             let segments = limits.segments_bytes_per_second;
-            share(
+            add_ratio(
                 "throughput",
                 BytesPerSecond,
                 throughput,
@@ -314,7 +314,7 @@ impl Report {
         }
         if self.settings.get("from").is_some_and(|from| from == "beginning") {
             let disk = limits.disk_read_bytes_per_second;
-            share(
+            add_ratio(
                 "throughput",
                 BytesPerSecond,
                 throughput,
@@ -323,7 +323,7 @@ impl Report {
             );
         }
         // The broker decrypts produced data and encrypts fetched data.
-        if let Some(limit) = self.settings.get("cipher").and_then(|cipher| limits.tls_with(cipher)) {
+        if let Some(limit) = self.settings.get("cipher").and_then(|cipher| limits.tls_limit(cipher)) {
             let names_and_limits = match self.command {
                 "produce" => [
                     ("TLS decryption, one core", limit.decrypt_bytes_per_second),
@@ -335,7 +335,7 @@ impl Report {
                 ],
             };
             for (name, limit) in names_and_limits {
-                share("throughput", BytesPerSecond, throughput, (name, name), limit);
+                add_ratio("throughput", BytesPerSecond, throughput, (name, name), limit);
             }
         }
         // The latency of a saturating closed loop is not comparable with that of a single record.
@@ -343,19 +343,19 @@ impl Report {
         if let (Some(latency), Some(write_ns), true) = (&self.latency, limits.journal_p50_ns(), is_paced) {
             let name = ("round trip + small write + sync", "round trip + small write + fsync");
             let limit = (limits.ping_pong_p50_ns + write_ns) as f64;
-            share("p50", Nanoseconds, latency.p50_ns as f64, name, limit);
-            share("p99", Nanoseconds, latency.p99_ns as f64, name, limit);
+            add_ratio("p50", Nanoseconds, latency.p50_ns as f64, name, limit);
+            add_ratio("p99", Nanoseconds, latency.p99_ns as f64, name, limit);
         }
         if let (Some(latency), true) = (&self.latency, is_paced) {
             let [p50, p99] = [limits.synced_record_p50_ns, limits.synced_record_p99_ns].map(|ns| ns as f64);
-            share(
+            add_ratio(
                 "p50",
                 Nanoseconds,
                 latency.p50_ns as f64,
                 ("the barest program's p50", "baseline p50"),
                 p50,
             );
-            share(
+            add_ratio(
                 "p99",
                 Nanoseconds,
                 latency.p99_ns as f64,
@@ -373,10 +373,11 @@ impl Report {
     /// end.
     pub fn verdict(&self) -> Result<(), BenchError> {
         let reports = [Some(self), self.end_to_end.as_deref()];
-        let mut found = reports.into_iter().flatten().filter_map(|report| report.verification.as_ref());
-        match found.find(|verification| !verification.is_sound()) {
-            Some(verification) => Err(BenchError::Verification(verification.text())),
-            None => self.failure().map_or(Ok(()), |why| Err(BenchError::Failed(why))),
+        let mut verifications =
+            reports.into_iter().flatten().filter_map(|report| report.verification.as_ref());
+        match verifications.find(|verification| !verification.is_ok()) {
+            Some(verification) => Err(BenchError::Verification(verification.summary())),
+            None => self.failure().map_or(Ok(()), |reason| Err(BenchError::Failed(reason))),
         }
     }
 
@@ -387,12 +388,12 @@ impl Report {
             names => format!(" ({names})"),
         };
         // Rejected commits are not retried. Records are, and count as unfinished if they fail permanently.
-        let refused: u64 = if self.command == "commits" { self.errors.values().sum() } else { 0 };
-        let reading = self.end_to_end.as_deref();
+        let rejected: u64 = if self.command == "commits" { self.errors.values().sum() } else { 0 };
+        let consumer_report = self.end_to_end.as_deref();
         if self.unfinished > 0 {
             Some(format!("{} records were rejected or never acknowledged{}", self.unfinished, names()))
-        } else if refused > 0 {
-            Some(format!("{refused} commits were rejected or got no response{}", names()))
+        } else if rejected > 0 {
+            Some(format!("{rejected} commits were rejected or got no response{}", names()))
         } else if self.records == 0 && self.settings.get("from").is_some_and(|from| from == "tail") {
             Some(format!(
                 "no records were measured{}; to read existing records, use --from beginning",
@@ -400,10 +401,12 @@ impl Report {
             ))
         } else if self.records == 0 {
             Some(format!("no {} were measured{}", self.unit, names()))
-        } else if reading.is_some_and(|reading| reading.records == 0) {
+        } else if consumer_report.is_some_and(|consumer_report| consumer_report.records == 0) {
             Some("the consumers received no records".to_owned())
         } else {
-            let unread = reading.map(|reading| reading.unfinished).filter(|unread| *unread > 0)?;
+            let unread = consumer_report
+                .map(|consumer_report| consumer_report.unfinished)
+                .filter(|unread| *unread > 0)?;
             Some(format!("{unread} records had not reached the consumers when they stopped"))
         }
     }
@@ -451,7 +454,7 @@ fn write_file(
 
 /// The format of the line that is printed every second during a run.
 #[derive(Debug, Clone, Copy)]
-pub struct LiveLine {
+pub struct ProgressLine {
     /// A label that distinguishes producers from consumers, or empty.
     pub name: &'static str,
     /// The unit of the counts, such as `rec`.
@@ -460,10 +463,10 @@ pub struct LiveLine {
     pub latency: bool,
 }
 
-impl LiveLine {
+impl ProgressLine {
     /// Formats one point. A partial interval shows counts, because one late batch would give an enormous
     /// rate.
-    pub fn text(&self, point: &Point, errors: &BTreeMap<String, u64>) -> String {
+    pub fn format(&self, point: &Point, errors: &BTreeMap<String, u64>) -> String {
         let phase = match point {
             Point { warmup: true, .. } => " warm-up",
             Point { is_drain: true, .. } => " drain",
@@ -472,7 +475,7 @@ impl LiveLine {
         let (end, records) =
             ((point.end_seconds() * 10.0).round() / 10.0, units::count(point.records as f64));
         let mut line = format!("{end:>4} s{phase}  {}{records:>8} {}", self.name, self.unit);
-        if !point.is_whole() {
+        if !point.is_full_second() {
             line += &format!(" in {}", units::nanos((point.seconds * 1e9) as u64));
         } else if point.payload_bytes > 0 {
             line += &format!("/s  {:>10}", units::bytes_per_second(point.payload_bytes as f64));
@@ -539,11 +542,11 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_drain_and_parts_of_seconds_are_shown_as_such() {
+    fn the_drain_and_partial_intervals_are_labeled() {
         let report = drained();
-        let live = LiveLine { name: "", unit: "rec", latency: true };
+        let progress = ProgressLine { name: "", unit: "rec", latency: true };
         let text =
-            |point| live.text(point, &BTreeMap::new()).split_whitespace().collect::<Vec<_>>().join(" ");
+            |point| progress.format(point, &BTreeMap::new()).split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(text(&report.points[1]), "1.5 s 150 rec in 500 ms");
         assert_eq!(text(&report.drain_points[0]), "2.5 s drain 300 rec/s");
         let table = table::render(&report);
@@ -551,7 +554,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn json_holds_the_summary_and_the_time_line() {
+    fn json_holds_the_summary_and_the_timeline() {
         let mut out = Vec::new();
         let output = OutputArgs { json: true, hgrm: None, html: None, quiet: true };
         sample().emit(&output, &mut out).expect("writing to a Vec succeeds");
@@ -565,17 +568,17 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_live_line_shows_throughput_percentiles_backlog_and_errors() {
+    fn the_progress_line_shows_throughput_percentiles_backlog_and_errors() {
         let report = sample();
         let errors = BTreeMap::from([("CORRUPT_MESSAGE".to_owned(), 12)]);
-        let live = LiveLine { name: "produce ", unit: "rec", latency: true };
-        let line = live.text(&report.points[4], &errors);
+        let progress = ProgressLine { name: "produce ", unit: "rec", latency: true };
+        let line = progress.format(&report.points[4], &errors);
         for part in
             ["5 s", "produce", "1.00k rec/s", "90.0 kB/s", "p50", "p99.9", "backlog 28", "CORRUPT_MESSAGE 12"]
         {
             assert!(line.contains(part), "{part} is missing in: {line}");
         }
-        assert!(live.text(&report.points[0], &BTreeMap::new()).contains("warm-up"));
+        assert!(progress.format(&report.points[0], &BTreeMap::new()).contains("warm-up"));
     }
 
     #[test]
@@ -595,10 +598,10 @@ pub(crate) mod tests {
             ..Limits::default()
         };
         report.compare_with(limits);
-        let shares: Vec<f64> = report.shares.iter().map(|share| share.share).collect();
-        assert!((shares[0] - 0.1).abs() < 1e-9 && (shares[1] - 0.5).abs() < 1e-9, "{shares:?}");
+        let ratios: Vec<f64> = report.shares.iter().map(|ratio| ratio.share).collect();
+        assert!((ratios[0] - 0.1).abs() < 1e-9 && (ratios[1] - 0.5).abs() < 1e-9, "{ratios:?}");
         let p50 = report.latency.as_ref().expect("latencies").p50_ns as f64;
-        assert!((shares[2] - p50 / 300_000.0).abs() < 1e-9);
+        assert!((ratios[2] - p50 / 300_000.0).abs() < 1e-9);
         let text = table::render(&report);
         assert!(
             text.contains("10.0 %") && text.contains("times round trip + small write + fsync (300 µs)"),
@@ -613,7 +616,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_run_over_tls_is_compared_with_what_the_machine_encrypts() {
+    fn a_run_over_tls_is_compared_with_the_tls_limits() {
         let limit = TlsLimit {
             cipher: "AES_256_GCM".to_owned(),
             encrypt_bytes_per_second: 2e5,
@@ -621,34 +624,34 @@ pub(crate) mod tests {
             encrypt_and_send_bytes_per_second: 1e5,
             receive_and_decrypt_bytes_per_second: 0.0,
         };
-        let shares = |command, cipher: &str| {
+        let ratios = |command, cipher: &str| {
             let mut report = Report { command, ..sample() };
             report.settings.insert("cipher", cipher.to_owned());
             report.compare_with(Limits { tls: vec![limit.clone()], ..Limits::default() });
-            report.shares.iter().map(|share| (share.limit_name, share.share)).collect::<Vec<_>>()
+            report.shares.iter().map(|ratio| (ratio.limit_name, ratio.share)).collect::<Vec<_>>()
         };
-        assert_eq!(shares("produce", "TLS13_AES_256_GCM_SHA384"), [("TLS decryption, one core", 0.25)]);
+        assert_eq!(ratios("produce", "TLS13_AES_256_GCM_SHA384"), [("TLS decryption, one core", 0.25)]);
         assert_eq!(
-            shares("consume", "TLS13_AES_256_GCM_SHA384"),
+            ratios("consume", "TLS13_AES_256_GCM_SHA384"),
             [("TLS encryption, one core", 0.5), ("TLS encryption and TCP, one core", 1.0)]
         );
-        assert!(shares("consume", "TLS13_CHACHA20_POLY1305_SHA256").is_empty());
+        assert!(ratios("consume", "TLS13_CHACHA20_POLY1305_SHA256").is_empty());
     }
 
     #[test]
-    fn the_verdict_is_that_of_the_runs_own_consumers_too() {
+    fn the_verdict_includes_the_consumers_verification() {
         let mut report = sample();
         report.verdict().expect("no verification");
-        let mut reading = sample();
-        reading.verification = Some(Verification { lost: 3, ..Verification::default() });
-        report.end_to_end = Some(Box::new(reading));
+        let mut consumer_report = sample();
+        consumer_report.verification = Some(Verification { lost: 3, ..Verification::default() });
+        report.end_to_end = Some(Box::new(consumer_report));
         assert!(report.verdict().expect_err("lost").to_string().contains("3 LOST"));
         let text = table::render(&report);
         assert!(text.contains("3 LOST") && text.contains("end-to-end"), "{text}");
     }
 
     #[test]
-    fn a_load_that_failed_for_good_or_measured_nothing_is_no_success() {
+    fn a_run_with_permanent_failures_or_no_measurements_fails() {
         let verdict = |report: &Report| report.verdict().map_err(|error| error.to_string());
         let mut report = sample();
         report.final_backlog = 1_000_000;
@@ -681,7 +684,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_distribution_of_the_consumers_goes_beside_that_of_the_producers() {
+    fn the_end_to_end_histogram_path_is_derived_from_the_hgrm_path() {
         assert_eq!(end_to_end_path(Path::new("/x/a.hgrm")), Path::new("/x/a.end-to-end.hgrm"));
         assert_eq!(end_to_end_path(Path::new("a")), Path::new("a.end-to-end"));
     }

@@ -44,12 +44,12 @@ struct Axis {
     low: f64,
     high: f64,
     scale: Scale,
-    from: f64,
-    to: f64,
+    start_px: f64,
+    end_px: f64,
 }
 
 impl Axis {
-    fn over(values: impl Iterator<Item = f64>, scale: Scale, from: f64, to: f64) -> Axis {
+    fn fit(values: impl Iterator<Item = f64>, scale: Scale, start_px: f64, end_px: f64) -> Axis {
         let usable = |v: &f64| v.is_finite() && (scale == Scale::Linear || *v > 0.0);
         let (low, high) = values
             .filter(usable)
@@ -62,15 +62,15 @@ impl Axis {
                 (low, if high <= low { low * 10.0 } else { high })
             }
         };
-        Axis { low, high, scale, from, to }
+        Axis { low, high, scale, start_px, end_px }
     }
 
-    fn place(&self, value: f64) -> f64 {
-        let part = match self.scale {
+    fn to_pixel(&self, value: f64) -> f64 {
+        let fraction = match self.scale {
             Scale::Linear => (value - self.low) / (self.high - self.low),
             Scale::Log => (value.max(self.low) / self.low).log10() / (self.high / self.low).log10(),
         };
-        self.from + part.clamp(0.0, 1.0) * (self.to - self.from)
+        self.start_px + fraction.clamp(0.0, 1.0) * (self.end_px - self.start_px)
     }
 
     fn ticks(&self) -> Vec<f64> {
@@ -102,8 +102,8 @@ impl Chart<'_> {
     /// The chart as one `<svg>` element, labelled for screen readers. Colours are CSS classes `s0`, `s1`, ….
     pub fn svg(&self) -> String {
         let points = || self.series.iter().flat_map(|series| series.points.iter());
-        let x = Axis::over(points().map(|p| p.0), self.x_scale, LEFT, WIDTH - RIGHT);
-        let y = Axis::over(points().map(|p| p.1), self.y_scale, HEIGHT - BOTTOM, TOP);
+        let x = Axis::fit(points().map(|p| p.0), self.x_scale, LEFT, WIDTH - RIGHT);
+        let y = Axis::fit(points().map(|p| p.1), self.y_scale, HEIGHT - BOTTOM, TOP);
         let mut out = String::new();
         let title = escape(self.title);
         let _ = write!(
@@ -111,13 +111,13 @@ impl Chart<'_> {
             "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{title}\"><text class=\"title\" x=\"{LEFT}\" y=\"16\">{title}</text>"
         );
         for tick in y.ticks() {
-            let at = y.place(tick);
+            let tick_y = y.to_pixel(tick);
             let _ = write!(
                 out,
-                "<line class=\"grid\" x1=\"{LEFT}\" x2=\"{}\" y1=\"{at:.1}\" y2=\"{at:.1}\"/><text class=\"y\" x=\"{}\" y=\"{:.1}\">{}</text>",
+                "<line class=\"grid\" x1=\"{LEFT}\" x2=\"{}\" y1=\"{tick_y:.1}\" y2=\"{tick_y:.1}\"/><text class=\"y\" x=\"{}\" y=\"{:.1}\">{}</text>",
                 WIDTH - RIGHT,
                 LEFT - 6.0,
-                at + 4.0,
+                tick_y + 4.0,
                 escape(&(self.y_text)(tick))
             );
         }
@@ -125,7 +125,7 @@ impl Chart<'_> {
             let _ = write!(
                 out,
                 "<text class=\"x\" x=\"{:.1}\" y=\"{}\">{}</text>",
-                x.place(tick),
+                x.to_pixel(tick),
                 HEIGHT - BOTTOM + 16.0,
                 escape(&(self.x_text)(tick))
             );
@@ -137,18 +137,18 @@ impl Chart<'_> {
             HEIGHT - 6.0,
             escape(self.x_label)
         );
-        let mut legend_at = WIDTH - RIGHT;
-        for (number, series) in self.series.iter().enumerate().rev() {
-            let _ = write!(out, "<polyline class=\"s{number}\" points=\"");
+        let mut legend_x = WIDTH - RIGHT;
+        for (index, series) in self.series.iter().enumerate().rev() {
+            let _ = write!(out, "<polyline class=\"s{index}\" points=\"");
             for (px, py) in &series.points {
-                let _ = write!(out, "{:.1},{:.1} ", x.place(*px), y.place(*py));
+                let _ = write!(out, "{:.1},{:.1} ", x.to_pixel(*px), y.to_pixel(*py));
             }
             let _ = write!(
                 out,
-                "\"/><text class=\"legend s{number}\" x=\"{legend_at}\" y=\"16\">{}</text>",
+                "\"/><text class=\"legend s{index}\" x=\"{legend_x}\" y=\"16\">{}</text>",
                 escape(&series.name)
             );
-            legend_at -= 12.0 + 8.0 * series.name.chars().count() as f64;
+            legend_x -= 12.0 + 8.0 * series.name.chars().count() as f64;
         }
         out.push_str("</svg>\n");
         out
@@ -195,8 +195,8 @@ mod tests {
 
     #[test]
     fn larger_values_are_drawn_higher() {
-        let axis = Axis::over([1.0, 1000.0].into_iter(), Scale::Log, 100.0, 0.0);
-        assert!(axis.place(1000.0) < axis.place(10.0) && axis.place(10.0) < axis.place(1.0));
+        let axis = Axis::fit([1.0, 1000.0].into_iter(), Scale::Log, 100.0, 0.0);
+        assert!(axis.to_pixel(1000.0) < axis.to_pixel(10.0) && axis.to_pixel(10.0) < axis.to_pixel(1.0));
         assert_eq!(axis.ticks().len(), 4);
     }
 }

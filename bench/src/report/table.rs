@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{Report, ShareKind, Transactions};
+use super::{LimitUnit, Report, TransactionReport};
 use crate::cpu::CpuCost;
 use crate::units;
 
@@ -10,9 +10,9 @@ use crate::units;
 pub fn render(report: &Report) -> String {
     let mut out = String::new();
     rows(report, &mut out);
-    if let Some(reading) = &report.end_to_end {
+    if let Some(consumer_report) = &report.end_to_end {
         out.push_str("end-to-end (consumers)\n");
-        rows(reading, &mut out);
+        rows(consumer_report, &mut out);
     }
     out
 }
@@ -21,7 +21,7 @@ fn rows(report: &Report, out: &mut String) {
     let mut row = |name: &str, value: String| {
         let _ = writeln!(out, "  {name:<22} {value}");
     };
-    let offered = match report.target_rate {
+    let target = match report.target_rate {
         Some(rate) => {
             format!(", target {} ({})", units::count(rate), units::percent(report.records_per_second / rate))
         }
@@ -33,8 +33,8 @@ fn rows(report: &Report, out: &mut String) {
         _ => String::new(),
     };
     row(unit, format!("{} in {:.1} s{drain}", report.records, report.seconds));
-    let short = if unit == "records" { "rec" } else { unit };
-    row("rate", format!("{} {short}/s{offered}", units::count(report.records_per_second)));
+    let short_unit = if unit == "records" { "rec" } else { unit };
+    row("rate", format!("{} {short_unit}/s{target}", units::count(report.records_per_second)));
     if unit == "records" {
         row(
             "throughput",
@@ -53,12 +53,13 @@ fn rows(report: &Report, out: &mut String) {
             ),
         );
     }
-    if let Some(Transactions { committed, aborted, per_second, writing, ending }) = &report.transactions {
+    if let Some(TransactionReport { committed, aborted, per_second, writing, ending }) = &report.transactions
+    {
         let rate = units::count(*per_second);
         row("transactions", format!("{rate} /s, {committed} committed, {aborted} aborted"));
-        let steps = [("produce phase", writing), ("commit or abort phase", ending)];
-        for (name, step) in steps.into_iter().filter(|(_, step)| step.count > 0) {
-            let [p50, p99] = [step.p50_ns, step.p99_ns].map(units::nanos);
+        let phases = [("produce phase", writing), ("commit or abort phase", ending)];
+        for (name, phase) in phases.into_iter().filter(|(_, phase)| phase.count > 0) {
+            let [p50, p99] = [phase.p50_ns, phase.p99_ns].map(units::nanos);
             row(name, format!("p50 {p50}   p99 {p99}"));
         }
     }
@@ -115,7 +116,7 @@ fn rows(report: &Report, out: &mut String) {
         row("errors", format!("{name}: {count} {unit}"));
     }
     if let Some(verification) = &report.verification {
-        row("verification", verification.text());
+        row("verification", verification.summary());
     }
     if let Some(cpu) = &report.cpu {
         row("client CPU", cpu_text(&cpu.generator, report.records, unit));
@@ -123,21 +124,21 @@ fn rows(report: &Report, out: &mut String) {
             row("broker CPU", cpu_text(broker, report.records, unit));
         }
     }
-    for share in &report.shares {
-        let text = match share.kind {
-            ShareKind::BytesPerSecond => format!(
+    for ratio in &report.shares {
+        let text = match ratio.kind {
+            LimitUnit::BytesPerSecond => format!(
                 "{}: {} of {} ({})",
-                share.what,
-                units::percent(share.share),
-                share.limit_label,
-                units::bytes_per_second(share.limit)
+                ratio.what,
+                units::percent(ratio.share),
+                ratio.limit_label,
+                units::bytes_per_second(ratio.limit)
             ),
-            ShareKind::Nanoseconds => format!(
+            LimitUnit::Nanoseconds => format!(
                 "{}: {:.2} times {} ({})",
-                share.what,
-                share.share,
-                share.limit_label,
-                units::nanos(share.limit as u64)
+                ratio.what,
+                ratio.share,
+                ratio.limit_label,
+                units::nanos(ratio.limit as u64)
             ),
         };
         row("vs. hardware limit", text);
@@ -169,7 +170,7 @@ mod tests {
     use crate::stats::Collector;
 
     #[test]
-    fn the_table_names_rate_latency_backlog_and_errors() {
+    fn the_table_shows_rate_latency_backlog_and_errors() {
         let text = render(&super::super::tests::sample());
         for part in ["records", "1.00k rec/s, target 1.00k", "p99.99", "max 28", "NOT_LEADER_OR_FOLLOWER: 10"]
         {

@@ -17,56 +17,58 @@ use broker_http::state::Admin;
 /// The sampling interval. Timestamps are multiples of it, so that the points of different brokers align.
 pub const INTERVAL_MS: i64 = 5000;
 /// A sample is skipped if a shard does not respond within this time.
-const PATIENCE: Duration = Duration::from_secs(2);
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A snapshot of the cumulative counters.
 #[derive(Debug, Clone, Default)]
-struct Counts {
+struct CounterSnapshot {
     bytes_in: u64,
     bytes_out: u64,
     records_in: u64,
-    refused: u64,
+    rejected: u64,
     produce: Histogram,
     commit: Histogram,
     replication: Histogram,
     fetch: Histogram,
 }
 
-impl Counts {
-    fn of(shard: &Shard) -> Counts {
+impl CounterSnapshot {
+    fn from_shard(shard: &Shard) -> CounterSnapshot {
         let metrics = &shard.metrics;
-        Counts {
+        CounterSnapshot {
             bytes_in: metrics.bytes_in.get(),
             bytes_out: metrics.bytes_out.get(),
             records_in: metrics.messages_in.get(),
-            refused: metrics.failed_produce_requests.get() + metrics.failed_fetch_requests.get(),
+            rejected: metrics.failed_produce_requests.get() + metrics.failed_fetch_requests.get(),
             produce: metrics.requests.latency(ApiKey::Produce as i16),
             commit: metrics.commits.latency(),
-            replication: shard.replication.replicas.counters.replicated.borrow().clone(),
+            replication: shard.replication.replicas.counters.replication_time_us.borrow().clone(),
             fetch: metrics.requests.latency(ApiKey::Fetch as i16),
         }
     }
 
-    fn merge(&mut self, other: &Counts) {
+    fn merge(&mut self, other: &CounterSnapshot) {
         self.bytes_in += other.bytes_in;
         self.bytes_out += other.bytes_out;
         self.records_in += other.records_in;
-        self.refused += other.refused;
+        self.rejected += other.rejected;
         self.produce.merge(&other.produce);
         self.commit.merge(&other.commit);
         self.replication.merge(&other.replication);
         self.fetch.merge(&other.fetch);
     }
 
-    fn point(&self, before: &Counts, at: i64, seconds: f64) -> Point {
-        let rate = |now: u64, then: u64| now.saturating_sub(then) as f64 / seconds;
-        let latency = |now: &Histogram, then: &Histogram| Latency::of(&now.since(then), seconds);
+    fn point(&self, before: &CounterSnapshot, at: i64, seconds: f64) -> Point {
+        let rate = |current: u64, previous: u64| current.saturating_sub(previous) as f64 / seconds;
+        let latency = |current: &Histogram, previous: &Histogram| {
+            Latency::from_histogram(&current.since(previous), seconds)
+        };
         Point {
             at,
             bytes_in: rate(self.bytes_in, before.bytes_in),
             bytes_out: rate(self.bytes_out, before.bytes_out),
             records_in: rate(self.records_in, before.records_in),
-            refused: rate(self.refused, before.refused),
+            refused: rate(self.rejected, before.rejected),
             produce: latency(&self.produce, &before.produce),
             commit: latency(&self.commit, &before.commit),
             replication: latency(&self.replication, &before.replication),
@@ -76,7 +78,7 @@ impl Counts {
 }
 
 /// Merges the points of several brokers by timestamp.
-pub fn together(brokers: impl IntoIterator<Item = Vec<Point>>) -> Vec<Point> {
+pub fn aggregate(brokers: impl IntoIterator<Item = Vec<Point>>) -> Vec<Point> {
     let mut joined: BTreeMap<i64, Point> = BTreeMap::new();
     for point in brokers.into_iter().flatten() {
         let sum = joined.entry(point.at).or_insert(Point { at: point.at, ..Point::default() });
@@ -84,30 +86,30 @@ pub fn together(brokers: impl IntoIterator<Item = Vec<Point>>) -> Vec<Point> {
         sum.bytes_out += point.bytes_out;
         sum.records_in += point.records_in;
         sum.refused += point.refused;
-        sum.produce = sum.produce.join(point.produce);
-        sum.commit = sum.commit.join(point.commit);
-        sum.replication = sum.replication.join(point.replication);
-        sum.fetch = sum.fetch.join(point.fetch);
+        sum.produce = sum.produce.merge(point.produce);
+        sum.commit = sum.commit.merge(point.commit);
+        sum.replication = sum.replication.merge(point.replication);
+        sum.fetch = sum.fetch.merge(point.fetch);
     }
     joined.into_values().collect()
 }
 
 /// Records one point per interval. Never returns.
-pub async fn keep(admin: &Admin) {
-    let mut last: Option<(Instant, Counts)> = None;
+pub async fn run_sampler(admin: &Admin) {
+    let mut last: Option<(Instant, CounterSnapshot)> = None;
     loop {
         let pause = INTERVAL_MS - wall_clock_ms().0.rem_euclid(INTERVAL_MS);
         tokio::time::sleep(Duration::from_millis(pause as u64)).await;
-        let of_shards = admin.shards.call_all(|shard| std::future::ready(Counts::of(shard)));
-        let Ok(of_shards) = tokio::time::timeout(PATIENCE, of_shards).await else { continue };
-        let mut now = Counts::default();
-        of_shards.iter().for_each(|counts| now.merge(counts));
+        let per_shard = admin.shards.call_all(|shard| std::future::ready(CounterSnapshot::from_shard(shard)));
+        let Ok(per_shard) = tokio::time::timeout(SAMPLE_TIMEOUT, per_shard).await else { continue };
+        let mut current = CounterSnapshot::default();
+        per_shard.iter().for_each(|counts| current.merge(counts));
         // The timer may have been a little early or late.
         let at = (wall_clock_ms().0 + INTERVAL_MS / 2).div_euclid(INTERVAL_MS) * INTERVAL_MS;
-        if let Some((then, before)) = &last {
-            admin.broker.history.add(now.point(before, at, then.elapsed().as_secs_f64().max(1e-3)));
+        if let Some((sampled_at, before)) = &last {
+            admin.broker.history.add(current.point(before, at, sampled_at.elapsed().as_secs_f64().max(1e-3)));
         }
-        last = Some((Instant::now(), now));
+        last = Some((Instant::now(), current));
     }
 }
 
@@ -116,29 +118,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_point_is_what_has_come_since_the_last_one() {
-        let mut before = Counts { bytes_in: 100, ..Counts::default() };
+    fn a_point_covers_the_interval_since_the_previous_one() {
+        let mut before = CounterSnapshot { bytes_in: 100, ..CounterSnapshot::default() };
         before.produce.record(1_000_000);
-        let mut now = Counts { bytes_in: 1100, ..before.clone() };
-        (0..10).for_each(|_| now.produce.record(2000));
-        let point = now.point(&before, 5000, 5.0);
+        let mut current = CounterSnapshot { bytes_in: 1100, ..before.clone() };
+        (0..10).for_each(|_| current.produce.record(2000));
+        let point = current.point(&before, 5000, 5.0);
         assert_eq!((point.at, point.bytes_in, point.produce.rate), (5000, 200.0, 2.0));
         assert!((1.9..2.2).contains(&point.produce.p99_ms), "{point:?}");
-        assert_eq!(now.point(&now, 0, 5.0).produce, Latency::default());
+        assert_eq!(current.point(&current, 0, 5.0).produce, Latency::default());
     }
 
     #[test]
-    fn brokers_together_have_the_sum_of_their_traffic_and_the_worst_latency() {
+    fn aggregation_sums_traffic_and_keeps_the_worst_latency() {
         let point = |at, bytes_in, p99_ms| Point {
             at,
             bytes_in,
             produce: Latency { rate: 1.0, p99_ms, ..Latency::default() },
             ..Point::default()
         };
-        let all = together([vec![point(5, 1.0, 3.0), point(10, 1.0, 3.0)], vec![point(10, 2.0, 9.0)]]);
-        let shown: Vec<_> =
+        let all = aggregate([vec![point(5, 1.0, 3.0), point(10, 1.0, 3.0)], vec![point(10, 2.0, 9.0)]]);
+        let summary: Vec<_> =
             all.iter().map(|point| (point.at, point.bytes_in, point.produce.p99_ms)).collect();
-        assert_eq!(shown, [(5, 1.0, 3.0), (10, 3.0, 9.0)]);
+        assert_eq!(summary, [(5, 1.0, 3.0), (10, 3.0, 9.0)]);
         assert_eq!(all[1].produce.rate, 2.0);
     }
 }

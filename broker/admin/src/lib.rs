@@ -19,9 +19,9 @@ pub fn setup(client_metrics_jobs: Jobs) -> AdminPort {
     let probes: Setup = Box::new(|admin| Box::new(move |request| pages::probe(admin, request).boxed_local()));
     let console: Setup = Box::new(|admin| {
         spawn(console::groups::lag::run_sampler(admin));
-        spawn(history::keep(admin));
+        spawn(history::run_sampler(admin));
         spawn(client_metrics::run(Store::new(&admin.broker.config), client_metrics_jobs));
-        Box::new(move |request| pages::answer(admin, request).boxed_local())
+        Box::new(move |request| pages::handle(admin, request).boxed_local())
     });
     AdminPort { probes, console }
 }

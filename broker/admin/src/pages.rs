@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use broker_config::ClientListener;
 use broker_config::console::Console;
-use broker_engine::controller::{CONTROLLER_SHARD, contact};
+use broker_engine::controller::{CONTROLLER_SHARD, connectivity};
 use broker_runtime::memory;
 use broker_runtime::metrics::Samples;
-use broker_server::shard::figures::ShardFigures;
+use broker_server::shard::scrape::MetricsSnapshot;
 use coord::health::{Exclusion, Problem};
 use hyper::Method;
 use serde_json::json;
@@ -17,13 +17,13 @@ use tokio::time::timeout;
 use crate::console;
 use broker_http::access::Port;
 use broker_http::files;
-use broker_http::guard::{admit_address, check_host, is_known, missing_token};
+use broker_http::guard::{admit_address, check_host, missing_token, passes_token_check};
 use broker_http::http::{Reply, Request, Response};
 use broker_http::limits::{self, account};
 use broker_http::state::Admin;
 
 /// A shard that does not respond within this time is reported as unresponsive.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A development build is slower, and aborts on more assertions.
 pub const IS_DEVELOPMENT_BUILD: bool = cfg!(debug_assertions);
@@ -54,9 +54,9 @@ pub async fn probe(admin: &Admin, request: Request) -> Reply {
     let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
     Reply::from(match path[..] {
         _ if request.method != Method::GET => wrong_method(),
-        ["health", "live"] => timeout(PATIENCE, live(admin)).await.unwrap_or_else(unresponsive),
+        ["health", "live"] => timeout(SHARD_TIMEOUT, live(admin)).await.unwrap_or_else(unresponsive),
         ["health", "ready"] if admin.is_ready() => {
-            timeout(PATIENCE, ready(admin)).await.unwrap_or_else(unresponsive)
+            timeout(SHARD_TIMEOUT, ready(admin)).await.unwrap_or_else(unresponsive)
         }
         ["health", "ready"] => not_ready(admin).await,
         _ => not_found(),
@@ -64,14 +64,14 @@ pub async fn probe(admin: &Admin, request: Request) -> Reply {
 }
 
 /// Routes a request on the admin port.
-pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
+pub async fn handle(admin: &Admin, mut request: Request) -> Reply {
     if request.path[0] == "health" {
         return probe(admin, request).await;
     }
     if admin.broker.config.admin_tls_required && !request.channel.is_encrypted {
         return Response::text(403, "this port requires TLS; use https://\n").into();
     }
-    if let Some(file) = files::answer(admin, &request) {
+    if let Some(file) = files::handle(admin, &request) {
         return file.into();
     }
     let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
@@ -80,21 +80,21 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
         && !["node", "shards"].contains(&rest)
         && admin.broker.config.console != Console::Off
     {
-        return console::answer(admin, &mut request).await;
+        return console::handle(admin, &mut request).await;
     }
-    if !is_known(admin, &request) {
+    if !passes_token_check(admin, &request) {
         return missing_token().into();
     }
-    if let Err(refusal) = check_host(admin, &request).and_then(|()| admit_address(&request)) {
-        return refusal.into();
+    if let Err(rejection) = check_host(admin, &request).and_then(|()| admit_address(&request)) {
+        return rejection.into();
     }
     Reply::from(match path[..] {
         _ if request.method != Method::GET => wrong_method(),
         [""] => Response::text(200, INDEX),
-        ["metrics"] => timeout(PATIENCE, metrics(admin)).await.unwrap_or_else(unresponsive),
+        ["metrics"] => timeout(SHARD_TIMEOUT, metrics(admin)).await.unwrap_or_else(unresponsive),
         ["metrics", "clients"] => return client_metrics(admin).await.unwrap_or_else(Reply::from),
         ["v1", "node"] => Response::json(&node(admin)),
-        ["v1", "shards"] => timeout(PATIENCE, shards(admin)).await.unwrap_or_else(unresponsive),
+        ["v1", "shards"] => timeout(SHARD_TIMEOUT, shards(admin)).await.unwrap_or_else(unresponsive),
         _ => not_found(),
     })
 }
@@ -119,14 +119,15 @@ async fn not_ready(admin: &Admin) -> Response {
 /// still serves consumers and groups.
 async fn ready(admin: &Admin) -> Response {
     let exclusion =
-        admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(shard)));
+        admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(connectivity::exclusion(shard)));
     let warning = match exclusion.await {
         None => String::new(),
-        Some(why) if why.stays_ready() => format!("{why}\n"),
-        Some(why) => return Response::text(503, format!("not ready: {why}\n")),
+        Some(reason) if reason.stays_ready() => format!("{reason}\n"),
+        Some(reason) => return Response::text(503, format!("not ready: {reason}\n")),
     };
-    let refusal = admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.produce_refusal()));
-    let text = match refusal.await {
+    let rejection =
+        admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.produce_rejection_reason()));
+    let text = match rejection.await {
         Some(cause) => {
             format!("ready\n{}\n", Problem::produce_rejected(admin.broker.config.node_id, &cause).text)
         }
@@ -136,62 +137,62 @@ async fn ready(admin: &Admin) -> Response {
 }
 
 async fn metrics(admin: &Admin) -> Response {
-    let of_shards = admin.shards.call_all(broker_server::metrics::figures).await;
-    let mut all = ShardFigures::of_broker(of_shards, &admin.broker.config);
+    let per_shard = admin.shards.call_all(broker_server::metrics::snapshot).await;
+    let mut samples = MetricsSnapshot::aggregate(per_shard, &admin.broker.config);
     let uptime = admin.broker.started.elapsed().as_secs_f64();
-    all.gauge("broker_uptime_seconds", "Time since the broker started.", &[], uptime);
-    all.gauge(
+    samples.gauge("broker_uptime_seconds", "Time since the broker started.", &[], uptime);
+    samples.gauge(
         "process_resident_memory_bytes",
         "Resident memory size in bytes.",
         &[],
         memory::resident_bytes() as f64,
     );
     let labels = [("version", env!("CARGO_PKG_VERSION")), ("build", BUILD)];
-    all.gauge(
+    samples.gauge(
         "broker_build_info",
         "Always 1, with the broker's version and kind of build as labels.",
         &labels,
         1.0,
     );
-    add_http_metrics(admin, &mut all);
-    Response::new(200, PROMETHEUS_TEXT, all.to_text())
+    add_http_metrics(admin, &mut samples);
+    Response::new(200, PROMETHEUS_TEXT, samples.to_text())
 }
 
-fn add_http_metrics(admin: &Admin, all: &mut Samples) {
+fn add_http_metrics(admin: &Admin, samples: &mut Samples) {
     for (port, counts) in Port::ALL.iter().zip(&admin.responses) {
         for (class, count) in ["2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts) {
             let labels = [("service", port.client_id()), ("status", class)];
-            all.counter("broker_http_responses_total", "HTTP responses.", &labels, count.load(Relaxed));
+            samples.counter("broker_http_responses_total", "HTTP responses.", &labels, count.load(Relaxed));
         }
     }
     for pool in limits::pools() {
         let (usage, labels) = (pool.usage(), [("pool", pool.name)]);
         let ratio = usage.used as f64 / usage.capacity as f64;
-        all.gauge(
+        samples.gauge(
             "broker_http_pool_usage_ratio",
             "Use of a resource that HTTP clients share, relative to its limit.",
             &labels,
             ratio,
         );
         let help = "HTTP requests and connections that were rejected or closed at a limit.";
-        all.counter("broker_http_rejections_total", help, &labels, usage.rejections);
+        samples.counter("broker_http_rejections_total", help, &labels, usage.rejections);
     }
     let (versions, bytes) = admin.schemas.read(|state| (state.version_count(), state.memory_bytes()));
-    all.gauge(
+    samples.gauge(
         "broker_schema_versions",
         "Versions in this node's copy of the schema registry.",
         &[],
         versions as f64,
     );
     let share = bytes as f64 / admin.schemas.memory_bytes_max as f64;
-    all.gauge(
+    samples.gauge(
         "broker_schema_memory_ratio",
         "Memory of the schema registry, relative to its limit.",
         &[],
         share,
     );
     let invalid = admin.invalid_batches.load(Relaxed);
-    all.counter(
+    samples.counter(
         "broker_schema_invalid_batches_total",
         "Record batches that schema validation rejected.",
         &[],
@@ -238,15 +239,15 @@ fn node(admin: &Admin) -> serde_json::Value {
 }
 
 async fn shards(admin: &Admin) -> Response {
-    let of_shards = admin.shards.call_all(|shard| {
+    let per_shard = admin.shards.call_all(|shard| {
         std::future::ready(json!({
             "shard": shard.id.0,
-            "core": shard.broker.cores_are_fixed.then_some(shard.broker.cores[shard.id.0]),
-            "connections": shard.net.get().map_or(0, |net| net.open()),
+            "core": shard.broker.cores_are_pinned.then_some(shard.broker.cores[shard.id.0]),
+            "connections": shard.net.get().map_or(0, |net| net.connection_count()),
             "requests_in_flight": shard.pulse.in_flight(),
             "memory_budget_bytes": shard.budget.total_bytes(),
             "memory_used_bytes": shard.budget.used_bytes(),
         }))
     });
-    Response::json(&of_shards.await)
+    Response::json(&per_shard.await)
 }

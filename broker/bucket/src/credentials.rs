@@ -7,12 +7,12 @@
 pub(crate) struct Provider {
     prefix: &'static str,
     /// Each of these sets authenticates without the metadata service.
-    sufficient: &'static [&'static [&'static str]],
+    credential_sets: &'static [&'static [&'static str]],
 }
 
 pub(crate) const AWS: Provider = Provider {
     prefix: "AWS_",
-    sufficient: &[
+    credential_sets: &[
         &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
         &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
         // EKS Pod Identity.
@@ -21,7 +21,7 @@ pub(crate) const AWS: Provider = Provider {
 };
 pub(crate) const GOOGLE: Provider = Provider {
     prefix: "GOOGLE_",
-    sufficient: &[
+    credential_sets: &[
         &["GOOGLE_SERVICE_ACCOUNT"],
         &["GOOGLE_SERVICE_ACCOUNT_KEY"],
         &["GOOGLE_APPLICATION_CREDENTIALS"],
@@ -29,7 +29,7 @@ pub(crate) const GOOGLE: Provider = Provider {
 };
 pub(crate) const AZURE: Provider = Provider {
     prefix: "AZURE_",
-    sufficient: &[
+    credential_sets: &[
         &["AZURE_STORAGE_ACCOUNT_KEY"],
         &["AZURE_STORAGE_SAS_TOKEN"],
         &["AZURE_CLIENT_ID", "AZURE_TENANT_ID", "AZURE_CLIENT_SECRET"],
@@ -53,9 +53,9 @@ impl Provider {
             // Workload identity sets it with a trailing slash, and the client adds another.
             host.truncate(host.trim_end_matches('/').len());
         }
-        let has = |wanted: &&str| variables.iter().any(|(name, _)| name == wanted);
-        if source != "instance" && !self.sufficient.iter().any(|names| names.iter().all(has)) {
-            let sets: Vec<String> = self.sufficient.iter().map(|names| names.join(" and ")).collect();
+        let has = |required: &&str| variables.iter().any(|(name, _)| name == required);
+        if source != "instance" && !self.credential_sets.iter().any(|names| names.iter().all(has)) {
+            let sets: Vec<String> = self.credential_sets.iter().map(|names| names.join(" and ")).collect();
             return Err(format!(
                 "remote_credentials = {source}: no keys found; provide {}, or set remote_credentials = instance to use the machine's identity",
                 sets.join(", or ")
@@ -100,7 +100,7 @@ mod tests {
     }
 
     fn check<K: std::str::FromStr>(provider: &Provider) {
-        for names in provider.sufficient {
+        for names in provider.credential_sets {
             let lines: Vec<_> = names.iter().map(|name| format!("{name}=x\n")).collect();
             assert_eq!(
                 options::<K>(provider, &lines.concat()).unwrap().len(),
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_people_save_them() {
+    fn credential_files_may_have_a_bom_comments_exports_and_quotes() {
         for text in [
             "\u{feff}[default]\r\naws_access_key_id = a\r\naws_secret_access_key = b=\r\n",
             "# keys\nexport AWS_ACCESS_KEY_ID='a'\nAWS_SECRET_ACCESS_KEY=\"b=\" ",

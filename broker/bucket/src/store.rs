@@ -84,7 +84,7 @@ impl ObjectBucket {
     }
 
     /// A write creates its directories, and would succeed on the disk beneath a lost mount.
-    fn check_mounted(&self, name: &str) -> impl Future<Output = Result<(), Failure>> + use<> {
+    fn check_mounted(&self, name: &str) -> impl Future<Output = Result<(), BoxError>> + use<> {
         let sentinel = self.root.as_ref().map(|root| root.join(NODES)).filter(|_| !name.starts_with(NODES));
         async move {
             let Some(sentinel) = sentinel else { return Ok(()) };
@@ -98,13 +98,13 @@ impl ObjectBucket {
     }
 }
 
-type Failure = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Starts a request immediately. Dropping the returned future does not cancel it.
 fn run<T: Send + 'static>(
     action: &'static str,
     name: &str,
-    request: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    request: impl Future<Output = Result<T, BoxError>> + Send + 'static,
 ) -> Pending<T> {
     let (task, name) = (RUNTIME.get().expect("the threads are started").spawn(request), name.to_owned());
     Box::pin(async move {
@@ -140,11 +140,11 @@ impl Bucket for ObjectBucket {
     fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>> {
         let (writer, path, owned) = (Arc::clone(&self.writer), self.path(name), name.to_owned());
         let mounted = self.check_mounted(name);
-        let begun = run("write", name, async move {
+        let upload = run("write", name, async move {
             mounted.await?;
             Ok(Multipart { name: owned, upload: Some(writer.begin_upload(&path).await?), writer })
         });
-        Box::pin(async move { Ok(Box::new(begun.await?) as Box<dyn Upload>) })
+        Box::pin(async move { Ok(Box::new(upload.await?) as Box<dyn Upload>) })
     }
 
     fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>> {
@@ -241,10 +241,10 @@ fn read_file(
     lengths: &[usize],
 ) -> std::io::Result<Vec<Checksummed>> {
     let read = |length: &usize| {
-        let mut piece = vec![0; *length];
-        file.read_exact_at(&mut piece, position)?;
+        let mut block = vec![0; *length];
+        file.read_exact_at(&mut block, position)?;
         position += *length as u64;
-        Ok(Checksummed::new(piece.into()))
+        Ok(Checksummed::new(block.into()))
     };
     lengths.iter().map(read).collect()
 }
@@ -252,19 +252,19 @@ fn read_file(
 async fn read_body(
     mut body: stream::BoxStream<'static, object_store::Result<Bytes>>,
     lengths: &[usize],
-) -> Result<Vec<Checksummed>, Failure> {
-    let (mut pieces, mut received) = (Vec::new(), Bytes::new());
+) -> Result<Vec<Checksummed>, BoxError> {
+    let (mut blocks, mut received) = (Vec::new(), Bytes::new());
     for &length in lengths {
-        let mut piece = Vec::with_capacity(length);
-        while piece.len() < length {
+        let mut block = Vec::with_capacity(length);
+        while block.len() < length {
             if received.is_empty() {
                 received = body.try_next().await?.ok_or("the object is truncated")?;
             }
-            piece.extend_from_slice(&received.split_to(received.len().min(length - piece.len())));
+            block.extend_from_slice(&received.split_to(received.len().min(length - block.len())));
         }
-        pieces.push(Checksummed::new(piece.into()));
+        blocks.push(Checksummed::new(block.into()));
     }
-    Ok(pieces)
+    Ok(blocks)
 }
 
 struct Multipart {

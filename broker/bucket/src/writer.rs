@@ -35,7 +35,7 @@ impl Writer {
             Err(error) if self.note_error(&error) && !had_checksum => {
                 self.client().put(path, bytes.into()).await
             }
-            written => written,
+            result => result,
         }
         .map(drop)
     }

@@ -49,7 +49,7 @@ pub struct RecordedSettings {
 }
 
 impl AuthorizerSettings {
-    pub fn of(config: &Config) -> AuthorizerSettings {
+    pub fn from_config(config: &Config) -> AuthorizerSettings {
         AuthorizerSettings {
             is_enabled: config.authorizer_rules().is_some(),
             super_users: config.super_users.0.iter().map(Principal::to_string).collect(),
@@ -123,7 +123,7 @@ impl RecordedSettings {
     }
 }
 
-/// Whether the result of [`rules_in_force`] may change with this record.
+/// Whether the result of [`effective_rules`] may change with this record.
 pub fn affects_rules(record: &MetadataRecord) -> bool {
     matches!(
         record,
@@ -134,8 +134,8 @@ pub fn affects_rules(record: &MetadataRecord) -> bool {
 }
 
 /// The rules for clients of the node with this configuration; `None` if it does not enforce ACLs.
-pub fn rules_in_force(config: &Config, image: &MetadataImage) -> Option<Rules> {
-    let settings = AuthorizerSettings::of(config);
+pub fn effective_rules(config: &Config, image: &MetadataImage) -> Option<Rules> {
+    let settings = AuthorizerSettings::from_config(config);
     let rules = settings.rules(BrokerId(config.node_id), image);
     if config.process_roles.broker() { rules } else { rules.or_else(|| settings.controller_rules(image)) }
 }
@@ -153,7 +153,7 @@ fn all_brokers_require_authentication(image: &MetadataImage) -> bool {
     let sasl = [SecurityProtocol::SaslPlaintext, SecurityProtocol::SaslSsl].map(SecurityProtocol::number);
     // A registration shows SASL, but not whether client certificates are required.
     let requires = |broker: &BrokerRegistration| {
-        client_protocols(broker).all(|one| sasl.contains(&one))
+        client_protocols(broker).all(|protocol| sasl.contains(&protocol))
             || RecordedSettings::read(image, broker.id)
                 .is_some_and(|recorded| recorded.settings.requires_authentication)
     };
@@ -167,7 +167,7 @@ pub fn rules_before_first_broker(config: &Config, image: &MetadataImage) -> Opti
         && config.authorizer_class_name == Authorizer::Auto
         && config.authorizer_rules().is_none()
         && image.brokers().len() == 0;
-    is_waiting.then(|| AuthorizerSettings::of(config).deny_by_default())
+    is_waiting.then(|| AuthorizerSettings::from_config(config).deny_by_default())
 }
 
 /// Whether all client listeners of the broker are PLAINTEXT.

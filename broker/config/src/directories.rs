@@ -86,7 +86,7 @@ impl DirectoryList {
     }
 
     /// The directory that was last found at `path`, unless it is replaced.
-    pub fn at(&mut self, path: &Path) -> Option<&mut ListedDirectory> {
+    pub fn by_path(&mut self, path: &Path) -> Option<&mut ListedDirectory> {
         self.directories
             .iter_mut()
             .find(|listed| listed.path == path && listed.state != DirectoryState::Replaced)
@@ -104,7 +104,7 @@ impl DirectoryMarker {
     }
 
     /// Whether the directory has a valid marker.
-    pub fn is_in(directory: &Path) -> bool {
+    pub fn exists_in(directory: &Path) -> bool {
         Self::read(directory).is_ok_and(|marker| marker.is_some())
     }
 

@@ -12,12 +12,12 @@ use protocol::redact;
 
 use crate::settings::SETTINGS;
 use crate::settings::secrets::{HIDDEN, is_secret};
-use crate::sources::Loaded;
+use crate::sources::LoadedConfig;
 
 /// Renders a configuration file that is equivalent to `loaded`.
-pub fn file(loaded: &Loaded) -> String {
+pub fn render(loaded: &LoadedConfig) -> String {
     let config = &loaded.merged.config;
-    let given = |name: &str| loaded.merged.origins.get(name).map(|origin| one_line(origin));
+    let origin_of = |name: &str| loaded.merged.origins.get(name).map(|origin| one_line(origin));
     let mut text = String::from(
         "# Broker configuration. Commented-out settings show their defaults. The others are followed by their source.\n\
          #\n\
@@ -35,7 +35,7 @@ pub fn file(loaded: &Loaded) -> String {
             Some((shown, text)) if shown != text => quoted(&shown),
             _ => (setting.get)(config),
         };
-        let _ = match given(setting.name) {
+        let _ = match origin_of(setting.name) {
             Some(origin) => writeln!(text, "{} = {value}  # {origin}", setting.name),
             None => writeln!(text, "#{} = {value}", setting.name),
         };
@@ -45,7 +45,7 @@ pub fn file(loaded: &Loaded) -> String {
     }
     for (name, value) in &config.of_listeners {
         let name = format!("listener_name_{name}");
-        let origin = given(&name).unwrap_or_default();
+        let origin = origin_of(&name).unwrap_or_default();
         let value = if is_secret(&name) && !value.is_empty() { HIDDEN } else { value };
         let _ = writeln!(text, "{name} = {}  # {origin}", quoted(&redact::value(value)));
     }
@@ -61,7 +61,7 @@ pub fn file(loaded: &Loaded) -> String {
                     text,
                     "{name} = {}  # {}",
                     quoted(&redact::value(value)),
-                    given(name).unwrap_or_default()
+                    origin_of(name).unwrap_or_default()
                 )
             }
             None => writeln!(text, "#   {name}"),
@@ -72,8 +72,8 @@ pub fn file(loaded: &Loaded) -> String {
         text.push_str("\n# Ignored settings:\n");
     }
     for unused in unused {
-        let told = format!("{} ({}): {}", unused.given.written, unused.given.origin, unused.reason);
-        let _ = writeln!(text, "#   {}", one_line(&told));
+        let description = format!("{} ({}): {}", unused.raw.original_name, unused.raw.origin, unused.reason);
+        let _ = writeln!(text, "#   {}", one_line(&description));
     }
     text
 }
@@ -93,11 +93,11 @@ mod tests {
     use crate::{Config, read};
 
     fn example_file() -> String {
-        file(&Loaded::default())
+        render(&LoadedConfig::default())
     }
 
     #[test]
-    fn what_is_printed_is_what_is_in_force_and_says_where_it_comes_from() {
+    fn the_printed_config_round_trips_and_shows_the_source_of_each_value() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("server.properties");
         let lines = "broker.id=3\nlisteners=PLAINTEXT://:9092,SSL://:9093\nlog.retention.hours=-1\nnum.io.threads=8\n\
@@ -106,7 +106,7 @@ mod tests {
         let environment = [("BROKER_SUPER_USERS".into(), "User:a;User:b".into())];
         let flags = [("admin".to_owned(), "[::1]:0".to_owned())];
         let loaded = read(Some(&path), environment.into_iter(), &flags).expect("accepted");
-        let printed = file(&loaded);
+        let printed = render(&loaded);
         let origin = path.display();
         for line in [
             format!("node_id = 3  # {origin}: broker.id"),
@@ -121,18 +121,18 @@ mod tests {
             printed.contains(&format!("#   num.io.threads ({origin}): the broker runs one thread per core")),
             "{printed}"
         );
-        let again = dir.path().join("broker.toml");
-        std::fs::write(&again, printed).expect("written");
-        let again = read(Some(&again), std::iter::empty(), &[]).expect("accepted");
-        assert_eq!(again.merged.config, loaded.merged.config);
+        let printed_path = dir.path().join("broker.toml");
+        std::fs::write(&printed_path, printed).expect("written");
+        let reloaded = read(Some(&printed_path), std::iter::empty(), &[]).expect("accepted");
+        assert_eq!(reloaded.merged.config, loaded.merged.config);
     }
 
     #[test]
     fn the_example_file_in_tools_is_the_generated_one() {
         let path = "../../tools/broker.example.toml";
-        let kept = std::fs::read_to_string(path).expect("tools/broker.example.toml exists");
+        let checked_in = std::fs::read_to_string(path).expect("tools/broker.example.toml exists");
         assert!(
-            kept == example_file(),
+            checked_in == example_file(),
             "run: cargo run --bin broker -- --print-config > tools/broker.example.toml"
         );
     }

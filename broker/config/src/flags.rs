@@ -6,7 +6,7 @@ use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use protocol::redact;
 
-use crate::settings::secrets::shown_if_unknown;
+use crate::settings::secrets::redact_unknown_name;
 
 /// A Kafka-compatible broker. By default, it listens on 127.0.0.1:9092 and stores its data in ./data.
 ///
@@ -81,7 +81,7 @@ fn name_and_value(text: &str) -> Result<(String, String), String> {
 
 impl Flags {
     /// Parses the arguments of this process. On an error, prints it with secrets redacted and exits.
-    pub fn of_process() -> Flags {
+    pub fn from_args() -> Flags {
         Flags::try_parse().unwrap_or_else(|error| {
             let mut text = error.to_string();
             let quoted = match error.kind() {
@@ -89,7 +89,7 @@ impl Flags {
                 _ => ContextKind::InvalidValue,
             };
             if let Some(ContextValue::String(value)) = error.get(quoted) {
-                text = text.replace(&format!("'{value}'"), &format!("'{}'", shown_if_unknown(value)));
+                text = text.replace(&format!("'{value}'"), &format!("'{}'", redact_unknown_name(value)));
             }
             let message = redact::usage_error(&text, &mut std::env::args_os()).unwrap_or(text);
             if !error.use_stderr() || message == error.to_string() {

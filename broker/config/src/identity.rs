@@ -117,8 +117,8 @@ fn parse(text: &str) -> Result<Identity, String> {
 
 /// Writes the file atomically and durably.
 pub fn write(data_dir: &Path, identity: &Identity) -> io::Result<()> {
-    let unfinished = data_dir.join(format!("{FILE}.tmp"));
-    let mut file = File::create(&unfinished)?;
+    let temp_path = data_dir.join(format!("{FILE}.tmp"));
+    let mut file = File::create(&temp_path)?;
     let Identity { cluster_id, node_id, directory_id, is_rejoining, .. } = identity;
     writeln!(file, "version={VERSION}")?;
     if let Some(cluster_id) = cluster_id {
@@ -140,7 +140,7 @@ pub fn write(data_dir: &Path, identity: &Identity) -> io::Result<()> {
         writeln!(file, "rejoin.as.voter=true")?;
     }
     file.sync_all()?;
-    std::fs::rename(&unfinished, data_dir.join(FILE))?;
+    std::fs::rename(&temp_path, data_dir.join(FILE))?;
     File::open(data_dir)?.sync_all()
 }
 
@@ -149,9 +149,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again_and_nonsense_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(read(folder.path()).unwrap(), None);
+    fn an_identity_round_trips_and_invalid_files_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(read(dir.path()).unwrap(), None);
         let mut identity = Identity {
             cluster_id: None,
             node_id: 7,
@@ -166,16 +166,16 @@ mod tests {
         };
         for cluster_id in [None, Some("ASNFZ4mrze_-3LqYdlQyEA".to_owned())] {
             (identity.is_rejoining, identity.cluster_id) = (cluster_id.is_none(), cluster_id);
-            write(folder.path(), &identity).unwrap();
-            assert_eq!(read(folder.path()).unwrap().as_ref(), Some(&identity));
+            write(dir.path(), &identity).unwrap();
+            assert_eq!(read(dir.path()).unwrap().as_ref(), Some(&identity));
         }
-        let former = "version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=7\n";
-        std::fs::write(folder.path().join(FILE), former).unwrap();
+        let legacy = "version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=7\n";
+        std::fs::write(dir.path().join(FILE), legacy).unwrap();
         let expected = Identity { cluster_id: identity.cluster_id, node_id: 7, ..Identity::default() };
-        assert_eq!(read(folder.path()).unwrap(), Some(expected));
-        std::fs::write(folder.path().join(FILE), "version=2\ncluster.id=a\nnode.id=1\n").unwrap();
-        assert!(read(folder.path()).unwrap_err().to_string().contains("has version 2"));
-        std::fs::write(folder.path().join(FILE), "hello").unwrap();
-        assert!(read(folder.path()).is_err());
+        assert_eq!(read(dir.path()).unwrap(), Some(expected));
+        std::fs::write(dir.path().join(FILE), "version=2\ncluster.id=a\nnode.id=1\n").unwrap();
+        assert!(read(dir.path()).unwrap_err().to_string().contains("has version 2"));
+        std::fs::write(dir.path().join(FILE), "hello").unwrap();
+        assert!(read(dir.path()).is_err());
     }
 }

@@ -8,7 +8,7 @@ use coord::config::{
     ConfigDefinition, ConfigResourceType, ConfigSource, ConfigType, ServerSynonym, TOPIC_CONFIGS,
 };
 use coord::metadata::MetadataImage;
-use protocol::client::PRODUCE_REFUSAL_CONFIG;
+use protocol::client::PRODUCE_REJECTION_CONFIG;
 use protocol::redact;
 
 use crate::settings::listeners::ClientListener;
@@ -38,13 +38,13 @@ impl BrokerSetting {
     fn new(
         name: &'static str,
         kind: ConfigType,
-        written: Option<String>,
+        configured: Option<String>,
         default: Option<String>,
         documentation: impl Into<String>,
     ) -> Self {
-        let given = written.map(|value| (ConfigSource::StaticBroker, redact::value(&value)));
+        let static_value = configured.map(|value| (ConfigSource::StaticBroker, redact::value(&value)));
         let built_in = default.map(|value| (ConfigSource::Default, value));
-        let values = given.into_iter().chain(built_in).collect();
+        let values = static_value.into_iter().chain(built_in).collect();
         BrokerSetting { name, kind, values, is_dynamic: false, documentation: documentation.into() }
     }
 
@@ -66,21 +66,25 @@ pub fn broker_settings(
     image: &MetadataImage,
 ) -> Vec<BrokerSetting> {
     let listeners = |address: fn(&ClientListener) -> String| {
-        let each = listeners.iter().map(|listener| format!("{}://{}", listener.name, address(listener)));
-        Some(each.collect::<Vec<_>>().join(","))
+        let entries = listeners.iter().map(|listener| format!("{}://{}", listener.name, address(listener)));
+        Some(entries.collect::<Vec<_>>().join(","))
     };
-    let mut all = of_config(config, image);
+    let mut settings = settings_from_config(config, image);
     let fixed = |name, value, documentation: &str| {
         BrokerSetting::new(name, ConfigType::String, value, None, documentation)
     };
     let data_dirs: Vec<_> = config.data_dirs().map(|path| path.to_string_lossy()).collect();
-    all.push(fixed("log.dirs", Some(data_dirs.join(",")), "Directories for journals, topics and metadata."));
+    settings.push(fixed(
+        "log.dirs",
+        Some(data_dirs.join(",")),
+        "Directories for journals, topics and metadata.",
+    ));
     let bound = listeners(|listener| listener.address.to_string());
-    all.push(fixed("listeners", bound, "Addresses to listen on for Kafka clients."));
+    settings.push(fixed("listeners", bound, "Addresses to listen on for Kafka clients."));
     let advertised = listeners(|listener| listener.advertised.to_string());
-    all.push(fixed("advertised.listeners", advertised, "Addresses advertised to clients."));
-    all.sort_by_key(|setting| setting.name);
-    all
+    settings.push(fixed("advertised.listeners", advertised, "Addresses advertised to clients."));
+    settings.sort_by_key(|setting| setting.name);
+    settings
 }
 
 /// The reason that tiered storage is failing on this broker, reported like [`produce_rejection`].
@@ -111,15 +115,15 @@ pub fn tiered_replicas(count: usize) -> BrokerSetting {
 }
 
 /// The reason that this broker rejects produce requests. It is exposed as the pseudo-config
-/// [`PRODUCE_REFUSAL_CONFIG`] so that any client can query it.
-pub fn produce_refusal(cause: String) -> BrokerSetting {
+/// [`PRODUCE_REJECTION_CONFIG`] so that any client can query it.
+pub fn produce_rejection(cause: String) -> BrokerSetting {
     let documentation = "The reason that the broker is currently rejecting produce requests.";
-    BrokerSetting::new(PRODUCE_REFUSAL_CONFIG, ConfigType::String, Some(cause), None, documentation)
+    BrokerSetting::new(PRODUCE_REJECTION_CONFIG, ConfigType::String, Some(cause), None, documentation)
 }
 
 /// Returns the cluster-wide dynamic configs, sorted by name.
 pub fn cluster_settings(image: &MetadataImage) -> Vec<BrokerSetting> {
-    let set = image.resource_configs(ConfigResourceType::Broker, ALL_BROKERS);
+    let overrides = image.resource_configs(ConfigResourceType::Broker, ALL_BROKERS);
     let row = |(name, value): (&String, &String)| {
         let definition = broker::dynamic_config(name)?;
         let name = dynamic_name(definition, name);
@@ -131,13 +135,13 @@ pub fn cluster_settings(image: &MetadataImage) -> Vec<BrokerSetting> {
             documentation: documentation_of(definition, name),
         })
     };
-    set.iter().filter_map(row).collect()
+    overrides.iter().filter_map(row).collect()
 }
 
 /// The names of the broker configs that cannot be changed at run time.
 pub fn read_only_names() -> BTreeSet<&'static str> {
-    let of_settings = SETTINGS.iter().filter_map(|setting| setting.kafka_name);
-    of_settings
+    let setting_names = SETTINGS.iter().filter_map(|setting| setting.kafka_name);
+    setting_names
         .chain(topic_default_names())
         .chain(["log.dirs"])
         .filter(|name| broker::dynamic_config(name).is_none())
@@ -149,22 +153,22 @@ pub fn setting(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.kafka_name == Some(name))
 }
 
-fn of_config(config: &Config, image: &MetadataImage) -> Vec<BrokerSetting> {
+fn settings_from_config(config: &Config, image: &MetadataImage) -> Vec<BrokerSetting> {
     let built_in = Config::default();
-    let mut all: Vec<BrokerSetting> = SETTINGS
+    let mut settings: Vec<BrokerSetting> = SETTINGS
         .iter()
         .filter(|setting| !setting.kafka_name.is_some_and(|name| LISTENER_CONFIGS.contains(&name)))
         .filter_map(|setting| {
             let (value, default) = ((setting.text)(config), (setting.text)(&built_in));
-            let written = value.filter(|value| default.as_ref() != Some(value));
+            let configured = value.filter(|value| default.as_ref() != Some(value));
             let documentation = setting.doc.join(" ").replace("  ", " ").trim().to_owned();
-            Some(BrokerSetting::new(setting.kafka_name?, setting.kind, written, default, documentation))
+            Some(BrokerSetting::new(setting.kafka_name?, setting.kind, configured, default, documentation))
         })
         .collect();
     for definition in TOPIC_CONFIGS {
         for (index, synonym) in definition.synonyms.iter().enumerate() {
             let is_last = index + 1 == definition.synonyms.len();
-            all.push(topic_default(config, definition, synonym, is_last));
+            settings.push(topic_default(config, definition, synonym, is_last));
         }
     }
     let broker = image.resource_configs(ConfigResourceType::Broker, &config.node_id.to_string());
@@ -172,13 +176,13 @@ fn of_config(config: &Config, image: &MetadataImage) -> Vec<BrokerSetting> {
     for ConfigDefinition { name, kind, documentation, .. } in DYNAMIC_CONFIGS {
         // A dynamic config without a matching setting has no static value, so it is only listed when set.
         if setting(name).is_none() && (broker.contains_key(*name) || cluster.contains_key(*name)) {
-            all.push(BrokerSetting::new(name, *kind, None, None, *documentation));
+            settings.push(BrokerSetting::new(name, *kind, None, None, *documentation));
         }
     }
-    for row in &mut all {
+    for row in &mut settings {
         add_dynamic(row, broker, cluster);
     }
-    all
+    settings
 }
 
 fn add_dynamic(
@@ -187,9 +191,10 @@ fn add_dynamic(
     cluster: &BTreeMap<String, String>,
 ) {
     row.is_dynamic = broker::dynamic_config(row.name).is_some();
-    let set = [(ConfigSource::DynamicBroker, broker), (ConfigSource::DynamicDefaultBroker, cluster)];
-    let set = set.into_iter().filter_map(|(source, configs)| Some((source, configs.get(row.name)?.clone())));
-    row.values.splice(0..0, set.collect::<Vec<_>>());
+    let overrides = [(ConfigSource::DynamicBroker, broker), (ConfigSource::DynamicDefaultBroker, cluster)];
+    let overrides =
+        overrides.into_iter().filter_map(|(source, configs)| Some((source, configs.get(row.name)?.clone())));
+    row.values.splice(0..0, overrides.collect::<Vec<_>>());
 }
 
 /// Among the synonyms of a topic config, such as `log.retention.ms`, `.minutes` and `.hours`, only the last
@@ -201,10 +206,10 @@ fn topic_default(
     is_last: bool,
 ) -> BrokerSetting {
     let default = is_last.then(|| definition.default_in_unit_of(synonym));
-    let written = config.topic_defaults.get(synonym.name).cloned();
+    let configured = config.topic_defaults.get(synonym.name).cloned();
     // In Kafka, hours and minutes are 32-bit values, while milliseconds are 64-bit.
     let kind = if synonym.factor > 1 { ConfigType::Int } else { definition.kind };
-    BrokerSetting::new(synonym.name, kind, written, default, documentation_of(definition, synonym.name))
+    BrokerSetting::new(synonym.name, kind, configured, default, documentation_of(definition, synonym.name))
 }
 
 fn documentation_of(definition: &ConfigDefinition, name: &str) -> String {
@@ -224,34 +229,34 @@ fn dynamic_name(definition: &'static ConfigDefinition, name: &str) -> &'static s
 mod tests {
 
     use super::*;
-    use crate::testing::set_at_run_time;
+    use crate::testing::set_dynamic_config;
 
-    fn find(all: &[BrokerSetting], name: &str) -> BrokerSetting {
-        all.iter().find(|setting| setting.name == name).unwrap_or_else(|| panic!("{name}")).clone()
+    fn find(settings: &[BrokerSetting], name: &str) -> BrokerSetting {
+        settings.iter().find(|setting| setting.name == name).unwrap_or_else(|| panic!("{name}")).clone()
     }
 
-    fn unchanged(config: &Config) -> Vec<BrokerSetting> {
-        of_config(config, &MetadataImage::new())
+    fn static_settings(config: &Config) -> Vec<BrokerSetting> {
+        settings_from_config(config, &MetadataImage::new())
     }
 
     #[test]
     fn settings_have_kafkas_names_types_and_values() {
         let mut config = Config { node_id: 7, broker_rack: Some("west".into()), ..Config::default() };
         config.topic_defaults.insert("log.retention.minutes".into(), "5".into());
-        let all = unchanged(&config);
-        let node = find(&all, "node.id");
+        let settings = static_settings(&config);
+        let node = find(&settings, "node.id");
         assert_eq!(
             (node.value(), node.kind, node.source()),
             (Some("7"), ConfigType::Int, ConfigSource::StaticBroker)
         );
         assert_eq!(node.values[1], (ConfigSource::Default, "1".to_owned()));
-        assert_eq!(find(&all, "broker.rack").value(), Some("west"));
-        assert_eq!(find(&unchanged(&Config::default()), "broker.rack").value(), None);
-        let create = find(&all, "auto.create.topics.enable");
+        assert_eq!(find(&settings, "broker.rack").value(), Some("west"));
+        assert_eq!(find(&static_settings(&Config::default()), "broker.rack").value(), None);
+        let create = find(&settings, "auto.create.topics.enable");
         assert_eq!((create.value(), create.kind), (Some("true"), ConfigType::Boolean));
         assert_eq!(create.source(), ConfigSource::Default);
         let retention = |unit: &str| {
-            let row = find(&all, &format!("log.retention.{unit}"));
+            let row = find(&settings, &format!("log.retention.{unit}"));
             (row.values, row.kind, row.is_dynamic)
         };
         assert_eq!(retention("ms"), (vec![], ConfigType::Long, true));
@@ -262,18 +267,18 @@ mod tests {
     }
 
     #[test]
-    fn what_was_set_at_run_time_comes_first() {
+    fn dynamic_configs_take_precedence() {
         let mut image = MetadataImage::new();
         let mut set = |broker: &str, config: &str, value: &str| {
-            set_at_run_time(&mut image, ConfigResourceType::Broker, broker, config, value);
+            set_dynamic_config(&mut image, ConfigResourceType::Broker, broker, config, value);
         };
         set("", "log.segment.bytes", "3000000");
         set("1", "log.segment.bytes", "2000000");
         set("", "max.connections", "5");
         set("1", "leader.replication.throttled.rate", "8");
-        let all = of_config(&Config::default(), &image);
+        let settings = settings_from_config(&Config::default(), &image);
         let sources = |name: &str| {
-            let values = find(&all, name).values.into_iter();
+            let values = find(&settings, name).values.into_iter();
             values.map(|(source, value)| (source.wire(), value)).collect::<Vec<_>>()
         };
         let text = |source: i8, value: &str| (source, value.to_owned());
@@ -283,7 +288,7 @@ mod tests {
         );
         assert_eq!(sources("max.connections"), [text(3, "5"), text(5, "100000")]);
         assert_eq!(sources("leader.replication.throttled.rate"), [text(2, "8")]);
-        assert!(all.iter().all(|row| row.name != "follower.replication.throttled.rate"));
+        assert!(settings.iter().all(|row| row.name != "follower.replication.throttled.rate"));
         let cluster = cluster_settings(&image);
         let names: Vec<_> = cluster.iter().map(|row| (row.name, row.value().unwrap())).collect();
         assert_eq!(names, [("log.segment.bytes", "3000000"), ("max.connections", "5")]);
@@ -291,21 +296,21 @@ mod tests {
 
     #[test]
     fn no_name_appears_twice_and_the_documentation_gives_the_same_names() {
-        let all = unchanged(&Config::default());
-        let names: std::collections::HashSet<_> = all.iter().map(|setting| setting.name).collect();
-        assert_eq!(names.len(), all.len());
+        let settings = static_settings(&Config::default());
+        let names: std::collections::HashSet<_> = settings.iter().map(|setting| setting.name).collect();
+        assert_eq!(names.len(), settings.len());
         for setting in SETTINGS {
             let doc = setting.doc.concat();
             let documented = doc.split_once("(Kafka: `").and_then(|(_, rest)| rest.split('`').next());
             assert_eq!(setting.kafka_name, documented, "{}", setting.name);
         }
-        assert!(all.iter().all(|setting| !setting.documentation.is_empty()));
+        assert!(settings.iter().all(|setting| !setting.documentation.is_empty()));
     }
 
     #[test]
     fn a_setting_is_read_only_or_dynamic_and_never_both() {
         let read_only = read_only_names();
-        for row in unchanged(&Config::default()) {
+        for row in static_settings(&Config::default()) {
             assert_eq!(read_only.contains(row.name), !row.is_dynamic, "{}", row.name);
         }
         assert!(read_only.contains("log.retention.hours") && read_only.contains("num.partitions"));

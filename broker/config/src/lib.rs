@@ -33,7 +33,7 @@ pub use settings::Config;
 pub use settings::listeners::{
     CLUSTER_LISTENER, ClientListener, Listener, SecurityProtocol, ZOOKEEPER_LISTENER, host_name,
 };
-pub use sources::{ConfigError, Loaded, load, read, read_all};
+pub use sources::{ConfigError, LoadedConfig, load, read, read_all};
 pub use values::{
     Assignors, ByteSize, CORES_MAX, Cores, Durability, FileIo, GroupMigration, HostPort, IoBackend,
     JournalBypass, LogFormat, ProcessRoles, RebalanceProtocols, ReplicaSelector, ZeroCopy,

@@ -2,20 +2,20 @@
 //! configs (KIP-226).
 //!
 //! Each shard resolves them from its own image, at startup and whenever it replays a broker config record.
-//! Code that honors a dynamic setting reads it from `Shard::live`. `coord::config::broker` lists the dynamic
-//! settings.
+//! Code that honors a dynamic setting reads it from `Shard::live_config`. `coord::config::broker` lists the
+//! dynamic settings.
 
 use std::sync::Arc;
 
 use coord::config::broker::DYNAMIC_CONFIGS;
-use coord::config::group::bounded::{BOUNDED, Bounded};
+use coord::config::group::bounded::{BOUNDED, BoundedConfig};
 use coord::config::{ConfigResourceType, TopicDefaults};
 use coord::metadata::MetadataImage;
 use coord::security::Rules;
 use coord::security::mapping::SubjectMapping;
 
 use crate::Config;
-use crate::authorizer::rules_in_force;
+use crate::authorizer::effective_rules;
 use crate::kafka_names::{self, ALL_BROKERS};
 
 const LOGGER: &str = "broker::shard::live";
@@ -28,7 +28,7 @@ pub struct LiveConfig {
     /// The operator's defaults for topics.
     pub topic_defaults: TopicDefaults,
     /// The defaults and ranges of numeric group configs.
-    pub group_defaults: [Bounded; BOUNDED.len()],
+    pub group_defaults: [BoundedConfig; BOUNDED.len()],
     /// The settings of each client listener, with its overrides applied.
     pub listeners: Vec<Config>,
     /// The settings of the ZooKeeper listener, with its overrides applied.
@@ -43,14 +43,14 @@ pub struct LiveConfig {
 impl LiveConfig {
     /// Applies the dynamic configs in `image` to `static_config`, which must already be validated. An invalid
     /// value, which a newer release may have set, is logged and ignored.
-    pub fn resolve(file: &Config, image: &MetadataImage) -> LiveConfig {
+    pub fn resolve(static_config: &Config, image: &MetadataImage) -> LiveConfig {
         let cluster = image.resource_configs(ConfigResourceType::Broker, ALL_BROKERS);
-        let broker = image.resource_configs(ConfigResourceType::Broker, &file.node_id.to_string());
-        let set = |name: &str| broker.get(name).or_else(|| cluster.get(name));
-        let mut config = file.clone();
+        let broker = image.resource_configs(ConfigResourceType::Broker, &static_config.node_id.to_string());
+        let dynamic_value = |name: &str| broker.get(name).or_else(|| cluster.get(name));
+        let mut config = static_config.clone();
         for definition in DYNAMIC_CONFIGS {
             if let (Some(value), Some(setting)) =
-                (set(definition.name), kafka_names::setting(definition.name))
+                (dynamic_value(definition.name), kafka_names::setting(definition.name))
                 && let Err(allowed) = (setting.set)(&mut config, value)
             {
                 broker_log::warn!(
@@ -61,16 +61,16 @@ impl LiveConfig {
                 );
             }
         }
-        let topic_defaults = TopicDefaults::layered(&file.topic_defaults, cluster, broker);
+        let topic_defaults = TopicDefaults::layered(&static_config.topic_defaults, cluster, broker);
         let topic_defaults = topic_defaults.unwrap_or_else(|problem| {
             broker_log::warn!(problem, "ignoring invalid dynamic topic defaults");
-            TopicDefaults::from_properties(&file.topic_defaults).unwrap_or_default()
+            TopicDefaults::from_properties(&static_config.topic_defaults).unwrap_or_default()
         });
-        let authorizer = rules_in_force(&config, image).map(Arc::new);
+        let authorizer = effective_rules(&config, image).map(Arc::new);
         let listeners = config.client_listeners().unwrap_or_default();
         let listeners = listeners
             .iter()
-            .map(|one| config.for_listener(&one.name).unwrap_or_else(|_| config.clone()))
+            .map(|listener| config.for_listener(&listener.name).unwrap_or_else(|_| config.clone()))
             .collect();
         let subject_mapping = SubjectMapping::parse(&config.ssl_principal_mapping_rules)
             .expect("checked when the settings were read");
@@ -95,19 +95,19 @@ mod tests {
     use coord::config::{effective_config, topic_config};
 
     use super::*;
-    use crate::testing::set_at_run_time;
+    use crate::testing::set_dynamic_config;
 
     fn set(image: &mut MetadataImage, broker: &str, config: &str, value: &str) {
-        set_at_run_time(image, ConfigResourceType::Broker, broker, config, value);
+        set_dynamic_config(image, ConfigResourceType::Broker, broker, config, value);
     }
 
     #[test]
-    fn what_is_set_on_the_broker_beats_the_cluster_which_beats_the_file() {
-        let mut file = Config { node_id: 3, max_connections: 10, ..Config::default() };
-        file.topic_defaults.insert("log.retention.hours".into(), "1".into());
+    fn broker_configs_override_cluster_configs_which_override_static_ones() {
+        let mut static_config = Config { node_id: 3, max_connections: 10, ..Config::default() };
+        static_config.topic_defaults.insert("log.retention.hours".into(), "1".into());
         let mut image = MetadataImage::new();
         let retention = |image: &MetadataImage| {
-            let live = LiveConfig::resolve(&file, image);
+            let live = LiveConfig::resolve(&static_config, image);
             let definition = topic_config("retention.ms").unwrap();
             let value = effective_config(definition, &BTreeMap::new(), &live.topic_defaults).value;
             (live.config.max_connections, value)
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn dynamic_settings_have_the_defaults_that_their_table_says() {
+    fn dynamic_settings_have_the_defaults_of_their_definitions() {
         let config = Config::default();
         for definition in DYNAMIC_CONFIGS {
             let Some(setting) = kafka_names::setting(definition.name) else { continue };

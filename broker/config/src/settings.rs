@@ -20,7 +20,7 @@ use crate::settings::listeners::{NamedAddresses, ProtocolMap, SecurityProtocol};
 use crate::settings::lists::{HostLimit, InitialTopic, List};
 use crate::settings::secrets::{Password, Users};
 use crate::settings::security::{Authorizer, ClientAuth, ClusterAuthentication, ClusterTls, Principals};
-use crate::settings::zookeeper::{Words, ZookeeperListen};
+use crate::settings::zookeeper::{FourLetterWords, ZookeeperListen};
 use crate::values::{
     Assignors, ByteSize, ClusterId, Cores, Durability, FileIo, GroupMigration, HostPort, IoBackend,
     JournalBypass, LogFormat, Paths, ProcessRoles, RebalanceProtocols, ReplicaSelector, SaslMechanisms,
@@ -606,7 +606,7 @@ settings! {
     /// Reject writes that exceed the hard limit of a znode quota.
     zookeeper_enforce_quota: bool = false;
     /// Enabled four-letter-word commands. "*" enables all of them.
-    zookeeper_words: Words = Words::usual();
+    zookeeper_words: FourLetterWords = FourLetterWords::defaults();
     /// Expose this cluster's topics, brokers and configs as znodes.
     zookeeper_kafka: bool = true;
     /// Path under which they appear, such as "/kafka". Empty: the root.
@@ -791,12 +791,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_setting_reads_back_what_it_writes() {
+    fn every_default_round_trips_through_toml() {
         let defaults = Config::default();
         for setting in SETTINGS {
-            let written: toml::Table =
+            let table: toml::Table =
                 format!("value = {}", (setting.get)(&defaults)).parse().expect("valid TOML");
-            let text = match &written["value"] {
+            let text = match &table["value"] {
                 toml::Value::String(text) => text.clone(),
                 other => other.to_string(),
             };
@@ -807,28 +807,28 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_a_cluster_that_contradict_each_other_are_refused() {
+    fn conflicting_cluster_settings_are_rejected() {
         let voters = QuorumVoters::read("1@a:1,2@b:2").unwrap();
-        let whole = Config {
+        let valid = Config {
             controller_quorum_voters: voters,
             cluster_secret_file: Some("secret".into()),
             ..Config::default()
         };
-        assert_eq!(whole.check(), Ok(()));
-        let mut other = Config { node_id: 3, ..whole.clone() };
+        assert_eq!(valid.check(), Ok(()));
+        let mut other = Config { node_id: 3, ..valid.clone() };
         assert!(other.check().unwrap_err().contains("node 3 is not in controller_quorum_voters"));
         other.process_roles = ProcessRoles(vec!["broker".into()]);
         assert!(other.check().unwrap_err().contains("cluster_listen is required"));
         other.cluster_listen = Some(HostPort { host: "c".into(), port: 0 });
         assert_eq!(other.check(), Ok(()));
-        let without_role = Config { process_roles: other.process_roles.clone(), ..whole.clone() };
+        let without_role = Config { process_roles: other.process_roles.clone(), ..valid.clone() };
         assert!(without_role.check().unwrap_err().contains("must include controller"));
-        let open = Config { cluster_secret_file: None, ..whole };
-        assert!(open.check().unwrap_err().contains("requires cluster_secret_file"));
+        let without_secret = Config { cluster_secret_file: None, ..valid };
+        assert!(without_secret.check().unwrap_err().contains("requires cluster_secret_file"));
     }
 
     #[test]
-    fn limits_of_groups_that_contradict_each_other_are_refused_by_name() {
+    fn invalid_group_limits_are_rejected_by_name() {
         assert_eq!(Config::default().check(), Ok(()));
         let config =
             Config { group_min_session_timeout_ms: 10, group_max_session_timeout_ms: 5, ..Config::default() };

@@ -13,23 +13,20 @@ use protocol::{properties, redact};
 
 use crate::identity;
 use crate::settings::Config;
-use crate::settings::names::normalised;
-use crate::settings::secrets::shown_if_invalid;
+use crate::settings::names::normalize_name;
+use crate::settings::secrets::redact_invalid_value;
 use crate::settings::security::Authorizer;
-use crate::sources::environment::is_of_others;
+use crate::sources::environment::is_foreign_variable;
 use crate::sources::from_kafka::bitnami;
 use crate::sources::from_kafka::variables::{self, Scope, Variables};
-use crate::sources::from_kafka::{FromKafka, Given, security, stray_pem};
-pub use crate::sources::merged::Merged;
+use crate::sources::from_kafka::{KafkaTranslation, RawSetting, security, stray_pem};
+pub use crate::sources::merged::MergedConfig;
 
 /// An invalid configuration. Messages include the remedy where there is one.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("cannot read the configuration file {path}: {source}")]
-    Unreadable {
-        path: PathBuf,
-        source: std::io::Error,
-    },
+    Unreadable { path: PathBuf, source: std::io::Error },
     #[error("{path} is not valid TOML: {message}")]
     NotToml {
         path: PathBuf,
@@ -45,7 +42,7 @@ pub enum ConfigError {
     },
     /// A Kafka setting that would be dangerous to ignore.
     #[error("{origin}: {key} is rejected: {reason}")]
-    Refused {
+    Rejected {
         /// File or variable.
         origin: String,
         key: String,
@@ -75,21 +72,21 @@ pub enum ConfigError {
     },
     /// The merged settings conflict or are out of range.
     #[error("invalid configuration: {0}")]
-    Contradiction(String),
+    Conflict(String),
 }
 
 /// A loaded configuration, with the origins of its values.
 #[derive(Debug, Default)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// The effective values and their origins.
-    pub merged: Merged,
+    pub merged: MergedConfig,
     /// The result of translating Kafka settings.
-    pub from_kafka: FromKafka,
+    pub from_kafka: KafkaTranslation,
     /// Validation errors; always empty after [`read`].
     pub problems: Vec<ConfigError>,
 }
 
-impl Loaded {
+impl LoadedConfig {
     /// The warnings of [`Config::security_warnings`], and those that depend on where a value comes from.
     pub fn security_warnings(&self) -> Vec<String> {
         let config = &self.merged.config;
@@ -106,8 +103,8 @@ impl Loaded {
 ///
 /// Compose files pass an unset variable as an empty one, but without a configuration file an empty value is
 /// also the only way to disable the authorizer.
-fn variable_that_disables_authorizer(merged: &Merged) -> Option<&String> {
-    let Merged { config, origins, .. } = merged;
+fn variable_that_disables_authorizer(merged: &MergedConfig) -> Option<&String> {
+    let MergedConfig { config, origins, .. } = merged;
     let is_disabled = config.authorizer_class_name == Authorizer::Off
         && (config.authenticates_clients() || !config.process_roles.broker());
     origins
@@ -136,7 +133,7 @@ pub fn read(
     file: Option<&Path>,
     environment: impl Iterator<Item = (OsString, OsString)>,
     overrides: &[(String, String)],
-) -> Result<Loaded, ConfigError> {
+) -> Result<LoadedConfig, ConfigError> {
     let mut loaded = read_all(file, environment, overrides)?;
     if loaded.problems.is_empty() { Ok(loaded) } else { Err(loaded.problems.swap_remove(0)) }
 }
@@ -149,60 +146,62 @@ pub fn read_all(
     file: Option<&Path>,
     environment: impl Iterator<Item = (OsString, OsString)>,
     overrides: &[(String, String)],
-) -> Result<Loaded, ConfigError> {
+) -> Result<LoadedConfig, ConfigError> {
     let mut problems = Vec::new();
     let is_mounted_for_bitnami = file == Some(Path::new(bitnami::MOUNTED_FILE));
     let has_file = file.is_some();
-    let file = file.map(File::read).transpose()?;
+    let file = file.map(ConfigFile::read).transpose()?;
     // A name that is not UTF-8 cannot be a setting.
     let mut environment: Vec<(String, OsString)> =
         environment.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
-    let mut merged = Merged::default();
-    let (of_kafka, own) = match file {
-        Some(File::OfKafka(settings)) => (Some(settings), None),
-        Some(File::Own(origin, entries)) => (None, Some((origin, entries))),
+    let mut merged = MergedConfig::default();
+    let (kafka_settings, toml_file) = match file {
+        Some(ConfigFile::Properties(settings)) => (Some(settings), None),
+        Some(ConfigFile::Toml(origin, entries)) => (None, Some((origin, entries))),
         None => (None, None),
     };
     apply_defaults(&mut merged, &environment)?;
-    let mut from_kafka = FromKafka::default();
-    if own.is_none() {
+    let mut from_kafka = KafkaTranslation::default();
+    if toml_file.is_none() {
         let has_data = stored_node_id(&merged.config).is_some()
             || variables::volume(is_mounted, false, true)
                 .is_some_and(|path| !matches!(crate::identity::read(&path), Ok(None)));
         problems.extend(bitnami::normalize(&mut environment, has_data).err());
     }
-    let Variables { mut settings, default_listeners, unknown, of_clients, scope, address_scope } =
+    let Variables { mut settings, default_listeners, unknown, client_variables, scope, address_scope } =
         variables::read(environment.iter());
-    let mut beside_own_file = Vec::new();
-    let mounted = of_kafka.as_ref().filter(|_| is_mounted_for_bitnami);
-    let overriding = mounted.map(|file| bitnami::overriding(file, &settings)).unwrap_or_default();
-    if let Some((origin, entries)) = &own {
+    let mut ignored_variables = Vec::new();
+    let mounted = kafka_settings.as_ref().filter(|_| is_mounted_for_bitnami);
+    let overriding = mounted.map(|file| bitnami::overriding_variables(file, &settings)).unwrap_or_default();
+    if let Some((origin, entries)) = &toml_file {
         // With a `broker.toml`, `KAFKA_*` variables are assumed to be meant for another program.
         problems.extend(entries.iter().filter_map(|(key, value)| merged.apply(origin, key, value).err()));
-        beside_own_file = settings.into_iter().chain(default_listeners).collect();
+        ignored_variables = settings.into_iter().chain(default_listeners).collect();
     } else {
         let (has_variables, is_in_image) = (scope >= Scope::Tools, merged.origins.contains_key("data_dir"));
         if (has_variables || is_in_image)
-            && let Some(folder) =
+            && let Some(dir) =
                 variables::volume(is_mounted, stored_node_id(&merged.config).is_some(), has_variables)
         {
-            merged.apply("Kafka image volume", "data_dir", &folder.to_string_lossy())?;
+            merged.apply("Kafka image volume", "data_dir", &dir.to_string_lossy())?;
         }
-        if of_kafka.is_some() || scope >= Scope::Settings {
+        if kafka_settings.is_some() || scope >= Scope::Settings {
             problems.extend(security::check_conflicts(&settings).err());
-            if of_kafka.iter().flatten().any(|given| given.name == security::AUTHORIZER) {
-                settings.retain(|given| given.name != security::AUTHORIZER || !given.value.is_empty());
+            if kafka_settings.iter().flatten().any(|raw| raw.name == security::AUTHORIZER) {
+                settings.retain(|raw| raw.name != security::AUTHORIZER || !raw.value.is_empty());
             }
-            let least_scope = if of_kafka.is_some() { Scope::Tools } else { Scope::Settings };
-            if address_scope < least_scope {
-                settings.retain(|given| !matches!(given.name.as_str(), "host_name" | "port"));
+            let min_scope = if kafka_settings.is_some() { Scope::Tools } else { Scope::Settings };
+            if address_scope < min_scope {
+                settings.retain(|raw| !matches!(raw.name.as_str(), "host_name" | "port"));
             }
-            let is_whole_broker = of_kafka.is_some() || scope == Scope::Broker;
-            let given = default_listeners.into_iter().chain(of_kafka.into_iter().flatten()).chain(settings);
-            from_kafka = FromKafka::apply(given, &environment, is_whole_broker, &mut merged, &mut problems);
+            let is_full_config = kafka_settings.is_some() || scope == Scope::Broker;
+            let raw =
+                default_listeners.into_iter().chain(kafka_settings.into_iter().flatten()).chain(settings);
+            from_kafka =
+                KafkaTranslation::apply(raw, &environment, is_full_config, &mut merged, &mut problems);
             from_kafka.has_file = has_file;
             from_kafka.add_unknown(unknown);
-            from_kafka.warn_of_skipped(&of_clients);
+            from_kafka.warn_of_skipped(&client_variables);
         }
     }
     for (name, value) in &environment {
@@ -213,18 +212,18 @@ pub fn read_all(
     for (name, value) in overrides {
         problems.extend(merged.apply("command line", name, value).err());
     }
-    problems.extend(merged.settle_listen().err());
-    problems.extend(security::check_beside_own_file(&beside_own_file, &merged).err());
-    if own.is_none() && scope == Scope::Tools && !merged.origins.contains_key("node_id") {
+    problems.extend(merged.finalize_listen().err());
+    problems.extend(security::check_ignored_variables(&ignored_variables, &merged).err());
+    if toml_file.is_none() && scope == Scope::Tools && !merged.origins.contains_key("node_id") {
         // Release 0.2.0 generated a node id when such variables were set, and stored it in the data
         // directory.
         merged.config.node_id = stored_node_id(&merged.config).unwrap_or(merged.config.node_id);
     }
-    choose_node_id(&mut merged.config);
-    from_kafka.settle(&mut merged, &mut problems);
+    resolve_node_id(&mut merged.config);
+    from_kafka.finalize(&mut merged, &mut problems);
     problems.extend(from_kafka.check_ambiguous_variables(&overriding, &merged.config));
     if let Some(origin) = variable_that_disables_authorizer(&merged).filter(|_| has_file) {
-        problems.push(ConfigError::Refused {
+        problems.push(ConfigError::Rejected {
             origin: origin.clone(),
             key: "an empty authorizer.class.name".to_owned(),
             reason: "it could give every client of this node full access. Unset the variable to enforce ACLs, or set the \
@@ -232,15 +231,15 @@ pub fn read_all(
                 .to_owned(),
         });
     }
-    problems.extend(merged.config.problems().into_iter().map(ConfigError::Contradiction));
-    Ok(Loaded { merged, from_kafka, problems })
+    problems.extend(merged.config.problems().into_iter().map(ConfigError::Conflict));
+    Ok(LoadedConfig { merged, from_kafka, problems })
 }
 
 /// The variable with a container image's defaults, which every other source overrides:
 /// `listen=0.0.0.0:9092 data_dir=/var/lib/broker`.
 const DEFAULTS: &str = "BROKER_DEFAULTS";
 
-fn apply_defaults(merged: &mut Merged, environment: &[(String, OsString)]) -> Result<(), ConfigError> {
+fn apply_defaults(merged: &mut MergedConfig, environment: &[(String, OsString)]) -> Result<(), ConfigError> {
     let Some((_, settings)) = environment.iter().find(|(name, _)| name == DEFAULTS) else { return Ok(()) };
     let origin = format!("environment variable {DEFAULTS}");
     for setting in settings.to_string_lossy().split_whitespace() {
@@ -251,33 +250,33 @@ fn apply_defaults(merged: &mut Merged, environment: &[(String, OsString)]) -> Re
 }
 
 /// Whether `dir` is a mount point.
-fn is_mounted(folder: &Path) -> bool {
+fn is_mounted(dir: &Path) -> bool {
     let device = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.dev()).ok();
-    let parent = folder.parent().and_then(device);
-    parent.is_some() && device(folder).is_some_and(|own| Some(own) != parent)
+    let parent = dir.parent().and_then(device);
+    parent.is_some() && device(dir).is_some_and(|dir_device| Some(dir_device) != parent)
 }
 
 /// The first id that Kafka would generate.
-const FIRST_CHOSEN_ID: i32 = 1001;
+const FIRST_GENERATED_ID: i32 = 1001;
 
 /// Replaces a node id of -1 with the id stored in the data directory, or else [`FIRST_GENERATED_ID`].
-fn choose_node_id(config: &mut Config) {
+fn resolve_node_id(config: &mut Config) {
     if config.node_id == -1 {
-        config.node_id = stored_node_id(config).unwrap_or(FIRST_CHOSEN_ID);
+        config.node_id = stored_node_id(config).unwrap_or(FIRST_GENERATED_ID);
     }
 }
 
 fn stored_node_id(config: &Config) -> Option<i32> {
     // Errors are reported later, when the directory is opened.
-    identity::read(&config.data_dir).ok().flatten().map(|known| known.node_id)
+    identity::read(&config.data_dir).ok().flatten().map(|identity| identity.node_id)
 }
 
 /// Applies `BROKER_<key>`. A variable that other programs are known to set is ignored unless it is also a
 /// valid setting.
-fn apply_variable(merged: &mut Merged, key: &str, value: &OsStr) -> Result<(), ConfigError> {
+fn apply_variable(merged: &mut MergedConfig, key: &str, value: &OsStr) -> Result<(), ConfigError> {
     // Compose files pass an unset variable as an empty one, which must not replace secured listeners or an
     // authorizer.
-    let name = normalised(key);
+    let name = normalize_name(key);
     let is_protected = security::PROTOCOL_SETTINGS.contains(&name.as_str())
         || (name == security::AUTHORIZER && merged.origins.contains_key(security::AUTHORIZER));
     if is_protected && value.to_str().is_some_and(security::is_empty_list) {
@@ -289,12 +288,12 @@ fn apply_variable(merged: &mut Merged, key: &str, value: &OsStr) -> Result<(), C
         None => Err(ConfigError::BadValue {
             origin: origin.clone(),
             key: key.to_owned(),
-            value: shown_if_invalid(&name, &value.to_string_lossy()),
+            value: redact_invalid_value(&name, &value.to_string_lossy()),
             allowed: "valid UTF-8".into(),
         }),
     };
     match applied {
-        Err(_) if is_of_others(key, &value.to_string_lossy()) => Ok(()),
+        Err(_) if is_foreign_variable(key, &value.to_string_lossy()) => Ok(()),
         Err(ConfigError::UnknownKey { hint, .. }) if hint.is_empty() => Err(ConfigError::UnknownKey {
             hint: format!(
                 "; if the variable is meant for another program, unset it for the broker: env -u BROKER_{key}"
@@ -307,34 +306,36 @@ fn apply_variable(merged: &mut Merged, key: &str, value: &OsStr) -> Result<(), C
 }
 
 /// The entries of a configuration file.
-enum File {
+enum ConfigFile {
     /// `broker.toml`: its path, and its name-value pairs.
-    Own(String, Vec<(String, String)>),
+    Toml(String, Vec<(String, String)>),
     /// `server.properties`.
-    OfKafka(Vec<Given>),
+    Properties(Vec<RawSetting>),
 }
 
-impl File {
+impl ConfigFile {
     /// Detects the format from the file name. If that is inconclusive (`/dev/stdin`, `kafka.conf`), a file
     /// that is not valid TOML and contains Kafka settings is read as properties.
-    fn read(path: &Path) -> Result<File, ConfigError> {
+    fn read(path: &Path) -> Result<ConfigFile, ConfigError> {
         let bytes = std::fs::read(path)
             .map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
         let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
-        let is_own = name.ends_with(".toml");
-        if !is_own && name.contains(".properties") {
-            return Self::of_kafka(path, &bytes);
+        let is_toml = name.ends_with(".toml");
+        if !is_toml && name.contains(".properties") {
+            return Self::parse_properties(path, &bytes);
         }
-        match Self::own(path, &bytes) {
-            Err(error) if !is_own => match Self::of_kafka(path, &bytes) {
-                Ok(File::OfKafka(all)) if all.iter().any(Given::is_kafkas) => Ok(File::OfKafka(all)),
+        match Self::parse_toml(path, &bytes) {
+            Err(error) if !is_toml => match Self::parse_properties(path, &bytes) {
+                Ok(ConfigFile::Properties(entries)) if entries.iter().any(RawSetting::is_kafka_property) => {
+                    Ok(ConfigFile::Properties(entries))
+                }
                 _ => Err(error),
             },
             outcome => outcome,
         }
     }
 
-    fn own(path: &Path, bytes: &[u8]) -> Result<File, ConfigError> {
+    fn parse_toml(path: &Path, bytes: &[u8]) -> Result<ConfigFile, ConfigError> {
         let text = properties::decode(bytes);
         let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
             let message = redact::syntax_error(&text, error.span(), error.message());
@@ -342,17 +343,17 @@ impl File {
         })?;
         let mut entries = Vec::new();
         flatten("", &table, &mut entries);
-        Ok(File::Own(path.display().to_string(), entries))
+        Ok(ConfigFile::Toml(path.display().to_string(), entries))
     }
 
-    fn of_kafka(path: &Path, bytes: &[u8]) -> Result<File, ConfigError> {
+    fn parse_properties(path: &Path, bytes: &[u8]) -> Result<ConfigFile, ConfigError> {
         let settings = properties::parse(bytes).map_err(|error| ConfigError::NotProperties {
             path: path.to_owned(),
             message: error.to_string(),
         })?;
         let origin = path.display().to_string();
-        let given = settings.into_iter().map(|(key, value)| Given::new(&origin, &key, &value));
-        Ok(File::OfKafka(stray_pem::collapse(given.collect())))
+        let raw = settings.into_iter().map(|(key, value)| RawSetting::new(&origin, &key, &value));
+        Ok(ConfigFile::Properties(stray_pem::collapse(raw.collect())))
     }
 }
 
@@ -375,16 +376,18 @@ mod tests {
     use crate::{Cores, HostPort};
 
     fn from_text(text: &str) -> Result<Config, ConfigError> {
-        let mut merged = Merged::default();
-        let File::Own(origin, entries) = File::own(Path::new("broker.toml"), text.as_bytes())? else {
+        let mut merged = MergedConfig::default();
+        let ConfigFile::Toml(origin, entries) =
+            ConfigFile::parse_toml(Path::new("broker.toml"), text.as_bytes())?
+        else {
             panic!("not TOML");
         };
         entries.iter().try_for_each(|(key, value)| merged.apply(&origin, key, value))?;
         Ok(merged.config)
     }
 
-    fn variables(all: &[(&str, &str)]) -> impl Iterator<Item = (OsString, OsString)> {
-        all.iter().map(|(name, value)| (name.into(), value.into()))
+    fn variables(entries: &[(&str, &str)]) -> impl Iterator<Item = (OsString, OsString)> {
+        entries.iter().map(|(name, value)| (name.into(), value.into()))
     }
 
     #[test]
@@ -403,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_is_refused_with_the_nearest_known_one() {
+    fn an_unknown_key_is_rejected_with_a_suggestion() {
         let error = from_text("num_partition = 3").expect_err("rejected").to_string();
         assert_eq!(error, "broker.toml: unknown setting num_partition; did you mean num_partitions?");
         let error = from_text("zzzzzzzzzz = 1").expect_err("rejected").to_string();
@@ -411,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_value_names_key_value_and_what_is_allowed() {
+    fn the_error_for_an_invalid_value_names_the_key_and_the_allowed_values() {
         let error = from_text("durability = \"maybe\"").expect_err("rejected").to_string();
         assert_eq!(error, "broker.toml: durability = \"maybe\" is invalid; expected one of: sync, write");
     }
@@ -429,45 +432,45 @@ mod tests {
     }
 
     #[test]
-    fn everything_beats_the_defaults_of_a_container_image() {
+    fn every_source_overrides_the_defaults_of_a_container_image() {
         let image = ("BROKER_DEFAULTS", "listen=0.0.0.0:9092 data_dir=/var/lib/broker num_partitions=2");
         let config = load(None, variables(&[("BROKER_DATA_DIR", "/d"), image]), &[]).expect("accepted");
         assert_eq!((config.listen.host.as_str(), config.data_dir.to_str()), ("0.0.0.0", Some("/d")));
-        let of_kafka = [image, ("KAFKA_LISTENERS", "PLAINTEXT://a:1"), ("KAFKA_NUM_PARTITIONS", "3")];
-        let config = load(None, variables(&of_kafka), &[]).expect("accepted");
+        let kafka_settings = [image, ("KAFKA_LISTENERS", "PLAINTEXT://a:1"), ("KAFKA_NUM_PARTITIONS", "3")];
+        let config = load(None, variables(&kafka_settings), &[]).expect("accepted");
         assert_eq!((config.num_partitions, config.data_dir.to_str()), (3, Some("/var/lib/broker")));
         assert_eq!(config.listeners.to_string(), "PLAINTEXT://a:1");
         assert!(load(None, variables(&[("BROKER_DEFAULTS", "listne=a:1")]), &[]).is_err());
     }
 
     #[test]
-    fn a_mistyped_variable_is_refused() {
+    fn a_mistyped_variable_is_rejected() {
         let error = load(None, variables(&[("BROKER_CORSE", "1")]), &[]).expect_err("rejected").to_string();
         assert_eq!(error, "environment variable BROKER_CORSE: unknown setting CORSE; did you mean cores?");
     }
 
     #[test]
-    fn variables_of_a_service_called_broker_do_not_matter() {
-        let of_service = variables(&[
+    fn variables_of_a_service_named_broker_are_ignored() {
+        let service_variables = variables(&[
             ("BROKER_SERVICE_HOST", "10.0.0.1"),
             ("BROKER_PORT", "tcp://10.0.0.1:9092"),
             ("BROKER_PORT_9092_TCP_PORT", "9092"),
             ("BROKER_NODE_ID", "3"),
         ]);
-        let config = load(None, of_service, &[]).expect("accepted");
+        let config = load(None, service_variables, &[]).expect("accepted");
         assert_eq!(config, Config { node_id: 3, ..Config::default() });
         let error = load(None, variables(&[("BROKER_PORT", "9093")]), &[]).expect_err("rejected").to_string();
         assert!(error.starts_with("environment variable BROKER_PORT: unknown setting PORT"), "{error}");
     }
 
     #[test]
-    fn variables_that_are_no_text_are_refused_only_if_they_are_for_the_broker() {
+    fn non_utf8_variables_are_rejected_only_if_they_are_broker_settings() {
         use std::os::unix::ffi::OsStringExt;
-        let no_text = || OsString::from_vec(vec![b'/', 0xff]);
-        let others = [(no_text(), no_text()), ("LS_COLORS".into(), no_text())];
-        assert!(load(None, others.into_iter(), &[]).is_ok());
-        let ours = [(OsString::from("BROKER_DATA_DIR"), no_text())];
-        let error = load(None, ours.into_iter(), &[]).expect_err("rejected").to_string();
+        let non_utf8 = || OsString::from_vec(vec![b'/', 0xff]);
+        let unrelated = [(non_utf8(), non_utf8()), ("LS_COLORS".into(), non_utf8())];
+        assert!(load(None, unrelated.into_iter(), &[]).is_ok());
+        let broker_variables = [(OsString::from("BROKER_DATA_DIR"), non_utf8())];
+        let error = load(None, broker_variables.into_iter(), &[]).expect_err("rejected").to_string();
         assert!(error.contains("BROKER_DATA_DIR") && error.contains("expected valid UTF-8"), "{error}");
     }
 }

@@ -4,7 +4,7 @@ use coord::config::ConfigResourceType;
 use coord::metadata::MetadataImage;
 
 /// Changes a config in `image`, as a record of the metadata log does.
-pub fn set_at_run_time(
+pub fn set_dynamic_config(
     image: &mut MetadataImage,
     resource_type: ConfigResourceType,
     resource: &str,

@@ -317,7 +317,7 @@ impl fmt::Display for Cores {
                 f.write_str(",")?;
             }
             match run {
-                [one] => write!(f, "{one}")?,
+                [core] => write!(f, "{core}")?,
                 _ => write!(f, "{}-{}", run[0], run[run.len() - 1])?,
             }
         }
@@ -537,12 +537,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cores_are_lists_and_ranges_without_repetition() {
+    fn cores_are_lists_and_ranges_without_duplicates() {
         assert_eq!(Cores::read("0-2,5"), Ok(Cores::List(vec![0, 1, 2, 5])));
         assert_eq!(Cores::read("all"), Ok(Cores::All));
         assert_eq!(Cores::List(vec![3, 0, 1, 2, 7]).to_string(), "3,0-2,7");
-        for wrong in ["", "a", "2-1", "0,0", "0-3,2", "-1", "5000"] {
-            assert!(Cores::read(wrong).is_err(), "{wrong}");
+        for invalid in ["", "a", "2-1", "0,0", "0-3,2", "-1", "5000"] {
+            assert!(Cores::read(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -556,27 +556,27 @@ mod tests {
     }
 
     #[test]
-    fn fractions_survive_the_file_and_are_told_as_kafka_tells_them() {
-        for (number, told) in
+    fn floats_round_trip_through_toml_and_are_reported_in_kafka_format() {
+        for (number, expected) in
             [(f64::MAX, "1.7976931348623157E308"), (0.5, "0.5"), (1e8, "1E8"), (250.0, "250.0")]
         {
             let file: toml::Table = format!("x = {}", number.to_toml()).parse().expect("TOML");
             assert_eq!(file["x"].as_float(), Some(number));
             assert_eq!(f64::read(&number.to_toml()), Ok(number));
-            assert_eq!(number.to_text().as_deref(), Some(told));
+            assert_eq!(number.to_text().as_deref(), Some(expected));
         }
         assert!(f64::read("inf").is_err() && f64::read("fast").is_err());
     }
 
     #[test]
-    fn addresses_take_names_and_both_families() {
+    fn addresses_accept_host_names_and_bracketed_ipv6() {
         assert_eq!(HostPort::read("[::1]:0"), Ok(HostPort { host: "::1".into(), port: 0 }));
         assert_eq!(
             HostPort::read("b-1.example.com:9092").map(|a| a.to_string()),
             Ok("b-1.example.com:9092".into())
         );
-        for wrong in ["9092", "::1:9092", "a:b", ":1", "http://x:1", "a:70000"] {
-            assert!(HostPort::read(wrong).is_err(), "{wrong}");
+        for invalid in ["9092", "::1:9092", "a:b", ":1", "http://x:1", "a:70000"] {
+            assert!(HostPort::read(invalid).is_err(), "{invalid}");
         }
     }
 }

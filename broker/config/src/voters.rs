@@ -66,14 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn voters_are_read_as_kafka_writes_them_and_nonsense_is_refused() {
+    fn voters_are_parsed_in_kafka_syntax_and_invalid_lists_are_rejected() {
         let voters = QuorumVoters::read("1@a.example:9093, 2@[::1]:9094").unwrap();
         assert_eq!(voters.to_string(), "1@a.example:9093,2@[::1]:9094");
         assert_eq!(voters.address(2).map(|address| address.port), Some(9094));
         assert_eq!(voters.address(3), None);
         assert!(QuorumVoters::read("").unwrap().is_empty());
-        for wrong in ["a:1", "1@a", "x@a:1", "-1@a:1", "1@a:0", "1@a:1,1@b:1", "1@a:1,2@a:1"] {
-            assert!(QuorumVoters::read(wrong).is_err(), "{wrong}");
+        for invalid in ["a:1", "1@a", "x@a:1", "-1@a:1", "1@a:0", "1@a:1,1@b:1", "1@a:1,2@a:1"] {
+            assert!(QuorumVoters::read(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -39,7 +39,7 @@ impl AppendFailure {
         Self { code, message: None, record_errors: Vec::new() }
     }
 
-    pub fn explained(code: ErrorCode, message: impl ToString) -> Self {
+    pub fn with_message(code: ErrorCode, message: impl ToString) -> Self {
         Self { message: Some(message.to_string()), ..Self::new(code) }
     }
 }
@@ -121,9 +121,10 @@ impl Rejections {
     ) -> Result<T, AppendFailure> {
         let earlier = self.take(&partition, records, &now);
         let result = match earlier {
-            Some((rejection, sequence)) if rejection.covers(sequence) => {
-                Err(AppendFailure::explained(rejection.code, "The producer's previous batch was rejected."))
-            }
+            Some((rejection, sequence)) if rejection.covers(sequence) => Err(AppendFailure::with_message(
+                rejection.code,
+                "The producer's previous batch was rejected.",
+            )),
             _ => stage(),
         };
         // The header of a corrupt batch cannot be trusted.

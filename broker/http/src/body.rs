@@ -8,7 +8,7 @@ use hyper::body::{Body as _, Incoming};
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::limits::{MEMORY, Share, Shortage, account};
+use crate::limits::{LimitError, MEMORY, Share, account};
 
 /// The size limit of a body, or of one object in a streamed body.
 pub const BYTES_MAX: usize = 8 << 20;
@@ -42,7 +42,7 @@ pub fn timed_out() -> BodyError {
     (408, "timed out reading request body".to_owned())
 }
 
-fn no_memory(shortage: Shortage) -> BodyError {
+fn no_memory(shortage: LimitError) -> BodyError {
     (shortage.status(), format!("cannot read request body: {shortage}"))
 }
 
@@ -80,13 +80,13 @@ impl Body {
         if self.known_length() > BYTES_MAX {
             return Err(too_large());
         }
-        let (mut received, deadline) = (Received::new(self), Instant::now() + TIMEOUT);
-        while received.read_chunk(self, deadline).await? {
-            if received.bytes.len() > BYTES_MAX {
+        let (mut buffer, deadline) = (BodyBuffer::new(self), Instant::now() + TIMEOUT);
+        while buffer.read_chunk(self, deadline).await? {
+            if buffer.bytes.len() > BYTES_MAX {
                 return Err(too_large());
             }
         }
-        received.take(received.bytes.len()).await
+        buffer.take(buffer.bytes.len()).await
     }
 }
 
@@ -94,7 +94,7 @@ impl Body {
 ///
 /// A large body first reserves all its memory, so that partial bodies cannot exhaust the budget. A slow body
 /// then releases the unused part of the reservation.
-pub(crate) struct Received {
+pub(crate) struct BodyBuffer {
     bytes: Vec<u8>,
     expected_bytes: usize,
     /// Empty while `bytes` is small enough to need no charge.
@@ -102,10 +102,10 @@ pub(crate) struct Received {
     lease_end: Option<Instant>,
 }
 
-impl Received {
-    pub fn new(body: &Body) -> Received {
+impl BodyBuffer {
+    pub fn new(body: &Body) -> BodyBuffer {
         let length = Some(body.known_length()).filter(|length| (1..=BYTES_MAX).contains(length));
-        Received {
+        BodyBuffer {
             bytes: Vec::new(),
             expected_bytes: length.unwrap_or(EXPECTED_BYTES),
             memory: MEMORY.empty(account::tenant()),
@@ -134,7 +134,7 @@ impl Received {
             self.lease_end = Some(Instant::now() + LEASE);
         }
         if (1..length).contains(&self.memory.amount()) {
-            let covered = timeout_at(deadline, self.memory.cover_body(length)).await;
+            let covered = timeout_at(deadline, self.memory.reserve_for_body(length)).await;
             covered.map_err(|_| timed_out())?.map_err(no_memory)?;
         }
         self.bytes.extend_from_slice(&chunk);
@@ -148,7 +148,7 @@ impl Received {
         if self.memory.amount() == 0 {
             account::charge(COPIES * length).map_err(no_memory)?;
         } else {
-            self.memory.cover_body(COPIES * length + rest.len()).await.map_err(no_memory)?;
+            self.memory.reserve_for_body(COPIES * length + rest.len()).await.map_err(no_memory)?;
             account::adopt(self.memory.split(COPIES * length));
             (self.memory, self.lease_end) = (self.memory.split(rest.len()), None);
         }

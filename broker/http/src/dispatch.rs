@@ -16,20 +16,20 @@ use tokio::sync::{mpsc, oneshot};
 use crate::access::Port;
 use crate::body::Body;
 use crate::http::{Channel, Reply, Request, Response, spawn};
-use crate::limits::Shortage;
+use crate::limits::LimitError;
 use crate::limits::account::{self, Account};
 
 /// Handles the requests of a port.
 pub type Handler = Box<dyn Fn(Request) -> LocalBoxFuture<'static, Reply>>;
 
 /// An error aborts the connection, so that the client cannot mistake a truncated body for a complete one.
-type Chunk = Result<Bytes, Shortage>;
+type Chunk = Result<Bytes, LimitError>;
 
 /// A response, and its body if that is a stream.
 pub type Output = (Response, Option<LocalBoxStream<'static, Chunk>>);
 
 /// An unparsed request with the details of its connection.
-pub struct Arrival {
+pub struct IncomingRequest {
     pub port: Port,
     pub request: hyper::Request<Incoming>,
     pub peer: SocketAddr,
@@ -44,25 +44,30 @@ fn head_bytes(request: &hyper::Request<Incoming>) -> usize {
 }
 
 /// Runs the handler on this thread.
-pub async fn handle(handler: &Handler, Arrival { port, request, peer, channel }: Arrival) -> Output {
-    let is_coded = port == Port::Registry || port == Port::Proxy && !request.uri().path().starts_with("/v1/");
-    let refuse = |refusal: Response| if is_coded { refusal.into_coded() } else { refusal };
+pub async fn handle(
+    handler: &Handler,
+    IncomingRequest { port, request, peer, channel }: IncomingRequest,
+) -> Output {
+    let uses_confluent_errors =
+        port == Port::Registry || port == Port::Proxy && !request.uri().path().starts_with("/v1/");
+    let reject =
+        |rejection: Response| if uses_confluent_errors { rejection.into_confluent() } else { rejection };
     let is_head = request.method() == hyper::Method::HEAD;
     let charged = account::begin(head_bytes(&request)).map_err(Response::from);
     let request = charged.and_then(|()| Request::new(request.map(Body::Incoming), peer, channel));
     let Reply { mut response, stream } = match request {
         Ok(request) => handler(request).await,
-        Err(refusal) => refuse(refusal).into(),
+        Err(rejection) => reject(rejection).into(),
     };
     if let Some(stream) = stream {
         return (response, Some(charge_chunks(stream, is_head)));
     }
-    match account::settle(response.body) {
+    match account::finish_step(response.body) {
         Ok(body) => response.body = body,
-        Err(shortage) => response = refuse(shortage.into()),
+        Err(shortage) => response = reject(shortage.into()),
     }
     if response.status == 429 && !response.headers.iter().any(|(name, _)| name == header::RETRY_AFTER) {
-        response = response.with(header::RETRY_AFTER, "1");
+        response = response.with_header(header::RETRY_AFTER, "1");
     }
     (response, None)
 }
@@ -71,30 +76,30 @@ pub async fn handle(handler: &Handler, Arrival { port, request, peer, channel }:
 fn charge_chunks(chunks: LocalBoxStream<'static, Bytes>, is_head: bool) -> LocalBoxStream<'static, Chunk> {
     // hyper does not poll the body of a response to HEAD.
     if is_head {
-        drop(account::settle(Bytes::new()));
+        drop(account::finish_step(Bytes::new()));
         return stream::empty().boxed_local();
     }
     let ticket = account::ticket();
     let charged = chunks.chain(stream::iter([Bytes::new()])).map(move |chunk| {
         let _in_progress = &ticket;
-        account::settle(chunk)
+        account::finish_step(chunk)
     });
     charged.boxed_local()
 }
 
 /// A request for another thread.
 pub struct Job {
-    arrival: Arrival,
+    incoming: IncomingRequest,
     account: Arc<Account>,
     result: oneshot::Sender<(Response, Option<mpsc::Receiver<Chunk>>)>,
 }
 
 /// Forwards a request to the thread that runs [`serve`]. Each connection has at most one in the queue.
-pub async fn forward(jobs: &mpsc::UnboundedSender<Job>, arrival: Arrival) -> Output {
+pub async fn forward(jobs: &mpsc::UnboundedSender<Job>, incoming: IncomingRequest) -> Output {
     let (result, response) = oneshot::channel();
     // The connection is not idle while its request waits in the queue.
     let _ = account::begin(0);
-    drop(jobs.send(Job { arrival, account: account::current(), result }));
+    drop(jobs.send(Job { incoming, account: account::current(), result }));
     let (response, chunks) = response.await.expect("the thread runs as long as the process");
     (
         response,
@@ -105,12 +110,12 @@ pub async fn forward(jobs: &mpsc::UnboundedSender<Job>, arrival: Arrival) -> Out
 /// Handles forwarded requests. A handler is cancelled when its client disconnects.
 pub async fn serve(handler: Handler, mut jobs: mpsc::UnboundedReceiver<Job>) {
     let handler = Rc::new(handler);
-    while let Some(Job { arrival, account, mut result }) = jobs.recv().await {
+    while let Some(Job { incoming, account, mut result }) = jobs.recv().await {
         let handler = Rc::clone(&handler);
         spawn(account.run(async move {
-            let ended =
-                future::select(result.closed().boxed_local(), handle(&handler, arrival).boxed_local());
-            let future::Either::Right(((response, stream), closed)) = ended.await else { return };
+            let race =
+                future::select(result.closed().boxed_local(), handle(&handler, incoming).boxed_local());
+            let future::Either::Right(((response, stream), closed)) = race.await else { return };
             drop(closed);
             let (sender, chunks) = mpsc::channel(1);
             drop(result.send((response, stream.is_some().then_some(chunks))));

@@ -7,7 +7,7 @@ use crate::http::{Request, Response};
 use crate::state::Admin;
 
 /// Restricts scripts, styles, images and connections to this origin, and forbids framing.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 struct File {
@@ -22,7 +22,7 @@ macro_rules! files {
     };
 }
 
-const PAGE: &str = "index.html";
+const INDEX_PAGE: &str = "index.html";
 
 static FILES: &[File] = files! {
     "index.html" "text/html; charset=utf-8",
@@ -55,29 +55,31 @@ static FILES: &[File] = files! {
 
 /// Serves a static asset; `None` if the request is not for one. `/` is the console's page only for clients
 /// that accept HTML.
-pub fn answer(admin: &Admin, request: &Request) -> Option<Response> {
+pub fn handle(admin: &Admin, request: &Request) -> Option<Response> {
     if request.method != Method::GET || admin.broker.config.console == Console::Off {
         return None;
     }
     let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
     let name = match path[..] {
-        [""] if request.header(header::ACCEPT).is_some_and(|accepted| accepted.contains("text/html")) => PAGE,
+        [""] if request.header(header::ACCEPT).is_some_and(|accepted| accepted.contains("text/html")) => {
+            INDEX_PAGE
+        }
         ["console", name] => name,
         _ => return None,
     };
     let file = FILES.iter().find(|file| file.name == name)?;
-    let tag = format!("\"{:08x}\"", crc32c::crc32c(file.content.as_bytes()));
-    let is_known = request.header(header::IF_NONE_MATCH) == Some(&tag);
-    let response = match is_known {
+    let etag = format!("\"{:08x}\"", crc32c::crc32c(file.content.as_bytes()));
+    let is_cached = request.header(header::IF_NONE_MATCH) == Some(&etag);
+    let response = match is_cached {
         true => Response::new(304, file.content_type, ""),
         false => Response::new(200, file.content_type, file.content),
     };
     let response = response
-        .with(header::ETAG, &tag)
-        .with(header::CACHE_CONTROL, "no-cache")
-        .with(header::VARY, "Accept")
-        .with(header::CONTENT_SECURITY_POLICY, POLICY)
-        .with(header::REFERRER_POLICY, "no-referrer")
-        .with(header::X_FRAME_OPTIONS, "DENY");
+        .with_header(header::ETAG, &etag)
+        .with_header(header::CACHE_CONTROL, "no-cache")
+        .with_header(header::VARY, "Accept")
+        .with_header(header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY)
+        .with_header(header::REFERRER_POLICY, "no-referrer")
+        .with_header(header::X_FRAME_OPTIONS, "DENY");
     Some(response)
 }

@@ -9,7 +9,7 @@
 //!
 //! The `Host` check also covers the routes outside the console: see [`check_host`].
 
-use broker_config::authorizer::rules_in_force;
+use broker_config::authorizer::effective_rules;
 use broker_config::console::Console;
 use broker_engine::controller::CONTROLLER_SHARD;
 use coord::security::Principal;
@@ -22,12 +22,12 @@ use crate::state::Admin;
 
 const FETCH_SITE: &str = "sec-fetch-site";
 /// Headers that indicate a proxied request.
-const PASSED_ON: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
+const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
 /// Whether the request has the admin token, or no token is configured.
-pub fn is_known(admin: &Admin, request: &Request) -> bool {
+pub fn passes_token_check(admin: &Admin, request: &Request) -> bool {
     let token = admin.broker.admin_token.as_ref();
-    token.is_none_or(|token| request.token().is_some_and(|given| token.is_same(given.as_bytes())))
+    token.is_none_or(|token| request.token().is_some_and(|presented| token.matches(presented.as_bytes())))
 }
 
 /// If no token is configured, rejects a request outside the console whose `Host` is not a name of this node.
@@ -50,7 +50,7 @@ pub fn check_host(admin: &Admin, request: &Request) -> Result<(), Response> {
 }
 
 fn has_own_host(admin: &Admin, request: &Request) -> bool {
-    let is_own = |host: &str| admin.own_names.iter().any(|name| is_of_this_machine(host, name));
+    let is_own = |host: &str| admin.own_names.iter().any(|name| is_trusted_host(host, name));
     request.header(header::HOST).map(host_name).is_none_or(is_own)
 }
 
@@ -63,7 +63,7 @@ pub fn missing_token() -> Response {
 }
 
 fn has_admin_token(admin: &Admin, request: &Request) -> bool {
-    admin.broker.admin_token.is_some() && is_known(admin, request)
+    admin.broker.admin_token.is_some() && passes_token_check(admin, request)
 }
 
 fn operator(admin: &Admin, request: &Request, port: Port) -> Caller {
@@ -77,8 +77,8 @@ fn check_ready(admin: &Admin) -> Result<(), Response> {
     admin.is_ready().then_some(()).ok_or_else(|| Response::error(503, "this node is starting or stopping"))
 }
 
-fn check_site(request: &Request) -> Result<(), Response> {
-    if is_of_another_site(request) {
+fn check_same_origin(request: &Request) -> Result<(), Response> {
+    if is_cross_site(request) {
         Err(Response::error(403, "cross-origin requests are not allowed"))
     } else {
         Ok(())
@@ -88,7 +88,7 @@ fn check_site(request: &Request) -> Result<(), Response> {
 /// Counts a request without a user against the admin port's limit on in-flight requests.
 pub fn admit_address(request: &Request) -> Result<(), Response> {
     // Anonymous clients of the other ports must not lock out a scraper on their host.
-    let tenant = Tenant::named(Tenant::of_address(request.peer.ip()));
+    let tenant = Tenant::named(Tenant::for_address(request.peer.ip()));
     Ok(account::admit(&REQUESTS[Port::Admin as usize], tenant)?)
 }
 
@@ -96,7 +96,7 @@ pub fn admit_address(request: &Request) -> Result<(), Response> {
 /// caller.
 fn open_account(caller: Caller) -> Result<Caller, Response> {
     let tenant = match caller.policy {
-        Some(_) => Tenant::of_user(&caller.session.principal, caller.session.client_address),
+        Some(_) => Tenant::for_user(&caller.session.principal, caller.session.client_address),
         // Anonymous clients on the operator's host must not lock the operator out.
         None => Tenant::named("operator"),
     };
@@ -110,20 +110,20 @@ pub async fn admit(admin: &Admin, request: &Request, port: Port) -> Result<Calle
 }
 
 async fn identify(admin: &Admin, request: &Request, port: Port) -> Result<Caller, Response> {
-    check_site(request)?;
+    check_same_origin(request)?;
     check_ready(admin)?;
     if has_admin_token(admin, request) {
         return Ok(operator(admin, request, port));
     }
     let caller = match admin.logins.authenticate(request, port).await {
         Ok(caller) => caller,
-        Err(refusal) => {
+        Err(rejection) => {
             let challenge = if admin.logins.policy().await.accepts_passwords {
                 "Basic realm=\"broker\", charset=\"UTF-8\""
             } else {
                 "Bearer realm=\"broker\""
             };
-            return Err(refusal.with(header::WWW_AUTHENTICATE, challenge));
+            return Err(rejection.with_header(header::WWW_AUTHENTICATE, challenge));
         }
     };
     let address = if port == Port::Proxy {
@@ -157,14 +157,14 @@ async fn identify_in_console(admin: &Admin, request: &Request) -> Result<Caller,
         && !has_admin_token(admin, request)
         && admin.broker.config.authenticates_clients()
     {
-        check_site(request)?;
+        check_same_origin(request)?;
         check_ready(admin)?;
         let caller = admin.logins.authenticate(request, Port::Admin).await?;
         if caller.session.principal != Principal::anonymous() {
             return Ok(caller);
         }
     }
-    if !is_known(admin, request) {
+    if !passes_token_check(admin, request) {
         return Err(missing_token());
     }
     check_operator(admin, request).await.map(|()| operator(admin, request, Port::Admin))
@@ -173,35 +173,35 @@ async fn identify_in_console(admin: &Admin, request: &Request) -> Result<Caller,
 /// Whether ACLs are enforced now; in a cluster that can change while the node runs.
 async fn enforces_acls(admin: &Admin) -> bool {
     let enforces = admin.shards.call(CONTROLLER_SHARD, |shard| {
-        std::future::ready(rules_in_force(shard.config(), &shard.image()).is_some())
+        std::future::ready(effective_rules(shard.config(), &shard.image()).is_some())
     });
     enforces.await
 }
 
 /// Rejects clients that may not act as the operator. The token must already have been checked.
 async fn check_operator(admin: &Admin, request: &Request) -> Result<(), Response> {
-    let refuse = |text: &str| Err(Response::error(403, text));
+    let reject = |text: &str| Err(Response::error(403, text));
     if admin.broker.admin_token.is_none() {
         if enforces_acls(admin).await {
-            return refuse(
+            return reject(
                 "the cluster enforces ACLs or authentication, so the console requires a token or a user's credentials; log in, or set admin_token_file",
             );
         }
         if !request.peer.ip().is_loopback()
-            || PASSED_ON.iter().any(|name| request.headers.contains_key(*name))
+            || PROXY_HEADERS.iter().any(|name| request.headers.contains_key(*name))
         {
-            return refuse(
+            return reject(
                 "the console accepts only local connections; set admin_token_file or use a tunnel: ssh -L 9644:127.0.0.1:9644 HOST",
             );
         }
         let host = request.header(header::HOST).map(host_name);
-        if host.is_some_and(|host| !is_of_this_machine(host, &admin.broker.config.admin.host)) {
-            return refuse(
+        if host.is_some_and(|host| !is_trusted_host(host, &admin.broker.config.admin.host)) {
+            return reject(
                 "unknown Host header; use localhost or an IP address for the console, or set admin_token_file",
             );
         }
     }
-    check_site(request)
+    check_same_origin(request)
 }
 
 /// Rejects changes in a read-only console, and requests that an HTML form could send.
@@ -215,14 +215,15 @@ pub fn check_change(admin: &Admin, request: &Request) -> Result<(), Response> {
     Ok(())
 }
 
-fn is_of_another_site(request: &Request) -> bool {
-    let says_so = request.header(FETCH_SITE).is_some_and(|site| !["same-origin", "none"].contains(&site));
+fn is_cross_site(request: &Request) -> bool {
+    let is_marked_cross_site =
+        request.header(FETCH_SITE).is_some_and(|site| !["same-origin", "none"].contains(&site));
     let origin = request.header(header::ORIGIN);
-    let is_other = origin.is_some_and(|origin| {
-        let from = origin.split_once("://").map(|(_, host)| host);
-        from.is_none() || from != request.header(header::HOST)
+    let has_other_origin = origin.is_some_and(|origin| {
+        let origin_host = origin.split_once("://").map(|(_, host)| host);
+        origin_host.is_none() || origin_host != request.header(header::HOST)
     });
-    says_so || is_other
+    is_marked_cross_site || has_other_origin
 }
 
 /// Strips the port from a `Host` header.
@@ -234,7 +235,7 @@ fn host_name(host: &str) -> &str {
 }
 
 /// Whether `host` is safe from DNS rebinding: an IP address, a localhost name or the configured name.
-fn is_of_this_machine(host: &str, configured: &str) -> bool {
+fn is_trusted_host(host: &str, configured: &str) -> bool {
     let address = host.trim_start_matches('[').trim_end_matches(']');
     let host = host.to_ascii_lowercase();
     address.parse::<std::net::IpAddr>().is_ok()
@@ -248,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_that_no_other_site_can_have_are_this_machines() {
+    fn only_ip_addresses_localhost_and_the_configured_name_are_trusted() {
         for host in [
             "127.0.0.1",
             "127.0.0.1:9644",
@@ -259,12 +260,12 @@ mod tests {
             "a.localhost",
             "broker-1:9644",
         ] {
-            assert!(is_of_this_machine(host_name(host), "Broker-1"), "{host}");
+            assert!(is_trusted_host(host_name(host), "Broker-1"), "{host}");
         }
         for host in
             ["example.com", "example.com:9644", "127.0.0.1.example.com", "localhost.example.com", "", ":9644"]
         {
-            assert!(!is_of_this_machine(host_name(host), "broker-1"), "{host}");
+            assert!(!is_trusted_host(host_name(host), "broker-1"), "{host}");
         }
     }
 }

@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::body::{self, Body, BodyError};
-use crate::limits::{self, Shortage, account};
+use crate::limits::{self, LimitError, account};
 
 /// A parsed segment or parameter takes many times its size on the wire.
 const PATH_SEGMENTS_MAX: usize = 32;
@@ -72,8 +72,8 @@ impl Reply {
     }
 }
 
-impl From<Shortage> for Response {
-    fn from(shortage: Shortage) -> Response {
+impl From<LimitError> for Response {
+    fn from(shortage: LimitError) -> Response {
         Response::error(shortage.status(), format!("cannot serve the request: {shortage}"))
     }
 }
@@ -173,7 +173,7 @@ impl Request {
     }
 
     /// Records the changed object for the audit log.
-    pub fn note_object(&self, object: &impl Serialize) {
+    pub fn set_audit_object(&self, object: &impl Serialize) {
         self.audit
             .object
             .get_or_init(|| format!("{:.1000}", serde_json::to_string(object).unwrap_or_default()));
@@ -206,17 +206,17 @@ impl Query {
 
     /// The value of a parameter. An empty value counts as absent.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.given(name).filter(|value| !value.is_empty())
+        self.get_raw(name).filter(|value| !value.is_empty())
     }
 
     /// The value of a parameter, even if it is empty.
-    pub fn given(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    pub fn get_raw(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     /// The value of a required parameter, which may be empty.
-    pub fn needed(&self, name: &str) -> Result<&str, Response> {
-        self.given(name).ok_or_else(|| Response::error(400, format!("missing query parameter {name:?}")))
+    pub fn required(&self, name: &str) -> Result<&str, Response> {
+        self.get_raw(name).ok_or_else(|| Response::error(400, format!("missing query parameter {name:?}")))
     }
 
     /// Parses an optional numeric parameter.
@@ -230,7 +230,7 @@ impl Query {
 
     /// Whether a flag is set: `name`, `name=true`, `name=yes` or `name=1`.
     pub fn flag(&self, name: &str) -> bool {
-        matches!(self.given(name).map(str::to_lowercase).as_deref(), Some("" | "1" | "true" | "yes"))
+        matches!(self.get_raw(name).map(str::to_lowercase).as_deref(), Some("" | "1" | "true" | "yes"))
     }
 
     /// Fails on a parameter that is not among `known`.
@@ -246,7 +246,7 @@ impl Query {
 
     /// The values of a parameter that may be repeated.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 }
 
@@ -286,7 +286,7 @@ impl Response {
     }
 
     /// An error in Confluent's format. The first three digits of `code` are the status.
-    pub fn coded(code: u32, message: &str) -> Self {
+    pub fn confluent_error(code: u32, message: &str) -> Self {
         let status = if code < 1000 { code } else { code / 100 } as u16;
         Response { status, ..Response::json(&serde_json::json!({ "error_code": code, "message": message })) }
     }
@@ -297,27 +297,27 @@ impl Response {
         body["error"].as_str().or(body["message"].as_str()).unwrap_or_default().to_owned()
     }
 
-    fn is_coded(&self) -> bool {
+    fn is_confluent_error(&self) -> bool {
         self.status >= 400 && self.body.starts_with(b"{\"error_code\"")
     }
 
     /// Converts an error to the format of [`Response::error`].
     pub fn into_plain(self) -> Self {
-        if self.is_coded() { Response::error(self.status, self.message()) } else { self }
+        if self.is_confluent_error() { Response::error(self.status, self.message()) } else { self }
     }
 
     /// Converts an error to Confluent's format.
-    pub fn into_coded(self) -> Self {
+    pub fn into_confluent(self) -> Self {
         let code = match u32::from(self.status) {
-            _ if self.status < 400 || self.is_coded() => return self,
+            _ if self.status < 400 || self.is_confluent_error() => return self,
             status @ (401 | 403 | 429) => status * 100 + 1,
             status => status,
         };
-        Response { body: Response::coded(code, &self.message()).body, ..self }
+        Response { body: Response::confluent_error(code, &self.message()).body, ..self }
     }
 
     /// Adds a header, unless its value is invalid.
-    pub fn with(mut self, name: HeaderName, value: &str) -> Self {
+    pub fn with_header(mut self, name: HeaderName, value: &str) -> Self {
         self.headers.extend(HeaderValue::from_str(value).ok().map(|value| (name, value)));
         self
     }
@@ -376,16 +376,19 @@ mod tests {
     fn a_query_has_text_numbers_and_flags() {
         let query = Query::parse("search=a%20b%2F%F0%9F%99%82&limit=5&empty=&follow");
         assert_eq!(query.get("search"), Some("a b/🙂"));
-        assert_eq!((query.get("empty"), query.given("empty"), query.given("none")), (None, Some(""), None));
+        assert_eq!(
+            (query.get("empty"), query.get_raw("empty"), query.get_raw("none")),
+            (None, Some(""), None)
+        );
         assert_eq!(query.number::<usize>("limit"), Ok(Some(5)));
         assert_eq!(query.number::<usize>("none"), Ok(None));
         assert_eq!(query.number::<usize>("search").expect_err("rejected").status, 400);
         assert!(query.flag("follow") && !query.flag("limit"));
-        assert_eq!(query.needed("group").expect_err("rejected").status, 400);
+        assert_eq!(query.required("group").expect_err("rejected").status, 400);
     }
 
     #[test]
-    fn an_answer_says_what_it_is_and_that_it_is_nothing_else() {
+    fn a_response_has_length_challenge_and_nosniff_headers() {
         let response = Response::text(401, "no").into_hyper();
         let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
         assert_eq!(header("content-length"), Some("2"));

@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
 use crate::access::Port;
-use crate::dispatch::{self, Arrival, Handler, Job, Output};
+use crate::dispatch::{self, Handler, IncomingRequest, Job, Output};
 use crate::http::{Channel, Response, spawn};
 use crate::limits::connections::Connections;
 use crate::limits::{CONNECTIONS, PROBES, Tenant, account};
@@ -88,11 +88,11 @@ impl Listener {
                 continue;
             }
             let admitted = OnClose(move || per_ip.into_iter().for_each(|limits| limits.release(peer.ip())));
-            if !self.make_room(&connections, &stream) {
+            if !self.ensure_capacity(&connections, &stream) {
                 continue;
             }
             let listener = Rc::clone(&self);
-            connections.spawn(Tenant::of_address(peer.ip()), async move {
+            connections.spawn(Tenant::for_address(peer.ip()), async move {
                 let _admitted = admitted;
                 if let Err(error) = listener.serve(stream, peer).await {
                     broker_log::debug!(%peer, %error, "HTTP connection failed");
@@ -111,7 +111,7 @@ impl Listener {
 
     /// Returns whether a new connection can be accepted, evicting an idle one if necessary. Only the admin
     /// port may use the reserved file descriptors.
-    fn make_room(&self, connections: &Connections, stream: &TcpStream) -> bool {
+    fn ensure_capacity(&self, connections: &Connections, stream: &TcpStream) -> bool {
         let is_reserved = descriptors::is_reserved(stream);
         if is_reserved && self.port != Port::Admin {
             connections.count_rejection();
@@ -132,9 +132,9 @@ impl Listener {
             return false;
         };
         let (rate, now_ms) = (rates.get_or_default(&address), monotonic_ms().0);
-        let is_over = rate.wait_ms(now_ms, quota) > 0;
-        rate.record(now_ms, if is_over { 0.0 } else { 1.0 });
-        is_over
+        let is_over_quota = rate.throttle_time_ms(now_ms, quota) > 0;
+        rate.record(now_ms, if is_over_quota { 0.0 } else { 1.0 });
+        is_over_quota
     }
 
     /// Detects TLS from the first byte, and performs the handshake.
@@ -157,7 +157,7 @@ impl Listener {
         let _ = stream.set_nodelay(true);
         let (mut socket, channel) = tokio::time::timeout(TIMEOUT, self.open(stream)).await??;
         let service = service_fn(|request| {
-            self.answer(request, peer, &channel).map(|(response, stream)| {
+            self.handle(request, peer, &channel).map(|(response, stream)| {
                 let mut response = response.into_hyper().map(Either::Left);
                 if let Some(stream) = stream {
                     response.headers_mut().remove(header::CONTENT_LENGTH);
@@ -174,21 +174,21 @@ impl Listener {
         tokio::time::timeout(LINGER, discard_input(socket)).await?
     }
 
-    async fn answer(&self, request: hyper::Request<Incoming>, peer: SocketAddr, channel: &Channel) -> Output {
+    async fn handle(&self, request: hyper::Request<Incoming>, peer: SocketAddr, channel: &Channel) -> Output {
         let lacks_tls = self.port != Port::Admin && !channel.is_encrypted && self.admin.link.tls().is_some();
         let is_probe = self.console.is_some() && request.uri().path().starts_with("/health/");
         if is_probe {
             account::protect(&PROBES);
         }
-        let arrival = Arrival { port: self.port, request, peer, channel: channel.clone() };
+        let incoming = IncomingRequest { port: self.port, request, peer, channel: channel.clone() };
         let (mut response, stream) = match &self.console {
-            _ if lacks_tls => (Response::coded(400, "this port requires TLS; use https://"), None),
-            Some(console) if !is_probe => dispatch::forward(console, arrival).await,
-            _ => dispatch::handle(&self.handler, arrival).await,
+            _ if lacks_tls => (Response::confluent_error(400, "this port requires TLS; use https://"), None),
+            Some(console) if !is_probe => dispatch::forward(console, incoming).await,
+            _ => dispatch::handle(&self.handler, incoming).await,
         };
         // An unauthenticated client must not hold a connection for long.
         if lacks_tls || response.status == 401 && self.port != Port::Admin {
-            response = response.with(header::CONNECTION, "close");
+            response = response.with_header(header::CONNECTION, "close");
         }
         let class = usize::from(response.status / 100).clamp(2, 5) - 2;
         self.admin.responses[self.port as usize][class].fetch_add(1, Ordering::Relaxed);

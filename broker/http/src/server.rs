@@ -61,21 +61,21 @@ pub fn start(
         let setup: Setup = Box::new(|admin| {
             spawn(registry::serve_shards(admin, jobs));
             spawn(registry::keep_current(admin));
-            Box::new(move |request| registry::answer(admin, request).boxed_local())
+            Box::new(move |request| registry::handle(admin, request).boxed_local())
         });
         serve(admin, Port::Registry, socket, setup, None)?;
     }
     if let Some(socket) = sockets.proxy {
         let setup: Setup = Box::new(|admin| {
             let proxy = Rc::new(Proxy::new(admin));
-            Box::new(move |request| crate::proxy::answer(Rc::clone(&proxy), request).boxed_local())
+            Box::new(move |request| crate::proxy::handle(Rc::clone(&proxy), request).boxed_local())
         });
         serve(admin, Port::Proxy, socket, setup, None)?;
     }
-    let (jobs, received) = mpsc::unbounded_channel();
+    let (jobs, receiver) = mpsc::unbounded_channel();
     let run = move || {
         spawn(registry::serve_shards(admin, registry_jobs));
-        dispatch::serve(console(admin), received).boxed_local()
+        dispatch::serve(console(admin), receiver).boxed_local()
     };
     start_thread(Port::Admin.client_id(), Box::new(run))?;
     serve(admin, Port::Admin, sockets.admin, probes, Some(jobs))

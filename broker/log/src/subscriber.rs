@@ -23,7 +23,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use fields::EscapedFields;
-use repeats::{LeaveOut, Repeats};
+use repeats::{RepeatFilter, SuppressionLayer};
 
 const LOGGER: &str = "broker::process::logging";
 
@@ -48,7 +48,7 @@ static LOGGING: OnceLock<Logging> = OnceLock::new();
 
 struct Logging {
     levels: Mutex<Levels>,
-    repeats: Arc<Repeats>,
+    repeats: Arc<RepeatFilter>,
     reload: Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>,
 }
 
@@ -69,12 +69,12 @@ pub fn start(directives: &str, is_json: bool) -> Result<(), String> {
     // journald adds the time itself.
     let under_journald = std::env::var_os("JOURNAL_STREAM").is_some();
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    let repeats = Arc::new(Repeats::default());
+    let repeats = Arc::new(RepeatFilter::default());
     macro_rules! install {
         ($builder:expr) => {{
             let builder = $builder.with_filter_reloading();
             let handle = builder.reload_handle();
-            let subscriber = builder.finish().with(LeaveOut(Arc::clone(&repeats)));
+            let subscriber = builder.finish().with(SuppressionLayer(Arc::clone(&repeats)));
             subscriber.try_init().map_err(|error| error.to_string())?;
             Box::new(move |filter| handle.reload(filter).map_err(|error| error.to_string()))
         }};
@@ -95,7 +95,7 @@ pub fn start(directives: &str, is_json: bool) -> Result<(), String> {
 }
 
 /// While it is active, repeated log lines are counted instead of written.
-pub struct Suppression(&'static Repeats);
+pub struct Suppression(&'static RepeatFilter);
 
 impl Suppression {
     /// Starts to suppress repeated lines; `None` if logging has not been set up.
@@ -107,12 +107,12 @@ impl Suppression {
 
     /// Logs the counts of the windows that have ended. Call it about once a second.
     pub fn report(&self) {
-        repeats::tell(self.0.take(Instant::now()));
+        repeats::report(self.0.take_expired(Instant::now()));
     }
 
     /// Logs the remaining counts. Afterwards every line is written.
     pub fn stop(self) {
-        repeats::tell(self.0.end());
+        repeats::report(self.0.end());
     }
 }
 
@@ -139,42 +139,39 @@ pub enum LevelError {
         "Cannot set the log level of {logger} to {level} as it is not a supported log level. Valid log levels are {}",
         LEVELS.map(|(name, _)| name).join(", ")
     )]
-    UnknownLevel {
-        logger: String,
-        level: String,
-    },
+    UnknownLevel { logger: String, level: String },
     /// Loggers without an explicit level need the root level.
     #[error("Removing the log level of the root logger is not allowed")]
     RootRemoved,
     /// The new filter could not be installed.
     #[error("cannot change the log levels: {0}")]
-    Fixed(String),
+    ReloadFailed(String),
 }
 
 /// Applies level changes atomically, or only validates them.
 pub fn change(changes: &[LevelChange], validate_only: bool) -> Result<(), LevelError> {
-    let mut changed = BTreeMap::new();
+    let mut overrides = BTreeMap::new();
     for change in changes {
-        changed.insert(change.logger.clone(), check(change)?);
+        overrides.insert(change.logger.clone(), check(change)?);
     }
     let Some(logging) = LOGGING.get().filter(|_| !validate_only) else { return Ok(()) };
     let mut levels = lock(&logging.levels);
-    let mut wanted = levels.clone();
-    wanted.set(changed);
-    let fixed = |error: String| LevelError::Fixed(error);
-    let filter =
-        EnvFilter::try_new(aliases::resolved(&wanted.filter())).map_err(|error| fixed(error.to_string()))?;
-    (logging.reload)(filter).map_err(fixed)?;
-    crate::info!(filter = wanted.filter(), "log levels changed");
-    *levels = wanted;
+    let mut updated = levels.clone();
+    updated.set(overrides);
+    let reload_failed = |error: String| LevelError::ReloadFailed(error);
+    let filter = EnvFilter::try_new(aliases::resolved(&updated.filter()))
+        .map_err(|error| reload_failed(error.to_string()))?;
+    (logging.reload)(filter).map_err(reload_failed)?;
+    crate::info!(filter = updated.filter(), "log levels changed");
+    *levels = updated;
     Ok(())
 }
 
 fn check(change: &LevelChange) -> Result<Option<&'static str>, LevelError> {
     let logger = &change.logger;
-    let of_crate = logger.split("::").next().unwrap_or_default();
+    let crate_name = logger.split("::").next().unwrap_or_default();
     let is_path = logger.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == ':');
-    if logger != ROOT && !(is_path && CRATES.contains(&of_crate)) {
+    if logger != ROOT && !(is_path && CRATES.contains(&crate_name)) {
         return Err(LevelError::UnknownLogger(logger.clone()));
     }
     match &change.level {
@@ -183,7 +180,7 @@ fn check(change: &LevelChange) -> Result<Option<&'static str>, LevelError> {
         Some(level) => {
             let known = LEVELS.iter().find(|(name, _)| name == level);
             known
-                .map(|(_, ours)| Some(*ours))
+                .map(|(_, tracing_level)| Some(*tracing_level))
                 .ok_or_else(|| LevelError::UnknownLevel { logger: logger.clone(), level: level.clone() })
         }
     }
@@ -196,28 +193,28 @@ fn lock(levels: &Mutex<Levels>) -> std::sync::MutexGuard<'_, Levels> {
 /// The configured filter and its run-time overrides.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Levels {
-    settings: String,
-    changed: BTreeMap<String, &'static str>,
+    configured: String,
+    overrides: BTreeMap<String, &'static str>,
 }
 
 impl Levels {
-    fn new(settings: &str) -> Self {
-        Levels { settings: settings.to_owned(), changed: BTreeMap::new() }
+    fn new(configured: &str) -> Self {
+        Levels { configured: configured.to_owned(), overrides: BTreeMap::new() }
     }
 
     fn set(&mut self, changes: BTreeMap<String, Option<&'static str>>) {
         for (logger, level) in changes {
             match level {
-                Some(level) => self.changed.insert(logger, level),
-                None => self.changed.remove(&logger),
+                Some(level) => self.overrides.insert(logger, level),
+                None => self.overrides.remove(&logger),
             };
         }
     }
 
     /// Later directives override earlier ones for the same target.
     fn filter(&self) -> String {
-        let mut filter = self.settings.clone();
-        for (logger, level) in &self.changed {
+        let mut filter = self.configured.clone();
+        for (logger, level) in &self.overrides {
             filter.push(',');
             if logger != ROOT {
                 filter.push_str(logger);
@@ -232,7 +229,7 @@ impl Levels {
         let mut all = BTreeMap::from([(ROOT.to_owned(), "ERROR")]);
         for directive in self.filter().split(',').filter(|directive| !directive.is_empty()) {
             let (logger, level) = directive.split_once('=').unwrap_or((ROOT, directive));
-            let known = LEVELS.iter().find(|(_, ours)| ours.eq_ignore_ascii_case(level));
+            let known = LEVELS.iter().find(|(_, tracing_level)| tracing_level.eq_ignore_ascii_case(level));
             if let Some((name, _)) = known {
                 all.insert(logger.to_owned(), name);
             }
@@ -245,12 +242,12 @@ impl Levels {
 mod tests {
     use super::*;
 
-    fn change_of(logger: &str, level: Option<&str>) -> LevelChange {
+    fn level_change(logger: &str, level: Option<&str>) -> LevelChange {
         LevelChange { logger: logger.to_owned(), level: level.map(str::to_owned) }
     }
 
     #[test]
-    fn changed_levels_beat_the_settings_until_they_are_removed() {
+    fn changed_levels_override_the_configured_ones_until_removed() {
         let mut levels = Levels::new("info,broker::net=debug");
         let names = |levels: &Levels| {
             levels.all().into_iter().map(|(logger, level)| format!("{logger}={level}")).collect::<Vec<_>>()
@@ -265,17 +262,17 @@ mod tests {
     }
 
     #[test]
-    fn unknown_loggers_and_levels_are_refused_in_kafkas_words() {
-        let refusal = |logger, level| check(&change_of(logger, level)).unwrap_err().to_string();
-        assert_eq!(refusal("nope.logger", Some("INFO")), "Logger nope.logger does not exist!");
-        assert_eq!(refusal("broker=trace,x", Some("INFO")), "Logger broker=trace,x does not exist!");
+    fn unknown_loggers_and_levels_are_rejected_with_kafka_messages() {
+        let error_text = |logger, level| check(&level_change(logger, level)).unwrap_err().to_string();
+        assert_eq!(error_text("nope.logger", Some("INFO")), "Logger nope.logger does not exist!");
+        assert_eq!(error_text("broker=trace,x", Some("INFO")), "Logger broker=trace,x does not exist!");
         assert_eq!(
-            refusal("root", Some("BAD")),
+            error_text("root", Some("BAD")),
             "Cannot set the log level of root to BAD as it is not a supported log level. \
              Valid log levels are DEBUG, ERROR, FATAL, INFO, TRACE, WARN"
         );
-        assert_eq!(refusal("root", None), "Removing the log level of the root logger is not allowed");
-        assert_eq!(check(&change_of("broker::net", Some("FATAL"))), Ok(Some("error")));
-        assert_eq!(check(&change_of("broker::net", None)), Ok(None));
+        assert_eq!(error_text("root", None), "Removing the log level of the root logger is not allowed");
+        assert_eq!(check(&level_change("broker::net", Some("FATAL"))), Ok(Some("error")));
+        assert_eq!(check(&level_change("broker::net", None)), Ok(None));
     }
 }

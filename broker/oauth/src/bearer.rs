@@ -47,7 +47,7 @@ impl fmt::Debug for TokenKeys {
 pub struct Bearer {
     pub user: String,
     /// The expiry, in seconds since the epoch.
-    pub ends_s: i64,
+    pub expires_at_s: i64,
 }
 
 /// Why a token is rejected. The text never contains a part of the token.
@@ -92,7 +92,7 @@ impl TokenKeys {
     pub fn check(&self, token: &str, now_s: i64) -> Result<Bearer, BearerError> {
         let claims = self.verified_claims(token, NESTING_MAX)?;
         let missing = |name: &str| BearerError::MissingClaim(name.to_owned());
-        let ends_s = self.check_times(&claims, now_s)?;
+        let expires_at_s = self.check_times(&claims, now_s)?;
         // Registered claims must have their type even if nothing uses them.
         let is_mistyped = |name: &&str| !matches!(claims[*name], Value::Null | Value::String(_));
         if let Some(name) = ["iss", "sub", "jti"].into_iter().find(is_mistyped) {
@@ -107,38 +107,39 @@ impl TokenKeys {
         }
         let audience = match &claims["aud"] {
             Value::Null => None,
-            Value::Array(all) if all.iter().all(Value::is_string) => Some(all.as_slice()),
-            one @ Value::String(_) => Some(std::slice::from_ref(one)),
+            Value::Array(values) if values.iter().all(Value::is_string) => Some(values.as_slice()),
+            value @ Value::String(_) => Some(std::slice::from_ref(value)),
             _ => return Err(missing("aud")),
         };
         if !self.audience.is_empty() {
             let audience = audience.ok_or_else(|| missing("aud"))?;
-            if !audience.iter().any(|one| self.audience.iter().any(|expected| one == expected)) {
+            if !audience.iter().any(|value| self.audience.iter().any(|expected| value == expected)) {
                 return Err(BearerError::InvalidClaim(
                     "has no audience in sasl.oauthbearer.expected.audience",
                 ));
             }
         }
         // Kafka trims the name with Java's `String.trim`.
-        let user = claims[&self.user_claim].as_str().map(|user| user.trim_matches(|one| one <= ' '));
+        let user = claims[&self.user_claim].as_str().map(|user| user.trim_matches(|c| c <= ' '));
         let user = user.filter(|user| !user.is_empty()).ok_or_else(|| missing(&self.user_claim))?;
-        Ok(Bearer { user: user.to_owned(), ends_s })
+        Ok(Bearer { user: user.to_owned(), expires_at_s })
     }
 
     /// Validates `exp`, `iat` and `nbf`, and returns the expiry.
     fn check_times(&self, claims: &Value, now_s: i64) -> Result<i64, BearerError> {
-        let ends_s = time_s(claims, "exp")?.ok_or_else(|| BearerError::MissingClaim("exp".to_owned()))?;
-        let (issued_s, starts_s) = (time_s(claims, "iat")?, time_s(claims, "nbf")?);
-        let problem = if ends_s <= now_s - self.skew_s {
+        let expires_at_s =
+            time_s(claims, "exp")?.ok_or_else(|| BearerError::MissingClaim("exp".to_owned()))?;
+        let (issued_s, not_before_s) = (time_s(claims, "iat")?, time_s(claims, "nbf")?);
+        let problem = if expires_at_s <= now_s - self.skew_s {
             "has expired"
-        } else if starts_s.is_some_and(|starts_s| starts_s > now_s + self.skew_s) {
+        } else if not_before_s.is_some_and(|not_before_s| not_before_s > now_s + self.skew_s) {
             "is not valid yet"
-        } else if issued_s.max(starts_s).is_some_and(|latest_s| latest_s > ends_s) {
+        } else if issued_s.max(not_before_s).is_some_and(|latest_s| latest_s > expires_at_s) {
             "expires before its iat or nbf claim"
         } else if issued_s.is_some_and(|issued_s| issued_s < 0) {
             "has a negative iat claim"
         } else {
-            return Ok(ends_s);
+            return Ok(expires_at_s);
         };
         Err(BearerError::InvalidClaim(problem))
     }

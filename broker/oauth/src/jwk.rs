@@ -68,10 +68,12 @@ impl KeySet {
     /// The keys that may have signed a token with this `alg` and `kid`. A key's own `alg` is only checked if
     /// several keys match.
     pub fn candidates(&self, algorithm: &str, id: Option<&str>) -> Vec<&Key> {
-        let fits = |key: &&Key| (id.is_none() || key.id.as_deref() == id) && key.supports(algorithm);
-        let mut found: Vec<&Key> = self.keys.iter().filter(fits).collect();
+        let is_candidate = |key: &&Key| (id.is_none() || key.id.as_deref() == id) && key.supports(algorithm);
+        let mut found: Vec<&Key> = self.keys.iter().filter(is_candidate).collect();
         if found.len() > 1 {
-            found.retain(|key| key.algorithm.as_deref().is_none_or(|own| own == algorithm));
+            found.retain(|key| {
+                key.algorithm.as_deref().is_none_or(|key_algorithm| key_algorithm == algorithm)
+            });
         }
         found
     }
@@ -82,7 +84,8 @@ impl Key {
         let text = |name: &str| jwk[name].as_str();
         let bytes = |name: &str| from_base64url(text(name)?);
         let (usage, operations) = (&jwk["use"], &jwk["key_ops"]);
-        let may_verify = operations.as_array().is_some_and(|all| all.iter().any(|one| one == "verify"));
+        let may_verify =
+            operations.as_array().is_some_and(|listed| listed.iter().any(|operation| operation == "verify"));
         if !(usage.is_null() || usage == "sig") || !(operations.is_null() || may_verify) {
             return None;
         }
@@ -120,7 +123,7 @@ impl Key {
     fn supports(&self, algorithm: &str) -> bool {
         match &self.material {
             Material::Rsa(_) => rsa_parameters(algorithm).is_some(),
-            Material::Curve { algorithm: own, .. } => *own == algorithm,
+            Material::Curve { algorithm: key_algorithm, .. } => *key_algorithm == algorithm,
             Material::Ed448(_) => algorithm == "EdDSA",
             Material::Secret(_) => hmac_algorithm(algorithm).is_some(),
         }
@@ -131,8 +134,8 @@ impl Key {
         match &self.material {
             Material::Rsa(key) => rsa_parameters(algorithm)
                 .is_some_and(|parameters| key.verify(parameters, message, signature).is_ok()),
-            Material::Curve { algorithm: own, key } => {
-                *own == algorithm && key.verify(message, signature).is_ok()
+            Material::Curve { algorithm: key_algorithm, key } => {
+                *key_algorithm == algorithm && key.verify(message, signature).is_ok()
             }
             Material::Ed448(key) => {
                 self.supports(algorithm)

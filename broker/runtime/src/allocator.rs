@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::ptr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::small_blocks::Size;
+use crate::small_blocks::SizeClass;
 
 /// The alignment that identifies disk buffers. Every page size is a multiple of it.
 const BUFFER_ALIGN: usize = 4096;
@@ -22,25 +22,25 @@ const BUFFER_ALIGN: usize = 4096;
 const MAPPED_BYTES_MIN: usize = 256 << 10;
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// Limits of the cache of freed mappings.
-const KEPT_BYTES_MAX: usize = 16 << 20;
-const KEPT_BLOCKS_MAX: usize = 32;
+const CACHED_BYTES_MAX: usize = 16 << 20;
+const CACHED_BLOCKS_MAX: usize = 32;
 
 /// The global allocator: malloc, with separate paths for large disk buffers and small blocks.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Allocator;
 
 /// Freed mappings that are available for reuse.
-struct Kept {
+struct MappingCache {
     /// The address and size of each mapping. Size 0 marks an empty slot.
-    blocks: [(usize, usize); KEPT_BLOCKS_MAX],
+    blocks: [(usize, usize); CACHED_BLOCKS_MAX],
     bytes: usize,
 }
 
-static KEPT: Mutex<Kept> = Mutex::new(Kept::new());
+static MAPPING_CACHE: Mutex<MappingCache> = Mutex::new(MappingCache::new());
 
-impl Kept {
+impl MappingCache {
     const fn new() -> Self {
-        Kept { blocks: [(0, 0); KEPT_BLOCKS_MAX], bytes: 0 }
+        MappingCache { blocks: [(0, 0); CACHED_BLOCKS_MAX], bytes: 0 }
     }
 
     /// Removes a block of exactly this size and returns its address.
@@ -52,7 +52,7 @@ impl Kept {
 
     /// Evicts a block whose size differs from `bytes`. Blocks left by an earlier workload would otherwise
     /// stay forever.
-    fn take_other(&mut self, bytes: usize) -> Option<(usize, usize)> {
+    fn evict_other_size(&mut self, bytes: usize) -> Option<(usize, usize)> {
         let block = self.blocks.iter_mut().find(|block| block.1 > 0 && block.1 != bytes)?;
         self.bytes -= block.1;
         Some(std::mem::take(block))
@@ -60,22 +60,22 @@ impl Kept {
 
     /// Caches a block. Returns `false` if the cache is full.
     fn put(&mut self, address: usize, bytes: usize) -> bool {
-        let room = self.blocks.iter_mut().find(|block| block.1 == 0);
-        let Some(room) = room.filter(|_| self.bytes + bytes <= KEPT_BYTES_MAX) else { return false };
-        *room = (address, bytes);
+        let slot = self.blocks.iter_mut().find(|block| block.1 == 0);
+        let Some(slot) = slot.filter(|_| self.bytes + bytes <= CACHED_BYTES_MAX) else { return false };
+        *slot = (address, bytes);
         self.bytes += bytes;
         true
     }
 }
 
-fn kept() -> MutexGuard<'static, Kept> {
+fn mapping_cache() -> MutexGuard<'static, MappingCache> {
     // Nothing panics under this lock.
-    KEPT.lock().unwrap_or_else(PoisonError::into_inner)
+    MAPPING_CACHE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Unmaps all cached blocks.
-pub fn give_back() {
-    let blocks = std::mem::replace(&mut *kept(), Kept::new()).blocks;
+pub fn release_cached_mappings() {
+    let blocks = std::mem::replace(&mut *mapping_cache(), MappingCache::new()).blocks;
     for (address, bytes) in blocks.into_iter().filter(|block| block.1 > 0) {
         unmap(ptr::with_exposed_provenance_mut(address), bytes);
     }
@@ -110,9 +110,9 @@ fn mapping_bytes(layout: &Layout) -> usize {
 }
 
 fn map(bytes: usize) -> *mut u8 {
-    let (access, kind) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+    let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
     // SAFETY: a new mapping at an address of the kernel's choice touches no other memory.
-    let mapped = unsafe { libc::mmap(ptr::null_mut(), bytes, access, kind, -1, 0) };
+    let mapped = unsafe { libc::mmap(ptr::null_mut(), bytes, protection, flags, -1, 0) };
     if mapped == libc::MAP_FAILED {
         return ptr::null_mut();
     }
@@ -135,7 +135,7 @@ fn unmap(memory: *mut u8, bytes: usize) {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if let Some(size) = Size::of(&layout) {
+        if let Some(size) = SizeClass::for_layout(&layout) {
             // SAFETY: no size class has size 0.
             return size.take().unwrap_or_else(|| unsafe { System.alloc(size.layout()) });
         }
@@ -147,7 +147,7 @@ unsafe impl GlobalAlloc for Allocator {
             return unsafe { System.alloc(layout) };
         }
         let bytes = mapping_bytes(&layout);
-        match kept().take(bytes) {
+        match mapping_cache().take(bytes) {
             Some(address) => ptr::with_exposed_provenance_mut(address),
             None => map(bytes),
         }
@@ -155,7 +155,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        if let Some(size) = Size::of(&layout) {
+        if let Some(size) = SizeClass::for_layout(&layout) {
             // SAFETY: the block was allocated with this size class's layout, and the caller no longer uses
             // it.
             unsafe {
@@ -170,11 +170,11 @@ unsafe impl GlobalAlloc for Allocator {
             return unsafe { System.dealloc(memory, layout) };
         }
         let bytes = mapping_bytes(&layout);
-        let is_kept = kept().put(memory.expose_provenance(), bytes);
-        if !is_kept {
+        let is_cached = mapping_cache().put(memory.expose_provenance(), bytes);
+        if !is_cached {
             unmap(memory, bytes);
-            let other = kept().take_other(bytes);
-            if let Some((address, bytes)) = other {
+            let evicted = mapping_cache().evict_other_size(bytes);
+            if let Some((address, bytes)) = evicted {
                 unmap(ptr::with_exposed_provenance_mut(address), bytes);
             }
         }
@@ -186,14 +186,14 @@ unsafe impl GlobalAlloc for Allocator {
             map(mapping_bytes(&layout))
         } else {
             // SAFETY: the caller upholds the contract of `alloc_zeroed`.
-            unsafe { System.alloc_zeroed(Size::of(&layout).map_or(layout, Size::layout)) }
+            unsafe { System.alloc_zeroed(SizeClass::for_layout(&layout).map_or(layout, SizeClass::layout)) }
         }
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, new_bytes: usize) -> *mut u8 {
         // SAFETY: the caller guarantees that the new size is valid for this alignment.
         let new_layout = unsafe { Layout::from_size_align_unchecked(new_bytes, layout.align()) };
-        let (size, new_size) = (Size::of(&layout), Size::of(&new_layout));
+        let (size, new_size) = (SizeClass::for_layout(&layout), SizeClass::for_layout(&new_layout));
         if size.is_some() && size == new_size {
             return memory;
         }
@@ -229,29 +229,32 @@ mod tests {
                 ptr::write_bytes(memory, 7, from);
                 let memory = Allocator.realloc(memory, layout(from), to);
                 assert!(memory.addr().is_multiple_of(BUFFER_ALIGN));
-                let kept = std::slice::from_raw_parts(memory, from.min(to));
-                assert!(kept.iter().all(|byte| *byte == 7));
+                let preserved = std::slice::from_raw_parts(memory, from.min(to));
+                assert!(preserved.iter().all(|byte| *byte == 7));
                 Allocator.dealloc(memory, layout(to));
             }
         }
     }
 
     #[test]
-    fn blocks_are_kept_for_others_of_their_size_up_to_a_bound() {
-        let mut kept = Kept::new();
-        assert!(kept.put(1, 1 << 20) && kept.put(2, 9 << 17));
-        assert_eq!(kept.take(1 << 19), None);
-        assert_eq!(kept.take(9 << 17), Some(2));
-        assert_eq!(kept.take(9 << 17), None, "it is in use");
-        let count = (3..).take_while(|address| kept.put(*address, 1 << 20)).count();
-        assert_eq!((count, kept.bytes), (15, KEPT_BYTES_MAX), "one block was already cached");
-        assert_eq!((kept.take_other(1 << 20), kept.take_other(1 << 19)), (None, Some((1, 1 << 20))));
-        assert!(kept.put(1, 1 << 19), "the eviction freed capacity");
-        assert_eq!(kept.take(1 << 20).into_iter().len(), 1);
-        let mut small = Kept::new();
+    fn the_cache_reuses_blocks_of_the_same_size_and_is_bounded() {
+        let mut cache = MappingCache::new();
+        assert!(cache.put(1, 1 << 20) && cache.put(2, 9 << 17));
+        assert_eq!(cache.take(1 << 19), None);
+        assert_eq!(cache.take(9 << 17), Some(2));
+        assert_eq!(cache.take(9 << 17), None, "it is in use");
+        let count = (3..).take_while(|address| cache.put(*address, 1 << 20)).count();
+        assert_eq!((count, cache.bytes), (15, CACHED_BYTES_MAX), "one block was already cached");
+        assert_eq!(
+            (cache.evict_other_size(1 << 20), cache.evict_other_size(1 << 19)),
+            (None, Some((1, 1 << 20)))
+        );
+        assert!(cache.put(1, 1 << 19), "the eviction freed capacity");
+        assert_eq!(cache.take(1 << 20).into_iter().len(), 1);
+        let mut small = MappingCache::new();
         assert_eq!(
             (1..).take_while(|address| small.put(*address, MAPPED_BYTES_MIN)).count(),
-            KEPT_BLOCKS_MAX
+            CACHED_BLOCKS_MAX
         );
     }
 
@@ -267,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_to_be_zero_is() {
+    fn alloc_zeroed_does_not_return_a_dirty_cached_block() {
         let layout = Layout::from_size_align(1 << 20, BUFFER_ALIGN).expect("valid");
         // SAFETY: each block is accessed within its size and freed once, with its layout.
         unsafe {
@@ -278,6 +281,6 @@ mod tests {
             assert!(std::slice::from_raw_parts(memory, layout.size()).iter().all(|byte| *byte == 0));
             Allocator.dealloc(memory, layout);
         }
-        give_back();
+        release_cached_mappings();
     }
 }

@@ -17,27 +17,27 @@ use tokio::sync::oneshot;
 const LOGGER: &str = "broker::runtime::background";
 
 struct Job {
-    sent: Instant,
+    submitted_at: Instant,
     work: Work,
 }
 
 enum Work {
     Run(Box<dyn FnOnce() + Send>),
     /// Terminates the thread that receives it.
-    Retire,
+    Exit,
 }
 
 /// A job counts as starved if it takes at least this long and gets less than a quarter of a core.
-const STARVED_FROM: Duration = Duration::from_millis(50);
+const STARVATION_THRESHOLD: Duration = Duration::from_millis(50);
 /// How long jobs go to the fallback thread after starvation is detected.
-const RELIEF: Duration = Duration::from_secs(3);
-const RELIEF_NICE: i32 = 10;
+const FALLBACK_DURATION: Duration = Duration::from_secs(3);
+const FALLBACK_NICE: i32 = 10;
 
 /// A handle to the pool. The threads exit when the last handle is dropped.
 #[derive(Debug, Clone)]
 pub struct Background {
     jobs: mpsc::Sender<Job>,
-    relief: mpsc::Sender<Box<dyn FnOnce() + Send>>,
+    fallback: mpsc::Sender<Box<dyn FnOnce() + Send>>,
     pool: Arc<Pool>,
 }
 
@@ -46,50 +46,50 @@ pub struct Background {
 struct Pool {
     queue: Mutex<mpsc::Receiver<Job>>,
     threads: Mutex<usize>,
-    starved: Starved,
+    starvation: StarvationDetector,
 }
 
 /// Tracks the deadline until which jobs go to the fallback thread.
 #[derive(Debug)]
-struct Starved {
+struct StarvationDetector {
     started: Instant,
     until_ms: AtomicU64,
 }
 
-impl Starved {
+impl StarvationDetector {
     fn now_ms(&self) -> u64 {
         self.started.elapsed().as_millis() as u64
     }
 
-    fn is_now(&self) -> bool {
+    fn is_starved(&self) -> bool {
         self.now_ms() < self.until_ms.load(Ordering::Relaxed)
     }
 
-    fn note(&self, wall: Duration, cpu: Duration) {
+    fn record_job(&self, wall: Duration, cpu: Duration) {
         if was_starved(wall, cpu) {
-            self.until_ms.store(self.now_ms() + RELIEF.as_millis() as u64, Ordering::Relaxed);
+            self.until_ms.store(self.now_ms() + FALLBACK_DURATION.as_millis() as u64, Ordering::Relaxed);
         }
     }
 }
 
 fn was_starved(wall: Duration, cpu: Duration) -> bool {
-    wall >= STARVED_FROM && cpu * 4 < wall
+    wall >= STARVATION_THRESHOLD && cpu * 4 < wall
 }
 
 impl Background {
     /// Starts `threads` idle-priority threads and the fallback thread.
     pub fn start(threads: usize) -> io::Result<Background> {
         let (jobs, queue) = mpsc::channel::<Job>();
-        let starved = Starved { started: Instant::now(), until_ms: AtomicU64::new(0) };
-        let pool = Arc::new(Pool { queue: Mutex::new(queue), threads: Mutex::new(0), starved });
-        let (relief, relieving) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
+        let starvation = StarvationDetector { started: Instant::now(), until_ms: AtomicU64::new(0) };
+        let pool = Arc::new(Pool { queue: Mutex::new(queue), threads: Mutex::new(0), starvation });
+        let (fallback, fallback_queue) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
         std::thread::Builder::new().name("background-relief".into()).spawn(move || {
             become_low_priority();
-            for work in relieving {
+            for work in fallback_queue {
                 work();
             }
         })?;
-        let background = Background { jobs, relief, pool };
+        let background = Background { jobs, fallback, pool };
         background.try_set_threads(threads)?;
         Ok(background)
     }
@@ -107,18 +107,18 @@ impl Background {
         while *running < threads.max(1) {
             let pool = self.pool.clone();
             let name = format!("background-{}", *running);
-            std::thread::Builder::new().name(name).spawn(move || pool.work())?;
+            std::thread::Builder::new().name(name).spawn(move || pool.run_worker())?;
             *running += 1;
         }
         while *running > threads.max(1) {
-            self.send(Work::Retire);
+            self.send(Work::Exit);
             *running -= 1;
         }
         Ok(())
     }
 
     fn send(&self, work: Work) {
-        let job = Job { sent: Instant::now(), work };
+        let job = Job { submitted_at: Instant::now(), work };
         self.jobs.send(job).expect("the queue lives as long as a handle does");
     }
 
@@ -131,31 +131,31 @@ impl Background {
         R: Send + 'static,
         F: FnOnce() -> R + Send + 'static,
     {
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let work = Box::new(move || {
-            let _ = answer.send(job());
+            let _ = sender.send(job());
         });
-        match self.pool.starved.is_now() {
-            true => self.relief.send(work).expect("the thread lives as long as a handle does"),
+        match self.pool.starvation.is_starved() {
+            true => self.fallback.send(work).expect("the thread lives as long as a handle does"),
             false => self.send(Work::Run(work)),
         }
-        async move { answered.await.expect("the background job panicked") }
+        async move { receiver.await.expect("the background job panicked") }
     }
 }
 
 impl Pool {
     /// The main loop of an idle-priority thread.
-    fn work(&self) {
+    fn run_worker(&self) {
         become_idle_priority();
-        let mut free_since = Instant::now();
+        let mut idle_since = Instant::now();
         loop {
             let job = self.queue.lock().expect("a job never runs under the lock").recv();
-            let Ok(Job { sent, work: Work::Run(work) }) = job else { break };
+            let Ok(Job { submitted_at, work: Work::Run(work) }) = job else { break };
             // Time spent queued behind this thread's previous job does not count as starvation.
-            let (ready, cpu) = (sent.max(free_since), thread_cpu_time());
+            let (ready_at, cpu_before) = (submitted_at.max(idle_since), thread_cpu_time());
             work();
-            free_since = Instant::now();
-            self.starved.note(free_since - ready, thread_cpu_time().saturating_sub(cpu));
+            idle_since = Instant::now();
+            self.starvation.record_job(idle_since - ready_at, thread_cpu_time().saturating_sub(cpu_before));
         }
     }
 }
@@ -170,7 +170,7 @@ fn become_idle_priority() {
 
 fn become_low_priority() {
     // SAFETY: the call takes no pointers. On Linux, process 0 is the calling thread.
-    if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, RELIEF_NICE) } != 0 {
+    if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, FALLBACK_NICE) } != 0 {
         broker_log::warn!(error = %io::Error::last_os_error(), "cannot lower the priority of a background thread");
     }
 }
@@ -189,19 +189,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_that_got_next_to_no_processor_time_was_starved() {
+    fn a_job_with_almost_no_cpu_time_counts_as_starved() {
         let ms = Duration::from_millis;
         assert!(was_starved(ms(1000), ms(5)));
         assert!(!was_starved(ms(1000), ms(900)), "the job was running");
         assert!(!was_starved(ms(40), ms(1)), "a short delay is normal at idle priority");
-        let starved = Starved { started: Instant::now(), until_ms: AtomicU64::new(0) };
-        assert!(!starved.is_now());
-        starved.note(ms(1000), ms(5));
-        assert!(starved.is_now());
+        let starvation = StarvationDetector { started: Instant::now(), until_ms: AtomicU64::new(0) };
+        assert!(!starvation.is_starved());
+        starvation.record_job(ms(1000), ms(5));
+        assert!(starvation.is_starved());
     }
 
     #[test]
-    fn jobs_run_with_idle_priority_and_hand_their_result_back_to_the_shard() {
+    fn jobs_run_at_idle_priority_and_return_their_result_to_the_shard() {
         let background = Background::start(1).expect("threads");
         let executor = crate::spawn_executor(Default::default(), move || async move {
             background
@@ -215,23 +215,23 @@ mod tests {
     }
 
     #[test]
-    fn threads_come_and_go_and_every_job_is_done() {
+    fn resizing_the_pool_loses_no_jobs() {
         let background = Background::start(1).expect("threads");
-        let of_pool = || Arc::strong_count(&background.pool) - 1;
+        let thread_count = || Arc::strong_count(&background.pool) - 1;
         background.set_threads(3);
-        assert_eq!(of_pool(), 3);
+        assert_eq!(thread_count(), 3);
         let done = Arc::new(AtomicU64::new(0));
         for _ in 0..100 {
             let done = done.clone();
             drop(background.run(move || done.fetch_add(1, Ordering::Relaxed)));
         }
         background.set_threads(0);
-        while of_pool() > 1 {
+        while thread_count() > 1 {
             std::thread::yield_now();
         }
-        let (answer, answered) = mpsc::channel();
-        drop(background.run(move || answer.send(())));
-        answered.recv().expect("one thread always stays");
+        let (sender, receiver) = mpsc::channel();
+        drop(background.run(move || sender.send(())));
+        receiver.recv().expect("one thread always stays");
         assert_eq!(done.load(Ordering::Relaxed), 100);
     }
 }

@@ -59,7 +59,7 @@ impl Permit {
     }
 
     /// Releases all but `bytes` of this permit's own budget.
-    pub fn at_most(mut self, bytes: usize) -> Self {
+    pub fn shrink_to(mut self, bytes: usize) -> Self {
         drop(self.permit.split(self.permit.num_permits().saturating_sub(bytes)));
         self
     }
@@ -155,21 +155,21 @@ impl Budget {
     /// Such requests could exhaust the budget together and deadlock. One blocked request at a time may
     /// therefore exceed the budget until its permit is dropped; see [`Permit::is_overdrawn`].
     pub async fn acquire_more(&self, bytes: usize) -> Permit {
-        let within = pin!(self.acquire(bytes));
-        let beyond = pin!(self.inner.overdraft.clone().acquire_owned());
-        match select(within, beyond).await {
+        let from_budget = pin!(self.acquire(bytes));
+        let from_overdraft = pin!(self.inner.overdraft.clone().acquire_owned());
+        match select(from_budget, from_overdraft).await {
             Either::Left((permit, _)) => permit,
             Either::Right((overdraft, _)) => {
-                let nothing = self.inner.free.clone().try_acquire_many_owned(0);
+                let empty = self.inner.free.clone().try_acquire_many_owned(0);
                 let overdraft = Some(overdraft.expect("it is never closed"));
-                Permit { overdraft, ..Permit::from(nothing.expect("zero permits are always available")) }
+                Permit { overdraft, ..Permit::from(empty.expect("zero permits are always available")) }
             }
         }
     }
 
     /// Whether `bytes` can be acquired without waiting.
     #[inline]
-    pub fn has(&self, bytes: usize) -> bool {
+    pub fn has_available(&self, bytes: usize) -> bool {
         self.inner.free.available_permits() >= bytes
     }
 
@@ -211,7 +211,7 @@ mod tests {
     use futures::FutureExt;
 
     #[test]
-    fn a_permit_dropped_on_another_thread_lets_the_next_waiter_in() {
+    fn a_permit_dropped_on_another_thread_unblocks_the_next_waiter() {
         let budget = Budget::new(100);
         let first = budget.try_acquire(80).expect("free");
         assert!(budget.try_acquire(21).is_none());
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_permit_of_two_budgets_gives_each_its_own_back() {
+    fn a_merged_permit_releases_bytes_to_each_budget() {
         let budgets = [Budget::new(100), Budget::new(100)];
         let mut permit = budgets[0].try_acquire(10).expect("free");
         permit.merge(budgets[1].try_acquire(20).expect("free"));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_the_whole_budget_counts_as_the_whole() {
+    fn an_acquisition_is_capped_at_the_budget_size() {
         let budget = Budget::new(100);
         let all = budget.try_acquire(1 << 30).expect("free");
         assert_eq!(budget.used_bytes(), 100);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn of_those_who_need_more_one_at_a_time_goes_beyond_the_budget() {
+    fn only_one_request_at_a_time_overdraws_the_budget() {
         let budget = Budget::new(100);
         let mut held: Vec<Permit> = (0..2).map(|_| budget.try_acquire(50).expect("free")).collect();
         let mut waiting: Vec<_> = (0..2).map(|_| Box::pin(budget.acquire_more(20))).collect();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn charges_never_wait_and_give_back_what_they_took() {
+    fn charges_never_wait_and_are_released_on_drop() {
         let budget = Budget::new(100);
         let mut charge = budget.charge();
         charge.grow(30);

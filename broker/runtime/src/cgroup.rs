@@ -9,39 +9,39 @@ use std::path::{Component, Path, PathBuf};
 
 /// Effective cgroup limits. `None` means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct GroupLimits {
+pub struct CgroupLimits {
     /// The memory limit for all processes in the cgroup together.
     pub memory_bytes: Option<u64>,
     /// The CPU quota in cores: 1.5 allows three seconds of CPU time in two seconds.
     pub cpus: Option<f64>,
 }
 
-impl GroupLimits {
-    pub fn of_this_process() -> GroupLimits {
-        GroupLimits::read(Path::new("/"))
+impl CgroupLimits {
+    pub fn for_current_process() -> CgroupLimits {
+        CgroupLimits::read(Path::new("/"))
     }
 
     /// Reads the limits from the `/proc` and cgroup files under `root`. Unreadable or malformed files are
     /// ignored.
-    fn read(root: &Path) -> GroupLimits {
+    fn read(root: &Path) -> CgroupLimits {
         let proc = root.join("proc/self");
         let (Ok(groups), Ok(mounts)) =
             (read_to_string(proc.join("cgroup")), read_to_string(proc.join("mountinfo")))
         else {
-            return GroupLimits::default();
+            return CgroupLimits::default();
         };
-        let mut limits = GroupLimits::default();
+        let mut limits = CgroupLimits::default();
         for mount in mounts.lines().filter_map(Mount::parse) {
             let group = groups.lines().filter_map(Membership::parse).find(|group| group.is_in(&mount));
             for directory in group.into_iter().flat_map(|group| mount.directories(group.path)) {
-                limits.lower(&root.join(directory.strip_prefix("/").unwrap_or(&directory)));
+                limits.apply_limits_from(&root.join(directory.strip_prefix("/").unwrap_or(&directory)));
             }
         }
         limits
     }
 
     /// Lowers the limits to those set in the cgroup directory `group`.
-    fn lower(&mut self, group: &Path) {
+    fn apply_limits_from(&mut self, group: &Path) {
         let text = |file: &str| read_to_string(group.join(file)).ok();
         let number = |file: &str| text(file)?.trim().parse::<u64>().ok();
         // The kernel throttles processes above `memory.high`. v1 also reports the lowest limit of ancestors
@@ -52,7 +52,7 @@ impl GroupLimits {
         let memory =
             [number("memory.max"), number("memory.high"), number("memory.limit_in_bytes"), hierarchical];
         // v1 represents "unlimited" as a very large number.
-        let memory = memory.into_iter().flatten().filter(|bytes| *bytes < NO_LIMIT_FROM_BYTES);
+        let memory = memory.into_iter().flatten().filter(|bytes| *bytes < UNLIMITED_THRESHOLD_BYTES);
         self.memory_bytes = self.memory_bytes.into_iter().chain(memory).min();
 
         let quota = text("cpu.max").or_else(|| {
@@ -68,7 +68,7 @@ impl GroupLimits {
     }
 }
 
-const NO_LIMIT_FROM_BYTES: u64 = 1 << 60;
+const UNLIMITED_THRESHOLD_BYTES: u64 = 1 << 60;
 
 /// A line of `/proc/self/cgroup`: `4:memory:/docker/ab12`, in version 2 `0::/system.slice/broker.service`.
 struct Membership<'a> {
@@ -98,7 +98,7 @@ impl<'a> Membership<'a> {
 struct Mount {
     /// The cgroup at the mount point.
     root: PathBuf,
-    point: PathBuf,
+    mount_point: PathBuf,
     /// `None` in v2, whose single hierarchy has all controllers.
     controllers: Option<Vec<String>>,
 }
@@ -109,35 +109,38 @@ impl Mount {
     fn parse(line: &str) -> Option<Mount> {
         let (mount, file_system) = line.split_once(" - ")?;
         let mut mount = mount.split(' ').skip(3);
-        let (root, point) = (unescaped(mount.next()?), unescaped(mount.next()?));
+        let (root, mount_point) = (unescape(mount.next()?), unescape(mount.next()?));
         let mut file_system = file_system.split(' ');
         let controllers = match file_system.next()? {
             "cgroup2" => None,
             "cgroup" => {
                 let options = file_system.nth(1)?.split(',');
-                let limiting = options.filter(|option| matches!(*option, "memory" | "cpu"));
-                let limiting: Vec<String> = limiting.map(str::to_owned).collect();
-                (!limiting.is_empty()).then_some(())?;
-                Some(limiting)
+                let relevant = options.filter(|option| matches!(*option, "memory" | "cpu"));
+                let relevant: Vec<String> = relevant.map(str::to_owned).collect();
+                (!relevant.is_empty()).then_some(())?;
+                Some(relevant)
             }
             _ => return None,
         };
-        Some(Mount { root, point, controllers })
+        Some(Mount { root, mount_point, controllers })
     }
 
     /// Returns the directories of a cgroup and its mounted ancestors. If the cgroup is outside the mount,
     /// because that was made in another namespace, the cgroup at the mount point is used.
     fn directories(&self, group: &str) -> Vec<PathBuf> {
         let group = Path::new(group);
-        let below = group.strip_prefix(&self.root).unwrap_or(Path::new(""));
-        let is_plain = below.components().all(|part| matches!(part, Component::Normal(_)));
-        let own = if is_plain { self.point.join(below) } else { self.point.clone() };
-        own.ancestors().take_while(|above| above.starts_with(&self.point)).map(Path::to_owned).collect()
+        let relative = group.strip_prefix(&self.root).unwrap_or(Path::new(""));
+        let is_plain = relative.components().all(|part| matches!(part, Component::Normal(_)));
+        let own = if is_plain { self.mount_point.join(relative) } else { self.mount_point.clone() };
+        own.ancestors()
+            .take_while(|ancestor| ancestor.starts_with(&self.mount_point))
+            .map(Path::to_owned)
+            .collect()
     }
 }
 
 /// Decodes the octal escapes, such as `\040`, that the kernel uses for whitespace and backslashes in paths.
-fn unescaped(field: &str) -> PathBuf {
+fn unescape(field: &str) -> PathBuf {
     let mut parts = field.split('\\');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -163,18 +166,18 @@ mod tests {
     const V2: &str = "30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
 
     /// Reads the limits from a temporary directory that contains `files`.
-    fn limits(files: &[(&str, &str)]) -> GroupLimits {
+    fn limits(files: &[(&str, &str)]) -> CgroupLimits {
         let root = tempfile::tempdir().expect("a temporary directory");
         for (name, content) in files {
             let path = root.path().join(name);
             std::fs::create_dir_all(path.parent().expect("a directory")).expect("created");
             std::fs::write(path, content).expect("written");
         }
-        GroupLimits::read(root.path())
+        CgroupLimits::read(root.path())
     }
 
     #[test]
-    fn the_least_limit_of_all_groups_above_the_process_counts() {
+    fn the_lowest_limit_of_all_ancestors_applies() {
         let found = limits(&[
             ("proc/self/cgroup", "0::/apps.slice/broker.service/main\n"),
             ("proc/self/mountinfo", V2),
@@ -186,22 +189,22 @@ mod tests {
             ("sys/fs/cgroup/apps.slice/broker.service/main/cpu.max", "400000 100000\n"),
             ("sys/fs/cgroup/other.slice/memory.max", "1\n"),
         ]);
-        assert_eq!(found, GroupLimits { memory_bytes: Some(1 << 30), cpus: Some(1.5) });
+        assert_eq!(found, CgroupLimits { memory_bytes: Some(1 << 30), cpus: Some(1.5) });
     }
 
     #[test]
-    fn memory_above_which_the_kernel_holds_the_process_up_is_not_counted_on() {
+    fn memory_high_counts_as_a_limit() {
         let found = limits(&[
             ("proc/self/cgroup", "0::/a\n"),
             ("proc/self/mountinfo", V2),
             ("sys/fs/cgroup/a/memory.max", "max\n"),
             ("sys/fs/cgroup/a/memory.high", "2147483648\n"),
         ]);
-        assert_eq!(found, GroupLimits { memory_bytes: Some(2 << 30), cpus: None });
+        assert_eq!(found, CgroupLimits { memory_bytes: Some(2 << 30), cpus: None });
     }
 
     #[test]
-    fn a_container_with_a_namespace_of_its_own_sees_its_limits_at_the_mount_point() {
+    fn a_container_in_its_own_namespace_uses_the_limits_at_the_mount_point() {
         for (group, mounted) in
             [("/", "/"), ("/../../init", "/"), ("/kubepods/pod1/c1", "/kubepods/pod1/c1"), ("/x", "/../..")]
         {
@@ -211,7 +214,7 @@ mod tests {
                 ("sys/fs/cgroup/memory.max", "1073741824"),
                 ("sys/fs/cgroup/cpu.max", "50000 100000"),
             ]);
-            assert_eq!(found, GroupLimits { memory_bytes: Some(1 << 30), cpus: Some(0.5) }, "{group}");
+            assert_eq!(found, CgroupLimits { memory_bytes: Some(1 << 30), cpus: Some(0.5) }, "{group}");
         }
     }
 
@@ -233,15 +236,15 @@ mod tests {
             ("mnt/two words/docker/c1/cpu.cfs_quota_us", "-1\n"),
             ("mnt/two words/docker/c1/cpu.cfs_period_us", "100000\n"),
         ]);
-        assert_eq!(found, GroupLimits { memory_bytes: Some(3 << 30), cpus: Some(2.0) });
+        assert_eq!(found, CgroupLimits { memory_bytes: Some(3 << 30), cpus: Some(2.0) });
     }
 
     #[test]
-    fn no_limit_in_any_of_its_spellings_and_no_groups_at_all_are_no_limit() {
-        assert_eq!(limits(&[]), GroupLimits::default());
-        let nonsense =
+    fn missing_malformed_and_unlimited_values_mean_no_limit() {
+        assert_eq!(limits(&[]), CgroupLimits::default());
+        let malformed =
             [("proc/self/cgroup", "::\n0\n\n"), ("proc/self/mountinfo", "- cgroup2\n1 2 3 - \n\n")];
-        assert_eq!(limits(&nonsense), GroupLimits::default());
+        assert_eq!(limits(&malformed), CgroupLimits::default());
         let found = limits(&[
             ("proc/self/cgroup", "2:memory,cpu:/a\n"),
             ("proc/self/mountinfo", "33 23 0:29 / /cg rw - cgroup cgroup rw,cpu,memory\n"),
@@ -249,12 +252,12 @@ mod tests {
             ("cg/a/cpu.cfs_quota_us", "-1\n"),
             ("cg/a/cpu.cfs_period_us", "100000\n"),
         ]);
-        assert_eq!(found, GroupLimits::default());
+        assert_eq!(found, CgroupLimits::default());
     }
 
     #[test]
     fn limits_of_this_process_can_be_read() {
-        let found = GroupLimits::of_this_process();
+        let found = CgroupLimits::for_current_process();
         assert!(found.memory_bytes != Some(0) && found.cpus.is_none_or(|cpus| cpus > 0.0), "{found:?}");
     }
 }

@@ -16,8 +16,8 @@ const LOGGER: &str = "broker::runtime::clock";
 /// Monotonic time, with the same origin on all shards.
 #[inline]
 pub fn monotonic_ms() -> MonotonicMs {
-    static BEGAN: OnceLock<Instant> = OnceLock::new();
-    MonotonicMs(i64::try_from(BEGAN.get_or_init(Instant::now).elapsed().as_millis()).unwrap_or(i64::MAX))
+    static ORIGIN: OnceLock<Instant> = OnceLock::new();
+    MonotonicMs(i64::try_from(ORIGIN.get_or_init(Instant::now).elapsed().as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Milliseconds since the Unix epoch.
@@ -53,11 +53,11 @@ impl DeletionClock {
     pub fn new(proving_ms: i64, last_written: Option<SystemTime>) -> Self {
         let guard =
             ClockGuard::new(proving_ms, last_written.map(since_epoch), wall_clock_ms(), since_boot_ms());
-        let away_ms = guard.doubted_ms();
-        if away_ms != 0 {
+        let downtime_ms = guard.pending_jump_ms();
+        if downtime_ms != 0 {
             broker_log::info!(
-                away_ms,
-                proving_ms = guard.proving_ms(),
+                away_ms = downtime_ms,
+                proving_ms = guard.probation_ms(),
                 "the last write was long ago, or the wall clock is wrong; delaying time-based deletion until the clock has run steadily"
             );
         }
@@ -66,14 +66,14 @@ impl DeletionClock {
             latest_ms: AtomicI64::new(0),
             jumps: AtomicU64::new(0),
         };
-        clock.look();
+        clock.tick();
         clock
     }
 
     /// Samples the clocks and returns the time to use for deletion. Must be called every second.
-    pub fn look(&self) -> ProvenWallClockMs {
+    pub fn tick(&self) -> ProvenWallClockMs {
         let mut guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner);
-        let (proven_ms, event) = guard.look(wall_clock_ms(), since_boot_ms());
+        let (proven_ms, event) = guard.observe(wall_clock_ms(), since_boot_ms());
         self.latest_ms.store(proven_ms.0, Ordering::Relaxed);
         match event {
             None => {}
@@ -81,14 +81,14 @@ impl DeletionClock {
                 self.jumps.fetch_add(1, Ordering::Relaxed);
                 broker_log::warn!(
                     ahead_ms,
-                    proving_ms = guard.proving_ms(),
+                    proving_ms = guard.probation_ms(),
                     "the wall clock has jumped; time-based deletion ignores the new time until the clock has run steadily"
                 );
             }
-            Some(ClockEvent::Returned) => {
+            Some(ClockEvent::Reverted) => {
                 broker_log::info!("the wall clock has returned to its previous time")
             }
-            Some(ClockEvent::Proven) => {
+            Some(ClockEvent::Accepted) => {
                 broker_log::info!("the wall clock has run steadily; resuming time-based deletion");
             }
         }
@@ -101,13 +101,13 @@ impl DeletionClock {
     }
 
     /// Returns the time to use for deletion, or `None` while a clock jump is unconfirmed.
-    pub fn settled_ms(&self) -> Option<ProvenWallClockMs> {
-        let now_ms = self.look();
-        (self.doubted_ms() == 0).then_some(now_ms)
+    pub fn stable_now_ms(&self) -> Option<ProvenWallClockMs> {
+        let now_ms = self.tick();
+        (self.unconfirmed_jump_ms() == 0).then_some(now_ms)
     }
 
-    fn doubted_ms(&self) -> i64 {
-        self.guard.lock().unwrap_or_else(PoisonError::into_inner).doubted_ms()
+    fn unconfirmed_jump_ms(&self) -> i64 {
+        self.guard.lock().unwrap_or_else(PoisonError::into_inner).pending_jump_ms()
     }
 
     /// Adds the clock's metrics to `samples`.
@@ -122,7 +122,7 @@ impl DeletionClock {
             "broker_clock_doubted_seconds",
             "Size in seconds of a wall clock jump that time-based deletion does not follow yet; otherwise 0.",
             &[],
-            self.doubted_ms() as f64 / 1_000.0,
+            self.unconfirmed_jump_ms() as f64 / 1_000.0,
         );
     }
 }
@@ -133,13 +133,13 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_restart_deletes_by_the_wall_clock_and_one_after_a_month_waits_until_that_is_proven() {
+    fn the_wall_clock_is_trusted_after_a_short_downtime_but_not_after_a_month() {
         let restarted = DeletionClock::new(0, Some(SystemTime::now() - Duration::from_secs(5)));
         let before_ms = wall_clock_ms();
-        assert!(restarted.settled_ms().is_some_and(|now_ms| now_ms.0 >= before_ms.0));
+        assert!(restarted.stable_now_ms().is_some_and(|now_ms| now_ms.0 >= before_ms.0));
         let month = Duration::from_secs(30 * 24 * 3_600);
-        let away = DeletionClock::new(0, Some(SystemTime::now() - month));
-        assert_eq!(away.settled_ms(), None);
-        assert!(away.look().0 < before_ms.0);
+        let long_offline = DeletionClock::new(0, Some(SystemTime::now() - month));
+        assert_eq!(long_offline.stable_now_ms(), None);
+        assert!(long_offline.tick().0 < before_ms.0);
     }
 }

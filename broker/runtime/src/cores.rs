@@ -16,7 +16,7 @@ pub fn allowed() -> io::Result<Vec<usize>> {
 }
 
 /// How many cores are configured on the machine, whether or not the process may use them.
-pub fn on_machine() -> usize {
+pub fn configured_count() -> usize {
     // SAFETY: sysconf only reads a number.
     let count = unsafe { libc::sysconf(libc::_SC_NPROCESSORS_CONF) };
     usize::try_from(count).unwrap_or(1).max(1)

@@ -10,17 +10,17 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 /// Descriptors that are opened before any client connects: each shard's rings, sockets and eventfds, and
 /// those of the process.
-const FIXED_OF_SHARD: u64 = 16;
-const FIXED_OF_PROCESS: u64 = 16;
+const FIXED_PER_SHARD: u64 = 16;
+const FIXED_PER_PROCESS: u64 = 16;
 /// Short-lived descriptors: compaction, directory scans, connections that are closed right after being
 /// accepted, and so on.
-const PASSING_OF_SHARD: u64 = 16;
+const TRANSIENT_PER_SHARD: u64 = 16;
 /// Connections to the admin port that may use the reserve.
 pub const ADMIN_RESERVED: usize = 16;
 /// Links per shard, including connection attempts, that may use the reserve.
 pub const LINKS_RESERVED: usize = 48;
 /// Enough for a store with few segments and a small journal.
-const LEAST_OF_SHARD: u64 = 36;
+const STORE_MIN_PER_SHARD: u64 = 36;
 /// The minimum number of client connections for a usable broker.
 const CLIENTS_MIN: u64 = 16;
 
@@ -28,11 +28,11 @@ const CLIENTS_MIN: u64 = 16;
 const SEGMENTS_MIN: u64 = 16;
 const SEGMENTS_MAX: u64 = 512;
 /// The stores together use this fraction (1/n) of the spare descriptors for open segments.
-const SEGMENTS_SHARE: u64 = 8;
+const SEGMENTS_DIVISOR: u64 = 8;
 
 /// The settings that determine how many descriptors the broker needs.
 #[derive(Debug, Clone, Copy)]
-pub struct Needs {
+pub struct DescriptorRequirements {
     pub shards: u64,
     /// The maximum number of files in each shard's journal.
     pub journal_files: u64,
@@ -41,39 +41,43 @@ pub struct Needs {
 
 /// The division of the descriptor limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Descriptors {
+pub struct DescriptorBudget {
     /// The lowest descriptor number that is unavailable to clients.
     reserved_from: u64,
     /// Segment files that each shard's store keeps open.
-    pub shard_segments: usize,
+    pub segments_per_shard: usize,
     /// The approximate maximum number of client connections.
     pub clients: u64,
 }
 
-impl Descriptors {
+impl DescriptorBudget {
     /// Divides `limit` descriptors. The error is a message for the operator.
-    pub fn share_out(limit: u64, needs: Needs) -> Result<Descriptors, String> {
-        let links = if needs.is_in_cluster { LINKS_RESERVED as u64 } else { 0 };
+    pub fn allocate(limit: u64, requirements: DescriptorRequirements) -> Result<DescriptorBudget, String> {
+        let links = if requirements.is_in_cluster { LINKS_RESERVED as u64 } else { 0 };
         // Each journal file is open twice. Segment writers may briefly open as many files again as the store
-        // keeps open; see `StoreConfig::logs_at_once`.
+        // keeps open; see `StoreConfig::log_concurrency`.
         let reserved = |segments: u64| {
-            let of_shard = 2 * needs.journal_files + 2 * segments + PASSING_OF_SHARD + links;
-            needs.shards * of_shard + ADMIN_RESERVED as u64
+            let per_shard = 2 * requirements.journal_files + 2 * segments + TRANSIENT_PER_SHARD + links;
+            requirements.shards * per_shard + ADMIN_RESERVED as u64
         };
-        let fixed = needs.shards * FIXED_OF_SHARD + FIXED_OF_PROCESS;
-        let least = fixed + needs.shards * LEAST_OF_SHARD + ADMIN_RESERVED as u64 + CLIENTS_MIN;
-        if limit < least {
+        let fixed = requirements.shards * FIXED_PER_SHARD + FIXED_PER_PROCESS;
+        let minimum = fixed + requirements.shards * STORE_MIN_PER_SHARD + ADMIN_RESERVED as u64 + CLIENTS_MIN;
+        if limit < minimum {
             return Err(format!(
-                "the open file limit is {limit}, but with {} shards the broker needs {least}, plus one per additional client; raise it \
+                "the open file limit is {limit}, but with {} shards the broker needs {minimum}, plus one per additional client; raise it \
                  with LimitNOFILE=1048576 in the systemd unit, --ulimit nofile=1048576 for a container or `ulimit -n` in the shell, or use fewer cores",
-                needs.shards
+                requirements.shards
             ));
         }
-        let left = (limit - fixed).saturating_sub(reserved(SEGMENTS_MIN) + CLIENTS_MIN);
-        let segments = (SEGMENTS_MIN + left / SEGMENTS_SHARE / needs.shards).min(SEGMENTS_MAX);
+        let spare = (limit - fixed).saturating_sub(reserved(SEGMENTS_MIN) + CLIENTS_MIN);
+        let segments = (SEGMENTS_MIN + spare / SEGMENTS_DIVISOR / requirements.shards).min(SEGMENTS_MAX);
         // Clients get their minimum even if that shrinks the reserve.
         let clients = (limit - fixed).saturating_sub(reserved(segments)).max(CLIENTS_MIN);
-        Ok(Descriptors { reserved_from: fixed + clients, shard_segments: segments as usize, clients })
+        Ok(DescriptorBudget {
+            reserved_from: fixed + clients,
+            segments_per_shard: segments as usize,
+            clients,
+        })
     }
 
     /// Makes [`is_reserved`] use this budget.
@@ -95,26 +99,32 @@ pub fn is_reserved(descriptor: &impl AsRawFd) -> bool {
 mod tests {
     use super::*;
 
-    const TWO_SHARDS: Needs = Needs { shards: 2, journal_files: 16, is_in_cluster: false };
+    const TWO_SHARDS: DescriptorRequirements =
+        DescriptorRequirements { shards: 2, journal_files: 16, is_in_cluster: false };
 
     #[test]
-    fn few_descriptors_are_enough_for_few_clients_and_a_small_store() {
-        let few = Descriptors::share_out(512, TWO_SHARDS).expect("enough");
-        assert!((16..64).contains(&few.shard_segments), "{few:?}");
+    fn client_and_segment_counts_scale_with_the_limit() {
+        let few = DescriptorBudget::allocate(512, TWO_SHARDS).expect("enough");
+        assert!((16..64).contains(&few.segments_per_shard), "{few:?}");
         assert!((200..400).contains(&few.clients), "{few:?}");
-        let many = Descriptors::share_out(1 << 20, TWO_SHARDS).expect("enough");
-        assert_eq!(many.shard_segments, 512);
+        let many = DescriptorBudget::allocate(1 << 20, TWO_SHARDS).expect("enough");
+        assert_eq!(many.segments_per_shard, 512);
         assert!(many.clients > 1_000_000, "{many:?}");
     }
 
     #[test]
-    fn a_limit_that_does_not_do_for_the_shards_is_refused_with_the_one_that_does() {
-        for needs in [TWO_SHARDS, Needs { shards: 64, is_in_cluster: true, ..TWO_SHARDS }] {
-            let error = Descriptors::share_out(100, needs).expect_err("refused");
+    fn a_limit_that_is_too_low_is_rejected_with_the_required_minimum() {
+        for requirements in
+            [TWO_SHARDS, DescriptorRequirements { shards: 64, is_in_cluster: true, ..TWO_SHARDS }]
+        {
+            let error = DescriptorBudget::allocate(100, requirements).expect_err("refused");
             let needed = error.split("needs ").nth(1).and_then(|rest| rest.split(',').next()?.parse().ok());
             let needed: u64 = needed.expect("a number");
-            assert!(Descriptors::share_out(needed, needs).is_ok_and(|shared| shared.clients >= CLIENTS_MIN));
-            assert!(Descriptors::share_out(needed - 1, needs).is_err());
+            assert!(
+                DescriptorBudget::allocate(needed, requirements)
+                    .is_ok_and(|budget| budget.clients >= CLIENTS_MIN)
+            );
+            assert!(DescriptorBudget::allocate(needed - 1, requirements).is_err());
         }
     }
 }

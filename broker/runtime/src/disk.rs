@@ -13,7 +13,7 @@ use glommio::io::DmaFile;
 use storage::disk::{DirectDisk, DiskObserver, DiskResult, FileAccess, FileRing, IoBuf};
 
 use crate::guard::Pulse;
-use crate::reactor::turns::{self, Turns, with_glommio};
+use crate::reactor::event_loop::{self, EventLoop, with_glommio};
 
 /// Opens the disk for `data_dir` on this thread's executor; see [`DirectDisk::new`].
 pub async fn open(
@@ -26,53 +26,53 @@ pub async fn open(
         return DirectDisk::on_threads(data_dir, max_free_buffer_bytes, access).await;
     }
     let disk = with_glommio(DirectDisk::new(data_dir, max_free_buffer_bytes)).await?;
-    let shard = Rc::new(ShardDisk { turns: turns::current(), pulse: Arc::clone(pulse) });
-    Ok(disk.observed_by(shard.clone()).with_ring(shard))
+    let shard = Rc::new(ShardDisk { event_loop: event_loop::current(), pulse: Arc::clone(pulse) });
+    Ok(disk.with_observer(shard.clone()).with_ring(shard))
 }
 
 /// Whether this thread's files go through glommio and the ring. Otherwise they use I/O threads.
 pub fn uses_glommio(access: FileAccess) -> bool {
-    access == FileAccess::Direct && turns::current().ring.is_io_uring()
+    access == FileAccess::Direct && event_loop::current().ring.is_io_uring()
 }
 
 struct ShardDisk {
-    turns: Rc<Turns>,
+    event_loop: Rc<EventLoop>,
     pulse: Arc<Pulse>,
 }
 
 impl ShardDisk {
-    async fn in_flight<T>(&self, operation: impl Future<Output = T>) -> T {
-        let _work = self.pulse.begin();
+    async fn track<T>(&self, operation: impl Future<Output = T>) -> T {
+        let _work = self.pulse.begin_work();
         let outcome = operation.await;
-        self.pulse.turn();
+        self.pulse.record_progress();
         outcome
     }
 }
 
 impl DiskObserver for ShardDisk {
-    fn begun(&self) {
-        self.turns.glommio_begun();
-        self.pulse.begun();
+    fn on_start(&self) {
+        self.event_loop.glommio_operation_started();
+        self.pulse.work_started();
     }
 
-    fn ended(&self) {
-        self.turns.glommio_ended();
-        self.pulse.turn();
-        self.pulse.ended();
+    fn on_finish(&self) {
+        self.event_loop.glommio_operation_finished();
+        self.pulse.record_progress();
+        self.pulse.work_finished();
     }
 }
 
 impl FileRing for ShardDisk {
     fn read(&self, file: Rc<DmaFile>, pos: u64, buffer: IoBuf) -> LocalBoxFuture<'_, io::Result<IoBuf>> {
-        self.in_flight(self.turns.ring.read(file, pos, buffer)).boxed_local()
+        self.track(self.event_loop.ring.read(file, pos, buffer)).boxed_local()
     }
 
     fn write(&self, file: Rc<DmaFile>, pos: u64, bytes: Bytes) -> LocalBoxFuture<'_, io::Result<usize>> {
-        self.in_flight(self.turns.ring.write(file, pos, bytes)).boxed_local()
+        self.track(self.event_loop.ring.write(file, pos, bytes)).boxed_local()
     }
 
     fn sync_data(&self, file: Rc<DmaFile>) -> LocalBoxFuture<'_, io::Result<()>> {
-        self.in_flight(self.turns.ring.sync_data(file)).map(|synced| synced.map(drop)).boxed_local()
+        self.track(self.event_loop.ring.sync_data(file)).map(|synced| synced.map(drop)).boxed_local()
     }
 }
 

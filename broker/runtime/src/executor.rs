@@ -19,30 +19,30 @@ use futures::FutureExt;
 use glommio::{LocalExecutorBuilder, Placement, PoolPlacement};
 
 use crate::launch::{self, ExecutorThread};
-use crate::reactor::turns::{self, Turns};
+use crate::reactor::event_loop::{self, EventLoop};
 
 const LOGGER: &str = "broker::runtime::executor";
 
 /// The kernel interface that an executor waits in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EventLoop {
+pub enum EventLoopKind {
     /// glommio and the shard's own ring.
     IoUring,
     /// epoll for sockets, and I/O threads for files.
     Epoll,
 }
 
-impl EventLoop {
+impl EventLoopKind {
     /// The kind that this thread's executor uses.
-    pub fn current() -> EventLoop {
-        if turns::current().ring.is_io_uring() { EventLoop::IoUring } else { EventLoop::Epoll }
+    pub fn current() -> EventLoopKind {
+        if event_loop::current().ring.is_io_uring() { EventLoopKind::IoUring } else { EventLoopKind::Epoll }
     }
 
     /// The name in logs and metrics.
     pub fn name(self) -> &'static str {
         match self {
-            EventLoop::IoUring => "io_uring",
-            EventLoop::Epoll => "epoll",
+            EventLoopKind::IoUring => "io_uring",
+            EventLoopKind::Epoll => "epoll",
         }
     }
 }
@@ -55,7 +55,7 @@ pub struct ExecutorOptions {
     /// Name of the thread.
     pub name: String,
     /// The preferred event loop.
-    pub event_loop: EventLoop,
+    pub event_loop: EventLoopKind,
     /// Whether to use epoll if io_uring cannot be set up. All rings of a user share one locked memory limit.
     pub may_fall_back: bool,
     /// How long to spin before sleeping. Zero disables spinning.
@@ -64,7 +64,7 @@ pub struct ExecutorOptions {
     pub preempt_timer: Duration,
     /// Whether the ring uses `IORING_SETUP_DEFER_TASKRUN` where available (Linux 6.1). Tests disable it to
     /// cover older kernels.
-    pub defers_results: bool,
+    pub defer_taskrun: bool,
 }
 
 /// The executor-wide preemption timer.
@@ -87,11 +87,11 @@ impl Default for ExecutorOptions {
         ExecutorOptions {
             core: None,
             name: "shard".into(),
-            event_loop: EventLoop::IoUring,
+            event_loop: EventLoopKind::IoUring,
             may_fall_back: false,
             spin_before_park: Duration::ZERO,
             preempt_timer: PREEMPT_TIMER,
-            defers_results: true,
+            defer_taskrun: true,
         }
     }
 }
@@ -106,18 +106,18 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
-    launch::spawn(&options.name.clone(), move |running| {
+    launch::spawn(&options.name.clone(), move |notify_started| {
         let mut start = Some(start);
-        let mut run = |turns: Rc<Turns>| {
+        let mut run = |event_loop: Rc<EventLoop>| {
             let start = start.take().expect("only one event loop starts");
-            crate::small_blocks::keep_on_this_thread();
-            running();
-            turns.run(options.spin_before_park, async { start().await })
+            crate::small_blocks::enable_on_this_thread();
+            notify_started();
+            event_loop.run(options.spin_before_park, async { start().await })
         };
-        if options.event_loop == EventLoop::IoUring {
+        if options.event_loop == EventLoopKind::IoUring {
             let on_glommio = launch::run(glommio_builder(&options), async {
-                launch::beat(HEARTBEATS);
-                let outcome = run(Turns::new(options.defers_results)?).await;
+                launch::spawn_heartbeats(HEARTBEATS);
+                let outcome = run(EventLoop::new(options.defer_taskrun)?).await;
                 drain_blocking_thread().await;
                 Ok(outcome)
             });
@@ -133,13 +133,13 @@ where
         if let Some(Err(error)) = options.core.map(crate::cores::pin_this_thread) {
             broker_log::warn!(thread = options.name, %error, "sched_setaffinity failed, so this thread is not pinned to its core");
         }
-        Ok(run(Turns::on_epoll()?).now_or_never().expect("only glommio suspends the event loop"))
+        Ok(run(EventLoop::on_epoll()?).now_or_never().expect("only glommio suspends the event loop"))
     })
 }
 
 /// Runs `future` on this thread, on epoll.
 pub fn block_on<F: Future + 'static>(future: F) -> io::Result<F::Output> {
-    Ok(Turns::on_epoll()?
+    Ok(EventLoop::on_epoll()?
         .run(Duration::ZERO, future)
         .now_or_never()
         .expect("only glommio suspends the event loop"))

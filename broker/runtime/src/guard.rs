@@ -21,26 +21,26 @@ use std::time::Duration;
 use futures::task::AtomicWaker;
 
 use crate::inbox::InboxSignal;
-use crate::nudge::{self, NudgedThread};
+use crate::interrupt::{self, ThreadInterrupter};
 
 /// The check interval while any shard makes progress or has work in flight.
 const TICK: Duration = Duration::from_millis(5);
 /// The check interval while all shards are idle.
 const IDLE_TICK: Duration = Duration::from_millis(50);
 /// The maximum backoff between wakeups of a stalled shard.
-const BACK_OFF_TICKS_MAX: u32 = 40;
+const BACKOFF_TICKS_MAX: u32 = 40;
 
 /// The liveness state of one shard, updated by the shard and monitored by the guard.
 #[derive(Debug, Default)]
 pub struct Pulse {
-    turns: AtomicU64,
+    progress: AtomicU64,
     in_flight: AtomicU64,
     waker: AtomicWaker,
     wakes: AtomicU64,
     rescues: AtomicU64,
-    answers: AtomicU64,
+    pongs: AtomicU64,
     inbox: InboxSignal,
-    thread: NudgedThread,
+    thread: ThreadInterrupter,
 }
 
 /// Marks work as in flight on this shard until it is dropped.
@@ -48,55 +48,55 @@ pub struct Pulse {
 pub struct InFlight {
     pulse: Arc<Pulse>,
     /// Makes the type `!Sync`: only the shard's thread updates the count.
-    _home: PhantomData<Cell<()>>,
+    _not_sync: PhantomData<Cell<()>>,
 }
 
 impl Pulse {
     /// Records that a task of the shard has run.
     #[inline]
-    pub fn turn(&self) {
+    pub fn record_progress(&self) {
         // Only the shard's thread writes.
-        self.turns.store(self.turns.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        self.progress.store(self.progress.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
     }
 
     /// Counts work as in flight until the returned value is dropped.
     #[inline]
-    pub fn begin(self: &Arc<Self>) -> InFlight {
-        self.begun();
-        InFlight { pulse: self.clone(), _home: PhantomData }
+    pub fn begin_work(self: &Arc<Self>) -> InFlight {
+        self.work_started();
+        InFlight { pulse: self.clone(), _not_sync: PhantomData }
     }
 
     /// Like [`Pulse::begin_work`], but must be paired with [`Pulse::work_finished`].
     #[inline]
-    pub(super) fn begun(&self) {
+    pub(super) fn work_started(&self) {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
     #[inline]
-    pub(super) fn ended(&self) {
+    pub(super) fn work_finished(&self) {
         self.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// The task that the guard wakes. Spawn it once on the shard.
     pub async fn run(self: Arc<Self>) {
-        self.thread.is_this();
+        self.thread.register_current_thread();
         poll_fn::<(), _>(|cx| {
             self.waker.register(cx.waker());
-            self.answers.fetch_add(1, Ordering::Relaxed);
+            self.pongs.fetch_add(1, Ordering::Relaxed);
             Poll::Pending
         })
         .await;
     }
 
     /// Pings the shard. [`Pulse::pongs`] increases when it responds.
-    pub fn ask(&self) {
+    pub fn ping(&self) {
         self.waker.wake();
     }
 
     /// Wakes the shard with both its waker and a signal, because either can be lost.
     pub fn wake(&self) {
         self.waker.wake();
-        self.thread.nudge();
+        self.thread.interrupt();
     }
 
     /// The signal that notifies this shard of new mesh messages.
@@ -110,13 +110,13 @@ impl Pulse {
     }
 
     /// The number of times that the shard has responded to a ping or wakeup.
-    pub fn answers(&self) -> u64 {
-        self.answers.load(Ordering::Relaxed)
+    pub fn pongs(&self) -> u64 {
+        self.pongs.load(Ordering::Relaxed)
     }
 
     /// The number of calls to `record_progress`.
-    pub fn turns(&self) -> u64 {
-        self.turns.load(Ordering::Relaxed)
+    pub fn progress(&self) -> u64 {
+        self.progress.load(Ordering::Relaxed)
     }
 
     /// Requests, calls and disk operations in flight.
@@ -139,31 +139,31 @@ impl Pulse {
 impl Drop for InFlight {
     #[inline]
     fn drop(&mut self) {
-        self.pulse.ended();
+        self.pulse.work_finished();
     }
 }
 
 /// The guard thread; dropping it stops the thread.
 #[derive(Debug)]
-pub struct Guard {
+pub struct LivenessGuard {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Guard {
+impl LivenessGuard {
     /// Starts monitoring the shards.
-    pub fn start(pulses: Vec<Arc<Pulse>>) -> std::io::Result<Guard> {
-        nudge::install()?;
+    pub fn start(pulses: Vec<Arc<Pulse>>) -> std::io::Result<LivenessGuard> {
+        interrupt::install()?;
         let stop = Arc::new(AtomicBool::new(false));
         let thread = std::thread::Builder::new().name("liveness-guard".into()).spawn({
             let stop = stop.clone();
             move || watch(&pulses, &stop)
         })?;
-        Ok(Guard { stop, thread: Some(thread) })
+        Ok(LivenessGuard { stop, thread: Some(thread) })
     }
 }
 
-impl Drop for Guard {
+impl Drop for LivenessGuard {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
@@ -175,48 +175,48 @@ impl Drop for Guard {
 
 /// The guard's state for one shard.
 #[derive(Default)]
-struct Watched {
-    turns: u64,
-    still_for_ticks: u32,
-    back_off_ticks: u32,
+struct ShardMonitor {
+    progress: u64,
+    stalled_ticks: u32,
+    backoff_ticks: u32,
     woken: bool,
 }
 
-impl Watched {
+impl ShardMonitor {
     /// Checks the shard's progress, and returns whether to wake it.
     fn tick(&mut self, pulse: &Pulse) -> bool {
-        let turns = pulse.turns();
-        let moved = std::mem::replace(&mut self.turns, turns) != turns;
-        if moved || !pulse.has_work() {
-            if moved && std::mem::take(&mut self.woken) {
+        let progress = pulse.progress();
+        let has_progressed = std::mem::replace(&mut self.progress, progress) != progress;
+        if has_progressed || !pulse.has_work() {
+            if has_progressed && std::mem::take(&mut self.woken) {
                 pulse.rescues.fetch_add(1, Ordering::Relaxed);
             }
-            *self = Watched { turns, ..Watched::default() };
+            *self = ShardMonitor { progress, ..ShardMonitor::default() };
             return false;
         }
         self.woken = false;
-        self.still_for_ticks += 1;
-        if self.still_for_ticks <= self.back_off_ticks {
+        self.stalled_ticks += 1;
+        if self.stalled_ticks <= self.backoff_ticks {
             return false;
         }
-        self.back_off_ticks = (self.back_off_ticks * 2).clamp(1, BACK_OFF_TICKS_MAX);
-        self.still_for_ticks = 0;
+        self.backoff_ticks = (self.backoff_ticks * 2).clamp(1, BACKOFF_TICKS_MAX);
+        self.stalled_ticks = 0;
         self.woken = true;
         true
     }
 }
 
 fn watch(pulses: &[Arc<Pulse>], stop: &AtomicBool) {
-    let mut watched: Vec<Watched> = pulses.iter().map(|_| Watched::default()).collect();
+    let mut monitors: Vec<ShardMonitor> = pulses.iter().map(|_| ShardMonitor::default()).collect();
     while !stop.load(Ordering::Relaxed) {
-        let before: u64 = watched.iter().map(|watched| watched.turns).sum();
-        for (pulse, watched) in pulses.iter().zip(&mut watched) {
-            if watched.tick(pulse) {
+        let before: u64 = monitors.iter().map(|monitor| monitor.progress).sum();
+        for (pulse, monitor) in pulses.iter().zip(&mut monitors) {
+            if monitor.tick(pulse) {
                 pulse.wakes.fetch_add(1, Ordering::Relaxed);
                 pulse.wake();
             }
         }
-        let after: u64 = watched.iter().map(|watched| watched.turns).sum();
+        let after: u64 = monitors.iter().map(|monitor| monitor.progress).sum();
         let busy = before != after || pulses.iter().any(|pulse| pulse.has_work());
         std::thread::park_timeout(if busy { TICK } else { IDLE_TICK });
     }
@@ -227,22 +227,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shard_that_stands_still_with_work_is_woken_and_ever_less_often_if_that_changes_nothing() {
+    fn a_stalled_shard_with_work_is_woken_with_backoff() {
         let pulse = Arc::new(Pulse::default());
-        let mut watched = Watched::default();
-        pulse.turn();
-        let work = pulse.begin();
-        assert!(!watched.tick(&pulse), "the shard just made progress");
-        let woken: Vec<u32> = (0..30).filter(|_| watched.tick(&pulse)).collect();
+        let mut monitor = ShardMonitor::default();
+        pulse.record_progress();
+        let work = pulse.begin_work();
+        assert!(!monitor.tick(&pulse), "the shard just made progress");
+        let woken: Vec<u32> = (0..30).filter(|_| monitor.tick(&pulse)).collect();
         assert_eq!(woken, [0, 2, 5, 10, 19]);
-        pulse.turn();
-        assert!(!watched.tick(&pulse));
-        assert!(watched.tick(&pulse), "progress resets the backoff");
+        pulse.record_progress();
+        assert!(!monitor.tick(&pulse));
+        assert!(monitor.tick(&pulse), "progress resets the backoff");
         drop(work);
         pulse.inbox().raise();
-        assert!(!watched.tick(&pulse) || watched.woken);
-        assert!((0..50).any(|_| watched.tick(&pulse)), "an unread message counts as work");
+        assert!(!monitor.tick(&pulse) || monitor.woken);
+        assert!((0..50).any(|_| monitor.tick(&pulse)), "an unread message counts as work");
         let pulse = Pulse::default();
-        assert!((0..100).all(|_| !watched.tick(&pulse)), "an idle shard is not woken");
+        assert!((0..100).all(|_| !monitor.tick(&pulse)), "an idle shard is not woken");
     }
 }

@@ -11,7 +11,7 @@ use futures::task::AtomicWaker;
 #[derive(Debug, Default)]
 pub struct InboxSignal {
     /// Whether a message was queued since the receiver last checked.
-    waiting: AtomicBool,
+    pending: AtomicBool,
     receiver: AtomicWaker,
     wakes: AtomicU64,
 }
@@ -20,7 +20,7 @@ impl InboxSignal {
     /// Signals that a message was queued.
     #[inline]
     pub fn raise(&self) {
-        self.waiting.store(true, Ordering::SeqCst);
+        self.pending.store(true, Ordering::SeqCst);
         if let Some(receiver) = self.receiver.take() {
             self.wakes.fetch_add(1, Ordering::Relaxed);
             receiver.wake();
@@ -35,7 +35,7 @@ impl InboxSignal {
     /// Whether a notification is pending.
     #[inline]
     pub fn is_raised(&self) -> bool {
-        self.waiting.load(Ordering::SeqCst)
+        self.pending.load(Ordering::SeqCst)
     }
 
     /// Waits for a notification and consumes it. Only the single receiver may call this.
@@ -45,7 +45,7 @@ impl InboxSignal {
             if !self.is_raised() {
                 self.receiver.register(cx.waker());
             }
-            if self.waiting.swap(false, Ordering::SeqCst) { Poll::Ready(()) } else { Poll::Pending }
+            if self.pending.swap(false, Ordering::SeqCst) { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }

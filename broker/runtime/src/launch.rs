@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use glommio::{GlommioError, LocalExecutorBuilder};
 
-use crate::nudge::{self, NudgedThread};
+use crate::interrupt::{self, ThreadInterrupter};
 
 /// The interval at which an executor is interrupted until it has started.
-const NUDGE_PERIOD: Duration = Duration::from_millis(5);
+const INTERRUPT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A thread that runs an executor.
 #[derive(Debug)]
@@ -35,24 +35,25 @@ pub fn spawn<T: Send + 'static>(
     name: &str,
     executor: impl FnOnce(&dyn Fn()) -> io::Result<T> + Send + 'static,
 ) -> io::Result<ExecutorThread<T>> {
-    let (begins, has_begun) = mpsc::channel();
-    let thread = Builder::new().name(name.to_owned()).spawn(move || executor(&|| _ = begins.send(())))?;
-    match has_begun.recv() {
+    let (started_sender, started_receiver) = mpsc::channel();
+    let thread =
+        Builder::new().name(name.to_owned()).spawn(move || executor(&|| _ = started_sender.send(())))?;
+    match started_receiver.recv() {
         Ok(()) => Ok(ExecutorThread(thread)),
         Err(mpsc::RecvError) => {
-            let ended = ExecutorThread(thread).join();
-            Err(ended.err().unwrap_or_else(|| io::Error::other("the executor did not start")))
+            let result = ExecutorThread(thread).join();
+            Err(result.err().unwrap_or_else(|| io::Error::other("the executor did not start")))
         }
     }
 }
 
 /// Runs `future` on an executor of this thread.
 pub fn run<T>(builder: LocalExecutorBuilder, future: impl Future<Output = T>) -> io::Result<T> {
-    let refused = |error: GlommioError<()>| io::Error::other(error.to_string());
-    let executor = builder.make().map_err(refused)?;
-    let starter = Starter::of_this_thread()?;
+    let to_io_error = |error: GlommioError<()>| io::Error::other(error.to_string());
+    let executor = builder.make().map_err(to_io_error)?;
+    let watchdog = StartupWatchdog::for_current_thread()?;
     Ok(executor.run(async {
-        drop(starter);
+        drop(watchdog);
         future.await
     }))
 }
@@ -60,7 +61,7 @@ pub fn run<T>(builder: LocalExecutorBuilder, future: impl Future<Output = T>) ->
 /// Wakes this thread's executor at each of the given periods, which resumes ready tasks after a lost wakeup.
 /// If the lost wakeup is a heartbeat's own, its timer is not rearmed, so a slower heartbeat is needed as a
 /// backup.
-pub fn beat(periods: impl IntoIterator<Item = Duration>) {
+pub fn spawn_heartbeats(periods: impl IntoIterator<Item = Duration>) {
     for period in periods {
         glommio::spawn_local(async move {
             loop {
@@ -72,33 +73,33 @@ pub fn beat(periods: impl IntoIterator<Item = Duration>) {
 }
 
 /// Periodically interrupts the thread that created it, until it is dropped.
-struct Starter {
-    has_begun: Arc<AtomicBool>,
+struct StartupWatchdog {
+    has_started: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Starter {
-    fn of_this_thread() -> io::Result<Starter> {
-        nudge::install()?;
-        let nudged = NudgedThread::default();
-        nudged.is_this();
-        let has_begun = Arc::new(AtomicBool::new(false));
+impl StartupWatchdog {
+    fn for_current_thread() -> io::Result<StartupWatchdog> {
+        interrupt::install()?;
+        let interrupter = ThreadInterrupter::default();
+        interrupter.register_current_thread();
+        let has_started = Arc::new(AtomicBool::new(false));
         let thread = Builder::new().name("starter".to_owned()).spawn({
-            let has_begun = has_begun.clone();
+            let has_started = has_started.clone();
             move || {
-                while !has_begun.load(Ordering::Relaxed) {
-                    std::thread::park_timeout(NUDGE_PERIOD);
-                    nudged.nudge();
+                while !has_started.load(Ordering::Relaxed) {
+                    std::thread::park_timeout(INTERRUPT_INTERVAL);
+                    interrupter.interrupt();
                 }
             }
         })?;
-        Ok(Starter { has_begun, thread: Some(thread) })
+        Ok(StartupWatchdog { has_started, thread: Some(thread) })
     }
 }
 
-impl Drop for Starter {
+impl Drop for StartupWatchdog {
     fn drop(&mut self) {
-        self.has_begun.store(true, Ordering::Relaxed);
+        self.has_started.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
             let _ = thread.join();
@@ -112,7 +113,7 @@ mod tests {
     use glommio::Placement;
 
     #[test]
-    fn an_executor_that_is_preempted_before_its_first_task_starts_all_the_same() {
+    fn an_executor_starts_even_if_preempted_before_its_first_task() {
         // This timer often expires before the first task. Without the signal, some of these executors never
         // start.
         for _ in 0..50 {

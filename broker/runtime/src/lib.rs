@@ -26,12 +26,12 @@ pub mod disk;
 mod executor;
 mod guard;
 mod inbox;
+mod interrupt;
 mod launch;
 pub mod limits;
 pub mod memory;
 pub mod mesh;
 pub mod metrics;
-mod nudge;
 pub mod placement;
 pub mod probe;
 mod reactor;
@@ -47,9 +47,9 @@ use uuid::Uuid;
 
 pub use allocator::Allocator;
 pub use background::Background;
-pub use executor::{EventLoop, ExecutorOptions, block_on, spawn_executor};
+pub use executor::{EventLoopKind, ExecutorOptions, block_on, spawn_executor};
 pub use guard::InFlight;
-pub use guard::{Guard, Pulse};
+pub use guard::{LivenessGuard, Pulse};
 pub use launch::ExecutorThread;
 pub use reactor::timer::Timer;
 pub use recent::RecentMap;
@@ -59,9 +59,9 @@ pub use tcp::{TcpListener, TcpStream};
 /// Makes every panic abort the process, so that no shard outlives a broken invariant on another. Call it at
 /// the start of `main`.
 pub fn abort_on_panic() {
-    let report = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        report(panic);
+        default_hook(panic);
         std::process::abort();
     }));
 }
@@ -72,4 +72,4 @@ pub fn random_bits() -> u64 {
     let (high, low) = Uuid::new_v4().as_u64_pair();
     high.rotate_left(20) ^ low
 }
-pub use small_blocks::keep_on_this_thread as keep_small_blocks;
+pub use small_blocks::enable_on_this_thread as keep_small_blocks;

@@ -45,8 +45,8 @@ pub fn check_file_size(journal_file_bytes: u64) -> Result<(), String> {
 
 /// Threads needed per process and per shard. A shard has its executor thread, and either glommio's blocking
 /// thread and the startup watchdog, or three I/O threads.
-const THREADS: usize = 8;
-const THREADS_OF_SHARD: usize = 4;
+const THREADS_PER_PROCESS: usize = 8;
+const THREADS_PER_SHARD: usize = 4;
 
 /// Checks the thread limit by briefly starting as many threads as the shards need. glommio panics if it
 /// cannot start a thread.
@@ -54,7 +54,7 @@ pub fn check_threads(shards: usize) -> io::Result<()> {
     let gate = Mutex::new(());
     std::thread::scope(|scope| {
         let _closed = gate.lock();
-        for _ in 0..THREADS + THREADS_OF_SHARD * shards {
+        for _ in 0..THREADS_PER_PROCESS + THREADS_PER_SHARD * shards {
             Builder::new().spawn_scoped(scope, || drop(gate.lock()))?;
         }
         Ok(())

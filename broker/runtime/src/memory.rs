@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cgroup::GroupLimits;
+use crate::cgroup::CgroupLimits;
 
 /// Intervals between checks of the resident set size: far below the limit, near it, and the maximum backoff
 /// while trimming frees nothing. Under load, the resident set grows by tens of megabytes within
@@ -11,7 +11,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 const WATCH_INTERVAL_MIN: Duration = Duration::from_millis(25);
 const WATCH_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// A trim counts as effective if it frees at least this fraction (1/n) of the limit.
-const USEFUL_SHARE: u64 = 32;
+const EFFECTIVE_TRIM_DIVISOR: u64 = 32;
 
 /// Makes malloc reuse large frames on the heap. By default it maps each one anew, and the kernel zeroes its
 /// pages. Call it once, at the start of `main`.
@@ -27,20 +27,21 @@ pub fn tune_allocator() {
 ///
 /// Live memory is bounded elsewhere, but the fragments left by a peak of one kind of allocation cannot serve
 /// a peak of another kind.
-pub fn keep_within(memory_bytes: u64) -> std::io::Result<()> {
+pub fn spawn_trimmer(memory_bytes: u64) -> std::io::Result<()> {
     let watch = move || {
-        let mut pause = WATCH_INTERVAL;
+        let mut interval = WATCH_INTERVAL;
         loop {
-            std::thread::sleep(pause);
+            std::thread::sleep(interval);
             let before = resident_bytes();
             if before <= memory_bytes {
-                pause = if before > memory_bytes / 8 * 7 { WATCH_INTERVAL_MIN } else { WATCH_INTERVAL };
+                interval = if before > memory_bytes / 8 * 7 { WATCH_INTERVAL_MIN } else { WATCH_INTERVAL };
                 continue;
             }
             trim();
             // Back off while trimming is ineffective.
-            let is_of_use = before.saturating_sub(resident_bytes()) >= memory_bytes / USEFUL_SHARE;
-            pause = if is_of_use { WATCH_INTERVAL_MIN } else { (pause * 2).min(WATCH_INTERVAL_MAX) };
+            let is_effective =
+                before.saturating_sub(resident_bytes()) >= memory_bytes / EFFECTIVE_TRIM_DIVISOR;
+            interval = if is_effective { WATCH_INTERVAL_MIN } else { (interval * 2).min(WATCH_INTERVAL_MAX) };
         }
     };
     std::thread::Builder::new().name("memory".into()).spawn(watch)?;
@@ -49,14 +50,14 @@ pub fn keep_within(memory_bytes: u64) -> std::io::Result<()> {
 
 /// Returns the allocator's free memory to the system.
 pub fn trim() {
-    crate::allocator::give_back();
+    crate::allocator::release_cached_mappings();
     // SAFETY: `malloc_trim` may be called at any time from any thread.
     unsafe { libc::malloc_trim(0) };
 }
 
 /// The machine's memory or the cgroup limit, whichever is lower.
-pub fn available_to_process(groups: &GroupLimits) -> u64 {
-    groups.memory_bytes.unwrap_or(u64::MAX).min(machine_bytes())
+pub fn available_to_process(cgroup: &CgroupLimits) -> u64 {
+    cgroup.memory_bytes.unwrap_or(u64::MAX).min(machine_bytes())
 }
 
 fn machine_bytes() -> u64 {

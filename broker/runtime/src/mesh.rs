@@ -11,9 +11,9 @@
 //! Responses return through the same queues and are delivered by the calling shard's receiver task, so a
 //! burst of responses costs only one cross-thread wakeup.
 
-pub(crate) mod outside;
+pub(crate) mod handle;
 
-pub use outside::Outside;
+pub use handle::MeshHandle;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -55,7 +55,7 @@ impl<S> Inbox<S> {
 }
 
 /// Calls each shard with `f`, and returns the outputs in shard order.
-async fn to_each<F: Clone, C: Future>(
+async fn call_each<F: Clone, C: Future>(
     shards: impl Iterator<Item = ShardId>,
     f: F,
     call: impl Fn(ShardId, F) -> C,
@@ -69,7 +69,7 @@ pub struct Mesh<S: 'static> {
     inboxes: Arc<[Inbox<S>]>,
     state: RefCell<Weak<S>>,
     in_flight: Vec<Cell<usize>>,
-    uncongested: RefCell<Vec<Waker>>,
+    congestion_waiters: RefCell<Vec<Waker>>,
     counters: Counters,
 }
 
@@ -97,36 +97,36 @@ pub struct MeshStats {
 }
 
 /// Creates a mesh. Element `n` of the result and of `pulses` belongs to shard `n`.
-pub fn mesh<S>(pulses: &[Arc<Pulse>]) -> Vec<MeshSeed<S>> {
+pub fn mesh<S>(pulses: &[Arc<Pulse>]) -> Vec<MeshBuilder<S>> {
     let shards = pulses.len();
     let inbox = |pulse: &Arc<Pulse>| Inbox {
         queues: (0..=shards).map(|_| Mutex::new(VecDeque::new())).collect(),
         pulse: pulse.clone(),
     };
     let inboxes: Arc<[Inbox<S>]> = pulses.iter().map(inbox).collect();
-    (0..shards).map(|id| MeshSeed { id: ShardId(id), inboxes: inboxes.clone() }).collect()
+    (0..shards).map(|id| MeshBuilder { id: ShardId(id), inboxes: inboxes.clone() }).collect()
 }
 
 /// The `Send` part of a [`Mesh`], which is moved to the shard's thread and built there.
-pub struct MeshSeed<S> {
+pub struct MeshBuilder<S> {
     id: ShardId,
     inboxes: Arc<[Inbox<S>]>,
 }
 
-impl<S> MeshSeed<S> {
+impl<S> MeshBuilder<S> {
     pub fn id(&self) -> ShardId {
         self.id
     }
 
     /// Builds the shard's end of the mesh. Then call [`Mesh::attach`] and spawn [`Mesh::run`].
-    pub fn plant(self) -> Mesh<S> {
+    pub fn build(self) -> Mesh<S> {
         let shards = self.inboxes.len();
         Mesh {
             id: self.id,
             inboxes: self.inboxes,
             state: RefCell::new(Weak::new()),
             in_flight: vec![Cell::new(0); shards],
-            uncongested: RefCell::default(),
+            congestion_waiters: RefCell::default(),
             counters: Counters::default(),
         }
     }
@@ -168,31 +168,31 @@ impl<S: HasMesh> Mesh<S> {
         // There are many call sites, so all code that does not depend on `F` is in functions that are generic
         // only over `R`.
         if target == self.id {
-            self.note_local_call();
-            return Either::Left(begin_here(boxed(f, &self.attached())));
+            self.record_local_call();
+            return Either::Left(poll_eagerly(boxed(f, &self.attached_state())));
         }
-        let (caller, answered) = self.expect_response(target);
+        let (caller, response) = self.expect_response(target);
         let message = move |state: &Rc<S>| caller.respond(state, boxed(f, state));
         self.inboxes[target.0].push(self.id, Box::new(message));
-        Either::Right(answered)
+        Either::Right(response)
     }
 
     /// Counts a call to another shard, and returns both ends of its response channel.
     fn expect_response<R>(&self, target: ShardId) -> (Caller<R>, impl Future<Output = R> + use<S, R>) {
-        bump(&self.counters.calls);
-        bump_by(&self.in_flight[target.0], 1);
+        increment(&self.counters.calls);
+        increment_by(&self.in_flight[target.0], 1);
         let (sender, receiver) = oneshot::channel();
         // The liveness guard counts the call as work until the response is consumed.
-        let waiting = self.pulse().begin();
-        let answered = async move {
-            let _waiting = waiting;
+        let work = self.pulse().begin_work();
+        let response = async move {
+            let _work = work;
             receive(receiver).await
         };
-        (Caller { home: self.id, sender }, answered)
+        (Caller { origin: self.id, sender }, response)
     }
 
     /// Runs `f` on `target`, in send order, without waiting for it.
-    pub fn tell<F>(&self, target: ShardId, f: F)
+    pub fn send<F>(&self, target: ShardId, f: F)
     where
         F: FnOnce(&Rc<S>) + Send + 'static,
     {
@@ -203,13 +203,13 @@ impl<S: HasMesh> Mesh<S> {
         }));
     }
 
-    fn attached(&self) -> Rc<S> {
+    fn attached_state(&self) -> Rc<S> {
         self.state.borrow().upgrade().expect("attached before the first call")
     }
 
     /// Counts a local call. Callers that need no eager first poll bypass the mesh and call only this.
-    pub fn note_local_call(&self) {
-        bump(&self.counters.local_calls);
+    pub fn record_local_call(&self) {
+        increment(&self.counters.local_calls);
     }
 
     /// Runs `f` on every shard, including this one, and returns the outputs in shard order.
@@ -219,18 +219,18 @@ impl<S: HasMesh> Mesh<S> {
         Fut: Future<Output = R> + 'static,
         R: Send + 'static,
     {
-        to_each(self.shards(), f, |target, f| self.call(target, f)).await
+        call_each(self.shards(), f, |target, f| self.call(target, f)).await
     }
 
     fn pulse(&self) -> &Arc<Pulse> {
         &self.inboxes[self.id.0].pulse
     }
 
-    fn answered(&self, by: ShardId) {
-        let in_flight = self.in_flight[by.0].get() - 1;
-        self.in_flight[by.0].set(in_flight);
-        if in_flight < IN_FLIGHT_MAX && !self.uncongested.borrow().is_empty() {
-            self.uncongested.take().into_iter().for_each(Waker::wake);
+    fn on_response(&self, target: ShardId) {
+        let in_flight = self.in_flight[target.0].get() - 1;
+        self.in_flight[target.0].set(in_flight);
+        if in_flight < IN_FLIGHT_MAX && !self.congestion_waiters.borrow().is_empty() {
+            self.congestion_waiters.take().into_iter().for_each(Waker::wake);
         }
     }
 
@@ -239,9 +239,9 @@ impl<S: HasMesh> Mesh<S> {
     pub fn is_congested(&self, cx: &mut Context<'_>) -> bool {
         let congested = self.in_flight.iter().any(|in_flight| in_flight.get() >= IN_FLIGHT_MAX);
         if congested {
-            let mut waiting = self.uncongested.borrow_mut();
-            if !waiting.last().is_some_and(|last| last.will_wake(cx.waker())) {
-                waiting.push(cx.waker().clone());
+            let mut waiters = self.congestion_waiters.borrow_mut();
+            if !waiters.last().is_some_and(|last| last.will_wake(cx.waker())) {
+                waiters.push(cx.waker().clone());
             }
         }
         congested
@@ -249,29 +249,29 @@ impl<S: HasMesh> Mesh<S> {
 
     /// The receiver task, which never completes. Spawn it once on the shard, before the first call.
     pub fn run(&self) -> impl Future<Output = ()> + use<S> {
-        let state = self.attached();
+        let state = self.attached_state();
         async move {
             loop {
-                state.mesh().received(&state).await;
+                state.mesh().drain_inbox(&state).await;
             }
         }
     }
 
     /// Waits for messages and handles the queued ones, yielding after every [`BATCH_MAX`].
-    async fn received(&self, state: &Rc<S>) {
+    async fn drain_inbox(&self, state: &Rc<S>) {
         let inbox = &self.inboxes[self.id.0];
         inbox.pulse.inbox().raised().await;
-        inbox.pulse.turn();
-        bump(&self.counters.wakes);
+        inbox.pulse.record_progress();
+        increment(&self.counters.wakes);
         let mut handled = 0;
         for queue in &inbox.queues {
             // For fairness among senders, messages that arrive during this pass wait for the next one. They
             // raise the signal again.
-            let waiting = queue.lock().expect("no panic while locked").len();
-            for _ in 0..waiting {
+            let queued = queue.lock().expect("no panic while locked").len();
+            for _ in 0..queued {
                 let message = queue.lock().expect("no panic while locked").pop_front();
                 let Some(message) = message else { break };
-                bump(&self.counters.received);
+                increment(&self.counters.received);
                 message(state);
                 handled += 1;
                 if handled % BATCH_MAX == 0 {
@@ -296,26 +296,26 @@ impl<S: HasMesh> Mesh<S> {
 
 /// The return address of a call from another shard.
 struct Caller<R> {
-    home: ShardId,
+    origin: ShardId,
     sender: oneshot::Sender<R>,
 }
 
 impl<R: Send + 'static> Caller<R> {
     /// Starts `future` on this shard, and sends its output to the calling shard.
     fn respond<S: HasMesh + 'static>(self, state: &Rc<S>, future: LocalBoxFuture<'static, R>) {
-        let Caller { home, sender } = self;
+        let Caller { origin, sender } = self;
         // The liveness guard counts the call as work until the response is sent.
-        let working = state.mesh().pulse().begin();
+        let work = state.mesh().pulse().begin_work();
         let state = Rc::clone(state);
-        begin(future, move |output| {
-            let here = state.mesh().id;
+        run_eagerly(future, move |output| {
+            let responder = state.mesh().id;
             let deliver = move |state: &Rc<S>| {
-                state.mesh().answered(here);
+                state.mesh().on_response(responder);
                 // The caller may have dropped the call.
                 let _ = sender.send(output);
             };
-            state.mesh().inboxes[home.0].push(here, Box::new(deliver));
-            drop(working);
+            state.mesh().inboxes[origin.0].push(responder, Box::new(deliver));
+            drop(work);
         });
     }
 }
@@ -331,7 +331,7 @@ fn boxed<S, Fut: Future + 'static>(
 }
 
 /// Polls `future` once immediately. The caller drives it from then on.
-fn begin_here<R>(mut future: LocalBoxFuture<'static, R>) -> Either<Ready<R>, LocalBoxFuture<'static, R>> {
+fn poll_eagerly<R>(mut future: LocalBoxFuture<'static, R>) -> Either<Ready<R>, LocalBoxFuture<'static, R>> {
     match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => Either::Left(std::future::ready(output)),
         Poll::Pending => Either::Right(future),
@@ -339,10 +339,10 @@ fn begin_here<R>(mut future: LocalBoxFuture<'static, R>) -> Either<Ready<R>, Loc
 }
 
 /// Polls `future` once immediately, and spawns a task if it is pending. Passes the output to `on_complete`.
-fn begin<R: 'static>(future: LocalBoxFuture<'static, R>, then: impl FnOnce(R) + 'static) {
-    match begin_here(future) {
-        Either::Left(ready) => then(ready.into_inner()),
-        Either::Right(future) => crate::spawn(async move { then(future.await) }),
+fn run_eagerly<R: 'static>(future: LocalBoxFuture<'static, R>, on_complete: impl FnOnce(R) + 'static) {
+    match poll_eagerly(future) {
+        Either::Left(ready) => on_complete(ready.into_inner()),
+        Either::Right(future) => crate::spawn(async move { on_complete(future.await) }),
     }
 }
 
@@ -354,11 +354,11 @@ async fn receive<R>(receiver: oneshot::Receiver<R>) -> R {
     }
 }
 
-fn bump(counter: &Cell<u64>) {
+fn increment(counter: &Cell<u64>) {
     counter.set(counter.get() + 1);
 }
 
-fn bump_by(counter: &Cell<usize>, by: usize) {
+fn increment_by(counter: &Cell<usize>, by: usize) {
     counter.set(counter.get() + by);
 }
 
@@ -367,7 +367,7 @@ mod tests {
     use std::future::poll_fn;
 
     use super::*;
-    use crate::{Guard, join_all, spawn_executor};
+    use crate::{LivenessGuard, join_all, spawn_executor};
 
     struct State {
         mesh: Mesh<State>,
@@ -388,29 +388,29 @@ mod tests {
     {
         let pulses: Vec<Arc<Pulse>> = (0..shards).map(|_| Arc::default()).collect();
         // glommio occasionally loses a wakeup on a loaded machine.
-        let guard = Guard::start(pulses.clone()).expect("a thread");
-        let mut seeds = mesh::<State>(&pulses).into_iter();
-        let first = seeds.next().expect("at least one shard");
-        let start = |seed: MeshSeed<State>| {
-            let state = Rc::new(State { mesh: seed.plant(), seen: RefCell::default() });
+        let guard = LivenessGuard::start(pulses.clone()).expect("a thread");
+        let mut builders = mesh::<State>(&pulses).into_iter();
+        let first = builders.next().expect("at least one shard");
+        let start = |builder: MeshBuilder<State>| {
+            let state = Rc::new(State { mesh: builder.build(), seen: RefCell::default() });
             state.mesh.attach(&state);
             crate::spawn(state.mesh.pulse().clone().run());
             crate::spawn(state.mesh.run());
             state
         };
         let (stop, stopped) = tokio::sync::watch::channel(false);
-        let others: Vec<_> = seeds
-            .map(|seed| {
+        let others: Vec<_> = builders
+            .map(|builder| {
                 let mut stopped = stopped.clone();
                 let run = move || async move {
-                    let _state = start(seed);
+                    let _state = start(builder);
                     let _ = stopped.wait_for(|stopped| *stopped).await;
                 };
                 spawn_executor(Default::default(), run).expect("an executor")
             })
             .collect();
-        let tested = spawn_executor(Default::default(), move || async move { test(start(first)).await });
-        tested.expect("an executor").join().expect("the test passes");
+        let test_thread = spawn_executor(Default::default(), move || async move { test(start(first)).await });
+        test_thread.expect("an executor").join().expect("the test passes");
         stop.send_replace(true);
         println!("guard: {} wakes", pulses.iter().map(|pulse| pulse.guard_wakes()).sum::<u64>());
         drop(guard);
@@ -418,26 +418,26 @@ mod tests {
     }
 
     #[test]
-    fn calls_begin_in_the_order_in_which_they_were_made_and_answers_find_their_caller() {
+    fn calls_start_in_send_order_and_responses_reach_their_callers() {
         on_mesh(3, |state| async move {
             let calls: Vec<_> = (0..1000u32)
                 .map(|n| {
-                    let call = move |there: &Rc<State>| {
-                        there.seen.borrow_mut().push(n);
-                        let there = there.clone();
+                    let call = move |remote: &Rc<State>| {
+                        remote.seen.borrow_mut().push(n);
+                        let remote = remote.clone();
                         async move {
                             if n % 3 == 0 {
                                 crate::yield_now().await;
                             }
-                            (there.mesh.id(), n)
+                            (remote.mesh.id(), n)
                         }
                     };
                     state.mesh.call(ShardId(1), call)
                 })
                 .collect();
-            let answers = join_all(calls).await;
-            assert!(answers.into_iter().eq((0..1000).map(|n| (ShardId(1), n))));
-            let seen = state.mesh.call(ShardId(1), |there| std::future::ready(there.seen.take())).await;
+            let responses = join_all(calls).await;
+            assert!(responses.into_iter().eq((0..1000).map(|n| (ShardId(1), n))));
+            let seen = state.mesh.call(ShardId(1), |remote| std::future::ready(remote.seen.take())).await;
             assert!(seen.into_iter().eq(0..1000));
             assert_eq!(state.mesh.stats().in_flight, 0);
             assert_eq!(state.mesh.stats().calls, 1001);
@@ -455,10 +455,10 @@ mod tests {
     }
 
     #[test]
-    fn a_call_to_the_own_shard_has_begun_when_it_returns() {
+    fn a_local_call_starts_before_it_is_awaited() {
         on_mesh(1, |state| async move {
-            let call = state.mesh.call(ShardId(0), |here| {
-                here.seen.borrow_mut().push(7);
+            let call = state.mesh.call(ShardId(0), |local| {
+                local.seen.borrow_mut().push(7);
                 std::future::ready(8)
             });
             assert_eq!(*state.seen.borrow(), [7]);
@@ -468,15 +468,15 @@ mod tests {
     }
 
     #[test]
-    fn all_shards_are_asked_and_answer_in_order() {
+    fn call_all_returns_outputs_in_shard_order() {
         on_mesh(3, |state| async move {
-            let ids = state.mesh.call_all(|there| std::future::ready(there.mesh.id())).await;
+            let ids = state.mesh.call_all(|remote| std::future::ready(remote.mesh.id())).await;
             assert_eq!(ids, [ShardId(0), ShardId(1), ShardId(2)]);
         });
     }
 
     #[test]
-    fn too_many_unanswered_calls_congest_until_answers_come() {
+    fn too_many_calls_in_flight_congest_the_mesh_until_responses_arrive() {
         on_mesh(2, |state| async move {
             let calls: Vec<_> =
                 (0..IN_FLIGHT_MAX).map(|_| state.mesh.call(ShardId(1), |_| crate::yield_now())).collect();

@@ -9,13 +9,13 @@ use std::path::Path;
 
 use glommio::io::OpenOptions;
 
-use crate::reactor::turns::with_glommio;
+use crate::reactor::event_loop::with_glommio;
 
 const PROBE_FILE: &str = ".probe";
 
 /// Opens a write-only file in `dir`, on this executor, and removes it. Call it on every executor and for
 /// every data file system, before any other file of that file system is opened.
-pub async fn settle_on_no_polling(dir: &Path, shard: usize) -> io::Result<()> {
+pub async fn disable_polled_io(dir: &Path, shard: usize) -> io::Result<()> {
     let path = dir.join(format!("{PROBE_FILE}-{shard}"));
     let file = with_glommio(OpenOptions::new().write(true).create(true).truncate(true).dma_open(&path)).await;
     let file = file.map_err(io::Error::from)?;

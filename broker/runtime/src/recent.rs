@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_keys_is_bounded_and_spares_those_in_use() {
+    fn a_flood_of_keys_is_bounded_and_does_not_evict_keys_in_use() {
         let mut map = RecentMap::<usize, usize>::default();
         for key in 1..=10 * GENERATION_ENTRIES {
             *map.get_or_default(&key) = key;

@@ -11,34 +11,34 @@ use std::ptr;
 /// malloc's size granularity and alignment. Each block includes a header of one word.
 const STEP_BYTES: usize = 16;
 const HEADER_BYTES: usize = size_of::<usize>();
-const SIZES: usize = 256;
+const SIZE_CLASSES: usize = 256;
 /// The cache limit per size class. A typical workload uses a few dozen classes.
-const KEPT_BYTES_MAX: usize = 64 << 10;
+const CACHED_BYTES_MAX: usize = 64 << 10;
 /// The block limit per size class. Each cached block keeps a page from returning to the system.
-const KEPT_BLOCKS_MAX: usize = 128;
+const CACHED_BLOCKS_MAX: usize = 128;
 
 /// The free blocks of one size class. Each block starts with the address of the next.
-struct List {
-    first: Cell<*mut u8>,
+struct FreeList {
+    head: Cell<*mut u8>,
     /// The number of additional blocks that the list accepts.
-    room: Cell<usize>,
+    remaining: Cell<usize>,
 }
 
 thread_local! {
-    static LISTS: [List; SIZES] =
-        const { [const { List { first: Cell::new(ptr::null_mut()), room: Cell::new(0) } }; SIZES] };
+    static LISTS: [FreeList; SIZE_CLASSES] =
+        const { [const { FreeList { head: Cell::new(ptr::null_mut()), remaining: Cell::new(0) } }; SIZE_CLASSES] };
 }
 
 /// A cached block size, in units of `STEP_BYTES`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Size(usize);
+pub(super) struct SizeClass(usize);
 
-impl Size {
+impl SizeClass {
     /// Returns the smallest class that fits `layout`, if any does.
     #[inline]
-    pub fn of(layout: &Layout) -> Option<Size> {
+    pub fn for_layout(layout: &Layout) -> Option<SizeClass> {
         let steps = (layout.size() + HEADER_BYTES).div_ceil(STEP_BYTES);
-        (steps < SIZES && layout.align() <= STEP_BYTES).then_some(Size(steps.max(2)))
+        (steps < SIZE_CLASSES && layout.align() <= STEP_BYTES).then_some(SizeClass(steps.max(2)))
     }
 
     /// The layout to request from malloc.
@@ -52,10 +52,10 @@ impl Size {
     pub fn take(self) -> Option<*mut u8> {
         LISTS.with(|lists| {
             let list = &lists[self.0];
-            let block = Some(list.first.get()).filter(|block| !block.is_null())?;
+            let block = Some(list.head.get()).filter(|block| !block.is_null())?;
             // SAFETY: `put` stored a pointer in the block, which has not been used since.
-            list.first.set(unsafe { block.cast::<*mut u8>().read() });
-            list.room.update(|room| room + 1);
+            list.head.set(unsafe { block.cast::<*mut u8>().read() });
+            list.remaining.update(|remaining| remaining + 1);
             Some(block)
         })
     }
@@ -68,10 +68,10 @@ impl Size {
     pub unsafe fn put(self, block: *mut u8) -> bool {
         LISTS.with(|lists| {
             let list = &lists[self.0];
-            let Some(room) = list.room.get().checked_sub(1) else { return false };
+            let Some(remaining) = list.remaining.get().checked_sub(1) else { return false };
             // SAFETY: even the smallest class has the size and alignment for a pointer.
-            unsafe { block.cast::<*mut u8>().write(list.first.replace(block)) };
-            list.room.set(room);
+            unsafe { block.cast::<*mut u8>().write(list.head.replace(block)) };
+            list.remaining.set(remaining);
             true
         })
     }
@@ -79,10 +79,10 @@ impl Size {
 
 /// Enables the cache on this thread. Only for threads that live as long as the process, because cached blocks
 /// leak at thread exit.
-pub fn keep_on_this_thread() {
+pub fn enable_on_this_thread() {
     LISTS.with(|lists| {
         for (steps, list) in lists.iter().enumerate().skip(1) {
-            list.room.set((KEPT_BYTES_MAX / (steps * STEP_BYTES)).min(KEPT_BLOCKS_MAX));
+            list.remaining.set((CACHED_BYTES_MAX / (steps * STEP_BYTES)).min(CACHED_BLOCKS_MAX));
         }
     });
 }
@@ -95,8 +95,8 @@ mod tests {
     use crate::allocator::Allocator;
 
     #[test]
-    fn blocks_have_room_and_keep_their_content_whoever_had_them_last() {
-        keep_on_this_thread();
+    fn reused_blocks_are_large_enough_and_realloc_preserves_their_content() {
+        enable_on_this_thread();
         for (bytes, align) in (1..5_000).zip([1, 8, 16, 64, 2].into_iter().cycle()) {
             let (layout, new_bytes) = (Layout::from_size_align(bytes, align).unwrap(), 1 + bytes * 7 % 5_000);
             // SAFETY: each block is accessed within its size, and freed with its layout.
@@ -104,20 +104,20 @@ mod tests {
                 let block =
                     if bytes % 2 == 0 { Allocator.alloc(layout) } else { Allocator.alloc_zeroed(layout) };
                 assert!(block.addr() % align == 0 && libc::malloc_usable_size(block.cast()) >= bytes);
-                assert!(bytes % 2 == 0 || (0..bytes).all(|at| *block.add(at) == 0));
+                assert!(bytes % 2 == 0 || (0..bytes).all(|index| *block.add(index) == 0));
                 block.write_bytes(7, bytes);
                 let block = Allocator.realloc(block, layout, new_bytes);
                 assert!(libc::malloc_usable_size(block.cast()) >= new_bytes);
-                assert!((0..bytes.min(new_bytes)).all(|at| *block.add(at) == 7));
+                assert!((0..bytes.min(new_bytes)).all(|index| *block.add(index) == 7));
                 Allocator.dealloc(block, Layout::from_size_align(new_bytes, align).unwrap());
             }
         }
     }
 
     #[test]
-    fn only_a_thread_that_says_so_keeps_blocks_and_only_so_many() {
+    fn the_cache_is_opt_in_per_thread_and_bounded() {
         let layout = Layout::new::<[u8; 100]>();
-        let kept = move || {
+        let count_cached = move || {
             // SAFETY: the blocks are freed unused, with their layout.
             unsafe {
                 [(); 1_000]
@@ -125,13 +125,13 @@ mod tests {
                     .into_iter()
                     .for_each(|block| Allocator.dealloc(block, layout))
             };
-            std::iter::from_fn(|| Size::of(&layout)?.take()).count()
+            std::iter::from_fn(|| SizeClass::for_layout(&layout)?.take()).count()
         };
         let counts = std::thread::spawn(move || {
-            let at_first = kept();
-            keep_on_this_thread();
-            (at_first, kept())
+            let before = count_cached();
+            enable_on_this_thread();
+            (before, count_cached())
         });
-        assert_eq!(counts.join().unwrap(), (0, KEPT_BLOCKS_MAX));
+        assert_eq!(counts.join().unwrap(), (0, CACHED_BLOCKS_MAX));
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::{LocalBoxFuture, maybe_done};
 
+use crate::reactor::event_loop;
 use crate::reactor::timer::Timer;
-use crate::reactor::turns;
 
 /// Spawns a detached task on this thread's executor, and polls it once immediately.
 pub fn spawn<F: Future<Output = ()> + 'static>(future: F) {
@@ -17,7 +17,7 @@ pub fn spawn<F: Future<Output = ()> + 'static>(future: F) {
 
 /// Like [`spawn`]. With a single future type, the task machinery is compiled only once.
 pub fn spawn_boxed(future: LocalBoxFuture<'static, ()>) {
-    turns::current().spawn(future).detach();
+    event_loop::current().spawn(future).detach();
 }
 
 /// Like `futures::future::join_all`, which costs 15 KB of code for each type of future. This one allocates
@@ -27,8 +27,8 @@ pub fn join_all<'a, F: Future + 'a>(
 ) -> LocalBoxFuture<'a, Vec<F::Output>> {
     let mut all: Vec<_> = futures.into_iter().map(|future| Box::pin(maybe_done(future))).collect();
     Box::pin(async move {
-        complete(all.iter_mut().map(|one| one.as_mut() as _).collect()).await;
-        all.iter_mut().map(|one| one.as_mut().take_output().expect("all are complete")).collect()
+        complete(all.iter_mut().map(|entry| entry.as_mut() as _).collect()).await;
+        all.iter_mut().map(|entry| entry.as_mut().take_output().expect("all are complete")).collect()
     })
 }
 
@@ -38,7 +38,7 @@ fn complete<'a>(all: Vec<Pin<&'a mut (dyn Future<Output = ()> + 'a)>>) -> LocalB
 
 /// Like [`spawn`], but the task can be awaited, and dropping it cancels it.
 pub fn spawn_task<F: Future + 'static>(future: F) -> impl Future<Output = F::Output> {
-    turns::current().spawn(future)
+    event_loop::current().spawn(future)
 }
 
 /// Wakes the task and returns `Pending` once. A request is not polled again until it reaches the front of its

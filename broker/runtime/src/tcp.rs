@@ -16,9 +16,9 @@ use std::time::Duration;
 use futures::{AsyncRead, AsyncWrite, FutureExt};
 use socket2::{Domain, Socket, Type};
 
+use crate::reactor::event_loop;
 use crate::reactor::ring::Operation;
 use crate::reactor::timer::Timer;
-use crate::reactor::turns;
 use crate::task::{timeout, yield_now};
 
 /// Bounds of the backoff between attempts to write to a full socket whose peer has half-closed it.
@@ -28,7 +28,7 @@ const HALF_CLOSED_BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// The readiness of one direction of a socket. No I/O is attempted while a poll is pending.
 struct Readiness {
     events: libc::c_short,
-    awaited: Option<Operation>,
+    pending_poll: Option<Operation>,
     /// Replaces the ring's poll for a writer once the peer has half-closed the socket: io_uring always
     /// reports POLLRDHUP, so every poll would complete immediately.
     backoff: Option<Box<Backoff>>,
@@ -41,7 +41,7 @@ struct Backoff {
 
 impl Readiness {
     fn new(events: libc::c_short) -> Self {
-        Readiness { events, awaited: None, backoff: None }
+        Readiness { events, pending_poll: None, backoff: None }
     }
 
     /// Retries the non-blocking `attempt` whenever the socket is ready.
@@ -52,10 +52,10 @@ impl Readiness {
         mut attempt: impl FnMut(&Socket) -> io::Result<R>,
     ) -> Poll<io::Result<R>> {
         loop {
-            if let Some(awaited) = &mut self.awaited {
+            if let Some(pending_poll) = &mut self.pending_poll {
                 // The attempt below reports any socket error.
-                let events = ready!(awaited.poll_unpin(cx));
-                self.awaited = None;
+                let events = ready!(pending_poll.poll_unpin(cx));
+                self.pending_poll = None;
                 let needs_backoff = match events {
                     Ok(events) => {
                         self.events == libc::POLLOUT && events as libc::c_short & libc::POLLRDHUP != 0
@@ -83,7 +83,9 @@ impl Readiness {
 
     fn wait(&mut self, socket: &Socket) {
         match &mut self.backoff {
-            None => self.awaited = Some(turns::current().ring.ready(socket.as_raw_fd(), self.events)),
+            None => {
+                self.pending_poll = Some(event_loop::current().ring.ready(socket.as_raw_fd(), self.events))
+            }
             Some(backoff) => {
                 backoff.timer = Some(Timer::after(backoff.next));
                 backoff.next = (backoff.next * 2).min(HALF_CLOSED_BACKOFF_MAX);
@@ -108,7 +110,7 @@ pub struct TcpStream {
 impl TcpStream {
     /// `socket` must be non-blocking, as are those from [`TcpListener`] and [`TcpStream::connect`], and their
     /// duplicates.
-    pub fn adopt(socket: OwnedFd) -> TcpStream {
+    pub fn from_fd(socket: OwnedFd) -> TcpStream {
         let (readable, writable) = (Readiness::new(libc::POLLIN), Readiness::new(libc::POLLOUT));
         TcpStream { readable, writable, socket: socket.into() }
     }
@@ -118,13 +120,13 @@ impl TcpStream {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
         match socket.connect(&address.into()) {
             Err(error) if error.raw_os_error() == Some(libc::EINPROGRESS) => {
-                let connected = turns::current().ring.ready(socket.as_raw_fd(), libc::POLLOUT);
+                let connected = event_loop::current().ring.ready(socket.as_raw_fd(), libc::POLLOUT);
                 timeout(limit, connected).await.ok_or(io::ErrorKind::TimedOut)??;
                 socket.take_error()?.map_or(Ok(()), Err)?;
             }
             outcome => outcome?,
         }
-        Ok(TcpStream::adopt(socket.into()))
+        Ok(TcpStream::from_fd(socket.into()))
     }
 
     /// Disables Nagle's algorithm.
@@ -133,12 +135,15 @@ impl TcpStream {
     }
 
     /// Whether the socket is known to have no data. If so, the task is woken when data arrives.
-    pub fn is_silent(&mut self, cx: &mut Context<'_>) -> bool {
-        self.readable.awaited.as_mut().is_some_and(|awaited| awaited.poll_unpin(cx).is_pending())
+    pub fn is_read_pending(&mut self, cx: &mut Context<'_>) -> bool {
+        self.readable
+            .pending_poll
+            .as_mut()
+            .is_some_and(|pending_poll| pending_poll.poll_unpin(cx).is_pending())
     }
 
     /// Records that a send on the raw descriptor has made progress.
-    pub fn note_sent(&mut self) {
+    pub fn record_send_progress(&mut self) {
         self.writable.reset_backoff();
     }
 
@@ -146,11 +151,11 @@ impl TcpStream {
     pub fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
-        room: usize,
+        capacity: usize,
         receive: impl FnMut(&Socket) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
         let received = ready!(self.readable.poll(&self.socket, cx, receive))?;
-        if (1..room).contains(&received) {
+        if (1..capacity).contains(&received) {
             // A short read has drained the socket, so another attempt would waste a system call.
             self.readable.wait(&self.socket);
         }
@@ -205,6 +210,6 @@ impl TcpListener {
         yield_now().await;
         let accept = |socket: &Socket| socket.accept4(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK);
         let (socket, peer) = poll_fn(|cx| self.readable.poll(&self.socket, cx, accept)).await?;
-        Ok((TcpStream::adopt(socket.into()), peer.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?))
+        Ok((TcpStream::from_fd(socket.into()), peer.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?))
     }
 }

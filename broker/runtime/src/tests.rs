@@ -13,27 +13,27 @@ use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
 use storage::disk::{BLOCK, Disk, DiskFile, FileAccess, OpenMode};
 use tokio::sync::mpsc;
 
-use crate::guard::{Guard, Pulse};
-use crate::reactor::turns::with_glommio;
-use crate::{EventLoop, ExecutorOptions, TcpStream, Timer, spawn_executor, timeout, yield_now};
+use crate::guard::{LivenessGuard, Pulse};
+use crate::reactor::event_loop::with_glommio;
+use crate::{EventLoopKind, ExecutorOptions, TcpStream, Timer, spawn_executor, timeout, yield_now};
 
 /// Turns a hang into a failure. No passing test reaches it.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Polls `condition` for up to `limit`, and returns whether it became true.
-fn comes_true_within(limit: Duration, mut holds: impl FnMut() -> bool) -> bool {
+fn wait_until(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + limit;
     while Instant::now() < deadline {
-        if holds() {
+        if condition() {
             return true;
         }
         std::thread::sleep(Duration::from_millis(1));
     }
-    holds()
+    condition()
 }
 
 #[test]
-fn the_guard_revives_a_shard_that_sleeps_with_work_at_hand() {
+fn the_guard_wakes_a_shard_that_parks_with_ready_tasks() {
     // Hazard: with a short preemption timer glommio parks although a task is ready, often within
     // milliseconds.
     let pulse: Arc<Pulse> = Arc::default();
@@ -43,38 +43,38 @@ fn the_guard_revives_a_shard_that_sleeps_with_work_at_hand() {
         let (pulse, stop) = (pulse.clone(), stop.clone());
         move || async move {
             crate::spawn(pulse.clone().run());
-            let _work = pulse.begin();
+            let _work = pulse.begin_work();
             while !stop.load(std::sync::atomic::Ordering::Relaxed) {
-                pulse.turn();
+                pulse.record_progress();
                 with_glommio(Timer::after(Duration::from_micros(20))).await;
             }
         }
     });
     let executor = executor.expect("an executor");
-    let mut last = (pulse.turns(), Instant::now());
-    let stands_still = comes_true_within(Duration::from_secs(4), || {
-        if pulse.turns() != last.0 {
-            last = (pulse.turns(), Instant::now());
+    let mut last = (pulse.progress(), Instant::now());
+    let is_stalled = wait_until(Duration::from_secs(4), || {
+        if pulse.progress() != last.0 {
+            last = (pulse.progress(), Instant::now());
         }
         last.0 > 0 && last.1.elapsed() > Duration::from_millis(300)
     });
-    println!("without the guard: stalled = {stands_still} after {} iterations", pulse.turns());
+    println!("without the guard: stalled = {is_stalled} after {} iterations", pulse.progress());
     // With the guard, the shard makes progress whether or not it has stalled.
-    let _guard = Guard::start(vec![pulse.clone()]).expect("a thread");
-    let wanted = pulse.turns() + 1000;
-    assert!(comes_true_within(DEADLINE, || pulse.turns() >= wanted));
+    let _guard = LivenessGuard::start(vec![pulse.clone()]).expect("a thread");
+    let target = pulse.progress() + 1000;
+    assert!(wait_until(DEADLINE, || pulse.progress() >= target));
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     executor.join().expect("an orderly end");
     println!("with it: {} wakes, {} of them rescues", pulse.guard_wakes(), pulse.guard_rescues());
 }
 
 #[test]
-fn the_guard_revives_a_shard_that_sleeps_during_disk_operations() {
+fn the_guard_wakes_a_shard_that_parks_during_disk_operations() {
     // Hazard: glommio parks with a completion pending, which would stall a recovery forever.
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_owned();
     let pulse: Arc<Pulse> = Arc::default();
-    let _guard = Guard::start(vec![pulse.clone()]).expect("a thread");
+    let _guard = LivenessGuard::start(vec![pulse.clone()]).expect("a thread");
     let options = ExecutorOptions { preempt_timer: Duration::from_micros(50), ..Default::default() };
     let executor = spawn_executor(options, {
         let pulse = pulse.clone();
@@ -83,9 +83,9 @@ fn the_guard_revives_a_shard_that_sleeps_during_disk_operations() {
             let disk = crate::disk::open(&path, 1 << 20, FileAccess::Direct, &pulse).await.expect("a disk");
             let file = disk.open(&path.join("file"), OpenMode::CREATE_NEW).await.expect("created");
             let block = disk.alloc(BLOCK).freeze();
-            for at in 0..200 {
-                file.write_at(at * BLOCK as u64, &block, BLOCK).await.expect("written");
-                file.preallocate((at + 2) * BLOCK as u64).await.expect("extended");
+            for index in 0..200 {
+                file.write_at(index * BLOCK as u64, &block, BLOCK).await.expect("written");
+                file.preallocate((index + 2) * BLOCK as u64).await.expect("extended");
             }
             file.close().await.expect("closed");
         }
@@ -94,13 +94,13 @@ fn the_guard_revives_a_shard_that_sleeps_during_disk_operations() {
     println!("{} wakes, {} of them rescues", pulse.guard_wakes(), pulse.guard_rescues());
     assert_eq!(pulse.in_flight(), 0, "nothing is in progress any more");
     // 400 writes and extensions, plus the open and the close. The probe's operations are not counted.
-    assert_eq!(pulse.turns(), 402);
+    assert_eq!(pulse.progress(), 402);
 }
 
 #[test]
-fn an_idle_executor_is_not_woken_and_a_question_from_outside_wakes_it() {
+fn an_idle_executor_is_woken_by_a_ping_but_not_by_the_guard() {
     let pulse: Arc<Pulse> = Arc::default();
-    let guard = Guard::start(vec![pulse.clone()]).expect("a thread");
+    let guard = LivenessGuard::start(vec![pulse.clone()]).expect("a thread");
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let executor = spawn_executor(ExecutorOptions::default(), {
         let pulse = pulse.clone();
@@ -109,15 +109,15 @@ fn an_idle_executor_is_not_woken_and_a_question_from_outside_wakes_it() {
             let _ = stopped.await;
         }
     });
-    assert!(comes_true_within(DEADLINE, || pulse.answers() == 1));
+    assert!(wait_until(DEADLINE, || pulse.pongs() == 1));
     // A ping can be lost like any wakeup, so it is retried.
-    let answered = comes_true_within(DEADLINE, || {
-        pulse.ask();
-        pulse.answers() >= 2
+    let responded = wait_until(DEADLINE, || {
+        pulse.ping();
+        pulse.pongs() >= 2
     });
-    assert!(answered);
+    assert!(responded);
     assert_eq!(pulse.guard_wakes(), 0);
-    let _work = pulse.begin();
+    let _work = pulse.begin_work();
     drop(stop);
     executor.expect("an executor").join().expect("an orderly end");
     drop(guard);
@@ -134,29 +134,30 @@ async fn is_polled(path: &std::path::Path) -> bool {
 }
 
 #[test]
-fn after_the_probe_no_disk_is_taken_for_pollable() {
+fn the_probe_disables_polled_io() {
     let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a directory on a disk");
     let (unprobed, probed) = (dir.path().join("unprobed"), dir.path().join("probed"));
     let hazard = spawn_executor(ExecutorOptions::default(), move || async move {
         with_glommio(is_polled(&unprobed)).await
     });
     println!("without the probe: polled = {}", hazard.expect("an executor").join().expect("an orderly end"));
-    let folder = dir.path().to_owned();
-    let cure = spawn_executor(ExecutorOptions::default(), move || async move {
-        crate::probe::settle_on_no_polling(&folder, 0).await.expect("probed");
+    let probe_dir = dir.path().to_owned();
+    let workaround = spawn_executor(ExecutorOptions::default(), move || async move {
+        crate::probe::disable_polled_io(&probe_dir, 0).await.expect("probed");
         with_glommio(is_polled(&probed)).await
     });
-    assert!(!cure.expect("an executor").join().expect("an orderly end"));
+    assert!(!workaround.expect("an executor").join().expect("an orderly end"));
 }
 
 /// Runs a test on epoll, and with the rings of older and current kernels; returns the last outcome.
 fn on_executor<F: Future<Output: Send> + 'static>(
     test: impl FnOnce() -> F + Clone + Send + 'static,
 ) -> F::Output {
-    let loops = [(EventLoop::Epoll, false), (EventLoop::IoUring, false), (EventLoop::IoUring, true)];
-    let [.., outcome] = loops.map(|(event_loop, defers_results)| {
+    let loops =
+        [(EventLoopKind::Epoll, false), (EventLoopKind::IoUring, false), (EventLoopKind::IoUring, true)];
+    let [.., outcome] = loops.map(|(event_loop, defer_taskrun)| {
         let (options, test) =
-            (ExecutorOptions { event_loop, defers_results, ..Default::default() }, test.clone());
+            (ExecutorOptions { event_loop, defer_taskrun, ..Default::default() }, test.clone());
         let executor = spawn_executor(options, || timeout(DEADLINE, test()));
         executor.expect("an executor").join().expect("an orderly end").expect("no hang")
     });
@@ -165,34 +166,34 @@ fn on_executor<F: Future<Output: Send> + 'static>(
 
 /// Returns a stream on this executor and its peer.
 fn connection() -> (TcpStream, UnixStream) {
-    let (here, there) = UnixStream::pair().expect("a pair of sockets");
-    here.set_nonblocking(true).expect("set");
-    there.set_read_timeout(Some(DEADLINE)).expect("set");
-    (TcpStream::adopt(here.into()), there)
+    let (local, peer) = UnixStream::pair().expect("a pair of sockets");
+    local.set_nonblocking(true).expect("set");
+    peer.set_read_timeout(Some(DEADLINE)).expect("set");
+    (TcpStream::from_fd(local.into()), peer)
 }
 
 /// Spawns a task that increments `count` when it receives a byte. Returns the sending end.
-fn count_a_byte(count: &Rc<Cell<usize>>) -> UnixStream {
-    let ((mut here, there), count) = (connection(), Rc::clone(count));
+fn spawn_byte_counter(count: &Rc<Cell<usize>>) -> UnixStream {
+    let ((mut local, peer), count) = (connection(), Rc::clone(count));
     crate::spawn(async move {
-        here.read_exact(&mut [0]).await.expect("one byte");
+        local.read_exact(&mut [0]).await.expect("one byte");
         count.update(|count| count + 1);
     });
-    there
+    peer
 }
 
 #[test]
-fn a_task_that_is_always_ready_keeps_nobody_from_sockets_timers_or_glommio() {
+fn an_always_ready_task_does_not_starve_sockets_timers_or_glommio() {
     on_executor(|| async {
         let done = Rc::new(Cell::new(0));
-        count_a_byte(&done).write_all(&[1]).expect("sent");
-        let seen = Rc::clone(&done);
+        spawn_byte_counter(&done).write_all(&[1]).expect("sent");
+        let counter = Rc::clone(&done);
         crate::spawn(async move {
             crate::sleep(Duration::from_millis(1)).await;
-            if EventLoop::current() == EventLoop::IoUring {
+            if EventLoopKind::current() == EventLoopKind::IoUring {
                 with_glommio(glommio::executor().spawn_blocking(|| ())).await;
             }
-            seen.update(|count| count + 1);
+            counter.update(|count| count + 1);
         });
         while done.get() < 2 {
             yield_now().await;
@@ -201,7 +202,7 @@ fn a_task_that_is_always_ready_keeps_nobody_from_sockets_timers_or_glommio() {
 }
 
 #[test]
-fn an_executor_ends_after_its_abandoned_blocking_operations() {
+fn an_executor_waits_for_abandoned_blocking_operations_before_it_exits() {
     // Hazard: the blocking thread panics when it completes the first of them, and never runs the others.
     const OPERATIONS: usize = 1000;
     let completed = Arc::new(AtomicUsize::new(0));
@@ -221,15 +222,15 @@ fn an_executor_ends_after_its_abandoned_blocking_operations() {
 }
 
 #[test]
-fn one_look_at_the_ring_finds_everything_that_has_come() {
+fn one_poll_of_the_ring_reaps_all_completions() {
     // Hazard: the submission queue holds fewer operations, and the kernel posts only some completions per
     // call.
     const SOCKETS: usize = 300;
     on_executor(|| async {
         let done = Rc::new(Cell::new(0));
-        let others: Vec<_> = (0..SOCKETS).map(|_| count_a_byte(&done)).collect();
+        let peers: Vec<_> = (0..SOCKETS).map(|_| spawn_byte_counter(&done)).collect();
         crate::sleep(Duration::from_millis(1)).await;
-        others.iter().for_each(|mut there| there.write_all(&[1]).expect("sent"));
+        peers.iter().for_each(|mut peer| peer.write_all(&[1]).expect("sent"));
         Timer::after(Duration::ZERO).await;
         assert_eq!(done.get(), SOCKETS);
     });
@@ -240,20 +241,20 @@ fn sockets_and_other_threads_wake_a_shard_wherever_it_sleeps() {
     // Hazard: glommio does not watch the shard's ring. Each lost wakeup costs a second, so repeated losses
     // exceed the deadline.
     async fn echo() {
-        let ((mut here, mut there), (tell, mut told)) = (connection(), mpsc::unbounded_channel());
+        let ((mut local, mut peer), (sender, mut receiver)) = (connection(), mpsc::unbounded_channel());
         std::thread::spawn(move || {
-            while let Ok(1) = there.read(&mut [0]) {
-                there.write_all(&[1]).expect("sent");
-                there.read_exact(&mut [0]).expect("the second byte");
-                tell.send(2).expect("the receiver is alive");
+            while let Ok(1) = peer.read(&mut [0]) {
+                peer.write_all(&[1]).expect("sent");
+                peer.read_exact(&mut [0]).expect("the second byte");
+                sender.send(2).expect("the receiver is alive");
             }
         });
         for _ in 0..500 {
             let mut byte = [0];
-            here.write_all(&byte).await.expect("sent");
-            here.read_exact(&mut byte).await.expect("a response");
-            here.write_all(&byte).await.expect("sent");
-            assert_eq!((byte, told.recv().await), ([1], Some(2)));
+            local.write_all(&byte).await.expect("sent");
+            local.read_exact(&mut byte).await.expect("a response");
+            local.write_all(&byte).await.expect("sent");
+            assert_eq!((byte, receiver.recv().await), ([1], Some(2)));
         }
     }
     on_executor(echo);
@@ -261,21 +262,21 @@ fn sockets_and_other_threads_wake_a_shard_wherever_it_sleeps() {
 }
 
 #[test]
-fn a_socket_that_was_waited_for_is_closed_when_it_is_dropped_or_its_shard_ends() {
+fn a_polled_socket_is_closed_when_it_is_dropped_or_its_shard_stops() {
     // Hazard: the kernel keeps a socket open while a poll on it is pending.
-    let mut left = on_executor(|| async {
-        let (mut here, mut there) = connection();
-        assert!(timeout(Duration::from_millis(1), here.read(&mut [0])).await.is_none());
-        drop(here);
+    let mut surviving_peer = on_executor(|| async {
+        let (mut local, mut peer) = connection();
+        assert!(timeout(Duration::from_millis(1), local.read(&mut [0])).await.is_none());
+        drop(local);
         crate::sleep(Duration::from_millis(1)).await;
-        assert_eq!(there.read(&mut [0]).expect("EOF"), 0);
-        count_a_byte(&Rc::default())
+        assert_eq!(peer.read(&mut [0]).expect("EOF"), 0);
+        spawn_byte_counter(&Rc::default())
     });
-    assert_eq!(left.read(&mut [0]).expect("EOF"), 0);
+    assert_eq!(surviving_peer.read(&mut [0]).expect("EOF"), 0);
 }
 
 #[test]
-fn a_write_that_is_dropped_keeps_its_bytes_and_its_file_until_it_has_ended() {
+fn a_dropped_write_keeps_its_buffer_and_file_until_completion() {
     // Hazard: the buffer and the descriptor could be reused before the kernel accesses them.
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_owned();
@@ -288,7 +289,7 @@ fn a_write_that_is_dropped_keeps_its_bytes_and_its_file_until_it_has_ended() {
         block.fill(7);
         let written = file.write_at(0, &block.freeze(), BLOCK).now_or_never();
         // An I/O thread may have finished already.
-        assert!(written.is_none() || EventLoop::current() == EventLoop::Epoll);
+        assert!(written.is_none() || EventLoopKind::current() == EventLoopKind::Epoll);
         drop(file);
         disk.alloc(BLOCK).fill(8);
     });
@@ -314,7 +315,7 @@ fn a_read_that_is_dropped_does_not_write_to_a_reused_buffer() {
 }
 
 #[test]
-fn a_connection_to_a_port_where_nobody_listens_is_refused() {
+fn a_connection_to_a_closed_port_is_refused() {
     let bound = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
     bound.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a free port");
     let address = bound.local_addr().expect("bound").as_socket().expect("an address");

@@ -75,16 +75,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_says_who_refuses_and_how_to_allow_it() {
-        let [refused, missing] = [libc::EPERM, libc::ENOSYS].map(io::Error::from_raw_os_error);
-        assert!(explain(&refused, Some("2"), true).contains("sysctl kernel.io_uring_disabled=0"));
-        assert!(explain(&refused, Some("0"), true).contains("seccomp"));
+    fn the_error_names_the_cause_and_the_remedy() {
+        let [denied, missing] = [libc::EPERM, libc::ENOSYS].map(io::Error::from_raw_os_error);
+        assert!(explain(&denied, Some("2"), true).contains("sysctl kernel.io_uring_disabled=0"));
+        assert!(explain(&denied, Some("0"), true).contains("seccomp"));
         assert!(explain(&missing, Some("0"), true).contains("seccomp"));
         assert!(explain(&missing, None, false).contains("Linux 5.19"));
     }
 
     #[test]
-    fn rings_can_be_created_here() {
+    fn rings_can_be_created_on_this_system() {
         assert_eq!(check(), Ok(()));
     }
 }

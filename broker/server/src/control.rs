@@ -3,13 +3,13 @@
 use std::rc::Rc;
 
 use broker_engine::controller;
-use broker_engine::znodes::home;
+use broker_engine::znodes::leader;
 use broker_runtime as runtime;
 use bytes::Bytes;
 use coord::replica::AlterPartition;
 use coord::types::BrokerId;
-use coord::znode::words::{Addressee, Facts};
-use coord::znode::{Asked, ConnectionId};
+use coord::znode::words::{ServerInfo, TargetServer};
+use coord::znode::{AdminRequest, ConnectionId};
 use futures::future::LocalBoxFuture;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::CreatableTopic;
@@ -17,7 +17,7 @@ use protocol::wire::Few;
 use storage::TopicIdPartition;
 
 use crate::api::coordinators::coordinator_topic;
-use crate::api::{self, own_requests};
+use crate::api::{self, internal_requests};
 use crate::shard::{ControlPlane, Shard};
 use crate::zookeeper::{commands, words};
 
@@ -44,7 +44,7 @@ impl ControlPlane for Control {
         shard: &'a Rc<Shard>,
         topic: CreatableTopic<'a>,
     ) -> LocalBoxFuture<'a, Result<(ErrorCode, Option<String>), String>> {
-        Box::pin(own_requests::request_topic(shard, topic))
+        Box::pin(internal_requests::create_topic(shard, topic))
     }
 
     fn handle_forwarded(
@@ -53,19 +53,19 @@ impl ControlPlane for Control {
         sender: BrokerId,
         frame: Bytes,
     ) -> LocalBoxFuture<'static, Option<Few<Bytes>>> {
-        Box::pin(async move { api::answer_for(&shard, sender, frame).await })
+        Box::pin(async move { api::handle_forwarded(&shard, sender, frame).await })
     }
 
-    fn run_znode_command(&self, shard: Rc<Shard>, connection: ConnectionId, asked: Asked) {
+    fn run_znode_command(&self, shard: Rc<Shard>, connection: ConnectionId, request: AdminRequest) {
         runtime::spawn(async move {
             // The tree is still borrowed by the caller.
             runtime::wait_for_next_poll().await;
-            let outcome = commands::carry_out(&shard, &asked).await;
-            home::answered(&shard, connection, outcome);
+            let outcome = commands::execute(&shard, &request).await;
+            leader::on_cluster_response(&shard, connection, outcome);
         });
     }
 
-    fn znode_facts(&self, shard: &Shard, asked: Addressee) -> Facts {
-        words::facts(shard, asked)
+    fn znode_server_info(&self, shard: &Shard, addressee: TargetServer) -> ServerInfo {
+        words::server_info(shard, addressee)
     }
 }

@@ -2,40 +2,40 @@
 
 use std::rc::Rc;
 
-use broker_engine::coordinators::follow;
+use broker_engine::coordinators::leadership;
 use broker_engine::transactions::lag;
 use broker_engine::{controller, replication};
 use broker_runtime::clock;
 use broker_runtime::metrics::Samples;
 use coord::group::GroupCoordinator;
-use coord::metadata::census::broker_census;
+use coord::metadata::stats::broker_partition_stats;
 use coord::transaction::TransactionCoordinator;
 use coord::znode::ZnodeCoordinator;
 use futures::future::LocalBoxFuture;
 use storage::TopicIdPartition;
 
 use crate::shard::Shard;
-use crate::shard::figures::ShardFigures;
+use crate::shard::scrape::MetricsSnapshot;
 
 /// A shard's metrics, including those of topics and groups.
-pub fn figures(shard: &Rc<Shard>) -> LocalBoxFuture<'static, ShardFigures> {
+pub fn snapshot(shard: &Rc<Shard>) -> LocalBoxFuture<'static, MetricsSnapshot> {
     let shard = Rc::clone(shard);
     Box::pin(async move {
-        let mut figures = ShardFigures::default();
-        collect(&shard, &mut figures.samples);
+        let mut collected = MetricsSnapshot::default();
+        collect(&shard, &mut collected.samples);
         let config = &shard.broker.config;
         if config.topic_metrics_max > 0
             && let Some(store) = shard.store.get()
         {
-            figures.topics = shard.metrics.topics.figures(&shard.image(), store.sizes().into_iter());
+            collected.topics = shard.metrics.topics.stats(&shard.image(), store.sizes().into_iter());
         }
         if config.group_metrics_max > 0 {
             let (lags, deleted) =
-                futures::future::join(lag::of_shard(&shard), lag::deleted_unfinished(&shard)).await;
-            figures.lags = lags;
+                futures::future::join(lag::shard_lags(&shard), lag::deleted_unfinished(&shard)).await;
+            collected.lags = lags;
             for ((group, topic), count) in deleted.iter().take(config.group_metrics_max as usize) {
                 let help = "Deleted offsets that the share group has neither finished nor skipped yet.";
-                figures.samples.gauge(
+                collected.samples.gauge(
                     "broker_share_deleted_unfinished_records",
                     help,
                     &[("consumergroup", group), ("topic", topic)],
@@ -43,32 +43,37 @@ pub fn figures(shard: &Rc<Shard>) -> LocalBoxFuture<'static, ShardFigures> {
                 );
             }
         }
-        figures
+        collected
     })
 }
 
 fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
-    let number = shard.id.to_string();
-    let labels = [("shard", number.as_str())];
-    shard.metrics.collect(&number, samples);
+    let shard_label = shard.id.to_string();
+    let labels = [("shard", shard_label.as_str())];
+    shard.metrics.collect(&shard_label, samples);
     if let Some(net) = shard.net.get() {
-        net.collect(&number, samples);
+        net.collect(&shard_label, samples);
     }
     if let Some(store) = shard.store.get() {
-        broker_engine::metrics::storage::collect(&number, &store.stats(), shard.append_queue.len(), samples);
-        let (image, me) = (shard.image(), shard.broker_id());
+        broker_engine::metrics::storage::collect(
+            &shard_label,
+            &store.stats(),
+            shard.append_queue.len(),
+            samples,
+        );
+        let (image, broker_id) = (shard.image(), shard.broker_id());
         let leader =
             |id: TopicIdPartition| Some(image.topic_by_id(id.topic_id)?.partition(id.partition)?.leader);
         let unstable = store.unstable_partitions().into_iter();
-        let led = unstable.filter(|partition| leader(partition.id) == Some(me));
-        shard.transactions.collect_unstable(&number, led, clock::wall_clock_ms(), samples);
+        let leader_partitions = unstable.filter(|partition| leader(partition.id) == Some(broker_id));
+        shard.transactions.collect_unstable(&shard_label, leader_partitions, clock::wall_clock_ms(), samples);
     }
-    let missing = follow::missing::<_, GroupCoordinator>(&**shard);
-    shard.groups.collect(&number, missing, samples);
-    shard.queues.collect(samples);
-    shard.remote.collect(&number, clock::monotonic_ms(), samples);
-    shard.transactions.collect(follow::missing::<_, TransactionCoordinator>(&**shard), samples);
-    shard.znodes.collect(&number, follow::missing::<_, ZnodeCoordinator>(&**shard), samples);
+    let missing = leadership::count_missing::<_, GroupCoordinator>(&**shard);
+    shard.groups.collect(&shard_label, missing, samples);
+    shard.share_partitions.collect(samples);
+    shard.remote.collect(&shard_label, clock::monotonic_ms(), samples);
+    shard.transactions.collect(leadership::count_missing::<_, TransactionCoordinator>(&**shard), samples);
+    shard.znodes.collect(&shard_label, leadership::count_missing::<_, ZnodeCoordinator>(&**shard), samples);
     if shard.id == controller::CONTROLLER_SHARD {
         samples.gauge(
             "broker_share_sessions",
@@ -78,14 +83,15 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
         );
         shard.broker.clock.collect(samples);
         shard.token_keys.collect(samples);
-        let census = broker_census(&shard.image(), shard.broker_id(), &shard.live().topic_defaults);
+        let census =
+            broker_partition_stats(&shard.image(), shard.broker_id(), &shard.live_config().topic_defaults);
         replication::metrics::collect_census(&census, samples);
     }
     broker_engine::controller::metrics::collect(shard, samples);
     shard.replication.replicas.counters.collect(samples);
     if shard.broker.cluster.is_some() {
-        replication::metrics::collect_lags(&number, &**shard, samples);
-        shard.cluster.collect(&number, samples);
+        replication::metrics::collect_lags(&shard_label, &**shard, samples);
+        shard.cluster.collect(&shard_label, samples);
     }
     let mesh = shard.mesh.stats();
     samples.counter("broker_mesh_calls_total", "Calls made to other shards.", &labels, mesh.calls);
@@ -144,7 +150,7 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
         shard.pulse.in_flight() as f64,
     );
     let backend = [
-        ("event_loop", broker_runtime::EventLoop::current().name()),
+        ("event_loop", broker_runtime::EventLoopKind::current().name()),
         ("file_io", shard.broker.file_access.name()),
     ];
     samples.gauge(
@@ -153,7 +159,7 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
         &[&labels[..], &backend].concat(),
         1.0,
     );
-    samples.counter("broker_turns_total", "Times a connection's task ran.", &labels, shard.pulse.turns());
+    samples.counter("broker_turns_total", "Times a connection's task ran.", &labels, shard.pulse.progress());
     samples.counter(
         "broker_guard_wakes_total",
         "Wakeups by the shard watchdog.",

@@ -8,29 +8,29 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use broker_config::live::LiveConfig;
-use broker_config::settings::zookeeper::settings_within;
+use broker_config::settings::zookeeper::tree_settings;
 use broker_engine::controller::{self, CONTROLLER_SHARD, ControllerConfig, ShardMetadata};
+use broker_engine::coordinators::changes::ShardChange;
 use broker_engine::coordinators::groups::{self, Groups};
-use broker_engine::coordinators::kinds::Change;
 use broker_engine::data::append_queue::AppendQueue;
 use broker_engine::data::host::AppendHost;
 use broker_engine::data::sessions::{FetchSessions, SessionLimits};
-use broker_engine::links::asking::AskedNodes;
+use broker_engine::links::rpc::RpcClient;
 use broker_engine::logs::moves;
 use broker_engine::metadata::MetadataHost;
 use broker_engine::metrics::ShardMetrics;
 use broker_engine::node::{BrokerInfo, Error};
-use broker_engine::remote::{self, Remote, RemoteSettings};
+use broker_engine::remote::{self, RemoteSettings, RemoteState};
 use broker_engine::repair;
 use broker_engine::share::Queues;
-use broker_engine::transactions::config::transaction_config_within;
+use broker_engine::transactions::config::transaction_config_with_limits;
 use broker_engine::transactions::{Transactions, peers};
 use broker_engine::znodes::Znodes;
 use broker_runtime::budget::Budget;
-use broker_runtime::mesh::MeshSeed;
+use broker_runtime::mesh::MeshBuilder;
 use broker_runtime::{self as runtime, Background};
 use broker_transport::cluster::{self, Cluster, Purpose};
-use broker_transport::net::listener::{Accepting, ListenerId};
+use broker_transport::net::listener::{ListenerHandle, ListenerId};
 use coord::metadata::MetadataImage;
 use futures::future::LocalBoxFuture;
 use storage::remote::Bucket;
@@ -42,8 +42,8 @@ use crate::client_metrics::Collector;
 use crate::control::Control;
 use crate::net::per_ip::PerIpLimits;
 use crate::net::table::recorder;
-use crate::net::{Limits, Net, Services, accept};
-use crate::security::jwks::KeysInUse;
+use crate::net::{ConnectionLimits, Net, Services, accept};
+use crate::security::jwks::JwksCache;
 use crate::security::tls::ListenerTls;
 use crate::shard::event::{Event, Phase};
 use crate::shard::http::HttpLink;
@@ -57,11 +57,11 @@ pub type Hook = Box<dyn FnOnce(Rc<Shard>) -> LocalBoxFuture<'static, ()> + Send>
 /// The inputs of one shard, which are sent to its thread.
 pub struct ShardTask {
     /// This shard's endpoint of the mesh.
-    pub seed: MeshSeed<Shard>,
+    pub seed: MeshBuilder<Shard>,
     /// The state that all shards share.
     pub info: Arc<BrokerInfo>,
     /// The keys that verify OAUTHBEARER tokens.
-    pub token_keys: Arc<KeysInUse>,
+    pub token_keys: Arc<JwksCache>,
     /// The bucket of tiered storage.
     pub bucket: Option<Box<dyn Bucket + Send>>,
     /// The queue of the metrics that clients push.
@@ -75,11 +75,11 @@ pub struct ShardTask {
     /// The socket for ZooKeeper clients.
     pub zookeeper: Option<TcpListener>,
     /// The TLS settings of each listener.
-    pub secured: Vec<Option<ListenerTls>>,
+    pub listener_tls: Vec<Option<ListenerTls>>,
     /// The threads for long computations.
     pub background: Background,
     /// The number of client connections of all shards.
-    pub open_in_broker: Arc<AtomicUsize>,
+    pub connection_count: Arc<AtomicUsize>,
     /// The connection limits by client address.
     pub per_ip: Option<Arc<PerIpLimits>>,
     /// Fails startup if the cluster has ACLs but no authorizer. The authorizer is off by default, which must
@@ -100,7 +100,7 @@ impl ShardTask {
     pub fn run(self) -> LocalBoxFuture<'static, ()> {
         let (id, events) = (self.seed.id(), self.events.clone());
         Box::pin(async move {
-            let _ = match self.live().await {
+            let _ = match self.run_phases().await {
                 Ok(()) => Ok(()),
                 Err(Error::DiskFailed { position, reason }) => {
                     events.send(Event::DiskFailed(position, reason))
@@ -110,16 +110,16 @@ impl ShardTask {
         })
     }
 
-    async fn live(mut self) -> Result<(), Error> {
+    async fn run_phases(mut self) -> Result<(), Error> {
         let info = self.info.clone();
         let id = self.seed.id();
         let pulse = info.pulses[id.0].clone();
         runtime::spawn(pulse.clone().run());
         // Startup and shutdown count as in-flight work, so that the watchdog wakes the shard if they stall.
-        let starting = pulse.begin();
+        let starting = pulse.begin_work();
         // A shard also writes to the other directories, when it moves a replica.
         for path in info.data_dirs.paths().filter(|_| runtime::disk::uses_glommio(info.file_access)) {
-            let probed = runtime::probe::settle_on_no_polling(path, id.0).await;
+            let probed = runtime::probe::disable_polled_io(path, id.0).await;
             probed.map_err(|source| Error::DataDir { path: path.to_owned(), source })?;
         }
         let budget = Budget::new(info.shard_request_bytes());
@@ -134,7 +134,7 @@ impl ShardTask {
             schemas: Default::default(),
             metrics_subscriptions: RefCell::default(),
             znode_relays: Default::default(),
-            mesh: self.seed.plant(),
+            mesh: self.seed.build(),
             cluster: Cluster::new(info.cluster.clone(), id, request_bytes_max, budget.clone(), pulse.clone()),
             budget,
             metrics: ShardMetrics::default(),
@@ -142,25 +142,28 @@ impl ShardTask {
             background: self.background,
             net: OnceCell::new(),
             metadata: ShardMetadata::new(ControllerConfig::new(&info)),
-            live: RefCell::new(Rc::new(LiveConfig::resolve(&info.config, &MetadataImage::new()))),
+            live_config: RefCell::new(Rc::new(LiveConfig::resolve(&info.config, &MetadataImage::new()))),
             events: self.events.clone(),
             store: OnceCell::new(),
             moves: Default::default(),
             append_queue: AppendQueue::default(),
 
-            fetch_sessions: RefCell::new(FetchSessions::new(session_limits(&info), id.0, info.shards())),
+            fetch_sessions: RefCell::new(FetchSessions::new(session_limits(&info), id.0, info.shard_count())),
             replication: Replication::new(info.budgets.catch_up.clone()),
             groups: Groups::new(groups::config::group_config(&info.config))
                 .with_shard_memory(info.shard_memory_bytes),
-            transactions: Transactions::new(transaction_config_within(&info.config, info.shard_memory_bytes)),
-            queues: Queues::new(info.shard_memory_bytes),
-            remote: Remote::new(RemoteSettings::of(&info)),
-            znodes: Znodes::new(settings_within(
+            transactions: Transactions::new(transaction_config_with_limits(
                 &info.config,
-                info.shard_memory_bytes * info.shards() as u64,
+                info.shard_memory_bytes,
             )),
-            transaction_nodes: AskedNodes::new(Purpose::Transactions),
-            console_nodes: AskedNodes::new(Purpose::Console),
+            share_partitions: Queues::new(info.shard_memory_bytes),
+            remote: RemoteState::new(RemoteSettings::for_broker(&info)),
+            znodes: Znodes::new(tree_settings(
+                &info.config,
+                info.shard_memory_bytes * info.shard_count() as u64,
+            )),
+            transaction_rpc: RpcClient::new(Purpose::Transactions),
+            console_rpc: RpcClient::new(Purpose::Console),
             quotas: ClientQuotas::default(),
             is_closing: Cell::new(false),
             is_draining: watch::Sender::new(false),
@@ -171,9 +174,11 @@ impl ShardTask {
             listening.map_err(|error| Error::system("cannot listen for cluster nodes", error))?;
         }
         load(&shard).await?;
-        if self.forbids_acls && shard.live().authorizer.is_none() && !shard.image().security().acls.is_empty()
+        if self.forbids_acls
+            && shard.live_config().authorizer.is_none()
+            && !shard.image().security().acls.is_empty()
         {
-            return Err(Error::Unsuitable(
+            return Err(Error::Other(
                 "the cluster has ACLs, but authorizer.class.name is not set, which would disable them; set it to \
                  org.apache.kafka.metadata.authorizer.StandardAuthorizer, or to the empty value"
                     .to_owned(),
@@ -182,57 +187,57 @@ impl ShardTask {
         if id == CONTROLLER_SHARD {
             runtime::spawn(report_suppressed_logs(Rc::clone(&shard)));
         }
-        let reached = |phase| {
-            let _ = self.events.send(Event::Reached(id, phase));
+        let report_phase = |phase| {
+            let _ = self.events.send(Event::PhaseCompleted(id, phase));
         };
-        reached(Phase::Starting);
+        report_phase(Phase::Starting);
 
-        enter(&mut self.phases, Phase::Settling).await;
+        wait_for_phase(&mut self.phases, Phase::CommittingLayout).await;
         let is_first_of_directory = info.data_dirs.ids.locate(id.0).1 == 0;
         if is_first_of_directory {
             shard.finish_opening().await?;
         }
         // Before any shard accepts clients, because their connections may move here.
-        let net = open_net(&shard, self.open_in_broker);
+        let net = open_net(&shard, self.connection_count);
         if let Some(limits) = self.per_ip {
             shard.http.per_ip.get_or_init(|| Arc::clone(&limits));
             net.per_ip.get_or_init(|| limits);
         }
-        for (index, tls) in self.secured.iter().cloned().enumerate() {
+        for (index, tls) in self.listener_tls.iter().cloned().enumerate() {
             if let Some(tls) = tls {
                 net.set_tls(ListenerId(index as u16), tls);
             }
         }
-        reached(Phase::Settling);
+        report_phase(Phase::CommittingLayout);
 
-        enter(&mut self.phases, Phase::Serving).await;
+        wait_for_phase(&mut self.phases, Phase::Serving).await;
         if !is_first_of_directory {
             shard.finish_opening().await?;
         }
-        shard.tell_coordinators(Change::AppendsPossible);
-        peers::serve(&shard, broker_engine::schemas::answer);
+        shard.notify_coordinators(ShardChange::AppendsEnabled);
+        peers::serve(&shard, broker_engine::schemas::handle);
         api::operator_links::serve(&shard);
         relay::serve(&shard);
         repair::start(&shard).await;
         shard.open_replication();
 
         remote::start(&shard, self.bucket.take().map(|bucket| Rc::from(bucket as Box<dyn Bucket>)));
-        controller::start::follow(&shard).await;
+        controller::start::subscribe(&shard).await;
         if is_first_of_directory {
             runtime::spawn(moves::resume(Rc::clone(&shard)));
         }
-        let mut accepting = Vec::new();
+        let mut acceptors = Vec::new();
         for (index, socket) in self.kafka.into_iter().enumerate() {
             let backlog = info.config.socket_listen_backlog_size;
             let listening = accept::listen(net.clone(), socket, backlog, ListenerId(index as u16));
-            accepting.push(listening.map_err(|error| Error::system("cannot listen for clients", error))?);
+            acceptors.push(listening.map_err(|error| Error::system("cannot listen for clients", error))?);
         }
         if let Some(socket) = self.zookeeper.take() {
             let listening = zookeeper::listener::listen(&shard, socket);
             listening.map_err(|error| Error::system("cannot listen for ZooKeeper clients", error))?;
         }
         if id == CONTROLLER_SHARD {
-            runtime::spawn(zookeeper::listener::take_over(Rc::clone(&shard)));
+            runtime::spawn(zookeeper::listener::bind_when_free(Rc::clone(&shard)));
         }
         if let Some(hook) = self.on_listening {
             runtime::spawn_boxed(hook(Rc::clone(&shard)));
@@ -244,38 +249,38 @@ impl ShardTask {
             registration.map_err(|error| Error::system("cannot register with the local clusters", error))?;
         runtime::spawn(net.clone().sweep());
         if id == CONTROLLER_SHARD {
-            runtime::spawn(reload::reload_on_change(Rc::clone(&shard), self.secured));
-            discovery::wait_for_first_users(&shard).await;
+            runtime::spawn(reload::reload_on_change(Rc::clone(&shard), self.listener_tls));
+            discovery::wait_for_bootstrap_users(&shard).await;
         }
         if let Some(hook) = self.provision {
             hook(Rc::clone(&shard)).await;
         }
-        reached(Phase::Serving);
+        report_phase(Phase::Serving);
         drop(starting);
 
-        enter(&mut self.phases, Phase::Leaving).await;
+        wait_for_phase(&mut self.phases, Phase::ControlledShutdown).await;
         drop(registration);
         if id == CONTROLLER_SHARD {
-            let patience = Duration::from_millis(info.config.shutdown_timeout_ms);
-            controller::membership::leave(&shard, patience).await;
+            let timeout = Duration::from_millis(info.config.shutdown_timeout_ms);
+            controller::membership::controlled_shutdown(&shard, timeout).await;
         }
-        reached(Phase::Leaving);
+        report_phase(Phase::ControlledShutdown);
 
-        enter(&mut self.phases, Phase::Draining).await;
-        let _stopping = pulse.begin();
-        accepting.iter().for_each(Accepting::stop);
+        wait_for_phase(&mut self.phases, Phase::Draining).await;
+        let _stopping = pulse.begin_work();
+        acceptors.iter().for_each(ListenerHandle::stop);
         shard.znodes.stop_listening();
         shard.is_draining.send_replace(true);
-        shard.tell_coordinators(Change::Draining);
-        shard.znodes.fronts.end_all();
+        shard.notify_coordinators(ShardChange::Draining);
+        shard.znodes.connections.close_all();
         net.drain(Duration::from_millis(info.config.shutdown_timeout_ms)).await;
-        reached(Phase::Draining);
+        report_phase(Phase::Draining);
 
-        enter(&mut self.phases, Phase::Closing).await;
+        wait_for_phase(&mut self.phases, Phase::Closing).await;
         shard.shutdown().await?;
-        reached(Phase::Closing);
+        report_phase(Phase::Closing);
 
-        enter(&mut self.phases, Phase::Stopped).await;
+        wait_for_phase(&mut self.phases, Phase::Stopped).await;
         Ok(())
     }
 }
@@ -286,7 +291,7 @@ async fn load(shard: &Rc<Shard>) -> Result<(), Error> {
     let path = info.data_dirs.path(shard.directory());
     let disk =
         runtime::disk::open(path, info.shard_free_buffer_bytes(), info.file_access, &shard.pulse).await;
-    let disk = disk.map_err(|error| Error::Unsuitable(error.to_string()))?;
+    let disk = disk.map_err(|error| Error::Other(error.to_string()))?;
     controller::start::load(shard, disk.clone()).await?;
     shard.open_logs(disk).await?;
     if shard.id == CONTROLLER_SHARD && info.cluster.is_some() {
@@ -300,36 +305,38 @@ const SESSION_EVICTION_MS: i64 = 120_000;
 
 fn session_limits(info: &BrokerInfo) -> SessionLimits {
     SessionLimits {
-        slots: (info.config.max_incremental_fetch_session_cache_slots as usize).div_ceil(info.shards()),
+        slots: (info.config.max_incremental_fetch_session_cache_slots as usize).div_ceil(info.shard_count()),
         partitions: info.shard_max_session_partitions(),
         evict_idle_ms: SESSION_EVICTION_MS,
     }
 }
 
-async fn enter(phases: &mut watch::Receiver<Phase>, phase: Phase) {
+async fn wait_for_phase(phases: &mut watch::Receiver<Phase>, phase: Phase) {
     // An error means that the main thread has exited, so the process is ending.
     let _ = phases.wait_for(|current| *current >= phase).await;
 }
 
-fn open_net(shard: &Rc<Shard>, open_in_broker: Arc<AtomicUsize>) -> Rc<Net> {
+fn open_net(shard: &Rc<Shard>, connection_count: Arc<AtomicUsize>) -> Rc<Net> {
     let [for_dispatch, for_congestion, for_moves, for_quotas, for_logins] =
         std::array::from_fn(|_| shard.clone());
     let services = Services {
         dispatch: Box::new(move |connection, frame| api::dispatch(&for_dispatch, connection, frame)),
         congestion: Box::new(move |cx| for_congestion.mesh.is_congested(cx)),
         record_request: recorder(shard.clone()),
-        connection_wait_ms: Box::new(move |address| for_quotas.quotas.connected(&for_quotas, address)),
-        certificate_refused: Box::new(move |connection, reason| {
-            login::note_refusal(&for_logins, connection, login::CERTIFICATE, reason);
+        connection_throttle_ms: Box::new(move |address| {
+            for_quotas.quotas.record_connection(&for_quotas, address)
         }),
-        hand_over: Box::new(move |target, moved| for_moves.hand_over(target, moved)),
+        on_certificate_rejected: Box::new(move |connection, reason| {
+            login::record_auth_failure(&for_logins, connection, login::CERTIFICATE_MECHANISM, reason);
+        }),
+        hand_over: Box::new(move |target, moved| for_moves.move_connection(target, moved)),
     };
     let net = Net::new(
         shard.id,
-        Limits::from(&shard.live().config),
+        ConnectionLimits::from(&shard.live_config().config),
         shard.budget.clone(),
         shard.pulse.clone(),
-        open_in_broker,
+        connection_count,
         services,
     );
     assert!(shard.net.set(net.clone()).is_ok(), "sockets are opened once");

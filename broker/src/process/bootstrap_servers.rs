@@ -39,12 +39,10 @@ pub(super) fn resolve(config: &mut Config) -> Result<(), Error> {
     voters.0.retain(|voter| servers.contains(&voter.address));
     let is_complete = voters.0.len() == servers.len();
     if !is_complete {
-        voters = ask(config, servers, voters)?;
+        voters = discover(config, servers, voters)?;
     }
     let invalid = |problem: &str| {
-        Error::Unsuitable(format!(
-            "controller.quorum.bootstrap.servers are the nodes {voters}, but {problem}"
-        ))
+        Error::Other(format!("controller.quorum.bootstrap.servers are the nodes {voters}, but {problem}"))
     };
     config.controller_quorum_voters =
         QuorumVoters::read(&voters.to_string()).map_err(|_| invalid("each needs a different node.id"))?;
@@ -65,20 +63,20 @@ pub(super) fn resolve(config: &mut Config) -> Result<(), Error> {
     Ok(())
 }
 
-fn ask(config: &Config, servers: Vec<HostPort>, known: QuorumVoters) -> Result<QuorumVoters, Error> {
+fn discover(config: &Config, servers: Vec<HostPort>, known: QuorumVoters) -> Result<QuorumVoters, Error> {
     let address = cluster::listen_address(config).expect("checked with the configuration");
     let bound = bind(address, 1).map_err(|error| Error::listen("cluster_listen", address, error))?;
-    let info = cluster::info(config, bound.address).map_err(Error::Unsuitable)?;
+    let info = cluster::info(config, bound.address).map_err(Error::Other)?;
     let (mut sockets, _port) = bound.into_parts();
     let has_cluster =
-        identity::read(&config.data_dir).ok().flatten().is_some_and(|known| known.cluster_id.is_some());
+        identity::read(&config.data_dir).ok().flatten().is_some_and(|stored| stored.cluster_id.is_some());
     let needs_all = config.process_roles.controller() && !has_cluster;
-    let asked = runtime::block_on(async move {
+    let result = runtime::block_on(async move {
         let cluster = Cluster::new(Some(info), ShardId(0), 0, Budget::new(0), Arc::default());
         cluster::listen(&cluster, sockets.pop().expect("one socket was bound"))?;
         Ok(identify_all(&cluster, &servers, known, needs_all).await)
     });
-    asked.flatten().map_err(|error| Error::system("cannot listen for cluster nodes", error))
+    result.flatten().map_err(|error| Error::system("cannot listen for cluster nodes", error))
 }
 
 async fn identify_all(

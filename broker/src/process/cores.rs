@@ -3,33 +3,37 @@
 use broker_config::Cores;
 
 /// Returns the cores to run on, or an error message that names the unusable ones.
-pub fn chosen(wanted: &Cores, allowed: &[usize], on_machine: usize) -> Result<Vec<usize>, String> {
-    let Cores::List(wanted) = wanted else { return Ok(allowed.to_vec()) };
-    let unusable: Vec<usize> = wanted.iter().copied().filter(|core| !allowed.contains(core)).collect();
+pub fn select_cores(
+    requested: &Cores,
+    allowed: &[usize],
+    machine_cores: usize,
+) -> Result<Vec<usize>, String> {
+    let Cores::List(requested) = requested else { return Ok(allowed.to_vec()) };
+    let unusable: Vec<usize> = requested.iter().copied().filter(|core| !allowed.contains(core)).collect();
     if unusable.is_empty() {
-        return Ok(wanted.clone());
+        return Ok(requested.clone());
     }
-    let absent: Vec<usize> = unusable.iter().copied().filter(|core| *core >= on_machine).collect();
-    let masked: Vec<usize> = unusable.iter().copied().filter(|core| *core < on_machine).collect();
+    let absent: Vec<usize> = unusable.iter().copied().filter(|core| *core >= machine_cores).collect();
+    let masked: Vec<usize> = unusable.iter().copied().filter(|core| *core < machine_cores).collect();
     let mut reasons = Vec::new();
     if !absent.is_empty() {
-        reasons.push(format!("this machine has no {}", named(&absent)));
+        reasons.push(format!("this machine has no {}", format_cores(&absent)));
     }
     if !masked.is_empty() {
         reasons.push(format!(
             "the process's affinity mask (taskset, cgroup, AllowedCPUs=) excludes {}",
-            named(&masked)
+            format_cores(&masked)
         ));
     }
     Err(format!(
         "--cores {} cannot be used: {}; available: --cores {}",
-        Cores::List(wanted.clone()),
+        Cores::List(requested.clone()),
         reasons.join(", and "),
         Cores::List(allowed.to_vec())
     ))
 }
 
-fn named(cores: &[usize]) -> String {
+fn format_cores(cores: &[usize]) -> String {
     let noun = if cores.len() == 1 { "core" } else { "cores" };
     format!("{noun} {}", Cores::List(cores.to_vec()))
 }
@@ -40,7 +44,7 @@ mod tests {
 
     #[test]
     fn cores_that_the_machine_lacks_are_named() {
-        let error = chosen(&Cores::List((0..8).collect()), &[0, 1], 2).expect_err("rejected");
+        let error = select_cores(&Cores::List((0..8).collect()), &[0, 1], 2).expect_err("rejected");
         assert_eq!(
             error,
             "--cores 0-7 cannot be used: this machine has no cores 2-7; available: --cores 0-1"
@@ -48,8 +52,8 @@ mod tests {
     }
 
     #[test]
-    fn cores_outside_the_affinity_mask_are_told_apart_from_absent_ones() {
-        let error = chosen(&Cores::List(vec![0, 1, 9]), &[0, 2, 3], 4).expect_err("rejected");
+    fn masked_cores_are_distinguished_from_absent_ones() {
+        let error = select_cores(&Cores::List(vec![0, 1, 9]), &[0, 2, 3], 4).expect_err("rejected");
         assert_eq!(
             error,
             "--cores 0-1,9 cannot be used: this machine has no core 9, and the process's affinity mask \
@@ -59,7 +63,7 @@ mod tests {
 
     #[test]
     fn all_takes_the_whole_affinity_mask() {
-        assert_eq!(chosen(&Cores::All, &[1, 3], 4), Ok(vec![1, 3]));
+        assert_eq!(select_cores(&Cores::All, &[1, 3], 4), Ok(vec![1, 3]));
         assert!(!broker_runtime::cores::allowed().expect("readable").is_empty());
     }
 }

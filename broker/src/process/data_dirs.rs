@@ -37,7 +37,7 @@ pub(super) fn check(config: &Config) -> Result<(), Error> {
             paths[..index].iter().find(|other| path.starts_with(other) || other.starts_with(path))
         {
             let (path, other) = (path.display(), other.display());
-            return Err(Error::Unsuitable(format!("the data directories {other} and {path} overlap")));
+            return Err(Error::Other(format!("the data directories {other} and {path} overlap")));
         }
     }
     Ok(())
@@ -48,7 +48,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
     let primary = &config.data_dir;
     let extras: Vec<PathBuf> = config.extra_data_dirs.0.iter().map(|path| normalize(path)).collect();
     let mut dirs = DataDirs::new(primary.clone(), config.cordoned_paths());
-    if DirectoryMarker::is_in(primary) {
+    if DirectoryMarker::exists_in(primary) {
         return Err(unsuitable(
             primary,
             "is one of a node's extra_data_dirs; data_dir, or the first entry of log.dirs, must be the directory with metadata.log",
@@ -56,7 +56,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
     }
     // Before anything is written to what may be an empty mount point.
     if read_list(primary)?.is_none()
-        && let Some(marked) = extras.iter().find(|path| DirectoryMarker::is_in(path))
+        && let Some(marked) = extras.iter().find(|path| DirectoryMarker::exists_in(path))
     {
         let problem = format!(
             "does not list {}, which has data; mount the right disk, or empty all data directories to start as a new node",
@@ -64,22 +64,22 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
         );
         return Err(unsuitable(primary, &problem));
     }
-    let mut locks = vec![data_dir::open(primary).map_err(|error| Error::Unsuitable(error.to_string()))?];
+    let mut locks = vec![data_dir::open(primary).map_err(|error| Error::Other(error.to_string()))?];
     let mut list = match read_list(primary)? {
         Some(list) => list,
         None if extras.is_empty() => return Ok((Locks(locks), dirs)),
         None => {
             // The node id must be durable before a marker refers to it.
             let list = DirectoryList { node: Uuid::new_v4(), directories: Vec::new() };
-            list.write(primary).map_err(failed_in(primary))?;
+            list.write(primary).map_err(dir_error(primary))?;
             list
         }
     };
-    let found = find(&mut list, &extras, disk_watch::timeout(config))?;
+    let found = read_markers(&mut list, &extras, disk_watch::timeout(config))?;
     for (path, marker) in extras.iter().zip(found) {
         let marker = match marker {
             Some(marker) => marker,
-            None if list.at(path).is_some() => continue,
+            None if list.by_path(path).is_some() => continue,
             None => set_up(&mut list, path)?,
         };
         let listed = list.by_id(marker.id).expect("it was found or set up");
@@ -96,7 +96,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
                 listed.problem = source.to_string();
                 continue;
             }
-            Err(error) => return Err(Error::Unsuitable(error.to_string())),
+            Err(error) => return Err(Error::Other(error.to_string())),
         }
         if !(listed.generation..=listed.generation_max).contains(&marker.generation) {
             let is_newer = marker.generation > listed.generation_max;
@@ -107,7 +107,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
                 "a data directory was restored from a backup, and is older than another one"
             );
             dirs.is_primary_outdated |= is_newer;
-            forget_registration(primary).map_err(failed_in(primary))?;
+            clear_registration(primary).map_err(dir_error(primary))?;
         }
         listed.problem.clear();
         dirs.add_online(marker.id, ExtraDir { path: path.clone(), was_opened: marker.generation > 0 });
@@ -128,7 +128,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
 
 /// Reads the marker of each usable directory in `paths`. Updates `list` with the current paths, and with the
 /// reasons why directories are offline.
-fn find(
+fn read_markers(
     list: &mut DirectoryList,
     paths: &[PathBuf],
     timeout: Duration,
@@ -141,10 +141,10 @@ fn find(
     // Reading a failed directory could hang.
     let failed: Vec<&PathBuf> = paths
         .iter()
-        .filter(|path| list.at(path).is_some_and(|listed| listed.state == DirectoryState::Failed))
+        .filter(|path| list.by_path(path).is_some_and(|listed| listed.state == DirectoryState::Failed))
         .collect();
     let hanging =
-        disk_watch::hanging(paths.iter().filter(|path| !failed.contains(path)).cloned().collect(), timeout)
+        disk_watch::find_hung(paths.iter().filter(|path| !failed.contains(path)).cloned().collect(), timeout)
             .map_err(|error| Error::system("cannot start threads", error))?;
     let mut found: Vec<Option<DirectoryMarker>> = Vec::new();
     for path in paths {
@@ -155,12 +155,12 @@ fn find(
         } else {
             DirectoryMarker::read(path)
         };
-        let marker = match (read, list.at(path)) {
+        let marker = match (read, list.by_path(path)) {
             (Err(error), Some(listed)) => {
                 listed.problem = error.to_string();
                 None
             }
-            (read, _) => read.map_err(failed_in(path))?,
+            (read, _) => read.map_err(dir_error(path))?,
         };
         let Some(marker) = marker else {
             found.push(None);
@@ -212,34 +212,34 @@ fn set_up(list: &mut DirectoryList, path: &Path) -> Result<DirectoryMarker, Erro
                 "has data that does not belong to this node; an added directory must be empty",
             ));
         }
-        false => data_dir::open(path).map_err(|error| Error::Unsuitable(error.to_string()))?,
+        false => data_dir::open(path).map_err(|error| Error::Other(error.to_string()))?,
     };
     let marker = DirectoryMarker { node: list.node, id: Uuid::new_v4(), generation: 0 };
-    marker.write(path).map_err(failed_in(path))?;
+    marker.write(path).map_err(dir_error(path))?;
     entry(list, marker.id, path);
     broker_log::info!(path = %path.display(), "added a data directory");
     Ok(marker)
 }
 
 /// Makes the controller treat the whole node as restored, so that it trusts none of its replicas.
-fn forget_registration(primary: &Path) -> io::Result<()> {
-    let Some(known) = identity::read(primary)? else { return Ok(()) };
-    identity::write(primary, &Identity { registration: 0, pending_registration: 0, ..known })
+fn clear_registration(primary: &Path) -> io::Result<()> {
+    let Some(stored) = identity::read(primary)? else { return Ok(()) };
+    identity::write(primary, &Identity { registration: 0, pending_registration: 0, ..stored })
 }
 
 /// Advances the generations, so that an older backup of a single directory can be detected. All shards must
 /// have opened their logs without appending yet, or have closed them.
-pub(super) fn raise_generations(dirs: &DataDirs) -> Result<(), Error> {
+pub(super) fn advance_generations(dirs: &DataDirs) -> Result<(), Error> {
     dirs.paths().for_each(super::sequence::advance);
     let primary = dirs.path(0);
     let Some(mut list) = read_list(primary)? else { return Ok(()) };
     let (node, mut markers) = (list.node, Vec::new());
     for position in 1..dirs.ids.count() {
         let (id, path) = (dirs.ids.id_at(position), dirs.path(position));
-        let known =
-            DirectoryMarker::read(path).map_err(failed_in(path))?.map_or(0, |marker| marker.generation);
+        let stored =
+            DirectoryMarker::read(path).map_err(dir_error(path))?.map_or(0, |marker| marker.generation);
         let listed = entry(&mut list, id, path);
-        listed.generation_max = listed.generation_max.max(known).saturating_add(1);
+        listed.generation_max = listed.generation_max.max(stored).saturating_add(1);
         markers.push((path, DirectoryMarker { node, id, generation: listed.generation_max }));
     }
     if !is_written(primary, list.write(primary))? {
@@ -257,15 +257,15 @@ pub(super) fn raise_generations(dirs: &DataDirs) -> Result<(), Error> {
 fn is_written(directory: &Path, outcome: io::Result<()>) -> Result<bool, Error> {
     match outcome {
         Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(false),
-        outcome => outcome.map(|()| true).map_err(failed_in(directory)),
+        outcome => outcome.map(|()| true).map_err(dir_error(directory)),
     }
 }
 
 /// Marks the directory at `position` as failed, so that it stays offline from the next start on. The primary
 /// directory is never marked, because the broker cannot start without it.
-pub(super) fn note_failure(dirs: &DataDirs, position: usize, reason: &str) {
+pub(super) fn record_failure(dirs: &DataDirs, position: usize, reason: &str) {
     let (primary, path) = (dirs.path(0), dirs.path(position));
-    let note = || {
+    let record = || {
         let Some(mut list) = DirectoryList::read(primary)? else {
             return Err(io::ErrorKind::NotFound.into());
         };
@@ -273,7 +273,7 @@ pub(super) fn note_failure(dirs: &DataDirs, position: usize, reason: &str) {
         (listed.state, listed.problem) = (DirectoryState::Failed, reason.to_owned());
         list.write(primary)
     };
-    match (position > 0).then(note) {
+    match (position > 0).then(record) {
         None => {}
         Some(Ok(())) => {
             broker_log::error!(path = %path.display(), "a data directory has failed; the next start leaves it offline")
@@ -293,9 +293,9 @@ fn read_list(primary: &Path) -> Result<Option<DirectoryList>, Error> {
 }
 
 fn unsuitable(path: &Path, problem: &str) -> Error {
-    Error::Unsuitable(format!("the data directory {} {problem}", path.display()))
+    Error::Other(format!("the data directory {} {problem}", path.display()))
 }
 
-fn failed_in(path: &Path) -> impl Fn(io::Error) -> Error {
+fn dir_error(path: &Path) -> impl Fn(io::Error) -> Error {
     |source| Error::DataDir { path: path.to_owned(), source }
 }

@@ -35,7 +35,7 @@ pub(super) fn hang_reason(path: &Path, timeout: Duration) -> String {
 
 /// Returns a function that writes and syncs the check file. It reports only errors that indicate a disk
 /// failure.
-pub(super) fn check_of(directory: &Path) -> impl FnMut() -> Result<(), String> + Send + use<> {
+pub(super) fn write_check(directory: &Path) -> impl FnMut() -> Result<(), String> + Send + use<> {
     let (path, mut file) = (directory.join(CHECK_FILE), None::<File>);
     move || {
         let mut write = || {
@@ -57,21 +57,21 @@ pub(super) fn check_of(directory: &Path) -> impl FnMut() -> Result<(), String> +
 }
 
 /// Returns the paths that hang at startup. Writes nothing to an empty mount point.
-pub(super) fn hanging(paths: Vec<PathBuf>, timeout: Duration) -> io::Result<Vec<PathBuf>> {
-    let (done, answers) = mpsc::channel();
+pub(super) fn find_hung(paths: Vec<PathBuf>, timeout: Duration) -> io::Result<Vec<PathBuf>> {
+    let (done, completions) = mpsc::channel();
     for path in paths.iter().cloned() {
         let done = done.clone();
         spawn(move || {
-            if DirectoryMarker::is_in(&path) {
+            if DirectoryMarker::exists_in(&path) {
                 // Opening the directory reports errors.
-                let _ = check_of(&path)();
+                let _ = write_check(&path)();
             }
             let _ = done.send(path);
         })?;
     }
     drop(done);
     let (start, mut pending) = (Instant::now(), paths);
-    while let Ok(path) = answers.recv_timeout(timeout.saturating_sub(start.elapsed())) {
+    while let Ok(path) = completions.recv_timeout(timeout.saturating_sub(start.elapsed())) {
         pending.retain(|other| *other != path);
     }
     Ok(pending)
@@ -82,12 +82,12 @@ pub(super) fn hanging(paths: Vec<PathBuf>, timeout: Duration) -> io::Result<Vec<
 pub(super) fn start(
     checks: Vec<(PathBuf, impl FnMut() -> Result<(), String> + Send + 'static)>,
     timeout: Duration,
-    failed: impl Fn(usize, String) + Clone + Send + 'static,
+    on_failure: impl Fn(usize, String) + Clone + Send + 'static,
 ) -> io::Result<()> {
     // By directory: the ticks that its current check has taken, plus one; 0 between checks.
     let mut watched: Vec<(PathBuf, Arc<AtomicU32>)> = Vec::new();
     for (position, (path, mut check)) in checks.into_iter().enumerate() {
-        let (ticks, failed) = (Arc::new(AtomicU32::new(0)), failed.clone());
+        let (ticks, on_failure) = (Arc::new(AtomicU32::new(0)), on_failure.clone());
         watched.push((path, Arc::clone(&ticks)));
         spawn(move || {
             loop {
@@ -95,7 +95,7 @@ pub(super) fn start(
                 let outcome = check();
                 ticks.store(0, Ordering::Relaxed);
                 if let Err(reason) = outcome {
-                    return failed(position, reason);
+                    return on_failure(position, reason);
                 }
                 thread::sleep(timeout / CHECKS_PER_TIMEOUT);
             }
@@ -108,7 +108,7 @@ pub(super) fn start(
                 let next = |ticks: u32| (ticks > 0).then_some(ticks + 1);
                 let before = ticks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
                 if before.is_ok_and(|ticks| ticks > TICKS_PER_TIMEOUT) {
-                    return failed(position, hang_reason(path, timeout));
+                    return on_failure(position, hang_reason(path, timeout));
                 }
             }
         }
@@ -138,10 +138,10 @@ mod tests {
 
     /// The first failure among a healthy directory and one with this check.
     fn first_failure(second: fn() -> Result<(), String>) -> (usize, String) {
-        let (failed, failures) = mpsc::channel();
+        let (sender, failures) = mpsc::channel();
         let healthy: fn() -> Result<(), String> = || Ok(());
         let checks = vec![("/a".into(), healthy), ("/b".into(), second)];
-        start(checks, TIMEOUT_MIN, move |position, reason| drop(failed.send((position, reason)))).unwrap();
+        start(checks, TIMEOUT_MIN, move |position, reason| drop(sender.send((position, reason)))).unwrap();
         failures.recv().unwrap()
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use broker_config::settings::lists::InitialTopic;
 use broker_runtime as runtime;
-use broker_server::api::own_requests;
+use broker_server::api::internal_requests;
 use broker_server::shard::Shard;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
@@ -45,7 +45,7 @@ async fn attempt(shard: &Rc<Shard>, topic: &InitialTopic) -> Result<(), String> 
         configs: policy.collect(),
         ..Default::default()
     };
-    let (code, reason) = own_requests::request_topic(shard, creatable).await?;
+    let (code, reason) = internal_requests::create_topic(shard, creatable).await?;
     match code {
         ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => {}
         code if code == ErrorCode::INVALID_REPLICATION_FACTOR || code.is_retriable() => {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use broker_config::{Config, FileIo, IoBackend};
 use broker_engine::node::Error;
-use broker_runtime::{EventLoop, uring};
+use broker_runtime::{EventLoopKind, uring};
 use storage::disk::FileAccess;
 
 const LOGGER: &str = "broker::process::io_backend";
@@ -12,26 +12,26 @@ const LOGGER: &str = "broker::process::io_backend";
 /// How the shards do I/O.
 #[derive(Debug)]
 pub(crate) struct IoPlan {
-    pub event_loop: EventLoop,
+    pub event_loop: EventLoopKind,
     pub files: FileAccess,
     /// Why a fallback was selected automatically, and how to avoid it.
-    pub obstacles: Vec<String>,
+    pub fallback_reasons: Vec<String>,
 }
 
 impl IoPlan {
     /// Probes the kernel. Writes nothing.
     pub fn new(config: &Config) -> Result<IoPlan, Error> {
-        let (event_loop, obstacles) = match config.io_backend {
-            IoBackend::Epoll => (EventLoop::Epoll, Vec::new()),
+        let (event_loop, fallback_reasons) = match config.io_backend {
+            IoBackend::Epoll => (EventLoopKind::Epoll, Vec::new()),
             backend => match uring::check() {
-                Ok(()) => (EventLoop::IoUring, Vec::new()),
-                Err(reason) if backend == IoBackend::Auto => (EventLoop::Epoll, vec![reason]),
-                Err(reason) => return Err(Error::Unsuitable(format!("io_backend = io_uring, but {reason}"))),
+                Ok(()) => (EventLoopKind::IoUring, Vec::new()),
+                Err(reason) if backend == IoBackend::Auto => (EventLoopKind::Epoll, vec![reason]),
+                Err(reason) => return Err(Error::Other(format!("io_backend = io_uring, but {reason}"))),
             },
         };
         let files =
             if config.file_io == FileIo::Buffered { FileAccess::Buffered } else { FileAccess::Direct };
-        Ok(IoPlan { event_loop, files, obstacles })
+        Ok(IoPlan { event_loop, files, fallback_reasons })
     }
 
     /// Probes the locked data directories. Shards write to each other's directories, so one without direct
@@ -47,17 +47,17 @@ impl IoPlan {
             let reason =
                 format!("the file system of {} does not support direct I/O; use ext4 or XFS", dir.display());
             if config.file_io == FileIo::Direct {
-                return Err(Error::Unsuitable(format!("file_io = direct, but {reason}")));
+                return Err(Error::Other(format!("file_io = direct, but {reason}")));
             }
             self.files = FileAccess::Buffered;
-            self.obstacles.push(reason);
+            self.fallback_reasons.push(reason);
         }
         Ok(())
     }
 
     pub fn log(&self) {
         let (event_loop, file_io, reason) =
-            (self.event_loop.name(), self.files.name(), self.obstacles.join("; "));
+            (self.event_loop.name(), self.files.name(), self.fallback_reasons.join("; "));
         if reason.is_empty() {
             broker_log::info!(event_loop, file_io, "I/O backend selected");
         } else {

@@ -18,7 +18,7 @@ mod data_dirs;
 mod disk_watch;
 mod initial_topics;
 mod io_backend;
-pub mod neighbours;
+pub mod local_cluster;
 mod pending_users;
 pub(crate) mod plan;
 pub mod ports;

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_runtime as runtime;
-use broker_server::api::own_requests;
+use broker_server::api::internal_requests;
 use broker_server::shard::Shard;
 use coord::security::{ScramCredential, UserLine};
 use protocol::ErrorCode;
@@ -76,9 +76,9 @@ fn parse_line(line: &str) -> Option<PendingUser> {
 }
 
 /// Adds the users to those of a new cluster. They replace all configured credentials of the same name.
-pub(super) fn add_to(first_users: &mut Vec<UserLine>, pending: Vec<PendingUser>) {
-    first_users.retain(|line| pending.iter().all(|user| user.name != line.user));
-    first_users.extend(pending.into_iter().map(
+pub(super) fn add_to(bootstrap_users: &mut Vec<UserLine>, pending: Vec<PendingUser>) {
+    bootstrap_users.retain(|line| pending.iter().all(|user| user.name != line.user));
+    bootstrap_users.extend(pending.into_iter().map(
         |PendingUser { name, mechanism, iterations, salt, salted_password, .. }| UserLine {
             user: name,
             mechanism,
@@ -127,7 +127,7 @@ async fn replace(shard: &Rc<Shard>, user: &PendingUser) -> Result<(), String> {
         ..Default::default()
     };
     let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() };
-    let outcomes = own_requests::ask(shard, &request, ALTER_CREDENTIALS_VERSION, |response| {
+    let outcomes = internal_requests::send(shard, &request, ALTER_CREDENTIALS_VERSION, |response| {
         let results = response.results.iter();
         results
             .map(|result| (result.error_code, result.error_message.as_deref().map(str::to_owned)))
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_line_counts_and_replaces_configured_credentials() {
+    fn the_last_line_wins_and_replaces_configured_credentials() {
         let mut users = Vec::new();
         add_to(
             &mut users,
@@ -162,7 +162,10 @@ mod tests {
         for (line, password) in users.iter().zip(["kept", "la\tst"]) {
             let ScramCredential { salt, iterations, keys } = &line.credential;
             assert!(
-                keys.are_of(line.mechanism, &line.mechanism.salt_password(password, salt, *iterations)),
+                keys.matches_password(
+                    line.mechanism,
+                    &line.mechanism.salt_password(password, salt, *iterations)
+                ),
                 "{password}"
             );
         }

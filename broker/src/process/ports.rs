@@ -65,13 +65,13 @@ impl PortTable {
 
 fn listener_row(config: &Config, listener: &Listener, address: String) -> Row {
     let protocol = listener.protocol;
-    let own = config.for_listener(&listener.name).expect("checked with the configuration");
-    let certificate = match own.ssl_client_auth {
+    let listener_config = config.for_listener(&listener.name).expect("checked with the configuration");
+    let certificate = match listener_config.ssl_client_auth {
         ClientAuth::Required if protocol.has_tls() => Some("client certificate"),
         ClientAuth::Requested if protocol.has_tls() => Some("optional client certificate"),
         _ => None,
     };
-    let sasl = protocol.has_sasl().then(|| match own.offered_mechanisms(protocol).as_slice() {
+    let sasl = protocol.has_sasl().then(|| match listener_config.offered_mechanisms(protocol).as_slice() {
         [] => "SASL (no mechanism)".to_owned(),
         mechanisms => format!("SASL ({})", mechanisms.join(", ")),
     });
@@ -91,13 +91,14 @@ fn listener_row(config: &Config, listener: &Listener, address: String) -> Row {
 }
 
 fn zookeeper_row(config: &Config, address: &str) -> Row {
-    let (protocol, own) = (
+    let (protocol, listener_config) = (
         config.zookeeper_security_protocol,
         config.for_listener(ZOOKEEPER_LISTENER).expect("checked with the configuration"),
     );
-    let certificate = (protocol.has_tls() && own.ssl_client_auth == ClientAuth::Required)
+    let certificate = (protocol.has_tls() && listener_config.ssl_client_auth == ClientAuth::Required)
         .then(|| "client certificate".to_owned());
-    let sasl = protocol.has_sasl().then(|| format!("SASL ({})", own.zookeeper_mechanisms().join(", ")));
+    let sasl =
+        protocol.has_sasl().then(|| format!("SASL ({})", listener_config.zookeeper_mechanisms().join(", ")));
     let required = certificate.into_iter().chain(sasl).collect::<Vec<_>>().join(" and ");
     let authentication = if required.is_empty() { "none (digest optional)" } else { &required };
     ["ZooKeeper", address, if protocol.has_tls() { "TLS" } else { "none" }, authentication, "znode ACLs only"]

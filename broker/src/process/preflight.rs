@@ -11,7 +11,7 @@ use broker_config::{Config, HostPort, Listener, ZOOKEEPER_LISTENER, identity};
 use broker_engine::node::Error;
 use broker_server::access::login;
 use broker_server::net::per_ip::PerIpLimits;
-use broker_server::security::jwks::KeysInUse;
+use broker_server::security::jwks::JwksCache;
 use broker_server::security::tls::{self, ListenerTls};
 use broker_transport::cluster::{self, Secret};
 use coord::config::TopicDefaults;
@@ -20,20 +20,20 @@ use storage::disk::check_writable;
 
 use super::io_backend::IoPlan;
 use super::pending_users;
-use super::plan::Plan;
+use super::plan::ResourcePlan;
 
 /// The result of the preflight checks: the plans, and the loaded files that the configuration refers to.
-pub struct Prepared {
+pub struct Preflight {
     pub(super) io: IoPlan,
-    pub(super) plan: Plan,
-    pub(super) first_users: Vec<UserLine>,
-    pub(super) token_keys: Arc<KeysInUse>,
+    pub(super) plan: ResourcePlan,
+    pub(super) bootstrap_users: Vec<UserLine>,
+    pub(super) token_keys: Arc<JwksCache>,
     pub(super) bucket: Option<broker_bucket::ObjectBucket>,
     pub(super) admin_token: Option<Secret>,
     pub(super) token_key: Option<Secret>,
     pub(super) per_ip: Option<Arc<PerIpLimits>>,
     /// One entry for each of [`tls::all_listeners`].
-    pub(super) secured: Vec<Option<ListenerTls>>,
+    pub(super) listener_tls: Vec<Option<ListenerTls>>,
     /// Non-fatal problems of the configuration.
     pub warnings: Vec<String>,
 }
@@ -44,87 +44,89 @@ pub struct Problems(Vec<String>);
 
 impl Problems {
     /// Returns the value, or records the error and returns `None`.
-    pub fn note<T>(&mut self, outcome: Result<T, impl Display>) -> Option<T> {
+    pub fn record<T>(&mut self, outcome: Result<T, impl Display>) -> Option<T> {
         let problem = outcome.as_ref().err().map(ToString::to_string);
         self.0.extend(problem.filter(|problem| !self.0.contains(problem)));
         outcome.ok()
     }
 
     fn into_error(self) -> Error {
-        Error::Unsuitable(match &self.0[..] {
-            [one] => one.clone(),
+        Error::Other(match &self.0[..] {
+            [problem] => problem.clone(),
             all => format!("{} problems:\n- {}", all.len(), all.join("\n- ")),
         })
     }
 }
 
-impl Prepared {
+impl Preflight {
     /// Fails if there are any problems, including those that were found before.
-    pub fn new(config: &Config, mut problems: Problems) -> Result<Prepared, Error> {
+    pub fn new(config: &Config, mut problems: Problems) -> Result<Preflight, Error> {
         let (listeners, mut warnings) = (tls::all_listeners(config), Vec::new());
-        let (io, plan) = (problems.note(IoPlan::new(config)), problems.note(Plan::new(config)));
-        problems.note(TopicDefaults::from_properties(&config.topic_defaults));
-        problems.note(super::data_dirs::check(config));
+        let (io, plan) = (problems.record(IoPlan::new(config)), problems.record(ResourcePlan::new(config)));
+        problems.record(TopicDefaults::from_properties(&config.topic_defaults));
+        problems.record(super::data_dirs::check(config));
         // An outdated layout is reported first, because its remedy loses less data.
-        if problems.note(storage::data_dir::check(&config.data_dir)).is_some() {
-            problems.note(super::sequence::check(&config.data_dir));
+        if problems.record(storage::data_dir::check(&config.data_dir)).is_some() {
+            problems.record(super::sequence::check(&config.data_dir));
         }
         warnings.extend(cluster_id_warning(config));
         if let Some(file) = config.ready_file.as_ref().filter(|file| !file.starts_with(&config.data_dir)) {
             let directory = Path::new(".").join(file.parent().unwrap_or(file));
-            problems.note(
+            problems.record(
                 check_writable(&directory)
                     .map_err(|error| format!("cannot write the ready file {}: {error}", file.display())),
             );
         }
         let mut secret =
-            |setting, file: &Option<PathBuf>| problems.note(Secret::read(setting, file.as_ref()?));
+            |setting, file: &Option<PathBuf>| problems.record(Secret::read(setting, file.as_ref()?));
         let admin_token = secret("admin_token_file", &config.admin_token_file);
         let token_key = secret("delegation_token_secret_key_file", &config.delegation_token_secret_key_file);
         if config.is_clustered() {
             secret("cluster_secret_file", &config.cluster_secret_file);
         }
-        let mut first_users = problems.note(login::first_users(config)).unwrap_or_default();
+        let mut bootstrap_users = problems.record(login::load_bootstrap_users(config)).unwrap_or_default();
         let pending =
-            config.pending_users_file.as_deref().and_then(|file| problems.note(pending_users::read(file)));
-        pending_users::add_to(&mut first_users, pending.unwrap_or_default());
+            config.pending_users_file.as_deref().and_then(|file| problems.record(pending_users::read(file)));
+        pending_users::add_to(&mut bootstrap_users, pending.unwrap_or_default());
         problems.0.extend(port_conflicts(config));
-        let token_keys = Arc::new(problems.note(KeysInUse::begin(config)).unwrap_or_default());
-        let per_ip = problems.note(PerIpLimits::new(config)).flatten().map(Arc::new);
+        let token_keys = Arc::new(problems.record(JwksCache::load(config)).unwrap_or_default());
+        let per_ip = problems.record(PerIpLimits::new(config)).flatten().map(Arc::new);
         let bucket = config.remote_url.as_deref().and_then(|url| {
             let (endpoint, region) = (config.remote_endpoint.as_deref(), config.remote_region.as_deref());
-            problems.note(broker_bucket::ObjectBucket::open(
+            problems.record(broker_bucket::ObjectBucket::open(
                 broker_bucket::Location { url, endpoint, region, credentials: &config.remote_credentials },
                 config.restore_point_key_file.as_deref(),
             ))
         });
-        let mut secured = Vec::new();
+        let mut listener_tls = Vec::new();
         for listener in &listeners {
             // An invalid setting of the listener is among the problems already.
-            let own = config.for_listener(&listener.name).ok();
-            secured.push(own.as_ref().and_then(|_| problems.note(tls::load(config, listener))).flatten());
-            warnings.extend(tls::exposed_key(config, listener));
-            let warning = own.and_then(|own| {
-                problems.note(
-                    check_sasl(&own, listener)
+            let listener_config = config.for_listener(&listener.name).ok();
+            listener_tls.push(
+                listener_config.as_ref().and_then(|_| problems.record(tls::load(config, listener))).flatten(),
+            );
+            warnings.extend(tls::exposed_key_warning(config, listener));
+            let warning = listener_config.and_then(|listener_config| {
+                problems.record(
+                    check_sasl(&listener_config, listener)
                         .map_err(|error| format!("listener {}: {error}", listener.name)),
                 )
             });
             warnings.extend(warning.flatten());
         }
         warnings.dedup();
-        problems.note(config.http_listener());
+        problems.record(config.http_listener());
         match (io, plan) {
-            (Some(io), Some(plan)) if problems.0.is_empty() => Ok(Prepared {
+            (Some(io), Some(plan)) if problems.0.is_empty() => Ok(Preflight {
                 io,
                 plan,
-                first_users,
+                bootstrap_users,
                 token_keys,
                 bucket,
                 admin_token,
                 token_key,
                 per_ip,
-                secured,
+                listener_tls,
                 warnings,
             }),
             _ => Err(problems.into_error()),
@@ -135,17 +137,20 @@ impl Prepared {
     /// directories. Returns the warnings.
     pub fn check(config: &Config, mut problems: Problems) -> Result<Vec<String>, Error> {
         for (_, address) in required_ports(config) {
-            problems.note(check_address(&address));
+            problems.record(check_address(&address));
         }
-        problems.note(check_address(&config.admin));
-        let known = identity::read(&config.data_dir).ok().flatten();
-        if let Some(known) = known.as_ref().filter(|known| known.node_id != config.node_id) {
-            let (path, stored, configured) = (config.data_dir.display(), known.node_id, config.node_id);
+        problems.record(check_address(&config.admin));
+        let node_identity = identity::read(&config.data_dir).ok().flatten();
+        if let Some(node_identity) =
+            node_identity.as_ref().filter(|node_identity| node_identity.node_id != config.node_id)
+        {
+            let (path, stored, configured) =
+                (config.data_dir.display(), node_identity.node_id, config.node_id);
             problems.0.push(format!(
                 "the data directory {path} belongs to node {stored}, but node_id is {configured}"
             ));
         }
-        problems.note(config.extra_data_dirs.0.iter().try_for_each(|path| super::sequence::check(path)));
+        problems.record(config.extra_data_dirs.0.iter().try_for_each(|path| super::sequence::check(path)));
         // A node that has started before leaves a failed directory offline.
         let mut offline: Vec<_> = config
             .extra_data_dirs
@@ -153,11 +158,12 @@ impl Prepared {
             .iter()
             .filter_map(|path| Some(storage::data_dir::check(path).err()?.to_string()))
             .collect();
-        if known.is_none() {
+        if node_identity.is_none() {
             problems.0.append(&mut offline);
         }
-        let Prepared { io, warnings, .. } = Prepared::new(config, problems)?;
-        let fallback = io.obstacles.iter().map(|reason| format!("the broker will use epoll: {reason}"));
+        let Preflight { io, warnings, .. } = Preflight::new(config, problems)?;
+        let fallback =
+            io.fallback_reasons.iter().map(|reason| format!("the broker will use epoll: {reason}"));
         Ok(warnings.into_iter().chain(offline).chain(fallback).collect())
     }
 }
@@ -192,10 +198,10 @@ fn check_address(address: &HostPort) -> Result<(), String> {
 
 fn port_conflicts(config: &Config) -> Vec<String> {
     let ip = |address: &HostPort| Some((address.host.as_str(), 0).to_socket_addrs().ok()?.next()?.ip());
-    let overlap = |one: &HostPort, other: &HostPort| {
-        ip(one).zip(ip(other)).is_some_and(|(one, other)| {
-            one == other
-                || one.is_ipv4() == other.is_ipv4() && (one.is_unspecified() || other.is_unspecified())
+    let overlap = |first: &HostPort, second: &HostPort| {
+        ip(first).zip(ip(second)).is_some_and(|(first, second)| {
+            first == second
+                || first.is_ipv4() == second.is_ipv4() && (first.is_unspecified() || second.is_unspecified())
         })
     };
     let ports = required_ports(config);
@@ -217,11 +223,11 @@ fn port_conflicts(config: &Config) -> Vec<String> {
 }
 
 /// Validates a listener's SASL settings, and may return a warning.
-fn check_sasl(own: &Config, listener: &Listener) -> Result<Option<String>, String> {
+fn check_sasl(listener_config: &Config, listener: &Listener) -> Result<Option<String>, String> {
     let is_zookeeper = listener.name == ZOOKEEPER_LISTENER;
     let mechanisms = match (is_zookeeper, listener.protocol.has_sasl()) {
-        (true, _) => own.zookeeper_mechanisms(),
-        (false, true) => own.offered_mechanisms(listener.protocol),
+        (true, _) => listener_config.zookeeper_mechanisms(),
+        (false, true) => listener_config.offered_mechanisms(listener.protocol),
         (false, false) => return Ok(None),
     };
     if is_zookeeper && listener.protocol.has_sasl() && mechanisms.is_empty() {
@@ -229,15 +235,17 @@ fn check_sasl(own: &Config, listener: &Listener) -> Result<Option<String>, Strin
             "SASL requires listener.name.zookeeper.sasl.jaas.config or sasl.kerberos.keytab".to_owned()
         );
     }
-    own.kerberos_service()
+    listener_config
+        .kerberos_service()
         .filter(|_| mechanisms.contains(&"GSSAPI"))
         .map_or(Ok(()), |service| service.check())?;
-    let uses_stored_users =
-        |name: &&str| name.starts_with("SCRAM-") || *name == "PLAIN" && own.sasl_jaas_config.0.is_empty();
-    let has_no_users = own.bootstrap_users_file.is_none()
-        && own.pending_users_file.is_none()
-        && own.bootstrap_users.0.is_empty()
-        && matches!(identity::read(&own.data_dir), Ok(None));
+    let uses_stored_users = |name: &&str| {
+        name.starts_with("SCRAM-") || *name == "PLAIN" && listener_config.sasl_jaas_config.0.is_empty()
+    };
+    let has_no_users = listener_config.bootstrap_users_file.is_none()
+        && listener_config.pending_users_file.is_none()
+        && listener_config.bootstrap_users.0.is_empty()
+        && matches!(identity::read(&listener_config.data_dir), Ok(None));
     Ok((has_no_users && !mechanisms.is_empty() && mechanisms.iter().all(uses_stored_users)).then(|| {
         format!(
             "listener {}: a new cluster has no users to authenticate; set bootstrap.users.file (see `brokerctl user hash`), or KAFKA_CLIENT_USERS and \

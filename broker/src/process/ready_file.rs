@@ -20,9 +20,9 @@ pub fn write(path: &Path, info: &BrokerInfo) -> io::Result<()> {
         "http_proxy": info.http_proxy_address,
         "cluster": info.cluster.as_ref().map(|cluster| cluster.address.to_string()),
     });
-    let unfinished = path.with_extension("tmp");
-    std::fs::write(&unfinished, format!("{content}\n"))?;
+    let temp_path = path.with_extension("tmp");
+    std::fs::write(&temp_path, format!("{content}\n"))?;
     // It has no secrets, and its readers may be other users. Some file systems have no modes.
-    let _ = std::fs::set_permissions(&unfinished, Permissions::from_mode(0o644));
-    std::fs::rename(&unfinished, path)
+    let _ = std::fs::set_permissions(&temp_path, Permissions::from_mode(0o644));
+    std::fs::rename(&temp_path, path)
 }

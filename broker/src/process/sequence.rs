@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Fails if `shards/` is older than the rest of `directory`.
 pub(super) fn check(directory: &Path) -> Result<(), Error> {
     current(directory).map(drop).ok_or_else(|| {
-        Error::Unsuitable(format!(
+        Error::Other(format!(
             "shards/ is older than the rest of the data directory {}. Put the current shards/ back, or restore the \
              whole backup to an empty directory. If neither is possible, move shards/ out of the data directory; see \
              docs/repair.md",

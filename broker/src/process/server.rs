@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use broker_bucket::ObjectBucket;
-use broker_config::sources::Merged;
+use broker_config::sources::MergedConfig;
 use broker_config::{ClientListener, Config, HostPort, IoBackend, Listener, host_name};
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::node::share_sessions::ShareSessions;
@@ -21,10 +21,10 @@ use broker_engine::rejections::Rejections;
 use broker_http::Admin;
 use broker_runtime::clock::DeletionClock;
 use broker_runtime::mesh::mesh;
-use broker_runtime::{self as runtime, Background, ExecutorOptions, Guard, Pulse, memory};
+use broker_runtime::{self as runtime, Background, ExecutorOptions, LivenessGuard, Pulse, memory};
 use broker_server::client_metrics::Collector;
 use broker_server::net::per_ip::PerIpLimits;
-use broker_server::security::jwks::{self, KeysInUse};
+use broker_server::security::jwks::{self, JwksCache};
 use broker_server::security::tls::ListenerTls;
 use broker_server::security::{self};
 use broker_server::shard::Shard;
@@ -33,12 +33,12 @@ use broker_server::shard::http::HttpLink;
 use broker_server::task::{Hook, ShardTask};
 use broker_server::zookeeper;
 use broker_transport::cluster;
-use broker_transport::net::listener::{Listeners, bind, bind_at_once};
+use broker_transport::net::listener::{Listeners, bind, try_bind};
 use tokio::sync::watch;
 
-use crate::process::neighbours::{self, Neighbours};
-use crate::process::plan::Plan;
-use crate::process::preflight::Prepared;
+use crate::process::local_cluster::{self, LocalCluster};
+use crate::process::plan::ResourcePlan;
+use crate::process::preflight::Preflight;
 use crate::process::summary::summary;
 use crate::process::systemd::Notifier;
 use crate::process::{
@@ -50,24 +50,28 @@ const LOGGER: &str = "broker::process::server";
 
 /// Runs the broker until a stop signal or a failure. The caller must have blocked the signals and set up
 /// logging.
-pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbours>) -> Result<(), Error> {
+pub fn run(
+    mut settings: MergedConfig,
+    preflight: Preflight,
+    membership: Option<LocalCluster>,
+) -> Result<(), Error> {
     let started = Instant::now();
-    let Prepared {
+    let Preflight {
         mut io,
         plan,
-        first_users,
+        bootstrap_users,
         token_keys,
         bucket,
         admin_token,
         token_key,
         per_ip,
-        secured,
+        listener_tls,
         ..
-    } = prepared;
-    let Plan { shards, shard_memory_bytes, descriptors } = plan;
+    } = preflight;
+    let ResourcePlan { shards, shard_memory_bytes, descriptors } = plan;
     let count = shards.cores.len();
     descriptors.enforce();
-    memory::keep_within(shard_memory_bytes * count as u64)
+    memory::spawn_trimmer(shard_memory_bytes * count as u64)
         .map_err(|error| Error::system("cannot start threads", error))?;
     let (locks, data_dirs) = data_dirs::open(&settings.config)?;
     data_dirs.paths().try_for_each(sequence::check)?;
@@ -77,12 +81,12 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
     for (position, path) in data_dirs.paths().enumerate() {
         volume::fit_directory(&mut settings, path, data_dirs.ids.shards_at(position, count));
     }
-    let is_admin_given = settings.is_given("admin");
-    let forbids_acls = settings.has_kafkas_default_authorizer();
+    let is_admin_given = settings.is_explicit("admin");
+    let forbids_acls = settings.has_kafka_default_authorizer();
     let mut config = settings.config;
     bootstrap_servers::resolve(&mut config)?;
     let (listeners, kafka) = bind_listeners(&config, count)?;
-    let zookeeper = zookeeper::listener::listen_for(&config, count)?;
+    let zookeeper = zookeeper::listener::bind_sockets(&config, count)?;
     let admin_socket = if is_admin_given { bind(&config.admin, 1) } else { bind_next_free(&config.admin) };
     let admin_socket = admin_socket.map_err(|e| Error::listen("admin", &config.admin, e))?;
     let registry = bind_optional("schema_registry_listen", &config.schema_registry_listen)?;
@@ -92,10 +96,10 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         internal.map(|address| bind(address, count).map_err(|e| Error::listen("cluster_listen", address, e)));
     let internal = internal.transpose()?;
     let cluster = internal.as_ref().map(|sockets| cluster::info(&config, sockets.address));
-    let cluster = cluster.transpose().map_err(Error::Unsuitable)?;
+    let cluster = cluster.transpose().map_err(Error::Other)?;
     let pulses: Vec<Arc<Pulse>> = shards.cores.iter().map(|_| Arc::default()).collect();
-    let proving_ms = i64::try_from(config.log_retention_check_interval_ms).unwrap_or(i64::MAX);
-    let clock = DeletionClock::new(proving_ms, locks.last_written());
+    let probation_ms = i64::try_from(config.log_retention_check_interval_ms).unwrap_or(i64::MAX);
+    let clock = DeletionClock::new(probation_ms, locks.last_written());
     let broker = Arc::new(BrokerInfo {
         clock: Arc::new(clock),
         devices: data_dirs.devices(&config, count),
@@ -109,31 +113,31 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         budgets: Budgets::new(&config, count),
         listeners,
         token_key,
-        first_users,
+        bootstrap_users,
         admin_token,
         admin_address: admin_socket.address,
         schema_registry_address: registry.as_ref().map(|socket| socket.address),
         http_proxy_address: proxy.as_ref().map(|socket| socket.address),
         zookeeper_address: zookeeper.as_ref().map_or_else(OnceLock::new, |sockets| sockets.address.into()),
-        has_neighbours: neighbours.is_some(),
-        chroot_registry: neighbours.as_ref().and_then(Neighbours::chroot_registry),
+        has_local_peers: membership.is_some(),
+        chroot_registry: membership.as_ref().and_then(LocalCluster::chroot_registry),
         cluster,
         event_loop: io.event_loop,
         file_access: io.files,
         cores: shards.cores,
-        cores_are_fixed: shards.are_pinned,
+        cores_are_pinned: shards.are_pinned,
         shard_memory_bytes,
         unscaled_journal_file_bytes,
-        shard_open_segments: descriptors.shard_segments,
+        shard_open_segments: descriptors.segments_per_shard,
         history: Arc::default(),
         started,
         pulses: pulses.clone(),
         config,
     });
-    jwks::keep_fetching(&broker, &token_keys)
+    jwks::spawn_refresher(&broker, &token_keys)
         .map_err(|error| Error::system("cannot start threads", error))?;
-    let _guard =
-        Guard::start(pulses).map_err(|error| Error::system("cannot start the shard watchdog", error))?;
+    let _guard = LivenessGuard::start(pulses)
+        .map_err(|error| Error::system("cannot start the shard watchdog", error))?;
     // The ports are held until the process ends.
     let (kafka, _kafka_ports): (Vec<_>, Vec<_>) = kafka.into_iter().map(Listeners::into_parts).unzip();
     let (mut admin, _admin_port) = admin_socket.into_parts();
@@ -149,7 +153,7 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         http,
         internal: internal.unwrap_or_default(),
         zookeeper: zookeeper.unwrap_or_default(),
-        secured,
+        listener_tls,
         per_ip,
     };
     if let Some(bucket) = &bucket {
@@ -159,10 +163,10 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         ObjectBucket::start_threads(count.div_ceil(2))
             .map_err(|error| Error::system("cannot start the threads of tiered storage", error))?;
     }
-    let mut broker = Broker::start(broker, sockets, token_keys, bucket, neighbours, forbids_acls)?;
+    let mut broker = Broker::start(broker, sockets, token_keys, bucket, membership, forbids_acls)?;
     broker.wait_for(Phase::Starting)?;
-    broker.enter(Phase::Settling)?;
-    data_dirs::raise_generations(&broker.info.data_dirs)?;
+    broker.enter(Phase::CommittingLayout)?;
+    data_dirs::advance_generations(&broker.info.data_dirs)?;
     sequence::keep_advancing(broker.info.data_dirs.paths().map(Into::into).collect())
         .map_err(|error| Error::system("cannot start threads", error))?;
     broker.enter(Phase::Serving)?;
@@ -184,7 +188,7 @@ fn bind_optional(setting: &'static str, address: &Option<HostPort>) -> Result<Op
 fn bind_next_free(default: &HostPort) -> io::Result<Listeners> {
     const ATTEMPTS: usize = 100;
     for port in (default.port..=u16::MAX).take(ATTEMPTS).chain([0]) {
-        match bind_at_once(&HostPort { port, ..default.clone() }, 1) {
+        match try_bind(&HostPort { port, ..default.clone() }, 1) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
             Ok(bound) if port != default.port => {
                 broker_log::warn!(%default, address = %bound.address, "the default admin port is in use, so the next free one is used; set admin to choose one");
@@ -198,18 +202,18 @@ fn bind_next_free(default: &HostPort) -> io::Result<Listeners> {
 
 /// Binds the client listeners, with one socket per shard for each.
 fn bind_listeners(config: &Config, shards: usize) -> Result<(Vec<ClientListener>, Vec<Listeners>), Error> {
-    let listeners = config.client_listeners().map_err(Error::Unsuitable)?;
+    let listeners = config.client_listeners().map_err(Error::Other)?;
     let bound = listeners.iter().map(|listener| {
         let setting = if config.listeners.0.is_empty() { "listen" } else { "listeners" };
         let sockets =
             bind(&listener.listen, shards).map_err(|e| Error::listen(setting, &listener.listen, e))?;
-        let known = ClientListener {
+        let client_listener = ClientListener {
             name: listener.name.as_str().into(),
             protocol: listener.protocol,
             address: sockets.address,
             advertised: advertised(listener, sockets.address.port()),
         };
-        Ok((known, sockets))
+        Ok((client_listener, sockets))
     });
     Ok(bound.collect::<Result<Vec<_>, Error>>()?.into_iter().unzip())
 }
@@ -235,7 +239,7 @@ struct Sockets {
     /// One per shard; empty if the ZooKeeper port is not bound.
     zookeeper: Vec<TcpListener>,
     /// The TLS configuration of each listener that has one.
-    secured: Vec<Option<ListenerTls>>,
+    listener_tls: Vec<Option<ListenerTls>>,
     per_ip: Option<Arc<PerIpLimits>>,
 }
 
@@ -254,23 +258,23 @@ impl Broker {
     fn start(
         info: Arc<BrokerInfo>,
         sockets: Sockets,
-        token_keys: Arc<KeysInUse>,
+        token_keys: Arc<JwksCache>,
         bucket: Option<ObjectBucket>,
-        neighbours: Option<Neighbours>,
+        membership: Option<LocalCluster>,
         forbids_acls: bool,
     ) -> Result<Broker, Error> {
-        let (events_in, events) = mpsc::channel();
-        signals::forward(events_in.clone())
+        let (event_sender, events) = mpsc::channel();
+        signals::forward(event_sender.clone())
             .map_err(|error| Error::system("cannot wait for signals", error))?;
-        let checks = info.data_dirs.paths().map(|path| (path.to_owned(), disk_watch::check_of(path)));
-        let failures = events_in.clone();
-        let failed = move |position, reason| drop(failures.send(Event::DiskFailed(position, reason)));
-        disk_watch::start(checks.collect(), disk_watch::timeout(&info.config), failed)
+        let checks = info.data_dirs.paths().map(|path| (path.to_owned(), disk_watch::write_check(path)));
+        let failures = event_sender.clone();
+        let on_failure = move |position, reason| drop(failures.send(Event::DiskFailed(position, reason)));
+        disk_watch::start(checks.collect(), disk_watch::timeout(&info.config), on_failure)
             .map_err(|error| Error::system("cannot start threads", error))?;
         let (phase, phases) = watch::channel(Phase::Starting);
         let background = Background::start(info.config.log_cleaner_threads as usize)
             .map_err(|error| Error::system("cannot start threads", error))?;
-        let open_in_broker = Arc::new(AtomicUsize::new(0));
+        let connection_count = Arc::new(AtomicUsize::new(0));
         let mut internal = sockets.internal.into_iter();
         let mut zookeeper = sockets.zookeeper.into_iter();
         let mut kafka: Vec<_> = sockets.kafka.into_iter().map(Vec::into_iter).collect();
@@ -278,11 +282,11 @@ impl Broker {
         let seeds = mesh(&info.pulses);
         let (client_metrics, client_metrics_jobs) = Collector::new(&info.config);
         let (http, registry_jobs) =
-            HttpLink::new(info.config.http_listener().map_err(Error::Unsuitable)?, &sockets.secured);
+            HttpLink::new(info.config.http_listener().map_err(Error::Other)?, &sockets.listener_tls);
         // HTTP starts before the shards, so that an operator can monitor a long recovery.
         let admin = Arc::new(Admin::new(
             Arc::clone(&info),
-            seeds[0].outside(),
+            seeds[0].handle(),
             Arc::clone(&client_metrics),
             Arc::clone(&http),
         ));
@@ -302,24 +306,26 @@ impl Broker {
                 bucket: bucket.clone().map(|bucket| Box::new(bucket) as _),
                 client_metrics: Arc::clone(&client_metrics),
                 http: Arc::clone(&http),
-                on_listening: neighbours.clone().filter(|_| id == CONTROLLER_SHARD).map(
-                    |neighbours| -> Hook { Box::new(|shard| Box::pin(neighbours::vote(shard, neighbours))) },
+                on_listening: membership.clone().filter(|_| id == CONTROLLER_SHARD).map(
+                    |membership| -> Hook {
+                        Box::new(|shard| Box::pin(local_cluster::become_voter(shard, membership)))
+                    },
                 ),
                 provision: (id == CONTROLLER_SHARD)
                     .then(|| -> Hook { Box::new(|shard| Box::pin(provision(shard))) }),
                 kafka: kafka.iter_mut().filter_map(Iterator::next).collect(),
                 internal: internal.next(),
                 zookeeper: zookeeper.next(),
-                secured: sockets.secured.clone(),
+                listener_tls: sockets.listener_tls.clone(),
                 per_ip: sockets.per_ip.clone(),
                 forbids_acls,
                 background: background.clone(),
-                open_in_broker: open_in_broker.clone(),
+                connection_count: connection_count.clone(),
                 phases: phases.clone(),
-                events: events_in.clone(),
+                events: event_sender.clone(),
             };
             let options = ExecutorOptions {
-                core: info.cores_are_fixed.then_some(info.cores[id.0]),
+                core: info.cores_are_pinned.then_some(info.cores[id.0]),
                 name: format!("shard-{id}"),
                 event_loop: info.event_loop,
                 may_fall_back: info.config.io_backend == IoBackend::Auto,
@@ -343,11 +349,11 @@ impl Broker {
 
     /// Moves all shards to `phase`, and waits until they have completed it.
     fn enter(&mut self, phase: Phase) -> Result<(), Error> {
-        self.tell(phase);
+        self.broadcast_phase(phase);
         self.wait_for(phase)
     }
 
-    fn tell(&self, phase: Phase) {
+    fn broadcast_phase(&self, phase: Phase) {
         self.phase.send_replace(phase);
         // A sleeping shard may miss the channel's wakeup.
         self.info.pulses.iter().for_each(|pulse| pulse.wake());
@@ -356,13 +362,13 @@ impl Broker {
     /// Waits until every shard has reported `phase`. A stop signal exits immediately during recovery, and is
     /// deferred in later phases.
     fn wait_for(&mut self, phase: Phase) -> Result<(), Error> {
-        let mut waiting_for = self.info.shards();
-        while waiting_for > 0 {
+        let mut pending_shards = self.info.shard_count();
+        while pending_shards > 0 {
             match self.events.recv().expect("the signal thread holds the other end") {
-                Event::Reached(_, reached) => waiting_for -= usize::from(reached == phase),
+                Event::PhaseCompleted(_, reached) => pending_shards -= usize::from(reached == phase),
                 Event::Failed(shard, reason) => return Err(Error::ShardStopped { shard: shard.0, reason }),
                 Event::DiskFailed(position, reason) => return Err(self.disk_failed(position, reason)),
-                Event::Signal(signal) if phase <= Phase::Settling => {
+                Event::Signal(signal) if phase <= Phase::CommittingLayout => {
                     // No client has been accepted yet, so there is nothing to drain, and recovery can be
                     // repeated.
                     broker_log::info!(signal, "shutdown requested during startup");
@@ -375,7 +381,7 @@ impl Broker {
     }
 
     fn disk_failed(&self, position: usize, reason: String) -> Error {
-        data_dirs::note_failure(&self.info.data_dirs, position, &reason);
+        data_dirs::record_failure(&self.info.data_dirs, position, &reason);
         disk_watch::disconnect();
         Error::DiskFailed { position, reason }
     }
@@ -391,7 +397,7 @@ impl Broker {
         }
         let main = self.info.main_listener();
         self.systemd.ready(&format!("serving Kafka clients on {}", main.address));
-        for warning in security::open_doors(&self.info) {
+        for warning in security::exposure_warnings(&self.info) {
             broker_log::warn!("{warning}");
         }
         broker_log::info!(
@@ -399,7 +405,7 @@ impl Broker {
             kafka = %main.address,
             advertised = %main.advertised,
             admin = %self.info.admin_address,
-            shards = self.info.shards(),
+            shards = self.info.shard_count(),
             build = broker_admin::pages::BUILD,
             start_ms = self.info.started.elapsed().as_millis() as u64,
             "ready"
@@ -409,7 +415,7 @@ impl Broker {
 
     /// Blocks until a stop signal or a failure. Pings systemd's watchdog as long as all shards respond.
     fn serve(&mut self) -> Result<(), Error> {
-        let mut asked: Vec<Option<u64>> = vec![None; self.info.shards()];
+        let mut last_pongs: Vec<Option<u64>> = vec![None; self.info.shard_count()];
         while self.stop_requested.is_none() {
             let event = match self.systemd.watchdog_interval {
                 None => self.events.recv().map_err(|_| mpsc::RecvTimeoutError::Disconnected),
@@ -421,16 +427,16 @@ impl Broker {
                     return Err(Error::ShardStopped { shard: shard.0, reason });
                 }
                 Ok(Event::DiskFailed(position, reason)) => return Err(self.disk_failed(position, reason)),
-                Ok(Event::Reached(..)) => {}
+                Ok(Event::PhaseCompleted(..)) => {}
                 Err(mpsc::RecvTimeoutError::Timeout) => {
-                    let alive = |(pulse, asked): (&Arc<Pulse>, &Option<u64>)| {
-                        asked.is_none_or(|answers| pulse.answers() > answers)
+                    let is_alive = |(pulse, last): (&Arc<Pulse>, &Option<u64>)| {
+                        last.is_none_or(|previous| pulse.pongs() > previous)
                     };
-                    if self.info.pulses.iter().zip(&asked).all(alive) {
+                    if self.info.pulses.iter().zip(&last_pongs).all(is_alive) {
                         self.systemd.watchdog();
-                        for (pulse, asked) in self.info.pulses.iter().zip(&mut asked) {
-                            *asked = Some(pulse.answers());
-                            pulse.ask();
+                        for (pulse, last_pongs) in self.info.pulses.iter().zip(&mut last_pongs) {
+                            *last_pongs = Some(pulse.pongs());
+                            pulse.ping();
                         }
                     }
                 }
@@ -445,14 +451,14 @@ impl Broker {
     fn stop(&mut self) -> Result<(), Error> {
         broker_log::info!(signal = self.stop_requested, "stopping");
         self.systemd.stopping();
-        self.enter(Phase::Leaving)?;
+        self.enter(Phase::ControlledShutdown)?;
         self.admin.set_ready(false);
         self.enter(Phase::Draining)?;
         self.enter(Phase::Closing)?;
-        if let Err(error) = data_dirs::raise_generations(&self.info.data_dirs) {
+        if let Err(error) = data_dirs::advance_generations(&self.info.data_dirs) {
             broker_log::warn!(%error, "cannot record the shutdown in the data directories");
         }
-        self.tell(Phase::Stopped);
+        self.broadcast_phase(Phase::Stopped);
         for executor in self.executors.drain(..) {
             executor.join().map_err(|error| {
                 Error::system("a shard terminated abnormally", io::Error::other(error.to_string()))

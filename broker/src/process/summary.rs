@@ -12,12 +12,12 @@ pub(super) fn summary(info: &BrokerInfo) -> String {
     let data_dirs: Vec<String> = online.map(|path| path.display().to_string()).chain(offline).collect();
     let clients = info.listeners.iter().map(|listener| {
         let ClientListener { name, address, advertised, protocol } = listener;
-        let told = match info.listeners.len() {
+        let suffix = match info.listeners.len() {
             1 if *protocol == SecurityProtocol::Plaintext => String::new(),
             _ if **name == *protocol.name() => format!(", {name}"),
             _ => format!(", {name}: {}", protocol.name()),
         };
-        format!("\x20 clients     {address} (advertised as {advertised}{told})\n")
+        format!("\x20 clients     {address} (advertised as {advertised}{suffix})\n")
     });
     let cluster = info.cluster.as_ref().map_or_else(String::new, |cluster| {
         format!("\x20 cluster     {} (advertised as {})\n", cluster.address, cluster.advertised)
@@ -55,17 +55,19 @@ pub(super) fn summary(info: &BrokerInfo) -> String {
         admin = info.admin_address,
         data = data_dirs.join(", "),
         cores = describe_cores(info),
-        memory = (info.shard_memory_bytes * info.shards() as u64) >> 20,
+        memory = (info.shard_memory_bytes * info.shard_count() as u64) >> 20,
     )
 }
 
 fn describe_cores(info: &BrokerInfo) -> String {
-    if !info.cores_are_fixed {
-        return format!("not pinned ({} shards)", info.shards());
+    if !info.cores_are_pinned {
+        return format!("not pinned ({} shards)", info.shard_count());
     }
     let repeated = info.cores.iter().skip(1).position(|core| *core == info.cores[0]);
     match repeated {
         None => format!("{} (one shard per core)", Cores::List(info.cores.clone())),
-        Some(last) => format!("{} ({} shards)", Cores::List(info.cores[..=last].to_vec()), info.shards()),
+        Some(last) => {
+            format!("{} ({} shards)", Cores::List(info.cores[..=last].to_vec()), info.shard_count())
+        }
     }
 }

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readiness_reaches_the_socket_that_the_environment_names() {
+    fn readiness_is_sent_to_the_notify_socket() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("notify");
         let systemd = UnixDatagram::bind(&path).expect("bound");

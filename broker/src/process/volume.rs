@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use broker_config::ByteSize;
-use broker_config::sources::Merged;
+use broker_config::sources::MergedConfig;
 use storage::disk::file_system_space;
 use storage::store::reusable_journal_file_bytes;
 
 const LOGGER: &str = "broker::process::volume";
 
 /// The journals use at most the volume size divided by this, and so does the reserve.
-const VOLUME_SHARE: u64 = 8;
+const VOLUME_DIVISOR: u64 = 8;
 /// Holds a batch of the default `message.max.bytes`.
 const JOURNAL_FILE_BYTES_MIN: u64 = 2 << 20;
 const JOURNAL_FILES_MIN: u64 = 4;
@@ -24,9 +24,9 @@ pub(super) fn shards_max(data_dir: &Path) -> u64 {
 
 /// Lowers the settings that are at their defaults, for a volume of `total_bytes` with the journals of
 /// `shards` shards.
-fn fit(Merged { config, origins }: &mut Merged, total_bytes: u64, shards: usize) {
+fn fit(MergedConfig { config, origins }: &mut MergedConfig, total_bytes: u64, shards: usize) {
     let before = (config.low_space_bytes, config.journal_file_bytes, config.journal_files_max);
-    let share = total_bytes / VOLUME_SHARE;
+    let share = total_bytes / VOLUME_DIVISOR;
     let journal_bytes = share / shards as u64;
     if !origins.contains_key("low_space_bytes") {
         config.low_space_bytes = config.low_space_bytes.min(ByteSize(share.next_multiple_of(1 << 20)));
@@ -61,7 +61,7 @@ fn affordable_file_bytes(headroom_bytes: u64, shards: usize, reusable_bytes: Opt
 }
 
 /// Fits the default settings to the size and the free space of a directory's volume.
-pub(super) fn fit_directory(settings: &mut Merged, path: &Path, shards: usize) {
+pub(super) fn fit_directory(settings: &mut MergedConfig, path: &Path, shards: usize) {
     // ramfs and some FUSE file systems report no size.
     let Some(space) = file_system_space(path).ok().filter(|space| space.total_bytes > 0) else { return };
     fit(settings, space.total_bytes, shards);
@@ -84,23 +84,23 @@ mod tests {
     use super::*;
 
     /// Reserve and file size in MiB, and the number of files.
-    fn fitted(total_mib: u64, shards: usize, given: &[&str]) -> (u64, u64, u32) {
-        let origins = given.iter().map(|name| (name.to_string(), String::new())).collect();
-        let mut merged = Merged { origins, ..Merged::default() };
+    fn fitted(total_mib: u64, shards: usize, explicit: &[&str]) -> (u64, u64, u32) {
+        let origins = explicit.iter().map(|name| (name.to_string(), String::new())).collect();
+        let mut merged = MergedConfig { origins, ..MergedConfig::default() };
         fit(&mut merged, total_mib << 20, shards);
         let config = merged.config;
         (config.low_space_bytes.0 >> 20, config.journal_file_bytes.0 >> 20, config.journal_files_max)
     }
 
     #[test]
-    fn new_journals_spare_the_reserve_and_existing_ones_keep_their_size() {
+    fn new_journals_leave_the_reserve_free_and_existing_ones_keep_their_size() {
         let mib = |headroom_mib: u64, reusable| affordable_file_bytes(headroom_mib << 20, 24, reusable) >> 20;
         assert_eq!([mib(0, None), mib(1000, None), mib(8000, None)], [2, 8, 64]);
         assert_eq!([mib(0, Some(64 << 20)), mib(176, Some(2 << 20)), mib(8000, Some(2 << 20))], [64, 2, 64]);
     }
 
     #[test]
-    fn defaults_shrink_with_the_volume_and_given_values_stay() {
+    fn defaults_shrink_with_the_volume_and_explicit_values_are_kept() {
         assert_eq!(fitted(1 << 20, 8, &[]), (1024, 64, 16));
         assert_eq!(fitted(8192, 2, &[]), (1024, 64, 8));
         assert_eq!(fitted(1024, 2, &[]), (128, 16, 4));

@@ -129,7 +129,7 @@ fn partition_count(client: &mut Client, topic: &str) -> usize {
 }
 
 #[test]
-fn a_dynamic_default_takes_effect_on_every_topic_at_once_and_survives_kill_9() {
+fn a_dynamic_default_applies_to_every_topic_immediately_and_survives_kill_9() {
     let flags = ["--cores", "0-1", "--set", "message.max.bytes=5000"];
     let broker = RunningBroker::start(&flags);
     let mut client = Client::new(&broker);
@@ -138,18 +138,18 @@ fn a_dynamic_default_takes_effect_on_every_topic_at_once_and_survives_kill_9() {
     assert_eq!(set(&mut client, TOPIC, "own", "max.message.bytes", "4000"), ok());
     assert_eq!(produce(&mut client, "t", 10, None), 0);
     let name = "message.max.bytes";
-    let of_topic = |client: &mut Client, topic: &str| config(client, TOPIC, topic, "max.message.bytes");
+    let topic_config = |client: &mut Client, topic: &str| config(client, TOPIC, topic, "max.message.bytes");
     let text = |value: &str, source: i8| Some((value.to_owned(), source));
-    assert_eq!(of_topic(&mut client, "t"), text("5000", 4));
+    assert_eq!(topic_config(&mut client, "t"), text("5000", 4));
 
     assert_eq!(set(&mut client, BROKER, "", name, "900"), ok());
-    assert_eq!(of_topic(&mut client, "t"), text("900", 3));
+    assert_eq!(topic_config(&mut client, "t"), text("900", 3));
     let too_large = ErrorCode::MESSAGE_TOO_LARGE.code();
     assert_eq!(produce(&mut client, "t", 10, None), too_large);
     assert_eq!(produce(&mut client, "own", 10, None), 0, "the topic's own value is not touched");
 
     assert_eq!(set(&mut client, BROKER, "1", name, "2000"), ok());
-    assert_eq!(of_topic(&mut client, "t"), text("2000", 2));
+    assert_eq!(topic_config(&mut client, "t"), text("2000", 2));
     assert_eq!(produce(&mut client, "t", 10, None), 0);
     assert_eq!(produce(&mut client, "t", 30, None), too_large);
 
@@ -164,7 +164,7 @@ fn a_dynamic_default_takes_effect_on_every_topic_at_once_and_survives_kill_9() {
     for broker in ["1", ""] {
         assert_eq!(alter(&mut client, BROKER, broker, &[(name, DELETE, None)]), ok());
     }
-    assert_eq!(of_topic(&mut client, "t"), text("5000", 4));
+    assert_eq!(topic_config(&mut client, "t"), text("5000", 4));
     assert_eq!(produce(&mut client, "t", 30, None), 0);
 }
 
@@ -179,9 +179,9 @@ fn the_number_of_connections_can_be_limited_while_clients_are_connected() {
         client.call_raw(&frame.expect("encodable").concat())
     };
     // The kernel accepts the connection before the broker closes it.
-    let mut refused = TcpStream::connect(broker.kafka).expect("the kernel accepts the connection");
-    refused.set_read_timeout(Some(DEADLINE)).expect("a valid time-out");
-    match refused.read(&mut [0]) {
+    let mut rejected = TcpStream::connect(broker.kafka).expect("the kernel accepts the connection");
+    rejected.set_read_timeout(Some(DEADLINE)).expect("a valid time-out");
+    match rejected.read(&mut [0]) {
         Ok(bytes) => assert_eq!(bytes, 0),
         Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset),
     }
@@ -191,7 +191,7 @@ fn the_number_of_connections_can_be_limited_while_clients_are_connected() {
 }
 
 #[test]
-fn compaction_takes_new_settings_while_it_waits() {
+fn the_log_cleaner_applies_new_settings_during_its_backoff() {
     let flags = ["--cores", "0", "--set", "log_cleaner_backoff_ms=3600000"];
     let broker = RunningBroker::start(&flags);
     let mut client = Client::new(&broker);
@@ -215,7 +215,7 @@ fn compaction_takes_new_settings_while_it_waits() {
 }
 
 #[test]
-fn configs_that_cannot_be_changed_are_refused_in_kafkas_words() {
+fn invalid_config_changes_are_rejected_with_kafka_messages() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     create(&mut client, "t", 1);
@@ -298,7 +298,7 @@ fn configs_that_cannot_be_changed_are_refused_in_kafkas_words() {
 }
 
 #[test]
-fn lists_grow_and_shrink_and_the_old_request_replaces_everything() {
+fn list_configs_support_append_and_subtract_and_alter_configs_replaces_everything() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     create(&mut client, "t", 1);
@@ -338,12 +338,12 @@ fn loggers_change_their_levels_while_the_broker_runs() {
     assert_eq!(level(&mut Client::new(&broker), "storage"), text("INFO"));
     assert_eq!(alter(&mut client, LOGGER, "1", &[("storage", DELETE, None)]), ok());
     assert_eq!(level(&mut client, "storage"), None);
-    let refused = (ErrorCode::INVALID_CONFIG.code(), "Logger kafka.log does not exist!".to_owned());
-    assert_eq!(set(&mut client, LOGGER, "1", "kafka.log", "INFO"), refused);
+    let rejected = (ErrorCode::INVALID_CONFIG.code(), "Logger kafka.log does not exist!".to_owned());
+    assert_eq!(set(&mut client, LOGGER, "1", "kafka.log", "INFO"), rejected);
 }
 
 #[test]
-fn configs_of_groups_are_kept_and_listed() {
+fn group_configs_are_persisted_and_listed() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     create(&mut client, "t", 1);
@@ -371,7 +371,7 @@ fn configs_of_groups_are_kept_and_listed() {
 }
 
 #[test]
-fn a_topic_grows_and_its_new_partitions_take_records_at_once() {
+fn added_partitions_accept_records_immediately() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     create(&mut client, "t", 2);
@@ -442,8 +442,8 @@ fn a_topic_grows_and_its_new_partitions_take_records_at_once() {
 
 /// Deletes records up to each (partition, offset). Returns the new log start offset and the error code of
 /// each.
-fn delete_records(client: &mut Client, topic: &'static str, wanted: &[(i32, i64)]) -> Vec<(i64, i16)> {
-    let partitions = wanted.iter().map(|(partition_index, offset)| DeleteRecordsPartition {
+fn delete_records(client: &mut Client, topic: &'static str, requested: &[(i32, i64)]) -> Vec<(i64, i16)> {
+    let partitions = requested.iter().map(|(partition_index, offset)| DeleteRecordsPartition {
         partition_index: *partition_index,
         offset: *offset,
         ..Default::default()
@@ -480,18 +480,18 @@ fn deleted_records_stay_deleted_after_kill_9() {
     assert_eq!(delete_records(&mut client, "t", &[(0, -1)]), [(30, 0)], "-1 is the high watermark");
     assert_eq!(earliest_offset(&mut client, "t"), 30);
     assert_eq!(set(&mut client, TOPIC, "t", "cleanup.policy", "compact"), ok());
-    let refused = ErrorCode::POLICY_VIOLATION.code();
-    assert_eq!(delete_records(&mut client, "t", &[(0, -1)]), [(-1, refused)]);
+    let rejected = ErrorCode::POLICY_VIOLATION.code();
+    assert_eq!(delete_records(&mut client, "t", &[(0, -1)]), [(-1, rejected)]);
 }
 
 #[test]
-fn log_folders_have_the_sizes_of_all_shards_and_of_the_file_system() {
+fn describe_log_dirs_reports_the_partitions_of_all_shards_and_the_volume_size() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     create(&mut client, "a", 3);
     create(&mut client, "b", 1);
     assert_eq!(produce(&mut client, "a", 10, None), 0);
-    let ask = |client: &mut Client, topics: Option<Vec<DescribableLogDirTopic<'static>>>| {
+    let describe = |client: &mut Client, topics: Option<Vec<DescribableLogDirTopic<'static>>>| {
         let request = DescribeLogDirsRequest { topics, ..Default::default() };
         client.call(&request, 4, |response| {
             let [dir] = &response.results[..] else { panic!("one directory") };
@@ -505,15 +505,15 @@ fn log_folders_have_the_sizes_of_all_shards_and_of_the_file_system() {
             topics.collect::<Vec<_>>()
         })
     };
-    let all = ask(&mut client, None);
+    let all = describe(&mut client, None);
     let sizes: Vec<_> = all.iter().map(|(name, index, size)| (name.as_str(), *index, *size > 1000)).collect();
     assert_eq!(sizes, [("a", 0, true), ("a", 1, false), ("a", 2, false), ("b", 0, false)]);
-    let some = vec![
+    let subset = vec![
         DescribableLogDirTopic { topic: "a".into(), partitions: vec![0, 9], ..Default::default() },
         DescribableLogDirTopic { topic: "missing".into(), partitions: vec![0], ..Default::default() },
     ];
-    assert_eq!(ask(&mut client, Some(some)), all[..1]);
-    assert_eq!(ask(&mut client, Some(vec![])), []);
+    assert_eq!(describe(&mut client, Some(subset)), all[..1]);
+    assert_eq!(describe(&mut client, Some(vec![])), []);
 }
 
 #[test]
@@ -534,27 +534,27 @@ fn producers_are_described_with_their_last_sequence_number() {
         ..Default::default()
     };
     client.call(&request, 0, |response| {
-        let [of_t, bad] = &response.topics[..] else { panic!("two topics") };
-        let known: Vec<_> = of_t.partitions[0]
+        let [valid, invalid] = &response.topics[..] else { panic!("two topics") };
+        let producers: Vec<_> = valid.partitions[0]
             .active_producers
             .iter()
             .map(|p| (p.producer_id, p.producer_epoch, p.last_sequence, p.last_timestamp))
             .collect();
-        assert_eq!(known, [(4711, 2, 7, 3)]);
-        assert_eq!(of_t.partitions[1].error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.code());
-        assert_eq!(bad.partitions[0].error_code, ErrorCode::INVALID_TOPIC_EXCEPTION.code());
+        assert_eq!(producers, [(4711, 2, 7, 3)]);
+        assert_eq!(valid.partitions[1].error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.code());
+        assert_eq!(invalid.partitions[0].error_code, ErrorCode::INVALID_TOPIC_EXCEPTION.code());
     });
 }
 
 #[test]
-fn one_node_elects_moves_and_forgets_nothing() {
+fn a_single_node_handles_election_reassignment_unregister_and_quorum_requests() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     create(&mut client, "t", 2);
-    let wanted =
+    let requested =
         elect_leaders::TopicPartitions { topic: "t".into(), partitions: vec![0, 9], ..Default::default() };
     let request = elect_leaders::ElectLeadersRequest {
-        topic_partitions: Some(vec![wanted]),
+        topic_partitions: Some(vec![requested]),
         timeout_ms: 60_000,
         ..Default::default()
     };
@@ -607,7 +607,7 @@ fn one_node_elects_moves_and_forgets_nothing() {
 }
 
 #[test]
-fn a_features_level_is_told_and_changed() {
+fn a_feature_level_is_reported_and_updated() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     let level = |client: &mut Client| {
@@ -649,7 +649,7 @@ fn a_features_level_is_told_and_changed() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_and_created_again_at_once_is_empty() {
+fn an_immediately_recreated_topic_is_empty() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     let mut deleter = Client::new(&broker);

@@ -20,16 +20,16 @@ fn a_new_broker_gets_its_share_and_loses_it_when_it_stays_down() {
     brokerctl(first, "cluster --wait 60", "");
     brokerctl(first, "topic create t --partitions 8 --replication-factor 3", "");
     brokerctl(first, "produce t", &numbers(1..=100));
-    let holds = |counts: [usize; 4]| {
+    let has_replica_counts = |counts: [usize; 4]| {
         let (replicas, are_in_sync) = replicas(first, "t");
         are_in_sync
             && [1, 2, 3, 4].map(|id| replicas.iter().filter(|ids| ids.contains(&id)).count()) == counts
     };
 
     let fourth = cluster.join(4, &[]);
-    wait_until(|| holds([6; 4]));
+    wait_until(|| has_replica_counts([6; 4]));
     wait_until(|| json(first, "cluster rebalance")["moves"] == serde_json::json!([]));
     drop(fourth);
-    wait_until(|| holds([8, 8, 8, 0]));
+    wait_until(|| has_replica_counts([8, 8, 8, 0]));
     assert_eq!(brokerctl(first, "consume t", "").lines().count(), 100);
 }

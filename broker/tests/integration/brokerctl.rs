@@ -10,7 +10,7 @@ use protocol::wire::{Few, Records};
 use serde_json::Value;
 
 #[test]
-fn a_topic_is_made_described_changed_and_deleted() {
+fn a_topic_is_created_described_altered_and_deleted() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create orders --partitions 3 --config retention.ms=3600000", "");
     brokerctl(&broker, "produce orders --partition 1 --compression zstd", &numbers(1..=50));
@@ -27,7 +27,8 @@ fn a_topic_is_made_described_changed_and_deleted() {
     let topic = json(&broker, "topic describe orders");
     assert_eq!(topic["partitions"].as_array().map(Vec::len), Some(5));
     assert_eq!(topic["configs"], serde_json::json!({ "max.message.bytes": "2000000" }));
-    let (code, message) = try_brokerctl(&broker, "topic alter orders --partitions 2", "").expect_err("the partition count cannot shrink");
+    let (code, message) = try_brokerctl(&broker, "topic alter orders --partitions 2", "")
+        .expect_err("the partition count cannot shrink");
     assert!(code == 1 && message.contains("INVALID_PARTITIONS"), "{message}");
     let (code, message) = try_brokerctl(&broker, "topic delete ordres", "").expect_err("misspelt");
     assert!(code == 4 && message.contains("did you mean 'orders'?"), "{message}");
@@ -36,7 +37,7 @@ fn a_topic_is_made_described_changed_and_deleted() {
 }
 
 #[test]
-fn several_topics_are_chosen_by_a_pattern() {
+fn a_pattern_selects_several_topics() {
     let broker = RunningBroker::start(&[]);
     for name in ["orders-1", "orders-2", "payments"] {
         brokerctl(&broker, &format!("topic create {name}"), "");
@@ -61,7 +62,7 @@ fn several_topics_are_chosen_by_a_pattern() {
 }
 
 #[test]
-fn a_bundle_tells_of_everything_and_of_no_secret() {
+fn a_support_bundle_has_all_sections_and_redacts_secrets() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create orders", "");
     let log = tempfile::NamedTempFile::new().expect("a file");
@@ -90,16 +91,17 @@ fn a_bundle_tells_of_everything_and_of_no_secret() {
 }
 
 #[test]
-fn a_cluster_for_trying_things_out_starts_stops_and_goes() {
+fn a_dev_cluster_is_started_stopped_and_purged() {
     let broker = RunningBroker::start(&[]);
     let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     let dir = home.path().join("dev");
     let dev = |line: &str| try_brokerctl(&broker, &format!("--json dev {line} --dir {}", dir.display()), "");
     // The cluster uses consecutive ports, some of which may be taken, so try several base ports.
-    let mut tries = crate::harness::cluster::free_ports(9).into_iter().map(|port| 15_000 + port % 150 * 100);
+    let mut base_ports =
+        crate::harness::cluster::free_ports(9).into_iter().map(|port| 15_000 + port % 150 * 100);
     let start = format!("start --nodes 2 --memory 256M --broker {}", env!("CARGO_BIN_EXE_broker"));
     wait_until(|| {
-        let port = tries.next().expect("some ports are free");
+        let port = base_ports.next().expect("some ports are free");
         let started = dev(&format!("{start} --port {port}"));
         if started.is_err() {
             dev("purge").expect("the purge succeeds");
@@ -109,21 +111,21 @@ fn a_cluster_for_trying_things_out_starts_stops_and_goes() {
     let nodes = |line: &str| -> Value { serde_json::from_str(&dev(line).expect(line)).expect("JSON") };
     let running = nodes("status");
     let address = running[1]["address"].as_str().expect("an address").to_owned();
-    let at = |line: &str| brokerctl(&broker, &format!("--bootstrap {address} {line}"), "");
-    at("cluster --wait 60s");
-    at("topic create orders");
+    let run = |line: &str| brokerctl(&broker, &format!("--bootstrap {address} {line}"), "");
+    run("cluster --wait 60s");
+    run("topic create orders");
     assert!(dev("start --nodes 3").is_err_and(|(code, message)| code == 1 && message.contains("2 nodes")));
     assert_eq!(nodes("stop")["stopped"], 2);
     assert!(nodes("status")[0]["pid"].is_null());
     dev(&start).expect("the cluster restarts");
-    assert!(at("topic list").contains("orders"));
+    assert!(run("topic list").contains("orders"));
     dev("purge").expect("the purge succeeds");
     assert!(!dir.exists());
     assert!(dev("status").is_err_and(|(code, _)| code == 4));
 }
 
 #[test]
-fn records_keep_keys_headers_and_times_on_their_way_through_a_file() {
+fn a_json_round_trip_preserves_keys_headers_and_timestamps() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create a --partitions 2", "");
     brokerctl(&broker, "topic create b --partitions 2", "");
@@ -132,15 +134,15 @@ fn records_keep_keys_headers_and_times_on_their_way_through_a_file() {
     brokerctl(&broker, "produce b --json-input", &saved);
     let copied = brokerctl(&broker, "--json consume b", "");
     assert_eq!(copied, saved.replace("\"topic\":\"a\"", "\"topic\":\"b\""));
-    let shown = brokerctl(&broker, r"consume b --format %k=%s/%H{from}\n --null ~ --from @-1h", "");
-    let mut lines: Vec<&str> = shown.lines().collect();
+    let output = brokerctl(&broker, r"consume b --format %k=%s/%H{from}\n --null ~ --from @-1h", "");
+    let mut lines: Vec<&str> = output.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["k=v/test", "k=~/test", "l=w/test"]);
     assert_eq!(brokerctl(&broker, "consume b --until @-1h", ""), "");
 }
 
 #[test]
-fn a_group_goes_on_where_it_stopped_and_its_lag_is_known() {
+fn a_group_resumes_from_its_committed_offsets_and_reports_its_lag() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create orders --partitions 3", "");
     brokerctl(&broker, "produce orders --partition 2", &numbers(1..=100));
@@ -160,7 +162,7 @@ fn a_group_goes_on_where_it_stopped_and_its_lag_is_known() {
 }
 
 #[test]
-fn a_reset_shows_what_it_would_do_and_does_it_only_when_told() {
+fn an_offset_reset_is_a_dry_run_without_execute() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create orders --partitions 2", "");
     brokerctl(&broker, "produce orders --partition 0", &numbers(1..=10));
@@ -180,8 +182,8 @@ fn a_reset_shows_what_it_would_do_and_does_it_only_when_told() {
     let line = format!("group reset billing --from-file {} --execute", file.path().display());
     assert!(brokerctl(&broker, &line, "").ends_with("Done.\n"));
     assert_eq!(json(&broker, "group describe billing")["lag"], 6);
-    let again = brokerctl(&broker, &line, "");
-    assert!(again.ends_with("No changes were needed.\n"), "{again}");
+    let second_run = brokerctl(&broker, &line, "");
+    assert!(second_run.ends_with("No changes were needed.\n"), "{second_run}");
     std::fs::write(file.path(), "other,orders,0,4\n").expect("written");
     let (code, message) = try_brokerctl(&broker, &line, "").expect_err("the file is for another group");
     assert!(code == 1 && message.contains("no offsets for group 'billing', only for 'other'"), "{message}");
@@ -197,7 +199,7 @@ fn a_reset_shows_what_it_would_do_and_does_it_only_when_told() {
 }
 
 #[test]
-fn a_group_id_with_a_line_break_stays_on_its_line_and_is_true_in_json() {
+fn a_group_id_with_control_characters_is_escaped_in_text_and_preserved_in_json() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create orders", "");
     let id = "bill\ning\u{1b}[2J";
@@ -210,7 +212,7 @@ fn a_group_id_with_a_line_break_stays_on_its_line_and_is_true_in_json() {
 }
 
 #[test]
-fn a_group_with_members_is_not_moved_from_under_them() {
+fn a_group_with_active_members_cannot_be_reset_or_deleted() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create orders", "");
     std::thread::scope(|scope| {
@@ -242,7 +244,7 @@ fn a_group_with_members_is_not_moved_from_under_them() {
 }
 
 #[test]
-fn settings_are_shown_with_where_they_come_from_and_changed() {
+fn configs_are_described_with_their_source_and_altered() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create orders", "");
     brokerctl(&broker, "config set topic orders retention.ms=7200000 cleanup.policy=compact,delete", "");
@@ -270,7 +272,7 @@ fn settings_are_shown_with_where_they_come_from_and_changed() {
 }
 
 #[test]
-fn old_records_are_deleted_when_told_twice() {
+fn records_are_deleted_only_with_execute() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create orders", "");
     brokerctl(&broker, "produce orders", &numbers(1..=10));
@@ -283,7 +285,7 @@ fn old_records_are_deleted_when_told_twice() {
 }
 
 #[test]
-fn the_cluster_shows_its_broker_and_its_log_folder() {
+fn the_cluster_command_shows_the_broker_and_its_log_directory() {
     let broker = RunningBroker::start(&["--node-id", "7"]);
     let cluster = json(&broker, "cluster");
     assert_eq!((&cluster["controller"], &cluster["brokers"][0]["id"]), (&7.into(), &7.into()));

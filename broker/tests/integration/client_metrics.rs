@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::{delete, get, http, post};
-use crate::harness::{RunningBroker, sum_of, wait_until};
+use crate::harness::{RunningBroker, metric_sum, wait_until};
 
 /// Encodes an OpenTelemetry `MetricsData` with one gauge. `name` must be short, because lengths are encoded
 /// in one byte.
@@ -61,8 +61,8 @@ fn only_subscribed_metrics_are_kept_and_they_expire() {
     brokerctl(broker, "config set client-metrics s metrics=app. interval.ms=100", "");
     assert_eq!(send(broker, &unsubscribed), ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
     assert_eq!(send(broker, &new_push(broker, &payload)), ErrorCode::NONE);
-    assert_eq!(sum_of(&page(broker), "broker_client_metrics_dropped_series_total"), 1.0);
-    wait_until(|| sum_of(&page(broker), "broker_client_metrics_memory_bytes") == 0.0);
+    assert_eq!(metric_sum(&page(broker), "broker_client_metrics_dropped_series_total"), 1.0);
+    wait_until(|| metric_sum(&page(broker), "broker_client_metrics_memory_bytes") == 0.0);
 
     brokerctl(broker, "config set client-metrics s interval.ms=3600000", "");
     let push = new_push(broker, &payload);
@@ -98,7 +98,7 @@ fn payloads_are_decompressed_within_the_size_limit() {
         wait_until(|| push(&gauge("one", 1.0).repeat(100)) == ErrorCode::TELEMETRY_TOO_LARGE);
         wait_until(|| push(&[gauge("one", 1.0), vec![0xff]].concat()) == ErrorCode::INVALID_RECORD);
     }
-    assert_eq!(sum_of(&page(broker), "kafka_client_one"), 5.0);
+    assert_eq!(metric_sum(&page(broker), "kafka_client_one"), 5.0);
 }
 
 #[test]
@@ -115,12 +115,12 @@ fn instances_series_and_subscriptions_are_limited() {
     let payload: Vec<u8> = (0..6000).flat_map(|index| gauge(&format!("m{index}"), 1.0)).collect();
     let dropped_series = [(); 3].map(|()| {
         assert_eq!(send(broker, &new_push(broker, &payload)), ErrorCode::NONE);
-        sum_of(&page(broker), "broker_client_metrics_dropped_series_total")
+        metric_sum(&page(broker), "broker_client_metrics_dropped_series_total")
     });
     assert!(dropped_series[0] == 1000.0 && dropped_series[1] > 2000.0, "{dropped_series:?}");
     let page = page(broker);
-    assert_eq!(sum_of(&page, "broker_client_instance_info"), 2.0);
-    assert_eq!(sum_of(&page, "broker_client_metrics_dropped_pushes_total"), 1.0);
+    assert_eq!(metric_sum(&page, "broker_client_instance_info"), 2.0);
+    assert_eq!(metric_sum(&page, "broker_client_metrics_dropped_pushes_total"), 1.0);
     assert!(page.len() < 1536 << 10);
 }
 
@@ -146,7 +146,7 @@ fn the_requests_are_advertised_only_if_enabled_and_with_a_subscription() {
 #[test]
 fn the_console_shows_the_clients_of_other_brokers() {
     let cluster = RunningCluster::start(1, &[]);
-    let (pushed_to, console) = (cluster.node(1), &cluster.join(2, &[]));
+    let (receiver, console) = (cluster.node(1), &cluster.join(2, &[]));
     let subscription = json!({ "name": "s", "configs": { "metrics": "*" } });
     assert_eq!(post(console, "/v1/client-metrics/subscriptions", &subscription).0, 200);
     assert_eq!(get(console, "/v1/client-metrics/subscriptions"), json!([subscription]));
@@ -155,12 +155,12 @@ fn the_console_shows_the_clients_of_other_brokers() {
 
     let payload = [gauge("a", 1.5), gauge("b", f64::NAN)].concat();
     let push = new_push(console, &payload);
-    assert_eq!(send(pushed_to, &push), ErrorCode::NONE, "all brokers compute the same subscription id");
+    assert_eq!(send(receiver, &push), ErrorCode::NONE, "all brokers compute the same subscription id");
     let id = uuid_text(push.client_instance_id);
     wait_until(|| get(console, "/v1/client-metrics/instances?search=test")["items"][0]["id"] == id);
     let instance = get(console, &format!("/v1/client-metrics/instances/{id}"));
     assert_eq!(instance["broker"], 1);
-    assert_eq!([0, 1].map(|at| instance["series"][at]["value"].as_f64()), [Some(1.5), None]);
+    assert_eq!([0, 1].map(|index| instance["series"][index]["value"].as_f64()), [Some(1.5), None]);
     assert_eq!(http(console, "GET", "/v1/client-metrics/instances/unknown", &[], "").status, 404);
     assert_eq!(delete(console, "/v1/client-metrics/subscription?name=s"), 200);
     assert_eq!(get(console, "/v1/client-metrics/subscriptions"), json!([]));
@@ -176,6 +176,6 @@ fn a_push_that_omits_series_keeps_only_the_counters() {
         PushTelemetryRequest { terminating: true, metrics: gauge("other", 1.0).into(), ..first.clone() };
     assert_eq!([&first, &last].map(|push| send(broker, push)), [ErrorCode::NONE; 2]);
     let page = page(broker);
-    assert_eq!(sum_of(&page, "kafka_client_sent_total"), 3.0);
+    assert_eq!(metric_sum(&page, "kafka_client_sent_total"), 3.0);
     assert!(page.contains("kafka_client_other") && !page.contains("kafka_client_lag"), "{page}");
 }

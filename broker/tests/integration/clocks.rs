@@ -17,7 +17,7 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
 const LIST_EARLIEST: i64 = -2;
 
 /// Creates a topic and produces one record with the given timestamp.
-fn fill(client: &mut Client, name: &str, config: (&str, &str), written: SystemTime) {
+fn create_topic_with_record(client: &mut Client, name: &str, config: (&str, &str), timestamp: SystemTime) {
     let (config, value) = config;
     let config =
         CreatableTopicConfig { name: config.into(), value: Some(value.into()), ..Default::default() };
@@ -32,7 +32,8 @@ fn fill(client: &mut Client, name: &str, config: (&str, &str), written: SystemTi
     let error = client.call(&request, 7, |response| ErrorCode(response.topics[0].error_code));
     assert_eq!(error, ErrorCode::NONE);
 
-    let timestamp_ms = written.duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_millis() as i64;
+    let timestamp_ms =
+        timestamp.duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_millis() as i64;
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(timestamp_ms, None, Some(b"value"), &[]);
     let batch = builder.build().expect("small");
@@ -47,7 +48,7 @@ fn fill(client: &mut Client, name: &str, config: (&str, &str), written: SystemTi
     assert_eq!(error, ErrorCode::NONE);
 }
 
-fn log_start(client: &mut Client, name: &str) -> i64 {
+fn log_start_offset(client: &mut Client, name: &str) -> i64 {
     let partition = ListOffsetsPartition { timestamp: LIST_EARLIEST, ..Default::default() };
     let topic = ListOffsetsTopic { name: name.into(), partitions: vec![partition], ..Default::default() };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
@@ -55,37 +56,41 @@ fn log_start(client: &mut Client, name: &str) -> i64 {
 }
 
 /// Sets the modification time of everything under `dir`.
-fn date_back(folder: &Path, to: SystemTime) {
-    for entry in fs::read_dir(folder).expect("a directory") {
+fn backdate(dir: &Path, mtime: SystemTime) {
+    for entry in fs::read_dir(dir).expect("a directory") {
         let path = entry.expect("readable").path();
         if path.is_dir() {
-            date_back(&path, to);
+            backdate(&path, mtime);
         }
-        File::open(&path).and_then(|file| file.set_modified(to)).expect("the test owns the file");
+        File::open(&path).and_then(|file| file.set_modified(mtime)).expect("the test owns the file");
     }
 }
 
 #[test]
-fn a_broker_whose_clock_is_a_week_ahead_of_its_last_write_deletes_by_size_and_not_yet_by_time() {
+fn a_clock_a_week_ahead_of_the_last_write_delays_time_retention_but_not_size_retention() {
     let flags = ["--cores", "0", "--set", "log.retention.check.interval.ms=200"];
     let broker = RunningBroker::start(&["--cores", "0"]);
     let last_week = SystemTime::now() - WEEK;
     let mut client = Client::new(&broker);
-    fill(&mut client, "by-time", ("retention.ms", "86400000"), last_week);
-    fill(&mut client, "with-size", ("retention.bytes", "0"), SystemTime::now());
+    create_topic_with_record(&mut client, "by-time", ("retention.ms", "86400000"), last_week);
+    create_topic_with_record(&mut client, "with-size", ("retention.bytes", "0"), SystemTime::now());
     let (_, dir) = broker.terminate_keeping_data();
 
-    date_back(&dir.path().join("data/shards"), last_week);
+    backdate(&dir.path().join("data/shards"), last_week);
     let broker = RunningBroker::start_in(dir, &flags);
     let mut client = Client::new(&broker);
-    wait_until(|| log_start(&mut client, "with-size") == 1);
-    assert_eq!(log_start(&mut client, "by-time"), 0, "either the broker was down, or its clock is wrong");
+    wait_until(|| log_start_offset(&mut client, "with-size") == 1);
+    assert_eq!(
+        log_start_offset(&mut client, "by-time"),
+        0,
+        "either the broker was down, or its clock is wrong"
+    );
     let doubted_seconds = broker.metric("broker_clock_doubted_seconds");
     assert!((600_000.0..610_000.0).contains(&doubted_seconds), "{doubted_seconds}");
     let (_, dir) = broker.terminate_keeping_data();
 
     let broker = RunningBroker::start_in(dir, &flags);
     let mut client = Client::new(&broker);
-    wait_until(|| log_start(&mut client, "by-time") == 1);
+    wait_until(|| log_start_offset(&mut client, "by-time") == 1);
     assert_eq!(broker.metric("broker_clock_doubted_seconds"), 0.0, "the last write is recent");
 }

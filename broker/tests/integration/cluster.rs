@@ -16,7 +16,7 @@ use protocol::messages::metadata::MetadataRequest;
 /// Timeouts that are short enough for a test and long enough for a loaded machine.
 const SETTINGS: [&str; 2] = ["broker_session_timeout_ms=6000", "controller_quorum_election_timeout_ms=1000"];
 
-fn create(broker: &RunningBroker, name: &str, partitions: i32, replication_factor: i16) -> ErrorCode {
+fn create_topic(broker: &RunningBroker, name: &str, partitions: i32, replication_factor: i16) -> ErrorCode {
     let topic = CreatableTopic {
         name: name.into(),
         num_partitions: partitions,
@@ -32,9 +32,9 @@ fn create(broker: &RunningBroker, name: &str, partitions: i32, replication_facto
 fn leaders(broker: &RunningBroker, topic: &str) -> Vec<i32> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     Client::new(broker).call(&request, 12, |response| {
-        let found = response.topics.iter().find(|found| found.name.as_deref() == Some(topic));
-        found.map_or(Vec::new(), |found| {
-            found.partitions.iter().map(|partition| partition.leader_id).collect()
+        let entry = response.topics.iter().find(|entry| entry.name.as_deref() == Some(topic));
+        entry.map_or(Vec::new(), |entry| {
+            entry.partitions.iter().map(|partition| partition.leader_id).collect()
         })
     })
 }
@@ -64,56 +64,56 @@ fn quorum(broker: &RunningBroker) -> (i32, Vec<i32>) {
 }
 
 fn wait_for_brokers(cluster: &RunningCluster, expected: &[i32]) {
-    cluster.wait_everywhere(|broker| brokers(broker).0 == expected);
+    cluster.wait_on_all_nodes(|broker| brokers(broker).0 == expected);
 }
 
 #[test]
-fn three_nodes_are_one_cluster_that_survives_the_loss_of_its_controller() {
+fn a_three_node_cluster_survives_the_loss_of_its_active_controller() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     wait_for_brokers(&cluster, &[1, 2, 3]);
     for id in 1..=3 {
         let name = format!("made-through-{id}");
-        assert_eq!(create(cluster.node(id), &name, 6, 1), ErrorCode::NONE);
+        assert_eq!(create_topic(cluster.node(id), &name, 6, 1), ErrorCode::NONE);
         // The broker that received the request lists the topic immediately, the others eventually.
         assert_eq!(leaders(cluster.node(id), &name).len(), 6);
-        cluster.wait_everywhere(|broker| leaders(broker, &name).len() == 6);
-        let of_first = leaders(cluster.node(1), &name);
-        assert_eq!(of_first.iter().copied().collect::<BTreeSet<i32>>(), BTreeSet::from([1, 2, 3]));
+        cluster.wait_on_all_nodes(|broker| leaders(broker, &name).len() == 6);
+        let expected_leaders = leaders(cluster.node(1), &name);
+        assert_eq!(expected_leaders.iter().copied().collect::<BTreeSet<i32>>(), BTreeSet::from([1, 2, 3]));
         for id in 2..=3 {
-            assert_eq!(leaders(cluster.node(id), &name), of_first);
+            assert_eq!(leaders(cluster.node(id), &name), expected_leaders);
         }
     }
-    assert_eq!(create(cluster.node(2), "made-through-1", 1, 1), ErrorCode::TOPIC_ALREADY_EXISTS);
+    assert_eq!(create_topic(cluster.node(2), "made-through-1", 1, 1), ErrorCode::TOPIC_ALREADY_EXISTS);
 
     let (leader, voters) = quorum(cluster.node(1));
     assert_eq!(voters, [1, 2, 3]);
     let killed = usize::try_from(leader).expect("there is a leader");
     cluster.kill(killed);
     let others = cluster.running();
-    for (at, id) in others.iter().enumerate() {
+    for (index, id) in others.iter().enumerate() {
         // A new controller becomes active within the request's timeout.
-        assert_eq!(create(cluster.node(*id), &format!("after-{at}"), 2, 1), ErrorCode::NONE);
+        assert_eq!(create_topic(cluster.node(*id), &format!("after-{index}"), 2, 1), ErrorCode::NONE);
     }
     let alive: Vec<i32> = others.iter().map(|id| *id as i32).collect();
     wait_for_brokers(&cluster, &alive);
     let (new_leader, _) = quorum(cluster.node(others[0]));
     assert!(alive.contains(&new_leader));
-    let doomed = DeleteTopicState { name: Some("made-through-3".into()), ..Default::default() };
-    let request = DeleteTopicsRequest { topics: vec![doomed], timeout_ms: 30_000, ..Default::default() };
-    let deleted = Client::new(cluster.node(others[1]))
+    let topic = DeleteTopicState { name: Some("made-through-3".into()), ..Default::default() };
+    let request = DeleteTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+    let error = Client::new(cluster.node(others[1]))
         .call(&request, 6, |response| ErrorCode(response.responses[0].error_code));
-    assert_eq!(deleted, ErrorCode::NONE);
+    assert_eq!(error, ErrorCode::NONE);
 
     cluster.restart(killed);
     wait_for_brokers(&cluster, &[1, 2, 3]);
-    cluster.wait_everywhere(|broker| {
+    cluster.wait_on_all_nodes(|broker| {
         leaders(broker, "after-1").len() == 2 && leaders(broker, "made-through-3").is_empty()
     });
-    cluster.wait_everywhere(|broker| leaders(broker, "made-through-1").iter().all(|leader| *leader > 0));
+    cluster.wait_on_all_nodes(|broker| leaders(broker, "made-through-1").iter().all(|leader| *leader > 0));
 }
 
 #[test]
-fn a_broker_that_stops_in_good_order_leaves_and_comes_back_and_producer_ids_are_unique() {
+fn a_broker_rejoins_after_a_controlled_shutdown_and_producer_ids_are_unique() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     wait_for_brokers(&cluster, &[1, 2, 3]);
     let mut producers = BTreeSet::new();
@@ -130,17 +130,17 @@ fn a_broker_that_stops_in_good_order_leaves_and_comes_back_and_producer_ids_are_
     for id in cluster.running() {
         // The controlled shutdown has already fenced the broker, so its session need not expire.
         wait_until(|| brokers(cluster.node(id)).0 == alive);
-        assert_eq!(create(cluster.node(id), &format!("without-{id}"), 1, 1), ErrorCode::NONE);
+        assert_eq!(create_topic(cluster.node(id), &format!("without-{id}"), 1, 1), ErrorCode::NONE);
     }
     cluster.restart(leaving);
     wait_for_brokers(&cluster, &[1, 2, 3]);
 }
 
 #[test]
-fn a_stranger_with_a_wrong_secret_gets_nothing_and_a_broker_that_does_not_vote_follows() {
+fn a_node_with_a_wrong_secret_is_rejected_and_a_broker_only_node_joins_as_an_observer() {
     let cluster = RunningCluster::start(1, &SETTINGS);
     wait_for_brokers(&cluster, &[1]);
-    assert_eq!(create(cluster.node(1), "before", 1, 1), ErrorCode::NONE);
+    assert_eq!(create_topic(cluster.node(1), "before", 1, 1), ErrorCode::NONE);
     let start = |secret: &std::path::Path| {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
         let voters = format!("--set=controller_quorum_voters={}", cluster.voters());
@@ -154,20 +154,20 @@ fn a_stranger_with_a_wrong_secret_gets_nothing_and_a_broker_that_does_not_vote_f
         ];
         RunningBroker::launch_in(dir, &flags)
     };
-    let wrong = tempfile::NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a file");
-    std::fs::write(wrong.path(), "some other secret, long enough").expect("written");
-    let mut stranger = start(wrong.path());
-    let refused = || cluster.node(1).metric("broker_links_refused_total");
-    wait_until(|| refused() >= 3.0);
-    assert!(!stranger.has_ended() && !stranger.ready_file.exists());
-    drop(stranger);
+    let wrong_secret = tempfile::NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a file");
+    std::fs::write(wrong_secret.path(), "some other secret, long enough").expect("written");
+    let mut unauthenticated = start(wrong_secret.path());
+    let rejected_links = || cluster.node(1).metric("broker_links_refused_total");
+    wait_until(|| rejected_links() >= 3.0);
+    assert!(!unauthenticated.has_exited() && !unauthenticated.ready_file.exists());
+    drop(unauthenticated);
     assert_eq!(brokers(cluster.node(1)).0, [1]);
 
-    let mut follower = start(&cluster.secret_file());
-    follower.wait_until_ready();
-    wait_until(|| brokers(&follower).0 == [1, 7] && brokers(cluster.node(1)).0 == [1, 7]);
-    assert_eq!(leaders(&follower, "before"), [1]);
-    assert_eq!(create(&follower, "through-the-follower", 4, 1), ErrorCode::NONE);
-    assert_eq!(leaders(&follower, "through-the-follower").len(), 4);
-    assert_eq!(quorum(&follower), (1, vec![1]));
+    let mut observer = start(&cluster.secret_file());
+    observer.wait_until_ready();
+    wait_until(|| brokers(&observer).0 == [1, 7] && brokers(cluster.node(1)).0 == [1, 7]);
+    assert_eq!(leaders(&observer, "before"), [1]);
+    assert_eq!(create_topic(&observer, "through-the-follower", 4, 1), ErrorCode::NONE);
+    assert_eq!(leaders(&observer, "through-the-follower").len(), 4);
+    assert_eq!(quorum(&observer), (1, vec![1]));
 }

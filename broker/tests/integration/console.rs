@@ -17,7 +17,7 @@ fn values(records: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn a_browser_gets_the_page_and_others_get_the_list() {
+fn the_root_serves_the_page_to_browsers_and_a_route_list_to_other_clients() {
     let broker = RunningBroker::start(&[]);
     let page = http(&broker, "GET", "/", &["Accept: text/html,*/*;q=0.8"], "");
     assert_eq!(page.status, 200);
@@ -28,34 +28,32 @@ fn a_browser_gets_the_page_and_others_get_the_list() {
     );
     let text = String::from_utf8(page.body).expect("text");
     // The broker itself serves every asset that the page references.
-    let names = text.split(['"', '\'']).filter(|part| part.starts_with("console/"));
-    let found: Vec<u16> =
-        names.map(|name| http(&broker, "GET", &format!("/{name}"), &[], "").status).collect();
-    assert!(found.len() >= 3 && found.iter().all(|status| *status == 200), "{found:?}");
+    let assets = text.split(['"', '\'']).filter(|part| part.starts_with("console/"));
+    let statuses: Vec<u16> =
+        assets.map(|name| http(&broker, "GET", &format!("/{name}"), &[], "").status).collect();
+    assert!(statuses.len() >= 3 && statuses.iter().all(|status| *status == 200), "{statuses:?}");
     assert!(!text.contains("://"), "nothing is loaded from elsewhere");
     assert_eq!(
         broker.http_get("/").1,
         "/metrics\n/metrics/clients\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n"
     );
-    let tag = page.head.lines().find_map(|line| line.strip_prefix("etag: ")).expect("a tag").to_owned();
-    let again = http(&broker, "GET", "/", &["Accept: text/html", &format!("If-None-Match: {tag}")], "");
-    assert_eq!((again.status, again.body.len()), (304, 0));
+    let etag = page.head.lines().find_map(|line| line.strip_prefix("etag: ")).expect("a tag").to_owned();
+    let revalidated =
+        http(&broker, "GET", "/", &["Accept: text/html", &format!("If-None-Match: {etag}")], "");
+    assert_eq!((revalidated.status, revalidated.body.len()), (304, 0));
     assert_eq!(http(&broker, "HEAD", "/v1/node", &[], "").body.len(), 0);
     assert_eq!(http(&broker, "PUT", "/metrics", &[], "").status, 405);
 }
 
 #[test]
-fn a_topic_is_created_filled_read_changed_and_deleted() {
+fn a_topic_is_created_written_read_altered_and_deleted() {
     let broker = RunningBroker::start(&[]);
-    let new = json!({ "name": "orders", "partitions": 2, "configs": { "retention.ms": 123_456 } });
-    assert_eq!(post(&broker, "/v1/topics", &new), (201, json!({ "name": "orders" })));
-    let (status, refused) = post(&broker, "/v1/topics", &new);
-    assert_eq!((status, &refused["code"]), (409, &json!("TOPIC_ALREADY_EXISTS")));
-    let (status, refused) = post(&broker, "/v1/topics", &json!({ "name": "x", "colour": 1 }));
-    assert!(
-        status == 400 && refused["error"].as_str().is_some_and(|text| text.contains("colour")),
-        "{refused}"
-    );
+    let new_topic = json!({ "name": "orders", "partitions": 2, "configs": { "retention.ms": 123_456 } });
+    assert_eq!(post(&broker, "/v1/topics", &new_topic), (201, json!({ "name": "orders" })));
+    let (status, error) = post(&broker, "/v1/topics", &new_topic);
+    assert_eq!((status, &error["code"]), (409, &json!("TOPIC_ALREADY_EXISTS")));
+    let (status, error) = post(&broker, "/v1/topics", &json!({ "name": "x", "colour": 1 }));
+    assert!(status == 400 && error["error"].as_str().is_some_and(|text| text.contains("colour")), "{error}");
 
     for n in 0..5 {
         let record = json!({ "partition": n % 2, "key": format!("k{n}"), "value": format!("<b>{n}</b>") });
@@ -86,8 +84,8 @@ fn a_topic_is_created_filled_read_changed_and_deleted() {
     assert_eq!(values(&records("partition=0&offset=1&limit=1")), ["<b>2</b>"]);
     assert_eq!(http(&broker, "GET", "/v1/topics/orders/records?partition=2", &[], "").status, 400);
 
-    let whole = get(&broker, "/v1/topics/orders/records/0/3");
-    assert_eq!(whole["value"]["bytes"], 3);
+    let full_record = get(&broker, "/v1/topics/orders/records/0/3");
+    assert_eq!(full_record["value"]["bytes"], 3);
     let file = http(&broker, "GET", "/v1/topics/orders/records/0/3?part=value", &[], "");
     assert_eq!(file.body, [0xff, 0xfe, 0]);
     assert!(file.head.contains("content-disposition: attachment"), "{}", file.head);
@@ -134,30 +132,30 @@ fn a_topic_is_created_filled_read_changed_and_deleted() {
 }
 
 #[test]
-fn long_lists_come_in_parts_and_a_long_search_says_how_far_it_got() {
+fn long_lists_are_paginated_and_a_long_search_returns_a_cursor() {
     let broker = RunningBroker::start(&[]);
     for n in 0..30 {
         post(&broker, "/v1/topics", &json!({ "name": format!("t{n:02}"), "partitions": 1 }));
     }
-    let part = get(&broker, "/v1/topics?from=25&limit=10");
-    assert_eq!((&part["total"], part["items"].as_array().map(Vec::len)), (&json!(30), Some(5)));
-    assert_eq!(part["items"][0]["name"], "t25");
+    let page = get(&broker, "/v1/topics?from=25&limit=10");
+    assert_eq!((&page["total"], page["items"].as_array().map(Vec::len)), (&json!(30), Some(5)));
+    assert_eq!(page["items"][0]["name"], "t25");
 
     brokerctl(&broker, "produce t00", &numbers(1..=20_000));
     let search = |query: String| get(&broker, &format!("/v1/topics/t00/records?text=19999&{query}"));
-    for (start, onwards) in [("oldest", "after"), ("", "before")] {
-        let (mut found, mut seen) = (search(start.to_owned()), 0);
-        while found["records"].as_array().is_some_and(Vec::is_empty) {
-            assert_eq!(found["is_complete"], false, "the record exists: {found}");
-            seen += found["searched"]["records"].as_u64().expect("a number");
-            found = search(format!("{onwards}={}", found[onwards].as_str().expect("text")));
+    for (start, cursor_name) in [("oldest", "after"), ("", "before")] {
+        let (mut result, mut searched_records) = (search(start.to_owned()), 0);
+        while result["records"].as_array().is_some_and(Vec::is_empty) {
+            assert_eq!(result["is_complete"], false, "the record exists: {result}");
+            searched_records += result["searched"]["records"].as_u64().expect("a number");
+            result = search(format!("{cursor_name}={}", result[cursor_name].as_str().expect("text")));
         }
-        assert_eq!(values(&found), ["19999"], "after {seen} records");
+        assert_eq!(values(&result), ["19999"], "after {searched_records} records");
     }
 }
 
 #[test]
-fn a_body_that_is_too_large_is_refused_before_it_comes() {
+fn an_oversized_body_is_rejected_before_it_is_sent() {
     let broker = RunningBroker::start(&[]);
     let mut stream = TcpStream::connect(broker.admin).expect("connected");
     stream.set_read_timeout(Some(DEADLINE)).expect("set");
@@ -172,7 +170,7 @@ fn a_body_that_is_too_large_is_refused_before_it_comes() {
 }
 
 #[test]
-fn pages_of_other_sites_and_whoever_has_no_token_are_refused() {
+fn cross_site_requests_and_requests_without_the_token_are_rejected() {
     let broker = RunningBroker::start(&[]);
     let status = |method: &str, headers: &[&str], body: &str| {
         http(&broker, method, "/v1/topics", headers, body).status
@@ -184,10 +182,10 @@ fn pages_of_other_sites_and_whoever_has_no_token_are_refused() {
     assert_eq!(status("GET", &["Origin: https://evil.example"], ""), 403);
     assert_eq!(status("GET", &["Sec-Fetch-Site: cross-site"], ""), 403);
     assert_eq!(status("GET", &["X-Forwarded-For: 10.0.0.1"], ""), 403);
-    let new = r#"{"name": "made-by-a-form"}"#;
-    assert_eq!(status("POST", &["Content-Type: text/plain"], new), 415);
-    assert_eq!(status("POST", &[JSON, "Origin: null"], new), 403);
-    assert_eq!(status("POST", &[JSON, &format!("Origin: http://{}", broker.admin)], new), 201);
+    let new_topic = r#"{"name": "made-by-a-form"}"#;
+    assert_eq!(status("POST", &["Content-Type: text/plain"], new_topic), 415);
+    assert_eq!(status("POST", &[JSON, "Origin: null"], new_topic), 403);
+    assert_eq!(status("POST", &[JSON, &format!("Origin: http://{}", broker.admin)], new_topic), 201);
 
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let file = dir.path().join("token");
@@ -199,7 +197,11 @@ fn pages_of_other_sites_and_whoever_has_no_token_are_refused() {
             .status
     };
     assert_eq!(http(&broker, "GET", "/v1/topics", &[], "").status, 401);
-    assert_eq!(http(&broker, "GET", "/", &["Accept: text/html"], "").status, 200, "the page prompts for the token");
+    assert_eq!(
+        http(&broker, "GET", "/", &["Accept: text/html"], "").status,
+        200,
+        "the page prompts for the token"
+    );
     assert_eq!(with_token("GET", "/v1/topics"), 200);
     assert_eq!(with_token("DELETE", "/v1/topics/x"), 403);
     let broker = RunningBroker::start(&["--set=console=off"]);
@@ -239,7 +241,7 @@ fn a_group_with_any_name_is_shown_reset_and_deleted() {
 }
 
 #[test]
-fn users_and_rights_are_kept_and_a_right_is_asked_of_nobody_who_has_the_token() {
+fn the_admin_token_bypasses_acls_and_manages_users_and_acls() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let file = dir.path().join("token");
     std::fs::write(&file, TOKEN).expect("written");
@@ -248,13 +250,13 @@ fn users_and_rights_are_kept_and_a_right_is_asked_of_nobody_who_has_the_token() 
         "--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "--set=super_users=User:admin",
     ];
-    let open = RunningBroker::start(&flags);
+    let without_token = RunningBroker::start(&flags);
     assert_eq!(
-        http(&open, "GET", "/v1/topics", &[], "").status,
+        http(&without_token, "GET", "/v1/topics", &[], "").status,
         403,
         "ACLs are enabled, and there is no token"
     );
-    open.terminate();
+    without_token.terminate();
     flags.push(&token);
     let broker = RunningBroker::start(&flags);
     assert_eq!(post(&broker, "/v1/topics", &json!({ "name": "t" })).0, 201);
@@ -273,35 +275,34 @@ fn users_and_rights_are_kept_and_a_right_is_asked_of_nobody_who_has_the_token() 
     });
     assert_eq!(post(&broker, "/v1/acls", &entry).0, 201);
     assert_eq!(get(&broker, "/v1/acls?search=alice")["items"], json!([entry]));
-    let mut wrong = entry.clone();
-    wrong["operation"] = json!("DANCE");
-    assert_eq!(post(&broker, "/v1/acls", &wrong).0, 400);
+    let mut invalid = entry.clone();
+    invalid["operation"] = json!("DANCE");
+    assert_eq!(post(&broker, "/v1/acls", &invalid).0, 400);
     assert_eq!(post(&broker, "/v1/acls/delete", &entry), (200, json!({ "deleted": 1 })));
     assert_eq!(get(&broker, "/v1/acls")["total"], 0);
 }
 
 #[test]
-fn quotas_are_set_shown_and_taken_away() {
+fn quotas_are_set_listed_and_removed() {
     let broker = RunningBroker::start(&[]);
     let set = |entity: Value, quotas: Value| {
         post(&broker, "/v1/quotas", &json!({ "entity": entity, "quotas": quotas }))
     };
-    let both = json!({ "client-id": null, "user": "ali<ce" });
+    let user_and_client = json!({ "client-id": null, "user": "ali<ce" });
     let quotas = json!({ "producer_byte_rate": 1_000_000, "request_percentage": 12.5 });
-    assert_eq!(set(both.clone(), quotas).0, 200);
+    assert_eq!(set(user_and_client.clone(), quotas).0, 200);
     assert_eq!(set(json!({ "ip": "127.0.0.9" }), json!({ "connection_creation_rate": 5 })).0, 200);
     let all = get(&broker, "/v1/quotas");
     assert_eq!(all["total"], 2);
-    let of_user =
-        json!([{ "entity": both, "quotas": { "producer_byte_rate": 1e6, "request_percentage": 12.5 } }]);
-    assert_eq!(get(&broker, "/v1/quotas?search=ALI")["items"], of_user);
+    let user_quotas = json!([{ "entity": user_and_client, "quotas": { "producer_byte_rate": 1e6, "request_percentage": 12.5 } }]);
+    assert_eq!(get(&broker, "/v1/quotas?search=ALI")["items"], user_quotas);
     // Quotas that the request omits are unchanged.
-    assert_eq!(set(both.clone(), json!({ "producer_byte_rate": null })).0, 200);
+    assert_eq!(set(user_and_client.clone(), json!({ "producer_byte_rate": null })).0, 200);
     assert_eq!(
         get(&broker, "/v1/quotas?search=ali")["items"][0]["quotas"],
         json!({ "request_percentage": 12.5 })
     );
-    assert_eq!(set(both, json!({ "request_percentage": null })).0, 200);
+    assert_eq!(set(user_and_client, json!({ "request_percentage": null })).0, 200);
     assert_eq!(get(&broker, "/v1/quotas")["total"], 1);
 
     for (entity, quotas) in [
@@ -311,15 +312,15 @@ fn quotas_are_set_shown_and_taken_away() {
         (json!({ "ip": "nowhere" }), json!({ "connection_creation_rate": 1 })),
         (json!({}), json!({ "producer_byte_rate": 1 })),
     ] {
-        let (status, refused) = set(entity, quotas);
-        assert!(status == 409 && refused["error"].as_str().is_some_and(|text| !text.is_empty()), "{refused}");
+        let (status, error) = set(entity, quotas);
+        assert!(status == 409 && error["error"].as_str().is_some_and(|text| !text.is_empty()), "{error}");
     }
     assert_eq!(set(json!({ "user": "a" }), json!({})).0, 400);
     assert_eq!(set(json!({ "user": "a" }), json!({ "producer_byte_rate": "fast" })).0, 400);
 }
 
 #[test]
-fn one_node_shows_the_whole_cluster_and_names_who_does_not_answer() {
+fn one_node_shows_the_whole_cluster_and_reports_unreachable_brokers() {
     let settings = [
         "broker_session_timeout_ms=6000",
         "controller_quorum_election_timeout_ms=1000",
@@ -327,54 +328,55 @@ fn one_node_shows_the_whole_cluster_and_names_who_does_not_answer() {
         "offsets_topic_replication_factor=3",
     ];
     let mut cluster = RunningCluster::start(3, &settings);
-    let first = |path: &str| get(cluster.node(1), path);
-    wait_until(|| first("/v1/cluster")["brokers"].as_array().map(Vec::len) == Some(3));
-    let new = json!({ "name": "t", "partitions": 3, "replicas": 1 });
-    wait_until(|| [201, 409].contains(&post(cluster.node(1), "/v1/topics", &new).0));
+    let get_from_first = |path: &str| get(cluster.node(1), path);
+    wait_until(|| get_from_first("/v1/cluster")["brokers"].as_array().map(Vec::len) == Some(3));
+    let new_topic = json!({ "name": "t", "partitions": 3, "replicas": 1 });
+    wait_until(|| [201, 409].contains(&post(cluster.node(1), "/v1/topics", &new_topic).0));
     for partition in 0..3 {
         let record = json!({ "partition": partition, "value": partition.to_string() });
         wait_until(|| post(cluster.node(1), "/v1/topics/t/records", &record).0 == 201);
     }
-    assert_eq!(values(&first("/v1/topics/t/records?oldest")), ["0", "1", "2"]);
+    assert_eq!(values(&get_from_first("/v1/topics/t/records?oldest")), ["0", "1", "2"]);
     let group = json!({ "offsets": [{ "topic": "t", "partition": 2, "offset": 0 }] });
     for id in ["a", "b", "c"] {
         wait_until(|| post(cluster.node(1), &format!("/v1/group/offsets?id={id}"), &group).0 == 200);
     }
-    let groups = first("/v1/groups");
+    let groups = get_from_first("/v1/groups");
     assert_eq!((&groups["total"], &groups["items"][2]["lag"]), (&json!(3), &json!(1)));
-    let quorum = first("/v1/quorum");
+    let quorum = get_from_first("/v1/quorum");
     assert_eq!(quorum["nodes"].as_array().map(Vec::len), Some(3), "{quorum}");
     wait_until(|| {
-        first("/v1/history?broker=2")["points"].as_array().is_some_and(|points| !points.is_empty())
+        get_from_first("/v1/history?broker=2")["points"].as_array().is_some_and(|points| !points.is_empty())
     });
 
     cluster.kill(3);
-    let lost = get(cluster.node(1), "/v1/topics/t/records?oldest");
-    assert_eq!((values(&lost).len(), lost["errors"].as_array().map(Vec::len)), (2, Some(1)), "{lost}");
+    let partial = get(cluster.node(1), "/v1/topics/t/records?oldest");
+    assert_eq!(
+        (values(&partial).len(), partial["errors"].as_array().map(Vec::len)),
+        (2, Some(1)),
+        "{partial}"
+    );
     wait_until(|| get(cluster.node(1), "/v1/cluster")["offline"] == 1);
     let topics = get(cluster.node(1), "/v1/topics?problems");
     assert_eq!((&topics["total"], &topics["items"][0]["offline"]), (&json!(1), &json!(1)));
     for _ in 0..20 {
-        let (status, answer) = post(cluster.node(1), "/v1/topics/t/records", &json!({ "value": "no key" }));
-        assert_eq!(status, 201, "{answer}");
+        let (status, body) = post(cluster.node(1), "/v1/topics/t/records", &json!({ "value": "no key" }));
+        assert_eq!(status, 201, "{body}");
     }
 }
 
 #[test]
-fn the_tree_of_zookeepers_clients_is_shown_and_changed() {
+fn znodes_are_read_written_and_deleted() {
     let broker = RunningBroker::start(&[]);
     assert_eq!(get(&broker, "/v1/znodes")["is_used"], json!(false));
-    let written = json!({ "path": "/a", "data": "<b>x</b>" });
+    let request = json!({ "path": "/a", "data": "<b>x</b>" });
     for _ in 0..2 {
-        assert_eq!(post(&broker, "/v1/znodes", &written), (200, json!({ "path": "/a" })));
+        assert_eq!(post(&broker, "/v1/znodes", &request), (200, json!({ "path": "/a" })));
     }
-    let (status, refused) = post(&broker, "/v1/znodes", &json!({ "path": "/x/y", "data": "" }));
-    assert!(
-        status == 404 && refused["error"].as_str().is_some_and(|text| text.contains("/x/y")),
-        "{refused}"
-    );
-    let shown = get(&broker, "/v1/znodes?path=/a");
-    assert_eq!((&shown["data"]["text"], &shown["version"]), (&json!("<b>x</b>"), &json!(1)));
+    let (status, error) = post(&broker, "/v1/znodes", &json!({ "path": "/x/y", "data": "" }));
+    assert!(status == 404 && error["error"].as_str().is_some_and(|text| text.contains("/x/y")), "{error}");
+    let znode = get(&broker, "/v1/znodes?path=/a");
+    assert_eq!((&znode["data"]["text"], &znode["version"]), (&json!("<b>x</b>"), &json!(1)));
     assert_eq!(get(&broker, "/v1/znodes?search=a&limit=1")["children"], json!(["a"]));
     assert_eq!(delete(&broker, "/v1/znodes?path=/a"), 200);
     assert_eq!(http(&broker, "GET", "/v1/znodes?path=/a", &[JSON], "").status, 404);

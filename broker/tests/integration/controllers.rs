@@ -56,9 +56,9 @@ fn partitions(broker: &RunningBroker, topic: &str) -> Vec<(i64, Vec<i64>, Vec<i6
     let described = json(broker, &format!("topic describe {topic}"));
     let partitions = described["partitions"].as_array().expect("a list").iter();
     partitions
-        .map(|found| {
-            let leader = found["leader"].as_i64().unwrap_or(-1);
-            (leader, ids(&found["replicas"]), ids(&found["in_sync_replicas"]))
+        .map(|partition| {
+            let leader = partition["leader"].as_i64().unwrap_or(-1);
+            (leader, ids(&partition["replicas"]), ids(&partition["in_sync_replicas"]))
         })
         .collect()
 }
@@ -72,73 +72,77 @@ fn read(broker: &RunningBroker, topic: &str) -> Vec<u32> {
 }
 
 #[test]
-fn brokers_serve_what_controllers_decide_and_survive_the_loss_of_a_leader_and_of_the_active_controller() {
+fn a_cluster_with_dedicated_controllers_survives_the_loss_of_a_leader_and_of_the_active_controller() {
     let mut cluster = RunningCluster::start_controllers(3, &SETTINGS);
     let mut brokers = join_brokers(&cluster, 4..=6);
-    let through = &brokers[&4];
-    brokerctl(through, "topic create orders --partitions 6 --replication-factor 2", "");
-    brokerctl(through, "produce orders", &numbers(1..=600));
-    brokerctl(through, "consume orders --group billing --count 100", "");
+    let bootstrap = &brokers[&4];
+    brokerctl(bootstrap, "topic create orders --partitions 6 --replication-factor 2", "");
+    brokerctl(bootstrap, "produce orders", &numbers(1..=600));
+    brokerctl(bootstrap, "consume orders --group billing --count 100", "");
     assert_eq!(read(&brokers[&5], "orders"), (1..=600).collect::<Vec<u32>>());
-    for (leader, replicas, _) in partitions(through, "orders") {
+    for (leader, replicas, _) in partitions(bootstrap, "orders") {
         assert!(replicas.len() == 2 && replicas.iter().all(|id| brokers.contains_key(id)), "{replicas:?}");
         assert!(replicas.contains(&leader));
     }
-    let shown = json(through, "cluster");
-    let members = shown["quorum"]["members"].as_array().expect("a list");
+    let description = json(bootstrap, "cluster");
+    let members = description["quorum"]["members"].as_array().expect("a list");
     let voters: Vec<i64> = members
         .iter()
         .filter(|member| member["voter"] == true)
         .filter_map(|member| member["id"].as_i64())
         .collect();
-    assert_eq!(voters, [1, 2, 3], "{shown}");
+    assert_eq!(voters, [1, 2, 3], "{description}");
     for id in 1..=3 {
         assert_eq!(cluster.node(id).metric("kafka_server_replicamanager_partition_count"), 0.0);
     }
 
     // Kill a partition leader. It is fenced, and other brokers take over its partitions.
-    let (killed, ..) = partitions(through, "orders")[0];
-    let folder = brokers.remove(&killed).expect("the broker is running").kill();
+    let (killed, ..) = partitions(bootstrap, "orders")[0];
+    let dir = brokers.remove(&killed).expect("the broker is running").kill();
     let alive: Vec<i64> = brokers.keys().copied().collect();
-    let through = &brokers[&alive[0]];
-    wait_until(|| ids_in_metadata(through) == alive);
-    wait_until(|| partitions(through, "orders").iter().all(|(leader, ..)| alive.contains(leader)));
-    let of_controllers =
+    let bootstrap = &brokers[&alive[0]];
+    wait_until(|| ids_in_metadata(bootstrap) == alive);
+    wait_until(|| partitions(bootstrap, "orders").iter().all(|(leader, ..)| alive.contains(leader)));
+    let sum_over_controllers =
         |name: &str| cluster.running().iter().map(|id| cluster.node(*id).metric(name)).sum::<f64>();
-    assert_eq!(of_controllers("kafka_controller_fenced_broker_count"), 3.0, "each of the three controllers counts one");
-    brokerctl(through, "produce orders", &numbers(601..=700));
-    assert_eq!(read(through, "orders"), (1..=700).collect::<Vec<u32>>());
+    assert_eq!(
+        sum_over_controllers("kafka_controller_fenced_broker_count"),
+        3.0,
+        "each of the three controllers counts one"
+    );
+    brokerctl(bootstrap, "produce orders", &numbers(601..=700));
+    assert_eq!(read(bootstrap, "orders"), (1..=700).collect::<Vec<u32>>());
 
     // Kill the active controller. Another one becomes active and registers the restarted broker.
-    let active = json(through, "cluster")["quorum"]["leader"].as_u64().expect("a quorum leader") as usize;
+    let active = json(bootstrap, "cluster")["quorum"]["leader"].as_u64().expect("a quorum leader") as usize;
     assert!((1..=3).contains(&active));
     cluster.kill(active);
-    brokerctl(through, "topic create after --partitions 2 --replication-factor 2", "");
-    brokers.insert(killed, cluster.join_in(folder, killed as i32, &[]));
-    let through = &brokers[&alive[0]];
+    brokerctl(bootstrap, "topic create after --partitions 2 --replication-factor 2", "");
+    brokers.insert(killed, cluster.join_in(dir, killed as i32, &[]));
+    let bootstrap = &brokers[&alive[0]];
     wait_until(|| {
-        partitions(through, "orders").iter().all(|(_, replicas, in_sync)| replicas.len() == in_sync.len())
+        partitions(bootstrap, "orders").iter().all(|(_, replicas, in_sync)| replicas.len() == in_sync.len())
     });
     cluster.restart(active);
     assert_eq!(read(&brokers[&killed], "orders"), (1..=700).collect::<Vec<u32>>());
-    assert_eq!(json(through, "group describe billing")["lag"], 600);
+    assert_eq!(json(bootstrap, "group describe billing")["lag"], 600);
 }
 
 #[test]
-fn one_controller_may_be_away_while_brokers_go_on_and_stops_in_good_order() {
+fn brokers_keep_serving_while_the_only_controller_is_down_and_all_nodes_stop_cleanly() {
     let mut cluster = RunningCluster::start_controllers(1, &SETTINGS);
     let brokers = join_brokers(&cluster, 2..=3);
-    let through = &brokers[&2];
-    brokerctl(through, "topic create orders --partitions 2 --replication-factor 2", "");
+    let bootstrap = &brokers[&2];
+    brokerctl(bootstrap, "topic create orders --partitions 2 --replication-factor 2", "");
     assert_eq!(cluster.terminate(1), Some(0));
     // The metadata cannot change now, but existing partitions stay available.
-    brokerctl(through, "produce orders", &numbers(1..=50));
+    brokerctl(bootstrap, "produce orders", &numbers(1..=50));
     assert_eq!(read(&brokers[&3], "orders"), (1..=50).collect::<Vec<u32>>());
     cluster.restart(1);
     wait_until(|| cluster.node(1).metric("kafka_controller_active_broker_count") == 2.0);
-    brokerctl(through, "topic create after --partitions 2 --replication-factor 2", "");
+    brokerctl(bootstrap, "topic create after --partitions 2 --replication-factor 2", "");
     brokerctl(&brokers[&3], "produce after", &numbers(1..=10));
-    assert_eq!(read(through, "after").len(), 10);
+    assert_eq!(read(bootstrap, "after").len(), 10);
     for (_, broker) in brokers {
         assert_eq!(broker.terminate(), Some(0));
     }
@@ -146,7 +150,7 @@ fn one_controller_may_be_away_while_brokers_go_on_and_stops_in_good_order() {
 }
 
 #[test]
-fn clients_of_a_controller_may_administer_the_cluster_and_are_not_taken_for_producers_or_consumers() {
+fn a_controller_only_node_serves_admin_requests_but_not_producers_or_consumers() {
     let cluster = RunningCluster::start_controllers(1, &SETTINGS);
     let brokers = join_brokers(&cluster, 2..=3);
     let controller = cluster.node(1);
@@ -172,8 +176,8 @@ fn clients_of_a_controller_may_administer_the_cluster_and_are_not_taken_for_prod
             (ErrorCode(response.error_code), nodes.collect::<Vec<_>>(), response.controller_id)
         })
     };
-    let own = (1, i32::from(controller.kafka.port()));
-    assert_eq!(describe(controller, 2), (ErrorCode::NONE, vec![own], 1));
+    let endpoint = (1, i32::from(controller.kafka.port()));
+    assert_eq!(describe(controller, 2), (ErrorCode::NONE, vec![endpoint], 1));
     assert_eq!(describe(controller, 1).0, ErrorCode::MISMATCHED_ENDPOINT_TYPE);
     assert_eq!(describe(&brokers[&2], 2).0, ErrorCode::MISMATCHED_ENDPOINT_TYPE);
     for command in ["cluster", "topic list", "acl list", "group list"] {
@@ -196,31 +200,31 @@ fn clients_of_a_controller_may_administer_the_cluster_and_are_not_taken_for_prod
 }
 
 #[test]
-fn a_controller_that_joins_follows_first_and_votes_in_the_place_of_another_one() {
+fn a_new_controller_starts_as_an_observer_and_replaces_a_voter() {
     let mut cluster = RunningCluster::start_controllers(3, &SETTINGS);
     let brokers = join_brokers(&cluster, 5..=5);
-    let through = &brokers[&5];
-    brokerctl(through, "topic create before", "");
+    let bootstrap = &brokers[&5];
+    brokerctl(bootstrap, "topic create before", "");
     let fourth = cluster.join_as_controller(4);
-    wait_until(|| quorum(through) == (vec![1, 2, 3], vec![4, 5]));
-    brokerctl(through, "quorum add 4", "");
-    assert_eq!(quorum(through), (vec![1, 2, 3, 4], vec![5]));
-    let leader = json(through, "cluster")["quorum"]["leader"].as_u64().expect("a quorum leader");
+    wait_until(|| quorum(bootstrap) == (vec![1, 2, 3], vec![4, 5]));
+    brokerctl(bootstrap, "quorum add 4", "");
+    assert_eq!(quorum(bootstrap), (vec![1, 2, 3, 4], vec![5]));
+    let leader = json(bootstrap, "cluster")["quorum"]["leader"].as_u64().expect("a quorum leader");
     let leaving = usize::try_from(leader % 3 + 1).expect("small");
     assert_eq!(cluster.terminate(leaving), Some(0));
-    wait_until(|| try_brokerctl(through, &format!("quorum remove {leaving}"), "").is_ok());
-    let left: Vec<i64> = (1..=4).filter(|id| *id != leaving as i64).collect();
-    assert_eq!(quorum(through).0, left);
+    wait_until(|| try_brokerctl(bootstrap, &format!("quorum remove {leaving}"), "").is_ok());
+    let remaining: Vec<i64> = (1..=4).filter(|id| *id != leaving as i64).collect();
+    assert_eq!(quorum(bootstrap).0, remaining);
     // After this kill, a majority requires the new voter.
-    let another = cluster.running()[0];
-    cluster.kill(another);
-    brokerctl(through, "topic create after", "");
+    let other_voter = cluster.running()[0];
+    cluster.kill(other_voter);
+    brokerctl(bootstrap, "topic create after", "");
     wait_until(|| fourth.metric("kafka_controller_global_topic_count") == 2.0);
     assert_eq!(fourth.terminate(), Some(0));
 }
 
 #[test]
-fn a_controller_joins_by_itself_and_is_forgotten_after_its_removal() {
+fn a_controller_auto_joins_and_can_be_unregistered_after_its_removal() {
     let cluster = RunningCluster::start(1, &SETTINGS);
     let broker = cluster.node(1);
     let settings = ["process_roles=controller", "controller_quorum_auto_join_enable=true"];
@@ -238,7 +242,7 @@ fn a_controller_joins_by_itself_and_is_forgotten_after_its_removal() {
 
     let (code, dir) = joined.terminate_keeping_data();
     assert_eq!(code, Some(0));
-    let _returned = cluster.join_in(dir, 2, &settings);
+    let _rejoined = cluster.join_in(dir, 2, &settings);
     wait_until(|| quorum(broker).0 == [1, 2]);
 }
 
@@ -260,7 +264,7 @@ fn a_voter_is_added_without_waiting_for_the_commit() {
 }
 
 #[test]
-fn a_wiped_seed_does_not_found_a_second_cluster() {
+fn a_wiped_seed_does_not_bootstrap_a_second_cluster() {
     let mut cluster = RunningCluster::start(1, &SETTINGS);
     let _joined = cluster.join(2, &["process_roles=controller", "controller_quorum_auto_join_enable=true"]);
     wait_until(|| quorum(cluster.node(1)).0 == [1, 2]);

@@ -2,7 +2,7 @@
 
 use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
-use crate::harness::{RunningBroker, sum_of, wait_until};
+use crate::harness::{RunningBroker, metric_sum, wait_until};
 
 const SETTINGS: [&str; 6] = [
     "broker_session_timeout_ms=6000",
@@ -18,50 +18,50 @@ const GROUPS: u32 = 12;
 
 /// Consumes the next ten records of `orders` in each group, and checks that their values start at
 /// `first_value`.
-fn read_on(broker: &RunningBroker, from: u32) {
+fn consume_next(broker: &RunningBroker, first_value: u32) {
     for group in 0..GROUPS {
-        let read = brokerctl(broker, &format!("consume orders --group g{group} --count 10"), "");
-        assert_eq!(read, numbers(from..=from + 9), "group g{group}");
+        let output = brokerctl(broker, &format!("consume orders --group g{group} --count 10"), "");
+        assert_eq!(output, numbers(first_value..=first_value + 9), "group g{group}");
     }
 }
 
 fn missing_coordinators(broker: &RunningBroker) -> f64 {
     let metrics = broker.http_get("/metrics").1;
-    let of_missing: String = metrics
+    let missing_series: String = metrics
         .lines()
         .filter(|line| line.contains("state=\"missing\""))
         .map(|line| format!("{line}\n"))
         .collect();
-    assert!(!of_missing.is_empty(), "{metrics}");
-    sum_of(&of_missing, "kafka_server_group_coordinator_metrics_num_partitions")
+    assert!(!missing_series.is_empty(), "{metrics}");
+    metric_sum(&missing_series, "kafka_server_group_coordinator_metrics_num_partitions")
 }
 
 #[test]
-fn groups_of_a_cluster_of_one_node_go_on_after_each_restart() {
+fn groups_of_a_single_node_cluster_resume_after_each_restart() {
     let mut cluster = RunningCluster::start(1, &SETTINGS);
     brokerctl(cluster.node(1), "topic create orders", "");
     brokerctl(cluster.node(1), "produce orders", &numbers(1..=100));
-    read_on(cluster.node(1), 1);
+    consume_next(cluster.node(1), 1);
     assert_eq!(cluster.terminate(1), Some(0));
     cluster.restart(1);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
-    read_on(cluster.node(1), 11);
+    consume_next(cluster.node(1), 11);
     cluster.kill(1);
     cluster.restart(1);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
-    read_on(cluster.node(1), 21);
+    consume_next(cluster.node(1), 21);
     assert_eq!(missing_coordinators(cluster.node(1)), 0.0);
 }
 
 #[test]
-fn groups_go_on_when_their_only_broker_comes_back_and_when_others_get_replicas() {
+fn groups_resume_after_their_only_replica_restarts_and_after_reassignments() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
     brokerctl(cluster.node(1), "topic create orders --replication-factor 3", "");
     brokerctl(cluster.node(1), "produce orders", &numbers(1..=100));
     brokerctl(cluster.node(1), "topic create demo --replication-factor 1", "");
     brokerctl(cluster.node(1), "partition move demo --to 2", "");
-    read_on(cluster.node(1), 1);
+    consume_next(cluster.node(1), 1);
 
     assert_eq!(cluster.terminate(2), Some(0));
     let (code, message) =
@@ -73,22 +73,22 @@ fn groups_go_on_when_their_only_broker_comes_back_and_when_others_get_replicas()
     brokerctl(cluster.node(1), "cluster", "");
     cluster.restart(2);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
-    read_on(cluster.node(1), 11);
+    consume_next(cluster.node(1), 11);
 
     brokerctl(cluster.node(1), "partition move __consumer_offsets --to 1,2,3", "");
-    read_on(cluster.node(1), 21);
+    consume_next(cluster.node(1), 21);
     assert_eq!(cluster.terminate(3), Some(0));
-    read_on(cluster.node(1), 31);
+    consume_next(cluster.node(1), 31);
     // Shrink to one replica again, which removes the copies on the other brokers.
     cluster.restart(3);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
     brokerctl(cluster.node(1), "partition move __consumer_offsets --to 3", "");
-    read_on(cluster.node(1), 41);
-    cluster.wait_everywhere(|broker| missing_coordinators(broker) == 0.0);
+    consume_next(cluster.node(1), 41);
+    cluster.wait_on_all_nodes(|broker| missing_coordinators(broker) == 0.0);
 }
 
 #[test]
-fn groups_commit_while_produce_is_refused_for_want_of_space_and_the_broker_says_so() {
+fn low_disk_space_is_reported_and_rejects_produce_requests_but_not_offset_commits() {
     let broker = RunningBroker::start(&["--node-id", "7"]);
     brokerctl(&broker, "topic create orders", "");
     brokerctl(&broker, "produce orders", &numbers(1..=100));
@@ -99,10 +99,11 @@ fn groups_commit_while_produce_is_refused_for_want_of_space_and_the_broker_says_
     let limit = format!("--set=low_space_bytes={}", 1u64 << 55);
     let broker = RunningBroker::start_in(dir, &["--node-id", "7", &limit]);
     wait_until(|| broker.metric("broker_disk_low_space") > 0.0);
-    read_on(&broker, 1);
-    read_on(&broker, 11);
-    let (_, refused) = try_brokerctl(&broker, "--timeout 1 produce orders", "x\n").expect_err("no space");
-    assert!(refused.contains("KAFKA_STORAGE_ERROR"), "{refused}");
+    consume_next(&broker, 1);
+    consume_next(&broker, 11);
+    let (_, produce_error) =
+        try_brokerctl(&broker, "--timeout 1 produce orders", "x\n").expect_err("no space");
+    assert!(produce_error.contains("KAFKA_STORAGE_ERROR"), "{produce_error}");
 
     let (status, body) = broker.http_get("/health/ready");
     assert_eq!((status, body.lines().next()), (200, Some("ready")), "consumers are served");

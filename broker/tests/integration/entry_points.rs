@@ -81,7 +81,7 @@ fn only_the_super_user_performs_privileged_actions_at_any_entry_point() {
         for &identity in entry.identities {
             for action in ACTIONS.iter().filter(|action| action.is_served_by(entry.node)) {
                 let mut client = (entry.connect)(&deployment, entry.node, identity);
-                if !action.is_offered_to(&client) {
+                if !action.is_supported_by(&client) {
                     continue;
                 }
                 attempts += 1;
@@ -133,7 +133,7 @@ fn a_forwarded_request_is_authorized_per_resource() {
     let expected = [("mine", ErrorCode::NONE), ("theirs", ErrorCode::TOPIC_AUTHORIZATION_FAILED)];
     let expected = Some(expected.map(|(name, error)| (name.to_owned(), error.code())).to_vec());
 
-    let topics = ["theirs", "mine"].map(actions::creatable).into();
+    let topics = ["theirs", "mine"].map(actions::creatable_topic).into();
     let created = alice.call(&CreateTopicsRequest { topics, ..Default::default() }, 7, |response| {
         response.topics.iter().map(|row| (row.name.to_string(), row.error_code)).collect()
     });
@@ -184,7 +184,7 @@ fn a_controller_only_node_enforces_acls_after_a_restart_without_brokers() {
 
 #[test]
 fn the_console_of_a_controller_only_node_with_stale_metadata_reads_and_changes_nothing() {
-    let mut cluster = RunningCluster::start_controllers(3, &deployment::SMALL);
+    let mut cluster = RunningCluster::start_controllers(3, &deployment::SMALL_DISK_SETTINGS);
     assert_eq!(cluster.terminate(1), Some(0));
     let authorizer = "authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let _broker = cluster.join(4, &[authorizer]);
@@ -254,7 +254,7 @@ fn a_controller_only_node_denies_anonymous_clients_where_brokers_require_certifi
 
 #[test]
 fn before_the_first_broker_registers_clients_on_other_hosts_may_only_describe() {
-    let cluster = RunningCluster::start_controllers(1, &deployment::SMALL);
+    let cluster = RunningCluster::start_controllers(1, &deployment::SMALL_DISK_SETTINGS);
     let address = cluster.node(1).kafka;
     let mut remote = clients::from_another_host(address);
     let described =
@@ -280,7 +280,10 @@ fn before_the_first_broker_registers_clients_on_other_hosts_may_only_describe() 
 #[test]
 fn a_controller_only_node_can_be_opened_to_other_hosts_before_the_first_broker_registers() {
     for setting in ["authorizer_class_name=", "super_users=User:ANONYMOUS"] {
-        let cluster = RunningCluster::start_controllers(1, &[&deployment::SMALL[..], &[setting]].concat());
+        let cluster = RunningCluster::start_controllers(
+            1,
+            &[&deployment::SMALL_DISK_SETTINGS[..], &[setting]].concat(),
+        );
         let mut remote = Client::Kafka(clients::from_another_host(cluster.node(1).kafka));
         assert_eq!(ACTIONS[0].attempt(&mut remote, "admin"), Outcome::Allowed, "{setting}");
     }

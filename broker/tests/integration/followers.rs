@@ -3,7 +3,7 @@
 
 use crate::client::Client;
 use crate::harness::cluster::RunningCluster;
-use crate::harness::{RunningBroker, sum_of, wait_until};
+use crate::harness::{RunningBroker, metric_sum, wait_until};
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
@@ -43,42 +43,42 @@ struct Partition {
     topic_id: Uuid,
     leader: i32,
     epoch: i32,
-    in_sync: Vec<i32>,
+    isr: Vec<i32>,
 }
 
 fn partition(broker: &RunningBroker, topic: &str) -> Option<Partition> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     Client::new(broker).call(&request, 12, |response| {
-        let found = response.topics.iter().find(|found| found.name.as_deref() == Some(topic))?;
-        let row = found.partitions.first()?;
-        let mut in_sync = row.isr_nodes.to_vec();
-        in_sync.sort_unstable();
-        Some(Partition { topic_id: found.topic_id, leader: row.leader_id, epoch: row.leader_epoch, in_sync })
+        let entry = response.topics.iter().find(|entry| entry.name.as_deref() == Some(topic))?;
+        let row = entry.partitions.first()?;
+        let mut isr = row.isr_nodes.to_vec();
+        isr.sort_unstable();
+        Some(Partition { topic_id: entry.topic_id, leader: row.leader_id, epoch: row.leader_epoch, isr })
     })
 }
 
 /// Waits until all running nodes agree on the partition, with the given ISR and a leader from it.
-fn settled(cluster: &RunningCluster, topic: &str, in_sync: &[i32]) -> Partition {
-    let mut found = None;
+fn wait_for_isr(cluster: &RunningCluster, topic: &str, isr: &[i32]) -> Partition {
+    let mut state = None;
     wait_until(|| {
         let running = cluster.running();
-        let told: Vec<_> = running.iter().map(|id| partition(cluster.node(*id), topic)).collect();
-        found = told[0].clone().filter(|first| first.in_sync == in_sync && in_sync.contains(&first.leader));
-        found.is_some() && told.iter().all(|other| *other == found)
+        let states: Vec<_> = running.iter().map(|id| partition(cluster.node(*id), topic)).collect();
+        state = states[0].clone().filter(|first| first.isr == isr && isr.contains(&first.leader));
+        state.is_some() && states.iter().all(|other| *other == state)
     });
-    found.expect("set by the wait")
+    state.expect("set by the wait")
 }
 
 /// The leader hint of a response: (leader id, leader epoch), and the (node id, port) of each endpoint.
-type Hint = ((i32, i32), Vec<(i32, i32)>);
-const NO_HINT: Hint = ((-1, -1), Vec::new());
+type LeaderHint = ((i32, i32), Vec<(i32, i32)>);
+const NO_HINT: LeaderHint = ((-1, -1), Vec::new());
 
-fn hint_of(cluster: &RunningCluster, leader: i32, epoch: i32) -> Hint {
+fn expected_hint(cluster: &RunningCluster, leader: i32, epoch: i32) -> LeaderHint {
     let port = cluster.node(leader as usize).kafka.port();
     ((leader, epoch), vec![(leader, i32::from(port))])
 }
 
-fn produce(broker: &RunningBroker, name: &str, topic_id: Uuid, version: i16) -> (ErrorCode, Hint) {
+fn produce(broker: &RunningBroker, name: &str, topic_id: Uuid, version: i16) -> (ErrorCode, LeaderHint) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(1_000, None, Some(b"value"), &[]);
     let records = builder.build().expect("small").to_vec();
@@ -100,9 +100,9 @@ fn produce(broker: &RunningBroker, name: &str, topic_id: Uuid, version: i16) -> 
     })
 }
 
-fn produce_one(cluster: &RunningCluster, found: &Partition) {
-    let leader = cluster.node(found.leader as usize);
-    assert_eq!(produce(leader, TOPIC, found.topic_id, PRODUCE_VERSION).0, ErrorCode::NONE);
+fn produce_one(cluster: &RunningCluster, state: &Partition) {
+    let leader = cluster.node(state.leader as usize);
+    assert_eq!(produce(leader, TOPIC, state.topic_id, PRODUCE_VERSION).0, ErrorCode::NONE);
 }
 
 /// A fetch of the topic's only partition.
@@ -118,22 +118,22 @@ struct Fetch<'a> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Fetched {
+struct FetchResult {
     error: ErrorCode,
     high_watermark: i64,
-    preferred: i32,
+    preferred_replica: i32,
     /// The base offsets of the batches.
     batches: Vec<i64>,
-    hint: Hint,
+    hint: LeaderHint,
 }
 
 impl<'a> Fetch<'a> {
-    fn of(found: &Partition) -> Fetch<'a> {
-        let (topic_id, epoch) = (found.topic_id, found.epoch);
+    fn new(state: &Partition) -> Fetch<'a> {
+        let (topic_id, epoch) = (state.topic_id, state.epoch);
         Fetch { name: TOPIC, topic_id, offset: 0, epoch, rack: "", max_wait_ms: 0, version: FETCH_VERSION }
     }
 
-    fn from(self, broker: &RunningBroker) -> Fetched {
+    fn send_to(self, broker: &RunningBroker) -> FetchResult {
         let row = FetchPartition {
             partition: 0,
             current_leader_epoch: self.epoch,
@@ -163,10 +163,10 @@ impl<'a> Fetch<'a> {
                 _ => Vec::new(),
             };
             let endpoints = response.node_endpoints.iter().map(|node| (node.node_id, node.port));
-            Fetched {
+            FetchResult {
                 error: ErrorCode(row.error_code),
                 high_watermark: row.high_watermark,
-                preferred: row.preferred_read_replica,
+                preferred_replica: row.preferred_read_replica,
                 batches,
                 hint: ((row.current_leader.leader_id, row.current_leader.leader_epoch), endpoints.collect()),
             }
@@ -174,7 +174,7 @@ impl<'a> Fetch<'a> {
     }
 }
 
-fn latest_offset(broker: &RunningBroker) -> ErrorCode {
+fn list_offsets_error(broker: &RunningBroker) -> ErrorCode {
     let row = ListOffsetsPartition { timestamp: -1, ..Default::default() };
     let topic = ListOffsetsTopic { name: TOPIC.into(), partitions: vec![row], ..Default::default() };
     let request = ListOffsetsRequest { topics: vec![topic], ..Default::default() };
@@ -189,43 +189,49 @@ fn elect_preferred(broker: &RunningBroker) {
 }
 
 #[test]
-fn clients_that_ask_the_wrong_broker_are_told_who_leads_and_where_it_is() {
+fn a_non_leader_responds_with_the_current_leader_and_its_endpoint() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     create_topic(cluster.node(1), TOPIC, 3);
     create_topic(cluster.node(1), "alone", 1);
-    let (found, alone) =
-        (settled(&cluster, TOPIC, &[1, 2, 3]), partition(cluster.node(1), "alone").expect("the topic exists"));
+    let (state, unreplicated) = (
+        wait_for_isr(&cluster, TOPIC, &[1, 2, 3]),
+        partition(cluster.node(1), "alone").expect("the topic exists"),
+    );
 
-    let other = (1..=3).find(|id| *id != found.leader).expect("two others") as usize;
-    let expected = hint_of(&cluster, found.leader, found.epoch);
+    let other = (1..=3).find(|id| *id != state.leader).expect("two others") as usize;
+    let expected = expected_hint(&cluster, state.leader, state.epoch);
     for version in 3..=PRODUCE_VERSION {
         let hint = if version < 10 { NO_HINT } else { expected.clone() };
-        let told = produce(cluster.node(other), TOPIC, found.topic_id, version);
-        assert_eq!(told, (ErrorCode::NOT_LEADER_OR_FOLLOWER, hint), "Produce {version}");
+        let response = produce(cluster.node(other), TOPIC, state.topic_id, version);
+        assert_eq!(response, (ErrorCode::NOT_LEADER_OR_FOLLOWER, hint), "Produce {version}");
     }
     assert_eq!(
-        produce(cluster.node(found.leader as usize), TOPIC, found.topic_id, 13),
+        produce(cluster.node(state.leader as usize), TOPIC, state.topic_id, 13),
         (ErrorCode::NONE, NO_HINT)
     );
 
-    let elsewhere = (1..=3).find(|id| *id != alone.leader).expect("two others") as usize;
-    wait_until(|| partition(cluster.node(elsewhere), "alone").is_some());
-    let expected = hint_of(&cluster, alone.leader, alone.epoch);
+    let non_replica = (1..=3).find(|id| *id != unreplicated.leader).expect("two others") as usize;
+    wait_until(|| partition(cluster.node(non_replica), "alone").is_some());
+    let expected = expected_hint(&cluster, unreplicated.leader, unreplicated.epoch);
     for version in 4..=FETCH_VERSION {
         let hint = if version < 16 { NO_HINT } else { expected.clone() };
-        let fetch = Fetch { name: "alone", version, ..Fetch::of(&alone) };
-        let told = fetch.from(cluster.node(elsewhere));
-        assert_eq!((told.error, told.hint), (ErrorCode::NOT_LEADER_OR_FOLLOWER, hint), "Fetch {version}");
+        let fetch = Fetch { name: "alone", version, ..Fetch::new(&unreplicated) };
+        let response = fetch.send_to(cluster.node(non_replica));
+        assert_eq!(
+            (response.error, response.hint),
+            (ErrorCode::NOT_LEADER_OR_FOLLOWER, hint),
+            "Fetch {version}"
+        );
     }
 
     // After a leader change, the old epoch is fenced.
-    cluster.kill(found.leader as usize);
-    let survivors: Vec<i32> = (1..=3).filter(|id| *id != found.leader).collect();
-    let next = settled(&cluster, TOPIC, &survivors);
+    cluster.kill(state.leader as usize);
+    let survivors: Vec<i32> = (1..=3).filter(|id| *id != state.leader).collect();
+    let next = wait_for_isr(&cluster, TOPIC, &survivors);
     for survivor in survivors {
-        let told = Fetch::of(&found).from(cluster.node(survivor as usize));
-        let expected = (ErrorCode::FENCED_LEADER_EPOCH, hint_of(&cluster, next.leader, next.epoch));
-        assert_eq!((told.error, told.hint), expected);
+        let response = Fetch::new(&state).send_to(cluster.node(survivor as usize));
+        let expected = (ErrorCode::FENCED_LEADER_EPOCH, expected_hint(&cluster, next.leader, next.epoch));
+        assert_eq!((response.error, response.hint), expected);
     }
 }
 
@@ -233,104 +239,109 @@ fn clients_that_ask_the_wrong_broker_are_told_who_leads_and_where_it_is() {
 fn consumers_are_sent_to_the_follower_in_their_rack_which_serves_them_up_to_the_high_watermark() {
     let mut cluster = RunningCluster::start_in_racks(&RACKS, &SETTINGS);
     create_topic(cluster.node(1), TOPIC, 3);
-    let found = settled(&cluster, TOPIC, &[1, 2, 3]);
-    (0..10).for_each(|_| produce_one(&cluster, &found));
-    let all: Vec<i64> = (0..10).collect();
+    let state = wait_for_isr(&cluster, TOPIC, &[1, 2, 3]);
+    (0..10).for_each(|_| produce_one(&cluster, &state));
+    let all_offsets: Vec<i64> = (0..10).collect();
     let rack_of = |id: i32| RACKS[id as usize - 1];
 
-    let follower = (1..=3).find(|id| *id != found.leader).expect("two others");
-    let (at_leader, at_follower) = (cluster.node(found.leader as usize), cluster.node(follower as usize));
-    let fetch = Fetch::of(&found);
-    let near_follower = Fetch { rack: rack_of(follower), ..fetch };
+    let follower = (1..=3).find(|id| *id != state.leader).expect("two others");
+    let (leader_node, follower_node) = (cluster.node(state.leader as usize), cluster.node(follower as usize));
+    let fetch = Fetch::new(&state);
+    let rack_fetch = Fetch { rack: rack_of(follower), ..fetch };
     // The redirect is returned immediately, even for a long poll.
-    let told = Fetch { max_wait_ms: 30_000, offset: 10, ..near_follower }.from(at_leader);
-    assert_eq!((told.error, told.preferred, told.high_watermark), (ErrorCode::NONE, follower, 10));
-    assert_eq!(near_follower.from(at_leader).batches, Vec::<i64>::new());
-    for rack in [rack_of(found.leader), "", "far away"] {
-        let told = Fetch { rack, ..fetch }.from(at_leader);
-        assert_eq!((told.preferred, &told.batches), (-1, &all), "rack {rack:?}");
+    let response = Fetch { max_wait_ms: 30_000, offset: 10, ..rack_fetch }.send_to(leader_node);
+    assert_eq!(
+        (response.error, response.preferred_replica, response.high_watermark),
+        (ErrorCode::NONE, follower, 10)
+    );
+    assert_eq!(rack_fetch.send_to(leader_node).batches, Vec::<i64>::new());
+    for rack in [rack_of(state.leader), "", "far away"] {
+        let response = Fetch { rack, ..fetch }.send_to(leader_node);
+        assert_eq!((response.preferred_replica, &response.batches), (-1, &all_offsets), "rack {rack:?}");
     }
     // Before version 11, Fetch has no rack id, so only the leader serves consumers.
-    assert_eq!(Fetch { version: 10, ..near_follower }.from(at_leader).batches, all);
-    let told = Fetch { version: 10, ..near_follower }.from(at_follower);
-    assert_eq!(told.error, ErrorCode::NOT_LEADER_OR_FOLLOWER);
-    assert_eq!(latest_offset(at_follower), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(Fetch { version: 10, ..rack_fetch }.send_to(leader_node).batches, all_offsets);
+    let response = Fetch { version: 10, ..rack_fetch }.send_to(follower_node);
+    assert_eq!(response.error, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(list_offsets_error(follower_node), ErrorCode::NOT_LEADER_OR_FOLLOWER);
 
-    wait_until(|| near_follower.from(at_follower).high_watermark == 10);
+    wait_until(|| rack_fetch.send_to(follower_node).high_watermark == 10);
     for version in 11..=FETCH_VERSION {
-        let told = Fetch { version, ..near_follower }.from(at_follower);
-        assert_eq!((told.preferred, &told.batches), (-1, &all), "Fetch {version}");
+        let response = Fetch { version, ..rack_fetch }.send_to(follower_node);
+        assert_eq!((response.preferred_replica, &response.batches), (-1, &all_offsets), "Fetch {version}");
     }
-    let metrics = at_follower.http_get("/metrics").1;
-    assert!(sum_of(&metrics, "broker_follower_fetch_bytes_total") > 0.0);
-    let told = Fetch { offset: 11, ..near_follower }.from(at_follower);
-    assert_eq!(told.error, ErrorCode::OFFSET_OUT_OF_RANGE);
-    let told = Fetch { epoch: found.epoch + 1, ..near_follower }.from(at_follower);
-    assert_eq!(told.error, ErrorCode::UNKNOWN_LEADER_EPOCH);
+    let metrics = follower_node.http_get("/metrics").1;
+    assert!(metric_sum(&metrics, "broker_follower_fetch_bytes_total") > 0.0);
+    let response = Fetch { offset: 11, ..rack_fetch }.send_to(follower_node);
+    assert_eq!(response.error, ErrorCode::OFFSET_OUT_OF_RANGE);
+    let response = Fetch { epoch: state.epoch + 1, ..rack_fetch }.send_to(follower_node);
+    assert_eq!(response.error, ErrorCode::UNKNOWN_LEADER_EPOCH);
 
     // New records wake a fetch that waits on a follower.
-    let waiting = Fetch { offset: 10, max_wait_ms: 30_000, ..near_follower };
+    let long_poll = Fetch { offset: 10, max_wait_ms: 30_000, ..rack_fetch };
     std::thread::scope(|scope| {
-        let waiter = scope.spawn(|| waiting.from(at_follower));
-        produce_one(&cluster, &found);
+        let waiter = scope.spawn(|| long_poll.send_to(follower_node));
+        produce_one(&cluster, &state);
         assert_eq!(waiter.join().expect("a response").batches, [10]);
     });
 
     // A follower is not preferred while it is down. After its restart it is preferred again, even without new
     // records.
-    let third = (1..=3).find(|id| *id != found.leader && *id != follower).expect("another");
+    let third = (1..=3).find(|id| *id != state.leader && *id != follower).expect("another");
     cluster.kill(follower as usize);
-    let mut left = vec![found.leader, third];
-    left.sort_unstable();
-    settled(&cluster, TOPIC, &left);
-    let told = near_follower.from(cluster.node(found.leader as usize));
-    assert_eq!((told.preferred, told.batches.len()), (-1, 11));
+    let mut survivors = vec![state.leader, third];
+    survivors.sort_unstable();
+    wait_for_isr(&cluster, TOPIC, &survivors);
+    let response = rack_fetch.send_to(cluster.node(state.leader as usize));
+    assert_eq!((response.preferred_replica, response.batches.len()), (-1, 11));
     cluster.restart(follower as usize);
-    settled(&cluster, TOPIC, &[1, 2, 3]);
-    let at_follower = cluster.node(follower as usize);
-    wait_until(|| near_follower.from(at_follower).high_watermark == 11);
-    assert_eq!(near_follower.from(at_follower).batches.len(), 11);
-    assert_eq!(near_follower.from(cluster.node(found.leader as usize)).preferred, follower);
+    wait_for_isr(&cluster, TOPIC, &[1, 2, 3]);
+    let follower_node = cluster.node(follower as usize);
+    wait_until(|| rack_fetch.send_to(follower_node).high_watermark == 11);
+    assert_eq!(rack_fetch.send_to(follower_node).batches.len(), 11);
+    assert_eq!(rack_fetch.send_to(cluster.node(state.leader as usize)).preferred_replica, follower);
 }
 
 #[test]
-fn a_consumer_that_waits_hears_at_once_that_another_broker_leads() {
+fn a_leader_change_completes_waiting_fetches_immediately() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     create_topic(cluster.node(1), TOPIC, 3);
-    let first = settled(&cluster, TOPIC, &[1, 2, 3]);
+    let first = wait_for_isr(&cluster, TOPIC, &[1, 2, 3]);
     cluster.kill(first.leader as usize);
-    let left: Vec<i32> = (1..=3).filter(|id| *id != first.leader).collect();
-    let second = settled(&cluster, TOPIC, &left);
+    let survivors: Vec<i32> = (1..=3).filter(|id| *id != first.leader).collect();
+    let second = wait_for_isr(&cluster, TOPIC, &survivors);
     cluster.restart(first.leader as usize);
-    let second = Partition { in_sync: settled(&cluster, TOPIC, &[1, 2, 3]).in_sync, ..second };
+    let second = Partition { isr: wait_for_isr(&cluster, TOPIC, &[1, 2, 3]).isr, ..second };
 
     // The preferred leader takes over while one fetch waits on the old leader and one on a follower.
-    let waiting = Fetch { max_wait_ms: 30_000, ..Fetch::of(&second) };
+    let long_poll = Fetch { max_wait_ms: 30_000, ..Fetch::new(&second) };
     std::thread::scope(|scope| {
-        let waiters: Vec<_> =
-            left.iter().map(|id| (*id, scope.spawn(|| waiting.from(cluster.node(*id as usize))))).collect();
+        let waiters: Vec<_> = survivors
+            .iter()
+            .map(|id| (*id, scope.spawn(|| long_poll.send_to(cluster.node(*id as usize)))))
+            .collect();
         wait_until(|| {
-            left.iter().all(|id| {
+            survivors.iter().all(|id| {
                 let metrics = cluster.node(*id as usize).http_get("/metrics").1;
-                sum_of(&metrics, "broker_requests_in_flight") > 0.0
+                metric_sum(&metrics, "broker_requests_in_flight") > 0.0
             })
         });
         elect_preferred(cluster.node(first.leader as usize));
-        let third = settled(&cluster, TOPIC, &[1, 2, 3]);
+        let third = wait_for_isr(&cluster, TOPIC, &[1, 2, 3]);
         assert_eq!(third.leader, first.leader);
         for (id, waiter) in waiters {
-            let told = waiter.join().expect("a response");
+            let response = waiter.join().expect("a response");
             // Another shard's metadata may lag briefly. The response is then empty, and the next one has the
             // error.
-            let is_expected = [ErrorCode::FENCED_LEADER_EPOCH, ErrorCode::NONE].contains(&told.error);
+            let is_expected = [ErrorCode::FENCED_LEADER_EPOCH, ErrorCode::NONE].contains(&response.error);
             // The old leader may get a message from the new one before its metadata changes, and then has no
             // hint to return.
             let is_stale_leader = id == second.leader
-                && (told.error, &told.hint) == (ErrorCode::NOT_LEADER_OR_FOLLOWER, &NO_HINT);
-            assert!(is_expected || is_stale_leader, "{id}: {told:?}");
+                && (response.error, &response.hint) == (ErrorCode::NOT_LEADER_OR_FOLLOWER, &NO_HINT);
+            assert!(is_expected || is_stale_leader, "{id}: {response:?}");
         }
-        let told = waiting.from(cluster.node(second.leader as usize));
-        let expected = (ErrorCode::FENCED_LEADER_EPOCH, hint_of(&cluster, third.leader, third.epoch));
-        assert_eq!((told.error, told.hint), expected);
+        let response = long_poll.send_to(cluster.node(second.leader as usize));
+        let expected = (ErrorCode::FENCED_LEADER_EPOCH, expected_hint(&cluster, third.leader, third.epoch));
+        assert_eq!((response.error, response.hint), expected);
     });
 }

@@ -5,7 +5,9 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use broker_config::sources::from_kafka::names::{Group, Matters, OF_IMAGES, REFUSED, WITHOUT_MEANING};
+use broker_config::sources::from_kafka::names::{
+    IMAGE_ONLY, INAPPLICABLE, IgnoredGroup, REJECTED, RejectCondition,
+};
 use protocol::messages::metadata::MetadataRequest;
 
 use crate::client::Client;
@@ -26,17 +28,17 @@ fn first_core() -> String {
     broker_runtime::cores::allowed().expect("the affinity mask is readable")[0].to_string()
 }
 
-fn folder() -> tempfile::TempDir {
+fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk")
 }
 
 /// Returns the id, host and port of each broker in a Metadata response.
 fn brokers(broker: &RunningBroker) -> Vec<(i32, String, i32)> {
     Client::new(broker).call(&MetadataRequest::default(), 9, |response| {
-        let one = |broker: &protocol::messages::metadata::MetadataResponseBroker<'_>| {
+        let endpoint = |broker: &protocol::messages::metadata::MetadataResponseBroker<'_>| {
             (broker.node_id, broker.host.to_string(), broker.port)
         };
-        response.brokers.iter().map(one).collect()
+        response.brokers.iter().map(endpoint).collect()
     })
 }
 
@@ -47,9 +49,9 @@ fn start(mut command: Command, dir: &Path) -> RunningBroker {
 }
 
 #[test]
-fn a_combined_node_of_kafka_starts_by_itself_and_keeps_its_id() {
-    let dir = folder();
-    let controllers =
+fn a_kafka_combined_mode_config_starts_a_standalone_node_that_keeps_its_id() {
+    let dir = temp_dir();
+    let controller_address =
         TcpListener::bind("127.0.0.1:0").expect("a port that is taken").local_addr().expect("an address");
     let start_with = |id: &str| {
         let text = format!(
@@ -58,7 +60,7 @@ fn a_combined_node_of_kafka_starts_by_itself_and_keeps_its_id() {
              inter.broker.listener.name=PLAINTEXT\r\nlistener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\r\n\
              num.network.threads=3\r\nlog.dirs={}\r\nlog.retention.hours=168\r\n",
             dir.path().join("kraft-combined-logs").display(),
-            port = controllers.port(),
+            port = controller_address.port(),
         );
         let file = dir.path().join("server.properties");
         std::fs::write(&file, text).expect("written");
@@ -71,12 +73,12 @@ fn a_combined_node_of_kafka_starts_by_itself_and_keeps_its_id() {
     assert_eq!(brokers(&broker), [(1, "127.0.0.1".to_owned(), port)]);
     assert!(dir.path().join("kraft-combined-logs/format").exists());
     let log = std::fs::read_to_string(dir.path().join("log")).expect("readable");
-    let named = log.lines().filter(|line| {
+    let notices = log.lines().filter(|line| {
         line.contains(
             "do not apply to this broker: controller.quorum.voters, inter.broker.listener.name, num.network.threads",
         )
     });
-    assert_eq!(named.count(), 1, "{log}");
+    assert_eq!(notices.count(), 1, "{log}");
     assert_eq!(broker.terminate(), Some(0));
     let broker = start_with("broker.id=-1");
     assert_eq!(brokers(&broker)[0].0, 1);
@@ -84,8 +86,8 @@ fn a_combined_node_of_kafka_starts_by_itself_and_keeps_its_id() {
 }
 
 #[test]
-fn the_variables_of_an_image_configure_a_broker_whose_id_is_chosen_and_kept() {
-    let dir = folder();
+fn container_image_variables_configure_a_broker_whose_id_is_generated_and_persisted() {
+    let dir = temp_dir();
     let start = || {
         let mut command = command(dir.path());
         command.envs([
@@ -106,8 +108,8 @@ fn the_variables_of_an_image_configure_a_broker_whose_id_is_chosen_and_kept() {
 }
 
 #[test]
-fn a_folder_with_data_of_kafka_is_left_alone() {
-    let dir = folder();
+fn a_directory_with_kafka_data_is_rejected_and_left_unchanged() {
+    let dir = temp_dir();
     let data = dir.path().join("kafka-logs");
     std::fs::create_dir_all(data.join("orders-0")).expect("created");
     std::fs::write(data.join("meta.properties"), "version=0\nbroker.id=0\ncluster.id=abc\n")
@@ -129,26 +131,26 @@ fn a_folder_with_data_of_kafka_is_left_alone() {
 /// The tables of `docs/from-kafka.md`.
 fn tables() -> [String; 3] {
     let code = |names: &[&str]| names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
-    let row = |group: &Group| format!("| {} | {} |\n", code(group.names), group.reason);
+    let row = |group: &IgnoredGroup| format!("| {} | {} |\n", code(group.names), group.reason);
     let variable = |name: &&str| format!("KAFKA_{}", name.to_uppercase().replace('.', "_"));
-    let variables = OF_IMAGES.iter().map(|group| {
+    let variables = IMAGE_ONLY.iter().map(|group| {
         let names: Vec<String> = group.names.iter().map(variable).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         format!("| {} | {} |\n", code(&names), group.reason)
     });
-    let refused = REFUSED.iter().map(|refusal| {
-        let when = match refusal.matters {
-            Matters::Always => "",
-            Matters::WithTls => " (with TLS)",
-            Matters::WithSasl => " (with SASL)",
+    let rejected = REJECTED.iter().map(|rule| {
+        let condition = match rule.condition {
+            RejectCondition::Always => "",
+            RejectCondition::WithTls => " (with TLS)",
+            RejectCondition::WithSasl => " (with SASL)",
         };
-        format!("| {}{when} | {} |\n", code(refusal.names), refusal.reason)
+        format!("| {}{condition} | {} |\n", code(rule.names), rule.reason)
     });
-    [WITHOUT_MEANING.iter().map(row).collect(), variables.collect(), refused.collect()]
+    [INAPPLICABLE.iter().map(row).collect(), variables.collect(), rejected.collect()]
 }
 
 #[test]
-fn the_page_for_people_from_kafka_has_the_tables_of_the_code() {
+fn the_tables_of_the_from_kafka_page_match_the_code() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/from-kafka.md");
     let mut page = std::fs::read_to_string(path).expect("docs/from-kafka.md exists");
     if std::env::var_os("UPDATE_DOCS").is_some() {

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use crate::client::Client;
-use crate::harness::{DEADLINE, RunningBroker, sum_of, wait_until};
+use crate::harness::{DEADLINE, RunningBroker, metric_sum, wait_until};
 use protocol::ErrorCode;
 use protocol::frame::{decode_response, encode_request};
 use protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
@@ -39,7 +39,7 @@ use uuid::Uuid;
 const TOPIC: &str = "t";
 const JOIN_VERSION: i16 = 9;
 /// Flags that disable rebalance and assignment delays and allow short session timeouts.
-const QUICK: [&str; 6] = [
+const FAST_REBALANCE_FLAGS: [&str; 6] = [
     "--set",
     "group.consumer.assignment.interval.ms=0",
     "--set",
@@ -49,11 +49,11 @@ const QUICK: [&str; 6] = [
 ];
 
 fn start(cores: &str) -> RunningBroker {
-    RunningBroker::start(&[&["--cores", cores], &QUICK[..]].concat())
+    RunningBroker::start(&[&["--cores", cores], &FAST_REBALANCE_FLAGS[..]].concat())
 }
 
 fn start_in(dir: tempfile::TempDir, cores: &str) -> RunningBroker {
-    RunningBroker::start_in(dir, &[&["--cores", cores], &QUICK[..]].concat())
+    RunningBroker::start_in(dir, &[&["--cores", cores], &FAST_REBALANCE_FLAGS[..]].concat())
 }
 
 fn find_coordinator(client: &mut Client, group: &str) -> (ErrorCode, i32) {
@@ -64,11 +64,11 @@ fn find_coordinator(client: &mut Client, group: &str) -> (ErrorCode, i32) {
 }
 
 /// Retries `send` while it returns COORDINATOR_LOAD_IN_PROGRESS.
-fn once_loaded<R>(mut ask: impl FnMut() -> (ErrorCode, R)) -> (ErrorCode, R) {
-    let mut outcome = ask();
+fn retry_while_loading<R>(mut send: impl FnMut() -> (ErrorCode, R)) -> (ErrorCode, R) {
+    let mut outcome = send();
     wait_until(|| {
         if outcome.0 == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {
-            outcome = ask();
+            outcome = send();
         }
         outcome.0 != ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
     });
@@ -93,7 +93,7 @@ fn join_request<'a>(group: &'a str, member: &'a str, session_timeout_ms: i32) ->
 
 /// An owned copy of the relevant fields of a JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Joined {
+struct JoinResult {
     error: ErrorCode,
     generation: i32,
     member: String,
@@ -101,9 +101,9 @@ struct Joined {
     members: Vec<String>,
 }
 
-impl From<JoinGroupResponse<'_>> for Joined {
+impl From<JoinGroupResponse<'_>> for JoinResult {
     fn from(response: JoinGroupResponse<'_>) -> Self {
-        Joined {
+        JoinResult {
             error: ErrorCode(response.error_code),
             generation: response.generation_id,
             member: response.member_id.to_string(),
@@ -113,20 +113,20 @@ impl From<JoinGroupResponse<'_>> for Joined {
     }
 }
 
-fn join(client: &mut Client, group: &str, member: &str, session_timeout_ms: i32) -> Joined {
-    let joined = |member: &str, client: &mut Client| {
+fn join(client: &mut Client, group: &str, member: &str, session_timeout_ms: i32) -> JoinResult {
+    let call_join = |member: &str, client: &mut Client| {
         client.call(&join_request(group, member, session_timeout_ms), JOIN_VERSION, |response| {
-            Joined::from(response)
+            JoinResult::from(response)
         })
     };
-    let first = joined(member, client);
+    let first = call_join(member, client);
     match first.error {
-        ErrorCode::MEMBER_ID_REQUIRED => joined(&first.member, client),
+        ErrorCode::MEMBER_ID_REQUIRED => call_join(&first.member, client),
         _ => first,
     }
 }
 
-fn sync(client: &mut Client, group: &str, joined: &Joined) -> (ErrorCode, Vec<u8>) {
+fn sync(client: &mut Client, group: &str, joined: &JoinResult) -> (ErrorCode, Vec<u8>) {
     let assignments = joined.members.iter().map(|member| SyncGroupRequestAssignment {
         member_id: member.as_str().into(),
         assignment: member.as_bytes().into(),
@@ -144,7 +144,7 @@ fn sync(client: &mut Client, group: &str, joined: &Joined) -> (ErrorCode, Vec<u8
     client.call(&request, 5, |response| (ErrorCode(response.error_code), response.assignment.to_vec()))
 }
 
-fn heartbeat(client: &mut Client, group: &str, joined: &Joined) -> ErrorCode {
+fn heartbeat(client: &mut Client, group: &str, joined: &JoinResult) -> ErrorCode {
     let request = HeartbeatRequest {
         group_id: group.into(),
         generation_id: joined.generation,
@@ -157,7 +157,7 @@ fn heartbeat(client: &mut Client, group: &str, joined: &Joined) -> ErrorCode {
 fn commit(
     client: &mut Client,
     group: &str,
-    member: Option<&Joined>,
+    member: Option<&JoinResult>,
     topic: &str,
     offsets: &[(i32, i64)],
 ) -> Vec<(i32, ErrorCode)> {
@@ -186,21 +186,21 @@ fn commit(
 
 /// Returns the committed (topic, partition, offset) entries of each group, in the order of `groups`.
 fn fetch_all(client: &mut Client, groups: &[&str]) -> Vec<Vec<(String, i32, i64)>> {
-    let ask = || {
-        let asked = groups.iter().map(|group| OffsetFetchRequestGroup {
+    let send = || {
+        let requested_groups = groups.iter().map(|group| OffsetFetchRequestGroup {
             group_id: (*group).into(),
             topics: None,
             ..Default::default()
         });
-        let request = OffsetFetchRequest { groups: asked.collect(), ..Default::default() };
+        let request = OffsetFetchRequest { groups: requested_groups.collect(), ..Default::default() };
         client.call(&request, 9, |response| {
-            let loading = response
+            let first_error = response
                 .groups
                 .iter()
                 .map(|group| ErrorCode(group.error_code))
                 .find(|error| error.is_err())
                 .unwrap_or(ErrorCode::NONE);
-            let found = response.groups.iter().map(|group| {
+            let offsets = response.groups.iter().map(|group| {
                 let mut rows: Vec<_> = group
                     .topics
                     .iter()
@@ -214,12 +214,12 @@ fn fetch_all(client: &mut Client, groups: &[&str]) -> Vec<Vec<(String, i32, i64)
                 rows.sort();
                 rows
             });
-            (loading, found.collect())
+            (first_error, offsets.collect())
         })
     };
-    let (error, found) = once_loaded(ask);
+    let (error, offsets) = retry_while_loading(send);
     assert_eq!(error, ErrorCode::NONE);
-    found
+    offsets
 }
 
 /// Returns the (error, state, member count) of each group.
@@ -246,15 +246,15 @@ fn list(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
-fn a_group_of_two_shares_its_work_commits_and_goes_on_after_kill_9() {
+fn a_group_of_two_rebalances_commits_and_survives_kill_9() {
     let broker = start("0-1");
     let mut first = Client::new(&broker);
     first.create_topic(7, TOPIC, 4, &[]);
     assert_eq!(find_coordinator(&mut first, "g"), (ErrorCode::NONE, i32::from(broker.kafka.port())));
-    let alone = join(&mut first, "g", "", 30_000);
-    assert_eq!((alone.error, alone.generation), (ErrorCode::NONE, 1));
-    assert_eq!(alone.members, std::slice::from_ref(&alone.member));
-    assert_eq!(sync(&mut first, "g", &alone), (ErrorCode::NONE, alone.member.clone().into_bytes()));
+    let first_join = join(&mut first, "g", "", 30_000);
+    assert_eq!((first_join.error, first_join.generation), (ErrorCode::NONE, 1));
+    assert_eq!(first_join.members, std::slice::from_ref(&first_join.member));
+    assert_eq!(sync(&mut first, "g", &first_join), (ErrorCode::NONE, first_join.member.clone().into_bytes()));
 
     // The second member's join waits until the first has rejoined.
     let mut second = Client::new(&broker);
@@ -263,22 +263,22 @@ fn a_group_of_two_shares_its_work_commits_and_goes_on_after_kill_9() {
         let synced = sync(&mut second, "g", &joined);
         (second, joined, synced)
     });
-    wait_until(|| heartbeat(&mut first, "g", &alone) == ErrorCode::REBALANCE_IN_PROGRESS);
-    let leader = join(&mut first, "g", &alone.member, 30_000);
+    wait_until(|| heartbeat(&mut first, "g", &first_join) == ErrorCode::REBALANCE_IN_PROGRESS);
+    let leader = join(&mut first, "g", &first_join.member, 30_000);
     assert_eq!((leader.error, leader.generation, leader.members.len()), (ErrorCode::NONE, 2, 2));
     assert_eq!(leader.leader, leader.member);
     let synced = sync(&mut first, "g", &leader);
-    let (mut second, follower, synced_too) = waiting.join().expect("it has joined");
+    let (mut second, follower, follower_synced) = waiting.join().expect("it has joined");
     assert_eq!((follower.error, follower.generation, follower.members.len()), (ErrorCode::NONE, 2, 0));
     assert_eq!(synced, (ErrorCode::NONE, leader.member.clone().into_bytes()));
-    assert_eq!(synced_too, (ErrorCode::NONE, follower.member.clone().into_bytes()));
+    assert_eq!(follower_synced, (ErrorCode::NONE, follower.member.clone().into_bytes()));
     assert_eq!(describe(&mut second, &["g"]), [(ErrorCode::NONE, "Stable".to_owned(), 2)]);
 
-    let done = [(0, ErrorCode::NONE), (3, ErrorCode::NONE)];
-    assert_eq!(commit(&mut first, "g", Some(&leader), TOPIC, &[(0, 10), (3, 13)]), done);
+    let success = [(0, ErrorCode::NONE), (3, ErrorCode::NONE)];
+    assert_eq!(commit(&mut first, "g", Some(&leader), TOPIC, &[(0, 10), (3, 13)]), success);
     assert_eq!(commit(&mut second, "g", Some(&follower), TOPIC, &[(1, 11)]), [(1, ErrorCode::NONE)]);
     assert_eq!(
-        commit(&mut first, "g", Some(&alone), TOPIC, &[(0, 9)]),
+        commit(&mut first, "g", Some(&first_join), TOPIC, &[(0, 9)]),
         [(0, ErrorCode::ILLEGAL_GENERATION)],
         "a stale generation"
     );
@@ -299,14 +299,14 @@ fn a_group_of_two_shares_its_work_commits_and_goes_on_after_kill_9() {
         members: vec![MemberIdentity { member_id: follower.member.as_str().into(), ..Default::default() }],
         ..Default::default()
     };
-    let left = second.call(&leave, 5, |response| {
+    let leave_errors = second.call(&leave, 5, |response| {
         (ErrorCode(response.error_code), ErrorCode(response.members[0].error_code))
     });
-    assert_eq!(left, (ErrorCode::NONE, ErrorCode::NONE));
+    assert_eq!(leave_errors, (ErrorCode::NONE, ErrorCode::NONE));
     assert_eq!(heartbeat(&mut first, "g", &leader), ErrorCode::REBALANCE_IN_PROGRESS);
-    let again = join(&mut first, "g", &leader.member, 30_000);
-    assert_eq!((again.generation, again.members.len()), (3, 1));
-    assert_eq!(sync(&mut first, "g", &again).0, ErrorCode::NONE);
+    let rejoined = join(&mut first, "g", &leader.member, 30_000);
+    assert_eq!((rejoined.generation, rejoined.members.len()), (3, 1));
+    assert_eq!(sync(&mut first, "g", &rejoined).0, ErrorCode::NONE);
 
     // The state survives a restart with a different number of cores.
     let (code, dir) = broker.terminate_keeping_data();
@@ -315,11 +315,11 @@ fn a_group_of_two_shares_its_work_commits_and_goes_on_after_kill_9() {
     let mut first = Client::new(&broker);
     let committed = vec![(TOPIC.to_owned(), 0, 10), (TOPIC.to_owned(), 1, 21), (TOPIC.to_owned(), 3, 13)];
     assert_eq!(fetch_all(&mut first, &["g"]), [committed]);
-    assert_eq!(heartbeat(&mut first, "g", &again), ErrorCode::NONE);
+    assert_eq!(heartbeat(&mut first, "g", &rejoined), ErrorCode::NONE);
 }
 
 #[test]
-fn a_member_that_falls_silent_is_removed_and_its_group_goes_on_without_it() {
+fn a_member_is_removed_when_its_session_times_out() {
     let broker = start("0-1");
     let mut client = Client::new(&broker);
     find_coordinator(&mut client, "g");
@@ -354,8 +354,8 @@ fn many_groups_are_spread_over_the_cores_and_none_of_their_offsets_is_lost() {
         (0..200).map(|n| vec![(TOPIC.to_owned(), 0, n), (TOPIC.to_owned(), 1, 2 * n)]).collect();
     wait_until(|| fetch_all(&mut client, &groups) == expected);
     let (_, metrics) = broker.http_get("/metrics");
-    assert_eq!(sum_of(&metrics, "kafka_server_group_coordinator_metrics_num_offsets"), 400.0);
-    assert_eq!(sum_of(&metrics, "kafka_server_group_coordinator_metrics_group_count"), 200.0);
+    assert_eq!(metric_sum(&metrics, "kafka_server_group_coordinator_metrics_num_offsets"), 400.0);
+    assert_eq!(metric_sum(&metrics, "kafka_server_group_coordinator_metrics_group_count"), 200.0);
 
     let mut dir = broker.kill();
     for cores in ["0-1", "0"] {
@@ -374,11 +374,11 @@ fn administrators_list_describe_and_delete_groups_and_offsets() {
     assert_eq!(unknown[0].0, ErrorCode::NOT_COORDINATOR, "no FindCoordinator request was sent yet");
     assert_eq!(list(&mut client), Vec::<String>::new());
     find_coordinator(&mut client, "a");
-    let done = |partition| (partition, ErrorCode::NONE);
-    assert_eq!(commit(&mut client, "a", None, TOPIC, &[(0, 1), (1, 2)]), [done(0), done(1)]);
-    assert_eq!(commit(&mut client, "b", None, TOPIC, &[(0, 3)]), [done(0)]);
+    let success = |partition| (partition, ErrorCode::NONE);
+    assert_eq!(commit(&mut client, "a", None, TOPIC, &[(0, 1), (1, 2)]), [success(0), success(1)]);
+    assert_eq!(commit(&mut client, "b", None, TOPIC, &[(0, 3)]), [success(0)]);
     let missing = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-    assert_eq!(commit(&mut client, "a", None, TOPIC, &[(0, 4), (7, 5)]), [(7, missing), done(0)]);
+    assert_eq!(commit(&mut client, "a", None, TOPIC, &[(0, 4), (7, 5)]), [(7, missing), success(0)]);
     assert_eq!(commit(&mut client, "a", None, "missing", &[(0, 4)]), [(0, missing)]);
     let member = join(&mut client, "busy", "", 30_000);
     assert_eq!(list(&mut client), ["a", "b", "busy"]);
@@ -400,11 +400,14 @@ fn administrators_list_describe_and_delete_groups_and_offsets() {
         let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         rows.map(|row| (row.partition_index, ErrorCode(row.error_code))).collect::<Vec<_>>()
     });
-    assert_eq!(deleted, [done(0), (9, missing)]);
-    let some =
+    assert_eq!(deleted, [success(0), (9, missing)]);
+    let requested_topic =
         OffsetFetchRequestTopics { name: TOPIC.into(), partition_indexes: vec![0, 1], ..Default::default() };
-    let group =
-        OffsetFetchRequestGroup { group_id: "a".into(), topics: Some(vec![some]), ..Default::default() };
+    let group = OffsetFetchRequestGroup {
+        group_id: "a".into(),
+        topics: Some(vec![requested_topic]),
+        ..Default::default()
+    };
     let fetch = OffsetFetchRequest { groups: vec![group], ..Default::default() };
     let offsets = client.call(&fetch, 9, |response| {
         let rows = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
@@ -433,7 +436,7 @@ fn administrators_list_describe_and_delete_groups_and_offsets() {
 }
 
 #[test]
-fn a_group_with_more_offsets_than_one_batch_takes_is_deleted_all_the_same() {
+fn a_group_whose_tombstones_exceed_one_batch_is_deleted() {
     let broker = start("0");
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 200, &[]);
@@ -441,7 +444,7 @@ fn a_group_with_more_offsets_than_one_batch_takes_is_deleted_all_the_same() {
     let offsets: Vec<_> = (0..200).map(|partition| (partition, 7)).collect();
     let committed = commit(&mut client, "wide", None, TOPIC, &offsets);
     assert!(committed.iter().all(|(_, error)| error.is_none()), "{committed:?}");
-    let smaller = AlterableConfig {
+    let size_limit = AlterableConfig {
         name: "max.message.bytes".into(),
         config_operation: 0,
         value: Some("2000".into()),
@@ -451,7 +454,7 @@ fn a_group_with_more_offsets_than_one_batch_takes_is_deleted_all_the_same() {
         resources: vec![AlterConfigsResource {
             resource_type: 2,
             resource_name: "__consumer_offsets".into(),
-            configs: vec![smaller],
+            configs: vec![size_limit],
             ..Default::default()
         }],
         ..Default::default()
@@ -467,13 +470,13 @@ fn a_group_with_more_offsets_than_one_batch_takes_is_deleted_all_the_same() {
 }
 
 #[test]
-fn the_topic_of_offsets_is_internal_and_no_producer_writes_to_it() {
+fn the_offsets_topic_is_internal_and_rejects_producers() {
     let broker = start("0-1");
     let mut client = Client::new(&broker);
     find_coordinator(&mut client, "g");
     let name = "__consumer_offsets";
-    let asked = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
-    let request = MetadataRequest { topics: Some(vec![asked]), ..Default::default() };
+    let requested_topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
+    let request = MetadataRequest { topics: Some(vec![requested_topic]), ..Default::default() };
     let topic = client.call(&request, 12, |response| {
         (response.topics[0].error_code, response.topics[0].is_internal, response.topics[0].partitions.len())
     });
@@ -528,36 +531,36 @@ fn consumer_heartbeat(
 }
 
 #[test]
-fn a_consumer_group_assigns_by_itself_and_survives_kill_9() {
+fn a_consumer_group_gets_server_side_assignments_and_survives_kill_9() {
     let broker = start("0-1");
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 4, &[]);
-    let asked = MetadataRequestTopic { name: Some(TOPIC.into()), ..Default::default() };
-    let request = MetadataRequest { topics: Some(vec![asked]), ..Default::default() };
+    let requested_topic = MetadataRequestTopic { name: Some(TOPIC.into()), ..Default::default() };
+    let request = MetadataRequest { topics: Some(vec![requested_topic]), ..Default::default() };
     let topic_id = client.call(&request, 12, |response| response.topics[0].topic_id);
     find_coordinator(&mut client, "c");
-    let (one, two) = ("11111111111111111111AA", "22222222222222222222AA");
+    let (first, second) = ("11111111111111111111AA", "22222222222222222222AA");
     assert_eq!(
-        consumer_heartbeat(&mut client, "c", one, 0, None),
+        consumer_heartbeat(&mut client, "c", first, 0, None),
         (ErrorCode::NONE, 1, Some(vec![0, 1, 2, 3]))
     );
-    let owned = consumer_heartbeat(&mut client, "c", one, 1, Some((topic_id, &[0, 1, 2, 3])));
+    let owned = consumer_heartbeat(&mut client, "c", first, 1, Some((topic_id, &[0, 1, 2, 3])));
     assert_eq!((owned.0, owned.1), (ErrorCode::NONE, 1));
     // The second member gets its half once the first has revoked it.
-    assert_eq!(consumer_heartbeat(&mut client, "c", two, 0, None).0, ErrorCode::NONE);
-    let (_, epoch, kept) = consumer_heartbeat(&mut client, "c", one, 1, None);
-    let kept = kept.expect("a reduced assignment");
-    assert_eq!((epoch, kept.len()), (1, 2));
-    let given_up = consumer_heartbeat(&mut client, "c", one, 1, Some((topic_id, &kept)));
-    assert_eq!((given_up.0, given_up.1), (ErrorCode::NONE, 2));
+    assert_eq!(consumer_heartbeat(&mut client, "c", second, 0, None).0, ErrorCode::NONE);
+    let (_, epoch, retained) = consumer_heartbeat(&mut client, "c", first, 1, None);
+    let retained = retained.expect("a reduced assignment");
+    assert_eq!((epoch, retained.len()), (1, 2));
+    let revoked = consumer_heartbeat(&mut client, "c", first, 1, Some((topic_id, &retained)));
+    assert_eq!((revoked.0, revoked.1), (ErrorCode::NONE, 2));
 
     let broker = start_in(broker.kill(), "0-1");
     let mut client = Client::new(&broker);
-    let (error, (epoch, got)) = once_loaded(|| {
-        let (error, epoch, got) = consumer_heartbeat(&mut client, "c", two, 2, None);
-        (error, (epoch, got))
+    let (error, (epoch, assigned)) = retry_while_loading(|| {
+        let (error, epoch, assigned) = consumer_heartbeat(&mut client, "c", second, 2, None);
+        (error, (epoch, assigned))
     });
-    let mut all = [kept.clone(), got.expect("the revoked partitions")].concat();
+    let mut all = [retained.clone(), assigned.expect("the revoked partitions")].concat();
     all.sort();
     assert_eq!((error, epoch, all), (ErrorCode::NONE, 2, vec![0, 1, 2, 3]));
     let describe =
@@ -567,10 +570,10 @@ fn a_consumer_group_assigns_by_itself_and_survives_kill_9() {
         groups.map(|group| (ErrorCode(group.error_code), group.members.len())).collect::<Vec<_>>()
     });
     assert_eq!(described, [(ErrorCode::NONE, 2), (ErrorCode::GROUP_ID_NOT_FOUND, 0)]);
-    for (member, rest) in [(one, 1), (two, 0)] {
+    for (member, remaining) in [(first, 1), (second, 0)] {
         assert_eq!(consumer_heartbeat(&mut client, "c", member, -1, None).0, ErrorCode::NONE);
         let described = client.call(&describe, 1, |response| response.groups[0].members.len());
-        assert_eq!(described, rest);
+        assert_eq!(described, remaining);
     }
 }
 
@@ -585,7 +588,7 @@ fn requests_waiting(broker: &RunningBroker) -> f64 {
 }
 
 #[test]
-fn whoever_waits_for_a_group_is_forgotten_with_its_connection_and_told_when_the_broker_stops() {
+fn a_waiting_join_is_dropped_with_its_connection_and_gets_an_error_at_shutdown() {
     let broker = start("0-1");
     let mut client = Client::new(&broker);
     find_coordinator(&mut client, "g");
@@ -604,10 +607,10 @@ fn whoever_waits_for_a_group_is_forgotten_with_its_connection_and_told_when_the_
     let id = last.call(&join_request("g", "", 30_000), JOIN_VERSION, |r| r.member_id.to_string());
     send_join(&mut last, "g", &id);
     wait_until(|| requests_waiting(&broker) == 1.0);
-    let began = Instant::now();
+    let started = Instant::now();
     assert_eq!(broker.terminate(), Some(0));
-    assert!(began.elapsed() < DEADLINE);
-    let answer = last.receive_raw().expect("a response");
-    let (_, response) = decode_response::<JoinGroupResponse<'_>>(&answer, JOIN_VERSION).expect("decodable");
+    assert!(started.elapsed() < DEADLINE);
+    let frame = last.receive_raw().expect("a response");
+    let (_, response) = decode_response::<JoinGroupResponse<'_>>(&frame, JOIN_VERSION).expect("decodable");
     assert_eq!(ErrorCode(response.error_code), ErrorCode::NOT_COORDINATOR);
 }

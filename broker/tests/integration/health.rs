@@ -23,11 +23,11 @@ fn kinds_in_metrics(cluster: &RunningCluster) -> Vec<String> {
 }
 
 fn wait_for_problems(cluster: &RunningCluster, broker: &RunningBroker, expected: &[(&str, &str)]) {
-    let of_console: Vec<Value> =
+    let console_problems: Vec<Value> =
         expected.iter().map(|(kind, text)| json!({ "kind": kind, "text": text })).collect();
     let (mut kinds, texts): (Vec<&str>, Vec<&str>) = expected.iter().copied().unzip();
     wait_until(|| json(broker, "cluster")["problems"] == json!(texts));
-    wait_until(|| get(broker, "/v1/cluster")["problems"] == json!(of_console));
+    wait_until(|| get(broker, "/v1/cluster")["problems"] == json!(console_problems));
     kinds.sort_unstable();
     wait_until(|| kinds_in_metrics(cluster) == kinds);
 }

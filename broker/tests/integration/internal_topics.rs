@@ -19,7 +19,7 @@ fn internal_topics_get_replicas_on_a_broker_that_is_down() {
     ];
     let mut cluster = RunningCluster::start(3, &settings);
     assert_eq!(cluster.terminate(3), Some(0));
-    cluster.wait_everywhere(|broker| broker.metric("kafka_controller_fenced_broker_count") == 1.0);
+    cluster.wait_on_all_nodes(|broker| broker.metric("kafka_controller_fenced_broker_count") == 1.0);
     let broker = cluster.node(1);
 
     let mut client = Client::new(broker);

@@ -59,15 +59,16 @@ fn create_topic(broker: &RunningBroker) {
 fn partitions(broker: &RunningBroker) -> BTreeMap<i32, (i32, usize)> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     Client::new(broker).call(&request, 12, |response| {
-        let found = response.topics.iter().find(|found| found.name.as_deref() == Some(TOPIC));
-        let rows = found.into_iter().flat_map(|topic| &topic.partitions);
+        let entry = response.topics.iter().find(|entry| entry.name.as_deref() == Some(TOPIC));
+        let rows = entry.into_iter().flat_map(|topic| &topic.partitions);
         rows.map(|row| (row.partition_index, (row.leader_id, row.isr_nodes.len()))).collect()
     })
 }
 
 fn is_all_in_sync(broker: &RunningBroker) -> bool {
-    let found = partitions(broker);
-    found.len() == PARTITIONS as usize && found.values().all(|(leader, in_sync)| *leader > 0 && *in_sync == 3)
+    let states = partitions(broker);
+    states.len() == PARTITIONS as usize
+        && states.values().all(|(leader, in_sync)| *leader > 0 && *in_sync == 3)
 }
 
 /// Produces, with acks=all, one highly compressible value of `value_bytes` in a zstd batch.
@@ -92,10 +93,10 @@ fn produce(broker: &RunningBroker, partition: i32, value_bytes: usize) -> ErrorC
 fn a_large_batch_reaches_all_replicas_and_other_partitions_of_its_leader_stay_in_sync() {
     let cluster = RunningCluster::start(3, &SETTINGS);
     create_topic(cluster.node(1));
-    cluster.wait_everywhere(is_all_in_sync);
-    let found = partitions(cluster.node(1));
-    let (large, leader) = (0, found[&0].0);
-    let other = (1..PARTITIONS).find(|partition| found[partition].0 == leader).expect("each leads two");
+    cluster.wait_on_all_nodes(is_all_in_sync);
+    let states = partitions(cluster.node(1));
+    let (large, leader) = (0, states[&0].0);
+    let other = (1..PARTITIONS).find(|partition| states[partition].0 == leader).expect("each leads two");
     let broker = cluster.node(leader as usize);
 
     assert_eq!(produce(broker, large, LARGE_BYTES + 1000), ErrorCode::MESSAGE_TOO_LARGE);
@@ -110,7 +111,7 @@ fn a_large_batch_reaches_all_replicas_and_other_partitions_of_its_leader_stay_in
         });
         assert_eq!(produce(broker, other, 1000), ErrorCode::NONE, "all replicas are needed for this");
     }
-    cluster.wait_everywhere(is_all_in_sync);
+    cluster.wait_on_all_nodes(is_all_in_sync);
 }
 
 #[test]

@@ -26,7 +26,7 @@ const UNDEFINED: (i32, i64) = (-1, -1);
 
 /// Transient errors that occur until all shards of a broker have applied a leader change and the followers
 /// have reported to the new leader.
-const NOT_YET: [ErrorCode; 4] = [
+const TRANSIENT_ERRORS: [ErrorCode; 4] = [
     ErrorCode::FENCED_LEADER_EPOCH,
     ErrorCode::UNKNOWN_LEADER_EPOCH,
     ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -45,8 +45,8 @@ fn create_topic(broker: &RunningBroker, replication_factor: i16) {
 fn partition(broker: &RunningBroker) -> Option<(i32, i32, usize)> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     Client::new(broker).call(&request, 12, |response| {
-        let found = response.topics.iter().find(|found| found.name.as_deref() == Some(TOPIC))?;
-        let row = found.partitions.first()?;
+        let topic = response.topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC))?;
+        let row = topic.partitions.first()?;
         Some((row.leader_id, row.leader_epoch, row.isr_nodes.len()))
     })
 }
@@ -60,38 +60,41 @@ struct Leader<'a> {
 
 impl<'a> Leader<'a> {
     /// Waits until all running nodes are in the ISR and agree on the leader.
-    fn of(cluster: &'a RunningCluster) -> Leader<'a> {
+    fn wait_for(cluster: &'a RunningCluster) -> Leader<'a> {
         let running = cluster.running();
-        let mut found = None;
+        let mut agreed = None;
         wait_until(|| {
-            let told: Vec<_> = running.iter().map(|id| partition(cluster.node(*id))).collect();
-            found = told[0]
-                .filter(|(leader, _, in_sync)| {
-                    *in_sync == running.len() && running.contains(&(*leader as usize))
+            let states: Vec<_> = running.iter().map(|id| partition(cluster.node(*id))).collect();
+            agreed = states[0]
+                .filter(|(leader, _, isr_size)| {
+                    *isr_size == running.len() && running.contains(&(*leader as usize))
                 })
-                .filter(|first| told.iter().all(|other| *other == Some(*first)));
-            found.is_some()
+                .filter(|first| states.iter().all(|other| *other == Some(*first)));
+            agreed.is_some()
         });
-        let (id, epoch, _) = found.expect("set by the wait");
+        let (id, epoch, _) = agreed.expect("set by the wait");
         Leader { broker: cluster.node(id as usize), id: id as usize, epoch }
     }
 
     /// Retries `send` until its error is not one of `TRANSIENT_ERRORS`.
-    fn ask<T>(&self, ask: impl Fn(&mut Client) -> (ErrorCode, T)) -> (ErrorCode, T) {
-        let mut answer = None;
+    fn call_with_retries<T>(
+        &self,
+        call_with_retries: impl Fn(&mut Client) -> (ErrorCode, T),
+    ) -> (ErrorCode, T) {
+        let mut outcome = None;
         wait_until(|| {
-            let told = ask(&mut Client::new(self.broker));
-            answer = Some(told).filter(|(error, _)| !NOT_YET.contains(error));
-            answer.is_some()
+            let attempt = call_with_retries(&mut Client::new(self.broker));
+            outcome = Some(attempt).filter(|(error, _)| !TRANSIENT_ERRORS.contains(error));
+            outcome.is_some()
         });
-        answer.expect("set by the wait")
+        outcome.expect("set by the wait")
     }
 
     fn produce(&self, records: usize) {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         (0..records).for_each(|_| builder.append(1_000, None, Some(b"value"), &[]));
         let batch = builder.build().expect("small").to_vec();
-        let (error, ()) = self.ask(|client| {
+        let (error, ()) = self.call_with_retries(|client| {
             let data = PartitionProduceData {
                 index: 0,
                 records: Some(Records::Borrowed(&batch)),
@@ -114,7 +117,7 @@ impl<'a> Leader<'a> {
 
     /// Sends ListOffsets, and returns the offset and its leader epoch.
     fn offset(&self, timestamp: i64) -> (i64, i32) {
-        let (error, found) = self.ask(|client| {
+        let (error, result) = self.call_with_retries(|client| {
             let row =
                 ListOffsetsPartition { timestamp, current_leader_epoch: self.epoch, ..Default::default() };
             let topic = ListOffsetsTopic { name: TOPIC.into(), partitions: vec![row], ..Default::default() };
@@ -125,13 +128,13 @@ impl<'a> Leader<'a> {
             })
         });
         assert_eq!(error, ErrorCode::NONE);
-        found
+        result
     }
 
     /// Sends OffsetForLeaderEpoch, and returns the largest known epoch up to `leader_epoch` and its end
     /// offset.
     fn end_of_epoch(&self, leader_epoch: i32) -> (i32, i64) {
-        let (error, found) = self.ask(|client| {
+        let (error, result) = self.call_with_retries(|client| {
             let row = OffsetForLeaderPartition {
                 partition: 0,
                 current_leader_epoch: self.epoch,
@@ -148,13 +151,13 @@ impl<'a> Leader<'a> {
             })
         });
         assert_eq!(error, ErrorCode::NONE);
-        found
+        result
     }
 
     /// Sends Fetch, and returns the error, the diverging epoch with its end offset, and the base offsets of
     /// the batches.
     fn fetch(&self, fetch_offset: i64, last_fetched_epoch: i32) -> (ErrorCode, (i32, i64), Vec<i64>) {
-        let (error, (diverging, batches)) = self.ask(|client| {
+        let (error, (diverging, batches)) = self.call_with_retries(|client| {
             let row = FetchPartition {
                 partition: 0,
                 current_leader_epoch: self.epoch,
@@ -182,7 +185,7 @@ impl<'a> Leader<'a> {
 }
 
 #[test]
-fn an_empty_partition_has_its_leaders_epoch_also_after_a_restart_and_after_everything_was_deleted() {
+fn an_empty_partition_reports_its_leader_epoch_after_a_restart_and_after_delete_records() {
     let flags = ["--cores", "0"];
     let broker = RunningBroker::start(&flags);
     create_topic(&broker, 1);
@@ -211,48 +214,55 @@ fn an_empty_partition_has_its_leaders_epoch_also_after_a_restart_and_after_every
 }
 
 #[test]
-fn consumers_keep_their_positions_at_the_end_of_a_quiet_partition_when_its_leader_changes() {
+fn consumers_keep_their_positions_at_the_end_of_an_idle_partition_when_its_leader_changes() {
     let settings = ["controller_quorum_election_timeout_ms=1000", "journal_file_bytes=4MiB"];
     let mut cluster = RunningCluster::start(3, &settings);
     create_topic(cluster.node(1), 3);
-    let first = Leader::of(&cluster);
+    let first = Leader::wait_for(&cluster);
     first.produce(3);
-    let (preferred, written_in) = (first.id, first.epoch);
-    assert_eq!((first.offset(EARLIEST), first.offset(LATEST)), ((0, written_in), (3, written_in)));
+    let (preferred, written_epoch) = (first.id, first.epoch);
+    assert_eq!((first.offset(EARLIEST), first.offset(LATEST)), ((0, written_epoch), (3, written_epoch)));
 
     assert_eq!(cluster.terminate(preferred), Some(0));
-    let second = Leader::of(&cluster);
-    let quiet = second.epoch;
-    assert!(quiet > written_in);
-    assert_eq!((second.offset(EARLIEST), second.offset(LATEST)), ((0, written_in), (3, quiet)));
-    assert_eq!(second.end_of_epoch(written_in), (written_in, 3));
-    assert_eq!((second.end_of_epoch(quiet), second.end_of_epoch(quiet + 1)), ((quiet, 3), UNDEFINED));
+    let second = Leader::wait_for(&cluster);
+    let idle_epoch = second.epoch;
+    assert!(idle_epoch > written_epoch);
+    assert_eq!((second.offset(EARLIEST), second.offset(LATEST)), ((0, written_epoch), (3, idle_epoch)));
+    assert_eq!(second.end_of_epoch(written_epoch), (written_epoch, 3));
+    assert_eq!(
+        (second.end_of_epoch(idle_epoch), second.end_of_epoch(idle_epoch + 1)),
+        ((idle_epoch, 3), UNDEFINED)
+    );
 
     // The third leader appends nothing either, and the second leader's epoch has left no trace in the log.
     cluster.restart(preferred);
-    let second = Leader::of(&cluster);
+    let second = Leader::wait_for(&cluster);
     let topic = TopicPartitions { topic: TOPIC.into(), partitions: vec![0], ..Default::default() };
     let request =
         ElectLeadersRequest { topic_partitions: Some(vec![topic]), timeout_ms: 30_000, ..Default::default() };
     Client::new(second.broker).call(&request, 2, |response| assert_eq!(response.error_code, 0));
-    wait_until(|| Leader::of(&cluster).id == preferred);
-    let third = Leader::of(&cluster);
-    let current = third.epoch;
-    assert!(current > quiet);
-    assert_eq!((third.offset(EARLIEST), third.offset(LATEST)), ((0, written_in), (3, current)));
-    let ends = [written_in, quiet, current, current + 1].map(|epoch| third.end_of_epoch(epoch));
-    assert_eq!(ends, [(written_in, 3), (written_in, 3), (current, 3), UNDEFINED]);
+    wait_until(|| Leader::wait_for(&cluster).id == preferred);
+    let third = Leader::wait_for(&cluster);
+    let current_epoch = third.epoch;
+    assert!(current_epoch > idle_epoch);
+    assert_eq!((third.offset(EARLIEST), third.offset(LATEST)), ((0, written_epoch), (3, current_epoch)));
+    let ends =
+        [written_epoch, idle_epoch, current_epoch, current_epoch + 1].map(|epoch| third.end_of_epoch(epoch));
+    assert_eq!(ends, [(written_epoch, 3), (written_epoch, 3), (current_epoch, 3), UNDEFINED]);
 
     // A position within the log is valid. One beyond its epoch's end, or in a past epoch without records,
     // gets a diverging epoch.
-    assert_eq!(third.fetch(3, written_in), (ErrorCode::NONE, UNDEFINED, vec![]));
-    assert_eq!(third.fetch(3, current), (ErrorCode::NONE, UNDEFINED, vec![]));
-    assert_eq!(third.fetch(0, written_in), (ErrorCode::NONE, UNDEFINED, vec![0]));
-    assert_eq!(third.fetch(4, written_in), (ErrorCode::NONE, (written_in, 3), vec![]));
-    assert_eq!(third.fetch(3, quiet), (ErrorCode::NONE, (written_in, 3), vec![]));
-    assert_eq!(third.fetch(3, current + 1).0, ErrorCode::OFFSET_OUT_OF_RANGE);
+    assert_eq!(third.fetch(3, written_epoch), (ErrorCode::NONE, UNDEFINED, vec![]));
+    assert_eq!(third.fetch(3, current_epoch), (ErrorCode::NONE, UNDEFINED, vec![]));
+    assert_eq!(third.fetch(0, written_epoch), (ErrorCode::NONE, UNDEFINED, vec![0]));
+    assert_eq!(third.fetch(4, written_epoch), (ErrorCode::NONE, (written_epoch, 3), vec![]));
+    assert_eq!(third.fetch(3, idle_epoch), (ErrorCode::NONE, (written_epoch, 3), vec![]));
+    assert_eq!(third.fetch(3, current_epoch + 1).0, ErrorCode::OFFSET_OUT_OF_RANGE);
 
     third.produce(1);
-    assert_eq!((third.end_of_epoch(quiet), third.end_of_epoch(current)), ((written_in, 3), (current, 4)));
-    assert_eq!(third.fetch(3, written_in), (ErrorCode::NONE, UNDEFINED, vec![3]));
+    assert_eq!(
+        (third.end_of_epoch(idle_epoch), third.end_of_epoch(current_epoch)),
+        ((written_epoch, 3), (current_epoch, 4))
+    );
+    assert_eq!(third.fetch(3, written_epoch), (ErrorCode::NONE, UNDEFINED, vec![3]));
 }

@@ -35,7 +35,7 @@ fn variables(variables: &str) -> Sources<'_> {
     Sources { variables, ..Sources::default() }
 }
 
-fn folder() -> tempfile::TempDir {
+fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk")
 }
 
@@ -61,7 +61,7 @@ impl Sources<'_> {
             std::fs::write(dir.join(name), text).expect("written");
             command.args(["--config", name]);
         }
-        command.envs(self.variables.split_whitespace().map(|one| one.split_once('=').expect("NAME=VALUE")));
+        command.envs(self.variables.split_whitespace().map(|pair| pair.split_once('=').expect("NAME=VALUE")));
         command.args(self.flags.split_whitespace()).current_dir(dir);
     }
 
@@ -81,14 +81,14 @@ impl Sources<'_> {
     }
 
     fn check(self) -> String {
-        let printed =
-            self.run(folder().path(), "--check").unwrap_or_else(|error| panic!("{self:?}: {error}"));
-        assert!(printed.ends_with("\nThe configuration is valid.\n"), "{printed}");
-        printed
+        let stdout =
+            self.run(temp_dir().path(), "--check").unwrap_or_else(|error| panic!("{self:?}: {error}"));
+        assert!(stdout.ends_with("\nThe configuration is valid.\n"), "{stdout}");
+        stdout
     }
 
-    fn assert_refused(self, cause: &str) {
-        let error = self.run(folder().path(), "--check").expect_err(cause);
+    fn assert_rejected(self, cause: &str) {
+        let error = self.run(temp_dir().path(), "--check").expect_err(cause);
         assert!(error.contains(cause), "{self:?}: {error}");
     }
 
@@ -106,8 +106,8 @@ impl Sources<'_> {
 
 /// Returns the address, encryption, authentication and ACL columns of `port` in the printed port table. Empty
 /// if the port is not listed.
-fn row(printed: &str, port: &str) -> Vec<String> {
-    let line = printed.lines().find_map(|line| line.strip_prefix(&format!("  {port}  ")));
+fn row(stdout: &str, port: &str) -> Vec<String> {
+    let line = stdout.lines().find_map(|line| line.strip_prefix(&format!("  {port}  ")));
     line.unwrap_or_default()
         .split("  ")
         .map(str::trim)
@@ -124,14 +124,14 @@ fn the_listen_flag_moves_a_sasl_listener_and_clients_still_have_to_authenticate(
         file(PROPERTIES, "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT"),
         variables("KAFKA_LISTENERS=SASL_PLAINTEXT://:1"),
     ] {
-        let dir = folder();
+        let dir = temp_dir();
         // The harness adds --listen 127.0.0.1:0.
-        let (broker, printed, _) = sources.start(dir.path());
+        let (broker, stdout, _) = sources.start(dir.path());
         let request = encode_request(1, None, &MetadataRequest::default(), 9).expect("encodable").concat();
         assert_eq!(Client::new(&broker).call_raw(&request), None, "{sources:?}");
-        let words = printed.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(words.contains(&format!("{} none {SCRAM} yes", broker.kafka)), "{printed}");
-        assert_eq!(row(&printed, "admin HTTP")[0], broker.admin.to_string());
+        let words = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains(&format!("{} none {SCRAM} yes", broker.kafka)), "{stdout}");
+        assert_eq!(row(&stdout, "admin HTTP")[0], broker.admin.to_string());
     }
 }
 
@@ -146,22 +146,22 @@ fn no_other_source_replaces_a_secured_listener_by_accident() {
         ("BROKER_LISTENERS=,", "127.0.0.1:1"),
         ("KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://a:3", "127.0.0.1:1"),
     ] {
-        let printed = Sources { variables, ..sasl }.check();
-        assert_eq!(row(&printed, "Kafka SASL_PLAINTEXT"), [address, "none", SCRAM, "yes"], "{variables}");
+        let stdout = Sources { variables, ..sasl }.check();
+        assert_eq!(row(&stdout, "Kafka SASL_PLAINTEXT"), [address, "none", SCRAM, "yes"], "{variables}");
     }
     Sources { variables: "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:3", ..sasl }
-        .assert_refused("listener PLAINTEXT is in advertised_listeners");
+        .assert_rejected("listener PLAINTEXT is in advertised_listeners");
     let flags = "--listen 0.0.0.0:3";
     Sources { flags, ..file(PROPERTIES, "listeners=PLAINTEXT://127.0.0.1:1,SASL_SSL://:2") }
-        .assert_refused("listen is rejected: one address cannot replace several listeners");
+        .assert_rejected("listen is rejected: one address cannot replace several listeners");
     let plain =
         file(PROPERTIES, "listeners=A://:1,B://:2\nlistener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT");
     assert_eq!(row(&Sources { flags, ..plain }.check(), "Kafka PLAINTEXT")[0], "0.0.0.0:3");
 }
 
 #[test]
-fn only_variables_that_describe_a_node_open_all_addresses() {
-    for (given, address) in [
+fn only_variables_that_describe_a_node_bind_all_interfaces() {
+    for (env, address) in [
         ("KAFKA_HEAP_OPTS=-Xmx1G", "127.0.0.1:9092"),
         ("KAFKA_JMX_PORT=1 KAFKA_PORT=2 KAFKA_SASL_USERNAME=a", "127.0.0.1:9092"),
         ("KAFKA_CLUSTER_ID=abc", "127.0.0.1:9092"),
@@ -171,30 +171,30 @@ fn only_variables_that_describe_a_node_open_all_addresses() {
         ("KAFKA_CFG_NODE_ID=1", "0.0.0.0:9092"),
         ("KAFKA_BROKER_ID=1", "0.0.0.0:9092"),
     ] {
-        assert_eq!(row(&variables(given).check(), "Kafka PLAINTEXT")[0], address, "{given}");
+        assert_eq!(row(&variables(env).check(), "Kafka PLAINTEXT")[0], address, "{env}");
     }
 }
 
 #[test]
-fn a_variable_of_kafkas_tools_changes_nothing_but_keeps_the_id_that_it_once_caused() {
-    let (dir, tool) = (folder(), variables("KAFKA_HEAP_OPTS=-Xmx1G"));
+fn a_kafka_tool_variable_changes_no_setting_but_keeps_a_previously_generated_node_id() {
+    let (dir, tool) = (temp_dir(), variables("KAFKA_HEAP_OPTS=-Xmx1G"));
     assert_eq!(tool.run(dir.path(), "--print-config"), Sources::default().run(dir.path(), "--print-config"));
     drop(Sources { flags: "--node-id 1001", ..Sources::default() }.start(dir.path()));
-    let (_broker, printed, _) = tool.start(dir.path());
-    assert!(printed.contains("(node 1001)"), "{printed}");
+    let (_broker, stdout, _) = tool.start(dir.path());
+    assert!(stdout.contains("(node 1001)"), "{stdout}");
 }
 
 #[test]
 fn security_settings_in_kafkas_files_and_variables_are_applied() {
     let tls = file(PROPERTIES, "listeners=SSL://:1");
-    for given in [
+    for env in [
         "KAFKA_CFG_TLS_CLIENT_AUTH=required",
         "KAFKA_TLS_CLIENT_AUTH=required",
         "KAFKA_TLS_SSL_CLIENT_AUTH=required",
         "KAFKA_SSL_CLIENT_AUTH=required",
     ] {
-        let printed = Sources { variables: given, ..tls }.check();
-        assert_eq!(row(&printed, "Kafka SSL"), ["0.0.0.0:1", "TLS", "client certificate", "yes"], "{given}");
+        let stdout = Sources { variables: env, ..tls }.check();
+        assert_eq!(row(&stdout, "Kafka SSL"), ["0.0.0.0:1", "TLS", "client certificate", "yes"], "{env}");
     }
     assert_eq!(row(&file(PROPERTIES, "node.id=1").check(), "ZooKeeper")[0], "0.0.0.0:2181 (when free)");
     for sources in [
@@ -205,22 +205,22 @@ fn security_settings_in_kafkas_files_and_variables_are_applied() {
         assert!(row(&sources.check(), "ZooKeeper").is_empty(), "{sources:?}");
     }
     let node = "node.id=1\ncontroller.quorum.voters=1@localhost:1,2@b:1\ncluster.secret.file=secret\n";
-    for (more, encryption) in [
+    for (extra, encryption) in [
         ("", "TLS between hosts, if the peer supports it"),
         ("security.inter.broker.protocol=SASL_SSL", "TLS"),
         ("inter.broker.listener.name=IN\nlistener.security.protocol.map=IN:SSL", "TLS"),
         ("controller.listener.names=C\nlistener.security.protocol.map=C:SSL", "TLS"),
         ("security.inter.broker.protocol=SSL\ncluster.tls=off", "none"),
     ] {
-        let printed = file(PROPERTIES, &format!("{node}{more}")).check();
-        assert_eq!(row(&printed, "cluster"), ["localhost:1", encryption, "cluster secret", "no"], "{more}");
+        let stdout = file(PROPERTIES, &format!("{node}{extra}")).check();
+        assert_eq!(row(&stdout, "cluster"), ["localhost:1", encryption, "cluster secret", "no"], "{extra}");
     }
-    let printed = variables("KAFKA_ADMIN_TOKEN_FILE=token").check();
-    assert_eq!(row(&printed, "admin HTTP"), ["127.0.0.1:9644", "none", "bearer token", "no"]);
+    let stdout = variables("KAFKA_ADMIN_TOKEN_FILE=token").check();
+    assert_eq!(row(&stdout, "admin HTTP"), ["127.0.0.1:9644", "none", "bearer token", "no"]);
 }
 
 #[test]
-fn security_settings_that_cannot_be_applied_are_refused() {
+fn security_settings_that_cannot_be_applied_are_rejected() {
     for (line, cause) in [
         ("ssl.client.auht=required", "did you mean ssl.client.auth?"),
         ("ssl.client.authentication=REQUIRED", "it looks like a security setting"),
@@ -233,22 +233,22 @@ fn security_settings_that_cannot_be_applied_are_refused() {
         ("sasl.oauthbearer.audience=kafka", "it looks like a security setting"),
         ("ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA", "supported: TLS_AES_256_GCM_SHA384"),
     ] {
-        file(PROPERTIES, &format!("listeners=SASL_SSL://:1\n{line}")).assert_refused(cause);
+        file(PROPERTIES, &format!("listeners=SASL_SSL://:1\n{line}")).assert_rejected(cause);
     }
     variables("KAFKA_TLS_CLIENT_AUTH=required KAFKA_CFG_SSL_CLIENT_AUTH=none")
-        .assert_refused("it conflicts with");
-    let own = file(TOML, "listeners = \"SSL://:1\"");
-    Sources { variables: "KAFKA_CFG_TLS_CLIENT_AUTH=required", ..own }
-        .assert_refused("do not apply when a broker.toml is used");
+        .assert_rejected("it conflicts with");
+    let toml = file(TOML, "listeners = \"SSL://:1\"");
+    Sources { variables: "KAFKA_CFG_TLS_CLIENT_AUTH=required", ..toml }
+        .assert_rejected("do not apply when a broker.toml is used");
     // Harmless: the same value, a client's settings, and a protocol that no listener has.
-    Sources { variables: "KAFKA_SSL_CLIENT_AUTH=none", ..own }.check();
+    Sources { variables: "KAFKA_SSL_CLIENT_AUTH=none", ..toml }.check();
     variables("KAFKA_LISTENERS=SASL_SSL://:1 KAFKA_SASL_USERNAME=a KAFKA_SSL_CA_LOCATION=b").check();
     file(PROPERTIES, "listeners=SASL_SSL://:1\nsecurity.protocol=SASL_SSL\nsasl.mechanism=PLAIN").check();
     file(PROPERTIES, "ssl.client.auht=required").check();
 }
 
 #[test]
-fn variables_that_ask_for_more_security_than_a_broker_toml_are_refused() {
+fn variables_that_require_more_security_than_a_broker_toml_are_rejected() {
     let plain = file(TOML, "listen = \"0.0.0.0:1\"");
     for variables in [
         "KAFKA_LISTENERS=SASL_SSL://:1",
@@ -258,7 +258,7 @@ fn variables_that_ask_for_more_security_than_a_broker_toml_are_refused() {
         "KAFKA_CFG_SSL_CRL_LOCATION=crl.pem",
         "KAFKA_CFG_CONSOLE=off",
     ] {
-        Sources { variables, ..plain }.assert_refused("do not apply when a broker.toml is used");
+        Sources { variables, ..plain }.assert_rejected("do not apply when a broker.toml is used");
     }
     for variables in [
         "KAFKA_CFG_LISTENERS=PLAINTEXT://:2 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,SSL:SSL",
@@ -279,8 +279,8 @@ fn an_empty_variable_leaves_a_listeners_security_as_it_is() {
         "KAFKA_SSL_CLIENT_AUTH=",
         "KAFKA_TLS_CLIENT_AUTH= KAFKA_CFG_SSL_CLIENT_AUTH=required",
     ] {
-        let printed = Sources { variables, ..tls }.check();
-        assert_eq!(row(&printed, "Kafka PLAINTEXT")[1..3], ["TLS", "client certificate"], "{variables}");
+        let stdout = Sources { variables, ..tls }.check();
+        assert_eq!(row(&stdout, "Kafka PLAINTEXT")[1..3], ["TLS", "client certificate"], "{variables}");
     }
 }
 
@@ -303,15 +303,15 @@ fn an_empty_variable_disables_the_default_authorizer_only_without_a_file() {
     for prefix in ["KAFKA", "BROKER"] {
         let empty = &format!("{prefix}_AUTHORIZER_CLASS_NAME=");
         let text = format!("listeners={listeners}");
-        let beside_file = Sources { variables: empty, ..file(PROPERTIES, &text) };
-        beside_file.assert_refused("Unset the variable to enforce ACLs");
-        let printed = Sources { flags: "--set authorizer_class_name=", ..beside_file }.check();
-        assert!(!printed.contains("disables the authorizer"), "{printed}");
+        let with_file = Sources { variables: empty, ..file(PROPERTIES, &text) };
+        with_file.assert_rejected("Unset the variable to enforce ACLs");
+        let stdout = Sources { flags: "--set authorizer_class_name=", ..with_file }.check();
+        assert!(!stdout.contains("disables the authorizer"), "{stdout}");
         Sources { variables: empty, ..file(PROPERTIES, &format!("{text}\nauthorizer.class.name=")) }.check();
 
         let variables = &format!("{empty} {prefix}_LISTENERS={listeners}");
-        let printed = Sources { variables, ..Sources::default() }.check();
-        assert!(printed.contains("_AUTHORIZER_CLASS_NAME disables the authorizer"), "{printed}");
+        let stdout = Sources { variables, ..Sources::default() }.check();
+        assert!(stdout.contains("_AUTHORIZER_CLASS_NAME disables the authorizer"), "{stdout}");
     }
 }
 
@@ -320,26 +320,26 @@ fn an_empty_variable_does_not_silently_open_a_controller_only_node() {
     let variables = "BROKER_AUTHORIZER_CLASS_NAME=";
     let flags = "--set process_roles=controller --set node_id=1 --set controller_quorum_voters=1@127.0.0.1:2 \
                  --set cluster_secret_file=secret";
-    Sources { variables, flags, ..file(TOML, "") }.assert_refused("Unset the variable to enforce ACLs");
-    let printed = Sources { variables, flags, file: None }.check();
-    assert!(printed.contains("BROKER_AUTHORIZER_CLASS_NAME disables the authorizer"), "{printed}");
+    Sources { variables, flags, ..file(TOML, "") }.assert_rejected("Unset the variable to enforce ACLs");
+    let stdout = Sources { variables, flags, file: None }.check();
+    assert!(stdout.contains("BROKER_AUTHORIZER_CLASS_NAME disables the authorizer"), "{stdout}");
 }
 
 #[test]
 fn an_invalid_protocol_map_beside_a_broker_toml_is_rejected() {
     let variables = "KAFKA_LISTENERS=A://:2 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:SASL_SSL,B:TYPO";
-    Sources { variables, ..file(TOML, "") }.assert_refused("security setting");
+    Sources { variables, ..file(TOML, "") }.assert_rejected("security setting");
 }
 
 #[test]
 fn an_unprefixed_client_auth_of_kafka_does_not_apply_to_sasl_ssl() {
     let text = "listeners=SSL://:1,SASL_SSL://:2\nssl.client.auth=required\n";
     let with_certificate = format!("client certificate and {SASL_OVER_TLS}");
-    let printed = file(PROPERTIES, text).check();
-    assert_eq!(row(&printed, "Kafka SSL")[2], "client certificate");
-    assert_eq!(row(&printed, "Kafka SASL_SSL")[2], SASL_OVER_TLS);
-    assert!(printed.contains("set listener.name.sasl_ssl.ssl.client.auth=required"), "{printed}");
-    let converted = file(PROPERTIES, text).run(folder().path(), "--print-config").expect("valid");
+    let stdout = file(PROPERTIES, text).check();
+    assert_eq!(row(&stdout, "Kafka SSL")[2], "client certificate");
+    assert_eq!(row(&stdout, "Kafka SASL_SSL")[2], SASL_OVER_TLS);
+    assert!(stdout.contains("set listener.name.sasl_ssl.ssl.client.auth=required"), "{stdout}");
+    let converted = file(PROPERTIES, text).run(temp_dir().path(), "--print-config").expect("valid");
     assert_eq!(row(&file(TOML, &converted).check(), "Kafka SASL_SSL")[2], SASL_OVER_TLS);
     for sources in [
         file(PROPERTIES, &format!("{text}listener.name.sasl_ssl.ssl.client.auth=required")),
@@ -351,7 +351,7 @@ fn an_unprefixed_client_auth_of_kafka_does_not_apply_to_sasl_ssl() {
 }
 
 #[test]
-fn a_listener_gets_its_own_settings_whatever_it_and_the_others_are_called() {
+fn per_listener_settings_apply_to_the_right_listener_when_names_share_a_prefix() {
     for (first, second) in [("EXT", "EXT_B"), ("EXT", "EXT_SSL"), ("A", "A_METRICS"), ("A", "CONTROLLER_B")] {
         let listeners = format!(
             "listeners={first}://:1,{second}://:2\nlistener.security.protocol.map={first}:SSL,{second}:SSL\ncontroller.listener.names=CONTROLLER\n"
@@ -361,30 +361,29 @@ fn a_listener_gets_its_own_settings_whatever_it_and_the_others_are_called() {
         for sources in
             [file(PROPERTIES, &text), Sources { variables: &variable, ..file(PROPERTIES, &listeners) }]
         {
-            let printed = sources.check();
-            let authentication =
-                [first, second].map(|name| row(&printed, &format!("Kafka {name}")).remove(2));
+            let stdout = sources.check();
+            let authentication = [first, second].map(|name| row(&stdout, &format!("Kafka {name}")).remove(2));
             assert_eq!(authentication, ["none", "client certificate"], "{sources:?}");
         }
     }
-    let alike = "listeners=A-B://:1,A_B://:2\nlistener.security.protocol.map=A-B:SSL,A_B:SSL\nlistener.name.a-b.ssl.client.auth=none";
-    file(PROPERTIES, alike).assert_refused("is ambiguous between listeners A-B and A_B");
+    let ambiguous = "listeners=A-B://:1,A_B://:2\nlistener.security.protocol.map=A-B:SSL,A_B:SSL\nlistener.name.a-b.ssl.client.auth=none";
+    file(PROPERTIES, ambiguous).assert_rejected("is ambiguous between listeners A-B and A_B");
 }
 
 #[test]
 fn zookeeper_connect_opens_no_port_on_a_secured_broker() {
     let port = free_ports(1)[0];
-    for (more, is_open) in [
+    for (extra, is_open) in [
         ("", true),
         ("listeners=SASL_PLAINTEXT://:1", false),
         ("listeners=SASL_PLAINTEXT://:1\nauthorizer.class.name=", false),
         ("authorizer.class.name=kafka.security.authorizer.AclAuthorizer", false),
     ] {
-        let (dir, text) = (folder(), format!("zookeeper.connect=localhost:{port}\n{more}"));
+        let (dir, text) = (temp_dir(), format!("zookeeper.connect=localhost:{port}\n{extra}"));
         let sources = file(PROPERTIES, &text);
-        let (broker, printed, _) = sources.start(dir.path());
-        assert_eq!(TcpStream::connect(("127.0.0.1", port)).is_ok(), is_open, "{more}");
-        for table in [printed, sources.check()] {
+        let (broker, stdout, _) = sources.start(dir.path());
+        assert_eq!(TcpStream::connect(("127.0.0.1", port)).is_ok(), is_open, "{extra}");
+        for table in [stdout, sources.check()] {
             assert_eq!(!row(&table, "ZooKeeper").is_empty(), is_open, "{table}");
         }
         assert_eq!(broker.terminate(), Some(0));
@@ -392,11 +391,11 @@ fn zookeeper_connect_opens_no_port_on_a_secured_broker() {
 }
 
 #[test]
-fn oauth_without_an_expected_audience_or_issuer_is_warned_of() {
+fn oauth_without_an_expected_audience_or_issuer_causes_a_warning() {
     let [audience, issuer] =
         ["audience", "issuer"].map(|claim| format!("sasl.oauthbearer.expected.{claim} is not set"));
     let oauth = "listeners=SASL_PLAINTEXT://:1\nsasl.plain.without.tls=true\nsasl.oauthbearer.jwks.endpoint.url=keys.json\n";
-    for (more, warned) in [
+    for (extra, warned) in [
         ("", [true, true]),
         ("sasl.oauthbearer.expected.audience=kafka", [false, true]),
         ("sasl.oauthbearer.expected.issuer=a\nsasl.oauthbearer.expected.audience=,", [true, false]),
@@ -405,10 +404,10 @@ fn oauth_without_an_expected_audience_or_issuer_is_warned_of() {
             [false; 2],
         ),
     ] {
-        let printed = file(PROPERTIES, &format!("{oauth}{more}")).check();
-        assert_eq!([printed.contains(&audience), printed.contains(&issuer)], warned, "{more}");
+        let stdout = file(PROPERTIES, &format!("{oauth}{extra}")).check();
+        assert_eq!([stdout.contains(&audience), stdout.contains(&issuer)], warned, "{extra}");
     }
-    let dir = folder();
+    let dir = temp_dir();
     // The generator of P-256, as a public key.
     let keys = r#"{"keys":[{"kty":"EC","crv":"P-256","kid":"a","alg":"ES256",
         "x":"axfR8uEsQkf4vOblY6RA8ncDfYEt6zOg9KE5RdiYwpY","y":"T-NC4v4af5uO5-tKfA-eFivOM1drMV7Oy7ZAaDe_UfU"}]}"#;
@@ -418,41 +417,43 @@ fn oauth_without_an_expected_audience_or_issuer_is_warned_of() {
 }
 
 #[test]
-fn security_settings_without_effect_are_warned_of() {
+fn security_settings_without_effect_cause_a_warning() {
     for (text, warning) in [
         ("ssl.client.auth=required", "ssl.client.auth has no effect"),
         ("listener.name.plaintext.ssl.client.auth=required", "ssl.client.auth has no effect with PLAINTEXT"),
         ("listeners=SSL://:1\nssl.crl.location=crl.pem", "ssl.crl.location has no effect"),
         ("listeners=SASL_PLAINTEXT://:1\nsasl.enabled.mechanisms=PLAIN", "no SASL mechanism is available"),
     ] {
-        let printed = file(PROPERTIES, text).check();
-        assert!(printed.contains(warning), "{printed}");
+        let stdout = file(PROPERTIES, text).check();
+        assert!(stdout.contains(warning), "{stdout}");
     }
     let tls = file(PROPERTIES, "listeners=SSL://:1");
-    let printed = Sources { variables: "KAFKA_SSL_CRL_LOCATION=crl.pem", ..tls }.check();
-    assert!(printed.contains("to apply it to the broker, set KAFKA_CFG_SSL_CRL_LOCATION"), "{printed}");
+    let stdout = Sources { variables: "KAFKA_SSL_CRL_LOCATION=crl.pem", ..tls }.check();
+    assert!(stdout.contains("to apply it to the broker, set KAFKA_CFG_SSL_CRL_LOCATION"), "{stdout}");
 }
 
 #[test]
-fn cipher_suites_have_to_fit_an_enabled_protocol() {
-    let (of_tls12, of_tls13) = ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_AES_128_GCM_SHA256");
-    for (protocol, fitting, other) in [("TLSv1.2", of_tls12, of_tls13), ("TLSv1.3", of_tls13, of_tls12)] {
+fn cipher_suites_must_match_an_enabled_protocol() {
+    let (tls12_suite, tls13_suite) = ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_AES_128_GCM_SHA256");
+    for (protocol, matching, other) in
+        [("TLSv1.2", tls12_suite, tls13_suite), ("TLSv1.3", tls13_suite, tls12_suite)]
+    {
         let text = format!("listeners=SSL://:1\nssl.enabled.protocols={protocol}\nssl.cipher.suites={other}");
-        file(PROPERTIES, &text).assert_refused(&format!("no suite for ssl_enabled_protocols ({protocol})"));
-        file(PROPERTIES, &format!("{text},{fitting}")).check();
+        file(PROPERTIES, &text).assert_rejected(&format!("no suite for ssl_enabled_protocols ({protocol})"));
+        file(PROPERTIES, &format!("{text},{matching}")).check();
     }
 }
 
 #[test]
 fn a_client_auth_variable_does_not_activate_a_clients_host_and_port() {
-    for (more, address) in [
+    for (extra, address) in [
         ("KAFKA_CLIENT_AUTH_MODE=none", "127.0.0.1:9092"),
         ("KAFKA_SSL_CLIENT_AUTH=none", "127.0.0.1:9092"),
         ("KAFKA_TLS_CLIENT_AUTH=none KAFKA_HEAP_OPTS=-Xmx1g", "127.0.0.1:9092"),
         ("KAFKA_SSL_CLIENT_AUTH=none KAFKA_BROKER_ID=1", "127.0.0.2:2"),
     ] {
-        let printed = variables(&format!("KAFKA_HOST_NAME=127.0.0.2 KAFKA_PORT=2 {more}")).check();
-        assert_eq!(row(&printed, "Kafka PLAINTEXT")[0], address, "{more}");
+        let stdout = variables(&format!("KAFKA_HOST_NAME=127.0.0.2 KAFKA_PORT=2 {extra}")).check();
+        assert_eq!(row(&stdout, "Kafka PLAINTEXT")[0], address, "{extra}");
     }
 }
 
@@ -465,5 +466,5 @@ fn two_spellings_of_one_value_do_not_conflict() {
     ] {
         Sources { variables: spellings, ..file(PROPERTIES, "listeners=SSL://:1") }.check();
     }
-    variables("KAFKA_SUPER_USERS=User:a KAFKA_CFG_SUPER_USERS=User:A").assert_refused("it conflicts with");
+    variables("KAFKA_SUPER_USERS=User:a KAFKA_CFG_SUPER_USERS=User:A").assert_rejected("it conflicts with");
 }

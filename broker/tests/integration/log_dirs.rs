@@ -16,16 +16,16 @@ use protocol::messages::alter_replica_log_dirs::{
 };
 use protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 
-const SMALL: [&str; 3] =
+const SMALL_JOURNAL_SETTINGS: [&str; 3] =
     ["socket_request_max_bytes=4194304", "journal_file_bytes=1MiB", "journal_files_max=4"];
-const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+const MOVE_RATE_CONFIG: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
-fn home() -> tempfile::TempDir {
+fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
 fn flags(extra_dirs: &str) -> Vec<String> {
-    let settings = SMALL.iter().map(|setting| format!("--set={setting}"));
+    let settings = SMALL_JOURNAL_SETTINGS.iter().map(|setting| format!("--set={setting}"));
     settings.chain([format!("--set=extra_data_dirs={extra_dirs}")]).collect()
 }
 
@@ -43,7 +43,7 @@ fn start_error(home: &Path, extra_dirs: &str) -> String {
     String::from_utf8(output.stderr).unwrap()
 }
 
-fn disk(line: &str) -> Result<String, String> {
+fn disk_command(line: &str) -> Result<String, String> {
     let cli = brokerctl::ctl::Cli::parse_from(["brokerctl", "disk"].into_iter().chain(line.split(' ')));
     let mut out = Vec::new();
     brokerctl::ctl::run(&cli, &mut &b""[..], &mut out).map_err(|error| error.to_string())?;
@@ -60,7 +60,9 @@ fn placement(broker: &RunningBroker, topic: &str) -> BTreeMap<String, Vec<i32>> 
             if ErrorCode(result.error_code) == ErrorCode::KAFKA_STORAGE_ERROR {
                 placement.insert(format!("{name} offline"), Vec::new());
             }
-            for replica in result.topics.iter().filter(|it| it.name == topic).flat_map(|it| &it.partitions) {
+            for replica in
+                result.topics.iter().filter(|entry| entry.name == topic).flat_map(|entry| &entry.partitions)
+            {
                 let name = if replica.is_future_key { format!("{name} future") } else { name.to_owned() };
                 placement.entry(name).or_default().push(replica.partition_index);
             }
@@ -69,7 +71,7 @@ fn placement(broker: &RunningBroker, topic: &str) -> BTreeMap<String, Vec<i32>> 
     })
 }
 
-fn alter(broker: &RunningBroker, topic: &str, partitions: &[i32], path: &Path) -> Vec<ErrorCode> {
+fn alter_log_dirs(broker: &RunningBroker, topic: &str, partitions: &[i32], path: &Path) -> Vec<ErrorCode> {
     let topics = vec![AlterReplicaLogDirTopic {
         name: topic.into(),
         partitions: partitions.to_vec(),
@@ -85,7 +87,7 @@ fn alter(broker: &RunningBroker, topic: &str, partitions: &[i32], path: &Path) -
 fn move_all(broker: &RunningBroker, topic: &str, path: &Path) {
     let mut partitions: Vec<i32> = placement(broker, topic).into_values().flatten().collect();
     partitions.sort_unstable();
-    assert!(alter(broker, topic, &partitions, path).iter().all(|error| *error == ErrorCode::NONE));
+    assert!(alter_log_dirs(broker, topic, &partitions, path).iter().all(|error| *error == ErrorCode::NONE));
     let name = path.file_name().unwrap().to_str().unwrap().to_owned();
     wait_until(|| placement(broker, topic) == BTreeMap::from([(name.clone(), partitions.clone())]));
 }
@@ -95,10 +97,10 @@ fn prepare_throttled_move(broker: &RunningBroker, source: &Path) {
     brokerctl(broker, "topic create t --partitions 1", "");
     brokerctl(broker, "produce t", &numbers(1..=50_000));
     move_all(broker, "t", source);
-    brokerctl(broker, &format!("config set broker 1 {RATE}=1"), "");
+    brokerctl(broker, &format!("config set broker 1 {MOVE_RATE_CONFIG}=1"), "");
 }
 
-fn consumed(broker: &RunningBroker, topic: &str) -> String {
+fn consume_sorted(broker: &RunningBroker, topic: &str) -> String {
     let text = brokerctl(broker, &format!("consume {topic}"), "");
     let mut values: Vec<u32> = text.lines().map(|line| line.parse().unwrap()).collect();
     values.sort_unstable();
@@ -120,7 +122,7 @@ fn fill(broker: &RunningBroker, topic: &str, partitions: u32) {
 
 #[test]
 fn an_added_directory_takes_its_share_of_new_partitions_and_none_of_the_old_ones() {
-    let home = home();
+    let home = temp_dir();
     let broker = start(home.path(), "");
     brokerctl(&broker, "topic create old --partitions 6", "");
     fill(&broker, "old", 6);
@@ -137,12 +139,15 @@ fn an_added_directory_takes_its_share_of_new_partitions_and_none_of_the_old_ones
     fs::rename(home.path().join("b"), home.path().join("d")).unwrap();
     let broker = start(home.path(), "c,d");
     assert_eq!(placement(&broker, "new")["d"], placed["b"]);
-    assert_eq!([consumed(&broker, "old"), consumed(&broker, "new")], [numbers(1..=600), numbers(1..=600)]);
+    assert_eq!(
+        [consume_sorted(&broker, "old"), consume_sorted(&broker, "new")],
+        [numbers(1..=600), numbers(1..=600)]
+    );
 }
 
 #[test]
 fn an_unmounted_disk_stays_offline_until_it_returns_or_is_replaced() {
-    let home = home();
+    let home = temp_dir();
     let [data, second, unmounted] = ["data", "b", "unmounted"].map(|name| home.path().join(name));
     let broker = start(home.path(), "b");
     brokerctl(&broker, "topic create t --partitions 2", "");
@@ -157,50 +162,50 @@ fn an_unmounted_disk_stays_offline_until_it_returns_or_is_replaced() {
     assert_eq!((leaders(&broker, "t")[lost], leaders(&broker, "t")[1 - lost]), (None, Some(1)));
     assert!(try_brokerctl(&broker, "cluster --check", "").is_err());
     assert!(broker.http_get("/metrics").1.contains("{kind=\"directory_offline\"} 1"));
-    assert_eq!(alter(&broker, "t", &[0], &second), [ErrorCode::KAFKA_STORAGE_ERROR]);
+    assert_eq!(alter_log_dirs(&broker, "t", &[0], &second), [ErrorCode::KAFKA_STORAGE_ERROR]);
     let replace = format!("replace {} {} --execute", data.display(), second.display());
-    assert!(disk(&replace).unwrap_err().contains("stop the broker first"));
+    assert!(disk_command(&replace).unwrap_err().contains("stop the broker first"));
     drop(broker);
     assert_eq!(fs::read_dir(&second).unwrap().count(), 0);
 
     let broker = start(home.path(), "unmounted");
-    assert_eq!(consumed(&broker, "t"), numbers(1..=200));
+    assert_eq!(consume_sorted(&broker, "t"), numbers(1..=200));
     drop(broker);
     fs::rename(&unmounted, &second).unwrap();
     drop(start(home.path(), "b"));
-    assert!(disk(&replace).unwrap_err().contains("was online"));
+    assert!(disk_command(&replace).unwrap_err().contains("was online"));
 
     drop(start(home.path(), ""));
-    disk(&replace).unwrap();
+    disk_command(&replace).unwrap();
     assert!(start_error(home.path(), "b").contains("was replaced"));
     fs::remove_dir_all(&second).unwrap();
     let broker = start(home.path(), "b");
     assert_eq!(leaders(&broker, "t")[lost], None, "an empty replica is not elected automatically");
     brokerctl(&broker, "partition elect --unclean t", "");
-    assert_eq!(consumed(&broker, "t").lines().count(), 100);
+    assert_eq!(consume_sorted(&broker, "t").lines().count(), 100);
     brokerctl(&broker, "cluster --check", "");
 }
 
 #[test]
 fn deleting_a_topic_ends_its_throttled_move() {
-    let home = home();
+    let home = temp_dir();
     let [data, second] = ["data", "b"].map(|name| home.path().join(name));
     let broker = start(home.path(), "b");
     prepare_throttled_move(&broker, &data);
-    assert_eq!(alter(&broker, "t", &[0], &second), [ErrorCode::NONE]);
+    assert_eq!(alter_log_dirs(&broker, "t", &[0], &second), [ErrorCode::NONE]);
     brokerctl(&broker, "topic delete t", "");
     wait_until(|| fs::read_dir(second.join("moves")).unwrap().count() == 0);
 }
 
 #[test]
 fn a_topic_with_the_longest_name_can_be_moved_and_deleted() {
-    let (home, topic) = (home(), "n".repeat(249));
+    let (home, topic) = (temp_dir(), "n".repeat(249));
     let broker = start(home.path(), "b");
     brokerctl(&broker, &format!("topic create {topic} --partitions 2"), "");
     fill(&broker, &topic, 2);
     move_all(&broker, &topic, &home.path().join("b"));
     move_all(&broker, &topic, &home.path().join("data"));
-    assert_eq!(consumed(&broker, &topic), numbers(1..=200));
+    assert_eq!(consume_sorted(&broker, &topic), numbers(1..=200));
     brokerctl(&broker, &format!("topic delete {topic}"), "");
     drop(broker);
     brokerctl(&start(home.path(), "b"), "cluster --check", "");
@@ -208,7 +213,8 @@ fn a_topic_with_the_longest_name_can_be_moved_and_deleted() {
 
 #[test]
 fn a_replica_that_is_reassigned_while_its_broker_is_down_is_removed_from_any_directory() {
-    let mut cluster = RunningCluster::start(3, &[&SMALL[..], &["extra_data_dirs=b"]].concat());
+    let mut cluster =
+        RunningCluster::start(3, &[&SMALL_JOURNAL_SETTINGS[..], &["extra_data_dirs=b"]].concat());
     brokerctl(cluster.node(1), "topic create t --partitions 1 --replication-factor 3", "");
     fill(cluster.node(1), "t", 1);
     let second = second_directory(&cluster, 3);
@@ -223,7 +229,7 @@ fn a_replica_that_is_reassigned_while_its_broker_is_down_is_removed_from_any_dir
 
 #[test]
 fn restoring_only_the_primary_directory_deletes_nothing_in_the_others() {
-    let home = home();
+    let home = temp_dir();
     let [data, backup, second] = ["data", "backup", "b"].map(|name| home.path().join(name));
     drop(start(home.path(), "b"));
     assert!(std::process::Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
@@ -243,44 +249,44 @@ fn restoring_only_the_primary_directory_deletes_nothing_in_the_others() {
 
 #[test]
 fn directories_that_do_not_belong_together_are_rejected() {
-    let (ours, theirs) = (home(), home());
-    for home in [&ours, &theirs] {
+    let (this_node, other_node) = (temp_dir(), temp_dir());
+    for home in [&this_node, &other_node] {
         drop(start(home.path(), "b"));
     }
-    let foreign = |name: &str| theirs.path().join(name).display().to_string();
-    assert!(start_error(ours.path(), &foreign("b")).contains("belongs to another node"));
-    assert!(start_error(ours.path(), &foreign("data")).contains("does not belong to this node"));
-    assert!(start_error(ours.path(), "b,./b/").contains("overlap"));
-    assert!(start_error(ours.path(), "data/inner").contains("overlap"));
-    fs::remove_dir_all(ours.path().join("data")).unwrap();
-    assert!(start_error(ours.path(), "b").contains("mount the right disk"));
-    fs::rename(ours.path().join("b"), ours.path().join("data")).unwrap();
-    assert!(start_error(ours.path(), "").contains("must be the directory with metadata.log"));
+    let foreign = |name: &str| other_node.path().join(name).display().to_string();
+    assert!(start_error(this_node.path(), &foreign("b")).contains("belongs to another node"));
+    assert!(start_error(this_node.path(), &foreign("data")).contains("does not belong to this node"));
+    assert!(start_error(this_node.path(), "b,./b/").contains("overlap"));
+    assert!(start_error(this_node.path(), "data/inner").contains("overlap"));
+    fs::remove_dir_all(this_node.path().join("data")).unwrap();
+    assert!(start_error(this_node.path(), "b").contains("mount the right disk"));
+    fs::rename(this_node.path().join("b"), this_node.path().join("data")).unwrap();
+    assert!(start_error(this_node.path(), "").contains("must be the directory with metadata.log"));
 }
 
 #[test]
 fn a_throttled_move_can_be_cancelled_and_continues_after_a_crash() {
-    let home = home();
+    let home = temp_dir();
     let [data, second] = ["data", "b"].map(|name| home.path().join(name));
     let broker = start(home.path(), "b");
     prepare_throttled_move(&broker, &data);
     assert_eq!(
-        alter(&broker, "t", &[0, 1], &second),
+        alter_log_dirs(&broker, "t", &[0, 1], &second),
         [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION]
     );
-    assert_eq!(alter(&broker, "t", &[0], Path::new("/nowhere")), [ErrorCode::LOG_DIR_NOT_FOUND]);
+    assert_eq!(alter_log_dirs(&broker, "t", &[0], Path::new("/nowhere")), [ErrorCode::LOG_DIR_NOT_FOUND]);
     assert!(placement(&broker, "t").contains_key("b future"));
-    assert_eq!(alter(&broker, "t", &[0], &data), [ErrorCode::NONE]);
+    assert_eq!(alter_log_dirs(&broker, "t", &[0], &data), [ErrorCode::NONE]);
     assert_eq!(placement(&broker, "t").len(), 1);
     assert_eq!(fs::read_dir(second.join("moves")).unwrap().count(), 0);
 
-    assert_eq!(alter(&broker, "t", &[0], &second), [ErrorCode::NONE]);
+    assert_eq!(alter_log_dirs(&broker, "t", &[0], &second), [ErrorCode::NONE]);
     drop(broker);
     let broker = start(home.path(), "b");
     wait_until(|| placement(&broker, "t").contains_key("b future"));
-    brokerctl(&broker, &format!("config set broker 1 {RATE}=1000000000"), "");
+    brokerctl(&broker, &format!("config set broker 1 {MOVE_RATE_CONFIG}=1000000000"), "");
     wait_until(|| placement(&broker, "t").into_keys().eq(["b".to_owned()]));
-    assert!(consumed(&broker, "t") == numbers(1..=50_000));
+    assert!(consume_sorted(&broker, "t") == numbers(1..=50_000));
     wait_until(|| !data.join("topics/t-0").exists());
 }
 
@@ -292,7 +298,7 @@ fn second_directory(cluster: &RunningCluster, id: usize) -> PathBuf {
 fn replicas_and_coordinators_move_between_directories_while_records_arrive() {
     let cluster = RunningCluster::start(
         3,
-        &[&SMALL[..], &["extra_data_dirs=b", "offsets_topic_num_partitions=2"]].concat(),
+        &[&SMALL_JOURNAL_SETTINGS[..], &["extra_data_dirs=b", "offsets_topic_num_partitions=2"]].concat(),
     );
     let broker = cluster.node(1);
     brokerctl(broker, "topic create t --partitions 3 --replication-factor 3", "");
@@ -305,7 +311,7 @@ fn replicas_and_coordinators_move_between_directories_while_records_arrive() {
             .as_array()
             .unwrap()
             .iter()
-            .filter_map(|it| it["committed"].as_i64())
+            .filter_map(|entry| entry["committed"].as_i64())
             .sum::<i64>()
     };
     assert_eq!(committed(), 1);
@@ -336,13 +342,17 @@ fn replicas_and_coordinators_move_between_directories_while_records_arrive() {
         moved.unwrap();
         producer.join().unwrap()
     });
-    assert!(consumed(broker, "t") == numbers(1..=last) && consumed(broker, "sole") == numbers(1..=last));
+    assert!(
+        consume_sorted(broker, "t") == numbers(1..=last)
+            && consume_sorted(broker, "sole") == numbers(1..=last)
+    );
     assert_eq!(committed(), 1);
 }
 
 #[test]
 fn a_broker_restarts_without_its_failed_disk_and_catches_up_on_a_new_one() {
-    let mut cluster = RunningCluster::start(3, &[&SMALL[..], &["extra_data_dirs=b"]].concat());
+    let mut cluster =
+        RunningCluster::start(3, &[&SMALL_JOURNAL_SETTINGS[..], &["extra_data_dirs=b"]].concat());
     brokerctl(cluster.node(1), "topic create t --partitions 4 --replication-factor 3", "");
     fill(cluster.node(1), "t", 4);
     let (data, second) = (cluster.data_dir(3), second_directory(&cluster, 3));
@@ -357,32 +367,32 @@ fn a_broker_restarts_without_its_failed_disk_and_catches_up_on_a_new_one() {
     }
     wait_until(|| cluster.log(3).contains("the next start leaves it offline"));
     cluster.kill(3);
-    assert!(disk(&format!("list {}", data.display())).unwrap().contains("failed"));
+    assert!(disk_command(&format!("list {}", data.display())).unwrap().contains("failed"));
 
     cluster.restart(3);
     let in_sync_on_3 = |cluster: &RunningCluster| -> Vec<i32> {
         let described = json(cluster.node(1), "topic describe t");
         let partitions = (0..).zip(described["partitions"].as_array().unwrap());
         partitions
-            .filter(|(_, it)| it["in_sync_replicas"].as_array().unwrap().contains(&3.into()))
+            .filter(|(_, entry)| entry["in_sync_replicas"].as_array().unwrap().contains(&3.into()))
             .map(|(index, _)| index)
             .collect()
     };
     wait_until(|| in_sync_on_3(&cluster) == healthy);
     cluster.kill(3);
 
-    disk(&format!("replace {} {} --execute", data.display(), second.display())).unwrap();
+    disk_command(&format!("replace {} {} --execute", data.display(), second.display())).unwrap();
     fs::remove_file(&second).unwrap();
     cluster.restart(3);
     wait_until(|| replicas(cluster.node(1), "t").1);
     brokerctl(cluster.node(1), "partition move t --to 3", "");
     wait_until(|| leaders(cluster.node(3), "t") == [Some(3); 4]);
-    assert_eq!(consumed(cluster.node(3), "t"), numbers(1..=400));
+    assert_eq!(consume_sorted(cluster.node(3), "t"), numbers(1..=400));
 }
 
 #[test]
 fn a_cordoned_directory_gets_no_new_replicas() {
-    let home = home();
+    let home = temp_dir();
     let broker = start(home.path(), "b");
     let (primary, extra) = (home.path().join("data"), home.path().join("b"));
     let cordon =
@@ -399,10 +409,10 @@ fn a_cordoned_directory_gets_no_new_replicas() {
     assert_eq!(flags, [true, false]);
     brokerctl(&broker, "topic create t --partitions 3", "");
     assert_eq!(placement(&broker, "t"), BTreeMap::from([("b".to_owned(), vec![0, 1, 2])]));
-    assert_eq!(alter(&broker, "t", &[0], &primary), [ErrorCode::INVALID_REPLICA_ASSIGNMENT]);
+    assert_eq!(alter_log_dirs(&broker, "t", &[0], &primary), [ErrorCode::INVALID_REPLICA_ASSIGNMENT]);
 
     cordon("*").unwrap();
-    assert_eq!(alter(&broker, "t", &[0], &extra), [ErrorCode::NONE], "it is already there");
+    assert_eq!(alter_log_dirs(&broker, "t", &[0], &extra), [ErrorCode::NONE], "it is already there");
     assert!(try_brokerctl(&broker, "topic create u", "").unwrap_err().1.contains("cordoned"));
     brokerctl(&broker, "produce t", "1\n");
     assert_eq!(
@@ -414,7 +424,7 @@ fn a_cordoned_directory_gets_no_new_replicas() {
 
 #[test]
 fn a_broker_that_starts_cordoned_gets_replicas_only_after_that_is_lifted() {
-    let cluster = RunningCluster::start(1, &SMALL);
+    let cluster = RunningCluster::start(1, &SMALL_JOURNAL_SETTINGS);
     let (broker, _cordoned) = (cluster.node(1), cluster.join(2, &["cordoned_log_dirs=*"]));
     brokerctl(broker, "cluster --wait 60", "");
     brokerctl(broker, "topic create t --partitions 4 --replication-factor 1", "");

@@ -25,7 +25,7 @@ fn bounds(broker: &RunningBroker, topic: &str) -> Vec<(i64, i64)> {
 }
 
 #[test]
-fn a_topic_and_its_group_move_while_records_come_in_and_brokers_die() {
+fn a_topic_and_its_group_migrate_despite_new_records_and_a_crash_of_the_target() {
     let old = RunningBroker::start(&[]);
     let new = RunningBroker::start(&[]);
     brokerctl(&old, "topic create orders --partitions 2 --config retention.ms=7200000", "");
@@ -46,8 +46,8 @@ fn a_topic_and_its_group_move_while_records_come_in_and_brokers_die() {
     let plan = brokerctl(&new, &format!("{migrate} --dry-run"), "");
     assert!(plan.contains("create and copy") && plan.ends_with("No changes were made.\n"), "{plan}");
     assert_eq!(json(&new, "topic list").as_array().map(Vec::len), Some(1));
-    let done = brokerctl(&new, &format!("{migrate} --once --into-empty"), "");
-    assert!(done.contains("checked: 99 records identical in both clusters"), "{done}");
+    let output = brokerctl(&new, &format!("{migrate} --once --into-empty"), "");
+    assert!(output.contains("checked: 99 records identical in both clusters"), "{output}");
     assert_eq!(bounds(&new, "orders"), [(2, 3), (2, 100)]);
     let configs = brokerctl(&new, "config get group billing", "");
     assert!(configs.contains("streams.num.standby.replicas") && configs.contains("50002"), "{configs}");
@@ -113,7 +113,7 @@ fn nothing_is_switched_while_the_old_cluster_is_in_use() {
 }
 
 #[test]
-fn copies_are_replicated_like_everything_else() {
+fn migrated_records_are_replicated() {
     let old = RunningBroker::start(&[]);
     brokerctl(&old, "topic create orders --partitions 3", "");
     brokerctl(&old, "produce orders --partition 0", &numbers(1..=20_000));
@@ -143,7 +143,7 @@ fn batch(base_offset: i64, producer_id: i64) -> Vec<u8> {
 }
 
 #[test]
-fn a_copy_takes_batches_where_it_ends_and_from_its_source_only() {
+fn copy_records_appends_only_at_the_log_end_and_only_from_the_configured_source() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create orders --config migration.source=old/1", "");
     let mut client = Client::new(&broker);
@@ -165,19 +165,19 @@ fn a_copy_takes_batches_where_it_ends_and_from_its_source_only() {
     assert_eq!(copy("old/1", -1, &[]), (ErrorCode::NONE, 0));
     assert_eq!(copy("old/1", -1, &batch(5, -1)), (ErrorCode::OFFSET_OUT_OF_RANGE, 0));
     // A distant offset is accepted if filler batches keep the offsets contiguous.
-    let far = 10_000_000_000;
+    let far_offset = 10_000_000_000;
     let mut bytes = Vec::new();
-    fill_gap(0, far, &mut bytes);
-    bytes.extend(batch(far, -1));
-    assert_eq!(copy("old/1", far, &bytes), (ErrorCode::NONE, far + 1));
-    assert_eq!(bounds(&broker, "orders"), [(far, far + 1)]);
-    assert_eq!(copy("old/1", -1, &bytes), (ErrorCode::OFFSET_OUT_OF_RANGE, far + 1), "a duplicate");
-    assert_eq!(copy("old/1", -1, &batch(far + 1, 5)), (ErrorCode::INVALID_RECORD, far + 1));
-    assert_eq!(copy("old/2", -1, &batch(far + 1, -1)), (ErrorCode::POLICY_VIOLATION, -1));
-    let mut damaged = batch(far + 1, -1);
+    fill_gap(0, far_offset, &mut bytes);
+    bytes.extend(batch(far_offset, -1));
+    assert_eq!(copy("old/1", far_offset, &bytes), (ErrorCode::NONE, far_offset + 1));
+    assert_eq!(bounds(&broker, "orders"), [(far_offset, far_offset + 1)]);
+    assert_eq!(copy("old/1", -1, &bytes), (ErrorCode::OFFSET_OUT_OF_RANGE, far_offset + 1), "a duplicate");
+    assert_eq!(copy("old/1", -1, &batch(far_offset + 1, 5)), (ErrorCode::INVALID_RECORD, far_offset + 1));
+    assert_eq!(copy("old/2", -1, &batch(far_offset + 1, -1)), (ErrorCode::POLICY_VIOLATION, -1));
+    let mut damaged = batch(far_offset + 1, -1);
     *damaged.last_mut().expect("bytes") ^= 1;
-    assert_eq!(copy("old/1", -1, &damaged), (ErrorCode::CORRUPT_MESSAGE, far + 1));
-    assert_eq!(copy("old/1", -1, &[1, 2, 3]).1, far + 1);
+    assert_eq!(copy("old/1", -1, &damaged), (ErrorCode::CORRUPT_MESSAGE, far_offset + 1));
+    assert_eq!(copy("old/1", -1, &[1, 2, 3]).1, far_offset + 1);
 
     // The marker of a transaction whose batches were rejected is acknowledged but not appended.
     let topics = vec![WritableTxnMarkerTopic {
@@ -190,20 +190,20 @@ fn a_copy_takes_batches_where_it_ends_and_from_its_source_only() {
     let code = Client::new(&broker)
         .call(&request, 1, |response| ErrorCode(response.markers[0].topics[0].partitions[0].error_code));
     assert_eq!(code, ErrorCode::NONE);
-    assert_eq!(copy("old/1", -1, &batch(far + 1, -1)), (ErrorCode::NONE, far + 2));
+    assert_eq!(copy("old/1", -1, &batch(far_offset + 1, -1)), (ErrorCode::NONE, far_offset + 2));
 
     brokerctl(&broker, "config unset topic orders migration.source", "");
-    assert_eq!(copy("old/1", -1, &batch(far + 2, -1)).0, ErrorCode::POLICY_VIOLATION);
+    assert_eq!(copy("old/1", -1, &batch(far_offset + 2, -1)).0, ErrorCode::POLICY_VIOLATION);
     brokerctl(&broker, "produce orders --idempotent", "mine\n");
     assert_eq!(brokerctl(&broker, "consume orders", ""), "v\nv\nmine\n");
 }
 
-fn effective(broker: &RunningBroker, topic: &str, config: &str) -> serde_json::Value {
+fn effective_config(broker: &RunningBroker, topic: &str, config: &str) -> serde_json::Value {
     json(broker, &format!("config get topic {topic} {config}"))[0]["value"].clone()
 }
 
 #[test]
-fn a_copy_gets_the_effective_configs_of_its_original_also_where_they_are_defaults() {
+fn a_copy_gets_the_effective_configs_of_its_source_including_defaults() {
     let old = RunningBroker::start(&[]);
     let new =
         RunningBroker::start(&["--set", "log.retention.ms=60000", "--set", "log.cleanup.policy=compact"]);
@@ -223,7 +223,7 @@ fn a_copy_gets_the_effective_configs_of_its_original_also_where_they_are_default
     let table = brokerctl(&new, &format!("{migrate} --dry-run --into-empty"), "");
     let is_row = |line: &str| line.split_whitespace().eq(["adopted", "retention.bytes", "-1", "1", "set"]);
     assert!(table.lines().any(is_row), "{table}");
-    assert_eq!(effective(&new, "adopted", "retention.bytes"), "1");
+    assert_eq!(effective_config(&new, "adopted", "retention.bytes"), "1");
 
     brokerctl(&new, &format!("{migrate} --once --into-empty"), "");
     brokerctl(&old, "config set topic created retention.ms=-1", "");
@@ -231,7 +231,11 @@ fn a_copy_gets_the_effective_configs_of_its_original_also_where_they_are_default
     assert!(finished.contains("created: retention.ms changed from 604800000 to -1"), "{finished}");
     for topic in ["adopted", "created"] {
         for config in ["cleanup.policy", "retention.bytes", "retention.ms"] {
-            assert_eq!(effective(&new, topic, config), effective(&old, topic, config), "{topic}: {config}");
+            assert_eq!(
+                effective_config(&new, topic, config),
+                effective_config(&old, topic, config),
+                "{topic}: {config}"
+            );
         }
     }
 }
@@ -287,7 +291,7 @@ fn nothing_is_switched_if_a_topic_is_created_while_finish_waits() {
 }
 
 #[test]
-fn a_copy_whose_source_topic_is_denied_is_not_left_behind() {
+fn finish_fails_if_access_to_a_copied_source_topic_is_denied() {
     let old = RunningBroker::start(&[
         "--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "--set=allow_everyone_if_no_acl_found=true",

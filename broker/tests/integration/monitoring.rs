@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::harness::brokerctl::{brokerctl, numbers};
 use crate::harness::cluster::RunningCluster;
-use crate::harness::{METRIC_OF_TLS, METRICS_OF_A_CLUSTER, RunningBroker, has_metric, wait_until};
+use crate::harness::{CLUSTER_METRICS, RunningBroker, TLS_METRIC, has_metric, wait_until};
 use ::brokerctl::ctl::generate::{alerts, dashboard};
 
 fn metrics(broker: &RunningBroker) -> String {
@@ -15,7 +15,7 @@ fn metrics(broker: &RunningBroker) -> String {
 }
 
 #[test]
-fn traffic_and_size_of_topics_and_the_lag_of_groups_are_told() {
+fn topic_traffic_topic_size_and_group_lag_are_exported() {
     let broker = RunningBroker::start(&[]);
     brokerctl(&broker, "topic create orders --partitions 3", "");
     brokerctl(&broker, "produce orders", &numbers(1..=100));
@@ -35,7 +35,7 @@ fn traffic_and_size_of_topics_and_the_lag_of_groups_are_told() {
 }
 
 #[test]
-fn topics_and_groups_can_be_left_out_of_the_metrics() {
+fn topic_and_group_metrics_can_be_disabled() {
     let broker = RunningBroker::start(&["--set", "topic_metrics_max=0", "--set", "group_metrics_max=0"]);
     brokerctl(&broker, "topic create orders", "");
     brokerctl(&broker, "produce orders", &numbers(1..=3));
@@ -46,7 +46,7 @@ fn topics_and_groups_can_be_left_out_of_the_metrics() {
 }
 
 #[test]
-fn the_lag_of_a_group_is_known_where_other_brokers_lead_its_partitions() {
+fn group_lag_includes_partitions_that_other_brokers_lead() {
     let cluster = RunningCluster::start(3, &["offsets_topic_num_partitions=1"]);
     brokerctl(cluster.node(1), "topic create orders --partitions 6 --replication-factor 1", "");
     brokerctl(cluster.node(1), "produce orders", &numbers(1..=100));
@@ -58,29 +58,30 @@ fn the_lag_of_a_group_is_known_where_other_brokers_lead_its_partitions() {
             .map(|line| line.rsplit(' ').next().expect("a value").parse::<u64>().expect("a number"))
             .collect::<Vec<_>>()
     };
-    let mut told = Vec::new();
+    let mut lags = Vec::new();
     wait_until(|| {
-        told = (1..=3).flat_map(lag).collect();
-        told == [40]
+        lags = (1..=3).flat_map(lag).collect();
+        lags == [40]
     });
-    assert_eq!(told, [40], "one coordinator reports the lag of all partitions");
+    assert_eq!(lags, [40], "one coordinator reports the lag of all partitions");
 }
 
 /// Extracts the words of `text` that look like metric names.
-fn names(text: &str) -> impl Iterator<Item = &str> {
+fn metric_names(text: &str) -> impl Iterator<Item = &str> {
     // Some settings have the same prefixes as metrics.
     let settings = include_str!("../../../tools/broker.example.toml");
     let is_setting = |word: &str| settings.lines().any(|line| line.starts_with(&format!("#{word} = ")));
     let words = text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
     words.filter(move |word| {
-        let begins_like_one = ["broker_", "kafka_", "process_"].iter().any(|start| word.starts_with(start));
+        let has_metric_prefix =
+            ["broker_", "kafka_", "process_"].iter().any(|prefix| word.starts_with(prefix));
         // `broker_*.deb` is a file.
-        begins_like_one && !word.ends_with('_') && !is_setting(word)
+        has_metric_prefix && !word.ends_with('_') && !is_setting(word)
     })
 }
 
 #[test]
-fn every_metric_that_the_manual_alerts_and_the_dashboard_name_exists() {
+fn every_metric_in_the_manual_the_alerts_and_the_dashboard_exists() {
     let manual = [
         include_str!("../../../docs/install.md"),
         include_str!("../../../docs/configure.md"),
@@ -90,11 +91,11 @@ fn every_metric_that_the_manual_alerts_and_the_dashboard_name_exists() {
         include_str!("../../../docs/upgrade.md"),
         include_str!("../../../docs/tiered-storage.md"),
     ];
-    let queries = alerts::OF_BROKERS.iter().chain(alerts::OF_CLUSTERS).map(|alert| alert.expr);
+    let queries = alerts::BROKER_ALERTS.iter().chain(alerts::CLUSTER_ALERTS).map(|alert| alert.expr);
     let panels = dashboard::ROWS.iter().flat_map(|(_, row)| row.iter().flat_map(|panel| panel.queries));
     let texts = manual.into_iter().chain(queries).chain(panels.map(|(query, _)| *query));
-    let wanted: BTreeSet<&str> = texts.flat_map(names).collect();
-    assert!(wanted.len() > 50, "{wanted:?}");
+    let referenced: BTreeSet<&str> = texts.flat_map(metric_names).collect();
+    assert!(referenced.len() > 50, "{referenced:?}");
     let bucket = tempfile::tempdir().unwrap();
     let url = format!("remote_url=file://{}", bucket.path().display());
     let broker = RunningBroker::start(&["--set", &url, "--set", "restore_point_interval_ms=1000"]);
@@ -109,12 +110,12 @@ fn every_metric_that_the_manual_alerts_and_the_dashboard_name_exists() {
     wait_until(|| has_metric(&metrics(&broker), "broker_restore_point_timestamp_seconds"));
     let text = metrics(&broker);
     // Other tests check these metrics.
-    let is_elsewhere = |name: &str| METRICS_OF_A_CLUSTER.contains(&name) || name == METRIC_OF_TLS;
+    let is_checked_elsewhere = |name: &str| CLUSTER_METRICS.contains(&name) || name == TLS_METRIC;
     let is_series = |name: &str| {
         text.lines().any(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])))
     };
-    let exists = |name: &str| is_elsewhere(name) || has_metric(&text, name) || is_series(name);
-    let missing: Vec<&str> = wanted.into_iter().filter(|name| !exists(name)).collect();
+    let exists = |name: &str| is_checked_elsewhere(name) || has_metric(&text, name) || is_series(name);
+    let missing: Vec<&str> = referenced.into_iter().filter(|name| !exists(name)).collect();
     assert!(missing.is_empty(), "{missing:?} not in\n{text}");
     broker.terminate();
 }

@@ -11,7 +11,7 @@ use crate::harness::brokerctl::{brokerctl, json, numbers};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::{RunningBroker, wait_until};
 use crate::transactions::producer::{
-    GROUP, Producer, Protocol, TRANSACTION, find_coordinator, stable_offset,
+    GROUP, Producer, Protocol, TRANSACTION_KEY_TYPE, find_coordinator, stable_offset,
 };
 
 const SETTINGS: [&str; 8] = [
@@ -43,7 +43,7 @@ fn create(broker: &RunningBroker, topic: &str, records: &str) {
 }
 
 #[test]
-fn offsets_of_a_topic_that_was_deleted_without_their_coordinator_do_not_apply_to_its_successor() {
+fn offsets_of_a_topic_deleted_while_their_coordinator_was_down_do_not_apply_to_its_successor() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     let (other, coordinator) = (cluster.node(1), cluster.node(2));
     brokerctl(other, "cluster --wait 60", "");
@@ -52,11 +52,11 @@ fn offsets_of_a_topic_that_was_deleted_without_their_coordinator_do_not_apply_to
         brokerctl(other, &format!("consume {topic} --group classic --count 60"), "");
     }
     let client = &mut Client::new(coordinator);
-    find_coordinator(client, TRANSACTION, "any");
+    find_coordinator(client, TRANSACTION_KEY_TYPE, "any");
     brokerctl(other, "partition move __consumer_offsets --to 2", "");
     brokerctl(other, "partition move __transaction_state --to 2", "");
     wait_until(|| commit_with_retention(client, "retention", 60).is_none());
-    let mut producer = Producer::begin(client, Protocol::Old);
+    let mut producer = Producer::init(client, Protocol::Old);
     assert_eq!(producer.commit_offset(client, 60), ErrorCode::NONE);
     assert_eq!(producer.end(client, true), ErrorCode::NONE);
     wait_until(|| stable_offset(client) == (ErrorCode::NONE, 60));

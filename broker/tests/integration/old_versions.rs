@@ -87,30 +87,34 @@ fn fetch(client: &mut Client, version: i16, request: &FetchRequest<'_>) -> (Erro
     client.call(request, version, |response| {
         let row = &response.responses[0].partitions[0];
         let set = row.records.as_ref().expect("never null").contiguous().into_owned();
-        (ErrorCode(row.error_code), read(&set, if version < 2 { Magic::V0 } else { Magic::V1 }))
+        (ErrorCode(row.error_code), decode_message_set(&set, if version < 2 { Magic::V0 } else { Magic::V1 }))
     })
 }
 
-fn read(message_set: &[u8], magic: Magic) -> Vec<(i64, Vec<u8>)> {
-    let mut seen = Vec::new();
+fn decode_message_set(message_set: &[u8], magic: Magic) -> Vec<(i64, Vec<u8>)> {
+    let mut records = Vec::new();
     for message in messages(message_set) {
         let message = message.expect("a valid message");
         assert_eq!(message.magic, magic);
         let value = message.value.expect("no value is null here");
         if message.compression == Compression::None {
-            seen.push((message.offset, value.to_vec()));
+            records.push((message.offset, value.to_vec()));
             continue;
         }
         let plain = decompress_bounded(message.compression, value, 1 << 30).expect("valid compressed data");
-        let inner = read(&plain, magic);
-        let base = if magic == Magic::V1 { message.offset - inner.last().expect("a non-empty wrapper").0 } else { 0 };
-        seen.extend(inner.into_iter().map(|(offset, value)| (base + offset, value)));
+        let inner = decode_message_set(&plain, magic);
+        let base = if magic == Magic::V1 {
+            message.offset - inner.last().expect("a non-empty wrapper").0
+        } else {
+            0
+        };
+        records.extend(inner.into_iter().map(|(offset, value)| (base + offset, value)));
     }
-    seen
+    records
 }
 
 #[test]
-fn message_sets_are_appended_in_the_order_in_which_they_came_however_long_their_conversion_takes() {
+fn message_sets_are_appended_in_arrival_order_regardless_of_conversion_time() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     client.create_topic(0, TOPIC, 1, &[]);
@@ -122,29 +126,32 @@ fn message_sets_are_appended_in_the_order_in_which_they_came_however_long_their_
         message_set(Compression::None, &[b"5"]),
     ];
     for round in 0..5 {
-        for (place, set) in (0..).zip(&sets) {
-            let frame = encode_request(place, Some("old"), &produce_request(set), 2).expect("encodable");
+        for (correlation_id, set) in (0..).zip(&sets) {
+            let frame =
+                encode_request(correlation_id, Some("old"), &produce_request(set), 2).expect("encodable");
             client.send_raw(&frame.concat());
         }
-        for (place, base_offset) in [0, 2, 3, 5].into_iter().enumerate() {
-            let answer = client.receive_raw().expect("a response");
-            let (id, response) = decode_response::<ProduceResponse<'_>>(&answer, 2).expect("decodable");
-            assert_eq!(id, place as i32);
+        for (correlation_id, base_offset) in [0, 2, 3, 5].into_iter().enumerate() {
+            let response_frame = client.receive_raw().expect("a response");
+            let (id, response) =
+                decode_response::<ProduceResponse<'_>>(&response_frame, 2).expect("decodable");
+            assert_eq!(id, correlation_id as i32);
             assert_eq!(outcome(&response), (ErrorCode::NONE, 6 * round + base_offset));
         }
     }
     for version in 0..4 {
-        let (error, seen) = fetch(&mut client, version, &fetch_request(0, 0));
+        let (error, records) = fetch(&mut client, version, &fetch_request(0, 0));
         assert_eq!(error, ErrorCode::NONE);
         let expected: Vec<(i64, &[u8])> =
             (0..30).zip([&long[..], b"1", b"2", b"3", b"4", b"5"].into_iter().cycle()).collect();
-        let seen: Vec<(i64, &[u8])> = seen.iter().map(|(offset, value)| (*offset, &value[..])).collect();
-        assert!(seen == expected, "version {version}: {} records", seen.len());
+        let records: Vec<(i64, &[u8])> =
+            records.iter().map(|(offset, value)| (*offset, &value[..])).collect();
+        assert!(records == expected, "version {version}: {} records", records.len());
     }
 }
 
 #[test]
-fn what_cannot_be_converted_is_refused_and_nothing_else() {
+fn only_data_that_cannot_be_converted_is_rejected() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     client.create_topic(0, TOPIC, 1, &[("max.message.bytes", "1000")]);
@@ -152,22 +159,26 @@ fn what_cannot_be_converted_is_refused_and_nothing_else() {
     let mut damaged = good.clone();
     *damaged.last_mut().expect("not empty") ^= 1;
     for version in 0..3 {
-        let before = i64::from(version);
+        let expected_offset = i64::from(version);
         assert_eq!(produce(&mut client, version, &damaged), (ErrorCode::CORRUPT_MESSAGE, -1));
         let large = message_set(Compression::None, &[&[0; 1000]]);
         assert_eq!(produce(&mut client, version, &large), (ErrorCode::MESSAGE_TOO_LARGE, -1));
-        assert_eq!(produce(&mut client, version, &good), (ErrorCode::NONE, before));
+        assert_eq!(produce(&mut client, version, &good), (ErrorCode::NONE, expected_offset));
     }
-    assert_eq!(produce(&mut client, 3, &good), (ErrorCode::INVALID_RECORD, -1), "version 3 requires record batches");
+    assert_eq!(
+        produce(&mut client, 3, &good),
+        (ErrorCode::INVALID_RECORD, -1),
+        "version 3 requires record batches"
+    );
     let zstd = BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() };
     produce_batch(&mut client, zstd, None, b"new");
-    let (error, seen) = fetch(&mut client, 2, &fetch_request(1, 0));
-    assert_eq!((error, seen.len()), (ErrorCode::NONE, 2), "the records before the zstd batch");
+    let (error, records) = fetch(&mut client, 2, &fetch_request(1, 0));
+    assert_eq!((error, records.len()), (ErrorCode::NONE, 2), "the records before the zstd batch");
     assert_eq!(fetch(&mut client, 2, &fetch_request(3, 0)).0, ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
 }
 
 #[test]
-fn a_topic_may_refuse_to_convert_for_consumers() {
+fn down_conversion_can_be_disabled_per_topic() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     client.create_topic(0, TOPIC, 1, &[("message.downconversion.enable", "false")]);
@@ -176,7 +187,7 @@ fn a_topic_may_refuse_to_convert_for_consumers() {
 }
 
 #[test]
-fn an_old_consumer_behind_a_transaction_waits_for_records_and_not_for_markers() {
+fn an_old_fetch_at_a_transaction_marker_waits_for_the_next_record() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     client.create_topic(0, TOPIC, 1, &[]);
@@ -232,11 +243,11 @@ fn an_old_consumer_behind_a_transaction_waits_for_records_and_not_for_markers() 
     let frame = encode_request(1, Some("old"), &fetch_request(1, 60_000), 3).expect("encodable").concat();
     consumer.send_raw(&frame);
     produce_batch(&mut client, BatchOptions::default(), None, b"b");
-    let answer = consumer.receive_raw().expect("a response");
-    let (_, response) =
-        decode_response::<protocol::messages::fetch::FetchResponse<'_>>(&answer, 3).expect("decodable");
+    let response_frame = consumer.receive_raw().expect("a response");
+    let (_, response) = decode_response::<protocol::messages::fetch::FetchResponse<'_>>(&response_frame, 3)
+        .expect("decodable");
     let set = response.responses[0].partitions[0].records.as_ref().expect("never null");
-    assert_eq!(read(&set.contiguous(), Magic::V1), [(2, b"b".to_vec())]);
+    assert_eq!(decode_message_set(&set.contiguous(), Magic::V1), [(2, b"b".to_vec())]);
 }
 
 fn list_offsets_request<'a>(timestamp: i64, max_num_offsets: i32) -> ListOffsetsRequest<'a> {
@@ -246,7 +257,7 @@ fn list_offsets_request<'a>(timestamp: i64, max_num_offsets: i32) -> ListOffsets
 }
 
 #[test]
-fn offsets_and_configs_are_told_as_the_first_clients_read_them() {
+fn the_oldest_versions_of_offset_and_config_requests_are_served() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     client.create_topic(0, TOPIC, 1, &[("retention.ms", "-1")]);
@@ -295,9 +306,9 @@ fn offsets_and_configs_are_told_as_the_first_clients_read_them() {
         resources: vec![DescribeConfigsResource { configuration_keys: None, ..resource }],
         ..Default::default()
     };
-    let set: Vec<String> = client.call(&request, 0, |response| {
+    let overridden: Vec<String> = client.call(&request, 0, |response| {
         let configs = response.results[0].configs.iter();
         configs.filter(|config| !config.is_default).map(|config| config.name.to_string()).collect()
     });
-    assert_eq!(set, ["retention.ms"]);
+    assert_eq!(overridden, ["retention.ms"]);
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::harness::brokerctl::{brokerctl, json, numbers, quorum, replicas, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
-use crate::harness::{METRICS_OF_A_CLUSTER, RunningBroker, has_metric, wait_until};
+use crate::harness::{CLUSTER_METRICS, RunningBroker, has_metric, wait_until};
 use serde_json::Value;
 
 /// The timeouts are short enough for a test and long enough for a loaded machine.
@@ -20,68 +20,77 @@ const SETTINGS: [&str; 7] = [
 ];
 
 /// The sum of a metric over all running nodes.
-fn total(cluster: &RunningCluster, name: &str) -> f64 {
+fn metric_total(cluster: &RunningCluster, name: &str) -> f64 {
     let nodes = cluster.running().into_iter();
     nodes.map(|id| cluster.node(id).metric(name)).sum()
 }
 
 /// The sum of a metric over the given nodes.
-fn total_of(cluster: &RunningCluster, nodes: &[usize], name: &str) -> f64 {
+fn metric_total_on(cluster: &RunningCluster, nodes: &[usize], name: &str) -> f64 {
     nodes.iter().map(|id| cluster.node(*id).metric(name)).sum()
 }
 
-fn replicas_of(cluster: &Value, broker: i32) -> u64 {
+fn replica_count(cluster: &Value, broker: i32) -> u64 {
     let brokers = cluster["brokers"].as_array().expect("a list");
-    let found = brokers.iter().find(|known| known["id"] == broker).expect("it is registered");
-    found["replicas"].as_u64().expect("a number")
+    let entry = brokers.iter().find(|candidate| candidate["id"] == broker).expect("it is registered");
+    entry["replicas"].as_u64().expect("a number")
 }
 
 #[test]
 fn the_loss_of_a_broker_shows_in_metrics_and_in_brokerctl_cluster() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
-    cluster.wait_everywhere(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
+    cluster
+        .wait_on_all_nodes(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
     let create = "topic create orders --partitions 6 --replication-factor 3 --config min.insync.replicas=3";
     brokerctl(cluster.node(1), create, "");
-    wait_until(|| total(&cluster, "kafka_server_replicamanager_leader_count") == 6.0);
+    wait_until(|| metric_total(&cluster, "kafka_server_replicamanager_leader_count") == 6.0);
     brokerctl(cluster.node(1), "produce orders", &numbers(1..=600));
     wait_until(|| {
-        total(&cluster, "kafka_server_replicamanager_partition_count") == 18.0
-            && total(&cluster, "kafka_server_replicamanager_at_min_isr_partition_count") == 6.0
-            && total(&cluster, "kafka_server_replicamanager_under_replicated_partitions") == 0.0
+        metric_total(&cluster, "kafka_server_replicamanager_partition_count") == 18.0
+            && metric_total(&cluster, "kafka_server_replicamanager_at_min_isr_partition_count") == 6.0
+            && metric_total(&cluster, "kafka_server_replicamanager_under_replicated_partitions") == 0.0
     });
-    assert_eq!(total(&cluster, "kafka_controller_active_controller_count"), 1.0);
-    assert_eq!(total(&cluster, "kafka_controller_active_broker_count"), 9.0, "each of the three nodes counts three");
-    assert_eq!(total(&cluster, "kafka_controller_global_partition_count"), 18.0);
+    assert_eq!(metric_total(&cluster, "kafka_controller_active_controller_count"), 1.0);
+    assert_eq!(
+        metric_total(&cluster, "kafka_controller_active_broker_count"),
+        9.0,
+        "each of the three nodes counts three"
+    );
+    assert_eq!(metric_total(&cluster, "kafka_controller_global_partition_count"), 18.0);
     let (sent, stored) = (
-        total(&cluster, "kafka_server_brokertopicmetrics_replicationbytesout_total"),
-        total(&cluster, "kafka_server_brokertopicmetrics_replicationbytesin_total"),
+        metric_total(&cluster, "kafka_server_brokertopicmetrics_replicationbytesout_total"),
+        metric_total(&cluster, "kafka_server_brokertopicmetrics_replicationbytesin_total"),
     );
     assert!(sent > 0.0 && stored > 0.0 && sent >= stored, "{sent} sent, {stored} stored");
-    for name in METRICS_OF_A_CLUSTER {
+    for name in CLUSTER_METRICS {
         assert!((1..=3).all(|id| has_metric(&cluster.node(id).http_get("/metrics").1, name)), "{name}");
     }
-    let shown = json(cluster.node(2), "cluster --verbose");
-    assert_eq!(shown["partition_counts"]["under_replicated"], 0, "{shown}");
-    let partitions = shown["partitions"].as_array().expect("a list");
+    let description = json(cluster.node(2), "cluster --verbose");
+    assert_eq!(description["partition_counts"]["under_replicated"], 0, "{description}");
+    let partitions = description["partitions"].as_array().expect("a list");
     assert_eq!(partitions.len(), 6);
     for partition in partitions {
         let lags = partition["replicas"].as_array().expect("a list").iter();
         assert_eq!(lags.filter(|replica| replica["lag"] == 0).count(), 2, "{partition}");
     }
-    let leader = shown["quorum"]["leader"].as_i64().expect("there is a leader");
-    let members = shown["quorum"]["members"].as_array().expect("a list");
-    assert!(members.iter().all(|member| member["voter"] == true) && members.len() == 3, "{shown}");
+    let leader = description["quorum"]["leader"].as_i64().expect("there is a leader");
+    let members = description["quorum"]["members"].as_array().expect("a list");
+    assert!(members.iter().all(|member| member["voter"] == true) && members.len() == 3, "{description}");
 
     // Kill a node other than the active controller, to avoid a controller failover.
     let lost = usize::try_from(leader % 3 + 1).expect("small");
     cluster.kill(lost);
-    wait_until(|| total(&cluster, "kafka_server_replicamanager_under_min_isr_partition_count") == 6.0);
-    assert_eq!(total(&cluster, "kafka_server_replicamanager_under_replicated_partitions"), 6.0);
-    assert_eq!(total(&cluster, "kafka_controller_fenced_broker_count"), 2.0, "each of the two nodes counts one");
-    assert_eq!(total(&cluster, "kafka_controller_offline_partitions_count"), 0.0);
+    wait_until(|| metric_total(&cluster, "kafka_server_replicamanager_under_min_isr_partition_count") == 6.0);
+    assert_eq!(metric_total(&cluster, "kafka_server_replicamanager_under_replicated_partitions"), 6.0);
+    assert_eq!(
+        metric_total(&cluster, "kafka_controller_fenced_broker_count"),
+        2.0,
+        "each of the two nodes counts one"
+    );
+    assert_eq!(metric_total(&cluster, "kafka_controller_offline_partitions_count"), 0.0);
     let other = cluster.running()[0];
-    let shown = json(cluster.node(other), "cluster");
-    assert_eq!(shown["partition_counts"]["under_min_isr"], 6, "{shown}");
+    let description = json(cluster.node(other), "cluster");
+    assert_eq!(description["partition_counts"]["under_min_isr"], 6, "{description}");
     let text = brokerctl(cluster.node(other), "cluster", "");
     assert!(
         text.contains("under-replicated, under min.insync.replicas") && text.contains("fenced"),
@@ -89,77 +98,81 @@ fn the_loss_of_a_broker_shows_in_metrics_and_in_brokerctl_cluster() {
     );
 
     cluster.restart(lost);
-    cluster.wait_everywhere(|broker| replicas(broker, "orders").1);
-    wait_until(|| total(&cluster, "kafka_server_replicamanager_under_replicated_partitions") == 0.0);
-    assert!(total(&cluster, "kafka_server_replicamanager_isr_expands_total") >= 6.0);
+    cluster.wait_on_all_nodes(|broker| replicas(broker, "orders").1);
+    wait_until(|| metric_total(&cluster, "kafka_server_replicamanager_under_replicated_partitions") == 0.0);
+    assert!(metric_total(&cluster, "kafka_server_replicamanager_isr_expands_total") >= 6.0);
     wait_until(|| {
         brokerctl(cluster.node(other), "partition elect", "");
-        total(&cluster, "kafka_controller_preferred_replica_imbalance_count") == 0.0
+        metric_total(&cluster, "kafka_controller_preferred_replica_imbalance_count") == 0.0
     });
 }
 
 #[test]
-fn partitions_move_to_a_broker_that_joins_and_one_that_is_decommissioned_holds_nothing() {
+fn partitions_move_to_a_new_broker_and_a_decommissioned_broker_has_no_replicas() {
     let cluster = RunningCluster::start(3, &SETTINGS);
-    cluster.wait_everywhere(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
-    let through = cluster.node(1);
-    brokerctl(through, "topic create orders --partitions 4 --replication-factor 3", "");
-    brokerctl(through, "produce orders", &numbers(1..=1000));
-    brokerctl(through, "consume orders --group billing --count 400", "");
+    cluster
+        .wait_on_all_nodes(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
+    let bootstrap = cluster.node(1);
+    brokerctl(bootstrap, "topic create orders --partitions 4 --replication-factor 3", "");
+    brokerctl(bootstrap, "produce orders", &numbers(1..=1000));
+    brokerctl(bootstrap, "consume orders --group billing --count 400", "");
     let fourth = cluster.join(4, &[]);
-    wait_until(|| json(through, "cluster")["brokers"].as_array().map(Vec::len) == Some(4));
-    assert_eq!(replicas_of(&json(through, "cluster"), 4), 0);
+    wait_until(|| json(bootstrap, "cluster")["brokers"].as_array().map(Vec::len) == Some(4));
+    assert_eq!(replica_count(&json(bootstrap, "cluster"), 4), 0);
 
-    let moved = brokerctl(through, "partition move orders:0,1 --to 4,1,2", "");
+    let moved = brokerctl(bootstrap, "partition move orders:0,1 --to 4,1,2", "");
     // Each reassignment is reported when it completes.
     let mut moved: Vec<&str> = moved.lines().collect();
     moved.sort_unstable();
     assert_eq!(moved, ["orders-0 reassigned to 4,1,2", "orders-1 reassigned to 1,2,4"]);
     wait_until(|| replicas(&fourth, "orders").0[..2] == [vec![4, 1, 2], vec![1, 2, 4]]);
-    assert!(brokerctl(through, "partition list", "").contains("No reassignments are in progress"));
-    assert_eq!(try_brokerctl(through, "partition cancel orders:0", "").expect_err("nothing to cancel").0, 4);
+    assert!(brokerctl(bootstrap, "partition list", "").contains("No reassignments are in progress"));
+    assert_eq!(
+        try_brokerctl(bootstrap, "partition cancel orders:0", "").expect_err("nothing to cancel").0,
+        4
+    );
     let (code, _) =
-        try_brokerctl(through, "partition move orders:0 --to 4,9", "").expect_err("no such broker");
+        try_brokerctl(bootstrap, "partition move orders:0 --to 4,9", "").expect_err("no such broker");
     assert_eq!(code, 1);
 
-    let plan = brokerctl(through, "broker decommission 3", "");
+    let plan = brokerctl(bootstrap, "broker decommission 3", "");
     assert!(plan.contains("No changes were made"), "{plan}");
-    assert!(replicas_of(&json(through, "cluster"), 3) > 0);
-    let done = brokerctl(through, "broker decommission 3 --execute", "");
-    assert!(done.contains("Broker 3 has no replicas left") && done.contains("is a voter"), "{done}");
-    wait_until(|| replicas_of(&json(through, "cluster"), 3) == 0);
-    assert!(replicas(through, "orders").1);
-    assert!(!replicas(through, "__consumer_offsets").0.concat().contains(&3));
+    assert!(replica_count(&json(bootstrap, "cluster"), 3) > 0);
+    let output = brokerctl(bootstrap, "broker decommission 3 --execute", "");
+    assert!(output.contains("Broker 3 has no replicas left") && output.contains("is a voter"), "{output}");
+    wait_until(|| replica_count(&json(bootstrap, "cluster"), 3) == 0);
+    assert!(replicas(bootstrap, "orders").1);
+    assert!(!replicas(bootstrap, "__consumer_offsets").0.concat().contains(&3));
 
-    brokerctl(through, "produce orders", &numbers(1001..=1100));
-    let mut read: Vec<u32> = brokerctl(through, "consume orders", "")
+    brokerctl(bootstrap, "produce orders", &numbers(1001..=1100));
+    let mut consumed: Vec<u32> = brokerctl(bootstrap, "consume orders", "")
         .lines()
         .map(|line| line.parse().expect("a number"))
         .collect();
-    read.sort_unstable();
-    assert_eq!(read, (1..=1100).collect::<Vec<u32>>());
-    assert_eq!(json(through, "group describe billing")["lag"], 700);
+    consumed.sort_unstable();
+    assert_eq!(consumed, (1..=1100).collect::<Vec<u32>>());
+    assert_eq!(json(bootstrap, "group describe billing")["lag"], 700);
 
     // The new broker is not a voter, so it can be unregistered.
-    let done = brokerctl(through, "broker decommission 4 --execute", "");
-    assert!(done.contains("brokerctl broker unregister 4"), "{done}");
+    let output = brokerctl(bootstrap, "broker decommission 4 --execute", "");
+    assert!(output.contains("brokerctl broker unregister 4"), "{output}");
     assert_eq!(fourth.terminate(), Some(0));
-    wait_until(|| try_brokerctl(through, "broker unregister 4", "").is_ok());
-    wait_until(|| json(through, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
+    wait_until(|| try_brokerctl(bootstrap, "broker unregister 4", "").is_ok());
+    wait_until(|| json(bootstrap, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
 }
 
-fn directory(broker: &RunningBroker, node: i64) -> String {
-    let shown = json(broker, "cluster");
-    let members = shown["quorum"]["members"].as_array().cloned().unwrap_or_default();
-    let found = members.iter().find(|member| member["id"] == node).expect("it is a member");
-    found["directory"].as_str().expect("text").to_owned()
+fn directory_id(broker: &RunningBroker, node: i64) -> String {
+    let description = json(broker, "cluster");
+    let members = description["quorum"]["members"].as_array().cloned().unwrap_or_default();
+    let entry = members.iter().find(|member| member["id"] == node).expect("it is a member");
+    entry["directory"].as_str().expect("text").to_owned()
 }
 
 #[test]
 fn a_voter_that_has_lost_its_disk_rejoins_once_the_others_have_a_majority() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
-    let before = directory(cluster.node(1), 3);
+    let before = directory_id(cluster.node(1), 3);
     cluster.kill(3);
     cluster.kill(2);
     cluster.wipe(3);
@@ -174,7 +187,7 @@ fn a_voter_that_has_lost_its_disk_rejoins_once_the_others_have_a_majority() {
     cluster.wait_until_ready(3);
     wait_until(|| cluster.log(3).contains("a voter in the metadata quorum again"));
     assert_eq!(quorum(cluster.node(1)), (vec![1, 2, 3], vec![]));
-    assert_ne!(directory(cluster.node(1), 3), before);
+    assert_ne!(directory_id(cluster.node(1), 3), before);
     cluster.kill(2);
     wait_until(|| {
         try_brokerctl(cluster.node(3), "topic create made-by-two --replication-factor 1", "").is_ok()
@@ -182,17 +195,17 @@ fn a_voter_that_has_lost_its_disk_rejoins_once_the_others_have_a_majority() {
 }
 
 /// Rolls a quorum follower back to a backup that lacks later changes. Returns its id, and leaves it stopped.
-fn restore_a_follower(cluster: &mut RunningCluster, through: &RunningBroker) -> usize {
-    brokerctl(through, "cluster --wait 60", "");
-    let id = json(through, "cluster")["quorum"]["leader"].as_u64().unwrap() as usize % 3 + 1;
+fn restore_a_follower(cluster: &mut RunningCluster, bootstrap: &RunningBroker) -> usize {
+    brokerctl(bootstrap, "cluster --wait 60", "");
+    let id = json(bootstrap, "cluster")["quorum"]["leader"].as_u64().unwrap() as usize % 3 + 1;
     let (data, backup) = (cluster.data_dir(id), cluster.data_dir(id).with_extension("backup"));
     assert_eq!(cluster.terminate(id), Some(0));
     assert!(std::process::Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
     cluster.restart(id);
-    brokerctl(through, "topic create later", "");
-    brokerctl(through, "produce later", &numbers(1..=10));
+    brokerctl(bootstrap, "topic create later", "");
+    brokerctl(bootstrap, "produce later", &numbers(1..=10));
     wait_until(|| {
-        let quorum = &json(through, "cluster")["quorum"];
+        let quorum = &json(bootstrap, "cluster")["quorum"];
         quorum["members"].as_array().unwrap().iter().all(|member| member["lag"] == 0)
     });
     assert_eq!(cluster.terminate(id), Some(0));
@@ -202,7 +215,7 @@ fn restore_a_follower(cluster: &mut RunningCluster, through: &RunningBroker) -> 
 }
 
 #[test]
-fn a_voter_that_is_restored_from_a_backup_rejoins_by_itself() {
+fn a_voter_that_is_restored_from_a_backup_rejoins_automatically() {
     for mut cluster in [RunningCluster::start(3, &SETTINGS), RunningCluster::start_controllers(3, &SETTINGS)]
     {
         let broker = cluster.join(4, &[]);
@@ -250,7 +263,8 @@ fn a_restored_broker_does_not_lead_after_a_restart_of_the_whole_cluster() {
         brokerctl(cluster.node(2), "cluster --wait 60", "");
         brokerctl(cluster.node(2), "partition elect", "");
         wait_until(|| {
-            try_brokerctl(cluster.node(1), "consume t", "").is_ok_and(|read| read.lines().count() == 30)
+            try_brokerctl(cluster.node(1), "consume t", "")
+                .is_ok_and(|consumed| consumed.lines().count() == 30)
         });
         if removed == ["metadata.log"] {
             assert!(cluster.log(1).contains("was restored from a backup"), "{}", cluster.log(1));
@@ -259,7 +273,7 @@ fn a_restored_broker_does_not_lead_after_a_restart_of_the_whole_cluster() {
 }
 
 #[test]
-fn two_wiped_voters_do_not_found_a_new_cluster_beside_the_third() {
+fn two_wiped_voters_do_not_bootstrap_a_new_cluster_while_the_third_runs() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
     for id in [2, 3] {
@@ -296,9 +310,10 @@ fn a_controller_that_is_down_fails_the_check_and_rejoins_with_an_empty_disk() {
 }
 
 #[test]
-fn a_fourth_node_takes_the_vote_of_one_that_leaves_be_it_the_active_controller() {
+fn a_fourth_node_replaces_the_active_controller_as_a_voter() {
     let cluster = RunningCluster::start(3, &SETTINGS);
-    cluster.wait_everywhere(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
+    cluster
+        .wait_on_all_nodes(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
     let fourth = cluster.join(4, &[]);
     wait_until(|| quorum(&fourth) == (vec![1, 2, 3], vec![4]));
     assert_eq!(try_brokerctl(&fourth, "quorum add 9", "").expect_err("no such node").0, 4);
@@ -320,99 +335,120 @@ fn a_fourth_node_takes_the_vote_of_one_that_leaves_be_it_the_active_controller()
 }
 
 /// Whether the topic has a reassignment in progress.
-fn is_moving(broker: &RunningBroker, topic: &str) -> bool {
-    let moving = json(broker, "partition list");
-    moving.as_array().expect("a list").iter().any(|row| row["topic"] == topic)
+fn is_reassigning(broker: &RunningBroker, topic: &str) -> bool {
+    let reassignments = json(broker, "partition list");
+    reassignments.as_array().expect("a list").iter().any(|row| row["topic"] == topic)
 }
 
 /// Returns a config of `resource` (such as `broker 3`), or `None` if it has its default value.
-fn was_set(broker: &RunningBroker, whose: &str, setting: &str) -> Option<String> {
-    let entries = json(broker, &format!("config get {whose} {setting}"));
+fn config_override(broker: &RunningBroker, resource: &str, setting: &str) -> Option<String> {
+    let entries = json(broker, &format!("config get {resource} {setting}"));
     let entry = &entries.as_array().expect("a list")[0];
     (entry["source"] != "default").then(|| entry["value"].as_str().expect("text").to_owned())
 }
 
 #[test]
-fn a_partition_with_fewer_replicas_than_the_minimum_isr_takes_writes_while_it_is_moved() {
+fn a_partition_with_fewer_replicas_than_the_minimum_isr_accepts_writes_during_a_reassignment() {
     let cluster = RunningCluster::start(3, &SETTINGS);
-    let through = cluster.node(1);
-    brokerctl(through, "cluster --wait 60", "");
-    brokerctl(through, "topic create t --replication-factor 1 --config min.insync.replicas=2", "");
-    brokerctl(through, "produce t", &format!("{}\n", "x".repeat(1_000)).repeat(4_000));
-    brokerctl(through, "partition move t --to 1,2,3 --no-wait --throttle 1000", "");
-    cluster.wait_everywhere(|broker| replicas(broker, "t") == (vec![vec![1, 2, 3]], false));
-    brokerctl(through, "produce t", "during the move\n");
-    assert_eq!(brokerctl(through, "consume t --from 4000", ""), "during the move\n");
-    assert_eq!(json(through, "cluster")["partition_counts"]["under_min_isr"], 0);
-    assert!(is_moving(through, "t"));
+    let bootstrap = cluster.node(1);
+    brokerctl(bootstrap, "cluster --wait 60", "");
+    brokerctl(bootstrap, "topic create t --replication-factor 1 --config min.insync.replicas=2", "");
+    brokerctl(bootstrap, "produce t", &format!("{}\n", "x".repeat(1_000)).repeat(4_000));
+    brokerctl(bootstrap, "partition move t --to 1,2,3 --no-wait --throttle 1000", "");
+    cluster.wait_on_all_nodes(|broker| replicas(broker, "t") == (vec![vec![1, 2, 3]], false));
+    brokerctl(bootstrap, "produce t", "during the move\n");
+    assert_eq!(brokerctl(bootstrap, "consume t --from 4000", ""), "during the move\n");
+    assert_eq!(json(bootstrap, "cluster")["partition_counts"]["under_min_isr"], 0);
+    assert!(is_reassigning(bootstrap, "t"));
 }
 
 #[test]
-fn a_throttled_follower_gets_no_more_than_its_rate_while_other_partitions_go_on() {
-    const RATE: u64 = 10_000;
+fn a_throttled_follower_stays_within_its_rate_without_delaying_other_partitions() {
+    const BYTES_PER_SECOND: u64 = 10_000;
     /// Allows for a batch or two before the throttle takes effect, and for the other topic.
-    const SLACK: u64 = 700_000;
+    const SLACK_BYTES: u64 = 700_000;
     let cluster = RunningCluster::start(3, &SETTINGS);
-    cluster.wait_everywhere(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
-    let through = cluster.node(1);
+    cluster
+        .wait_on_all_nodes(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
+    let bootstrap = cluster.node(1);
     for topic in ["orders", "quick"] {
-        brokerctl(through, &format!("topic create {topic} --replication-factor 1"), "");
-        brokerctl(through, &format!("partition move {topic} --to 2"), "");
+        brokerctl(bootstrap, &format!("topic create {topic} --replication-factor 1"), "");
+        brokerctl(bootstrap, &format!("partition move {topic} --to 2"), "");
     }
     let line = format!("{}\n", "x".repeat(1_000));
-    brokerctl(through, "produce orders", &line.repeat(2_000));
-    brokerctl(through, "partition move quick --to 2,3", "");
+    brokerctl(bootstrap, "produce orders", &line.repeat(2_000));
+    brokerctl(bootstrap, "partition move quick --to 2,3", "");
 
     // Throttle only the follower.
-    brokerctl(through, &format!("config set broker 3 follower.replication.throttled.rate={RATE}"), "");
-    brokerctl(through, "config set topic orders follower.replication.throttled.replicas=0:3", "");
-    assert_eq!(was_set(through, "broker 3", "follower.replication.throttled.rate"), Some(RATE.to_string()));
+    brokerctl(
+        bootstrap,
+        &format!("config set broker 3 follower.replication.throttled.rate={BYTES_PER_SECOND}"),
+        "",
+    );
+    brokerctl(bootstrap, "config set topic orders follower.replication.throttled.replicas=0:3", "");
+    assert_eq!(
+        config_override(bootstrap, "broker 3", "follower.replication.throttled.rate"),
+        Some(BYTES_PER_SECOND.to_string())
+    );
     let received =
-        || total_of(&cluster, &[3], "kafka_server_brokertopicmetrics_replicationbytesin_total") as u64;
-    let (before, began) = (received(), Instant::now());
-    brokerctl(through, "partition move orders --to 2,3 --no-wait", "");
+        || metric_total_on(&cluster, &[3], "kafka_server_brokertopicmetrics_replicationbytesin_total") as u64;
+    let (before, started) = (received(), Instant::now());
+    brokerctl(bootstrap, "partition move orders --to 2,3 --no-wait", "");
     for round in 0..20 {
         // These produce requests complete only when the follower has the records.
-        brokerctl(through, "produce quick", &numbers(round * 10 + 1..=round * 10 + 10));
-        let (bytes, allowed) = (received() - before, RATE * (began.elapsed().as_secs() + 1) + SLACK);
+        brokerctl(bootstrap, "produce quick", &numbers(round * 10 + 1..=round * 10 + 10));
+        let (bytes, allowed) =
+            (received() - before, BYTES_PER_SECOND * (started.elapsed().as_secs() + 1) + SLACK_BYTES);
         assert!(bytes <= allowed, "{bytes} bytes, {allowed} are allowed");
     }
-    assert_eq!(brokerctl(through, "consume quick", "").lines().count(), 200);
-    assert!(is_moving(through, "orders"), "2 MB take 200 s at this rate");
-    brokerctl(through, "config unset broker 3 follower.replication.throttled.rate", "");
-    wait_until(|| !is_moving(through, "orders"));
+    assert_eq!(brokerctl(bootstrap, "consume quick", "").lines().count(), 200);
+    assert!(is_reassigning(bootstrap, "orders"), "2 MB take 200 s at this rate");
+    brokerctl(bootstrap, "config unset broker 3 follower.replication.throttled.rate", "");
+    wait_until(|| !is_reassigning(bootstrap, "orders"));
     assert!(received() - before > 2_000_000);
-    brokerctl(through, "config unset topic orders follower.replication.throttled.replicas", "");
+    brokerctl(bootstrap, "config unset topic orders follower.replication.throttled.replicas", "");
 
     // `--throttle` throttles both the leader and the follower.
-    brokerctl(through, "partition move orders --to 2", "");
-    brokerctl(through, &format!("partition move orders --to 2,3 --no-wait --throttle {RATE}"), "");
-    let listed =
-        |side: &str| was_set(through, "topic orders", &format!("{side}.replication.throttled.replicas"));
-    assert_eq!((listed("leader").as_deref(), listed("follower").as_deref()), (Some("0:2"), Some("0:3")));
-    for (broker, side) in [(2, "leader"), (2, "follower"), (3, "leader"), (3, "follower")] {
-        let rate =
-            was_set(through, &format!("broker {broker}"), &format!("{side}.replication.throttled.rate"));
-        assert_eq!(rate, Some(RATE.to_string()), "{side} on broker {broker}");
-    }
-    let shown = brokerctl(through, "partition list", "");
-    assert!(
-        shown.contains("orders")
-            && shown.contains("Broker 3 throttles replication to 10000 bytes per second as leader and 10000"),
-        "{shown}"
+    brokerctl(bootstrap, "partition move orders --to 2", "");
+    brokerctl(
+        bootstrap,
+        &format!("partition move orders --to 2,3 --no-wait --throttle {BYTES_PER_SECOND}"),
+        "",
     );
-    assert!(is_moving(through, "orders"));
-    let freed = brokerctl(through, "partition unthrottle", "");
-    assert_eq!(freed.lines().count(), 3, "{freed}");
-    wait_until(|| !is_moving(through, "orders"));
-    assert_eq!(brokerctl(through, "partition unthrottle", ""), "No throttles are set.\n");
+    let throttled_replicas = |side: &str| {
+        config_override(bootstrap, "topic orders", &format!("{side}.replication.throttled.replicas"))
+    };
+    assert_eq!(
+        (throttled_replicas("leader").as_deref(), throttled_replicas("follower").as_deref()),
+        (Some("0:2"), Some("0:3"))
+    );
+    for (broker, side) in [(2, "leader"), (2, "follower"), (3, "leader"), (3, "follower")] {
+        let rate = config_override(
+            bootstrap,
+            &format!("broker {broker}"),
+            &format!("{side}.replication.throttled.rate"),
+        );
+        assert_eq!(rate, Some(BYTES_PER_SECOND.to_string()), "{side} on broker {broker}");
+    }
+    let description = brokerctl(bootstrap, "partition list", "");
+    assert!(
+        description.contains("orders")
+            && description
+                .contains("Broker 3 throttles replication to 10000 bytes per second as leader and 10000"),
+        "{description}"
+    );
+    assert!(is_reassigning(bootstrap, "orders"));
+    let unthrottled = brokerctl(bootstrap, "partition unthrottle", "");
+    assert_eq!(unthrottled.lines().count(), 3, "{unthrottled}");
+    wait_until(|| !is_reassigning(bootstrap, "orders"));
+    assert_eq!(brokerctl(bootstrap, "partition unthrottle", ""), "No throttles are set.\n");
 
     // A move that waits for completion removes its throttles.
-    brokerctl(through, "partition move orders --to 2", "");
-    let moved = brokerctl(through, "partition move orders --to 3,2 --throttle 100000000", "");
+    brokerctl(bootstrap, "partition move orders --to 2", "");
+    let moved = brokerctl(bootstrap, "partition move orders --to 3,2 --throttle 100000000", "");
     assert_eq!(moved, "orders-0 reassigned to 3,2\n");
-    assert_eq!((listed("leader"), listed("follower")), (None, None));
-    assert_eq!(brokerctl(through, "partition list", ""), "No reassignments are in progress.\n");
+    assert_eq!((throttled_replicas("leader"), throttled_replicas("follower")), (None, None));
+    assert_eq!(brokerctl(bootstrap, "partition list", ""), "No reassignments are in progress.\n");
 }
 
 #[test]
@@ -439,7 +475,7 @@ fn a_deleted_key_does_not_return_with_a_replica_that_was_reassigned_while_its_br
 
     run(&cluster, "partition move users --to 3 --no-wait", "");
     cluster.restart(3);
-    wait_until(|| !is_moving(cluster.node(1), "users"));
+    wait_until(|| !is_reassigning(cluster.node(1), "users"));
     assert_eq!(replicas(cluster.node(1), "users").0, [[3]]);
     assert_eq!((has_key(&cluster, "bob"), has_key(&cluster, "ann")), (false, true));
 }
@@ -457,8 +493,8 @@ fn a_new_replica_of_a_compacted_topic_keeps_its_copy_over_a_restart() {
     // The reassignment cannot complete without this broker.
     assert_eq!(cluster.join(4, &[]).terminate(), Some(0));
     run(&cluster, "partition move users --to 1,3,4 --no-wait", "");
-    let is_in_sync = |cluster: &RunningCluster, asked: usize| {
-        let partition = &json(cluster.node(asked), "topic describe users")["partitions"][0];
+    let is_in_sync = |cluster: &RunningCluster, node: usize| {
+        let partition = &json(cluster.node(node), "topic describe users")["partitions"][0];
         partition["in_sync_replicas"].as_array().expect("a list").contains(&Value::from(3))
     };
     wait_until(|| is_in_sync(&cluster, 1));
@@ -470,7 +506,7 @@ fn a_new_replica_of_a_compacted_topic_keeps_its_copy_over_a_restart() {
     cluster.kill(3);
     cluster.restart(3);
     wait_until(|| is_in_sync(&cluster, 3));
-    assert!(is_moving(cluster.node(1), "users"));
+    assert!(is_reassigning(cluster.node(1), "users"));
     assert_eq!(copied(&cluster), 0.0);
 }
 
@@ -542,11 +578,11 @@ fn a_rebalance_gives_a_new_broker_its_share_of_replicas_and_leaders() {
     let _fourth = cluster.join(4, &[]);
     brokerctl(broker, "cluster --wait 60", "");
     assert!(brokerctl(broker, "cluster rebalance", "").contains("0 -> 4"));
-    assert_eq!(replicas_of(&json(broker, "cluster"), 4), 0);
+    assert_eq!(replica_count(&json(broker, "cluster"), 4), 0);
 
     brokerctl(broker, "cluster rebalance --execute --throttle 10000000", "");
-    let shown = json(broker, "cluster");
-    assert_eq!([1, 2, 3, 4].map(|id| replicas_of(&shown, id)), [4; 4]);
+    let description = json(broker, "cluster");
+    assert_eq!([1, 2, 3, 4].map(|id| replica_count(&description, id)), [4; 4]);
     wait_until(|| json(broker, "cluster")["brokers"][3]["partitions_led"] == 2);
     assert_eq!(brokerctl(broker, "cluster rebalance", ""), "The cluster is balanced.\n");
     assert_eq!(brokerctl(broker, "consume t", "").lines().count(), 100);

@@ -15,7 +15,7 @@ use protocol::records::{BatchBuilder, BatchOptions};
 use protocol::wire::{Few, Records};
 
 #[test]
-fn cores_that_the_machine_lacks_are_refused_with_one_paragraph() {
+fn unavailable_cores_are_rejected_with_a_one_line_error() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let output = broker_command(dir.path()).args(["--cores", "0,1000-1007"]).output().expect("it runs");
     let text = String::from_utf8(output.stderr).expect("text");
@@ -25,7 +25,7 @@ fn cores_that_the_machine_lacks_are_refused_with_one_paragraph() {
 }
 
 #[test]
-fn a_mistyped_setting_is_refused_with_the_nearest_name() {
+fn a_mistyped_setting_is_rejected_with_a_suggestion() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let output =
         broker_command(dir.path()).args(["--check", "--set", "num.partitons=3"]).output().expect("it runs");
@@ -35,7 +35,7 @@ fn a_mistyped_setting_is_refused_with_the_nearest_name() {
 }
 
 #[test]
-fn a_port_that_another_broker_uses_is_refused() {
+fn startup_fails_on_a_port_that_another_broker_uses() {
     let first = RunningBroker::start(&[]);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let output = Command::new(env!("CARGO_BIN_EXE_broker"))
@@ -50,31 +50,33 @@ fn a_port_that_another_broker_uses_is_refused() {
 }
 
 #[test]
-fn of_two_brokers_that_are_started_at_once_on_one_port_one_is_refused() {
-    let free = SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0]));
+fn one_of_two_brokers_started_concurrently_on_the_same_port_fails() {
+    let address = SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0]));
     for setting in ["listen", "admin"] {
         let dirs = [(); 2].map(|()| tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory"));
         let start = |dir: &tempfile::TempDir| {
             let mut command = broker_command(dir.path());
             command
-                .args(["--set", &format!("{setting}={free}")])
+                .args(["--set", &format!("{setting}={address}")])
                 .stderr(Stdio::piped())
                 .spawn()
                 .expect("it starts")
         };
         let mut brokers = dirs.each_ref().map(start);
-        let mut refused = None;
+        let mut failed = None;
         wait_until(|| {
-            refused = brokers.iter_mut().position(|broker| broker.try_wait().expect("the process status").is_some());
-            refused.is_some()
+            failed = brokers
+                .iter_mut()
+                .position(|broker| broker.try_wait().expect("the process status").is_some());
+            failed.is_some()
         });
-        let refused = refused.expect("one broker has exited");
+        let failed = failed.expect("one broker has exited");
         let is_ready = |index: usize| dirs[index].path().join("ready.json").exists();
-        wait_until(|| is_ready(1 - refused));
-        assert!(!is_ready(refused));
+        wait_until(|| is_ready(1 - failed));
+        assert!(!is_ready(failed));
         let [first, second] = brokers;
-        let (ended, mut running) = if refused == 0 { (first, second) } else { (second, first) };
-        let output = ended.wait_with_output().expect("the process has exited");
+        let (exited, mut running) = if failed == 0 { (first, second) } else { (second, first) };
+        let output = exited.wait_with_output().expect("the process has exited");
         let text = String::from_utf8(output.stderr).expect("text");
         assert_eq!(output.status.code(), Some(1), "{text}");
         assert!(text.contains("another process is using the port"), "{text}");
@@ -84,7 +86,7 @@ fn of_two_brokers_that_are_started_at_once_on_one_port_one_is_refused() {
 }
 
 #[test]
-fn a_broker_that_was_killed_or_stopped_is_started_again_on_its_ports() {
+fn a_killed_or_stopped_broker_restarts_on_the_same_ports() {
     let broker = RunningBroker::start(&[]);
     let ports = [format!("listen={}", broker.kafka), format!("admin={}", broker.admin)];
     let flags = ["--set", &ports[0], "--set", &ports[1]];
@@ -95,37 +97,37 @@ fn a_broker_that_was_killed_or_stopped_is_started_again_on_its_ports() {
     let (kafka, dir) = (broker.kafka, broker.kill());
     let broker = RunningBroker::start_in(dir, &flags);
     assert_eq!(broker.kafka, kafka);
-    let further: Vec<TcpStream> =
+    let more_clients: Vec<TcpStream> =
         (0..20).map(|_| TcpStream::connect(broker.kafka).expect("connected")).collect();
     let (code, dir) = broker.terminate_keeping_data();
     assert_eq!(code, Some(0));
     let broker = RunningBroker::start_in(dir, &flags);
     Client::new(&broker).call(&MetadataRequest::default(), 12, |_| ());
-    drop((clients, further));
+    drop((clients, more_clients));
     broker.terminate();
 }
 
 #[test]
-fn limits_that_a_broker_cannot_work_with_are_told_at_the_start() {
+fn insufficient_resource_limits_are_reported_at_startup() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    for (limit, told) in [("-n 64", "the open file limit is 64"), ("-f 1000", "the file size limit is")] {
+    for (limit, expected) in [("-n 64", "the open file limit is 64"), ("-f 1000", "the file size limit is")] {
         let output = with_limit(&broker_command(dir.path()), limit).output().expect("it runs");
         let text = String::from_utf8(output.stderr).expect("text");
         assert_eq!(output.status.code(), Some(1), "{text}");
-        assert!(text.contains(told), "{text}");
+        assert!(text.contains(expected), "{text}");
     }
 }
 
 #[test]
-fn idle_connections_do_not_take_the_files_that_data_needs() {
+fn idle_connections_do_not_exhaust_the_file_descriptors_for_storage() {
     const PARTITIONS: i32 = 60;
     const IDLE_CONNECTIONS: usize = 800;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let log_name = dir.path().join("log");
+    let log_path = dir.path().join("log");
     let mut command = broker_command(dir.path());
     // A small journal forces frequent segment writes.
     command.args(["--set", "journal_file_bytes=4M", "--set", "journal_files_max=4"]);
-    let log = std::fs::File::create(&log_name).expect("a file for the log");
+    let log = std::fs::File::create(&log_path).expect("a file for the log");
     let mut broker = RunningBroker::launch(with_limit(&command, "-n 512").stderr(log), dir.path());
     broker.wait_until_ready();
     let mut producer = Client::new(&broker);
@@ -172,9 +174,9 @@ fn idle_connections_do_not_take_the_files_that_data_needs() {
         });
         assert_eq!(errors, vec![0; PARTITIONS as usize]);
     }
-    let told = std::fs::read_to_string(&log_name).expect("readable");
-    let lines = told.matches("rejecting new connections").count();
-    assert!((1..5).contains(&lines), "{told}");
+    let log_text = std::fs::read_to_string(&log_path).expect("readable");
+    let lines = log_text.matches("rejecting new connections").count();
+    assert!((1..5).contains(&lines), "{log_text}");
 
     drop(idle);
     wait_until(|| metric("connection_count") == 1.0);
@@ -186,7 +188,7 @@ fn idle_connections_do_not_take_the_files_that_data_needs() {
 }
 
 #[test]
-fn variables_of_a_service_that_is_called_broker_do_not_hinder_a_start() {
+fn kubernetes_variables_of_a_service_named_broker_do_not_prevent_startup() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = broker_command(dir.path());
     command.arg("--check").env("BROKER_SERVICE_PORT_KAFKA", "9092").env("BROKER_PORT", "tcp://10.0.0.1:9092");
@@ -195,7 +197,7 @@ fn variables_of_a_service_that_is_called_broker_do_not_hinder_a_start() {
 }
 
 #[test]
-fn sigterm_ends_it_cleanly_also_with_clients_connected() {
+fn sigterm_stops_the_broker_cleanly_with_clients_connected() {
     let broker = RunningBroker::start(&[]);
     let mut client = TcpStream::connect(broker.kafka).expect("connected");
     let ready_file = broker.ready_file.clone();
@@ -223,7 +225,7 @@ fn health_metrics_and_json_are_served_on_the_admin_port() {
 }
 
 #[test]
-fn strangers_that_speak_no_kafka_are_sent_away_and_the_broker_stays() {
+fn connections_that_send_garbage_are_closed_and_the_broker_stays_ready() {
     let broker = RunningBroker::start(&[]);
     let tls_hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
     let two_gib = 0x7fff_ffff_i32.to_be_bytes();
@@ -238,35 +240,36 @@ fn strangers_that_speak_no_kafka_are_sent_away_and_the_broker_stays() {
     assert_eq!(broker.http_get("/health/ready").0, 200);
     let (_, metrics) = broker.http_get("/metrics");
     let garbage: f64 =
-        crate::harness::sum_of(&metrics, "kafka_server_socket_server_metrics_connection_garbage_total");
+        crate::harness::metric_sum(&metrics, "kafka_server_socket_server_metrics_connection_garbage_total");
     assert_eq!(garbage, 4.0, "the unknown request type was rejected by its handler\n{metrics}");
     assert_eq!(broker.terminate(), Some(0));
 }
 
 #[test]
-fn silent_connections_hold_next_to_no_memory() {
+fn idle_connections_use_little_memory() {
     const CONNECTIONS: usize = 2000;
     let broker = RunningBroker::start(&[]);
     let before = broker.resident_bytes();
-    let silent: Vec<TcpStream> =
+    let idle: Vec<TcpStream> =
         (0..CONNECTIONS).map(|_| TcpStream::connect(broker.kafka).expect("connected")).collect();
     let name = "kafka_server_socket_server_metrics_connection_count";
     crate::harness::wait_until(|| broker.metric(name) == CONNECTIONS as f64);
-    let each = broker.resident_bytes().saturating_sub(before) / CONNECTIONS as u64;
-    println!("{each} bytes for each silent connection");
-    assert!(each < 16 * 1024, "{each} bytes per idle connection");
-    drop(silent);
+    let bytes_per_connection = broker.resident_bytes().saturating_sub(before) / CONNECTIONS as u64;
+    println!("{bytes_per_connection} bytes for each silent connection");
+    assert!(bytes_per_connection < 16 * 1024, "{bytes_per_connection} bytes per idle connection");
+    drop(idle);
     crate::harness::wait_until(|| broker.metric(name) == 0.0);
     broker.terminate();
 }
 
 #[test]
-fn no_memory_goes_into_a_core_file() {
+fn core_dumps_are_disabled() {
     let broker = RunningBroker::start(&[]);
     let ready = std::fs::read_to_string(&broker.ready_file).expect("readable");
     let ready: serde_json::Value = serde_json::from_str(&ready).expect("JSON");
-    let told = |what| std::fs::read_to_string(format!("/proc/{}/{what}", ready["pid"])).expect("readable");
-    let limits = told("limits").split_whitespace().collect::<Vec<_>>().join(" ");
+    let read_proc =
+        |name| std::fs::read_to_string(format!("/proc/{}/{name}", ready["pid"])).expect("readable");
+    let limits = read_proc("limits").split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(limits.contains("Max core file size 0 0 bytes"), "{limits}");
-    assert_eq!(told("coredump_filter"), "00000000\n");
+    assert_eq!(read_proc("coredump_filter"), "00000000\n");
 }

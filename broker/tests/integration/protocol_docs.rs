@@ -1,7 +1,7 @@
 //! Tests that `docs/protocol.md` lists exactly the supported requests and their required permissions.
 
-use broker_server::api::Served;
-use broker_server::api::table::SERVED;
+use broker_server::api::ApiSpec;
+use broker_server::api::table::SUPPORTED_APIS;
 use coord::security::ResourceType;
 
 /// (name, key, versions) of every row of the table.
@@ -17,10 +17,10 @@ fn rows(text: &str) -> Vec<(String, i16, String)> {
 }
 
 #[test]
-fn the_documentation_of_the_protocol_lists_what_is_served() {
+fn the_protocol_docs_list_the_supported_requests() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/protocol.md");
     let text = std::fs::read_to_string(path).expect("docs/protocol.md exists");
-    let served: Vec<_> = SERVED
+    let served: Vec<_> = SUPPORTED_APIS
         .iter()
         .filter(|served| served.is_stable)
         .map(|served| {
@@ -35,10 +35,10 @@ fn the_documentation_of_the_protocol_lists_what_is_served() {
 }
 
 /// Formats the permissions that a request requires as in the documentation.
-fn told(served: &Served) -> String {
+fn permissions_text(served: &ApiSpec) -> String {
     let mut by_resource: Vec<(&str, Vec<&str>)> = Vec::new();
-    for right in served.needs {
-        let resource = match right.resource_type {
+    for permission in served.permissions {
+        let resource = match permission.resource_type {
             ResourceType::Topic => "topic",
             ResourceType::Group => "group",
             ResourceType::Cluster => "cluster",
@@ -46,9 +46,9 @@ fn told(served: &Served) -> String {
             ResourceType::DelegationToken => "delegation token",
             ResourceType::User => "user",
         };
-        match by_resource.iter_mut().find(|(known, _)| *known == resource) {
-            Some((_, operations)) => operations.push(right.operation.name()),
-            None => by_resource.push((resource, vec![right.operation.name()])),
+        match by_resource.iter_mut().find(|(name, _)| *name == resource) {
+            Some((_, operations)) => operations.push(permission.operation.name()),
+            None => by_resource.push((resource, vec![permission.operation.name()])),
         }
     }
     let parts = by_resource
@@ -59,7 +59,7 @@ fn told(served: &Served) -> String {
 }
 
 #[test]
-fn the_documentation_of_rights_says_what_each_request_asks_for() {
+fn the_protocol_docs_list_the_permissions_of_each_request() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/protocol.md");
     let text = std::fs::read_to_string(path).expect("docs/protocol.md exists");
     let section = text
@@ -67,8 +67,8 @@ fn the_documentation_of_rights_says_what_each_request_asks_for() {
         .nth(1)
         .and_then(|rest| rest.split("\n## ").next())
         .expect("a section");
-    for served in SERVED {
-        let row = format!("| {} | {} |", served.key.name(), told(served));
+    for served in SUPPORTED_APIS {
+        let row = format!("| {} | {} |", served.key.name(), permissions_text(served));
         assert!(section.lines().any(|line| line == row), "{row}");
     }
 }

@@ -12,7 +12,7 @@ use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::{delete, get, post};
 use crate::harness::{RunningBroker, wait_until};
-use crate::transactions::producer::{Producer, Protocol, ends};
+use crate::transactions::producer::{Producer, Protocol, end_offsets};
 
 /// Starts a broker with `input` in topic `t`, and share group `g` at the earliest offset.
 fn start(input: &str) -> RunningBroker {
@@ -39,15 +39,15 @@ fn deliveries(broker: &RunningBroker, options: &str) -> Value {
     records.map(|record| json!([record["offset"], record["delivery_count"]])).collect()
 }
 
-fn enable_dead_letters(broker: &RunningBroker, copies: bool) {
+fn enable_dead_letters(broker: &RunningBroker, copies_records: bool) {
     ctl(broker, "topic create dlq.t --partitions 1 --if-not-exists");
     ctl(broker, "config set topic dlq.t errors.deadletterqueue.group.enable=true");
     ctl(broker, "config set group g errors.deadletterqueue.topic.name=dlq.t");
-    ctl(broker, &format!("config set group g errors.deadletterqueue.copy.record.enable={copies}"));
+    ctl(broker, &format!("config set group g errors.deadletterqueue.copy.record.enable={copies_records}"));
 }
 
-fn reject_all(broker: &RunningBroker, copies: bool) {
-    enable_dead_letters(broker, copies);
+fn reject_all(broker: &RunningBroker, copies_records: bool) {
+    enable_dead_letters(broker, copies_records);
     ctl(broker, "consume t --share g --reject");
     wait_until(|| json(broker, "group describe g")["lag"] == 0);
 }
@@ -127,8 +127,8 @@ fn invalid_commands_are_explained() {
 #[test]
 fn dead_letters_are_redriven_once_with_only_their_own_headers() {
     let broker = start("a\nb\n");
-    for (copies, from) in [(true, 2), (false, 4)] {
-        reject_all(&broker, copies);
+    for (copies_records, from) in [(true, 2), (false, 4)] {
+        reject_all(&broker, copies_records);
         assert!(ctl(&broker, "group redrive g").contains("Every consumer"));
         assert_eq!(json(&broker, "group redrive other --dead-letter-topic dlq.t --execute")["ignored"], 2);
         assert_eq!(json(&broker, "group redrive g --execute")["records"], 2);
@@ -165,11 +165,11 @@ fn a_dead_letter_whose_record_is_gone_is_reported_and_not_sent() {
 fn start_with_transactions() -> (RunningBroker, Client, Producer) {
     let broker = start("plain\n");
     let mut client = Client::new(&broker);
-    let mut producer = Producer::begin(&mut client, Protocol::Old);
+    let mut producer = Producer::init(&mut client, Protocol::Old);
     for (value, is_commit, end) in [("aborted", false, 3), ("committed", true, 5)] {
         wait_until(|| producer.write(&mut client, 0, value).is_none());
         assert_eq!(producer.end(&mut client, is_commit), ErrorCode::NONE);
-        wait_until(|| ends(&mut client, 0) == (end, end));
+        wait_until(|| end_offsets(&mut client, 0) == (end, end));
     }
     wait_until(|| producer.write(&mut client, 0, "open").is_none());
     (broker, client, producer)
@@ -196,20 +196,20 @@ fn only_committed_records_become_dead_letters() {
 
 #[test]
 fn a_redrive_skips_aborted_records_and_stops_at_an_open_transaction() {
-    for (copies, is_commit) in [(true, false), (false, true)] {
+    for (copies_records, is_commit) in [(true, false), (false, true)] {
         let (broker, mut client, mut producer) = start_with_transactions();
-        enable_dead_letters(&broker, copies);
+        enable_dead_letters(&broker, copies_records);
         // Kafka and release 0.3.0 write dead letters for aborted and uncommitted records too.
         for (offset, value) in [("0", "plain"), ("1", "aborted"), ("3", "committed"), ("5", "open")] {
             let headers = [("group", "g"), ("topic", "t"), ("partition", "0"), ("offset", offset)];
             let headers = headers.map(|(name, value)| (format!("__dlq.errors.{name}"), value));
-            let letter = json!({ "value": copies.then_some(value), "headers": headers });
-            brokerctl(&broker, "produce dlq.t --json-input", &letter.to_string());
+            let dead_letter = json!({ "value": copies_records.then_some(value), "headers": headers });
+            brokerctl(&broker, "produce dlq.t --json-input", &dead_letter.to_string());
         }
         assert_fails(&broker, "group redrive g --execute", 1, "open transaction");
         assert_eq!(ctl(&broker, "consume t --from 6"), "plain\ncommitted\n");
         assert_eq!(producer.end(&mut client, is_commit), ErrorCode::NONE);
-        wait_until(|| ends(&mut client, 0) == (9, 9));
+        wait_until(|| end_offsets(&mut client, 0) == (9, 9));
         let summary = json(&broker, "group redrive g --execute");
         assert_eq!([&summary["records"], &summary["aborted"]], [u8::from(is_commit), u8::from(!is_commit)]);
         assert_eq!(ctl(&broker, "consume t --from 9"), if is_commit { "open\n" } else { "" });
@@ -268,7 +268,7 @@ fn a_consumer_reads_from_every_leader_and_every_node_reports_the_lag() {
     }
     ctl(broker, "group reset g --share --topic t --to-earliest --execute");
     let first = ctl(broker, "consume t --share g --count 4");
-    cluster.wait_everywhere(|node| get(node, "/v1/groups")["items"][0]["lag"] == 5);
+    cluster.wait_on_all_nodes(|node| get(node, "/v1/groups")["items"][0]["lag"] == 5);
     let all = first + &ctl(broker, "consume t --share g");
     let mut lines: Vec<_> = all.lines().collect();
     lines.sort_unstable();

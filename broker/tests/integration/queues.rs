@@ -22,15 +22,15 @@ const FLAGS: [&str; 6] = [
     "--set",
     "errors.deadletterqueue.auto.create.topics.enable=true",
 ];
-const DEAD_LETTERS: [(&str, &str); 2] =
+const DEAD_LETTER_CONFIGS: [(&str, &str); 2] =
     [("errors.deadletterqueue.topic.name", "dlq.t"), ("errors.deadletterqueue.copy.record.enable", "true")];
-const TOPIC: i8 = 2;
-const GROUP: i8 = 32;
+const TOPIC_RESOURCE: i8 = 2;
+const GROUP_RESOURCE: i8 = 32;
 
 fn start(partitions: i32, configs: &[(&str, &str)]) -> RunningBroker {
     let broker = RunningBroker::start(&FLAGS);
     Client::new(&broker).create_topic(7, "t", partitions, &[]);
-    configure(&broker, GROUP, "g", &[&[("share.auto.offset.reset", "earliest")], configs].concat());
+    configure(&broker, GROUP_RESOURCE, "g", &[&[("share.auto.offset.reset", "earliest")], configs].concat());
     broker
 }
 
@@ -270,7 +270,7 @@ fn one_batch_wakes_as_many_fetches_as_it_has_records_for() {
 
 #[test]
 fn dead_letters_wait_for_their_topic_across_a_crash_and_keep_their_headers() {
-    let broker = start(1, &DEAD_LETTERS);
+    let broker = start(1, &DEAD_LETTER_CONFIGS);
     Client::new(&broker).create_topic(7, "dlq.t", 1, &[("max.message.bytes", "1000")]);
     produce(&broker, 0, &["small", &"x".repeat(2000), "fine"]);
     let mut member = Member::join(&broker, "a");
@@ -280,7 +280,7 @@ fn dead_letters_wait_for_their_topic_across_a_crash_and_keep_their_headers() {
     assert_eq!((offsets(&broker), dead_letters(&broker)), ((0, 3), vec![]));
 
     let broker = RunningBroker::start_in(broker.kill(), &FLAGS);
-    configure(&broker, TOPIC, "dlq.t", &[("errors.deadletterqueue.group.enable", "true")]);
+    configure(&broker, TOPIC_RESOURCE, "dlq.t", &[("errors.deadletterqueue.group.enable", "true")]);
     assert_eq!(Member::join(&broker, "b").fetch(9), [(2, 1)]);
     wait_until(|| offsets(&broker) == (2, 1));
     assert_eq!(
@@ -294,14 +294,14 @@ fn dead_letters_wait_for_their_topic_across_a_crash_and_keep_their_headers() {
 
 #[test]
 fn a_pause_and_a_ttl_apply_to_a_running_group() {
-    let broker = start(1, &DEAD_LETTERS);
+    let broker = start(1, &DEAD_LETTER_CONFIGS);
     produce(&broker, 0, &["a", "b"]);
     let mut member = Member::join(&broker, "a");
     member.fetch(1);
-    configure(&broker, GROUP, "g", &[("share.paused", "true")]);
+    configure(&broker, GROUP_RESOURCE, "g", &[("share.paused", "true")]);
     member.acknowledge(&broker, 0, &[Accept]);
     assert_eq!(member.poll(1, 0), Ok(vec![]));
-    configure(&broker, GROUP, "g", &[("share.paused", "false"), ("share.record.ttl.ms", "60000")]);
+    configure(&broker, GROUP_RESOURCE, "g", &[("share.paused", "false"), ("share.record.ttl.ms", "60000")]);
     assert_eq!(member.poll(1, 0), Ok(vec![]));
     wait_until(|| offsets(&broker) == (2, 0));
     assert_eq!(dead_letters(&broker), ["b|7|t|0|1|g|0|Record is older than share.record.ttl.ms."]);
@@ -334,7 +334,7 @@ fn a_session_loses_access_with_its_acl() {
     let (broker, mut operator) = security::start_with(&FLAGS[..2]);
     security::create_topic(&broker, &mut operator);
     let acls = [(ResourceType::Topic, Operation::Read, "t"), (ResourceType::Group, Operation::Read, "g")]
-        .map(|needed| security::entry(&needed));
+        .map(|needed| security::anonymous_acl(&needed));
     operator.add_acls(&acls).unwrap();
     let mut member = Member::join(&broker, "a");
     assert_eq!(member.poll(1, 0), Ok(vec![]));
@@ -416,9 +416,9 @@ fn a_hung_dead_letter_leader_takes_no_memory_from_requests() {
     assert_eq!(json(broker, "topic describe dlq.t")["partitions"][0]["leader"], 2);
     configure(
         broker,
-        GROUP,
+        GROUP_RESOURCE,
         "g",
-        &[DEAD_LETTERS[0], ("share.auto.offset.reset", "earliest"), ("share.record.ttl.ms", "1")],
+        &[DEAD_LETTER_CONFIGS[0], ("share.auto.offset.reset", "earliest"), ("share.record.ttl.ms", "1")],
     );
     hung.suspend();
     wait_until(|| member.poll(9, 0) == Ok(vec![]) && broker.metric("broker_share_unfinished_records") == 8.0);
@@ -455,8 +455,8 @@ fn the_assignor_offload_default_can_be_set_on_a_broker() {
         for (name, value) in
             [(format!("broker 1 group.{kind}"), "FALSE"), (format!("group g {kind}"), "false")]
         {
-            let shown = brokerctl(&broker, &format!("config get {name}.assignor.offload.enable"), "");
-            assert!(shown.contains(value), "{name}: {shown}");
+            let output = brokerctl(&broker, &format!("config get {name}.assignor.offload.enable"), "");
+            assert!(output.contains(value), "{name}: {output}");
         }
     }
 }

@@ -81,23 +81,23 @@ fn a_broker_keeps_the_partitions_that_the_recovered_metadata_lacks() {
     let files = std::fs::read_dir(strays)
         .unwrap()
         .flat_map(|entry| std::fs::read_dir(entry.unwrap().path()).unwrap());
-    let kept: Vec<u8> = files.flat_map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();
-    assert!(String::from_utf8_lossy(&kept).contains("only in the journal"));
+    let stray_bytes: Vec<u8> = files.flat_map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();
+    assert!(String::from_utf8_lossy(&stray_bytes).contains("only in the journal"));
 }
 
 #[test]
-fn nodes_with_partitions_and_no_metadata_never_found_a_cluster() {
-    let forget = |data: &Path| {
+fn nodes_with_partitions_and_no_metadata_never_bootstrap_a_cluster() {
+    let delete_metadata = |data: &Path| {
         ["meta.properties", "metadata.log"].map(|name| std::fs::remove_file(data.join(name)).unwrap())
     };
-    let alone = standalone(1);
-    brokerctl(&alone, "topic create t", "");
-    brokerctl(&alone, "produce t", "kept\n");
-    let (_, dir) = alone.terminate_keeping_data();
-    forget(&dir.path().join("data"));
-    let mut alone = RunningBroker::launch_at(dir.path(), &["--node-id=1"]);
-    wait_until(|| alone.has_ended());
-    assert!(dir.path().join("data/topics/t-0").exists() && !alone.ready_file.exists());
+    let broker = standalone(1);
+    brokerctl(&broker, "topic create t", "");
+    brokerctl(&broker, "produce t", "kept\n");
+    let (_, dir) = broker.terminate_keeping_data();
+    delete_metadata(&dir.path().join("data"));
+    let mut broker = RunningBroker::launch_at(dir.path(), &["--node-id=1"]);
+    wait_until(|| broker.has_exited());
+    assert!(dir.path().join("data/topics/t-0").exists() && !broker.ready_file.exists());
 
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
@@ -105,18 +105,18 @@ fn nodes_with_partitions_and_no_metadata_never_found_a_cluster() {
     brokerctl(cluster.node(1), "produce t", "kept\n");
     (1..=3).for_each(|id| assert_eq!(cluster.terminate(id), Some(0)));
     for id in [1, 2] {
-        forget(&cluster.data_dir(id));
+        delete_metadata(&cluster.data_dir(id));
         cluster.launch(id);
     }
     wait_until(|| [1, 2].iter().all(|id| cluster.log(*id).contains("waiting for a voter of their cluster")));
     recover(&cluster.data_dir(3), &["--execute"]).unwrap();
     cluster.restart(3);
     cluster.wait_until_ready(1);
-    wait_until(|| try_brokerctl(cluster.node(1), "consume t", "").is_ok_and(|read| read == "kept\n"));
+    wait_until(|| try_brokerctl(cluster.node(1), "consume t", "").is_ok_and(|output| output == "kept\n"));
 }
 
 #[test]
-fn a_voter_without_its_identity_rejoins_whoever_wins_the_election() {
+fn a_voter_without_its_identity_rejoins_even_if_it_wins_the_election() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
     // Node 2 falls behind, so that node 1 wins an election between the two.
@@ -164,10 +164,10 @@ fn a_restored_node_does_not_lead_after_a_recovery() {
 
 #[test]
 fn a_standalone_node_serves_its_partitions_after_a_recovery() {
-    let alone = standalone(1);
-    brokerctl(&alone, "topic create t", "");
-    brokerctl(&alone, "produce t", "kept\n");
-    let (_, dir) = alone.terminate_keeping_data();
+    let broker = standalone(1);
+    brokerctl(&broker, "topic create t", "");
+    brokerctl(&broker, "produce t", "kept\n");
+    let (_, dir) = broker.terminate_keeping_data();
     recover(&dir.path().join("data"), &["--execute"]).unwrap();
     assert_eq!(brokerctl(&RunningBroker::start_in(dir, &["--node-id=1"]), "consume t", ""), "kept\n");
 }
@@ -175,20 +175,20 @@ fn a_standalone_node_serves_its_partitions_after_a_recovery() {
 /// The configuration of a quorum of three voters, which the test starts individually.
 struct Voters {
     list: String,
-    home: tempfile::TempDir,
+    secret_dir: tempfile::TempDir,
 }
 
 impl Voters {
     fn new() -> Self {
         let voters: Vec<String> =
             (1..).zip(free_ports(3)).map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
-        let home = tempfile::tempdir().unwrap();
-        std::fs::write(home.path().join("secret"), SECRET).unwrap();
-        Voters { list: voters.join(","), home }
+        let secret_dir = tempfile::tempdir().unwrap();
+        std::fs::write(secret_dir.path().join("secret"), SECRET).unwrap();
+        Voters { list: voters.join(","), secret_dir }
     }
 
     fn launch(&self, id: i32, dir: tempfile::TempDir) -> RunningBroker {
-        let mut flags = node_flags(id, &self.list, &self.home.path().join("secret"));
+        let mut flags = node_flags(id, &self.list, &self.secret_dir.path().join("secret"));
         flags.extend(SETTINGS.map(|setting| format!("--set={setting}")));
         RunningBroker::launch_in(dir, &flags.iter().map(String::as_str).collect::<Vec<_>>())
     }
@@ -205,7 +205,7 @@ fn standalone(id: i32) -> RunningBroker {
 }
 
 #[test]
-fn a_standalone_node_grows_into_a_cluster_that_survives_it() {
+fn a_standalone_node_grows_into_a_cluster_that_survives_its_loss() {
     let (voters, first) = (Voters::new(), standalone(1));
     brokerctl(&first, "topic create t --partitions 1", "");
     brokerctl(&first, "produce t", &numbers(1..=10));
@@ -237,6 +237,6 @@ fn two_standalone_nodes_are_not_merged() {
     let [first, second] = [1, 2].map(|id| standalone(id).terminate_keeping_data().1);
     let _first = voters.start(1, first);
     let mut second = voters.launch(2, second);
-    wait_until(|| second.has_ended());
+    wait_until(|| second.has_exited());
     assert!(!second.ready_file.exists());
 }

@@ -132,7 +132,7 @@ fn expect_throttle<'a, Q: Request<'a>>(broker: &RunningBroker, request: &Q, vers
 }
 
 #[test]
-fn a_client_over_its_request_quota_is_told_the_throttle_time() {
+fn a_client_over_its_request_quota_receives_a_throttle_time() {
     on_each_broker(|broker| {
         brokerctl(broker, "quota set --client-id test request_percentage=0.0000001", "");
         expect_throttle(broker, &ApiVersionsRequest::default(), 2);

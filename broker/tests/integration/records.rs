@@ -57,8 +57,8 @@ fn produce(client: &mut Client, batches: &[(i32, Vec<u8>)]) -> Vec<(i32, ErrorCo
     })
 }
 
-fn fetch_request<'a>(from: &[(i32, i64)], max_wait_ms: i32, min_bytes: i32) -> FetchRequest<'a> {
-    let partitions = from.iter().map(|(partition, fetch_offset)| FetchPartition {
+fn fetch_request<'a>(offsets: &[(i32, i64)], max_wait_ms: i32, min_bytes: i32) -> FetchRequest<'a> {
+    let partitions = offsets.iter().map(|(partition, fetch_offset)| FetchPartition {
         partition: *partition,
         fetch_offset: *fetch_offset,
         partition_max_bytes: 1 << 20,
@@ -76,17 +76,17 @@ fn fetch_request<'a>(from: &[(i32, i64)], max_wait_ms: i32, min_bytes: i32) -> F
 
 /// One partition of a Fetch response.
 #[derive(Debug, PartialEq, Eq)]
-struct Row {
+struct FetchedPartition {
     partition: i32,
     error: ErrorCode,
     high_watermark: i64,
     records: Vec<u8>,
 }
 
-fn fetch(client: &mut Client, request: &FetchRequest<'_>) -> Vec<Row> {
+fn fetch(client: &mut Client, request: &FetchRequest<'_>) -> Vec<FetchedPartition> {
     client.call(request, FETCH_VERSION, |response| {
         let rows = response.responses.iter().flat_map(|topic| &topic.partitions);
-        rows.map(|row| Row {
+        rows.map(|row| FetchedPartition {
             partition: row.partition_index,
             error: ErrorCode(row.error_code),
             high_watermark: row.high_watermark,
@@ -96,7 +96,7 @@ fn fetch(client: &mut Client, request: &FetchRequest<'_>) -> Vec<Row> {
     })
 }
 
-fn fetch_from_start(client: &mut Client, partition: i32) -> Row {
+fn fetch_from_start(client: &mut Client, partition: i32) -> FetchedPartition {
     fetch(client, &fetch_request(&[(partition, 0)], 0, 0)).remove(0)
 }
 
@@ -109,7 +109,7 @@ fn as_sent(batch: &BatchView<'_>) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_acknowledged_comes_back_byte_for_byte_from_every_partition_also_after_kill_9() {
+fn acknowledged_batches_are_fetched_byte_for_byte_before_and_after_kill_9() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 8, &[]);
@@ -122,7 +122,8 @@ fn what_is_acknowledged_comes_back_byte_for_byte_from_every_partition_also_after
         for (partition, sent) in &sent {
             let row = fetch_from_start(client, *partition);
             assert_eq!((row.error, row.high_watermark), (ErrorCode::NONE, 9));
-            let batches: Vec<_> = iter_batches(&row.records).map(|batch| batch.expect("a complete batch")).collect();
+            let batches: Vec<_> =
+                iter_batches(&row.records).map(|batch| batch.expect("a complete batch")).collect();
             assert_eq!(batches.iter().map(BatchView::base_offset).collect::<Vec<_>>(), [0, 3, 6]);
             assert!(batches.iter().all(|batch| as_sent(batch) == *sent));
         }
@@ -143,7 +144,7 @@ fn what_is_acknowledged_comes_back_byte_for_byte_from_every_partition_also_after
 }
 
 #[test]
-fn an_idempotent_batch_that_is_sent_again_is_there_once_also_across_kill_9() {
+fn a_retried_idempotent_batch_is_deduplicated_before_and_after_kill_9() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 1, &[]);
@@ -204,15 +205,15 @@ fn a_fetch_waits_for_records_of_any_shard_and_is_woken_by_the_append() {
     producer.create_topic(7, TOPIC, 8, &[]);
     for partition in 0..8 {
         let mut consumer = Client::new(&broker);
-        let (answer, answered) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
-            let from: Vec<_> = (0..8).map(|n| (n, i64::from(n < partition))).collect();
-            let rows = fetch(&mut consumer, &fetch_request(&from, i32::MAX, 1));
-            let _ = answer.send(rows);
+            let offsets: Vec<_> = (0..8).map(|n| (n, i64::from(n < partition))).collect();
+            let rows = fetch(&mut consumer, &fetch_request(&offsets, i32::MAX, 1));
+            let _ = sender.send(rows);
         });
-        assert!(answered.try_recv().is_err(), "the fetch is still waiting");
+        assert!(receiver.try_recv().is_err(), "the fetch is still waiting");
         assert_eq!(produce(&mut producer, &[(partition, batch(&["now"], None))])[0].1, ErrorCode::NONE);
-        let rows = answered.recv_timeout(DEADLINE).expect("woken");
+        let rows = receiver.recv_timeout(DEADLINE).expect("woken");
         let with_records: Vec<_> =
             rows.iter().filter(|row| !row.records.is_empty()).map(|row| row.partition).collect();
         assert_eq!(with_records, [partition]);
@@ -220,44 +221,47 @@ fn a_fetch_waits_for_records_of_any_shard_and_is_woken_by_the_append() {
 }
 
 #[test]
-fn a_fetch_waits_until_there_is_as_much_as_it_asks_for() {
+fn a_fetch_waits_for_min_bytes() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut producer = Client::new(&broker);
     producer.create_topic(7, TOPIC, 4, &[]);
-    let one = batch(&["0123456789"], None);
-    let min_bytes = i32::try_from(one.len() * 6).unwrap();
+    let single_batch = batch(&["0123456789"], None);
+    let min_bytes = i32::try_from(single_batch.len() * 6).unwrap();
     let mut consumer = Client::new(&broker);
-    let (answer, answered) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
-        let from: Vec<_> = (0..4).map(|n| (n, 0)).collect();
-        let _ = answer.send(fetch(&mut consumer, &fetch_request(&from, i32::MAX, min_bytes)));
+        let offsets: Vec<_> = (0..4).map(|n| (n, 0)).collect();
+        let _ = sender.send(fetch(&mut consumer, &fetch_request(&offsets, i32::MAX, min_bytes)));
     });
     for n in 0..6 {
-        assert!(answered.try_recv().is_err(), "responded with {n} of 6 batches");
-        assert_eq!(produce(&mut producer, &[(n % 4, one.clone())])[0].1, ErrorCode::NONE);
+        assert!(receiver.try_recv().is_err(), "responded with {n} of 6 batches");
+        assert_eq!(produce(&mut producer, &[(n % 4, single_batch.clone())])[0].1, ErrorCode::NONE);
     }
-    let rows = answered.recv_timeout(DEADLINE).expect("woken");
-    assert_eq!(rows.iter().map(|row| row.records.len()).sum::<usize>(), one.len() * 6);
+    let rows = receiver.recv_timeout(DEADLINE).expect("woken");
+    assert_eq!(rows.iter().map(|row| row.records.len()).sum::<usize>(), single_batch.len() * 6);
 }
 
 #[test]
-fn a_fetch_without_news_answers_empty_when_its_time_is_over() {
+fn a_fetch_without_new_records_returns_empty_after_max_wait() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 1, &[]);
     let rows = fetch(&mut client, &fetch_request(&[(0, 0)], 50, 1));
-    assert_eq!(rows, [Row { partition: 0, error: ErrorCode::NONE, high_watermark: 0, records: vec![] }]);
+    assert_eq!(
+        rows,
+        [FetchedPartition { partition: 0, error: ErrorCode::NONE, high_watermark: 0, records: vec![] }]
+    );
 }
 
 #[test]
-fn a_stop_does_not_wait_for_a_fetch_that_waits() {
+fn shutdown_completes_a_waiting_fetch() {
     let broker = RunningBroker::start(&["--cores", "0-1", "--set", "shutdown_timeout_ms=3600000"]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 4, &[]);
     let mut consumer = Client::new(&broker);
     let waiting = std::thread::spawn(move || {
-        let from: Vec<_> = (0..4).map(|n| (n, 0)).collect();
-        fetch(&mut consumer, &fetch_request(&from, i32::MAX, 1)).len()
+        let offsets: Vec<_> = (0..4).map(|n| (n, 0)).collect();
+        fetch(&mut consumer, &fetch_request(&offsets, i32::MAX, 1)).len()
     });
     wait_until(|| broker.metric("broker_requests_in_flight") >= 1.0);
     assert_eq!(broker.terminate(), Some(0));
@@ -265,7 +269,7 @@ fn a_stop_does_not_wait_for_a_fetch_that_waits() {
 }
 
 #[test]
-fn acks_0_gets_no_answer_and_an_error_costs_the_connection() {
+fn acks_0_gets_no_response_and_an_error_closes_the_connection() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 1, &[]);
@@ -280,7 +284,7 @@ fn acks_0_gets_no_answer_and_an_error_costs_the_connection() {
 }
 
 #[test]
-fn offsets_are_found_by_place_and_by_timestamp() {
+fn list_offsets_finds_the_log_bounds_and_timestamps() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 1, &[]);
@@ -310,7 +314,7 @@ fn offsets_are_found_by_place_and_by_timestamp() {
 }
 
 #[test]
-fn a_topic_that_wants_another_codec_or_the_brokers_time_gets_it() {
+fn the_topics_compression_type_and_log_append_time_are_applied() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     let configs = [("compression.type", "zstd"), ("message.timestamp.type", "LogAppendTime")];
@@ -325,7 +329,7 @@ fn a_topic_that_wants_another_codec_or_the_brokers_time_gets_it() {
 }
 
 #[test]
-fn a_batch_that_the_topics_codec_makes_too_large_is_refused_and_not_stored() {
+fn a_batch_that_is_too_large_after_recompression_is_rejected() {
     let broker = RunningBroker::start(&[]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 1, &[("compression.type", "uncompressed")]);
@@ -342,7 +346,7 @@ fn a_batch_that_the_topics_codec_makes_too_large_is_refused_and_not_stored() {
 }
 
 #[test]
-fn a_transactional_batch_without_a_transactional_id_is_refused_with_the_whole_request() {
+fn a_transactional_batch_without_a_transactional_id_fails_the_whole_request() {
     let broker = RunningBroker::start(&[]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 2, &[]);
@@ -356,8 +360,8 @@ fn a_transactional_batch_without_a_transactional_id_is_refused_with_the_whole_re
     let mut builder = BatchBuilder::new(options);
     builder.append(1_000, None, Some(b"open for ever"), &[]);
     let batches = [(0, batch(&["plain"], None)), (1, builder.build().expect("small").to_vec())];
-    let refused = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
-    assert_eq!(produce(&mut client, &batches), [(0, refused, -1), (1, refused, -1)]);
+    let error = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
+    assert_eq!(produce(&mut client, &batches), [(0, error, -1), (1, error, -1)]);
     // With acks=0, the broker closes the connection without a response.
     let frame = encode_request(1, None, &produce_request(0, &batches), PRODUCE_VERSION).expect("encodable");
     assert_eq!(Client::new(&broker).call_raw(&frame.concat()), None);
@@ -367,7 +371,7 @@ fn a_transactional_batch_without_a_transactional_id_is_refused_with_the_whole_re
 }
 
 #[test]
-fn a_thousand_requests_sent_at_once_are_answered_in_order() {
+fn a_thousand_pipelined_requests_get_their_responses_in_order() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 4, &[]);
@@ -382,11 +386,11 @@ fn a_thousand_requests_sent_at_once_are_answered_in_order() {
         })
         .collect();
     client.send_raw(&frames);
-    let began = Instant::now();
+    let started = Instant::now();
     for n in 0..1000 {
-        let answer = client.receive_raw().expect("a response");
-        assert_eq!(i32::from_be_bytes(answer[..4].try_into().unwrap()), n);
-        assert!(began.elapsed() < DEADLINE + Duration::from_secs(1));
+        let response = client.receive_raw().expect("a response");
+        assert_eq!(i32::from_be_bytes(response[..4].try_into().unwrap()), n);
+        assert!(started.elapsed() < DEADLINE + Duration::from_secs(1));
     }
     for partition in 0..4 {
         let row = fetch_from_start(&mut client, partition);
@@ -406,7 +410,7 @@ fn a_thousand_requests_sent_at_once_are_answered_in_order() {
 }
 
 #[test]
-fn a_compacted_topic_refuses_records_without_a_key_and_names_them() {
+fn a_compacted_topic_rejects_records_without_a_key_and_reports_their_indexes() {
     let broker = RunningBroker::start(&[]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 1, &[("cleanup.policy", "compact")]);
@@ -415,13 +419,13 @@ fn a_compacted_topic_refuses_records_without_a_key_and_names_them() {
         mixed.append(1_000, key, Some(b"v"), &[]);
     }
     let mixed = [(0, mixed.build().expect("small").to_vec())];
-    let (code, refused, message) = client.call(&produce_request(-1, &mixed), PRODUCE_VERSION, |response| {
+    let (code, rejected, message) = client.call(&produce_request(-1, &mixed), PRODUCE_VERSION, |response| {
         let row = &response.responses[0].partition_responses[0];
-        let refused: Vec<_> = row.record_errors.iter().map(|error| error.batch_index).collect();
+        let rejected: Vec<_> = row.record_errors.iter().map(|error| error.batch_index).collect();
         let message = row.record_errors[0].batch_index_error_message.as_deref().map(str::to_owned);
-        (ErrorCode(row.error_code), refused, message)
+        (ErrorCode(row.error_code), rejected, message)
     });
-    assert_eq!((code, refused), (ErrorCode::INVALID_RECORD, vec![1, 3]));
+    assert_eq!((code, rejected), (ErrorCode::INVALID_RECORD, vec![1, 3]));
     assert!(message.unwrap().contains("Compacted topic cannot accept message without key"));
 
     let mut keyed = BatchBuilder::new(BatchOptions::default());

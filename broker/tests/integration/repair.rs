@@ -34,14 +34,14 @@ fn fill(broker: &RunningBroker, topic: &str, replicas: usize) {
     }
 }
 
-fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
+fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let mut paths: Vec<_> = paths.filter(|path| path.to_string_lossy().ends_with(ending)).collect();
+    let mut paths: Vec<_> = paths.filter(|path| path.to_string_lossy().ends_with(suffix)).collect();
     paths.sort();
     paths
 }
 
-fn flip(path: &Path) {
+fn corrupt_byte(path: &Path) {
     fs::OpenOptions::new().write(true).open(path).unwrap().write_all_at(b"!", 300_000).unwrap();
 }
 
@@ -72,7 +72,7 @@ fn every_kind_of_damage_to_a_partition_directory_is_repaired() {
         ("oldest", |log| fs::remove_file(&files(log, ".log")[0]).unwrap()),
         ("middle", |log| fs::remove_file(&files(log, ".log")[1]).unwrap()),
         ("truncated", |log| fs::write(files(log, ".log").last().unwrap(), "").unwrap()),
-        ("flipped", |log| flip(&files(log, ".log")[1])),
+        ("flipped", |log| corrupt_byte(&files(log, ".log")[1])),
         ("indexes", |log| files(log, "index").iter().for_each(|path| fs::remove_file(path).unwrap())),
         ("metadata", |log| fs::remove_file(log.join("partition.metadata")).unwrap()),
     ];
@@ -103,7 +103,7 @@ fn replicas_that_are_damaged_in_different_places_repair_each_other() {
         assert_eq!(cluster.terminate(id), Some(0));
         let segments = files(&cluster.data_dir(id).join("topics/t-0"), ".log");
         fs::remove_file(&segments[id - 1]).unwrap();
-        flip(&segments[id % 3]);
+        corrupt_byte(&segments[id % 3]);
     }
     (1..=3).for_each(|id| cluster.launch(id));
     (1..=3).for_each(|id| cluster.wait_until_ready(id));
@@ -112,13 +112,13 @@ fn replicas_that_are_damaged_in_different_places_repair_each_other() {
 }
 
 #[test]
-fn records_that_all_replicas_have_lost_are_given_up_only_on_request() {
+fn the_loss_of_records_on_all_replicas_is_accepted_only_on_request() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     fill(cluster.node(1), "t", 3);
     wait_until_intact(cluster.node(1));
     for id in 1..=3 {
         assert_eq!(cluster.terminate(id), Some(0));
-        flip(&files(&cluster.data_dir(id).join("topics/t-0"), ".log")[1]);
+        corrupt_byte(&files(&cluster.data_dir(id).join("topics/t-0"), ".log")[1]);
     }
     (1..=3).for_each(|id| cluster.launch(id));
     (1..=3).for_each(|id| cluster.wait_until_ready(id));
@@ -139,19 +139,20 @@ fn records_that_all_replicas_have_lost_are_given_up_only_on_request() {
     wait_until(|| try_brokerctl(cluster.node(leader), "log repair --execute", "").is_ok());
     wait_until_intact(cluster.node(1));
     let records = records();
-    let kept = records.split_inclusive('\n').enumerate().filter(|(offset, _)| !(start..end).contains(offset));
-    check_every_replica(&cluster, "t", &kept.map(|(_, line)| line).collect::<String>());
+    let surviving =
+        records.split_inclusive('\n').enumerate().filter(|(offset, _)| !(start..end).contains(offset));
+    check_every_replica(&cluster, "t", &surviving.map(|(_, line)| line).collect::<String>());
 }
 
 #[test]
-fn segments_that_every_replica_has_set_aside_outlast_the_unclean_election() {
+fn segments_that_every_replica_has_quarantined_survive_an_unclean_election() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     fill(cluster.node(1), "t", 3);
     wait_until_intact(cluster.node(1));
     let logs = [1, 2, 3].map(|id| cluster.data_dir(id).join("topics/t-0"));
-    let contents = |ending| {
+    let contents = |suffix| {
         let read = |path| fs::read(path).unwrap();
-        logs.each_ref().map(|log| files(log, ending).into_iter().map(read).collect::<Vec<_>>())
+        logs.each_ref().map(|log| files(log, suffix).into_iter().map(read).collect::<Vec<_>>())
     };
     for id in 1..=3 {
         assert_eq!(cluster.terminate(id), Some(0));
@@ -170,12 +171,12 @@ fn segments_that_every_replica_has_set_aside_outlast_the_unclean_election() {
 }
 
 #[test]
-fn a_single_broker_names_the_lost_offsets_and_salvages_the_rest() {
+fn a_single_broker_reports_the_lost_offsets_and_salvages_the_rest() {
     let broker = RunningBroker::start(&[]);
     fill(&broker, "t", 1);
     let (_, dir) = broker.terminate_keeping_data();
     let log = dir.path().join("data/topics/t-0");
-    flip(&files(&log, ".log")[0]);
+    corrupt_byte(&files(&log, ".log")[0]);
     let broker = RunningBroker::start_in(dir, &[]);
     assert_eq!(try_brokerctl(&broker, "log verify t", "").unwrap_err().0, 1);
     // Request the plan immediately, while the broker is still salvaging the segment.
@@ -188,8 +189,8 @@ fn a_single_broker_names_the_lost_offsets_and_salvages_the_rest() {
 
     brokerctl(&broker, "log repair --execute", "");
     wait_until_intact(&broker);
-    let kept: String = records().split_inclusive('\n').filter(|line| !line.starts_with("01")).collect();
-    assert!(brokerctl(&broker, "consume t", "") == kept);
+    let surviving: String = records().split_inclusive('\n').filter(|line| !line.starts_with("01")).collect();
+    assert!(brokerctl(&broker, "consume t", "") == surviving);
     assert_eq!(files(&log, ".lost").len(), 1);
 }
 
@@ -226,7 +227,9 @@ fn a_broker_does_not_start_with_an_older_shards_directory_and_its_advice_keeps_t
     }
     fs::rename(&shards, &snapshot).unwrap();
     let broker = RunningBroker::start_in(dir, &[]);
-    wait_until(|| try_brokerctl(&broker, "log repair --execute", "").is_ok_and(|it| it.contains("given up")));
+    wait_until(|| {
+        try_brokerctl(&broker, "log repair --execute", "").is_ok_and(|output| output.contains("given up"))
+    });
     wait_until_intact(&broker);
     assert!(brokerctl(&broker, "consume t", "") == records());
 }
@@ -246,7 +249,7 @@ fn a_single_broker_that_keeps_only_its_metadata_is_not_healthy() {
 }
 
 #[test]
-fn a_voter_that_loses_only_its_metadata_log_keeps_the_partitions_that_nobody_else_has() {
+fn a_voter_that_loses_only_its_metadata_log_keeps_its_unreplicated_partitions() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     wait_until_intact(cluster.node(1));
     fill(cluster.node(1), "t", 1);

@@ -35,7 +35,7 @@ const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 3;
 const PRODUCE_VERSION: i16 = 9;
 /// The in-flight request limit of an idempotent producer.
-const WINDOW: usize = 5;
+const MAX_IN_FLIGHT: usize = 5;
 
 fn create_topic(broker: &RunningBroker) {
     let min_in_sync = CreatableTopicConfig {
@@ -59,22 +59,22 @@ fn create_topic(broker: &RunningBroker) {
 fn partitions(broker: &RunningBroker) -> BTreeMap<i32, (i32, Vec<i32>)> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     Client::new(broker).call(&request, 12, |response| {
-        let found = response.topics.iter().find(|found| found.name.as_deref() == Some(TOPIC));
-        let rows = found.into_iter().flat_map(|topic| &topic.partitions);
+        let entry = response.topics.iter().find(|entry| entry.name.as_deref() == Some(TOPIC));
+        let rows = entry.into_iter().flat_map(|topic| &topic.partitions);
         rows.map(|row| {
-            let mut in_sync = row.isr_nodes.to_vec();
-            in_sync.sort_unstable();
-            (row.partition_index, (row.leader_id, in_sync))
+            let mut isr = row.isr_nodes.to_vec();
+            isr.sort_unstable();
+            (row.partition_index, (row.leader_id, isr))
         })
         .collect()
     })
 }
 
 fn wait_until_all_in_sync(cluster: &RunningCluster, expected: &[i32]) {
-    cluster.wait_everywhere(|broker| {
-        let found = partitions(broker);
-        found.len() == PARTITIONS as usize
-            && found.values().all(|(leader, in_sync)| *leader > 0 && *in_sync == expected)
+    cluster.wait_on_all_nodes(|broker| {
+        let states = partitions(broker);
+        states.len() == PARTITIONS as usize
+            && states.values().all(|(leader, isr)| *leader > 0 && *isr == expected)
     });
 }
 
@@ -91,7 +91,7 @@ fn batch(partition: i32, sequence: i32) -> Vec<u8> {
 }
 
 /// Encodes a Produce request with acks=all.
-fn produce(partition: i32, records: &[u8], correlation_id: i32, timeout_ms: i32) -> Vec<u8> {
+fn produce_frame(partition: i32, records: &[u8], correlation_id: i32, timeout_ms: i32) -> Vec<u8> {
     let data = PartitionProduceData {
         index: partition,
         records: Some(Records::Borrowed(records)),
@@ -108,40 +108,40 @@ struct Producer {
     client: Option<(i32, Client)>,
     /// All sequence numbers below this one are acknowledged.
     acknowledged: i32,
-    under_way: usize,
+    in_flight: usize,
 }
 
 impl Producer {
     fn new(partition: i32) -> Producer {
-        Producer { partition, client: None, acknowledged: 0, under_way: 0 }
+        Producer { partition, client: None, acknowledged: 0, in_flight: 0 }
     }
 
     fn send(&mut self, sequence: i32) {
-        let frame = produce(self.partition, &batch(self.partition, sequence), sequence, 10_000);
+        let frame = produce_frame(self.partition, &batch(self.partition, sequence), sequence, 10_000);
         let (_, client) = self.client.as_mut().expect("connected");
         // A closed connection is detected when the response is read.
         client.try_send_raw(&frame);
-        self.under_way += 1;
+        self.in_flight += 1;
     }
 
     /// Sends requests until `MAX_IN_FLIGHT` are in flight.
-    fn fill(&mut self) {
-        while self.under_way < WINDOW {
-            self.send(self.acknowledged + self.under_way as i32);
+    fn fill_window(&mut self) {
+        while self.in_flight < MAX_IN_FLIGHT {
+            self.send(self.acknowledged + self.in_flight as i32);
         }
     }
 
     /// Reads one response. Returns false if all in-flight requests must be retried.
-    fn hear(&mut self) -> bool {
+    fn receive(&mut self) -> bool {
         let (_, client) = self.client.as_mut().expect("connected");
-        let Some(answer) = client.receive_raw() else { return false };
+        let Some(frame) = client.receive_raw() else { return false };
         let (_, response): (i32, ProduceResponse<'_>) =
-            decode_response(&answer, PRODUCE_VERSION).expect("decodable");
+            decode_response(&frame, PRODUCE_VERSION).expect("decodable");
         let row = &response.responses[0].partition_responses[0];
         match ErrorCode(row.error_code) {
             ErrorCode::NONE => {
                 self.acknowledged += 1;
-                self.under_way -= 1;
+                self.in_flight -= 1;
                 true
             }
             error if error.is_retriable() || error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => false,
@@ -153,17 +153,18 @@ impl Producer {
     fn produce_until(&mut self, cluster: &RunningCluster, acknowledged: i32) {
         while self.acknowledged < acknowledged {
             if self.client.is_none() {
-                let asked = cluster.running()[0];
-                let leader = partitions(cluster.node(asked)).get(&self.partition).map_or(-1, |found| found.0);
+                let bootstrap = cluster.running()[0];
+                let leader =
+                    partitions(cluster.node(bootstrap)).get(&self.partition).map_or(-1, |entry| entry.0);
                 if !cluster.running().contains(&(leader.max(0) as usize)) {
                     std::thread::yield_now();
                     continue;
                 }
-                self.under_way = 0;
+                self.in_flight = 0;
                 self.client = Some((leader, Client::new(cluster.node(leader as usize))));
             }
-            self.fill();
-            if !self.hear() {
+            self.fill_window();
+            if !self.receive() {
                 self.client = None;
             }
         }
@@ -176,13 +177,13 @@ fn values(cluster: &RunningCluster, partition: i32) -> Vec<String> {
     let mut client = Client::new(cluster.node(leader as usize));
     let (mut values, mut next) = (Vec::new(), 0);
     loop {
-        let wanted = FetchPartition {
+        let requested = FetchPartition {
             partition,
             fetch_offset: next,
             partition_max_bytes: 1 << 20,
             ..Default::default()
         };
-        let topic = FetchTopic { topic: TOPIC.into(), partitions: Few::one(wanted), ..Default::default() };
+        let topic = FetchTopic { topic: TOPIC.into(), partitions: Few::one(requested), ..Default::default() };
         let request = FetchRequest {
             max_bytes: 1 << 20,
             session_epoch: -1,
@@ -211,7 +212,7 @@ fn values(cluster: &RunningCluster, partition: i32) -> Vec<String> {
 }
 
 #[test]
-fn what_was_acknowledged_survives_kill_9_of_leaders_and_the_killed_broker_comes_back_into_sync() {
+fn acknowledged_records_survive_kill_9_of_leaders_and_the_killed_broker_rejoins_the_isr() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     create_topic(cluster.node(1));
     wait_until_all_in_sync(&cluster, &[1, 2, 3]);
@@ -219,7 +220,7 @@ fn what_was_acknowledged_survives_kill_9_of_leaders_and_the_killed_broker_comes_
     for producer in &mut producers {
         producer.produce_until(&cluster, 50);
         // Requests that are in flight when the leader is killed may or may not be appended.
-        producer.fill();
+        producer.fill_window();
     }
     let killed = partitions(cluster.node(1))[&0].0 as usize;
     cluster.kill(killed);
@@ -236,16 +237,16 @@ fn what_was_acknowledged_survives_kill_9_of_leaders_and_the_killed_broker_comes_
     cluster.kill(second);
     for producer in &mut producers {
         producer.produce_until(&cluster, 170);
-        let found = values(&cluster, producer.partition);
+        let actual = values(&cluster, producer.partition);
         let expected: Vec<String> =
-            (0..found.len()).map(|sequence| format!("{}-{sequence}", producer.partition)).collect();
-        assert_eq!(found, expected, "everything once, and in order");
-        assert!(found.len() >= producer.acknowledged as usize);
+            (0..actual.len()).map(|sequence| format!("{}-{sequence}", producer.partition)).collect();
+        assert_eq!(actual, expected, "everything once, and in order");
+        assert!(actual.len() >= producer.acknowledged as usize);
     }
 }
 
 #[test]
-fn requests_that_wait_for_a_follower_have_let_go_of_their_memory() {
+fn requests_that_wait_for_a_follower_have_released_their_buffers() {
     const COPIED: &str = "kafka_server_socket_server_metrics_copied_byte_total";
     const MESSAGES_IN: &str = "kafka_server_brokertopicmetrics_messagesin_total";
     const REQUESTS: usize = 32;
@@ -260,7 +261,7 @@ fn requests_that_wait_for_a_follower_have_let_go_of_their_memory() {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(1_000, None, Some(&[7; 8192]), &[]);
     // The timeout must outlast a controller failover and the expiry of the follower's session on any machine.
-    let request = produce(0, &builder.build().expect("small"), 1, i32::MAX);
+    let request = produce_frame(0, &builder.build().expect("small"), 1, i32::MAX);
     let before = [COPIED, MESSAGES_IN].map(|name| cluster.node(leader).metric(name));
     cluster.kill(follower);
     clients.iter_mut().for_each(|client| client.send_raw(&request));
@@ -270,9 +271,9 @@ fn requests_that_wait_for_a_follower_have_let_go_of_their_memory() {
     assert!(copied < (REQUESTS * request.len() / 4) as f64, "{copied} bytes of {REQUESTS} requests copied");
     // The requests complete when the killed follower leaves the ISR.
     for client in &mut clients {
-        let answer = client.receive_raw().expect("a response");
+        let frame = client.receive_raw().expect("a response");
         let (_, response): (i32, ProduceResponse<'_>) =
-            decode_response(&answer, PRODUCE_VERSION).expect("decodable");
+            decode_response(&frame, PRODUCE_VERSION).expect("decodable");
         let topic = &response.responses[0];
         assert_eq!((&*topic.name, topic.partition_responses[0].error_code), (TOPIC, 0));
     }
@@ -281,8 +282,8 @@ fn requests_that_wait_for_a_follower_have_let_go_of_their_memory() {
 fn coordinator(cluster: &RunningCluster, group: &str) -> Option<usize> {
     let request = FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..Default::default() };
     Client::new(cluster.node(cluster.running()[0])).call(&request, 4, |response| {
-        let found = &response.coordinators[0];
-        (found.error_code == 0).then_some(found.node_id as usize)
+        let entry = &response.coordinators[0];
+        (entry.error_code == 0).then_some(entry.node_id as usize)
     })
 }
 
@@ -304,17 +305,17 @@ fn commit(cluster: &RunningCluster, group: &str, offset: i64) -> ErrorCode {
 
 fn committed(cluster: &RunningCluster, group: &str) -> Option<i64> {
     let node = coordinator(cluster, group).filter(|node| cluster.running().contains(node))?;
-    let wanted = OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
-    let request = OffsetFetchRequest { groups: vec![wanted], ..Default::default() };
+    let requested = OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
+    let request = OffsetFetchRequest { groups: vec![requested], ..Default::default() };
     Client::new(cluster.node(node)).call(&request, 8, |response| {
-        let found = &response.groups[0];
-        let row = found.topics.first().and_then(|topic| topic.partitions.first());
-        row.filter(|_| found.error_code == 0).map(|row| row.committed_offset)
+        let entry = &response.groups[0];
+        let row = entry.topics.first().and_then(|topic| topic.partitions.first());
+        row.filter(|_| entry.error_code == 0).map(|row| row.committed_offset)
     })
 }
 
 #[test]
-fn groups_go_on_from_their_offsets_when_their_coordinator_is_killed() {
+fn committed_offsets_survive_the_loss_of_their_coordinator() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     create_topic(cluster.node(1));
     wait_until_all_in_sync(&cluster, &[1, 2, 3]);

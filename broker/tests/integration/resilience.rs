@@ -76,7 +76,7 @@ fn list_offset(client: &mut Client, topic: &str, timestamp: i64) -> (ErrorCode, 
 }
 
 #[test]
-fn a_topic_that_is_deleted_during_a_lookup_over_cold_segments_is_reported_as_gone() {
+fn a_topic_that_is_deleted_during_a_lookup_over_cold_segments_is_reported_as_unknown() {
     const SEGMENTS: i64 = 60;
     let topics: Vec<String> = (0..8).map(|number| format!("cold-{number}")).collect();
     let broker = RunningBroker::start(&[]);
@@ -99,16 +99,17 @@ fn a_topic_that_is_deleted_during_a_lookup_over_cold_segments_is_reported_as_gon
             for _ in 0..8 {
                 let mut reader = Client::new(&broker);
                 scope.spawn(move || {
-                    let gone = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::NOT_LEADER_OR_FOLLOWER];
+                    let deleted_errors =
+                        [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::NOT_LEADER_OR_FOLLOWER];
                     match list_offset(&mut reader, topic, SEGMENTS * 10_000) {
                         (ErrorCode::NONE, offset) => assert_eq!(offset, SEGMENTS - 1),
-                        (error, _) => assert!(gone.contains(&error), "{error}"),
+                        (error, _) => assert!(deleted_errors.contains(&error), "{error}"),
                     }
                 });
             }
-            let doomed = DeleteTopicState { name: Some(topic.as_str().into()), ..Default::default() };
+            let deletion = DeleteTopicState { name: Some(topic.as_str().into()), ..Default::default() };
             let request =
-                DeleteTopicsRequest { topics: vec![doomed], timeout_ms: 60_000, ..Default::default() };
+                DeleteTopicsRequest { topics: vec![deletion], timeout_ms: 60_000, ..Default::default() };
             assert_eq!(client.call(&request, 6, |response| response.responses[0].error_code), 0);
         });
     }
@@ -144,7 +145,7 @@ fn half_close_and_stop_reading(broker: &RunningBroker, socket: &TcpStream, mut s
 }
 
 #[test]
-fn a_half_closed_client_that_does_not_read_is_waited_for_without_spinning() {
+fn a_half_closed_client_that_does_not_read_causes_no_busy_loop() {
     let broker = RunningBroker::start(&["--set=connection_stall_timeout_ms=3000"]);
     Client::new(&broker).create_topic(7, TOPIC, 1, &[]);
     let socket = TcpStream::connect(broker.kafka).expect("connected");
@@ -152,7 +153,7 @@ fn a_half_closed_client_that_does_not_read_is_waited_for_without_spinning() {
 }
 
 #[test]
-fn a_half_closed_tls_client_that_does_not_read_is_waited_for_without_spinning() {
+fn a_half_closed_tls_client_that_does_not_read_causes_no_busy_loop() {
     let broker = RunningBroker::start(&[]);
     Client::new(&broker).create_topic(7, TOPIC, 1, &[]);
     let (_, dir) = broker.terminate_keeping_data();
@@ -216,7 +217,8 @@ fn transaction_times_out(brokers: &[&RunningBroker]) {
         v3_and_below_topics: vec![topic],
         ..Default::default()
     };
-    let mut wait_for_any = |holds: &dyn Fn(&mut Client) -> bool| wait_until(|| clients.iter_mut().any(holds));
+    let mut wait_for_any =
+        |condition: &dyn Fn(&mut Client) -> bool| wait_until(|| clients.iter_mut().any(condition));
     wait_for_any(&|client| {
         client.call(&add, 3, |r| {
             r.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code == 0
@@ -230,7 +232,7 @@ fn transaction_times_out(brokers: &[&RunningBroker]) {
 }
 
 #[test]
-fn a_transaction_times_out_below_low_space_bytes_while_produce_is_refused() {
+fn a_transaction_times_out_below_low_space_bytes_while_produce_is_rejected() {
     let broker = RunningBroker::start(&["--set", LOW_SPACE]);
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 1, &[]);
@@ -252,7 +254,7 @@ fn markers_are_replicated_while_all_brokers_are_below_low_space_bytes() {
 }
 
 #[test]
-fn coordinators_keep_working_while_a_follower_below_low_space_bytes_refuses_records() {
+fn coordinators_keep_working_while_a_follower_below_low_space_bytes_rejects_records() {
     let settings =
         ["journal_file_bytes=4MiB", "min.insync.replicas=2", "transaction.state.log.num.partitions=2"];
     let cluster = RunningCluster::start(1, &settings);
@@ -269,12 +271,12 @@ fn coordinators_keep_working_while_a_follower_below_low_space_bytes_refuses_reco
 }
 
 #[test]
-fn a_flood_of_producer_ids_is_refused_at_the_limit_and_an_active_producer_stays_idempotent() {
+fn a_flood_of_producer_ids_is_rejected_at_the_limit_and_an_active_producer_stays_idempotent() {
     const PARTITIONS: i32 = 64;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
-    let usual = broker_command(dir.path());
-    let mut command = Command::new(usual.get_program());
-    command.args(usual.get_args().map(|arg| if arg == "512M" { "64M".as_ref() } else { arg }));
+    let template = broker_command(dir.path());
+    let mut command = Command::new(template.get_program());
+    command.args(template.get_args().map(|arg| if arg == "512M" { "64M".as_ref() } else { arg }));
     let core = broker_runtime::cores::allowed().expect("the affinity mask is readable")[0].to_string();
     command.args(["--set=socket_request_max_bytes=1048576", "--cores", &core]).stdout(Stdio::null());
     command.stderr(Stdio::piped());
@@ -288,8 +290,8 @@ fn a_flood_of_producer_ids_is_refused_at_the_limit_and_an_active_producer_stays_
     for producer_id in 1..2 * limit / i64::from(PARTITIONS) {
         produce(&mut client, TOPIC, PARTITIONS, &idempotent_batch(producer_id, 0));
     }
-    let refused = produce(&mut client, TOPIC, 1, &idempotent_batch(1 << 40, 0));
-    assert_eq!(refused[0].0, ErrorCode::KAFKA_STORAGE_ERROR);
+    let rejected = produce(&mut client, TOPIC, 1, &idempotent_batch(1 << 40, 0));
+    assert_eq!(rejected[0].0, ErrorCode::KAFKA_STORAGE_ERROR);
     assert_eq!(broker.metric("broker_log_producers"), limit as f64);
     assert_eq!(
         produce(&mut client, TOPIC, 1, &idempotent_batch(0, 0)),
@@ -312,7 +314,7 @@ fn idle_producers_expire_by_their_own_check_interval() {
 }
 
 #[test]
-fn a_fetch_session_does_not_keep_names_that_no_topic_can_have() {
+fn a_fetch_session_does_not_cache_overlong_topic_names() {
     let broker = RunningBroker::start(&[]);
     let mut client = Client::new(&broker);
     let mut session_id =

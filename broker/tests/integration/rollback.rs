@@ -73,7 +73,8 @@ fn wait_for_late(cluster: &RunningCluster, node: usize) {
 
 fn wait_for_problem(cluster: &RunningCluster, node: usize, text: &str) {
     wait_until(|| {
-        try_brokerctl(cluster.node(node), "cluster --check", "").is_err_and(|(_, why)| why.contains(text))
+        try_brokerctl(cluster.node(node), "cluster --check", "")
+            .is_err_and(|(_, message)| message.contains(text))
     });
 }
 
@@ -161,7 +162,7 @@ fn the_intact_voter_rejects_a_snapshot_that_has_all_its_topics_but_another_histo
 }
 
 #[test]
-fn a_serving_broker_stops_when_it_meets_the_other_history() {
+fn a_serving_broker_stops_when_it_detects_a_diverged_history() {
     let mut cluster = roll_back();
     cluster.node(INTACT).suspend();
     start_the_others(&mut cluster);

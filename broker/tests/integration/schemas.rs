@@ -20,11 +20,11 @@ const FLAGS: [&str; 4] = ["--set", HTTP_PORTS[0], "--set", HTTP_PORTS[1]];
 const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"}]}"#;
 
 fn registry(broker: &RunningBroker) -> Service {
-    Service::of(broker, "schema_registry")
+    Service::new(broker, "schema_registry")
 }
 
 fn proxy(broker: &RunningBroker) -> Service {
-    Service::of(broker, "http_proxy")
+    Service::new(broker, "http_proxy")
 }
 
 fn registration(subject: &str, kind: &str, schema: &str) -> String {

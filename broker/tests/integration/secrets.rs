@@ -17,9 +17,9 @@ use crate::harness::{RunningBroker, broker_command, wait_until};
 const SECRET: &str = "hunter2";
 const PEM: &str = "-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMGByqGSM49hunter2GSM49AwEHBG0wawIBAQQg\nhunter2=\n-----END PRIVATE KEY-----";
 /// C0, DEL, C1 and a bidirectional override.
-const CONTROLS: &str = "\u{1b}[2J\r\u{7f}\u{9b}\u{202e}";
+const CONTROL_CHARACTERS: &str = "\u{1b}[2J\r\u{7f}\u{9b}\u{202e}";
 
-fn directory() -> tempfile::TempDir {
+fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on a disk")
 }
 
@@ -81,7 +81,7 @@ fn a_misplaced_secret_is_never_printed_and_the_cause_is_named() {
         ("--set", PEM.to_owned(), "[hidden]"),
         ("--set", key.trim_end_matches('=').to_owned(), "expected NAME=VALUE"),
     ] {
-        let (dir, mut printed) = (directory(), String::new());
+        let (dir, mut printed) = (temp_dir(), String::new());
         for flag in ["--check", "--print-config"] {
             let mut command = broker_command(dir.path());
             command.arg(flag).current_dir(dir.path()).stdout(std::process::Stdio::piped());
@@ -105,20 +105,20 @@ fn the_credentials_of_a_url_are_neither_logged_nor_described() {
     let provider = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = provider.local_addr().expect("bound");
     std::thread::spawn(move || provider.incoming().for_each(drop));
-    let (dir, setting) = (directory(), "sasl.oauthbearer.jwks.endpoint.url");
+    let (dir, setting) = (temp_dir(), "sasl.oauthbearer.jwks.endpoint.url");
     let log = dir.path().join("log");
     let mut command = broker_command(dir.path());
     command.args(["--set", &format!("{setting}=https://ann:{SECRET}@{address}/keys?token={SECRET}")]);
     command.env("NO_PROXY", "127.0.0.1").stderr(fs::File::create(&log).expect("a file for the log"));
     let mut broker = RunningBroker::launch(&mut command, dir.path());
     broker.wait_until_ready();
-    let shown = format!("https://[hidden]@{address}/keys?token=[hidden]");
+    let redacted = format!("https://[hidden]@{address}/keys?token=[hidden]");
     for text in [
         fs::read_to_string(&log).expect("readable"),
         json(&broker, "config get broker 1").to_string(),
         broker.http_get("/v1/brokers/1/configs").1,
     ] {
-        assert!(text.contains(&shown) && !text.contains(SECRET), "{text}");
+        assert!(text.contains(&redacted) && !text.contains(SECRET), "{text}");
     }
 }
 
@@ -129,7 +129,7 @@ fn entries_below(directory: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn new_and_existing_objects_of_a_directory_bucket_are_private() {
-    let (dir, bucket) = (directory(), directory());
+    let (dir, bucket) = (temp_dir(), temp_dir());
     let existing = bucket.path().join("packs");
     fs::create_dir(&existing).expect("created");
     fs::set_permissions(&existing, Permissions::from_mode(0o775)).expect("changed");
@@ -148,17 +148,17 @@ fn new_and_existing_objects_of_a_directory_bucket_are_private() {
 
 #[test]
 fn a_user_name_cannot_forge_an_audit_line() {
-    let user = format!("ann{CONTROLS}\nFORGED");
+    let user = format!("ann{CONTROL_CHARACTERS}\nFORGED");
     let users = format!("sasl_jaas_config=\"user_{user}\"=\"{SECRET}\"");
     for format in ["text", "json"] {
-        let dir = directory();
+        let dir = temp_dir();
         let path = dir.path().join("log");
         let settings = ["listeners=SASL_PLAINTEXT://127.0.0.1:0", "sasl_plain_without_tls=true", &users];
         let mut flags: Vec<&str> = settings.into_iter().flat_map(|setting| ["--set", setting]).collect();
         flags.extend(["--log-format", format]);
         let mut broker = RunningBroker::launch_logging(dir.path(), &flags, &path);
         broker.wait_until_ready();
-        let console = Service::of(&broker, "admin").as_user(&user, SECRET);
+        let console = Service::new(&broker, "admin").as_user(&user, SECRET);
         assert_eq!(console.send(r#"POST /v1/topics {"name":"t"}"#).0, 403);
         let read = || fs::read_to_string(&path).expect("readable");
         wait_until(|| read().contains("change request"));
@@ -176,7 +176,7 @@ fn a_user_name_cannot_forge_an_audit_line() {
 #[test]
 fn metrics_and_json_output_have_no_control_characters() {
     let broker = RunningBroker::start(&["--set", "offsets_topic_num_partitions=1"]);
-    let text = format!("a{CONTROLS}b");
+    let text = format!("a{CONTROL_CHARACTERS}b");
     brokerctl(&broker, "topic create t", "");
     brokerctl(&broker, "produce t", &format!("{text}\n"));
     assert_eq!(brokerctl(&broker, &format!("consume t --count 1 --group {text}"), ""), format!("{text}\n"));

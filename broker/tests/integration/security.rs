@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use broker_server::api::Right;
-use broker_server::api::authorize::refusal;
-use broker_server::api::table::SERVED;
+use broker_server::api::RequiredPermission;
+use broker_server::api::authorize::authorization_error;
+use broker_server::api::table::SUPPORTED_APIS;
 use brokerctl::client::{Client as Operator, ClientError, Connector};
 use client_security::ClientSecurity;
 use client_security::settings::Credentials;
@@ -36,11 +36,13 @@ fn start() -> (RunningBroker, Operator) {
 
 /// Like `start`, with extra flags.
 pub fn start_with(flags: &[&str]) -> (RunningBroker, Operator) {
-    start_by(|dir, settings| RunningBroker::start_in(dir, &[settings, flags].concat()))
+    start_using(|dir, settings| RunningBroker::start_in(dir, &[settings, flags].concat()))
 }
 
 /// Sets up the secured broker's directory and flags, and passes them to `launch`.
-fn start_by(start: impl FnOnce(tempfile::TempDir, &[&str]) -> RunningBroker) -> (RunningBroker, Operator) {
+fn start_using(
+    launch: impl FnOnce(tempfile::TempDir, &[&str]) -> RunningBroker,
+) -> (RunningBroker, Operator) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     let mechanism = Mechanism::Sha256;
     let keys = mechanism.keys(&mechanism.salt_password(PASSWORD, b"salt", ITERATIONS_MIN));
@@ -66,7 +68,7 @@ fn start_by(start: impl FnOnce(tempfile::TempDir, &[&str]) -> RunningBroker) -> 
         "--set",
         &key,
     ];
-    let broker = start(dir, &settings);
+    let broker = launch(dir, &settings);
     let operator = log_in(&broker, "SCRAM-SHA-256", PASSWORD);
     (broker, operator)
 }
@@ -86,11 +88,11 @@ fn connect(broker: &RunningBroker, credentials: Credentials) -> Operator {
     let address = sasl_address(broker);
     let security = ClientSecurity { tls: None, credentials: Some(credentials) };
     let connector = Connector::new(security).expect("nothing to read");
-    Operator::new(vec![address.to_string()], DEADLINE).connecting_by(connector)
+    Operator::new(vec![address.to_string()], DEADLINE).with_connector(connector)
 }
 
 /// An ACL that grants the permission to `User:ANONYMOUS`.
-pub fn entry((resource_type, operation, name): &Needed) -> AclBinding {
+pub fn anonymous_acl((resource_type, operation, name): &NamedPermission) -> AclBinding {
     AclBinding {
         resource_type: *resource_type,
         resource_name: (*name).to_owned(),
@@ -104,8 +106,8 @@ pub fn entry((resource_type, operation, name): &Needed) -> AclBinding {
 
 /// Creates the topic `t` as the anonymous user, under a temporary ACL.
 pub fn create_topic(broker: &RunningBroker, operator: &mut Operator) {
-    let right = [entry(&(ResourceType::Cluster, Operation::Create, "kafka-cluster"))];
-    operator.add_acls(&right).expect("added");
+    let acls = [anonymous_acl(&(ResourceType::Cluster, Operation::Create, "kafka-cluster"))];
+    operator.add_acls(&acls).expect("added");
     let topic = create_topics::CreatableTopic {
         name: "t".into(),
         num_partitions: 1,
@@ -114,16 +116,16 @@ pub fn create_topic(broker: &RunningBroker, operator: &mut Operator) {
     };
     let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
     Client::new(broker).call(&request, 5, |response| assert_eq!(response.topics[0].error_code, 0));
-    operator.remove_acls(&right).expect("removed");
+    operator.remove_acls(&acls).expect("removed");
 }
 
-type Needed = (ResourceType, Operation, &'static str);
+type NamedPermission = (ResourceType, Operation, &'static str);
 
 /// A request and the permissions that it requires. `send` returns the `Debug` text of the response, with all
 /// its error codes.
 struct Case {
     key: ApiKey,
-    needs: Vec<Needed>,
+    needs: Vec<NamedPermission>,
     send: fn(&mut Client) -> String,
 }
 
@@ -139,7 +141,7 @@ macro_rules! cases {
 
 /// Requests without a case: those that filter unauthorized resources instead of returning errors, and token
 /// requests, which require an authenticated user.
-const OTHERS: [ApiKey; 6] = [
+const EXCLUDED_APIS: [ApiKey; 6] = [
     ApiKey::ListGroups,
     ApiKey::ListTransactions,
     ApiKey::DescribeCluster,
@@ -441,7 +443,7 @@ fn cases() -> Vec<Case> {
         };
         StreamsGroupHeartbeat 1 [Group Read "g", Topic Describe "t"] StreamsGroupHeartbeatRequest {
             member_epoch: 5,
-            ..crate::streams_groups::join("m", &[])
+            ..crate::streams_groups::join_request("m", &[])
         };
         StreamsGroupDescribe 1 [Group Describe "g"] StreamsGroupDescribeRequest {
             group_ids: vec!["g".into()],
@@ -511,25 +513,26 @@ fn cases() -> Vec<Case> {
 }
 
 /// Extracts the authorization error codes from the `Debug` text of a response.
-fn refusals(answer: &str) -> Vec<i16> {
-    let codes = answer.split("error_code: ").skip(1).filter_map(|rest| {
+fn authorization_errors(response: &str) -> Vec<i16> {
+    let codes = response.split("error_code: ").skip(1).filter_map(|rest| {
         let end = rest.find(|character: char| !character.is_ascii_digit() && character != '-')?;
         rest[..end].parse().ok()
     });
-    let all = ResourceType::ALL.iter().map(|kind| refusal(*kind).code()).collect::<Vec<_>>();
-    codes.filter(|code| all.contains(code)).collect()
+    let authorization_codes =
+        ResourceType::ALL.iter().map(|kind| authorization_error(*kind).code()).collect::<Vec<_>>();
+    codes.filter(|code| authorization_codes.contains(code)).collect()
 }
 
 #[test]
-fn each_request_works_with_its_rights_and_not_without_any_one_of_them() {
+fn each_request_succeeds_with_its_permissions_and_fails_without_any_one_of_them() {
     let (broker, operator) = start();
     check_each_request(broker, operator);
 }
 
 #[test]
-fn each_request_needs_the_same_rights_when_a_controller_only_node_decides() {
+fn each_request_needs_the_same_permissions_with_a_controller_only_node() {
     let cluster = RunningCluster::start_controllers(1, &["journal_file_bytes=4MiB"]);
-    let (broker, mut operator) = start_by(|dir, flags| {
+    let (broker, mut operator) = start_using(|dir, flags| {
         let settings: Vec<&str> = flags.iter().copied().filter(|flag| *flag != "--set").collect();
         cluster.join_in(dir, 2, &settings)
     });
@@ -541,33 +544,36 @@ fn each_request_needs_the_same_rights_when_a_controller_only_node_decides() {
 fn check_each_request(broker: RunningBroker, mut operator: Operator) {
     create_topic(&broker, &mut operator);
     let cases = cases();
-    for served in SERVED.iter().filter(|served| !served.needs.is_empty() && !OTHERS.contains(&served.key)) {
+    for served in SUPPORTED_APIS
+        .iter()
+        .filter(|served| !served.permissions.is_empty() && !EXCLUDED_APIS.contains(&served.key))
+    {
         assert!(cases.iter().any(|case| case.key == served.key), "{} has no test case", served.key.name());
     }
     let mut client = Client::new(&broker);
     for case in &cases {
         let name = case.key.name();
-        let row = SERVED.iter().find(|served| served.key == case.key).expect("served");
+        let row = SUPPORTED_APIS.iter().find(|served| served.key == case.key).expect("served");
         for (resource_type, operation, _) in &case.needs {
-            let right = Right { operation: *operation, resource_type: *resource_type };
-            assert!(row.needs.contains(&right), "the row of {name} lacks {right:?}");
+            let permission = RequiredPermission { operation: *operation, resource_type: *resource_type };
+            assert!(row.permissions.contains(&permission), "the row of {name} lacks {permission:?}");
         }
-        let entries: Vec<AclBinding> = case.needs.iter().map(entry).collect();
+        let entries: Vec<AclBinding> = case.needs.iter().map(anonymous_acl).collect();
         operator.add_acls(&entries).expect("added");
-        let answer = (case.send)(&mut client);
-        assert!(refusals(&answer).is_empty(), "{name} with all its permissions: {answer}");
-        for (place, missing) in entries.iter().enumerate() {
+        let response = (case.send)(&mut client);
+        assert!(authorization_errors(&response).is_empty(), "{name} with all its permissions: {response}");
+        for (index, missing) in entries.iter().enumerate() {
             operator.remove_acls(std::slice::from_ref(missing)).expect("removed");
-            let answer = (case.send)(&mut client);
+            let response = (case.send)(&mut client);
             // A missing CREATE permission on the cluster is reported as a topic authorization error.
             let expected = match (missing.resource_type, missing.operation) {
                 (ResourceType::Cluster, Operation::Create) => ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
-                (resource_type, _) => refusal(resource_type).code(),
+                (resource_type, _) => authorization_error(resource_type).code(),
             };
             assert!(
-                refusals(&answer).contains(&expected),
-                "{name} without {:?}: {answer}",
-                case.needs[place]
+                authorization_errors(&response).contains(&expected),
+                "{name} without {:?}: {response}",
+                case.needs[index]
             );
             operator.add_acls(std::slice::from_ref(missing)).expect("added");
         }
@@ -576,13 +582,13 @@ fn check_each_request(broker: RunningBroker, mut operator: Operator) {
 }
 
 #[test]
-fn a_user_is_let_in_by_every_mechanism_and_nobody_else_is() {
+fn every_mechanism_accepts_only_the_current_password() {
     let (broker, mut operator) = start();
     assert_eq!(operator.scram_users().expect("listed").len(), 1, "the bootstrap user exists");
     for mechanism in ["SCRAM-SHA-256", "PLAIN"] {
         log_in(&broker, mechanism, PASSWORD).brokers().expect("authenticated");
-        let refused = log_in(&broker, mechanism, "another").brokers().expect_err("a wrong password");
-        let ClientError::Refused { code, .. } = refused else { panic!("{refused}") };
+        let error = log_in(&broker, mechanism, "another").brokers().expect_err("a wrong password");
+        let ClientError::Rejected { code, .. } = error else { panic!("{error}") };
         assert_eq!(code, ErrorCode::SASL_AUTHENTICATION_FAILED);
     }
     assert!(log_in(&broker, "SCRAM-SHA-512", PASSWORD).brokers().is_err(), "the user has no such credential");
@@ -598,14 +604,14 @@ fn a_user_is_let_in_by_every_mechanism_and_nobody_else_is() {
 }
 
 /// Sends a request to any broker and maps the response with the given closure.
-macro_rules! ask {
+macro_rules! call {
     ($client:expr, $request:expr, $what:expr) => {
         $client.any().expect("connected").call($request).map($what).expect("a response")
     };
 }
 
 #[test]
-fn a_delegation_token_lets_in_as_its_owner_until_it_is_ended() {
+fn a_delegation_token_authenticates_as_its_owner_until_it_is_expired() {
     let (broker, mut operator) = start();
     let request = CreateDelegationTokenRequest {
         owner_principal_type: Some("User".into()),
@@ -613,10 +619,10 @@ fn a_delegation_token_lets_in_as_its_owner_until_it_is_ended() {
         max_lifetime_ms: 60_000,
         ..Default::default()
     };
-    let (id, secret) = ask!(operator, &request, |made| {
-        assert_eq!((made.error_code, &*made.principal_name), (0, "worker"));
-        assert_eq!(made.max_timestamp_ms, made.issue_timestamp_ms + 60_000);
-        (made.token_id.to_string(), made.hmac.to_vec())
+    let (id, secret) = call!(operator, &request, |created| {
+        assert_eq!((created.error_code, &*created.principal_name), (0, "worker"));
+        assert_eq!(created.max_timestamp_ms, created.issue_timestamp_ms + 60_000);
+        (created.token_id.to_string(), created.hmac.to_vec())
     });
     let connect = |password: &[u8]| {
         let (user, password) = (id.clone(), to_base64(password));
@@ -632,33 +638,41 @@ fn a_delegation_token_lets_in_as_its_owner_until_it_is_ended() {
         )
     };
     let mut worker = connect(&secret);
-    let again = ask!(worker, &CreateDelegationTokenRequest::default(), |answer| answer.error_code);
-    assert_eq!(again, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.code(), "a token cannot create tokens");
+    let nested_error =
+        call!(worker, &CreateDelegationTokenRequest::default(), |response| response.error_code);
+    assert_eq!(
+        nested_error,
+        ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.code(),
+        "a token cannot create tokens"
+    );
     assert!(connect(b"guessed").brokers().is_err());
-    let all = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
-    let told = ask!(operator, &all, |answer| answer
+    let describe_all = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
+    let token_ids = call!(operator, &describe_all, |response| response
         .tokens
         .iter()
         .map(|token| token.token_id.to_string())
         .collect::<Vec<_>>());
-    assert_eq!(told, std::slice::from_ref(&id));
+    assert_eq!(token_ids, std::slice::from_ref(&id));
     let hmac = || secret.as_slice().into();
     let renew = RenewDelegationTokenRequest { hmac: hmac(), renew_period_ms: -1, ..Default::default() };
-    assert_eq!(ask!(operator, &renew, |answer| answer.error_code), 0);
-    let end = ExpireDelegationTokenRequest { hmac: hmac(), expiry_time_period_ms: -1, ..Default::default() };
-    assert_eq!(ask!(operator, &end, |answer| answer.error_code), 0);
+    assert_eq!(call!(operator, &renew, |response| response.error_code), 0);
+    let expire =
+        ExpireDelegationTokenRequest { hmac: hmac(), expiry_time_period_ms: -1, ..Default::default() };
+    assert_eq!(call!(operator, &expire, |response| response.error_code), 0);
     assert!(connect(&secret).brokers().is_err(), "the token has expired");
-    let gone = ErrorCode::DELEGATION_TOKEN_NOT_FOUND.code();
-    assert_eq!(ask!(operator, &renew, |answer| answer.error_code), gone);
+    let not_found = ErrorCode::DELEGATION_TOKEN_NOT_FOUND.code();
+    assert_eq!(call!(operator, &renew, |response| response.error_code), not_found);
 }
 
 #[test]
-fn describing_a_topic_needs_no_rights_on_the_cluster() {
+fn describing_a_topic_needs_no_permissions_on_the_cluster() {
     let (broker, mut operator) = start();
     create_topic(&broker, &mut operator);
-    operator.add_acls(&[entry(&(ResourceType::Topic, Operation::Read, "t"))]).expect("added");
+    operator.add_acls(&[anonymous_acl(&(ResourceType::Topic, Operation::Read, "t"))]).expect("added");
     assert!(brokerctl(&broker, "topic describe t", "").contains("1 partition"));
-    operator.add_acls(&[entry(&(ResourceType::Topic, Operation::DescribeConfigs, "t"))]).expect("added");
+    operator
+        .add_acls(&[anonymous_acl(&(ResourceType::Topic, Operation::DescribeConfigs, "t"))])
+        .expect("added");
     let partition = &json(&broker, "topic describe t")["partitions"][0];
     assert!(partition["log_end_offset"].is_number() && partition["bytes"].is_null(), "{partition}");
 }
@@ -667,20 +681,21 @@ fn describing_a_topic_needs_no_rights_on_the_cluster() {
 fn a_check_fails_if_acls_hide_a_part_of_the_cluster() {
     let (broker, mut operator) = start();
     create_topic(&broker, &mut operator);
-    let mut allow = |needed: Needed| operator.add_acls(&[entry(&needed)]).expect("added");
-    let refusal = |line: &str| try_brokerctl(&broker, line, "").expect_err("it cannot see everything").1;
+    let mut allow =
+        |permission: NamedPermission| operator.add_acls(&[anonymous_acl(&permission)]).expect("added");
+    let error_of = |line: &str| try_brokerctl(&broker, line, "").expect_err("it cannot see everything").1;
     allow((ResourceType::Cluster, Operation::Alter, "kafka-cluster"));
-    assert!(refusal("log verify").contains("TOPIC_AUTHORIZATION_FAILED"));
-    assert!(refusal("cluster --check").contains("cannot be checked completely"));
+    assert!(error_of("log verify").contains("TOPIC_AUTHORIZATION_FAILED"));
+    assert!(error_of("cluster --check").contains("cannot be checked completely"));
     allow((ResourceType::Topic, Operation::Describe, "*"));
-    assert!(refusal("cluster --check").contains("CLUSTER_AUTHORIZATION_FAILED"));
+    assert!(error_of("cluster --check").contains("CLUSTER_AUTHORIZATION_FAILED"));
     allow((ResourceType::Cluster, Operation::DescribeConfigs, "kafka-cluster"));
     brokerctl(&broker, "cluster --check", "");
     brokerctl(&broker, "log verify", "");
 }
 
 #[test]
-fn a_client_without_credentials_is_told_that_the_listener_may_require_sasl() {
+fn a_client_without_credentials_reports_that_the_listener_may_require_sasl() {
     let broker =
         RunningBroker::start(&["--set", "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0"]);
     let mut anonymous = Operator::new(vec![sasl_address(&broker).to_string()], DEADLINE);
@@ -689,7 +704,7 @@ fn a_client_without_credentials_is_told_that_the_listener_may_require_sasl() {
 }
 
 #[test]
-fn a_pattern_finds_those_topics_that_the_member_may_describe() {
+fn a_regex_subscription_matches_only_topics_that_the_member_may_describe() {
     let (broker, mut operator) = start();
     create_topic(&broker, &mut operator);
     let hidden = create_topics::CreatableTopic {
@@ -699,14 +714,14 @@ fn a_pattern_finds_those_topics_that_the_member_may_describe() {
         ..Default::default()
     };
     let hidden = create_topics::CreateTopicsRequest { topics: vec![hidden], ..Default::default() };
-    assert_eq!(ask!(operator, &hidden, |made| made.topics[0].error_code), 0);
-    let rights =
+    assert_eq!(call!(operator, &hidden, |created| created.topics[0].error_code), 0);
+    let permissions =
         [(ResourceType::Group, Operation::Read, "g"), (ResourceType::Topic, Operation::Describe, "t")];
-    operator.add_acls(&rights.each_ref().map(entry)).expect("added");
+    operator.add_acls(&permissions.each_ref().map(anonymous_acl)).expect("added");
     let mut client = Client::new(&broker);
     let find =
         find_coordinator::FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
-    wait_until(|| client.call(&find, 4, |found| found.coordinators[0].error_code == 0));
+    wait_until(|| client.call(&find, 4, |lookup| lookup.coordinators[0].error_code == 0));
     let join = consumer_group_heartbeat::ConsumerGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: "m".into(),
@@ -723,27 +738,27 @@ fn a_pattern_finds_those_topics_that_the_member_may_describe() {
             joined.error_code == 0
         })
     });
-    let all = metadata::MetadataRequest { topics: None, ..Default::default() };
-    let shown: Vec<_> =
-        client.call(&all, 12, |answer| answer.topics.iter().map(|topic| topic.topic_id).collect());
-    assert_eq!((shown.len(), &assigned), (1, &shown));
+    let all_topics = metadata::MetadataRequest { topics: None, ..Default::default() };
+    let visible: Vec<_> =
+        client.call(&all_topics, 12, |response| response.topics.iter().map(|topic| topic.topic_id).collect());
+    assert_eq!((visible.len(), &assigned), (1, &visible));
 }
 
 #[test]
-fn expired_delegation_tokens_are_removed_in_the_interval_of_the_settings() {
+fn expired_delegation_tokens_are_removed_at_the_configured_interval() {
     let (broker, mut operator) = start_with(&["--set", "delegation_token_expiry_check_interval_ms=100"]);
     let request = CreateDelegationTokenRequest { max_lifetime_ms: 1_000, ..Default::default() };
-    assert_eq!(ask!(operator, &request, |made| made.error_code), 0);
-    let all = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
-    wait_until(|| ask!(operator, &all, |answer| answer.tokens.is_empty()));
+    assert_eq!(call!(operator, &request, |created| created.error_code), 0);
+    let describe_all = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
+    wait_until(|| call!(operator, &describe_all, |response| response.tokens.is_empty()));
     drop(broker);
 }
 
 #[test]
-fn a_client_that_uses_more_than_its_quota_is_told_to_wait() {
+fn a_client_that_exceeds_its_quota_is_throttled() {
     let (broker, mut operator) = start();
-    let everybody = [("user".to_owned(), None)];
-    operator.alter_quotas(&everybody, &[("producer_byte_rate".to_owned(), Some(100.0))]).expect("set");
+    let default_user = [("user".to_owned(), None)];
+    operator.alter_quotas(&default_user, &[("producer_byte_rate".to_owned(), Some(100.0))]).expect("set");
     assert_eq!(operator.quotas().expect("listed").len(), 1);
     let mut client = Client::new(&broker);
     let name = "t".repeat(1100);
@@ -759,7 +774,7 @@ fn a_client_that_uses_more_than_its_quota_is_told_to_wait() {
     };
     // The request uses more than ten seconds of the quota.
     assert!(client.call(&request, 9, |response| response.throttle_time_ms) > 0);
-    operator.alter_quotas(&everybody, &[("producer_byte_rate".to_owned(), None)]).expect("removed");
+    operator.alter_quotas(&default_user, &[("producer_byte_rate".to_owned(), None)]).expect("removed");
     assert!(operator.quotas().expect("listed").is_empty());
 }
 
@@ -799,7 +814,7 @@ fn credentials_and_records_are_private_in_new_and_existing_data_directories() {
 }
 
 #[test]
-fn without_a_token_only_health_checks_answer_to_a_foreign_host_name() {
+fn without_a_token_only_health_checks_accept_a_foreign_host_name() {
     let broker = RunningBroker::start(&[]);
     let status = |path: &str, host: &str| http(&broker, "GET", path, &[&format!("Host: {host}")], "").status;
     for path in ["/v1/node", "/v1/shards", "/v1/topics", "/metrics", "/"] {

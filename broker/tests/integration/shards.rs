@@ -12,12 +12,12 @@ use protocol::wire::{Few, Records};
 
 const TOPIC: &str = "t";
 /// Settings that fit many shards into the memory and disk space of a test.
-const SMALL: [&str; 3] =
+const SMALL_SHARD_SETTINGS: [&str; 3] =
     ["socket_request_max_bytes=4194304", "journal_file_bytes=1MiB", "journal_files_max=4"];
 
 fn start(dir: Option<tempfile::TempDir>, shards: usize) -> RunningBroker {
     let dir = dir.unwrap_or_else(|| tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
-    let flags: Vec<String> = SMALL.iter().map(|setting| format!("--set={setting}")).collect();
+    let flags: Vec<String> = SMALL_SHARD_SETTINGS.iter().map(|setting| format!("--set={setting}")).collect();
     let shards = format!("--set=shards={shards}");
     let flags: Vec<&str> = flags.iter().chain([&shards]).map(String::as_str).collect();
     RunningBroker::start_in(dir, &flags)
@@ -145,8 +145,8 @@ fn a_damaged_partition_does_not_starve_the_partitions_of_other_shards() {
 
 #[test]
 fn new_topics_replicate_between_brokers_with_different_numbers_of_shards() {
-    let cluster = RunningCluster::start(3, &[&SMALL[..], &["shards=3"]].concat());
-    let joined = cluster.join(4, &[&SMALL[..], &["shards=5"]].concat());
+    let cluster = RunningCluster::start(3, &[&SMALL_SHARD_SETTINGS[..], &["shards=3"]].concat());
+    let joined = cluster.join(4, &[&SMALL_SHARD_SETTINGS[..], &["shards=5"]].concat());
     let create =
         format!("topic create {TOPIC} --partitions 40 --replication-factor 3 --config min.insync.replicas=3");
     brokerctl(&joined, &create, "");

@@ -27,7 +27,10 @@ fn flags() -> Vec<&'static str> {
 
 /// A heartbeat that joins group `g` with its own process id. The topology reads `t` and has the given
 /// changelogs.
-pub fn join(member: &'static str, changelogs: &[&'static str]) -> StreamsGroupHeartbeatRequest<'static> {
+pub fn join_request(
+    member: &'static str,
+    changelogs: &[&'static str],
+) -> StreamsGroupHeartbeatRequest<'static> {
     let compact = KeyValue { key: "cleanup.policy".into(), value: "compact".into(), ..Default::default() };
     let changelogs = changelogs.iter().map(|&name| TopicInfo {
         name: name.into(),
@@ -53,7 +56,7 @@ pub fn join(member: &'static str, changelogs: &[&'static str]) -> StreamsGroupHe
     }
 }
 
-fn heartbeat(member: &'static str, member_epoch: i32) -> StreamsGroupHeartbeatRequest<'static> {
+fn heartbeat_request(member: &'static str, member_epoch: i32) -> StreamsGroupHeartbeatRequest<'static> {
     StreamsGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: member.into(),
@@ -95,7 +98,7 @@ fn join_until_ready(client: &mut Client, request: &StreamsGroupHeartbeatRequest<
 }
 
 #[test]
-fn a_group_gets_its_topics_and_standbys_and_survives_its_coordinator() {
+fn a_group_gets_its_topics_and_standbys_and_survives_a_coordinator_failover() {
     let mut cluster =
         RunningCluster::start(3, &[&SETTINGS[..], &["offsets.topic.replication.factor=3"]].concat());
     let mut client = Client::new(cluster.node(1));
@@ -103,8 +106,8 @@ fn a_group_gets_its_topics_and_standbys_and_survives_its_coordinator() {
     brokerctl(cluster.node(1), "topic create t --partitions 2 --replication-factor 3", "");
     let mut client = Client::new(cluster.node(coordinator));
     // A join reports no tasks, which completes any revocation.
-    let [.., epoch] =
-        ["a", "b", "a", "b"].map(|member| join_until_ready(&mut client, &join(member, &["g-changelog"])));
+    let [.., epoch] = ["a", "b", "a", "b"]
+        .map(|member| join_until_ready(&mut client, &join_request(member, &["g-changelog"])));
     let topic = json(cluster.node(coordinator), "topic describe g-changelog");
     assert_eq!(topic["partitions"].as_array().map(Vec::len), Some(2));
     assert!(topic.to_string().contains("\"compact\""), "{topic}");
@@ -112,8 +115,8 @@ fn a_group_gets_its_topics_and_standbys_and_survives_its_coordinator() {
     let (_, metrics) = cluster.node(coordinator).http_get("/metrics");
     assert!(metrics.contains(r#"group_count{protocol="streams",state="stable"} 1"#));
     let other = cluster.running().into_iter().find(|id| *id != coordinator).expect("three nodes");
-    let shown = get(cluster.node(other), "/v1/group?id=g");
-    assert_eq!((&shown["type"], &shown["members"][0]["standby"]), (&json!("streams"), &json!({"t": [1]})));
+    let group = get(cluster.node(other), "/v1/group?id=g");
+    assert_eq!((&group["type"], &group["members"][0]["standby"]), (&json!("streams"), &json!({"t": [1]})));
     let text = brokerctl(cluster.node(other), "group describe g", "");
     assert!(
         text.contains("streams   Stable   assignor sticky") && text.contains("t:0 (standby t:1)"),
@@ -126,7 +129,7 @@ fn a_group_gets_its_topics_and_standbys_and_survives_its_coordinator() {
         cluster
             .running()
             .into_iter()
-            .any(|id| error_of(&mut Client::new(cluster.node(id)), &heartbeat("b", epoch)).is_none())
+            .any(|id| error_of(&mut Client::new(cluster.node(id)), &heartbeat_request("b", epoch)).is_none())
     });
     assert_eq!(json(cluster.node(other), "group describe g")["members"], members);
 }
@@ -141,11 +144,11 @@ fn internal_topics_need_the_permissions_of_the_member() {
         (ResourceType::Topic, Operation::Describe, "g-changelog"),
         (ResourceType::Topic, Operation::Create, "g-changelog"),
     ]
-    .map(|needed| security::entry(&needed));
+    .map(|permission| security::anonymous_acl(&permission));
     operator.add_acls(&[read, describe_source, describe.clone()]).expect("added");
     let mut client = Client::new(&broker);
     find_coordinator(&mut client);
-    let mut request = join("a", &["g-changelog"]);
+    let mut request = join_request("a", &["g-changelog"]);
     request.topology.as_mut().expect("a join").epoch = 1;
     wait_until(|| {
         client.call(&request, 1, |response| {
@@ -159,7 +162,7 @@ fn internal_topics_need_the_permissions_of_the_member() {
     operator.remove_acls(&[describe]).expect("removed");
     assert_eq!(describe_error(&mut client), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     // A stale topology that omits the topic does not avoid the check.
-    assert_eq!(error_of(&mut client, &join("b", &[])), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    assert_eq!(error_of(&mut client, &join_request("b", &[])), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
 }
 
 #[test]
@@ -176,7 +179,7 @@ fn the_protocol_needs_its_setting_and_its_feature() {
     assert_eq!(Client::new(&without_feature).call(&request, 2, |response| response.error_code), 0);
     for broker in [without_setting, without_feature] {
         let mut client = Client::new(&broker);
-        assert_eq!(error_of(&mut client, &join("a", &[])), ErrorCode::UNSUPPORTED_VERSION);
+        assert_eq!(error_of(&mut client, &join_request("a", &[])), ErrorCode::UNSUPPORTED_VERSION);
         assert_eq!(describe_error(&mut client), ErrorCode::UNSUPPORTED_VERSION);
     }
 }
@@ -190,7 +193,7 @@ fn offsets_are_committed_by_topic_id_and_deleted_with_their_group() {
         response.topics.iter().find(|topic| topic.name.as_deref() == Some("t")).expect("created").topic_id
     });
     find_coordinator(&mut client);
-    let epoch = join_until_ready(&mut client, &join("a", &[]));
+    let epoch = join_until_ready(&mut client, &join_request("a", &[]));
     let (ids, unknown) = ([Uuid::from_u128(9), topic_id], ErrorCode::UNKNOWN_TOPIC_ID.code());
     let partition = offset_commit::OffsetCommitRequestPartition { committed_offset: 7, ..Default::default() };
     let topics = ids.map(|topic_id| offset_commit::OffsetCommitRequestTopic {
@@ -239,7 +242,7 @@ fn offsets_are_committed_by_topic_id_and_deleted_with_their_group() {
     client.call(&delete, 3, |response| {
         assert_eq!(response.results[0].error_message.as_deref(), Some(ErrorCode::NON_EMPTY_GROUP.message()))
     });
-    assert_eq!(error_of(&mut client, &heartbeat("a", -1)), ErrorCode::NONE);
+    assert_eq!(error_of(&mut client, &heartbeat_request("a", -1)), ErrorCode::NONE);
     assert_eq!(client.call(&delete, 3, |response| response.results[0].error_code), 0);
     assert_eq!((describe_error(&mut client), fetch(None)), (ErrorCode::GROUP_ID_NOT_FOUND, vec![]));
 }

@@ -34,37 +34,37 @@ pub fn authority(name: &str) -> Authority {
 }
 
 /// Writes a PEM file with a certificate for `name` and its key, and returns its path.
-pub fn certificate(dir: &Path, name: &str, authority: &Authority, last_year: i32) -> PathBuf {
+pub fn certificate(dir: &Path, name: &str, authority: &Authority, expiry_year: i32) -> PathBuf {
     let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).expect("names");
     params.distinguished_name.push(DnType::CommonName, name);
-    params.not_after = date_time_ymd(last_year, 12, 31);
+    params.not_after = date_time_ymd(expiry_year, 12, 31);
     let key = KeyPair::generate().expect("a key");
     let signed = params.signed_by(&key, authority).expect("signed");
-    write(dir, &format!("{name}.pem"), &(signed.pem() + &key.serialize_pem()))
+    write_private(dir, &format!("{name}.pem"), &(signed.pem() + &key.serialize_pem()))
 }
 
 /// Creates a file with mode 0600, since it may hold a private key.
-pub fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
+pub fn write_private(dir: &Path, name: &str, text: &str) -> PathBuf {
     let path = dir.join(name);
     let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
     file.and_then(|mut file| file.write_all(text.as_bytes())).expect("written");
     path
 }
 
-pub fn folder() -> tempfile::TempDir {
+pub fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk")
 }
 
 #[test]
-fn a_client_whose_certificate_is_not_accepted_is_counted_and_the_log_says_why() {
-    let dir = folder();
-    let (known, stranger) = (authority("known"), authority("stranger"));
-    let authorities = write(dir.path(), "ca.pem", &known.pem());
+fn a_rejected_client_certificate_is_counted_and_logged_with_its_cause() {
+    let dir = temp_dir();
+    let (trusted, untrusted) = (authority("known"), authority("stranger"));
+    let authorities = write_private(dir.path(), "ca.pem", &trusted.pem());
     let settings = [
         "listeners=SSL://127.0.0.1:0".to_owned(),
         "ssl.client.auth=required".to_owned(),
         format!("ssl.truststore.location={}", authorities.display()),
-        format!("ssl.keystore.location={}", certificate(dir.path(), "broker", &known, 4000).display()),
+        format!("ssl.keystore.location={}", certificate(dir.path(), "broker", &trusted, 4000).display()),
     ];
     let flags: Vec<&str> = settings.iter().flat_map(|setting| ["--set", setting]).collect();
     let log = dir.path().join("log");
@@ -76,33 +76,33 @@ fn a_client_whose_certificate_is_not_accepted_is_counted_and_the_log_says_why() 
         let connector = Connector::new(security).expect("files that can be read");
         Connection::open(&connector, &broker.kafka.to_string(), DEADLINE).map(drop)
     };
-    connect(Some(certificate(dir.path(), "carol", &known, 4000))).expect("authenticated");
-    assert_eq!(refused(&broker), 0.0);
+    connect(Some(certificate(dir.path(), "carol", &trusted, 4000))).expect("authenticated");
+    assert_eq!(failed_authentications(&broker), 0.0);
     let causes = [
         (None, "the client sent no certificate"),
         (
-            Some(certificate(dir.path(), "eve", &stranger, 4000)),
+            Some(certificate(dir.path(), "eve", &untrusted, 4000)),
             "not signed by a CA in ssl.truststore.location",
         ),
-        (Some(certificate(dir.path(), "old", &known, 2001)), "it has expired"),
+        (Some(certificate(dir.path(), "old", &trusted, 2001)), "it has expired"),
     ];
-    for (place, (shown, cause)) in causes.into_iter().enumerate() {
-        assert!(connect(shown).is_err(), "{cause}");
-        wait_until(|| refused(&broker) == place as f64 + 1.0);
+    for (index, (presented, cause)) in causes.into_iter().enumerate() {
+        assert!(connect(presented).is_err(), "{cause}");
+        wait_until(|| failed_authentications(&broker) == index as f64 + 1.0);
         let text = std::fs::read_to_string(&log).expect("readable");
         let lines: Vec<&str> = text.lines().filter(|line| line.contains(cause)).collect();
         assert!(lines.len() == 1 && lines[0].contains("127.0.0.1"), "{cause}: {lines:?}");
     }
 }
 
-fn refused(broker: &RunningBroker) -> f64 {
+fn failed_authentications(broker: &RunningBroker) -> f64 {
     broker.metric("kafka_server_socket_server_metrics_failed_authentication_total")
 }
 
 /// A local HTTPS JWKS endpoint that returns the same configurable response to every request.
 struct KeyServer {
     address: SocketAddr,
-    answer: Arc<Mutex<String>>,
+    response: Arc<Mutex<String>>,
 }
 
 impl KeyServer {
@@ -115,39 +115,39 @@ impl KeyServer {
         let config = config.expect("versions").with_no_client_auth().with_single_cert(chain, key);
         let config = Arc::new(config.expect("the key matches the certificate"));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-        let server = KeyServer { address: listener.local_addr().expect("bound"), answer: Arc::default() };
-        let answer = Arc::clone(&server.answer);
+        let server = KeyServer { address: listener.local_addr().expect("bound"), response: Arc::default() };
+        let response = Arc::clone(&server.response);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let session = ServerConnection::new(Arc::clone(&config)).expect("a session");
                 // The client may disconnect at any time.
-                let _ = respond(StreamOwned::new(session, stream), &answer);
+                let _ = respond(StreamOwned::new(session, stream), &response);
             }
         });
         server
     }
 
-    fn say(&self, status: &str, body: &str) {
+    fn set_response(&self, status: &str, body: &str) {
         let head =
             format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
-        *self.answer.lock().expect("not poisoned") = head + body;
+        *self.response.lock().expect("not poisoned") = head + body;
     }
 
-    fn have(&self, keys: &[&Signer]) {
+    fn serve_keys(&self, keys: &[&Signer]) {
         let keys: Vec<_> = keys.iter().map(|signer| signer.public_key()).collect();
-        self.say("200 OK", &json!({ "keys": keys }).to_string());
+        self.set_response("200 OK", &json!({ "keys": keys }).to_string());
     }
 }
 
 fn respond(
     mut stream: StreamOwned<ServerConnection, TcpStream>,
-    answer: &Mutex<String>,
+    response: &Mutex<String>,
 ) -> std::io::Result<()> {
     let mut lines = BufReader::new(&mut stream).lines();
     while !lines.next().transpose()?.unwrap_or_default().is_empty() {}
     drop(lines);
-    let answer = answer.lock().expect("not poisoned").clone();
-    stream.write_all(answer.as_bytes())?;
+    let response = response.lock().expect("not poisoned").clone();
+    stream.write_all(response.as_bytes())?;
     stream.conn.send_close_notify();
     stream.flush()
 }
@@ -169,7 +169,7 @@ impl Signer {
     }
 
     /// Whether the broker accepts a login with a token signed by this key.
-    fn lets_in(&self, broker: &RunningBroker) -> bool {
+    fn is_accepted_by(&self, broker: &RunningBroker) -> bool {
         let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
         let parts =
             [json!({ "alg": "ES256", "kid": self.name }), json!({ "sub": "alice", "exp": now + 600 })];
@@ -178,14 +178,19 @@ impl Signer {
         let message = bearer::message(&format!("{signed}.{}", BASE64.encode(signature)));
         let mut client = Client::new(broker);
         let handshake = SaslHandshakeRequest { mechanism: bearer::NAME.into() };
-        assert_eq!(client.call(&handshake, 1, |answer| answer.error_code), 0);
+        assert_eq!(client.call(&handshake, 1, |response| response.error_code), 0);
         let login = SaslAuthenticateRequest { auth_bytes: message.as_slice().into(), ..Default::default() };
-        client.call(&login, 2, |answer| answer.error_code) == 0
+        client.call(&login, 2, |response| response.error_code) == 0
     }
 }
 
 /// Starts a broker that uses `server` as its JWKS endpoint.
-fn start_asking(dir: &Path, server: &KeyServer, authorities: &Path, settings: &[&str]) -> RunningBroker {
+fn start_with_key_server(
+    dir: &Path,
+    server: &KeyServer,
+    authorities: &Path,
+    settings: &[&str],
+) -> RunningBroker {
     let mut command = broker_command(dir);
     let truststore = "sasl_oauthbearer_jwks_endpoint_truststore_location";
     for setting in [
@@ -210,26 +215,26 @@ fn start_asking(dir: &Path, server: &KeyServer, authorities: &Path, settings: &[
 }
 
 #[test]
-fn the_keys_of_tokens_come_from_a_server_and_stay_in_use_while_it_has_none() {
-    let dir = folder();
-    let known = authority("known");
-    let authorities = write(dir.path(), "ca.pem", &known.pem());
-    let server = KeyServer::start(&certificate(dir.path(), "keys", &known, 4000));
+fn token_keys_are_fetched_from_the_jwks_endpoint_and_kept_while_it_fails() {
+    let dir = temp_dir();
+    let trusted = authority("known");
+    let authorities = write_private(dir.path(), "ca.pem", &trusted.pem());
+    let server = KeyServer::start(&certificate(dir.path(), "keys", &trusted, 4000));
     let (first, second) = (Signer::new("first"), Signer::new("second"));
-    server.have(&[&first]);
-    let broker = start_asking(dir.path(), &server, &authorities, &[]);
-    assert!(first.lets_in(&broker));
+    server.serve_keys(&[&first]);
+    let broker = start_with_key_server(dir.path(), &server, &authorities, &[]);
+    assert!(first.is_accepted_by(&broker));
     // The next refresh is due in an hour, but a token with an unknown key triggers one early.
-    server.have(&[&second]);
-    wait_until(|| second.lets_in(&broker));
-    assert!(!first.lets_in(&broker), "its key was removed");
+    server.serve_keys(&[&second]);
+    wait_until(|| second.is_accepted_by(&broker));
+    assert!(!first.is_accepted_by(&broker), "its key was removed");
     drop(broker);
 
-    let often = [
+    let frequent_refresh = [
         "sasl.oauthbearer.jwks.endpoint.refresh.ms=20",
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms=20",
     ];
-    let broker = start_asking(dir.path(), &server, &authorities, &often);
+    let broker = start_with_key_server(dir.path(), &server, &authorities, &frequent_refresh);
     let failures = || broker.metric("broker_token_key_fetches_failed_total");
     let too_long = format!("{{\"keys\": [], \"more\": \"{}\"}}", "x".repeat(2 << 20));
     for (status, body) in [
@@ -239,31 +244,31 @@ fn the_keys_of_tokens_come_from_a_server_and_stay_in_use_while_it_has_none() {
         ("200 OK", &too_long),
     ] {
         let before = failures();
-        server.say(status, body);
+        server.set_response(status, body);
         // Wait for two failures, because only the second fetch is certain to have started after the change.
         wait_until(|| failures() >= before + 2.0);
-        assert!(second.lets_in(&broker), "the former keys are in use after {status}");
+        assert!(second.is_accepted_by(&broker), "the former keys are in use after {status}");
     }
-    server.have(&[&first]);
-    wait_until(|| first.lets_in(&broker));
+    server.serve_keys(&[&first]);
+    wait_until(|| first.is_accepted_by(&broker));
 }
 
 #[test]
-fn a_server_that_no_authority_vouches_for_names_no_keys() {
-    let dir = folder();
-    let (known, stranger) = (authority("known"), authority("stranger"));
-    let authorities = write(dir.path(), "ca.pem", &known.pem());
-    let server = KeyServer::start(&certificate(dir.path(), "keys", &stranger, 4000));
+fn keys_from_a_jwks_endpoint_with_an_untrusted_certificate_are_not_used() {
+    let dir = temp_dir();
+    let (trusted, untrusted) = (authority("known"), authority("stranger"));
+    let authorities = write_private(dir.path(), "ca.pem", &trusted.pem());
+    let server = KeyServer::start(&certificate(dir.path(), "keys", &untrusted, 4000));
     let signer = Signer::new("mallory");
-    server.have(&[&signer]);
-    let broker = start_asking(dir.path(), &server, &authorities, &[]);
+    server.serve_keys(&[&signer]);
+    let broker = start_with_key_server(dir.path(), &server, &authorities, &[]);
     assert!(broker.metric("broker_token_key_fetches_failed_total") >= 1.0);
-    assert!(!signer.lets_in(&broker));
+    assert!(!signer.is_accepted_by(&broker));
 }
 
 #[test]
 fn only_the_configured_cipher_suites_are_negotiated() {
-    let (dir, ca) = (folder(), authority("ca"));
+    let (dir, ca) = (temp_dir(), authority("ca"));
     let keystore =
         format!("--set=ssl.keystore.location={}", certificate(dir.path(), "broker", &ca, 4000).display());
     let flags = [

@@ -51,12 +51,12 @@ fn list(client: &mut Client) -> Vec<(String, usize, Uuid)> {
     })
 }
 
-fn ask<'a>(name: &'a str) -> MetadataRequestTopic<'a> {
+fn requested_topic<'a>(name: &'a str) -> MetadataRequestTopic<'a> {
     MetadataRequestTopic { name: Some(name.into()), ..Default::default() }
 }
 
 #[test]
-fn topics_are_listed_alike_on_every_connection_and_after_kill_9() {
+fn topics_are_listed_identically_on_every_connection_and_after_kill_9() {
     let broker = RunningBroker::start(&["--cores", "0-1"]);
     let mut client = Client::new(&broker);
     let created = create(&mut client, vec![new_topic("a", 3), new_topic("b.c", 5), new_topic("d", -1)]);
@@ -86,12 +86,12 @@ fn topics_are_listed_alike_on_every_connection_and_after_kill_9() {
         (r.responses[0].error_code, r.responses[0].name.as_deref().map(str::to_owned))
     });
     assert_eq!(deleted, (0, Some("b.c".to_owned())));
-    let again = create(&mut client, vec![new_topic("b.c", 1)]);
-    assert_ne!(again[0].2, before[1].2, "a recreated topic has a new id");
+    let recreated = create(&mut client, vec![new_topic("b.c", 1)]);
+    assert_ne!(recreated[0].2, before[1].2, "a recreated topic has a new id");
 }
 
 #[test]
-fn what_cannot_be_created_is_refused_one_by_one() {
+fn invalid_topics_are_rejected_individually() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     let with_config = |name: &'static str, config: &'static str, value: &'static str| CreatableTopic {
@@ -133,7 +133,7 @@ fn what_cannot_be_created_is_refused_one_by_one() {
 }
 
 #[test]
-fn metadata_tells_null_from_empty_and_creates_what_may_be_created() {
+fn metadata_distinguishes_null_from_empty_and_auto_creates_only_allowed_topics() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     create(&mut client, vec![new_topic("here", 2)]);
@@ -147,7 +147,7 @@ fn metadata_tells_null_from_empty_and_creates_what_may_be_created() {
 
     let errors = |client: &mut Client, names: &[&str], allow| {
         let request = MetadataRequest {
-            topics: Some(names.iter().map(|name| ask(name)).collect()),
+            topics: Some(names.iter().map(|name| requested_topic(name)).collect()),
             allow_auto_topic_creation: allow,
             ..Default::default()
         };
@@ -176,12 +176,12 @@ fn metadata_tells_null_from_empty_and_creates_what_may_be_created() {
 }
 
 #[test]
-fn an_api_versions_request_from_the_future_is_answered_in_version_0() {
+fn an_api_versions_request_of_an_unknown_version_gets_a_version_0_response() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     let frame = [&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 7, 0xff, 0xff, 0][..]].concat();
-    let answer = client.call_raw(&frame).expect("a response");
-    let mut body = Decoder::new(&answer[4..]);
+    let response_frame = client.call_raw(&frame).expect("a response");
+    let mut body = Decoder::new(&response_frame[4..]);
     let response = protocol::messages::ApiVersionsResponse::decode(&mut body, 0).unwrap();
     assert_eq!(ErrorCode(response.error_code), ErrorCode::UNSUPPORTED_VERSION);
     assert!(response.api_keys.iter().any(|key| key.api_key == ApiKey::Metadata as i16));
@@ -193,7 +193,7 @@ fn an_api_versions_request_from_the_future_is_answered_in_version_0() {
 }
 
 #[test]
-fn producer_ids_are_never_given_twice_not_even_after_kill_9() {
+fn producer_ids_are_never_reused_even_after_kill_9() {
     let next = |client: &mut Client| {
         client.call(&InitProducerIdRequest { transactional_id: None, ..Default::default() }, 4, |response| {
             assert_eq!((response.error_code, response.producer_epoch), (0, 0));
@@ -209,9 +209,9 @@ fn producer_ids_are_never_given_twice_not_even_after_kill_9() {
             assert!((0..20).all(|_| seen.insert(next(&mut client))));
         }
         let group = FindCoordinatorRequest { key: "g".into(), ..Default::default() };
-        let found =
+        let read_coordinator =
             |response: FindCoordinatorResponse<'_>| (ErrorCode(response.error_code), response.node_id);
-        assert_eq!(Client::new(&broker).call(&group, 2, found), (ErrorCode::NONE, 1));
+        assert_eq!(Client::new(&broker).call(&group, 2, read_coordinator), (ErrorCode::NONE, 1));
         dir = broker.kill();
     }
 }
@@ -236,16 +236,16 @@ fn configs_of_topics_and_of_the_broker_are_described() {
     let request =
         DescribeConfigsRequest { resources: vec![resource(2, "t"), resource(4, "3")], ..Default::default() };
     client.call(&request, 4, |response| {
-        let found = |resource: usize, name: &str| {
+        let lookup = |resource: usize, name: &str| {
             let mut configs = response.results[resource].configs.iter();
             let config = configs.find(|config| config.name == name).unwrap_or_else(|| panic!("{name}"));
             (config.value.as_deref().unwrap_or("").to_owned(), config.config_source, config.read_only)
         };
-        assert_eq!(found(0, "retention.ms"), ("1000".to_owned(), 1, false));
-        assert_eq!(found(0, "segment.bytes"), ("2000000".to_owned(), 4, false));
-        assert_eq!(found(1, "log.segment.bytes"), ("2000000".to_owned(), 4, false));
-        assert_eq!(found(1, "node.id"), ("3".to_owned(), 4, true));
-        assert_eq!(found(1, "advertised.listeners").0, format!("PLAINTEXT://{}", broker.kafka));
+        assert_eq!(lookup(0, "retention.ms"), ("1000".to_owned(), 1, false));
+        assert_eq!(lookup(0, "segment.bytes"), ("2000000".to_owned(), 4, false));
+        assert_eq!(lookup(1, "log.segment.bytes"), ("2000000".to_owned(), 4, false));
+        assert_eq!(lookup(1, "node.id"), ("3".to_owned(), 4, true));
+        assert_eq!(lookup(1, "advertised.listeners").0, format!("PLAINTEXT://{}", broker.kafka));
     });
 }
 
@@ -282,7 +282,7 @@ fn topics_are_described_in_pages() {
 }
 
 #[test]
-fn a_data_directory_of_another_node_is_refused_with_both_numbers() {
+fn a_data_directory_of_another_node_is_rejected_with_both_node_ids() {
     let dir = RunningBroker::start(&["--cores", "0", "--node-id", "3"]).kill();
     let output = broker_command(dir.path()).args(["--cores", "0", "--node-id", "4"]).output().unwrap();
     assert!(!output.status.success());
@@ -291,7 +291,7 @@ fn a_data_directory_of_another_node_is_refused_with_both_numbers() {
 }
 
 #[test]
-fn a_data_directory_that_has_lost_its_metadata_log_is_refused() {
+fn a_data_directory_that_has_lost_its_metadata_log_is_rejected() {
     let dir = RunningBroker::start(&["--cores", "0"]).kill();
     std::fs::remove_file(dir.path().join("data/metadata.log")).unwrap();
     for _ in 0..2 {
@@ -303,7 +303,7 @@ fn a_data_directory_that_has_lost_its_metadata_log_is_refused() {
 }
 
 #[test]
-fn what_an_interrupted_deletion_has_left_is_removed_at_the_next_start() {
+fn leftovers_of_an_interrupted_deletion_are_removed_at_the_next_start() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     create(&mut client, vec![new_topic("kept", 1), new_topic("doomed", 1)]);
@@ -313,16 +313,16 @@ fn what_an_interrupted_deletion_has_left_is_removed_at_the_next_start() {
     let (code, dir) = broker.terminate_keeping_data();
     assert_eq!(code, Some(0));
     let topics = dir.path().join("data/topics");
-    let aside = dir.path().join("aside");
-    copy_files(&topics.join("doomed-0"), &aside);
+    let backup = dir.path().join("aside");
+    copy_files(&topics.join("doomed-0"), &backup);
 
     let broker = RunningBroker::start_in(dir, &["--cores", "0"]);
-    let doomed = DeleteTopicState { name: Some("doomed".into()), ..Default::default() };
-    let request = DeleteTopicsRequest { topics: vec![doomed], timeout_ms: 60_000, ..Default::default() };
+    let deletion = DeleteTopicState { name: Some("doomed".into()), ..Default::default() };
+    let request = DeleteTopicsRequest { topics: vec![deletion], timeout_ms: 60_000, ..Default::default() };
     Client::new(&broker).call(&request, 6, |response| assert_eq!(response.responses[0].error_code, 0));
     assert!(!topics.join("doomed-0").exists());
     let dir = broker.kill();
-    copy_files(&aside, &topics.join("doomed-0"));
+    copy_files(&backup, &topics.join("doomed-0"));
 
     let broker = RunningBroker::start_in(dir, &["--cores", "0"]);
     assert!(!topics.join("doomed-0").exists());

@@ -19,7 +19,9 @@ use protocol::ErrorCode;
 use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::{RunningBroker, wait_until};
-use crate::transactions::producer::{Producer, Protocol, committed, ends, stable_offset, state_of};
+use crate::transactions::producer::{
+    Producer, Protocol, committed_values, end_offsets, stable_offset, state_of,
+};
 
 /// Extracts the archive `name` into a temporary directory.
 pub fn unpack(name: &str) -> tempfile::TempDir {
@@ -31,18 +33,18 @@ pub fn unpack(name: &str) -> tempfile::TempDir {
 }
 
 /// Starts a broker on the contents of the archive `name`.
-fn start_on(name: &str, flags: &[&str]) -> RunningBroker {
+fn start_from_archive(name: &str, flags: &[&str]) -> RunningBroker {
     let dir = unpack(name);
     // The group's offsets are as old as the archive, and must not expire.
     let settings = ["--set=offsets_retention_minutes=1000000000", "--set=journal_file_bytes=1M"];
     RunningBroker::start_in(dir, &[&settings, flags].concat())
 }
 
-fn everything_is_there(broker: &RunningBroker) {
+fn assert_data_intact(broker: &RunningBroker) {
     for partition in 0..4 {
         let expected: String = (1..=400).map(|n| format!("{n} order of partition {partition}\n")).collect();
-        let found = brokerctl(broker, &format!("consume orders --partition {partition}"), "");
-        assert_eq!(found, expected, "partition {partition}");
+        let actual = brokerctl(broker, &format!("consume orders --partition {partition}"), "");
+        assert_eq!(actual, expected, "partition {partition}");
     }
     let latest = brokerctl(broker, "consume latest --format %k=%s\\n", "");
     assert!(latest.ends_with("a=a2\nb=b2\nc=c2\n"), "{latest}");
@@ -53,48 +55,48 @@ fn everything_is_there(broker: &RunningBroker) {
     assert_eq!(committed, 1_000, "{group}");
 }
 
-fn opens_whole_and_goes_on(name: &str) {
-    let broker = start_on(name, &[]);
+fn assert_opens_and_accepts_writes(name: &str) {
+    let broker = start_from_archive(name, &[]);
     // Groups load asynchronously after startup.
     wait_until(|| json(&broker, "group list").as_array().is_some_and(|groups| !groups.is_empty()));
-    everything_is_there(&broker);
+    assert_data_intact(&broker);
     let (code, dir) = broker.terminate_keeping_data();
     assert_eq!(code, Some(0));
     let broker = RunningBroker::start_in(dir, &["--set=offsets_retention_minutes=1000000000"]);
-    everything_is_there(&broker);
+    assert_data_intact(&broker);
     brokerctl(&broker, "produce orders --partition 0", "one more\n");
     assert!(brokerctl(&broker, "consume orders --partition 0 --from 400", "").starts_with("one more"));
 }
 
 #[test]
-fn a_directory_of_version_1_that_was_left_by_a_crash_opens_whole_and_goes_on() {
-    opens_whole_and_goes_on("version-1-killed.tar.gz");
+fn a_crashed_version_1_directory_opens_intact_and_accepts_writes() {
+    assert_opens_and_accepts_writes("version-1-killed.tar.gz");
 }
 
 #[test]
-fn a_directory_of_version_1_that_was_stopped_cleanly_opens_whole_and_goes_on() {
-    opens_whole_and_goes_on("version-1-stopped.tar.gz");
+fn a_cleanly_stopped_version_1_directory_opens_intact_and_accepts_writes() {
+    assert_opens_and_accepts_writes("version-1-stopped.tar.gz");
 }
 
 /// The archive is from a killed broker. The transactional ids `new` and `old`, one per protocol, each have a
 /// committed, an aborted and an open transaction with a record and an offset (5, 6 and 7). It also has a
 /// user, two ACLs and a znode.
 #[test]
-fn transactions_users_acls_and_znodes_of_release_0_2_0_are_there() {
+fn transactions_users_acls_and_znodes_of_release_0_2_0_are_preserved() {
     let flags = [
         "--set=listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
         "--set=super.users=User:ANONYMOUS",
         "--set=zookeeper_listen=127.0.0.1:0",
     ];
-    let broker = start_on("release-0.2.0-killed.tar.gz", &flags);
+    let broker = start_from_archive("release-0.2.0-killed.tar.gz", &flags);
     let client = &mut Client::new(&broker);
     for (protocol, id, partition) in [(Protocol::New, "new", 0), (Protocol::Old, "old", 1)] {
-        let mut producer = Producer::begin_as(client, protocol, id, 60_000);
-        assert_eq!(ends(client, partition), (6, 6), "the open transaction is aborted");
+        let mut producer = Producer::init_with_id(client, protocol, id, 60_000);
+        assert_eq!(end_offsets(client, partition), (6, 6), "the open transaction is aborted");
         assert_eq!(producer.write(client, partition, "upgraded"), ErrorCode::NONE);
         assert_eq!(producer.end(client, true), ErrorCode::NONE);
         wait_until(|| state_of(client, id) == "CompleteCommit");
-        assert_eq!(committed(client, partition), ["committed", "upgraded"]);
+        assert_eq!(committed_values(client, partition), ["committed", "upgraded"]);
     }
     assert_eq!(stable_offset(client), (ErrorCode::NONE, 5));
 
@@ -128,15 +130,15 @@ fn transactions_users_acls_and_znodes_of_release_0_2_0_are_there() {
 #[test]
 fn a_recycled_segment_of_release_0_2_0_ends_where_its_log_did() {
     let record = |offset: u32| format!("{offset} {}\n", "x".repeat(10_000));
-    let has_records_up_to = |broker: &RunningBroker, last: u32| {
+    let assert_records_up_to = |broker: &RunningBroker, last: u32| {
         assert!(brokerctl(broker, "consume t", "") == (3385..=last).map(record).collect::<String>());
     };
-    let broker = start_on("release-0.2.0-recycled.tar.gz", &[]);
-    has_records_up_to(&broker, 3502);
+    let broker = start_from_archive("release-0.2.0-recycled.tar.gz", &[]);
+    assert_records_up_to(&broker, 3502);
     brokerctl(&broker, "produce t", &record(3503));
     brokerctl(&broker, "cluster finalize", "");
     let broker = RunningBroker::start_in(broker.kill(), &[]);
-    has_records_up_to(&broker, 3503);
+    assert_records_up_to(&broker, 3503);
     brokerctl(&broker, "cluster --check", "");
 }
 
@@ -144,27 +146,30 @@ fn a_recycled_segment_of_release_0_2_0_ends_where_its_log_did() {
 /// them.
 #[test]
 fn transactions_that_are_stuck_in_release_0_2_0_complete() {
-    let broker = start_on("release-0.2.0-stuck-transactions.tar.gz", &[]);
+    let broker = start_from_archive("release-0.2.0-stuck-transactions.tar.gz", &[]);
     let client = &mut Client::new(&broker);
     // A batch with a never-assigned epoch follows the transaction's first batch.
     wait_until(|| state_of(client, "invented") == "CompleteCommit");
-    assert_eq!(committed(client, 0), ["committed", "invented"]);
+    assert_eq!(committed_values(client, 0), ["committed", "invented"]);
     // The producer was given epoch 32767 after a timeout.
     wait_until(|| state_of(client, "exhausted") == "CompleteCommit");
-    assert_eq!(committed(client, 1), ["committed"]);
+    assert_eq!(committed_values(client, 1), ["committed"]);
     // Partition 2 has an open transaction of a later epoch, as if the coordinator had lost records. That
     // transaction was never committed.
     wait_until(|| state_of(client, "behind") == "CompleteAbort");
-    assert_eq!((committed(client, 2), committed(client, 3)), (vec![], vec!["committed".to_owned()]));
+    assert_eq!(
+        (committed_values(client, 2), committed_values(client, 3)),
+        (vec![], vec!["committed".to_owned()])
+    );
     // The open transaction of `internal` includes a partition of `__transaction_state`.
     for (id, partition) in [("internal", 4), ("exhausted", 1), ("behind", 2)] {
-        let mut producer = Producer::begin_as(client, Protocol::New, id, 60_000);
+        let mut producer = Producer::init_with_id(client, Protocol::New, id, 60_000);
         assert_eq!(producer.write(client, partition, "upgraded"), ErrorCode::NONE, "{id}");
         assert_eq!(producer.end(client, true), ErrorCode::NONE);
-        wait_until(|| committed(client, partition).last().is_some_and(|value| value == "upgraded"));
+        wait_until(|| committed_values(client, partition).last().is_some_and(|value| value == "upgraded"));
     }
     for partition in 0..5 {
-        let (last_stable_offset, high_watermark) = ends(client, partition);
+        let (last_stable_offset, high_watermark) = end_offsets(client, partition);
         assert_eq!(last_stable_offset, high_watermark, "partition {partition}");
     }
 }
@@ -175,7 +180,7 @@ fn the_format_version_is_raised_only_when_the_upgrade_is_finalized() {
         std::fs::read_to_string(broker.ready_file.with_file_name("data").join("format")).expect("readable")
     };
     assert_eq!(format(&RunningBroker::start(&[])), "version: 3\n", "a new cluster has the newest version");
-    let broker = start_on("version-1-killed.tar.gz", &[]);
+    let broker = start_from_archive("version-1-killed.tar.gz", &[]);
     brokerctl(&broker, "cluster finalize --dry-run", "");
     assert_eq!(format(&broker), "version: 1\n");
     assert_eq!(
@@ -185,16 +190,17 @@ fn the_format_version_is_raised_only_when_the_upgrade_is_finalized() {
     assert_eq!(format(&broker), "version: 3\n");
     let broker = RunningBroker::start_in(broker.kill(), &["--set=offsets_retention_minutes=1000000000"]);
     assert_eq!(brokerctl(&broker, "cluster finalize", ""), "the cluster already has format version 3\n");
-    everything_is_there(&broker);
+    assert_data_intact(&broker);
 }
 
 #[test]
 fn tiering_that_waits_for_the_upgrade_to_be_finalized_fails_the_health_check() {
     let bucket = tempfile::tempdir().unwrap();
     let url = format!("--set=remote_url=file://{}", bucket.path().display());
-    let broker = start_on("version-1-killed.tar.gz", &[&url, "--set=remote_tier_all_topics=true"]);
+    let broker = start_from_archive("version-1-killed.tar.gz", &[&url, "--set=remote_tier_all_topics=true"]);
     let advises_finalizing = || {
-        try_brokerctl(&broker, "cluster --check", "").is_err_and(|(_, why)| why.contains("cluster finalize"))
+        try_brokerctl(&broker, "cluster --check", "")
+            .is_err_and(|(_, message)| message.contains("cluster finalize"))
     };
     wait_until(advises_finalizing);
     brokerctl(&broker, "cluster finalize", "");
@@ -208,7 +214,7 @@ fn metadata_that_older_releases_lack_is_rejected_until_the_upgrade_is_finalized(
         "--set=listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
         "--set=super.users=User:ANONYMOUS",
     ];
-    let broker = start_on("release-0.2.0-killed.tar.gz", &flags);
+    let broker = start_from_archive("release-0.2.0-killed.tar.gz", &flags);
     let lines = [
         "acl add User:bob --topic t --operation read --host 10.0.0.0/8",
         "topic create new --config remote.copy.lag.ms=0",

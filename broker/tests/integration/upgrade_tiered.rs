@@ -102,7 +102,7 @@ fn await_point(broker: &RunningBroker) {
 }
 
 #[test]
-fn a_directory_and_its_bucket_open_whole_before_and_after_finalizing() {
+fn a_directory_and_its_bucket_open_intact_before_and_after_finalizing() {
     let release = Release::unpack();
     let garbage = release.garbage();
     let broker = release.start_at(release.dir.path(), KEEP);

@@ -12,18 +12,21 @@ use protocol::zookeeper::{ConnectRequest, ErrorCode, Op, Request, Writer};
 use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, try_brokerctl};
 use crate::harness::{RunningBroker, http, wait_until};
-use crate::znodes::{LISTENS, TIMEOUT, address, children, connect, create, get, told};
+use crate::znodes::{TIMEOUT, ZOOKEEPER_FLAGS, address, children, connect, create, get, with_error_code};
 
 /// For the credentials `super:admin`.
 const SUPER_DIGEST: &str = "zookeeper_super_digest=super:xQJmxLMiHGwaqBvst5y6rkB6HQs=";
 
 fn set(client: &mut Zookeeper, path: &str, data: &str) -> Result<(), ErrorCode> {
-    told(client.ask(&Request::Op(Op::SetData { path, data: Some(data.as_bytes()), version: -1 }), |_| ()))
+    with_error_code(
+        client.call(&Request::Op(Op::SetData { path, data: Some(data.as_bytes()), version: -1 }), |_| ()),
+    )
 }
 
 #[test]
 fn internal_topics_cannot_be_changed_through_the_port() {
-    let broker = RunningBroker::start(&[&LISTENS[..], &["--set", "offsets_topic_num_partitions=1"]].concat());
+    let broker =
+        RunningBroker::start(&[&ZOOKEEPER_FLAGS[..], &["--set", "offsets_topic_num_partitions=1"]].concat());
     let mut client = connect(&broker);
     create(&mut client, "/kept", "data", 0).expect("created");
     brokerctl(&broker, "topic create __consumer_offsets --partitions 1", "");
@@ -46,7 +49,7 @@ fn internal_topics_cannot_be_changed_through_the_port() {
 
 #[test]
 fn the_records_of_the_tree_cannot_be_fetched() {
-    let broker = RunningBroker::start(&LISTENS);
+    let broker = RunningBroker::start(&ZOOKEEPER_FLAGS);
     create(&mut connect(&broker), "/secret", "confidential", 0).expect("created");
     let partition = FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
     let topic =
@@ -64,7 +67,7 @@ fn the_records_of_the_tree_cannot_be_fetched() {
 
 #[test]
 fn the_topic_of_the_tree_cannot_be_reconfigured() {
-    let broker = RunningBroker::start(&LISTENS);
+    let broker = RunningBroker::start(&ZOOKEEPER_FLAGS);
     assert!(try_brokerctl(&broker, "topic create __znodes --partitions 1", "").is_err());
     let configs = serde_json::json!({ "cleanup.policy": "compact", "max.message.bytes": "10" });
     let topic = serde_json::json!({ "name": "__znodes", "partitions": 1, "configs": configs });
@@ -92,7 +95,7 @@ fn with_sasl_only_the_super_user_reads_or_changes_the_cluster() {
             SUPER_DIGEST,
         ];
         let flags: Vec<&str> =
-            settings.iter().flat_map(|setting| ["--set", setting]).chain(LISTENS).collect();
+            settings.iter().flat_map(|setting| ["--set", setting]).chain(ZOOKEEPER_FLAGS).collect();
         let broker = RunningBroker::start(&flags);
         brokerctl(&broker, "topic create orders", "");
         let mut client = connect(&broker);
@@ -105,7 +108,7 @@ fn with_sasl_only_the_super_user_reads_or_changes_the_cluster() {
         create(&mut client, "/app", "", 0).expect("the tree has its own ACLs");
         assert_eq!(children(&mut client, "/", false), ["app", "zookeeper"]);
         client
-            .ask(&Request::Auth { scheme: "digest", credentials: b"super:admin" }, |_| ())
+            .call(&Request::Auth { scheme: "digest", credentials: b"super:admin" }, |_| ())
             .expect("accepted");
         assert_eq!(children(&mut client, "/brokers/topics", false), ["orders"]);
         create(&mut client, "/admin/delete_topics/orders", "", 0).expect("deleted");
@@ -114,31 +117,31 @@ fn with_sasl_only_the_super_user_reads_or_changes_the_cluster() {
 
 #[test]
 fn only_a_super_user_deletes_the_topic_of_the_tree() {
-    let mut broker = RunningBroker::start(&LISTENS);
+    let mut broker = RunningBroker::start(&ZOOKEEPER_FLAGS);
     create(&mut connect(&broker), "/kept", "data", 0).expect("created");
     let (_, message) = try_brokerctl(&broker, "topic delete __znodes", "").expect_err("rejected");
     assert!(message.contains("super.users"), "{message}");
     assert_ne!(http::delete(&broker, "/v1/topics/__znodes"), 200);
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let settings = ["--set", authorizer, "--set", "super.users=User:ANONYMOUS"];
-    broker = RunningBroker::start_in(broker.kill(), &[&LISTENS[..], &settings].concat());
+    broker = RunningBroker::start_in(broker.kill(), &[&ZOOKEEPER_FLAGS[..], &settings].concat());
     assert_eq!(get(&mut connect(&broker), "/kept", false), Ok("data".to_owned()));
     brokerctl(&broker, "topic delete __znodes", "");
 }
 
 #[test]
-fn with_low_disk_space_sessions_and_locks_work_and_data_is_refused() {
-    let broker = RunningBroker::start(&LISTENS);
+fn with_low_disk_space_sessions_and_locks_work_and_data_is_rejected() {
+    let broker = RunningBroker::start(&ZOOKEEPER_FLAGS);
     create(&mut connect(&broker), "/old", "data", 0).expect("created");
-    let low = ["--set", "low_space_bytes=1000000GiB"];
-    let broker = RunningBroker::start_in(broker.kill(), &[&LISTENS[..], &low].concat());
+    let low_space = ["--set", "low_space_bytes=1000000GiB"];
+    let broker = RunningBroker::start_in(broker.kill(), &[&ZOOKEEPER_FLAGS[..], &low_space].concat());
     wait_until(|| broker.metric("broker_disk_low_space") > 0.0);
     let (mut owner, mut other) = (connect(&broker), connect(&broker));
     create(&mut owner, "/lock", "mine", 1).expect("created");
     assert_eq!(create(&mut owner, "/large", &"x".repeat(100_000), 0), Err(ErrorCode::QUOTA_EXCEEDED));
     owner.close().expect("closed");
     assert_eq!(get(&mut other, "/lock", false), Err(ErrorCode::NO_NODE));
-    other.ask(&Request::Op(Op::Delete { path: "/old", version: -1 }), |_| ()).expect("deleted");
+    other.call(&Request::Op(Op::Delete { path: "/old", version: -1 }), |_| ()).expect("deleted");
 }
 
 /// Opens a session, sends `reads` GetData requests for `/large`, and reads none of the responses.
@@ -162,13 +165,13 @@ fn unread_connection(broker: &RunningBroker, reads: i32) -> TcpStream {
 
 #[test]
 fn responses_that_clients_do_not_read_are_bounded_over_all_connections() {
-    let broker = RunningBroker::start(&LISTENS);
+    let broker = RunningBroker::start(&ZOOKEEPER_FLAGS);
     let mut client = connect(&broker);
     create(&mut client, "/large", &"x".repeat(1_000_000), 0).expect("created");
     let before = broker.resident_bytes();
     let unread: Vec<TcpStream> = (0..30).map(|_| unread_connection(&broker, 30)).collect();
-    let grown = broker.resident_bytes().saturating_sub(before);
-    assert!(grown < 450 << 20, "{} MiB more for 900 MB of responses", grown >> 20);
+    let growth_bytes = broker.resident_bytes().saturating_sub(before);
+    assert!(growth_bytes < 450 << 20, "{} MiB more for 900 MB of responses", growth_bytes >> 20);
     assert_eq!(get(&mut client, "/large", false).map(|data| data.len()), Ok(1_000_000));
     drop(unread);
 }
@@ -176,7 +179,7 @@ fn responses_that_clients_do_not_read_are_bounded_over_all_connections() {
 #[test]
 fn a_half_closed_client_that_reads_nothing_loses_its_connection() {
     let settings = ["--set", "zookeeper_tick_ms=250"];
-    let broker = RunningBroker::start(&[&LISTENS[..], &settings].concat());
+    let broker = RunningBroker::start(&[&ZOOKEEPER_FLAGS[..], &settings].concat());
     let mut client = connect(&broker);
     create(&mut client, "/large", &"x".repeat(1_000_000), 0).expect("created");
     let stream = unread_connection(&broker, 30);
@@ -184,10 +187,10 @@ fn a_half_closed_client_that_reads_nothing_loses_its_connection() {
     // Finds the broker's socket in /proc/net/tcp. Its inode is nonzero while a process has it open.
     let ports =
         [stream.peer_addr(), stream.local_addr()].map(|end| format!(":{:04X}", end.expect("known").port()));
-    let is_held = |line: &str| {
+    let is_open_socket = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         fields[1].ends_with(&ports[0]) && fields[2].ends_with(&ports[1]) && fields[9] != "0"
     };
-    let holds = || std::fs::read_to_string("/proc/net/tcp").expect("readable").lines().any(is_held);
-    wait_until(|| !holds());
+    let is_open = || std::fs::read_to_string("/proc/net/tcp").expect("readable").lines().any(is_open_socket);
+    wait_until(|| !is_open());
 }

@@ -63,7 +63,6 @@ pub struct Writer {
     pub bytes: Vec<u8>,
 }
 
-#[expect(missing_docs, reason = "the methods are named after the types in the module's table")]
 impl Writer {
     pub fn u8(&mut self, value: u8) {
         self.bytes.push(value);
@@ -138,7 +137,6 @@ pub struct Reader<'a> {
     bytes: &'a [u8],
 }
 
-#[expect(missing_docs, reason = "the methods are named after the types in the module's table")]
 impl<'a> Reader<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
         Reader { bytes }
@@ -148,76 +146,78 @@ impl<'a> Reader<'a> {
         self.bytes.len()
     }
 
-    pub fn take(&mut self, needed: usize, what: &'static str) -> Result<&'a [u8], RecordError> {
+    pub fn take(&mut self, needed: usize, field: &'static str) -> Result<&'a [u8], RecordError> {
         match self.bytes.split_at_checked(needed) {
             Some((head, tail)) => {
                 self.bytes = tail;
                 Ok(head)
             }
-            None => Err(RecordError::Truncated { what, needed: needed as u64, left: self.bytes.len() }),
+            None => {
+                Err(RecordError::Truncated { what: field, needed: needed as u64, left: self.bytes.len() })
+            }
         }
     }
 
-    fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], RecordError> {
-        Ok(self.take(N, what)?.try_into().expect("take returned N bytes"))
+    fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], RecordError> {
+        Ok(self.take(N, field)?.try_into().expect("take returned N bytes"))
     }
 
-    pub fn u8(&mut self, what: &'static str) -> Result<u8, RecordError> {
-        Ok(self.array::<1>(what)?[0])
+    pub fn u8(&mut self, field: &'static str) -> Result<u8, RecordError> {
+        Ok(self.array::<1>(field)?[0])
     }
 
-    pub fn bool(&mut self, what: &'static str) -> Result<bool, RecordError> {
-        match self.u8(what)? {
+    pub fn bool(&mut self, field: &'static str) -> Result<bool, RecordError> {
+        match self.u8(field)? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(RecordError::Invalid(what)),
+            _ => Err(RecordError::Invalid(field)),
         }
     }
 
-    pub fn u16(&mut self, what: &'static str) -> Result<u16, RecordError> {
-        Ok(u16::from_be_bytes(self.array(what)?))
+    pub fn u16(&mut self, field: &'static str) -> Result<u16, RecordError> {
+        Ok(u16::from_be_bytes(self.array(field)?))
     }
 
-    pub fn i16(&mut self, what: &'static str) -> Result<i16, RecordError> {
-        Ok(i16::from_be_bytes(self.array(what)?))
+    pub fn i16(&mut self, field: &'static str) -> Result<i16, RecordError> {
+        Ok(i16::from_be_bytes(self.array(field)?))
     }
 
-    pub fn u32(&mut self, what: &'static str) -> Result<u32, RecordError> {
-        Ok(u32::from_be_bytes(self.array(what)?))
+    pub fn u32(&mut self, field: &'static str) -> Result<u32, RecordError> {
+        Ok(u32::from_be_bytes(self.array(field)?))
     }
 
-    pub fn i32(&mut self, what: &'static str) -> Result<i32, RecordError> {
-        Ok(i32::from_be_bytes(self.array(what)?))
+    pub fn i32(&mut self, field: &'static str) -> Result<i32, RecordError> {
+        Ok(i32::from_be_bytes(self.array(field)?))
     }
 
-    pub fn i64(&mut self, what: &'static str) -> Result<i64, RecordError> {
-        Ok(i64::from_be_bytes(self.array(what)?))
+    pub fn i64(&mut self, field: &'static str) -> Result<i64, RecordError> {
+        Ok(i64::from_be_bytes(self.array(field)?))
     }
 
-    pub fn uuid(&mut self, what: &'static str) -> Result<Uuid, RecordError> {
-        Ok(Uuid::from_bytes(self.array(what)?))
+    pub fn uuid(&mut self, field: &'static str) -> Result<Uuid, RecordError> {
+        Ok(Uuid::from_bytes(self.array(field)?))
     }
 
     /// Reads the length of a list whose elements each take at least `element_size` bytes.
-    pub fn len(&mut self, element_size: usize, what: &'static str) -> Result<usize, RecordError> {
-        let count = self.u32(what)?;
+    pub fn len(&mut self, element_size: usize, field: &'static str) -> Result<usize, RecordError> {
+        let count = self.u32(field)?;
         let needed = u64::from(count) * element_size as u64;
         if needed > self.bytes.len() as u64 {
-            return Err(RecordError::Truncated { what, needed, left: self.bytes.len() });
+            return Err(RecordError::Truncated { what: field, needed, left: self.bytes.len() });
         }
         Ok(count as usize)
     }
 
-    pub fn byte_string(&mut self, what: &'static str) -> Result<&'a [u8], RecordError> {
-        let length = self.len(1, what)?;
-        self.take(length, what)
+    pub fn byte_string(&mut self, field: &'static str) -> Result<&'a [u8], RecordError> {
+        let length = self.len(1, field)?;
+        self.take(length, field)
     }
 
-    pub fn string(&mut self, what: &'static str) -> Result<&'a str, RecordError> {
-        std::str::from_utf8(self.byte_string(what)?).map_err(|_| RecordError::Invalid(what))
+    pub fn string(&mut self, field: &'static str) -> Result<&'a str, RecordError> {
+        std::str::from_utf8(self.byte_string(field)?).map_err(|_| RecordError::Invalid(field))
     }
 
-    pub fn optional_string(&mut self, what: &'static str) -> Result<Option<&'a str>, RecordError> {
-        if self.bool(what)? { self.string(what).map(Some) } else { Ok(None) }
+    pub fn optional_string(&mut self, field: &'static str) -> Result<Option<&'a str>, RecordError> {
+        if self.bool(field)? { self.string(field).map(Some) } else { Ok(None) }
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use protocol::{EncodeError, ErrorCode};
 use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
 
-use crate::security::Rights;
+use crate::security::AccessRights;
 
 /// The current time, passed to a coordinator with each call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub struct RequestContext<'a> {
     /// The client's address, with a leading `/` as in Kafka.
     pub client_host: &'a str,
     /// The client's access rights, or `None` if it is unrestricted.
-    pub rights: Option<Rights<'a>>,
+    pub rights: Option<AccessRights<'a>>,
     pub now: Now,
     /// Routes the reply to this request.
     pub token: ReplyToken,
@@ -88,9 +88,9 @@ impl<Record, Reply, Message> Output<Record, Reply, Message> {
     /// # Panics
     /// If both outputs have records and their `transaction` differs, because the records form one batch.
     pub fn extend(&mut self, other: Self) {
-        let is_one_batch = self.records.is_empty() || other.records.is_empty();
+        let either_is_empty = self.records.is_empty() || other.records.is_empty();
         assert!(
-            is_one_batch || self.transaction == other.transaction,
+            either_is_empty || self.transaction == other.transaction,
             "a batch belongs to one transaction or to none"
         );
         self.transaction = self.transaction.or(other.transaction);
@@ -130,15 +130,15 @@ const DEADLINES_PER_TICK: usize = 1_000;
 
 /// Handles expired deadlines for a coordinator's [`tick`](Coordinator::tick). Stops at the first one that
 /// produces records, because the next decision may depend on their replay.
-pub fn do_due<C: Coordinator, Due>(
+pub fn handle_due_timers<C: Coordinator, Timer>(
     coordinator: &mut C,
-    next: impl Fn(&mut C) -> Option<Due>,
-    act: impl Fn(&mut C, Due) -> OutputOf<C>,
+    pop_due: impl Fn(&mut C) -> Option<Timer>,
+    handle: impl Fn(&mut C, Timer) -> OutputOf<C>,
 ) -> OutputOf<C> {
     let mut output = Output::default();
     for _ in 0..DEADLINES_PER_TICK {
-        let Some(due) = next(coordinator) else { break };
-        output.extend(act(coordinator, due));
+        let Some(timer) = pop_due(coordinator) else { break };
+        output.extend(handle(coordinator, timer));
         if !output.records.is_empty() {
             break;
         }
@@ -173,7 +173,7 @@ pub trait Coordinator: Sized + 'static {
 
     /// Called once after the whole partition has been replayed. Deadlines and session timeouts start at
     /// `now`.
-    fn loaded(&mut self, now: Now) -> OutputOf<Self>;
+    fn on_loaded(&mut self, now: Now) -> OutputOf<Self>;
 
     /// The time of the next call to [`Coordinator::tick`], if one is needed.
     fn next_deadline_ms(&self) -> Option<MonotonicMs>;
@@ -184,5 +184,5 @@ pub trait Coordinator: Sized + 'static {
 
     /// Called instead of replaying when an output's records could not be appended. Converts its replies to
     /// errors. The host handles the result like any other output.
-    fn append_refused(&mut self, output: OutputOf<Self>, code: ErrorCode, now: Now) -> OutputOf<Self>;
+    fn on_append_rejected(&mut self, output: OutputOf<Self>, code: ErrorCode, now: Now) -> OutputOf<Self>;
 }

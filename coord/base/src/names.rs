@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_follow_kafkas_rules_and_refusals_use_its_words() {
+    fn names_are_validated_with_kafkas_rules_and_messages() {
         for good in ["a", "A.b_c-9", "...", "__consumer_offsets", &"x".repeat(249)] {
             assert_eq!(validate(good), Ok(()), "{good}");
         }

@@ -35,9 +35,9 @@ impl NamePattern {
             ast::visit(&tree, CaseFolding::default())?;
         }
         // Compile the bare pattern first, so that unbalanced parentheses cannot escape the enclosing group.
-        let own = build(&pattern)?;
-        let whole = build(&format!(r"\A(?:{})\z", own.as_str()))?;
-        Ok(NamePattern(whole))
+        let unanchored = build(&pattern)?;
+        let anchored = build(&format!(r"\A(?:{})\z", unanchored.as_str()))?;
+        Ok(NamePattern(anchored))
     }
 
     /// Whether the pattern matches the whole name.
@@ -117,18 +117,18 @@ impl ast::Visitor for CaseFolding {
 
 /// The pattern with `\Q…\E` replaced by escapes, and with the ASCII classes of Java and RE2J.
 fn translate(pattern: &str) -> String {
-    let mut plain = String::with_capacity(pattern.len());
+    let mut translated = String::with_capacity(pattern.len());
     let mut rest = pattern;
-    while let Some(at) = rest.find('\\') {
-        plain.push_str(&rest[..at]);
-        let escape = &rest[at..];
+    while let Some(index) = rest.find('\\') {
+        translated.push_str(&rest[..index]);
+        let escape = &rest[index..];
         if let Some(quoted) = escape.strip_prefix(r"\Q") {
             let (quoted, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
-            plain.push_str(&regex::escape(quoted));
+            translated.push_str(&regex::escape(quoted));
             rest = after;
         } else {
             let end = escape.chars().take(2).map(char::len_utf8).sum();
-            plain.push_str(match &escape[..end] {
+            translated.push_str(match &escape[..end] {
                 r"\w" => "[[:word:]]",
                 r"\W" => "[[:^word:]]",
                 r"\d" => "[0-9]",
@@ -138,8 +138,8 @@ fn translate(pattern: &str) -> String {
             rest = &escape[end..];
         }
     }
-    plain.push_str(rest);
-    plain
+    translated.push_str(rest);
+    translated
 }
 
 #[cfg(test)]
@@ -165,14 +165,14 @@ mod tests {
     }
 
     #[test]
-    fn quoted_parts_stand_for_themselves() {
+    fn quoted_parts_match_literally() {
         assert_eq!(matches(r"\Qa.b\E.*", &["a.b", "a.bc", "axb"]), ["a.b", "a.bc"]);
         assert_eq!(matches(r"a\.b\Q(", &["a.b("]), ["a.b("]);
         assert_eq!(matches(r"\\Q", &[r"\Q"]), [r"\Q"]);
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused_with_a_reason() {
+    fn invalid_patterns_are_rejected_with_a_reason() {
         for pattern in ["(", "a)(b", "[", "*", r"\", "(?=look)", r"(a)\1"] {
             assert!(NamePattern::compile(pattern).is_err_and(|reason| !reason.is_empty()), "{pattern}");
         }
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_would_take_much_memory_is_refused() {
+    fn a_pattern_that_needs_too_much_memory_is_rejected() {
         assert!(NamePattern::compile("((a{100}){100}){100}").is_err());
         assert!(NamePattern::compile(&"(".repeat(10_000)).is_err());
         assert!(NamePattern::compile(&format!("{}a{}", "(".repeat(1000), ")".repeat(1000))).is_err());

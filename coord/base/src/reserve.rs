@@ -38,10 +38,10 @@ pub struct Demand<'a> {
 
 /// A group's usage of a pool, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Holding {
+pub struct GroupUsage {
     pub bytes: usize,
     /// The maximum that open transactions may add.
-    pub promised_bytes: usize,
+    pub pending_bytes: usize,
 }
 
 /// The reserve of one pool.
@@ -82,7 +82,7 @@ impl Reserve {
         &self,
         principal: Option<&Principal>,
         demand: Demand<'_>,
-        holding: impl FnOnce() -> Option<Holding>,
+        usage: impl FnOnce() -> Option<GroupUsage>,
     ) -> bool {
         let Demand { bytes, used, limit, admitted_up_to, size_max, group_id } = demand;
         let Ledger { accounts, drawn } = &mut *self.0.borrow_mut();
@@ -100,7 +100,7 @@ impl Reserve {
         let Some(principal) = principal.filter(is_tracked) else { return fits };
         let account = accounts.entry(principal.clone()).or_default();
         let group = group_id.map(|id| BuildHasherDefault::<DefaultHasher>::default().hash_one(id));
-        let released = group.and_then(|group| Some(account.credit(group, holding()?))).unwrap_or(0);
+        let released = group.and_then(|group| Some(account.credit(group, usage()?))).unwrap_or(0);
         *drawn = drawn.saturating_sub(released).min(used.saturating_sub(limit));
         let added = account.added.saturating_add(bytes);
         if !fits {
@@ -122,13 +122,13 @@ impl Reserve {
 
 impl Account {
     /// Refunds the part of the charge that exceeds the group's actual growth, and returns that amount.
-    fn credit(&mut self, group: u64, holding: Holding) -> usize {
+    fn credit(&mut self, group: u64, usage: GroupUsage) -> usize {
         if self.by_group.len() >= GROUPS_MAX && !self.by_group.contains_key(&group) {
             return 0;
         }
-        let charge = self.by_group.entry(group).or_insert(GroupCharge { added: 0, baseline: holding.bytes });
-        charge.baseline = charge.baseline.min(holding.bytes);
-        let released = charge.added.saturating_sub(holding.bytes - charge.baseline + holding.promised_bytes);
+        let charge = self.by_group.entry(group).or_insert(GroupCharge { added: 0, baseline: usage.bytes });
+        charge.baseline = charge.baseline.min(usage.bytes);
+        let released = charge.added.saturating_sub(usage.bytes - charge.baseline + usage.pending_bytes);
         charge.added -= released;
         self.added -= released;
         released
@@ -162,8 +162,8 @@ mod tests {
                 group_id: Some(user),
             };
             let held = self.held.entry(user.to_owned()).or_default();
-            let holding = || Some(Holding { bytes: *held, promised_bytes: 0 });
-            let is_admitted = self.reserve.admits(Some(&Principal::user(user)), demand, holding);
+            let usage = || Some(GroupUsage { bytes: *held, pending_bytes: 0 });
+            let is_admitted = self.reserve.admits(Some(&Principal::user(user)), demand, usage);
             *held += 10 * usize::from(is_admitted);
             self.used += 10 * usize::from(is_admitted);
             is_admitted
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_did_not_fill_the_pool_share_a_bounded_reserve() {
+    fn principals_that_did_not_fill_the_pool_share_a_bounded_reserve() {
         let mut pool = Pool::default();
         assert_eq!((pool.fill("greedy"), pool.fill("ANONYMOUS")), (LIMIT, 0));
         // Existing entries grow without a demand.
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn restarts_leave_the_reserve_to_others_until_the_pool_has_its_largest_size() {
+    fn restarts_renew_the_reserve_until_the_pool_reaches_its_maximum_size() {
         let mut pool = Pool::default();
         pool.fill("greedy");
         for restart in 1..=40 {

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_fires_once_and_not_before_its_time() {
+    fn a_timer_fires_once_and_not_before_its_deadline() {
         let mut timers = Timers::default();
         timers.schedule(session("a"), MonotonicMs(10));
         assert_eq!(timers.pop_due(MonotonicMs(9)), None);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_that_is_moved_fires_at_its_new_time_only() {
+    fn a_rescheduled_timer_fires_only_at_its_new_deadline() {
         let mut timers = Timers::default();
         timers.schedule(session("later"), MonotonicMs(10));
         timers.schedule(session("later"), MonotonicMs(30));

@@ -1,13 +1,13 @@
 //! Checks requests against the memory limits of [`memory`] before they change anything.
 
-use coord_base::reserve::Holding;
+use coord_base::reserve::GroupUsage;
 use protocol::ErrorCode;
 use protocol::messages::{JoinGroupRequest, SyncGroupRequest};
 
 use super::api::RequestContext;
 use super::classic::{ClassicGroup, ClassicGroupState};
 use super::coordinator::GroupCoordinator;
-use super::either::Group;
+use super::group::Group;
 use super::memory::{self, Claimant, Growth, Pool};
 
 /// Metadata up to this length may always replace that of a committed offset: Kafka Streams varies it with
@@ -21,7 +21,7 @@ pub(super) struct CommitClaim<'a> {
     record_bytes: usize,
     offset_bytes: usize,
     /// For each pool, whether this commit has already requested memory from it.
-    has_asked: [bool; Pool::ALL.len()],
+    has_requested: [bool; Pool::ALL.len()],
     /// The topic of the latest new offset; its cost and that of the group are claimed.
     topic: Option<&'a str>,
 }
@@ -45,16 +45,16 @@ impl GroupCoordinator {
     }
 
     /// A group's usage of a pool. For offsets this visits each of them, so call it at most once per request.
-    fn holding(&self, pool: Pool, group_id: &str) -> Holding {
+    fn holding(&self, pool: Pool, group_id: &str) -> GroupUsage {
         let (bytes, promised_bytes) = match pool {
             Pool::Members => (self.groups.get(group_id).map_or(0, |group| group.member_bytes(group_id)), 0),
             Pool::PendingOffsets => (self.pending.group_bytes(group_id), 0),
             Pool::Offsets => {
-                let own = self.groups.get(group_id).map_or(0, |group| group.own_bytes(group_id));
+                let own = self.groups.get(group_id).map_or(0, |group| group.base_bytes(group_id));
                 (own + self.offsets.group_bytes(group_id), self.pending.group_bytes(group_id))
             }
         };
-        Holding { bytes, promised_bytes }
+        GroupUsage { bytes, pending_bytes: promised_bytes }
     }
 
     pub(super) fn admits(&self, pool: Pool, growth: Growth, group_id: &str) -> bool {
@@ -75,7 +75,7 @@ impl GroupCoordinator {
             Claimant { claimed_bytes, is_permanent: !claim.is_transactional, ..self.claimant(group_id) };
         // Once the request has been granted something, the group's size no longer matches what was charged
         // for it.
-        let is_first = !std::mem::replace(&mut claim.has_asked[pool as usize], true);
+        let is_first = !std::mem::replace(&mut claim.has_requested[pool as usize], true);
         let holding = || is_first.then(|| self.holding(pool, group_id));
         self.memory.shard.admits(pool, growth, claimant, holding, self.now.monotonic)
     }
@@ -110,7 +110,7 @@ impl GroupCoordinator {
         let protocols = request.protocols.iter();
         let protocol_bytes =
             protocols.map(|protocol| memory::protocol_bytes(&protocol.name, &protocol.metadata)).sum();
-        let known = match self.groups.get(group_id) {
+        let existing = match self.groups.get(group_id) {
             // The consumer protocol checks the outcome of its decision.
             Some(Group::Consumer(group)) if !group.is_empty() => {
                 return self.admits_subscription(group_id, protocol_bytes);
@@ -121,7 +121,7 @@ impl GroupCoordinator {
             }
             _ => None,
         };
-        let growth = match known {
+        let growth = match existing {
             Some(member) => Growth::Existing(protocol_bytes.saturating_sub(member.protocol_bytes())),
             None => {
                 let names = [
@@ -138,9 +138,9 @@ impl GroupCoordinator {
 
     /// Whether the assignments that a leader sends fit.
     pub(super) fn admits_assignments(&self, group: &ClassicGroup, request: &SyncGroupRequest<'_>) -> bool {
-        let assigns = group.state() == ClassicGroupState::CompletingRebalance
+        let is_assigning = group.state() == ClassicGroupState::CompletingRebalance
             && group.leader_id() == Some(&*request.member_id);
-        if !assigns {
+        if !is_assigning {
             return true;
         }
         let before: usize = group.members().map(|member| member.assignment.len()).sum();
@@ -168,15 +168,15 @@ impl GroupCoordinator {
         {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
-        let of_topic = self.offsets.group(group_id).and_then(|topics| topics.get(topic));
-        let committed = of_topic.and_then(|partitions| partitions.get(&partition));
+        let topic_offsets = self.offsets.group(group_id).and_then(|topics| topics.get(topic));
+        let committed = topic_offsets.and_then(|partitions| partitions.get(&partition));
         let bytes = match committed {
             Some(committed) => {
                 metadata.len().saturating_sub(committed.metadata.len().max(SHORT_METADATA_BYTES))
             }
             None => {
                 let is_new_group = claim.topic.is_none() && !self.groups.contains_key(group_id);
-                let is_new_topic = claim.topic != Some(topic) && of_topic.is_none();
+                let is_new_topic = claim.topic != Some(topic) && topic_offsets.is_none();
                 memory::offset_bytes(metadata)
                     + usize::from(is_new_topic) * memory::topic_bytes(topic)
                     + usize::from(is_new_group) * memory::group_bytes(group_id)
@@ -208,7 +208,7 @@ mod tests {
     const WEEK_AND_A_DAY_MS: i64 = 8 * 86_400_000;
 
     fn limited(mut harness: Harness, memory: &Rc<GroupMemory>) -> Harness {
-        harness.coordinator.share_memory(Rc::clone(memory));
+        harness.coordinator.set_memory_limits(Rc::clone(memory));
         harness
     }
 
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn full_offsets_reject_new_groups_and_partitions_until_old_ones_expire() {
+    fn a_full_offset_pool_rejects_new_groups_and_partitions_until_old_ones_expire() {
         let (mut harness, memory) = start();
         let full = ErrorCode::INVALID_COMMIT_OFFSET_SIZE;
         assert_eq!(
@@ -241,9 +241,9 @@ mod tests {
         assert_eq!(ErrorCode(join.error_code), ErrorCode::GROUP_MAX_SIZE_REACHED);
         assert_eq!((harness.coordinator.group_count(), memory.rejections(Pool::Offsets)), (1, 4));
 
-        let known = Commit { offset: 43, metadata: &"m".repeat(1_000), ..Commit::default() };
-        assert_eq!(harness.commit(&known), ErrorCode::NONE);
-        assert_eq!(harness.commit_in_transaction(1, &known), ErrorCode::NONE);
+        let existing = Commit { offset: 43, metadata: &"m".repeat(1_000), ..Commit::default() };
+        assert_eq!(harness.commit(&existing), ErrorCode::NONE);
+        assert_eq!(harness.commit_in_transaction(1, &existing), ErrorCode::NONE);
         harness.end_transaction(1, true);
         let metadata = "m".repeat(4_000);
         let grow =
@@ -252,7 +252,7 @@ mod tests {
         assert!(memory.used_bytes(Pool::Offsets) <= SHARD_BYTES / 4);
         harness.stable_group(2);
 
-        harness.pass(WEEK_AND_A_DAY_MS);
+        harness.advance(WEEK_AND_A_DAY_MS);
         assert_eq!(used(&memory), [0; 3]);
         assert_eq!(harness.commit(&other), ErrorCode::NONE);
     }
@@ -321,14 +321,14 @@ mod tests {
     }
 
     #[test]
-    fn full_members_reject_new_ones_while_known_ones_rejoin() {
+    fn a_full_member_pool_rejects_new_members_while_existing_ones_rejoin() {
         let (mut harness, memory) = start();
         let members = harness.stable_group(2);
         let pending = harness.join_now(&Join::default()).member_id;
         let full = ErrorCode::GROUP_MAX_SIZE_REACHED;
-        let stranger = Join { group_id: "other", ..Join::default() };
+        let new_member = Join { group_id: "other", ..Join::default() };
         assert_eq!(
-            fill(ErrorCode::MEMBER_ID_REQUIRED, |_| ErrorCode(harness.join_now(&stranger).error_code)),
+            fill(ErrorCode::MEMBER_ID_REQUIRED, |_| ErrorCode(harness.join_now(&new_member).error_code)),
             Some(full)
         );
         assert!(memory.used_bytes(Pool::Members) <= SHARD_BYTES / 16);
@@ -345,13 +345,13 @@ mod tests {
         };
         assert_eq!(ErrorCode(harness.join_now(&rejoin(&members[0], SHARD_BYTES / 8)).error_code), full);
         let tokens = [harness.join(&rejoin(&members[0], 5_000)), harness.join(&rejoin(&members[1], 5_000))];
-        assert_eq!(tokens.map(|token| harness.joined(token).generation_id), [2, 2]);
+        assert_eq!(tokens.map(|token| harness.join_response(token).generation_id), [2, 2]);
         let huge = harness.sync(&members[0], &[(&members[0], &"a".repeat(SHARD_BYTES / 8))]);
-        assert_eq!(ErrorCode(harness.synced(huge).error_code), full);
+        assert_eq!(ErrorCode(harness.sync_response(huge).error_code), full);
         harness.sync(&members[0], &[(&members[0], "small")]);
         assert_eq!(harness.state(), ClassicGroupState::Stable);
 
-        harness.pass(WEEK_AND_A_DAY_MS);
+        harness.advance(WEEK_AND_A_DAY_MS);
         assert_eq!(used(&memory), [0; 3]);
     }
 }

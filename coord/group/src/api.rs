@@ -10,7 +10,7 @@ use protocol::messages::{
     StreamsGroupHeartbeatResponse, SyncGroupResponse, TxnOffsetCommitResponse,
 };
 
-use super::consumer::refusal::Refusal;
+use super::consumer::error::GroupError;
 use super::record::GroupRecord;
 use crate::share::state::ShareState;
 
@@ -34,7 +34,7 @@ pub enum GroupReply {
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse<'static>),
     ShareGroupHeartbeat(ShareGroupHeartbeatResponse<'static>),
     /// The ids of the topics changed by a reset or deletion of a share group's offsets.
-    ShareOffsets(Result<BTreeSet<uuid::Uuid>, Refusal>),
+    ShareOffsets(Result<BTreeSet<uuid::Uuid>, GroupError>),
     /// The reply to the leader of a share partition.
     ShareState(Result<ShareState, ErrorCode>),
     /// The response, and the internal topics to create on behalf of the client. The result of their creation
@@ -45,7 +45,7 @@ pub enum GroupReply {
 impl GroupReply {
     /// Converts the reply into an error response, because the records that it depends on could not be
     /// appended.
-    pub(super) fn failed(self, code: ErrorCode) -> GroupReply {
+    pub(super) fn into_error(self, code: ErrorCode) -> GroupReply {
         let error_code = code.code();
         match self {
             GroupReply::JoinGroup(reply) => GroupReply::JoinGroup(JoinGroupResponse {

@@ -17,7 +17,7 @@ impl GroupCoordinator {
 
     /// Starts the interval after an assignment. `config` names the group config with its length.
     pub(super) fn start_assignment_interval(&mut self, group_id: &str, config: &str) {
-        let interval_ms = self.group_overrides(group_id).number(config, &self.config);
+        let interval_ms = self.group_overrides(group_id).bounded_value(config, &self.config);
         if interval_ms > 0 {
             self.timers.schedule(
                 Timer::AssignmentInterval(group_id.into()),

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 
 use coord_base::config::group::GroupConfig;
-use coord_base::coordinator::{Coordinator, do_due};
+use coord_base::coordinator::{Coordinator, handle_due_timers};
 use coord_base::names::GROUP_METADATA_TOPIC;
 use coord_base::security::Principal;
 use coord_base::timers::Timers;
@@ -15,7 +15,7 @@ use super::api::{GroupReply, Now, Output, RequestContext};
 use super::classic::record::group_metadata_tombstone;
 use super::classic::{ClassicGroup, ClassicGroupState, ClassicOperation};
 use super::consumer::ConsumerContext;
-use super::either::Group;
+use super::group::Group;
 use super::ids::IdGenerator;
 use super::memory::{GroupMemory, MemoryShare};
 use super::offsets::{Cleanup, Offsets, PendingOffsets};
@@ -26,13 +26,13 @@ use super::table::GroupTable;
 use super::timers::Timer;
 
 /// The backoff of background cleanup after its records could not be appended.
-const REFUSED_REST_MS: i64 = 10_000;
+const CLEANUP_RETRY_BACKOFF_MS: i64 = 10_000;
 
 /// All groups, and their offsets, of one partition of `__consumer_offsets`.
 ///
 /// Request handlers change transient state immediately and return an [`Output`]. Persistent state changes
 /// only in [`Coordinator::replay`]. Before the next call, the caller must either append and replay the
-/// output's records, or report the failure with [`Coordinator::append_refused`].
+/// output's records, or report the failure with [`Coordinator::on_append_rejected`].
 #[derive(Debug)]
 pub struct GroupCoordinator {
     pub(super) config: Rc<GroupConfig>,
@@ -77,7 +77,7 @@ impl GroupCoordinator {
 
     /// Counts this coordinator's state against limits that it shares with others. Without this call it has no
     /// limits.
-    pub fn share_memory(&mut self, memory: Rc<GroupMemory>) {
+    pub fn set_memory_limits(&mut self, memory: Rc<GroupMemory>) {
         self.memory = MemoryShare::new(memory);
         self.account_memory();
     }
@@ -110,32 +110,34 @@ impl GroupCoordinator {
         self.groups.get(group_id)
     }
 
-    fn timer_fired(&mut self, timer: Timer) -> Output {
+    fn on_timer(&mut self, timer: Timer) -> Output {
         match timer {
             Timer::OffsetExpiry => self.expire_offsets(),
-            Timer::DeletedTopics => self.forget_deleted_topics(),
+            Timer::DeletedTopics => self.purge_deleted_topic_offsets(),
             Timer::TopicIds => self.scan_topic_ids(),
             Timer::ClassicSession(group_id, member_id) => {
-                let output =
-                    self.classic_operation(&group_id, |operation, _| operation.session_over(&member_id));
-                self.drop_group_without_content(&group_id);
+                let output = self
+                    .classic_operation(&group_id, |operation, _| operation.on_session_timeout(&member_id));
+                self.remove_group_if_unused(&group_id);
                 output
             }
             Timer::ClassicJoin(group_id) => {
-                self.classic_operation(&group_id, |operation, _| operation.join_over())
+                self.classic_operation(&group_id, |operation, _| operation.on_join_timeout())
             }
             Timer::ClassicSync(group_id) => {
-                self.classic_operation(&group_id, |operation, _| operation.sync_over())
+                self.classic_operation(&group_id, |operation, _| operation.on_sync_timeout())
             }
             Timer::ShareSession(group_id, member_id) => {
                 self.remove_share_member(&group_id, &member_id, "session timed out")
             }
-            Timer::StreamsSession(group_id, member_id) => self.streams_session_expired(&group_id, &member_id),
+            Timer::StreamsSession(group_id, member_id) => {
+                self.on_streams_session_timeout(&group_id, &member_id)
+            }
             Timer::StreamsRebalance(group_id, member_id) => {
-                self.streams_rebalance_expired(&group_id, &member_id)
+                self.on_streams_rebalance_timeout(&group_id, &member_id)
             }
             Timer::AssignmentInterval(_) => Output::default(),
-            timer => self.consumer_group_timer(timer),
+            timer => self.on_consumer_timer(timer),
         }
     }
 
@@ -160,7 +162,7 @@ impl GroupCoordinator {
     /// Advances the clock, and records the request's principal for memory admission.
     pub(super) fn begin_request(&mut self, context: &RequestContext<'_>) {
         self.advance_clock(context.now);
-        self.principal = context.rights.map(|rights| rights.asker.principal.clone());
+        self.principal = context.rights.map(|rights| rights.requester.principal.clone());
     }
 
     /// Runs an operation on a classic group. Does nothing if no classic group has this id.
@@ -171,15 +173,15 @@ impl GroupCoordinator {
     ) -> Output {
         let output = self.groups.update(group_id, |group| {
             let Group::Classic(group) = group else { return Output::default() };
-            let mut running = ClassicOperation {
+            let mut context = ClassicOperation {
                 group,
                 timers: &mut self.timers,
                 config: &self.config,
                 now: self.now,
                 output: Output::default(),
             };
-            operation(&mut running, &mut self.ids);
-            running.output
+            operation(&mut context, &mut self.ids);
+            context.output
         });
         self.account_memory();
         output.unwrap_or_default()
@@ -194,7 +196,7 @@ impl GroupCoordinator {
 
     /// Removes a simple group that has neither committed nor pending offsets. It has no record, so it needs
     /// no tombstone.
-    pub(super) fn drop_group_without_content(&mut self, group_id: &str) {
+    pub(super) fn remove_group_if_unused(&mut self, group_id: &str) {
         if let Some(Group::Classic(group)) = self.groups.get(group_id)
             && group.is_simple()
             && group.replaces.is_none()
@@ -228,18 +230,18 @@ impl GroupCoordinator {
             GroupRecord::StreamsGroupMetadata(key, None) => &*key.group_id,
             _ => return Output::default(),
         };
-        let mut former = None;
+        let mut replaced = None;
         let output = self.classic_operation(group_id, |operation, _| {
-            former = operation.group.replaces.take();
-            if former.is_some() {
+            replaced = operation.group.replaces.take();
+            if replaced.is_some() {
                 operation.fail_waiting_joins(code);
                 operation.fail_waiting_syncs(code);
             }
         });
-        if let Some(former) = former {
+        if let Some(replaced) = replaced {
             let group_id: Rc<str> = group_id.into();
             self.remove_classic_group(&group_id);
-            self.groups.insert(group_id, former);
+            self.groups.insert(group_id, replaced);
             self.account_memory();
         }
         output
@@ -320,16 +322,16 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn replay_marker(&mut self, producer_id: i64, is_commit: bool) {
-        self.end_pending_offsets(producer_id, is_commit);
+        self.complete_pending_offsets(producer_id, is_commit);
         self.account_memory();
     }
 
-    fn loaded(&mut self, now: Now) -> Output {
+    fn on_loaded(&mut self, now: Now) -> Output {
         self.advance_clock(now);
         self.is_loaded = true;
         let mut output = Output::default();
         for group_id in self.groups.keys().cloned().collect::<Vec<_>>() {
-            self.drop_group_without_content(&group_id);
+            self.remove_group_if_unused(&group_id);
             self.start_share_sessions(&group_id);
             self.start_streams_timers(&group_id);
             if let Some(Group::Classic(group)) = self.groups.get(&group_id) {
@@ -344,7 +346,7 @@ impl Coordinator for GroupCoordinator {
                 }));
             }
         }
-        output.extend(self.consumer_groups_loaded());
+        output.extend(self.on_consumer_groups_loaded());
         self.schedule_topic_id_scan();
         self.timers
             .schedule(Timer::OffsetExpiry, now.monotonic + self.config.offsets_retention_check_interval_ms);
@@ -357,35 +359,36 @@ impl Coordinator for GroupCoordinator {
 
     fn tick(&mut self, now: Now) -> Output {
         self.advance_clock(now);
-        do_due(self, |this| this.timers.pop_due(now.monotonic), Self::timer_fired)
+        handle_due_timers(self, |this| this.timers.pop_due(now.monotonic), Self::on_timer)
     }
 
     /// Fails the output's replies, and rolls back transient state so that the affected groups can make
     /// progress.
-    fn append_refused(&mut self, output: Output, code: ErrorCode, now: Now) -> Output {
+    fn on_append_rejected(&mut self, output: Output, code: ErrorCode, now: Now) -> Output {
         self.advance_clock(now);
-        let replies = output.replies.into_iter().map(|(token, reply)| (token, reply.failed(code))).collect();
-        let mut refused = Output { replies, ..Output::default() };
+        let replies =
+            output.replies.into_iter().map(|(token, reply)| (token, reply.into_error(code))).collect();
+        let mut failure_output = Output { replies, ..Output::default() };
         for record in &output.records {
             if let GroupRecord::GroupMetadata(key, Some(_)) = record {
-                refused.extend(self.classic_operation(&key.group, |operation, _| {
-                    operation.group.withdraw_replacement();
+                failure_output.extend(self.classic_operation(&key.group, |operation, _| {
+                    operation.group.cancel_replacement();
                     if operation.group.state() == ClassicGroupState::CompletingRebalance {
                         operation.fail_waiting_syncs(code);
                         operation.prepare_rebalance("failed to store the assignment");
                     }
                 }));
             }
-            refused.extend(self.restore_replaced_group(record, code));
-            self.share_append_refused(record);
+            failure_output.extend(self.restore_replaced_group(record, code));
+            self.on_share_append_rejected(record);
         }
         for timer in [Timer::OffsetExpiry, Timer::DeletedTopics, Timer::TopicIds] {
             if self.timers.deadline_ms(&timer).is_some_and(|due_ms| due_ms <= now.monotonic) {
-                self.timers.schedule(timer, now.monotonic + REFUSED_REST_MS);
+                self.timers.schedule(timer, now.monotonic + CLEANUP_RETRY_BACKOFF_MS);
             }
         }
-        self.streams_append_refused(&output.records);
-        refused.extend(self.consumer_append_refused(&output.records, code));
-        refused
+        self.on_streams_append_rejected(&output.records);
+        failure_output.extend(self.on_consumer_append_rejected(&output.records, code));
+        failure_output
     }
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use coord_base::config::group::GroupConfig;
 use coord_base::coordinator::{Coordinator, CoordinatorRecord};
-use coord_base::security::{Acls, Asker, Principal, Rights, Rules};
+use coord_base::security::{AccessRights, Acls, Principal, Requester, Rules};
 use protocol::ErrorCode;
 use protocol::messages::join_group::JoinGroupRequestProtocol;
 use protocol::messages::leave_group::MemberIdentity;
@@ -23,7 +23,7 @@ use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
 use super::api::{GroupReply, Now, Output, ReplyToken, RequestContext};
 use super::classic::{ClassicGroup, ClassicGroupState};
 use super::coordinator::GroupCoordinator;
-use super::either::Group;
+use super::group::Group;
 use super::record::GroupRecord;
 
 /// The default group id in tests.
@@ -31,18 +31,20 @@ pub const GROUP: &str = "group";
 
 /// An entry of the coordinator's log.
 #[derive(Clone)]
-pub enum Logged {
+pub enum LogEntry {
     /// A record, with its producer id if it is transactional.
     Record { key: Bytes, value: Option<Bytes>, producer_id: Option<i64> },
     /// A transaction marker.
     Marker { producer_id: i64, is_commit: bool },
 }
 
-impl Logged {
+impl LogEntry {
     fn replay(&self, coordinator: &mut GroupCoordinator) {
         match self {
-            Logged::Marker { producer_id, is_commit } => coordinator.replay_marker(*producer_id, *is_commit),
-            Logged::Record { key, value, producer_id } => {
+            LogEntry::Marker { producer_id, is_commit } => {
+                coordinator.replay_marker(*producer_id, *is_commit)
+            }
+            LogEntry::Record { key, value, producer_id } => {
                 let record = GroupRecord::decode(key, value.as_deref()).unwrap();
                 match producer_id {
                     Some(producer_id) => coordinator.replay_in_transaction(&record, *producer_id),
@@ -56,7 +58,7 @@ impl Logged {
 /// A coordinator with its log, its clock and all of its replies.
 pub struct Harness {
     pub coordinator: GroupCoordinator,
-    pub log: Vec<Logged>,
+    pub log: Vec<LogEntry>,
     pub now_ms: i64,
     /// The offset of the wall clock from the monotonic clock.
     pub wall_ahead_ms: i64,
@@ -64,7 +66,7 @@ pub struct Harness {
     pub proven_ahead_ms: i64,
     pub replies: BTreeMap<ReplyToken, GroupReply>,
     /// If set, appends fail with this error.
-    pub refuses: Option<ErrorCode>,
+    pub append_error: Option<ErrorCode>,
     /// The principal of all requests; `None` if ACLs are not enforced.
     pub principal: Option<Principal>,
     next_token: u64,
@@ -72,10 +74,10 @@ pub struct Harness {
 
 impl Harness {
     pub fn new() -> Self {
-        Self::with(|_| {})
+        Self::with_config(|_| {})
     }
 
-    pub fn with(configure: impl FnOnce(&mut GroupConfig)) -> Self {
+    pub fn with_config(configure: impl FnOnce(&mut GroupConfig)) -> Self {
         let mut config = GroupConfig::default();
         configure(&mut config);
         let mut harness = Harness {
@@ -85,12 +87,12 @@ impl Harness {
             wall_ahead_ms: 0,
             proven_ahead_ms: 0,
             replies: BTreeMap::new(),
-            refuses: None,
+            append_error: None,
             principal: None,
             next_token: 0,
         };
-        let output = harness.coordinator.loaded(harness.now());
-        harness.carry_out(output);
+        let output = harness.coordinator.on_loaded(harness.now());
+        harness.apply_output(output);
         harness
     }
 
@@ -117,24 +119,24 @@ impl Harness {
             api_version,
             client_id: "client",
             client_host: "/127.0.0.1",
-            rights: principal.as_ref().map(|principal| Rights {
+            rights: principal.as_ref().map(|principal| AccessRights {
                 acls: &acls,
                 rules: &rules,
-                asker: Asker { principal, host: [127, 0, 0, 1].into() },
+                requester: Requester { principal, host: [127, 0, 0, 1].into() },
             }),
             now: self.now(),
             token,
         };
         let output = request(&mut self.coordinator, &context);
-        self.carry_out(output);
+        self.apply_output(output);
         token
     }
 
-    pub fn carry_out(&mut self, mut output: Output) {
-        if let Some(code) = self.refuses
+    pub fn apply_output(&mut self, mut output: Output) {
+        if let Some(code) = self.append_error
             && !output.records.is_empty()
         {
-            output = self.coordinator.append_refused(output, code, self.now());
+            output = self.coordinator.on_append_rejected(output, code, self.now());
             assert!(output.records.is_empty(), "a failed append must not produce more records");
         }
         for record in &output.records {
@@ -142,32 +144,32 @@ impl Harness {
             let decoded = GroupRecord::decode(&key, value.as_deref()).unwrap();
             assert_eq!(decoded, *record, "records must round-trip");
             let producer_id = output.transaction.map(|producer| producer.id);
-            self.append(Logged::Record { key, value, producer_id });
+            self.append(LogEntry::Record { key, value, producer_id });
         }
         for (token, reply) in output.replies {
             assert!(self.replies.insert(token, reply).is_none(), "a request got two responses");
         }
     }
 
-    fn append(&mut self, logged: Logged) {
-        logged.replay(&mut self.coordinator);
-        self.log.push(logged);
+    fn append(&mut self, entry: LogEntry) {
+        entry.replay(&mut self.coordinator);
+        self.log.push(entry);
     }
 
     /// Appends a transaction marker.
     pub fn end_transaction(&mut self, producer_id: i64, is_commit: bool) {
-        self.append(Logged::Marker { producer_id, is_commit });
+        self.append(LogEntry::Marker { producer_id, is_commit });
     }
 
     /// Advances the clock, firing each timer at its deadline.
-    pub fn pass(&mut self, ms: i64) {
+    pub fn advance(&mut self, ms: i64) {
         let end_ms = self.now_ms + ms;
         let mut rounds = 0;
         while let Some(deadline_ms) = self.coordinator.next_deadline_ms().filter(|due_ms| due_ms.0 <= end_ms)
         {
             self.now_ms = self.now_ms.max(deadline_ms.0);
             let output = self.coordinator.tick(self.now());
-            self.carry_out(output);
+            self.apply_output(output);
             rounds += 1;
             assert!(rounds < 100_000, "timers keep firing");
         }
@@ -176,13 +178,13 @@ impl Harness {
 
     /// Returns a new harness whose coordinator has loaded the current log.
     pub fn reloaded(&self) -> Harness {
-        let mut harness = Harness::with(|config| *config = (*self.coordinator.config).clone());
+        let mut harness = Harness::with_config(|config| *config = (*self.coordinator.config).clone());
         harness.coordinator = GroupCoordinator::new(self.coordinator.config.clone(), 8);
         harness.now_ms = self.now_ms;
         harness.log = self.log.clone();
-        self.log.iter().for_each(|logged| logged.replay(&mut harness.coordinator));
-        let output = harness.coordinator.loaded(harness.now());
-        harness.carry_out(output);
+        self.log.iter().for_each(|entry| entry.replay(&mut harness.coordinator));
+        let output = harness.coordinator.on_loaded(harness.now());
+        harness.apply_output(output);
         harness
     }
 
@@ -220,7 +222,7 @@ impl Harness {
         self.call(join.version, |coordinator, context| coordinator.join_group(context, &request))
     }
 
-    pub fn joined(&self, token: ReplyToken) -> &JoinGroupResponse<'static> {
+    pub fn join_response(&self, token: ReplyToken) -> &JoinGroupResponse<'static> {
         match self.replies.get(&token) {
             Some(GroupReply::JoinGroup(reply)) => reply,
             other => panic!("{token:?} has not joined: {other:?}"),
@@ -230,7 +232,7 @@ impl Harness {
     /// Sends a JoinGroup and returns its response, which must be immediate.
     pub fn join_now(&mut self, join: &Join<'_>) -> JoinGroupResponse<'static> {
         let token = self.join(join);
-        self.joined(token).clone()
+        self.join_response(token).clone()
     }
 
     pub fn sync_as(
@@ -262,7 +264,7 @@ impl Harness {
         self.sync_as(member_id, generation_id, None, assignments)
     }
 
-    pub fn synced(&self, token: ReplyToken) -> &SyncGroupResponse<'static> {
+    pub fn sync_response(&self, token: ReplyToken) -> &SyncGroupResponse<'static> {
         match self.replies.get(&token) {
             Some(GroupReply::SyncGroup(reply)) => reply,
             other => panic!("{token:?} has no SyncGroup response: {other:?}"),
@@ -374,17 +376,17 @@ impl Harness {
             vec![OffsetFetchRequestTopics { name: "topic".into(), partition_indexes, ..Default::default() }]
         });
         let request = OffsetFetchRequestGroup { group_id: GROUP.into(), topics, ..Default::default() };
-        let found = self.coordinator.offset_fetch(&request, true);
-        let rows = found.topics.iter().flat_map(|topic| &topic.partitions);
+        let response = self.coordinator.offset_fetch(&request, true);
+        let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         rows.map(|row| (row.partition_index, row.committed_offset, ErrorCode(row.error_code))).collect()
     }
 
     /// The committed offset of a partition of [`GROUP`], -1 for none.
     pub fn fetch(&self, topic: &str, partition: i32) -> i64 {
-        self.fetch_as(topic, uuid::Uuid::nil(), partition)
+        self.fetch_with_topic_id(topic, uuid::Uuid::nil(), partition)
     }
 
-    pub fn fetch_as(&self, topic: &str, topic_id: uuid::Uuid, partition: i32) -> i64 {
+    pub fn fetch_with_topic_id(&self, topic: &str, topic_id: uuid::Uuid, partition: i32) -> i64 {
         let request = OffsetFetchRequestGroup {
             group_id: GROUP.into(),
             topics: Some(vec![OffsetFetchRequestTopics {
@@ -405,8 +407,8 @@ impl Harness {
             (0..members).map(|_| self.join_now(&Join::default()).member_id.into_owned()).collect();
         let joins: Vec<ReplyToken> =
             ids.iter().map(|id| self.join(&Join { member_id: id, ..Join::default() })).collect();
-        self.pass(i64::from(self.coordinator.config.group_initial_rebalance_delay_ms) * 3);
-        let leader = self.joined(joins[0]).leader.to_string();
+        self.advance(i64::from(self.coordinator.config.group_initial_rebalance_delay_ms) * 3);
+        let leader = self.join_response(joins[0]).leader.to_string();
         assert_eq!(leader, ids[0]);
         let names: Vec<String> = (0..members).map(|n| format!("assignment-{n}")).collect();
         let assignments: Vec<(&str, &str)> =

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 /// The maximum length of a member id's prefix. Protocol strings are limited to 32,767 bytes, and the group
 /// leader receives all ids.
-const MAX_NAME_BYTES: usize = 1_024;
+const MAX_PREFIX_BYTES: usize = 1_024;
 
 /// Generates UUIDs from a seed (SplitMix64), so that runs are reproducible.
 #[derive(Debug)]
@@ -32,9 +32,9 @@ impl IdGenerator {
     }
 
     /// Generates a member id. `prefix` is the group instance id or the client id.
-    pub(super) fn member_id(&mut self, name: &str) -> Rc<str> {
-        let end = name.floor_char_boundary(MAX_NAME_BYTES);
-        format!("{}-{}", &name[..end], self.uuid().hyphenated()).into()
+    pub(super) fn member_id(&mut self, prefix: &str) -> Rc<str> {
+        let end = prefix.floor_char_boundary(MAX_PREFIX_BYTES);
+        format!("{}-{}", &prefix[..end], self.uuid().hyphenated()).into()
     }
 }
 
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn member_ids_start_with_the_name_and_differ() {
+    fn member_ids_start_with_the_prefix_and_are_unique() {
         let mut ids = IdGenerator::new(1);
         let (first, second) = (ids.member_id("client"), ids.member_id("client"));
         assert!(first.starts_with("client-") && first.len() == "client-".len() + 36);
@@ -51,8 +51,8 @@ mod tests {
     }
 
     #[test]
-    fn a_very_long_name_is_cut_between_two_characters() {
+    fn a_long_prefix_is_truncated_at_a_character_boundary() {
         let id = IdGenerator::new(1).member_id(&"é".repeat(20_000));
-        assert_eq!(id.len(), MAX_NAME_BYTES + 37);
+        assert_eq!(id.len(), MAX_PREFIX_BYTES + 37);
     }
 }

@@ -5,7 +5,7 @@
 //! | [`api`] | the coordinator's inputs and outputs: tokens, contexts, replies |
 //! | [`record`] | the records of `__consumer_offsets`, in Kafka's formats |
 //! | [`coordinator`] | [`GroupCoordinator`]: one partition of `__consumer_offsets`; replay, timers, dispatch |
-//! | [`either`] | [`Group`]: a group of any type; each group id has exactly one type |
+//! | [`group`] | [`Group`]: a group of any type; each group id has exactly one type |
 //! | [`classic`] | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | [`consumer`] | the consumer protocol of KIP-848 |
 //! | [`streams`] | the streams protocol of KIP-1071 |
@@ -28,7 +28,7 @@ mod assignment_interval;
 pub mod classic;
 pub mod consumer;
 pub mod coordinator;
-pub mod either;
+pub mod group;
 #[cfg(test)]
 mod harness;
 mod ids;
@@ -43,5 +43,5 @@ pub mod timers;
 
 pub use api::{GroupReply, Now, Output, ReplyToken, RequestContext};
 pub use coordinator::GroupCoordinator;
-pub use either::{Group, GroupType};
+pub use group::{Group, GroupType};
 pub use record::{GroupRecord, GroupRecordError};

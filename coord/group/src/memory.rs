@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use coord_base::reserve::{Demand, Holding, Reserve};
+use coord_base::reserve::{Demand, GroupUsage, Reserve};
 use coord_base::security::Principal;
 use storage::clock::MonotonicMs;
 use tracing::warn;
@@ -161,7 +161,7 @@ impl GroupMemory {
         pool: Pool,
         growth: Growth,
         claimant: Claimant<'_>,
-        holding: impl FnOnce() -> Option<Holding>,
+        group_usage: impl FnOnce() -> Option<GroupUsage>,
         now: MonotonicMs,
     ) -> bool {
         let Claimant { principal, group_id, claimed_bytes, is_permanent } = claimant;
@@ -176,7 +176,7 @@ impl GroupMemory {
         if usage.reserve.admits(
             principal,
             Demand { bytes, used, limit, admitted_up_to, size_max, group_id: credited },
-            holding,
+            group_usage,
         ) {
             return true;
         }

@@ -12,7 +12,7 @@ use protocol::messages::list_groups::ListedGroup;
 use super::api::{GroupReply, Output, RequestContext};
 use super::classic::{ClassicGroup, ClassicGroupState};
 use super::coordinator::GroupCoordinator;
-use super::either::Group;
+use super::group::Group;
 use super::offsets::offset_tombstone;
 
 /// The first DescribeGroups version that returns GROUP_ID_NOT_FOUND (KIP-1043). Earlier versions only report
@@ -23,11 +23,11 @@ impl GroupCoordinator {
     /// Lists the groups that match the state and type filters. Filters are case-insensitive, and an empty one
     /// matches all groups.
     pub fn list_groups(&self, states: &[Cow<'_, str>], types: &[Cow<'_, str>]) -> Vec<ListedGroup<'static>> {
-        let is_among = |names: &[Cow<'_, str>], name: &str| {
+        let matches_filter = |names: &[Cow<'_, str>], name: &str| {
             names.is_empty() || names.iter().any(|candidate| candidate.eq_ignore_ascii_case(name))
         };
         let groups = self.groups.iter().filter(|(_, group)| {
-            is_among(states, group.state_name()) && is_among(types, group.group_type().name())
+            matches_filter(states, group.state_name()) && matches_filter(types, group.group_type().name())
         });
         groups
             .map(|(group_id, group)| ListedGroup {
@@ -46,7 +46,7 @@ impl GroupCoordinator {
     }
 
     fn describe_group(&self, api_version: i16, group_id: &str) -> DescribedGroup<'static> {
-        let problem = match self.groups.get(group_id) {
+        let message = match self.groups.get(group_id) {
             Some(Group::Classic(group)) => return describe(group),
             Some(_) => format!("Group {group_id} is not a classic group."),
             None => format!("Group {group_id} not found."),
@@ -58,7 +58,7 @@ impl GroupCoordinator {
         };
         if api_version >= GROUP_ID_NOT_FOUND_FROM {
             described.error_code = ErrorCode::GROUP_ID_NOT_FOUND.code();
-            described.error_message = Some(problem.into());
+            described.error_message = Some(message.into());
         }
         described
     }

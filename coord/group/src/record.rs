@@ -191,14 +191,17 @@ mod tests {
     use super::*;
     use protocol::messages::group_log::MemberMetadata;
 
-    fn bytes(hex: &str) -> Vec<u8> {
-        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
+    fn from_hex(hex: &str) -> Vec<u8> {
+        (0..hex.len())
+            .step_by(2)
+            .map(|index| u8::from_str_radix(&hex[index..index + 2], 16).unwrap())
+            .collect()
     }
 
     /// Decodes a hex key and value, and asserts that they encode back to the same bytes.
-    fn decoded(key: &str, value: Option<&str>) -> GroupRecord<'static> {
-        let key: &'static [u8] = bytes(key).leak();
-        let value: Option<&'static [u8]> = value.map(|value| &*bytes(value).leak());
+    fn round_trip(key: &str, value: Option<&str>) -> GroupRecord<'static> {
+        let key: &'static [u8] = from_hex(key).leak();
+        let value: Option<&'static [u8]> = value.map(|value| &*from_hex(value).leak());
         let record = GroupRecord::decode(key, value).unwrap();
         let (written_key, written_value) = record.encode().unwrap();
         assert_eq!((&*written_key, written_value.as_deref()), (key, value));
@@ -208,8 +211,8 @@ mod tests {
     // The keys and values in these tests were captured from the log of Apache Kafka 4.1.1.
 
     #[test]
-    fn a_committed_offset_has_kafkas_bytes() {
-        let record = decoded(
+    fn a_committed_offset_matches_kafkas_encoding() {
+        let record = round_trip(
             "0001000c676f6c64656e2d67726f75700006676f6c64656e00000001",
             Some("000400000000000000050000000713676f6c64656e206d6574616461746120c3a9000001a1fdc9052e00"),
         );
@@ -225,16 +228,16 @@ mod tests {
     }
 
     #[test]
-    fn the_tombstones_of_offsets_and_groups_have_kafkas_bytes() {
-        let offset = decoded("0001000c676f6c64656e2d67726f75700006676f6c64656e00000000", None);
-        let group = decoded("0002000c676f6c64656e2d67726f7570", None);
+    fn offset_and_group_tombstones_match_kafkas_encoding() {
+        let offset = round_trip("0001000c676f6c64656e2d67726f75700006676f6c64656e00000000", None);
+        let group = round_trip("0002000c676f6c64656e2d67726f7570", None);
         assert!(matches!(offset, GroupRecord::OffsetCommit(_, None)) && offset.is_tombstone());
         assert!(matches!(group, GroupRecord::GroupMetadata(_, None)) && group.is_tombstone());
     }
 
     #[test]
-    fn a_group_without_members_has_kafkas_bytes() {
-        let record = decoded(
+    fn an_empty_group_matches_kafkas_encoding() {
+        let record = round_trip(
             "0002000c676f6c64656e2d67726f7570",
             Some("0003000000000000ffffffff000001a1fdc8d7a800000000"),
         );
@@ -251,9 +254,9 @@ mod tests {
     }
 
     #[test]
-    fn a_stable_group_with_a_static_and_a_dynamic_member_has_kafkas_bytes() {
+    fn a_stable_group_with_a_static_and_a_dynamic_member_matches_kafkas_encoding() {
         let static_id = "instance-2-7e933268-1391-4a02-8d01-fe93bafcce53";
-        let record = decoded("0002000c676f6c64656e2d67726f7570", Some(STABLE_GROUP));
+        let record = round_trip("0002000c676f6c64656e2d67726f7570", Some(STABLE_GROUP));
         let GroupRecord::GroupMetadata(_, Some(value)) = record else { panic!("{record:?}") };
         assert_eq!((&*value.protocol_type, value.generation), ("consumer", 1));
         assert_eq!((value.protocol.as_deref(), value.leader.as_deref()), (Some("range"), Some(static_id)));
@@ -264,8 +267,8 @@ mod tests {
             client_host: "/127.0.0.1".into(),
             rebalance_timeout: 300_000,
             session_timeout: 10_000,
-            subscription: bytes("0000000000010006676f6c64656e00000000").into(),
-            assignment: bytes("0000000000010006676f6c64656e000000010000000000000000").into(),
+            subscription: from_hex("0000000000010006676f6c64656e00000000").into(),
+            assignment: from_hex("0000000000010006676f6c64656e000000010000000000000000").into(),
             ..MemberMetadata::default()
         };
         assert_eq!(value.members[0], member);
@@ -283,7 +286,7 @@ mod tests {
         001a0000000000010006676f6c64656e000000010000000100000000";
 
     #[test]
-    fn an_offset_that_says_when_it_expires_is_written_so_that_this_is_kept() {
+    fn an_offset_with_an_expiry_time_is_encoded_as_version_1() {
         let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 0 };
         let value = OffsetCommitValue {
             offset: 1,
@@ -295,20 +298,20 @@ mod tests {
         let record = GroupRecord::OffsetCommit(key, Some(value));
         let (key, value) = record.encode().unwrap();
         let value = value.unwrap();
-        assert_eq!(&*value, bytes("0001000000000000000100016d00000000000000020000000000000003"));
+        assert_eq!(&*value, from_hex("0001000000000000000100016d00000000000000020000000000000003"));
         assert_eq!(GroupRecord::decode(&key, Some(&value)).unwrap(), record);
     }
 
     #[test]
     fn records_of_older_brokers_are_read() {
-        let v0 = bytes("0000000000000000000900016d0000000000000002");
+        let v0 = from_hex("0000000000000000000900016d0000000000000002");
         let key = [0, 0, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 5];
         let GroupRecord::OffsetCommit(key, Some(value)) = GroupRecord::decode(&key, Some(&v0)).unwrap()
         else {
             panic!("an offset")
         };
         assert_eq!((key.partition, value.offset, value.leader_epoch, value.commit_timestamp), (5, 9, -1, 2));
-        let group_v0 = bytes("00000008636f6e73756d6572000000070000ffff00000000");
+        let group_v0 = from_hex("00000008636f6e73756d6572000000070000ffff00000000");
         let GroupRecord::GroupMetadata(_, Some(value)) =
             GroupRecord::decode(&[0, 2, 0, 1, b'g'], Some(&group_v0)).unwrap()
         else {
@@ -318,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_that_are_not_known_are_kept_as_they_are() {
+    fn unknown_record_types_are_preserved() {
         let record = GroupRecord::decode(&[0, 99, 1, 2, 3], Some(&[4, 5])).unwrap();
         assert!(matches!(record, GroupRecord::Unknown { .. }));
         let (key, value) = record.encode().unwrap();
@@ -326,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_records_are_errors_that_say_which() {
+    fn decode_errors_identify_the_corrupt_part() {
         assert_eq!(GroupRecord::decode(&[], None), Err(GroupRecordError::NoKey));
         let key = GroupRecord::decode(&[0, 2, 0, 9, b'g'], None).unwrap_err();
         assert!(key.to_string().contains("GroupMetadataKey"), "{key}");

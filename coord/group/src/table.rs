@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::rc::Rc;
 
-use super::either::Group;
+use super::group::Group;
 
 /// Dereferences to a map for reads. Every change goes through a method that keeps the sizes current.
 #[derive(Debug, Default)]
@@ -35,14 +35,14 @@ impl GroupTable {
 
     pub fn insert(&mut self, group_id: Rc<str>, group: Group) {
         self.remove(&group_id);
-        self.group_bytes += group.own_bytes(&group_id);
+        self.group_bytes += group.base_bytes(&group_id);
         self.member_bytes += group.member_bytes(&group_id);
         self.groups.insert(group_id, group);
     }
 
     pub fn remove(&mut self, group_id: &str) -> Option<(Rc<str>, Group)> {
         let (group_id, group) = self.groups.remove_entry(group_id)?;
-        self.group_bytes -= group.own_bytes(&group_id);
+        self.group_bytes -= group.base_bytes(&group_id);
         self.member_bytes -= group.member_bytes(&group_id);
         Some((group_id, group))
     }
@@ -51,9 +51,9 @@ impl GroupTable {
     pub fn update<R>(&mut self, group_id: &str, change: impl FnOnce(&mut Group) -> R) -> Option<R> {
         let group = self.groups.get_mut(group_id)?;
         self.member_bytes -= group.member_bytes(group_id);
-        self.group_bytes -= group.own_bytes(group_id);
+        self.group_bytes -= group.base_bytes(group_id);
         let result = change(group);
-        self.group_bytes += group.own_bytes(group_id);
+        self.group_bytes += group.base_bytes(group_id);
         self.member_bytes += group.member_bytes(group_id);
         Some(result)
     }

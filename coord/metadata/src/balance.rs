@@ -19,7 +19,7 @@ const CANDIDATES_MAX: usize = 256;
 
 /// A partition's replica assignment and size.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Placed {
+pub struct PartitionPlacement {
     pub topic: Arc<str>,
     pub partition: i32,
     /// The preferred leader comes first.
@@ -39,14 +39,14 @@ pub struct Load {
 }
 
 /// The load of each of `brokers`.
-pub fn loads(partitions: &[Placed], brokers: impl Iterator<Item = i32>) -> BTreeMap<i32, Load> {
+pub fn loads(partitions: &[PartitionPlacement], brokers: impl Iterator<Item = i32>) -> BTreeMap<i32, Load> {
     let mut loads: BTreeMap<i32, Load> = brokers.map(|id| (id, Load::default())).collect();
-    for placed in partitions {
-        for (place, broker) in placed.replicas.iter().enumerate() {
+    for placement in partitions {
+        for (position, broker) in placement.replicas.iter().enumerate() {
             let load = loads.entry(*broker).or_default();
             load.replicas += 1;
-            load.leaders += usize::from(place == 0);
-            load.bytes += placed.bytes;
+            load.leaders += usize::from(position == 0);
+            load.bytes += placement.bytes;
         }
     }
     loads
@@ -56,8 +56,12 @@ pub fn loads(partitions: &[Placed], brokers: impl Iterator<Item = i32>) -> BTree
 pub type Racks = BTreeMap<i32, Option<String>>;
 
 /// `partitions` after balancing them over the brokers in `racks`, which must include all that hold a replica.
-pub fn balance(partitions: &[Placed], racks: &Racks, room: Room) -> Vec<Placed> {
-    let mut plan = Plan::new(partitions, racks, room);
+pub fn balance(
+    partitions: &[PartitionPlacement],
+    racks: &Racks,
+    budget: DiskBudget,
+) -> Vec<PartitionPlacement> {
+    let mut plan = Plan::new(partitions, racks, budget);
     while plan.step() {}
     plan.finish().0
 }
@@ -65,7 +69,7 @@ pub fn balance(partitions: &[Placed], racks: &Racks, room: Room) -> Vec<Placed> 
 /// The bytes that each broker may still receive. An unlisted broker has no limit. Space that a move frees is
 /// not counted, because it may be freed too late.
 #[derive(Debug, Clone, Default)]
-pub struct Room(BTreeMap<i32, Space>);
+pub struct DiskBudget(BTreeMap<i32, Space>);
 
 #[derive(Debug, Clone, Copy)]
 struct Space {
@@ -74,7 +78,7 @@ struct Space {
     margin: u64,
 }
 
-impl Room {
+impl DiskBudget {
     /// Sets a broker's budget. Every move leaves `reserve_bytes` free. Balancing moves also leave a tenth of
     /// the broker's capacity, which is `log_bytes` plus `free_bytes` and so excludes other users of the disk.
     pub fn set(&mut self, broker: i32, log_bytes: u64, free_bytes: u64, reserve_bytes: u64) {
@@ -92,7 +96,7 @@ impl Room {
     }
 
     /// Charges a new replica to the broker's budget.
-    pub fn take(&mut self, broker: i32, bytes: u64) {
+    pub fn charge(&mut self, broker: i32, bytes: u64) {
         self.0
             .entry(broker)
             .and_modify(|space| space.above_reserve = space.above_reserve.saturating_sub(bytes));
@@ -116,31 +120,31 @@ fn shares_rack(replicas: &[i32], racks: &Racks, broker: i32, except: i32) -> boo
 /// An incremental [`balance`], for a caller that must yield between steps. Partitions are identified by their
 /// index.
 pub struct Plan<'a> {
-    partitions: Vec<Placed>,
+    partitions: Vec<PartitionPlacement>,
     racks: &'a Racks,
-    room: Room,
-    held: BTreeMap<i32, BTreeSet<usize>>,
+    budget: DiskBudget,
+    assigned: BTreeMap<i32, BTreeSet<usize>>,
     bytes: BTreeMap<i32, u64>,
     /// Replica counts by topic and broker.
-    of_topic: BTreeMap<(Arc<str>, i32), i64>,
+    topic_counts: BTreeMap<(Arc<str>, i32), i64>,
     /// Only the order of replicas is left to change.
     is_placed: bool,
 }
 
 impl<'a> Plan<'a> {
     /// Creates a plan whose replicas are already spread over racks.
-    pub fn new(partitions: &[Placed], racks: &'a Racks, room: Room) -> Self {
+    pub fn new(partitions: &[PartitionPlacement], racks: &'a Racks, budget: DiskBudget) -> Self {
         let mut plan = Plan {
             partitions: partitions.to_vec(),
             racks,
-            room,
-            held: racks.keys().map(|broker| (*broker, BTreeSet::new())).collect(),
+            budget,
+            assigned: racks.keys().map(|broker| (*broker, BTreeSet::new())).collect(),
             bytes: racks.keys().map(|broker| (*broker, 0)).collect(),
-            of_topic: BTreeMap::new(),
+            topic_counts: BTreeMap::new(),
             is_placed: false,
         };
-        for (index, placed) in partitions.iter().enumerate() {
-            placed.replicas.iter().for_each(|broker| plan.add(index, *broker));
+        for (index, placement) in partitions.iter().enumerate() {
+            placement.replicas.iter().for_each(|broker| plan.add(index, *broker));
         }
         plan.spread_over_racks();
         plan
@@ -149,28 +153,28 @@ impl<'a> Plan<'a> {
     /// Improves the plan. Returns false once it is complete.
     pub fn step(&mut self) -> bool {
         self.is_placed = self.is_placed || !(self.even_out_replicas() || self.even_out_bytes());
-        !self.is_placed || self.even_out_leaders() || self.pass_leadership_along()
+        !self.is_placed || self.even_out_leaders() || self.shift_leadership_along_chain()
     }
 
     /// Returns the partitions in their original order, and the remaining budget.
-    pub fn finish(self) -> (Vec<Placed>, Room) {
-        (self.partitions, self.room)
+    pub fn finish(self) -> (Vec<PartitionPlacement>, DiskBudget) {
+        (self.partitions, self.budget)
     }
 
     fn add(&mut self, index: usize, broker: i32) {
-        let placed = &self.partitions[index];
-        self.held.entry(broker).or_default().insert(index);
-        *self.bytes.entry(broker).or_default() += placed.bytes;
-        *self.of_topic.entry((placed.topic.clone(), broker)).or_default() += 1;
+        let placement = &self.partitions[index];
+        self.assigned.entry(broker).or_default().insert(index);
+        *self.bytes.entry(broker).or_default() += placement.bytes;
+        *self.topic_counts.entry((placement.topic.clone(), broker)).or_default() += 1;
     }
 
     fn relocate(&mut self, index: usize, from: i32, to: i32) {
-        let placed = &mut self.partitions[index];
-        placed.replicas.iter_mut().filter(|broker| **broker == from).for_each(|broker| *broker = to);
-        self.room.take(to, placed.bytes);
-        self.held.entry(from).or_default().remove(&index);
-        *self.bytes.entry(from).or_default() -= placed.bytes;
-        *self.of_topic.entry((placed.topic.clone(), from)).or_default() -= 1;
+        let placement = &mut self.partitions[index];
+        placement.replicas.iter_mut().filter(|broker| **broker == from).for_each(|broker| *broker = to);
+        self.budget.charge(to, placement.bytes);
+        self.assigned.entry(from).or_default().remove(&index);
+        *self.bytes.entry(from).or_default() -= placement.bytes;
+        *self.topic_counts.entry((placement.topic.clone(), from)).or_default() -= 1;
         self.add(index, to);
     }
 
@@ -180,12 +184,12 @@ impl<'a> Plan<'a> {
 
     fn can_move(&self, index: usize, from: i32, to: i32) -> bool {
         !self.partitions[index].replicas.contains(&to)
-            && self.room.fits_with_margin(to, self.partitions[index].bytes)
+            && self.budget.fits_with_margin(to, self.partitions[index].bytes)
             && (!self.shares_rack(index, to, from) || self.shares_rack(index, from, from))
     }
 
     fn movable(&self, from: i32, to: i32) -> impl Iterator<Item = usize> {
-        self.held[&from].iter().copied().filter(move |index| self.can_move(*index, from, to))
+        self.assigned[&from].iter().copied().filter(move |index| self.can_move(*index, from, to))
     }
 
     /// Pairs of a broker with more of `amount` and one with less, the largest difference first.
@@ -207,7 +211,7 @@ impl<'a> Plan<'a> {
                         && self.can_move(index, from, *to)
                 };
                 let target =
-                    self.racks.keys().copied().filter(is_better).min_by_key(|to| self.held[to].len());
+                    self.racks.keys().copied().filter(is_better).min_by_key(|to| self.assigned[to].len());
                 if let Some(to) = target.filter(|_| self.shares_rack(index, from, from)) {
                     self.relocate(index, from, to);
                 }
@@ -218,20 +222,20 @@ impl<'a> Plan<'a> {
     /// Moves one replica if that evens out the counts. Prefers the least evenly spread topic, then the size
     /// that best evens out disk use.
     fn even_out_replicas(&mut self) -> bool {
-        let pairs = self.unequal_pairs(|id| self.held[&id].len() as u64);
+        let pairs = self.unequal_pairs(|id| self.assigned[&id].len() as u64);
         let step = pairs.into_iter().take_while(|(difference, ..)| *difference > 1).find_map(
             |(difference, from, to)| {
                 let ideal_bytes = self.bytes[&from].saturating_sub(self.bytes[&to]) / difference;
                 let rank = |index: &usize| {
-                    let placed = &self.partitions[*index];
+                    let placement = &self.partitions[*index];
                     let count = |broker: i32| {
-                        self.of_topic.get(&(placed.topic.clone(), broker)).copied().unwrap_or(0)
+                        self.topic_counts.get(&(placement.topic.clone(), broker)).copied().unwrap_or(0)
                     };
-                    (count(to) - count(from), placed.bytes.abs_diff(ideal_bytes))
+                    (count(to) - count(from), placement.bytes.abs_diff(ideal_bytes))
                 };
                 // A sample from all topics.
-                let stride = self.held[&from].len().div_ceil(CANDIDATES_MAX);
-                let sample = self.held[&from]
+                let stride = self.assigned[&from].len().div_ceil(CANDIDATES_MAX);
+                let sample = self.assigned[&from]
                     .iter()
                     .copied()
                     .step_by(stride)
@@ -250,12 +254,12 @@ impl<'a> Plan<'a> {
                 return None;
             }
             let small = self.movable(to, from).min_by_key(|index| self.partitions[*index].bytes)?;
-            let left = |large: &usize| {
+            let remaining_difference = |large: &usize| {
                 difference
                     .abs_diff(2 * self.partitions[*large].bytes.saturating_sub(self.partitions[small].bytes))
             };
-            let large = self.movable(from, to).min_by_key(left)?;
-            (left(&large) + tolerance / 10 < difference).then_some((large, small, from, to))
+            let large = self.movable(from, to).min_by_key(remaining_difference)?;
+            (remaining_difference(&large) + tolerance / 10 < difference).then_some((large, small, from, to))
         });
         let Some((large, small, from, to)) = step else { return false };
         self.relocate(large, from, to);
@@ -268,8 +272,9 @@ impl<'a> Plan<'a> {
     fn even_out_leaders(&mut self) -> bool {
         let mut loads = loads(&self.partitions, self.racks.keys().copied());
         let mut has_changed = false;
-        for replicas in self.partitions.iter_mut().map(|placed| &mut placed.replicas) {
-            let Some(best) = (0..replicas.len()).min_by_key(|place| loads[&replicas[*place]].leaders) else {
+        for replicas in self.partitions.iter_mut().map(|placement| &mut placement.replicas) {
+            let Some(best) = (0..replicas.len()).min_by_key(|position| loads[&replicas[*position]].leaders)
+            else {
                 continue;
             };
             if loads[&replicas[0]].leaders > loads[&replicas[best]].leaders + 1 {
@@ -283,27 +288,28 @@ impl<'a> Plan<'a> {
     }
 
     /// Shifts one leadership to a broker that has at least two fewer, through a chain of partitions.
-    fn pass_leadership_along(&mut self) -> bool {
+    fn shift_leadership_along_chain(&mut self) -> bool {
         let loads = loads(&self.partitions, self.racks.keys().copied());
         for (&start, load) in &loads {
             // For each broker that was reached, the partition that it would take over.
-            let (mut taken, mut queue) = (BTreeMap::<i32, usize>::new(), VecDeque::from([start]));
+            let (mut reached_via, mut queue) = (BTreeMap::<i32, usize>::new(), VecDeque::from([start]));
             while let Some(mut broker) = queue.pop_front() {
                 if loads[&broker].leaders + 1 < load.leaders {
-                    while let Some(&index) = taken.get(&broker) {
+                    while let Some(&index) = reached_via.get(&broker) {
                         let replicas = &mut self.partitions[index].replicas;
-                        let place = replicas.iter().position(|id| *id == broker).expect("it is a replica");
-                        replicas.swap(0, place);
-                        broker = replicas[place];
+                        let position = replicas.iter().position(|id| *id == broker).expect("it is a replica");
+                        replicas.swap(0, position);
+                        broker = replicas[position];
                     }
                     return true;
                 }
-                for &index in
-                    self.held[&broker].iter().filter(|index| self.partitions[**index].replicas[0] == broker)
+                for &index in self.assigned[&broker]
+                    .iter()
+                    .filter(|index| self.partitions[**index].replicas[0] == broker)
                 {
                     for &next in &self.partitions[index].replicas[1..] {
-                        if next != start && !taken.contains_key(&next) {
-                            taken.insert(next, index);
+                        if next != start && !reached_via.contains_key(&next) {
+                            reached_via.insert(next, index);
                             queue.push_back(next);
                         }
                     }
@@ -318,13 +324,23 @@ impl<'a> Plan<'a> {
 mod tests {
     use super::*;
 
-    fn balance(partitions: &[Placed], racks: &Racks) -> Vec<Placed> {
-        super::balance(partitions, racks, Room::default())
+    fn balance(partitions: &[PartitionPlacement], racks: &Racks) -> Vec<PartitionPlacement> {
+        super::balance(partitions, racks, DiskBudget::default())
     }
 
-    fn topic(name: &str, count: i32, bytes: u64, replicas: impl Fn(i32) -> Vec<i32>) -> Vec<Placed> {
+    fn topic(
+        name: &str,
+        count: i32,
+        bytes: u64,
+        replicas: impl Fn(i32) -> Vec<i32>,
+    ) -> Vec<PartitionPlacement> {
         (0..count)
-            .map(|index| Placed { topic: name.into(), partition: index, replicas: replicas(index), bytes })
+            .map(|index| PartitionPlacement {
+                topic: name.into(),
+                partition: index,
+                replicas: replicas(index),
+                bytes,
+            })
             .collect()
     }
 
@@ -332,28 +348,28 @@ mod tests {
         (1..).zip(names.iter().map(|name| (!name.is_empty()).then(|| (*name).to_owned()))).collect()
     }
 
-    fn spread(partitions: &[Placed], brokers: i32, amount: impl Fn(&Load) -> u64) -> u64 {
+    fn spread(partitions: &[PartitionPlacement], brokers: i32, amount: impl Fn(&Load) -> u64) -> u64 {
         let amounts: Vec<u64> = loads(partitions, 1..=brokers).values().map(amount).collect();
         amounts.iter().max().unwrap() - amounts.iter().min().unwrap()
     }
 
     #[test]
     fn a_new_broker_gets_its_share_of_every_topic_and_nothing_else_moves() {
-        let rotated = |index: i32| (0..3).map(|place| (index + place) % 3 + 1).collect();
+        let rotated = |index: i32| (0..3).map(|position| (index + position) % 3 + 1).collect();
         let before = [topic("a", 12, 100, rotated), topic("b", 12, 100, rotated)].concat();
         let after = balance(&before, &racks(&[""; 4]));
         for topic in after.chunks(12) {
             assert_eq!(spread(topic, 4, |load| load.replicas as u64), 0);
         }
         assert!(spread(&after, 4, |load| load.leaders as u64) <= 1);
-        let is_new = |(was, now): (&Placed, &Placed)| {
-            now.replicas.iter().filter(|id| !was.replicas.contains(id)).count()
+        let new_replicas = |(old, new): (&PartitionPlacement, &PartitionPlacement)| {
+            new.replicas.iter().filter(|id| !old.replicas.contains(id)).count()
         };
-        assert_eq!(before.iter().zip(&after).map(is_new).sum::<usize>(), 18);
+        assert_eq!(before.iter().zip(&after).map(new_replicas).sum::<usize>(), 18);
     }
 
     #[test]
-    fn a_replacement_is_in_an_unused_rack_before_it_is_lightly_loaded() {
+    fn a_replacement_prefers_an_unused_rack_over_a_light_load() {
         let mut racks = racks(&["a", "b", "c", "a", "c", "c"]);
         racks.remove(&3);
         let loads = loads(&topic("t", 3, 0, |index| vec![[5, 5, 6][index as usize]]), racks.keys().copied());
@@ -362,24 +378,24 @@ mod tests {
     }
 
     #[test]
-    fn a_small_disk_gets_only_what_leaves_a_tenth_of_it_free() {
+    fn balancing_leaves_a_tenth_of_a_disk_free() {
         let before = topic("t", 8, 100, |_| vec![1]);
-        let mut room = Room::default();
-        room.set(2, 650, 350, 0);
-        assert!(room.fits(2, 300), "a lost replica may use the margin");
-        assert_eq!(loads(&super::balance(&before, &racks(&[""; 2]), room), 1..=2)[&2].bytes, 200);
+        let mut budget = DiskBudget::default();
+        budget.set(2, 650, 350, 0);
+        assert!(budget.fits(2, 300), "a lost replica may use the margin");
+        assert_eq!(loads(&super::balance(&before, &racks(&[""; 2]), budget), 1..=2)[&2].bytes, 200);
     }
 
     #[test]
-    fn an_exchange_is_left_out_whole_if_half_of_it_does_not_fit() {
+    fn an_exchange_is_skipped_if_either_move_does_not_fit() {
         let before = [topic("large", 4, 1 << 30, |_| vec![1]), topic("small", 4, 1, |_| vec![2])].concat();
-        let mut room = Room::default();
-        room.set(2, 4, 1 << 29, 0);
-        assert_eq!(super::balance(&before, &racks(&[""; 2]), room), before);
+        let mut budget = DiskBudget::default();
+        budget.set(2, 4, 1 << 29, 0);
+        assert_eq!(super::balance(&before, &racks(&[""; 2]), budget), before);
     }
 
     #[test]
-    fn leadership_is_passed_along_where_no_single_change_helps() {
+    fn leadership_shifts_along_a_chain_where_no_single_change_helps() {
         let lists = [[1, 2], [1, 2], [1, 4], [2, 3], [2, 3], [3, 4], [4, 1], [4, 3]];
         let after = balance(&topic("t", 8, 0, |index| lists[index as usize].to_vec()), &racks(&[""; 4]));
         assert_eq!(spread(&after, 4, |load| load.leaders as u64), 0);
@@ -397,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn any_plan_uses_all_racks_that_it_can_and_needs_no_second_one() {
+    fn every_plan_maximizes_rack_spread_and_is_idempotent() {
         let mut bits = 1u64;
         let mut below = |limit: u64| {
             bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -407,16 +423,20 @@ mod tests {
             let names: Vec<&str> = (0..3 + below(5)).map(|_| ["a", "b", "c"][below(3) as usize]).collect();
             let (racks, factor) = (racks(&names), 1 + below(3) as usize);
             let mut before = topic("t", 1 + below(40) as i32, 0, |_| Vec::new());
-            for placed in &mut before {
+            for placement in &mut before {
                 let first = below(3) as i32;
-                placed.replicas = (0..factor as i32).map(|place| (first + place) % 3 + 1).collect();
-                placed.bytes = below(20) << 30;
+                placement.replicas = (0..factor as i32).map(|position| (first + position) % 3 + 1).collect();
+                placement.bytes = below(20) << 30;
             }
             let after = balance(&before, &racks);
-            for placed in &after {
-                let used: BTreeSet<_> = placed.replicas.iter().map(|id| &racks[id]).collect();
-                assert_eq!(used.len(), factor.min(BTreeSet::from_iter(&names).len()), "{names:?} {placed:?}");
-                assert_eq!(BTreeSet::from_iter(&placed.replicas).len(), factor);
+            for placement in &after {
+                let used: BTreeSet<_> = placement.replicas.iter().map(|id| &racks[id]).collect();
+                assert_eq!(
+                    used.len(),
+                    factor.min(BTreeSet::from_iter(&names).len()),
+                    "{names:?} {placement:?}"
+                );
+                assert_eq!(BTreeSet::from_iter(&placement.replicas).len(), factor);
             }
             assert_eq!(balance(&after, &racks), after);
         }

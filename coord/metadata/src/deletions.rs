@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_deletions_are_forgotten() {
+    fn the_oldest_deletions_are_evicted() {
         let topic_ids = (1..=DELETIONS_MAX as u128 + 1).map(Uuid::from_u128).collect();
         let image = replayed(&[MetadataRecord::DeletedTopics { topic_ids }]);
         assert!(!image.is_deleted(A) && image.is_deleted(B));

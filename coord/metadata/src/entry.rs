@@ -68,7 +68,7 @@ use super::security_records;
 use super::slots::Slots;
 
 /// The partition version that adds eligible leader replicas and reassignments.
-const WHOLE_PARTITION_VERSION: u8 = 1;
+const ELR_PARTITION_VERSION: u8 = 1;
 /// The partition version that adds damaged replicas.
 const DAMAGED_PARTITION_VERSION: u8 = 2;
 /// The partition version that adds slots.
@@ -130,7 +130,7 @@ impl MetadataRecord {
         if partitions.iter().any(|partition| !partition.damaged_replicas.is_empty()) {
             return DAMAGED_PARTITION_VERSION;
         }
-        if partitions.iter().all(|partition| fits_version_0(partition)) { 0 } else { WHOLE_PARTITION_VERSION }
+        if partitions.iter().all(|partition| fits_version_0(partition)) { 0 } else { ELR_PARTITION_VERSION }
     }
 
     fn encode(&self, w: &mut Writer) {
@@ -469,7 +469,7 @@ fn encode_partition(w: &mut Writer, partition: &PartitionImage, version: u8) {
     w.i32(partition.partition_epoch);
     encode_broker_ids(w, &partition.replicas);
     encode_broker_ids(w, &partition.in_sync_replicas);
-    if version >= WHOLE_PARTITION_VERSION {
+    if version >= ELR_PARTITION_VERSION {
         encode_broker_ids(w, &partition.eligible_leader_replicas);
         encode_broker_ids(w, &partition.last_known_eligible_leader_replicas);
         encode_broker_ids(w, &partition.adding_replicas);
@@ -527,7 +527,7 @@ fn decode_partition(r: &mut Reader<'_>, version: u8) -> Result<Arc<PartitionImag
         partition_epoch,
         ..PartitionImage::new(leader, replicas, in_sync_replicas)
     };
-    if version >= WHOLE_PARTITION_VERSION {
+    if version >= ELR_PARTITION_VERSION {
         partition.eligible_leader_replicas = decode_broker_ids(r)?;
         partition.last_known_eligible_leader_replicas = decode_broker_ids(r)?;
         partition.adding_replicas = decode_broker_ids(r)?;
@@ -598,7 +598,7 @@ mod tests {
             partition_epoch: 3,
             ..PartitionImage::new(BrokerId(1), [BrokerId(1), BrokerId(4)].into(), [BrokerId(1)].into())
         };
-        let whole = PartitionImage {
+        let with_elr = PartitionImage {
             eligible_leader_replicas: [BrokerId(4)].into(),
             last_known_eligible_leader_replicas: [BrokerId(5)].into(),
             adding_replicas: [BrokerId(6)].into(),
@@ -652,7 +652,7 @@ mod tests {
                 partitions: vec![partition.clone().into()],
             },
             MetadataRecord::PartitionChange { topic_id, partition: PartitionId(8), state: partition.into() },
-            MetadataRecord::PartitionChange { topic_id, partition: PartitionId(9), state: whole.into() },
+            MetadataRecord::PartitionChange { topic_id, partition: PartitionId(9), state: with_elr.into() },
             MetadataRecord::TopicConfig { topic_id, config: "c".to_owned(), value: None },
             MetadataRecord::TopicConfig { topic_id, config: "c".to_owned(), value: Some("d".to_owned()) },
             MetadataRecord::ProducerIds { broker_id: BrokerId(5), broker_epoch: 6, next_producer_id: 1000 },
@@ -704,7 +704,7 @@ mod tests {
                     renewers: vec![Principal::user("w")],
                     issued_ms: 1,
                     expires_ms: 2,
-                    ends_ms: 3,
+                    max_timestamp_ms: 3,
                 },
                 is_removed: false,
             },
@@ -712,7 +712,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_survives_encoding_and_every_cut_of_it_is_an_error() {
+    fn records_round_trip_and_every_truncation_is_an_error() {
         let records = one_of_each();
         let entry = encode_entry(&records);
         assert_eq!(decode_entry(&entry).unwrap(), records);
@@ -724,7 +724,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_topic_are_those_of_the_documentation() {
+    fn a_topic_record_matches_the_documented_format() {
         let partition = PartitionImage::new(BrokerId(1), [BrokerId(1)].into(), [BrokerId(1)].into());
         let entry = encode_entry(&[MetadataRecord::Topic {
             topic_id: Uuid::from_u128(7),
@@ -741,7 +741,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_broker_wrote_is_refused_and_named() {
+    fn unknown_versions_and_kinds_are_rejected_with_specific_errors() {
         assert_eq!(decode_entry(&[2, 0, 0, 0, 0]), Err(RecordError::UnknownEntryVersion(2)));
         let kind = decode_entry(&[1, 0, 0, 0, 1, 99, 0, 0, 0, 0, 0]).unwrap_err();
         assert_eq!(kind, RecordError::UnknownKind(99));
@@ -751,7 +751,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_beyond_the_entry_are_refused_before_anything_is_allocated() {
+    fn lengths_beyond_the_entry_are_rejected_before_allocating() {
         assert!(decode_entry(&[1, 0xff, 0xff, 0xff, 0xff]).is_err());
         let mut body = vec![0; 16];
         body.extend([0xff, 0xff, 0xff, 0xff]);

@@ -54,7 +54,7 @@ pub enum ProblemKind {
 impl ProblemKind {
     /// The kinds that the active controller can see. Each broker has a metric of its own for its
     /// coordinators.
-    pub const OF_CONTROLLER: [ProblemKind; 11] = [
+    pub const VISIBLE_TO_CONTROLLER: [ProblemKind; 11] = [
         Self::NoController,
         Self::BrokerDown,
         Self::VoterSilent,
@@ -117,22 +117,23 @@ impl Problem {
     pub fn strays(broker: i32, count: usize) -> Problem {
         let text = format!(
             "broker {broker} keeps {} in strays/ that may be the only copy; see \"Stray partitions\" in docs/deletion.md",
-            counted(count, "partition")
+            pluralize(count, "partition")
         );
         Problem { kind: ProblemKind::Strays, text }
     }
 
     /// A broker runs without `count` of its data directories.
     pub fn directories_offline(broker: i32, count: usize) -> Problem {
-        let what =
+        let description =
             if count == 1 { "a data directory".to_owned() } else { format!("{count} data directories") };
-        let text = format!("broker {broker} runs without {what}; see 'brokerctl disk list' on its machine");
+        let text =
+            format!("broker {broker} runs without {description}; see 'brokerctl disk list' on its machine");
         Problem { kind: ProblemKind::DirectoryOffline, text }
     }
 
     /// A broker has `count` damaged replicas, of which `example` describes one.
     pub fn damaged(broker: i32, count: usize, example: &str) -> Problem {
-        let count = counted(count, "damaged replica");
+        let count = pluralize(count, "damaged replica");
         let text = format!("broker {broker} has {count} ({example}); see 'brokerctl log repair'");
         Problem { kind: ProblemKind::Damaged, text }
     }
@@ -146,7 +147,7 @@ pub enum Exclusion {
     Diverged,
     /// The node's data directory differs from the registered one, so its votes do not count.
     #[error("the cluster knows this node with another data directory")]
-    OtherDirectory,
+    DirectoryMismatch,
     /// A controller without a leader, or a broker that reaches no other node.
     #[error("no contact with the rest of the cluster")]
     Isolated,
@@ -166,7 +167,7 @@ impl Exclusion {
 
 /// The replica counts of one partition.
 #[derive(Debug, Clone, Copy)]
-pub struct Replication {
+pub struct ReplicaCounts {
     pub has_leader: bool,
     pub replicas: usize,
     /// The number of `replicas` that a reassignment is adding.
@@ -181,9 +182,13 @@ pub struct Replication {
     pub format: FormatVersion,
 }
 
-impl Replication {
-    pub fn of(state: &PartitionImage, min_insync_replicas: usize, format: FormatVersion) -> Replication {
-        Replication {
+impl ReplicaCounts {
+    pub fn from_partition(
+        state: &PartitionImage,
+        min_insync_replicas: usize,
+        format: FormatVersion,
+    ) -> ReplicaCounts {
+        ReplicaCounts {
             has_leader: state.leader.is_some(),
             replicas: state.replicas.len(),
             adding: state.adding_replicas.len(),
@@ -233,21 +238,22 @@ pub struct PartitionProblems {
 
 impl PartitionProblems {
     /// Counts the problems of a topic's partitions.
-    pub fn of_topic(
+    pub fn for_topic(
         topic: &TopicImage,
         defaults: &TopicDefaults,
         format: FormatVersion,
     ) -> PartitionProblems {
-        let least = replication_config(&topic.configs, defaults).min_insync_replicas;
+        let min_isr = replication_config(&topic.configs, defaults).min_insync_replicas;
         let mut problems = PartitionProblems::default();
         for state in &topic.partitions {
             let is_growing = is_growing(&topic.name, state.removing_replicas.len());
-            problems += Replication { is_growing, ..Replication::of(state, least, format) }.problems();
+            problems += ReplicaCounts { is_growing, ..ReplicaCounts::from_partition(state, min_isr, format) }
+                .problems();
         }
         problems
     }
 
-    pub fn is_any(self) -> bool {
+    pub fn has_any(self) -> bool {
         self != PartitionProblems::default()
     }
 }
@@ -289,7 +295,7 @@ pub struct Observation {
 
 impl Observation {
     /// Builds the part of an observation that the metadata provides.
-    pub fn of_metadata<'a>(
+    pub fn from_metadata<'a>(
         brokers: impl Iterator<Item = &'a BrokerRegistration>,
         topics: impl Iterator<Item = &'a TopicImage>,
         defaults: &TopicDefaults,
@@ -298,7 +304,7 @@ impl Observation {
         let mut partitions = PartitionProblems::default();
         let mut damaged: BTreeMap<i32, (usize, String)> = BTreeMap::new();
         for topic in topics {
-            partitions += PartitionProblems::of_topic(topic, defaults, format);
+            partitions += PartitionProblems::for_topic(topic, defaults, format);
             for (index, state) in topic.indexed_partitions() {
                 for broker in &state.damaged_replicas {
                     damaged.entry(broker.0).or_insert_with(|| (0, format!("{}-{index}", topic.name))).0 += 1;
@@ -351,7 +357,7 @@ impl Observation {
             add(ProblemKind::TwoVoters, text);
         }
         let PartitionProblems { offline, under_replicated, under_min_isr } = self.partitions;
-        for (kind, count, what) in [
+        for (kind, count, description) in [
             (
                 ProblemKind::Offline,
                 offline,
@@ -361,7 +367,7 @@ impl Observation {
             (ProblemKind::UnderMinIsr, under_min_isr, "under min.insync.replicas"),
         ] {
             if count > 0 {
-                add(kind, format!("{} {what}", counted(count, "partition")));
+                add(kind, format!("{} {description}", pluralize(count, "partition")));
             }
         }
         problems.extend(self.reported.iter().cloned());
@@ -381,7 +387,7 @@ impl Observation {
     }
 }
 
-fn counted(count: usize, noun: &str) -> String {
+fn pluralize(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -406,19 +412,19 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_voter_is_reported_once_and_a_silent_observer_not_at_all() {
+    fn an_unresponsive_voter_is_reported_once_and_an_observer_never() {
         assert_eq!(kinds("VVVo", &[]), []);
         assert_eq!(kinds("VVv", &[]), [ProblemKind::VoterSilent]);
         assert_eq!(kinds("VVv", &[3]), [ProblemKind::BrokerDown]);
     }
 
     #[test]
-    fn a_replica_that_is_being_added_is_missed_only_by_a_growing_internal_topic() {
+    fn an_adding_replica_counts_as_under_replicated_only_in_a_growing_internal_topic() {
         for (topic, removing, missing) in
             [("t", 0, 0), ("__consumer_offsets", 1, 0), ("__consumer_offsets", 0, 1)]
         {
             let is_growing = is_growing(topic, removing);
-            let replication = Replication {
+            let replication = ReplicaCounts {
                 has_leader: true,
                 replicas: 2,
                 adding: 1,
@@ -427,7 +433,10 @@ mod tests {
                 min_insync_replicas: 2,
                 format: FormatVersion::V2,
             };
-            assert_eq!(Replication { format: FormatVersion::V1, ..replication }.problems().under_min_isr, 1);
+            assert_eq!(
+                ReplicaCounts { format: FormatVersion::V1, ..replication }.problems().under_min_isr,
+                1
+            );
             assert_eq!(
                 replication.problems(),
                 PartitionProblems { under_replicated: missing, ..Default::default() }

@@ -10,7 +10,7 @@ use super::image::MetadataImage;
 use super::partition::PartitionImage;
 
 /// The time for which a broker's address must have no listener before the broker counts as down.
-const GONE_MS: i64 = 200;
+const DOWN_GRACE_MS: i64 = 200;
 
 /// The directories that reject appends because their disk is full, by broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -26,7 +26,7 @@ impl FullDisks {
     }
 
     /// Whether the replica on `broker` is on a full disk.
-    pub fn holds(&self, state: &PartitionImage, broker: BrokerId) -> bool {
+    pub fn contains_replica(&self, state: &PartitionImage, broker: BrokerId) -> bool {
         self.0.get(&broker).is_some_and(|full| full.contains(&state.directory_of(broker)))
     }
 
@@ -40,28 +40,30 @@ impl FullDisks {
 /// because it does not know the heartbeats that its predecessor received.
 #[derive(Debug, Clone, Default)]
 pub struct BrokerSessions {
-    began_ms: MonotonicMs,
-    heard_ms: BTreeMap<BrokerId, MonotonicMs>,
+    started_ms: MonotonicMs,
+    last_contact_ms: BTreeMap<BrokerId, MonotonicMs>,
     full: FullDisks,
 }
 
 impl BrokerSessions {
     /// Starts all sessions at `now_ms`.
     pub fn new(now_ms: MonotonicMs) -> Self {
-        BrokerSessions { began_ms: now_ms, heard_ms: BTreeMap::new(), full: FullDisks::default() }
+        BrokerSessions { started_ms: now_ms, last_contact_ms: BTreeMap::new(), full: FullDisks::default() }
     }
 
     /// Records the directories that a broker reports as full.
-    pub fn note_disks(&mut self, broker: BrokerId, full: &[Uuid]) {
+    pub fn set_full_disks(&mut self, broker: BrokerId, full: &[Uuid]) {
         self.full.set(broker, full);
     }
 
     /// Clears the full disks of brokers without contact for `session_ms`. Otherwise only a heartbeat would
     /// clear them.
-    pub fn forget_silent_disks(&mut self, session_ms: i64, now_ms: MonotonicMs) {
-        self.full
-            .0
-            .retain(|id, _| self.heard_ms.get(id).is_some_and(|heard_ms| now_ms - *heard_ms <= session_ms));
+    pub fn expire_full_disks(&mut self, session_ms: i64, now_ms: MonotonicMs) {
+        self.full.0.retain(|id, _| {
+            self.last_contact_ms
+                .get(id)
+                .is_some_and(|last_contact_ms| now_ms - *last_contact_ms <= session_ms)
+        });
     }
 
     /// The full disks, whose replicas should not lead.
@@ -70,24 +72,24 @@ impl BrokerSessions {
     }
 
     /// The last contact with a broker, or the start of tracking if there was none.
-    fn silent_since_ms(&self, broker: BrokerId) -> MonotonicMs {
-        self.heard_ms.get(&broker).copied().unwrap_or(self.began_ms)
+    fn session_start_ms(&self, broker: BrokerId) -> MonotonicMs {
+        self.last_contact_ms.get(&broker).copied().unwrap_or(self.started_ms)
     }
 
     /// Restarts all sessions, after the controller itself has stalled and missed heartbeats.
-    pub fn begin_anew(&mut self, now_ms: MonotonicMs) {
+    pub fn reset(&mut self, now_ms: MonotonicMs) {
         *self = BrokerSessions::new(now_ms);
     }
 
     /// Extends the session of a broker that has registered or sent a heartbeat.
-    pub fn heard(&mut self, broker: BrokerId, now_ms: MonotonicMs) {
-        self.heard_ms.insert(broker, now_ms);
+    pub fn touch(&mut self, broker: BrokerId, now_ms: MonotonicMs) {
+        self.last_contact_ms.insert(broker, now_ms);
     }
 
     /// Extends a session on receipt of a heartbeat, unless its broker epoch is stale. Called before the
     /// decision, so that a broker that it unfences already has a fresh session while the decision is being
     /// committed.
-    pub fn heard_from(
+    pub fn on_heartbeat(
         &mut self,
         image: &MetadataImage,
         broker: BrokerId,
@@ -95,7 +97,7 @@ impl BrokerSessions {
         now_ms: MonotonicMs,
     ) {
         if image.broker(broker).is_some_and(|registered| registered.broker_epoch == broker_epoch) {
-            self.heard(broker, now_ms);
+            self.touch(broker, now_ms);
         }
     }
 
@@ -107,42 +109,43 @@ impl BrokerSessions {
         session_ms: i64,
         now_ms: MonotonicMs,
     ) -> Vec<(BrokerId, i64)> {
-        let is_over = |broker| self.silent_since_ms(broker) + session_ms < now_ms;
+        let is_expired = |broker| self.session_start_ms(broker) + session_ms < now_ms;
         let mut expired: Vec<(BrokerId, i64)> = image
             .brokers()
-            .filter(|broker| !broker.fenced && is_over(broker.id))
+            .filter(|broker| !broker.fenced && is_expired(broker.id))
             .map(|broker| (broker.id, broker.broker_epoch))
             .collect();
-        expired.sort_by_key(|(broker, _)| self.silent_since_ms(*broker));
+        expired.sort_by_key(|(broker, _)| self.session_start_ms(*broker));
         expired
     }
 
     /// The unfenced brokers whose address has had no listener since the time in `down_since`, and that have
     /// made no contact since. Their process has exited, so they are fenced without waiting for the session
     /// timeout.
-    pub fn left(
+    pub fn exited(
         &self,
         image: &MetadataImage,
-        gone: &[(BrokerId, MonotonicMs)],
+        down_since: &[(BrokerId, MonotonicMs)],
         now_ms: MonotonicMs,
     ) -> Vec<(BrokerId, i64)> {
-        let mut left = Vec::new();
-        for (broker, since_ms) in gone {
-            let is_heard = self.heard_ms.get(broker).is_some_and(|heard| heard > since_ms);
+        let mut exited = Vec::new();
+        for (broker, since_ms) in down_since {
+            let has_contact =
+                self.last_contact_ms.get(broker).is_some_and(|contact_ms| contact_ms > since_ms);
             let registration = image.broker(*broker).filter(|registration| !registration.fenced);
             if let Some(registration) = registration
-                && !is_heard
-                && *since_ms + GONE_MS <= now_ms
+                && !has_contact
+                && *since_ms + DOWN_GRACE_MS <= now_ms
             {
-                left.push((*broker, registration.broker_epoch));
+                exited.push((*broker, registration.broker_epoch));
             }
         }
-        left
+        exited
     }
 
     /// The time at which the next session expires, absent further heartbeats.
     pub fn next_expiry_ms(&self, image: &MetadataImage, session_ms: i64) -> Option<MonotonicMs> {
         let active = image.brokers().filter(|broker| !broker.fenced);
-        active.map(|broker| self.silent_since_ms(broker.id) + session_ms + 1).min()
+        active.map(|broker| self.session_start_ms(broker.id) + session_ms + 1).min()
     }
 }

@@ -251,10 +251,11 @@ impl MetadataImage {
 
     /// The names and configs of all client metrics subscriptions.
     pub fn subscriptions(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, String>)> {
-        let wanted = ConfigResourceType::ClientMetrics;
-        let following = self.resource_configs.range((wanted, String::new())..);
-        following
-            .map_while(move |((kind, name), configs)| (*kind == wanted).then_some((name.as_str(), configs)))
+        let resource_type = ConfigResourceType::ClientMetrics;
+        let following = self.resource_configs.range((resource_type, String::new())..);
+        following.map_while(move |((kind, name), configs)| {
+            (*kind == resource_type).then_some((name.as_str(), configs))
+        })
     }
 
     /// The security metadata. An unchanged pointer means that nothing has changed.
@@ -283,13 +284,13 @@ impl MetadataImage {
 
     /// All topics in the order of their names.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
-        self.topic_names.iter().map(|name| self.named(name))
+        self.topic_names.iter().map(|name| self.expect_topic(name))
     }
 
     /// Topics in name order, starting at `name`.
     pub fn topics_from<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
         let bounds = (std::ops::Bound::Included(name), std::ops::Bound::Unbounded);
-        self.topic_names.range::<str, _>(bounds).map(|name| self.named(name))
+        self.topic_names.range::<str, _>(bounds).map(|name| self.expect_topic(name))
     }
 
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
@@ -336,7 +337,7 @@ impl MetadataImage {
         (existing.as_ref() != name).then_some(existing.as_ref())
     }
 
-    fn named(&self, name: &str) -> &Arc<TopicImage> {
+    fn expect_topic(&self, name: &str) -> &Arc<TopicImage> {
         self.topic(name).expect("names and topics are changed together")
     }
 
@@ -384,12 +385,12 @@ impl MetadataImage {
                 Ok(())
             }
             MetadataRecord::UnregisterBroker { broker_id, broker_epoch } => {
-                self.registered(*broker_id, *broker_epoch)?;
+                self.registration_mut(*broker_id, *broker_epoch)?;
                 self.brokers.remove(broker_id);
                 Ok(())
             }
             MetadataRecord::BrokerFencing { broker_id, broker_epoch, fenced } => {
-                self.registered(*broker_id, *broker_epoch)?.fenced = *fenced;
+                self.registration_mut(*broker_id, *broker_epoch)?.fenced = *fenced;
                 Ok(())
             }
             MetadataRecord::Topic { topic_id, name, configs, partitions } => {
@@ -432,7 +433,7 @@ impl MetadataImage {
                         && state.leader_epoch >= current.leader_epoch,
                     || format!("epochs of partition {}-{} do not increase", topic.name, partition.0),
                 )?;
-                debug_assert_eq!(state.check(), Ok(()), "{state:?}");
+                debug_assert_eq!(state.check_invariants(), Ok(()), "{state:?}");
                 *current = Arc::clone(state);
                 Ok(())
             }
@@ -478,8 +479,8 @@ impl MetadataImage {
             }
             MetadataRecord::ScramCredential { user, mechanism, credential } => {
                 let credentials = &mut Arc::make_mut(&mut self.security).credentials;
-                let is_sound = credentials.set(user, *mechanism, credential.clone());
-                ensure(is_sound, || format!("user {user} has no {} credential", mechanism.name()))
+                let is_applied = credentials.set(user, *mechanism, credential.clone());
+                ensure(is_applied, || format!("user {user} has no {} credential", mechanism.name()))
             }
             MetadataRecord::ClientQuota { entity, key, value } => {
                 Arc::make_mut(&mut self.security).quotas.set(entity, *key, *value);
@@ -580,7 +581,7 @@ impl MetadataImage {
         Ok(Arc::make_mut(topic))
     }
 
-    fn registered(&mut self, id: BrokerId, epoch: i64) -> Result<&mut BrokerRegistration, String> {
+    fn registration_mut(&mut self, id: BrokerId, epoch: i64) -> Result<&mut BrokerRegistration, String> {
         let broker = self.brokers.get_mut(&id).ok_or_else(|| format!("broker {id} is not registered"))?;
         ensure(broker.broker_epoch == epoch, || {
             format!("broker {id} has epoch {}, but the record has epoch {epoch}", broker.broker_epoch)

@@ -18,7 +18,6 @@
 
 mod backup;
 pub mod balance;
-pub mod census;
 pub mod cordon;
 pub mod decide;
 pub mod deletions;
@@ -34,6 +33,7 @@ pub mod record;
 mod security_records;
 pub mod slots;
 pub mod snapshot;
+pub mod stats;
 
 pub use backup::{Backup, Restoring};
 pub use decide::{DecideContext, Decision};
@@ -43,5 +43,5 @@ pub use image::{
     BrokerRegistration, Endpoint, MetadataImage, NodeDirectory, ReplayError, SecurityImage, TopicImage,
 };
 pub use log_dirs::{LogDirs, PRIMARY_DIRECTORY, ReplicaDirectory};
-pub use partition::{InSyncProposal, PartitionImage, PartitionRules, ReplicaCondition};
+pub use partition::{IsrProposal, PartitionImage, PartitionRules, ReplicaCondition};
 pub use record::MetadataRecord;

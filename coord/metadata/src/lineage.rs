@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenure_that_was_never_recorded_or_is_forgotten_proves_nothing() {
+    fn an_unrecorded_or_evicted_tenure_does_not_prove_divergence() {
         let first = after(&MetadataImage::new(), 0, 1);
         assert!(!first.lacks_records_of(&MetadataImage::new()));
         let latest = (1..=TENURES_MAX as i64).fold(first.clone(), |image, id| after(&image, id, 0));

@@ -125,18 +125,18 @@ mod tests {
     use crate::slots::Slots;
 
     #[test]
-    fn a_replica_keeps_its_shard_within_its_directory_while_that_has_as_many_shards() {
-        let (me, disk) = (BrokerId(1), Uuid::from_u128(7));
+    fn a_replica_keeps_its_shard_index_while_its_directorys_shard_count_is_unchanged() {
+        let (broker, disk) = (BrokerId(1), Uuid::from_u128(7));
         let id = TopicIdPartition::new(Uuid::from_u128(1), PartitionId(0));
         let two = LogDirs { online: vec![disk], ..LogDirs::default() };
         let three = LogDirs { online: vec![Uuid::from_u128(8), disk], ..LogDirs::default() };
         for slot in 0..12 {
-            let mut state = PartitionImage::new(me, [me].into(), [me].into());
+            let mut state = PartitionImage::new(broker, [broker].into(), [broker].into());
             state.slots = Some(Slots { shared: slot, exceptions: Box::default() });
-            state.set_directory(ReplicaDirectory { broker: me, directory: disk, is_suspended: false });
+            state.set_directory(ReplicaDirectory { broker, directory: disk, is_suspended: false });
             let index = slot as usize % 2;
-            assert_eq!(two.locate(two.owner(&id, &state, me, 4)), (1, index));
-            assert_eq!(three.locate(three.owner(&id, &state, me, 6)), (2, index));
+            assert_eq!(two.locate(two.owner(&id, &state, broker, 4)), (1, index));
+            assert_eq!(three.locate(three.owner(&id, &state, broker, 6)), (2, index));
         }
     }
 

@@ -113,12 +113,12 @@ impl PartitionImage {
     }
 
     /// Removes a fenced or stopping `broker` from the leadership and the ISR. `None` if it is in neither.
-    pub fn without(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
+    pub fn without_broker(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         if self.leader != broker && !self.in_sync_replicas.contains(&broker) {
             return None;
         }
-        self.next(
-            Change { in_sync_replicas: except(&self.in_sync_replicas, broker), ..self.change() },
+        self.apply_change(
+            Change { in_sync_replicas: except(&self.in_sync_replicas, broker), ..self.unchanged() },
             rules,
             broker,
         )
@@ -126,13 +126,13 @@ impl PartitionImage {
 
     /// Removes `broker`, which has lost its data, from the ISR and the eligible leader replicas. `None` if it
     /// is in neither.
-    pub fn without_data_of(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
+    pub fn after_data_loss(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         let change = Change {
             in_sync_replicas: except(&self.in_sync_replicas, broker),
             lost_data: Some(broker),
-            ..self.change()
+            ..self.unchanged()
         };
-        if self.is_complete(broker) { self.next(change, rules, broker) } else { None }
+        if self.is_complete(broker) { self.apply_change(change, rules, broker) } else { None }
     }
 
     /// The state after `broker` has reported the condition of its replica; `None` if nothing changes.
@@ -146,8 +146,10 @@ impl PartitionImage {
             true => condition != ReplicaCondition::Intact,
             false => self.damaged_replicas.contains(id),
         };
-        let mut change =
-            Change { damaged: self.replicas.iter().copied().filter(is_damaged).collect(), ..self.change() };
+        let mut change = Change {
+            damaged: self.replicas.iter().copied().filter(is_damaged).collect(),
+            ..self.unchanged()
+        };
         // A sole replica remains the leader, and rejects clients until an operator accepts the loss.
         if condition == ReplicaCondition::Incomplete
             && self.replicas.len() > 1
@@ -158,7 +160,7 @@ impl PartitionImage {
         } else if change.damaged == self.damaged_replicas {
             return None;
         }
-        self.next(self.finish_reassignment(change), rules, BrokerId::NONE)
+        self.apply_change(self.finish_reassignment(change), rules, BrokerId::NONE)
     }
 
     /// Whether there is no intact replica that a new one could be copied from.
@@ -171,7 +173,7 @@ impl PartitionImage {
     /// current epochs.
     pub fn with_in_sync_replicas(
         &self,
-        proposal: &InSyncProposal<'_>,
+        proposal: &IsrProposal<'_>,
         rules: &PartitionRules<'_>,
     ) -> Result<PartitionImage, CoordError> {
         if proposal.sender != self.leader {
@@ -181,7 +183,7 @@ impl PartitionImage {
             self.compare_epochs(proposal)?;
         }
         let members: Vec<BrokerId> = proposal.in_sync_replicas.iter().map(|(id, _)| *id).collect();
-        let is_distinct = (1..members.len()).all(|at| !members[..at].contains(&members[at]));
+        let is_distinct = (1..members.len()).all(|index| !members[..index].contains(&members[index]));
         if !is_distinct
             || !members.contains(&self.leader)
             || members.iter().any(|id| !self.replicas.contains(id))
@@ -199,11 +201,11 @@ impl PartitionImage {
             }
         }
         let in_sync_replicas = self.replicas.iter().copied().filter(|id| members.contains(id)).collect();
-        let change = self.finish_reassignment(Change { in_sync_replicas, ..self.change() });
-        Ok(self.next(change, rules, BrokerId::NONE).expect("a proposal counts as a change"))
+        let change = self.finish_reassignment(Change { in_sync_replicas, ..self.unchanged() });
+        Ok(self.apply_change(change, rules, BrokerId::NONE).expect("a proposal counts as a change"))
     }
 
-    fn compare_epochs(&self, proposal: &InSyncProposal<'_>) -> Result<(), CoordError> {
+    fn compare_epochs(&self, proposal: &IsrProposal<'_>) -> Result<(), CoordError> {
         if proposal.leader_epoch < self.leader_epoch {
             return Err(CoordError::FencedLeaderEpoch);
         }
@@ -218,14 +220,14 @@ impl PartitionImage {
 
     /// Elects a leader if there is none or it is damaged. `unclean` also admits replicas that may lack
     /// committed records. `None` if the leader does not change.
-    pub fn elected(&self, rules: &PartitionRules<'_>, unclean: bool) -> Option<PartitionImage> {
+    pub fn with_elected_leader(&self, rules: &PartitionRules<'_>, unclean: bool) -> Option<PartitionImage> {
         if self.leader.is_some() && !self.damaged_replicas.contains(&self.leader) {
             return None;
         }
         // A suspended replica resumes shortly, so it must not cause an unclean election.
         let awaits_move = self.complete_replicas().any(|id| self.is_suspended(id) && (rules.is_active)(id));
-        let change = Change { may_be_unclean: unclean && !awaits_move, ..self.change() };
-        self.next(change, rules, BrokerId::NONE)
+        let change = Change { may_be_unclean: unclean && !awaits_move, ..self.unchanged() };
+        self.apply_change(change, rules, BrokerId::NONE)
             .filter(|next| next.leader.is_some() && next.leader != self.leader)
     }
 
@@ -233,18 +235,33 @@ impl PartitionImage {
     pub fn with_preferred_leader(&self, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         let preferred = *self.replicas.first()?;
         let can_lead = self.in_sync_replicas.contains(&preferred) && self.is_available(preferred, rules);
-        let change = Change { wants_leader: Some(preferred), ..self.change() };
-        if self.leader != preferred && can_lead { self.next(change, rules, BrokerId::NONE) } else { None }
+        let change = Change { requested_leader: Some(preferred), ..self.unchanged() };
+        if self.leader != preferred && can_lead {
+            self.apply_change(change, rules, BrokerId::NONE)
+        } else {
+            None
+        }
     }
 
     /// Moves leadership off a full disk. `None` if the leader's disk is not full, or no other ISR member can
     /// lead.
-    pub fn led_elsewhere(&self, full: &FullDisks, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
+    pub fn with_leader_off_full_disk(
+        &self,
+        full: &FullDisks,
+        rules: &PartitionRules<'_>,
+    ) -> Option<PartitionImage> {
         let can_lead = |id: &BrokerId| {
-            !full.holds(self, *id) && self.in_sync_replicas.contains(id) && self.is_available(*id, rules)
+            !full.contains_replica(self, *id)
+                && self.in_sync_replicas.contains(id)
+                && self.is_available(*id, rules)
         };
-        let other = self.replicas.iter().copied().filter(|_| full.holds(self, self.leader)).find(can_lead)?;
-        self.next(Change { wants_leader: Some(other), ..self.change() }, rules, BrokerId::NONE)
+        let other = self
+            .replicas
+            .iter()
+            .copied()
+            .filter(|_| full.contains_replica(self, self.leader))
+            .find(can_lead)?;
+        self.apply_change(Change { requested_leader: Some(other), ..self.unchanged() }, rules, BrokerId::NONE)
     }
 
     /// Sets a replica's directory and suspension. Starts a new leader epoch, because a suspended replica has
@@ -253,17 +270,18 @@ impl PartitionImage {
         let mut moved = self.clone();
         moved.set_directory(replica);
         let next = match replica.is_suspended {
-            true => moved.without(replica.broker, rules),
+            true => moved.without_broker(replica.broker, rules),
             false => None,
         };
-        let next = next.unwrap_or_else(|| moved.under_other_rules(rules));
+        let next = next.unwrap_or_else(|| moved.reevaluated(rules));
         PartitionImage { leader_epoch: LeaderEpoch(self.leader_epoch.0 + 1), ..next }
     }
 
     /// Recomputes the eligible leader replicas after the rules have changed, and raises the partition epoch
     /// to notify the leader.
-    pub fn under_other_rules(&self, rules: &PartitionRules<'_>) -> PartitionImage {
-        self.next(self.change(), rules, BrokerId::NONE).expect("a change of rules counts as a change")
+    pub fn reevaluated(&self, rules: &PartitionRules<'_>) -> PartitionImage {
+        self.apply_change(self.unchanged(), rules, BrokerId::NONE)
+            .expect("a change of rules counts as a change")
     }
 
     /// Starts a reassignment to `target` (KIP-455). The new replicas are added, and the old ones are removed
@@ -278,8 +296,8 @@ impl PartitionImage {
         let replicas: Box<[BrokerId]> = target.iter().chain(removing.iter()).copied().collect();
         let in_sync_replicas =
             self.in_sync_replicas.iter().copied().filter(|id| replicas.contains(id)).collect();
-        let change = Change { replicas, adding, removing, in_sync_replicas, ..self.change() };
-        self.next(self.finish_reassignment(change), rules, BrokerId::NONE)
+        let change = Change { replicas, adding, removing, in_sync_replicas, ..self.unchanged() };
+        self.apply_change(self.finish_reassignment(change), rules, BrokerId::NONE)
     }
 
     /// Cancels the reassignment. `None` if there is none, or if none of the original replicas could take
@@ -301,9 +319,9 @@ impl PartitionImage {
             adding: Box::default(),
             removing: Box::default(),
             in_sync_replicas,
-            ..self.change()
+            ..self.unchanged()
         };
-        self.next(change, rules, BrokerId::NONE)
+        self.apply_change(change, rules, BrokerId::NONE)
     }
 
     /// Whether `replicas` includes a complete replica, or the partition has none.
@@ -314,7 +332,7 @@ impl PartitionImage {
 
     /// Whether a reassignment to `target` would drop all complete replicas, which is possible if an
     /// unfinished reassignment added them.
-    pub fn reassignment_loses_all(&self, target: &[BrokerId]) -> bool {
+    pub fn reassignment_drops_complete_replicas(&self, target: &[BrokerId]) -> bool {
         let before = self.replicas_before_reassignment();
         let kept: Vec<BrokerId> = target.iter().chain(before.iter()).copied().collect();
         !self.has_complete_among(&kept)
@@ -325,7 +343,7 @@ impl PartitionImage {
     }
 
     /// A `Change` that keeps the current values.
-    fn change(&self) -> Change {
+    fn unchanged(&self) -> Change {
         Change {
             replicas: self.replicas.clone(),
             adding: self.adding_replicas.clone(),
@@ -333,7 +351,7 @@ impl PartitionImage {
             in_sync_replicas: self.in_sync_replicas.clone(),
             damaged: self.damaged_replicas.clone(),
             lost_data: None,
-            wants_leader: None,
+            requested_leader: None,
             may_be_unclean: false,
         }
     }
@@ -343,12 +361,12 @@ impl PartitionImage {
         if change.adding.is_empty() && change.removing.is_empty() {
             return change;
         }
-        let stay: Box<[BrokerId]> =
+        let target: Box<[BrokerId]> =
             change.replicas.iter().copied().filter(|id| !change.removing.contains(id)).collect();
-        if stay.iter().all(|id| change.in_sync_replicas.contains(id) && !change.damaged.contains(id)) {
+        if target.iter().all(|id| change.in_sync_replicas.contains(id) && !change.damaged.contains(id)) {
             change.in_sync_replicas =
-                change.in_sync_replicas.iter().copied().filter(|id| stay.contains(id)).collect();
-            change.replicas = stay;
+                change.in_sync_replicas.iter().copied().filter(|id| target.contains(id)).collect();
+            change.replicas = target;
             change.adding = Box::default();
             change.removing = Box::default();
         }
@@ -357,7 +375,12 @@ impl PartitionImage {
 
     /// Applies `change`, and derives the eligible leader replicas, the leader and the epochs. `excluded` is
     /// never elected.
-    fn next(&self, change: Change, rules: &PartitionRules<'_>, excluded: BrokerId) -> Option<PartitionImage> {
+    fn apply_change(
+        &self,
+        change: Change,
+        rules: &PartitionRules<'_>,
+        excluded: BrokerId,
+    ) -> Option<PartitionImage> {
         let is_intact = |id: BrokerId| !change.damaged.contains(&id);
         let mut next = PartitionImage {
             damaged_replicas: change.replicas.iter().copied().filter(|id| !is_intact(*id)).collect(),
@@ -365,7 +388,7 @@ impl PartitionImage {
                 .directories
                 .iter()
                 .copied()
-                .filter(|it| change.replicas.contains(&it.broker))
+                .filter(|replica| change.replicas.contains(&replica.broker))
                 .collect(),
             replicas: change.replicas,
             in_sync_replicas: change.in_sync_replicas,
@@ -378,26 +401,29 @@ impl PartitionImage {
             next.in_sync_replicas =
                 next.in_sync_replicas.iter().copied().filter(|id| is_intact(*id)).collect();
         }
-        next.settle_eligible_leaders(self, change.lost_data, rules);
+        next.update_eligible_leaders(self, change.lost_data, rules);
         let can_lead = |id: BrokerId| id != excluded && self.is_available(id, rules);
-        let stays = self.in_sync_leader_of(&next) && can_lead(self.leader);
-        next.leader = match change.wants_leader {
-            Some(wanted) => wanted,
-            None if stays => self.leader,
-            None => first(&next.replicas, |id| next.in_sync_replicas.contains(&id) && can_lead(id)),
+        let keeps_leader = self.leader_stays_in_isr(&next) && can_lead(self.leader);
+        next.leader = match change.requested_leader {
+            Some(requested) => requested,
+            None if keeps_leader => self.leader,
+            None => first_matching(&next.replicas, |id| next.in_sync_replicas.contains(&id) && can_lead(id)),
         };
         let is_eligible = |id: BrokerId| next.eligible_leader_replicas.contains(&id) && can_lead(id);
-        let intact_eligible = first(&next.replicas, |id| is_eligible(id) && is_intact(id));
+        let intact_eligible = first_matching(&next.replicas, |id| is_eligible(id) && is_intact(id));
         if !next.leader.is_some() || !is_intact(next.leader) && intact_eligible.is_some() {
-            let eligible =
-                if intact_eligible.is_some() { intact_eligible } else { first(&next.replicas, is_eligible) };
-            let anybody =
+            let eligible = if intact_eligible.is_some() {
+                intact_eligible
+            } else {
+                first_matching(&next.replicas, is_eligible)
+            };
+            let unclean =
                 if change.may_be_unclean { next.unclean_candidate(can_lead) } else { BrokerId::NONE };
-            next.leader = if eligible.is_some() { eligible } else { anybody };
+            next.leader = if eligible.is_some() { eligible } else { unclean };
             if next.leader.is_some() {
                 let is_unclean = !eligible.is_some();
                 next.in_sync_replicas = [next.leader].into();
-                next.settle_eligible_leaders(self, change.lost_data, rules);
+                next.update_eligible_leaders(self, change.lost_data, rules);
                 if is_unclean {
                     next.eligible_leader_replicas = Box::default();
                     next.last_unclean_epoch = LeaderEpoch(self.leader_epoch.0 + 1);
@@ -407,16 +433,16 @@ impl PartitionImage {
         // Acknowledgements are tied to a leader epoch. Raising it keeps a removed replica's delayed
         // acknowledgement from counting for an empty replica that is later added on the same broker (Kafka's
         // `triggerLeaderEpochBumpForReplicaReassignmentIfNeeded`).
-        let somebody_goes = self.replicas.iter().any(|id| !next.replicas.contains(id));
-        if next.leader != self.leader || somebody_goes {
+        let removes_replica = self.replicas.iter().any(|id| !next.replicas.contains(id));
+        if next.leader != self.leader || removes_replica {
             next.leader_epoch = LeaderEpoch(self.leader_epoch.0 + 1);
         }
-        assert_eq!(next.check(), Ok(()), "{next:?} after {self:?}");
+        assert_eq!(next.check_invariants(), Ok(()), "{next:?} after {self:?}");
         Some(next)
     }
 
     /// Checks the invariants of a state. Called when it is decided and when it is replayed.
-    pub(super) fn check(&self) -> Result<(), &'static str> {
+    pub(super) fn check_invariants(&self) -> Result<(), &'static str> {
         let has = |list: &[BrokerId], id: &BrokerId| list.contains(id);
         let are_replicas = |part: &[BrokerId]| part.iter().all(|id| has(&self.replicas, id));
         let rules = [
@@ -453,7 +479,7 @@ impl PartitionImage {
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, broken)| Err(broken))
     }
 
-    fn in_sync_leader_of(&self, next: &PartitionImage) -> bool {
+    fn leader_stays_in_isr(&self, next: &PartitionImage) -> bool {
         self.leader.is_some() && next.in_sync_replicas.contains(&self.leader)
     }
 
@@ -467,7 +493,7 @@ impl PartitionImage {
 
     /// Updates the eligible leader replicas. Nothing is committed while the ISR is below
     /// `min.insync.replicas`, so complete replicas stay complete.
-    fn settle_eligible_leaders(
+    fn update_eligible_leaders(
         &mut self,
         before: &PartitionImage,
         lost_data: Option<BrokerId>,
@@ -478,24 +504,27 @@ impl PartitionImage {
             self.last_known_eligible_leader_replicas = Box::default();
             return;
         }
-        let among = |list: &[BrokerId], id: &BrokerId| list.contains(id);
+        let contains = |list: &[BrokerId], id: &BrokerId| list.contains(id);
         let was_complete = |id: &BrokerId| {
-            among(&before.in_sync_replicas, id) || among(&before.eligible_leader_replicas, id)
+            contains(&before.in_sync_replicas, id) || contains(&before.eligible_leader_replicas, id)
         };
-        let eligible =
-            |id: &BrokerId| was_complete(id) && !among(&self.in_sync_replicas, id) && lost_data != Some(*id);
+        let eligible = |id: &BrokerId| {
+            was_complete(id) && !contains(&self.in_sync_replicas, id) && lost_data != Some(*id)
+        };
         let eligible_leader_replicas: Box<[BrokerId]> =
             self.replicas.iter().copied().filter(eligible).collect();
         let was_known = |id: &BrokerId| {
             lost_data == Some(*id) && was_complete(id)
-                || among(&before.last_known_eligible_leader_replicas, id)
+                || contains(&before.last_known_eligible_leader_replicas, id)
         };
         self.last_known_eligible_leader_replicas = self
             .replicas
             .iter()
             .copied()
             .filter(|id| {
-                was_known(id) && !among(&self.in_sync_replicas, id) && !eligible_leader_replicas.contains(id)
+                was_known(id)
+                    && !contains(&self.in_sync_replicas, id)
+                    && !eligible_leader_replicas.contains(id)
             })
             .collect();
         self.eligible_leader_replicas = eligible_leader_replicas;
@@ -525,7 +554,7 @@ impl PartitionRules<'_> {
 
 /// A leader's ISR proposal (AlterPartition).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct InSyncProposal<'a> {
+pub struct IsrProposal<'a> {
     pub sender: BrokerId,
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the proposal is based on.
@@ -542,14 +571,14 @@ struct Change {
     in_sync_replicas: Box<[BrokerId]>,
     damaged: Box<[BrokerId]>,
     lost_data: Option<BrokerId>,
-    wants_leader: Option<BrokerId>,
+    requested_leader: Option<BrokerId>,
     may_be_unclean: bool,
 }
 
-fn except(brokers: &[BrokerId], gone: BrokerId) -> Box<[BrokerId]> {
-    brokers.iter().copied().filter(|id| *id != gone).collect()
+fn except(brokers: &[BrokerId], excluded: BrokerId) -> Box<[BrokerId]> {
+    brokers.iter().copied().filter(|id| *id != excluded).collect()
 }
 
-fn first(replicas: &[BrokerId], fits: impl Fn(BrokerId) -> bool) -> BrokerId {
-    replicas.iter().copied().find(|id| fits(*id)).unwrap_or(BrokerId::NONE)
+fn first_matching(replicas: &[BrokerId], predicate: impl Fn(BrokerId) -> bool) -> BrokerId {
+    replicas.iter().copied().find(|id| predicate(*id)).unwrap_or(BrokerId::NONE)
 }

@@ -38,13 +38,13 @@ fn place_among(
     replication_factor: i16,
     random: &mut dyn FnMut() -> u64,
 ) -> Result<Vec<Box<[BrokerId]>>, CoordError> {
-    let refuse = |problem: String| {
+    let error = |problem: String| {
         let text = format!("Unable to replicate the partition {replication_factor} time(s): {problem}");
         CoordError::InvalidReplicationFactor(text)
     };
     let factor = usize::try_from(replication_factor).unwrap_or(0);
     if factor == 0 {
-        return Err(refuse(format!(
+        return Err(error(format!(
             "Invalid replication factor {replication_factor}: the replication factor must be positive."
         )));
     }
@@ -57,10 +57,10 @@ fn place_among(
     let fenced = striped(&usable, true, random);
     let registered = active.len() + fenced.len();
     if active.is_empty() {
-        return Err(refuse(format!("All brokers are currently fenced{or_cordoned}.")));
+        return Err(error(format!("All brokers are currently fenced{or_cordoned}.")));
     }
     if factor > registered {
-        return Err(refuse(format!(
+        return Err(error(format!(
             "The target replication factor of {factor} cannot be reached because only {registered} broker(s) \
              are registered{not_cordoned}."
         )));
@@ -113,13 +113,13 @@ fn replicas(
         (0..count - 1).map(|step| active[(leader + 1 + (shift + step) % (count - 1).max(1)) % count]);
     let candidates: Vec<&BrokerRegistration> = followers.chain(fenced.iter().copied()).collect();
     while chosen.len() < factor {
-        let free = |broker: &&&BrokerRegistration| chosen.iter().all(|c| c.id != broker.id);
-        let other_rack =
+        let is_unused = |broker: &&&BrokerRegistration| chosen.iter().all(|c| c.id != broker.id);
+        let is_in_new_rack =
             |broker: &&&BrokerRegistration| !broker.fenced && chosen.iter().all(|c| c.rack != broker.rack);
         let next = candidates
             .iter()
-            .find(|broker| free(broker) && other_rack(broker))
-            .or_else(|| candidates.iter().find(free))
+            .find(|broker| is_unused(broker) && is_in_new_rack(broker))
+            .or_else(|| candidates.iter().find(is_unused))
             .expect("the replication factor is at most the number of registered brokers");
         chosen.push(next);
     }
@@ -153,7 +153,7 @@ mod tests {
         image
     }
 
-    fn counter() -> impl FnMut() -> u64 {
+    fn seeded_random() -> impl FnMut() -> u64 {
         let mut state = 7u64;
         move || {
             state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
@@ -164,9 +164,9 @@ mod tests {
     #[test]
     fn leaders_are_spread_evenly_and_replicas_are_distinct() {
         let image = cluster(&[(0, None, false), (1, None, false), (2, None, false), (3, None, false)]);
-        let placed = place(&image, 400, 3, &mut counter()).unwrap();
+        let assignments = place(&image, 400, 3, &mut seeded_random()).unwrap();
         let mut leaders = BTreeMap::new();
-        for replicas in &placed {
+        for replicas in &assignments {
             *leaders.entry(replicas[0]).or_insert(0) += 1;
             let mut sorted = replicas.to_vec();
             sorted.sort();
@@ -181,54 +181,54 @@ mod tests {
         let racks =
             [(0, Some("a"), false), (1, Some("a"), false), (2, Some("b"), false), (3, Some("b"), false)];
         let image = cluster(&racks);
-        for replicas in place(&image, 50, 2, &mut counter()).unwrap() {
+        for replicas in place(&image, 50, 2, &mut seeded_random()).unwrap() {
             let rack = |id: BrokerId| image.broker(id).unwrap().rack.clone();
             assert_ne!(rack(replicas[0]), rack(replicas[1]));
         }
     }
 
     #[test]
-    fn every_broker_holds_as_many_replicas_as_every_other_with_racks_and_without() {
+    fn replica_counts_are_even_with_and_without_racks() {
         let on_racks = |racks: [&'static str; 6]| {
             let brokers: Vec<_> = (0..6).map(|id| (id, Some(racks[id as usize]), false)).collect();
             cluster(&brokers)
         };
-        let without = cluster(&[0, 1, 2, 3, 4, 5].map(|id| (id, None, false)));
+        let without_racks = cluster(&[0, 1, 2, 3, 4, 5].map(|id| (id, None, false)));
         for (image, factor) in [
             (on_racks(["a", "a", "a", "b", "b", "b"]), 2),
             (on_racks(["a", "a", "b", "b", "c", "c"]), 3),
-            (without, 3),
+            (without_racks, 3),
         ] {
-            let mut held = BTreeMap::new();
-            for replicas in place(&image, 600, factor, &mut counter()).unwrap() {
-                replicas.iter().for_each(|broker| *held.entry(*broker).or_insert(0) += 1);
+            let mut replica_counts = BTreeMap::new();
+            for replicas in place(&image, 600, factor, &mut seeded_random()).unwrap() {
+                replicas.iter().for_each(|broker| *replica_counts.entry(*broker).or_insert(0) += 1);
             }
-            assert_eq!(held.into_values().collect::<Vec<_>>(), [100 * i32::from(factor); 6]);
+            assert_eq!(replica_counts.into_values().collect::<Vec<_>>(), [100 * i32::from(factor); 6]);
         }
     }
 
     #[test]
     fn fenced_brokers_come_last_and_never_lead() {
         let image = cluster(&[(0, None, true), (1, None, false), (2, None, false)]);
-        for replicas in place(&image, 20, 2, &mut counter()).unwrap() {
+        for replicas in place(&image, 20, 2, &mut seeded_random()).unwrap() {
             assert!(!replicas.contains(&BrokerId(0)));
         }
-        for replicas in place(&image, 20, 3, &mut counter()).unwrap() {
+        for replicas in place(&image, 20, 3, &mut seeded_random()).unwrap() {
             assert_eq!(replicas[2], BrokerId(0));
         }
     }
 
     #[test]
-    fn unreachable_factors_are_refused_in_kafkas_words() {
+    fn impossible_replication_factors_are_rejected_with_kafkas_messages() {
         let image = cluster(&[(0, None, false)]);
         assert_eq!(
-            place(&image, 1, 3, &mut counter()).unwrap_err().to_string(),
+            place(&image, 1, 3, &mut seeded_random()).unwrap_err().to_string(),
             "Unable to replicate the partition 3 time(s): The target replication factor of 3 cannot be reached because \
              only 1 broker(s) are registered."
         );
         let image = cluster(&[(0, None, true)]);
         assert_eq!(
-            place(&image, 1, 1, &mut counter()).unwrap_err().to_string(),
+            place(&image, 1, 1, &mut seeded_random()).unwrap_err().to_string(),
             "Unable to replicate the partition 1 time(s): All brokers are currently fenced."
         );
     }

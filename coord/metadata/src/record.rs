@@ -25,16 +25,9 @@ pub enum MetadataRecord {
     /// A broker has started or restarted.
     RegisterBroker(BrokerRegistration),
     /// A broker was removed permanently.
-    UnregisterBroker {
-        broker_id: BrokerId,
-        broker_epoch: i64,
-    },
+    UnregisterBroker { broker_id: BrokerId, broker_epoch: i64 },
     /// A broker has been fenced or unfenced.
-    BrokerFencing {
-        broker_id: BrokerId,
-        broker_epoch: i64,
-        fenced: bool,
-    },
+    BrokerFencing { broker_id: BrokerId, broker_epoch: i64, fenced: bool },
     /// A topic was created, with its initial configs and partitions.
     Topic {
         topic_id: Uuid,
@@ -45,9 +38,7 @@ pub enum MetadataRecord {
         partitions: Vec<Arc<PartitionImage>>,
     },
     /// A topic was deleted with all its partitions and configs.
-    RemoveTopic {
-        topic_id: Uuid,
-    },
+    RemoveTopic { topic_id: Uuid },
     /// These topics were deleted earlier: before a snapshot, or in the cluster that this one was restored
     /// from. Ids of existing topics are ignored. Requires format version 3.
     DeletedTopics {
@@ -118,10 +109,7 @@ pub enum MetadataRecord {
     /// Sets a node's data directory and address. A nil directory removes the node.
     NodeDirectory(NodeDirectory),
     /// An entry of an access control list was added or removed.
-    AccessControlEntry {
-        entry: AclBinding,
-        is_removed: bool,
-    },
+    AccessControlEntry { entry: AclBinding, is_removed: bool },
     /// A user's SCRAM credential was set or removed.
     ScramCredential {
         user: String,
@@ -130,10 +118,7 @@ pub enum MetadataRecord {
         credential: Option<ScramCredential>,
     },
     /// A delegation token was created, changed or removed.
-    DelegationToken {
-        token: DelegationToken,
-        is_removed: bool,
-    },
+    DelegationToken { token: DelegationToken, is_removed: bool },
     /// A client quota was set or removed.
     ClientQuota {
         entity: QuotaEntity,

@@ -34,17 +34,21 @@ pub(super) fn encode_acl(w: &mut Writer, entry: &AclBinding, is_removed: bool) {
 }
 
 pub(super) fn decode_acl(r: &mut Reader<'_>) -> Result<(AclBinding, bool), RecordError> {
-    fn known<T>(r: &mut Reader<'_>, what: &'static str, of: fn(i8) -> Option<T>) -> Result<T, RecordError> {
-        of(r.u8(what)? as i8).ok_or(RecordError::Invalid(what))
+    fn decode_enum<T>(
+        r: &mut Reader<'_>,
+        field: &'static str,
+        from_wire: fn(i8) -> Option<T>,
+    ) -> Result<T, RecordError> {
+        from_wire(r.u8(field)? as i8).ok_or(RecordError::Invalid(field))
     }
     let entry = AclBinding {
-        resource_type: known(r, "resource type", ResourceType::from_wire)?,
+        resource_type: decode_enum(r, "resource type", ResourceType::from_wire)?,
         resource_name: r.string("resource name")?.to_owned(),
-        pattern_type: known(r, "pattern type", PatternType::from_wire)?,
+        pattern_type: decode_enum(r, "pattern type", PatternType::from_wire)?,
         principal: r.string("principal")?.to_owned(),
         host: r.string("host")?.to_owned(),
-        operation: known(r, "operation", Operation::from_wire)?,
-        permission: known(r, "permission", Permission::from_wire)?,
+        operation: decode_enum(r, "operation", Operation::from_wire)?,
+        permission: decode_enum(r, "permission", Permission::from_wire)?,
     };
     Ok((entry, r.bool("removed")?))
 }
@@ -86,14 +90,14 @@ pub(super) fn decode_credential(
     Ok((user, mechanism, Some(credential)))
 }
 
-const NO_PART: u8 = 0;
+const ABSENT: u8 = 0;
 const DEFAULT: u8 = 1;
 const NAMED: u8 = 2;
 
 pub(super) fn encode_quota(w: &mut Writer, entity: &QuotaEntity, key: QuotaKey, value: Option<QuotaValue>) {
     for part in [&entity.user, &entity.client_id, &entity.ip] {
         match part {
-            None => w.u8(NO_PART),
+            None => w.u8(ABSENT),
             Some(EntityName::Default) => w.u8(DEFAULT),
             Some(EntityName::Named(name)) => {
                 w.u8(NAMED);
@@ -111,12 +115,12 @@ pub(super) fn encode_quota(w: &mut Writer, entity: &QuotaEntity, key: QuotaKey, 
 pub(super) fn decode_quota(
     r: &mut Reader<'_>,
 ) -> Result<(QuotaEntity, QuotaKey, Option<QuotaValue>), RecordError> {
-    let mut part = |what| {
-        Ok(match r.u8(what)? {
-            NO_PART => None,
+    let mut part = |field| {
+        Ok(match r.u8(field)? {
+            ABSENT => None,
             DEFAULT => Some(EntityName::Default),
-            NAMED => Some(EntityName::Named(r.string(what)?.to_owned())),
-            _ => return Err(RecordError::Invalid(what)),
+            NAMED => Some(EntityName::Named(r.string(field)?.to_owned())),
+            _ => return Err(RecordError::Invalid(field)),
         })
     };
     let entity = QuotaEntity { user: part("user")?, client_id: part("client id")?, ip: part("address")? };
@@ -134,7 +138,8 @@ pub(super) fn decode_quota(
 const OWNER_ALIAS: &str = "OwnerAlias";
 
 pub(super) fn encode_token(w: &mut Writer, token: &DelegationToken, is_removed: bool) {
-    let DelegationToken { id, owner, requester, renewers, issued_ms, expires_ms, ends_ms } = token;
+    let DelegationToken { id, owner, requester, renewers, issued_ms, expires_ms, max_timestamp_ms: ends_ms } =
+        token;
     w.string(id);
     w.string(owner.as_str());
     w.string(requester.as_str());
@@ -146,15 +151,16 @@ pub(super) fn encode_token(w: &mut Writer, token: &DelegationToken, is_removed: 
 }
 
 pub(super) fn decode_token(r: &mut Reader<'_>) -> Result<(DelegationToken, bool), RecordError> {
-    fn principal(r: &mut Reader<'_>, what: &'static str) -> Result<Principal, RecordError> {
-        Principal::parse(r.string(what)?).ok_or(RecordError::Invalid(what))
+    fn principal(r: &mut Reader<'_>, field: &'static str) -> Result<Principal, RecordError> {
+        Principal::parse(r.string(field)?).ok_or(RecordError::Invalid(field))
     }
     let id = r.string("token id")?.to_owned();
     let (owner, requester) = (principal(r, "owner")?, principal(r, "requester")?);
     // Each renewer takes at least 4 bytes, the size of an empty string.
     let renewers = r.len(4, "renewers")?;
-    let listed = (0..renewers).map(|_| principal(r, "renewer")).collect::<Result<Vec<_>, _>>()?;
-    let (aliases, renewers): (Vec<_>, Vec<_>) = listed.into_iter().partition(|one| one.kind() == OWNER_ALIAS);
+    let principals = (0..renewers).map(|_| principal(r, "renewer")).collect::<Result<Vec<_>, _>>()?;
+    let (aliases, renewers): (Vec<_>, Vec<_>) =
+        principals.into_iter().partition(|entry| entry.kind() == OWNER_ALIAS);
     let with_aliases =
         Principal::user_with_aliases([&owner].into_iter().chain(&aliases).map(Principal::name));
     let token = DelegationToken {
@@ -164,7 +170,7 @@ pub(super) fn decode_token(r: &mut Reader<'_>) -> Result<(DelegationToken, bool)
         renewers,
         issued_ms: r.i64("issue time")?,
         expires_ms: r.i64("expiry time")?,
-        ends_ms: r.i64("end")?,
+        max_timestamp_ms: r.i64("end")?,
     };
     Ok((token, r.bool("removed")?))
 }

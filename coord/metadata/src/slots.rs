@@ -22,7 +22,7 @@ pub struct Slots {
 }
 
 impl Slots {
-    fn of(&self, broker: BrokerId) -> u32 {
+    fn for_broker(&self, broker: BrokerId) -> u32 {
         self.exceptions.iter().find(|(id, _)| *id == broker).map_or(self.shared, |(_, slot)| *slot)
     }
 }
@@ -33,7 +33,7 @@ impl Slots {
 pub fn shard_of(id: &TopicIdPartition, slots: Option<&Slots>, broker: BrokerId, shards: usize) -> usize {
     assert!(shards > 0, "a broker has at least one shard");
     match slots {
-        Some(slots) => slots.of(broker) as usize % shards,
+        Some(slots) => slots.for_broker(broker) as usize % shards,
         None => hashed_shard(id, shards),
     }
 }
@@ -41,12 +41,12 @@ pub fn shard_of(id: &TopicIdPartition, slots: Option<&Slots>, broker: BrokerId, 
 /// Part of the data format: never change it.
 fn hashed_shard(id: &TopicIdPartition, shards: usize) -> usize {
     let (high, low) = id.topic_id.as_u64_pair();
-    let hash = mixed(mixed(high ^ mixed(low)).wrapping_add(id.partition.0 as u32 as u64));
+    let hash = mix(mix(high ^ mix(low)).wrapping_add(id.partition.0 as u32 as u64));
     ((hash as u128 * shards as u128) >> 64) as usize
 }
 
 /// The finalizer of SplitMix64: every input bit changes every output bit with probability one half.
-fn mixed(value: u64) -> u64 {
+fn mix(value: u64) -> u64 {
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     value ^ (value >> 31)

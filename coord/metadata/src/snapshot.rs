@@ -42,13 +42,13 @@ impl MetadataImage {
                 .map(|entry| MetadataRecord::AccessControlEntry { entry: entry.clone(), is_removed: false }),
         );
         for user in credentials.users() {
-            records.extend(credentials.of(user).map(|(mechanism, credential)| {
+            records.extend(credentials.for_user(user).map(|(mechanism, credential)| {
                 let credential = Some(credential.clone());
                 MetadataRecord::ScramCredential { user: user.to_owned(), mechanism, credential }
             }));
         }
-        for (entity, of_entity) in quotas.iter() {
-            records.extend(of_entity.iter().map(|(key, value)| MetadataRecord::ClientQuota {
+        for (entity, entity_quotas) in quotas.iter() {
+            records.extend(entity_quotas.iter().map(|(key, value)| MetadataRecord::ClientQuota {
                 entity: entity.clone(),
                 key: *key,
                 value: Some(*value),

@@ -18,9 +18,9 @@ pub(super) fn find_conflict(log: &RaftLog<Log>, message: &Message) -> Option<u64
     let conflict =
         |term: u64, index: u64| excludes_committed(log, LogPosition { term, index }).then_some(index);
     // A rolled-back voter can also vote twice in one term, so equal positions do not prove equal entries.
-    let differs = |theirs: &Entry| {
-        let own = entry_at(log, theirs.index).filter(|own| own.term == theirs.term)?;
-        (from_raft_entry(&own) != from_raft_entry(theirs)).then_some(own.index)
+    let differs = |remote: &Entry| {
+        let local = entry_at(log, remote.index).filter(|local| local.term == remote.term)?;
+        (from_raft_entry(&local) != from_raft_entry(remote)).then_some(local.index)
     };
     match message.get_msg_type() {
         MessageType::MsgHeartbeat => conflict(message.commit_term, message.commit),
@@ -30,36 +30,36 @@ pub(super) fn find_conflict(log: &RaftLog<Log>, message: &Message) -> Option<u64
         }
         MessageType::MsgAppend => {
             let previous_differs = || {
-                let theirs = LastContent::decode(&message.context)?;
+                let remote = LastNonEmptyEntry::decode(&message.context)?;
                 let is_comparable = log.match_term(message.index, message.log_term);
-                (is_comparable && LastContent::find(log, message.index).contradicts(theirs))
+                (is_comparable && LastNonEmptyEntry::find(log, message.index).contradicts(remote))
                     .then_some(message.index)
             };
-            let of_entry = |entry: &Entry| conflict(entry.term, entry.index).or_else(|| differs(entry));
+            let entry_conflict = |entry: &Entry| conflict(entry.term, entry.index).or_else(|| differs(entry));
             conflict(message.log_term, message.index)
                 .or_else(previous_differs)
-                .or_else(|| message.get_entries().iter().find_map(of_entry))
+                .or_else(|| message.get_entries().iter().find_map(entry_conflict))
         }
         _ => None,
     }
 }
 
 /// Whether a log with an entry at `remote` cannot also hold all entries that `log` has committed.
-pub(super) fn excludes_committed(log: &RaftLog<Log>, theirs: LogPosition) -> bool {
+pub(super) fn excludes_committed(log: &RaftLog<Log>, remote: LogPosition) -> bool {
     let snapshot_index = log.first_index() - 1;
-    let own_term = log.term(theirs.index.clamp(snapshot_index, log.committed)).unwrap_or(0);
-    match theirs.index {
-        _ if theirs.term == 0 || own_term == 0 => false,
+    let local_term = log.term(remote.index.clamp(snapshot_index, log.committed)).unwrap_or(0);
+    match remote.index {
+        _ if remote.term == 0 || local_term == 0 => false,
         // Terms never decrease within a log.
-        index if index < snapshot_index => theirs.term > own_term,
-        index if index > log.committed => theirs.term < own_term,
-        _ => theirs.term != own_term,
+        index if index < snapshot_index => remote.term > local_term,
+        index if index > log.committed => remote.term < local_term,
+        _ => remote.term != local_term,
     }
 }
 
 /// The last index that an append or a snapshot covers. A follower acknowledges no more than it was able to
 /// compare.
-pub(super) fn shown_end(message: &Message) -> Option<u64> {
+pub(super) fn last_sent_index(message: &Message) -> Option<u64> {
     match message.get_msg_type() {
         MessageType::MsgAppend => Some(message.index + message.get_entries().len() as u64),
         MessageType::MsgSnapshot => Some(message.get_snapshot().get_metadata().index),
@@ -73,7 +73,7 @@ pub(super) fn covers_committed(log: &RaftLog<Log>, message: &Message) -> bool {
     match message.get_msg_type() {
         MessageType::MsgHeartbeat => message.commit >= log.committed,
         MessageType::MsgAppend if !log.match_term(message.index, message.log_term) => false,
-        _ => shown_end(message).is_some_and(|end| end >= log.committed),
+        _ => last_sent_index(message).is_some_and(|end| end >= log.committed),
     }
 }
 
@@ -81,7 +81,9 @@ pub(super) fn covers_committed(log: &RaftLog<Log>, message: &Message) -> bool {
 pub(super) fn add_evidence(log: &RaftLog<Log>, message: &mut Message) {
     match message.get_msg_type() {
         MessageType::MsgHeartbeat => message.commit_term = log.term(message.commit).unwrap_or(0),
-        MessageType::MsgAppend => message.context = LastContent::find(log, message.index).encode().into(),
+        MessageType::MsgAppend => {
+            message.context = LastNonEmptyEntry::find(log, message.index).encode().into()
+        }
         _ => {}
     }
 }
@@ -95,33 +97,35 @@ fn entry_at(log: &RaftLog<Log>, index: u64) -> Option<Entry> {
 
 /// The last non-empty entry at or before some index. Empty entries are the same in every history.
 #[derive(Debug, Clone, Copy)]
-struct LastContent {
+struct LastNonEmptyEntry {
     index: u64,
     /// `None` if the search reached the snapshot. The checksum algorithm is part of the protocol between
     /// nodes.
     checksum: Option<u64>,
 }
 
-impl LastContent {
-    fn find(log: &RaftLog<Log>, mut index: u64) -> LastContent {
+impl LastNonEmptyEntry {
+    fn find(log: &RaftLog<Log>, mut index: u64) -> LastNonEmptyEntry {
         while let Some(entry) = entry_at(log, index) {
             let data = from_raft_entry(&entry).data;
             if !data.is_empty() {
                 let word = |bytes: &[u8]| bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
                 let checksum = data.chunks(8).fold(data.len() as u64, |sum, bytes| mix(sum ^ word(bytes)));
-                return LastContent { index, checksum: Some(checksum) };
+                return LastNonEmptyEntry { index, checksum: Some(checksum) };
             }
             index -= 1;
         }
-        LastContent { index, checksum: None }
+        LastNonEmptyEntry { index, checksum: None }
     }
 
     /// Whether two searches from the same index were made in different histories.
-    fn contradicts(self, other: LastContent) -> bool {
+    fn contradicts(self, other: LastNonEmptyEntry) -> bool {
         match self.index.cmp(&other.index) {
             Ordering::Greater => self.checksum.is_some(),
             Ordering::Less => other.checksum.is_some(),
-            Ordering::Equal => self.checksum.zip(other.checksum).is_some_and(|(own, theirs)| own != theirs),
+            Ordering::Equal => {
+                self.checksum.zip(other.checksum).is_some_and(|(local, remote)| local != remote)
+            }
         }
     }
 
@@ -130,9 +134,9 @@ impl LastContent {
     }
 
     /// `None` for the empty context of releases before 0.4.0.
-    fn decode(context: &[u8]) -> Option<LastContent> {
+    fn decode(context: &[u8]) -> Option<LastNonEmptyEntry> {
         let (index, checksum) = context.split_first_chunk()?;
-        Some(LastContent {
+        Some(LastNonEmptyEntry {
             index: u64::from_be_bytes(*index),
             checksum: checksum.try_into().ok().map(u64::from_be_bytes),
         })

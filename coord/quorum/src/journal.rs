@@ -103,9 +103,9 @@ impl JournalRecord {
         }
         let record = match r.u8("journal record kind")? {
             0 => JournalRecord::Vote(Vote {
-                term: unsigned(&mut r, "term")?,
+                term: decode_unsigned(&mut r, "term")?,
                 vote: BrokerId(r.i32("vote")?),
-                commit: unsigned(&mut r, "commit")?,
+                commit: decode_unsigned(&mut r, "commit")?,
             }),
             1 => JournalRecord::Entry(decode_entry(&mut r)?),
             2 => JournalRecord::Snapshot(decode_snapshot(&mut r)?),
@@ -171,11 +171,11 @@ fn encode_position(w: &mut Writer, position: LogPosition) {
 }
 
 fn decode_position(r: &mut Reader<'_>) -> Result<LogPosition, RecordError> {
-    Ok(LogPosition { term: unsigned(r, "term")?, index: unsigned(r, "index")? })
+    Ok(LogPosition { term: decode_unsigned(r, "term")?, index: decode_unsigned(r, "index")? })
 }
 
-pub(super) fn unsigned(r: &mut Reader<'_>, what: &'static str) -> Result<u64, RecordError> {
-    u64::try_from(r.i64(what)?).map_err(|_| RecordError::Invalid(what))
+pub(super) fn decode_unsigned(r: &mut Reader<'_>, field: &'static str) -> Result<u64, RecordError> {
+    u64::try_from(r.i64(field)?).map_err(|_| RecordError::Invalid(field))
 }
 
 pub(super) fn encode_bytes(w: &mut Writer, bytes: &[u8]) {
@@ -199,7 +199,7 @@ pub fn bootstrap(voters: &[BrokerId], data: Bytes) -> Vec<JournalRecord> {
 
 /// The state recovered from a journal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredState {
     pub vote: Vote,
     /// The state before the entries; `None` on a joining controller that has not received a snapshot yet.
     pub snapshot: Option<JournalSnapshot>,
@@ -207,7 +207,7 @@ pub struct Recovered {
     pub entries: Vec<LogEntry>,
 }
 
-impl Recovered {
+impl RecoveredState {
     /// The members after the last entry, whether or not it is committed.
     pub fn latest_members(&self) -> Result<Members, RecordError> {
         let mut members = self.snapshot.as_ref().map(|snapshot| snapshot.members.clone()).unwrap_or_default();
@@ -219,8 +219,8 @@ impl Recovered {
 }
 
 /// Replays a journal.
-pub fn recover(records: impl IntoIterator<Item = JournalRecord>) -> Result<Recovered, RecordError> {
-    let mut recovered = Recovered::default();
+pub fn recover(records: impl IntoIterator<Item = JournalRecord>) -> Result<RecoveredState, RecordError> {
+    let mut recovered = RecoveredState::default();
     for record in records {
         match record {
             JournalRecord::Vote(vote) => recovered.vote = vote,
@@ -229,11 +229,17 @@ pub fn recover(records: impl IntoIterator<Item = JournalRecord>) -> Result<Recov
                 recovered.snapshot = Some(snapshot);
             }
             JournalRecord::Entry(entry) => {
-                let before = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.position.index);
-                let kept =
-                    entry.position.index.checked_sub(before + 1).and_then(|at| usize::try_from(at).ok());
-                match kept {
-                    Some(kept) if kept <= recovered.entries.len() => recovered.entries.truncate(kept),
+                let snapshot_index =
+                    recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.position.index);
+                let retained_len = entry
+                    .position
+                    .index
+                    .checked_sub(snapshot_index + 1)
+                    .and_then(|offset| usize::try_from(offset).ok());
+                match retained_len {
+                    Some(retained_len) if retained_len <= recovered.entries.len() => {
+                        recovered.entries.truncate(retained_len)
+                    }
                     _ => return Err(RecordError::Invalid("entry index")),
                 }
                 recovered.entries.push(entry);
@@ -257,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn records_survive_encoding_and_every_cut_of_them_is_an_error() {
+    fn records_round_trip_and_every_truncation_is_an_error() {
         let vote = Vote { term: 3, vote: BrokerId(2), commit: 7 };
         let mut records = bootstrap(&[BrokerId(1), BrokerId(2)], Bytes::from_static(b"image"));
         records.extend([JournalRecord::Vote(vote), JournalRecord::Vote(Vote::default()), entry(3, 4)]);
@@ -269,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_entry_replaces_what_it_contradicts_and_gaps_are_refused() {
+    fn a_later_entry_truncates_conflicting_ones_and_gaps_are_rejected() {
         let start = bootstrap(&[BrokerId(1)], Bytes::new());
         let records = |entries: &[(u64, u64)]| {
             start

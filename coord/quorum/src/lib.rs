@@ -31,7 +31,7 @@ mod pre_votes;
 #[cfg(test)]
 mod tests;
 
-pub use journal::{JournalRecord, Recovered, bootstrap, recover};
+pub use journal::{JournalRecord, RecoveredState, bootstrap, recover};
 pub use membership::{MemberChange, MemberStatus, Members};
 pub use message::{MessageError, QuorumMessage};
 pub use node::{QuorumConfig, QuorumError, QuorumNode};

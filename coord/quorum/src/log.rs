@@ -10,7 +10,7 @@ use coord_base::types::BrokerId;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use super::journal::{EntryKind, JournalRecord, JournalSnapshot, LogEntry, Recovered, Vote};
+use super::journal::{EntryKind, JournalRecord, JournalSnapshot, LogEntry, RecoveredState, Vote};
 use super::membership::Members;
 use super::output::LogPosition;
 
@@ -37,7 +37,7 @@ pub(super) fn members(conf_state: &ConfState) -> Members {
     Members { voters: ids(conf_state.get_voters()), learners: ids(conf_state.get_learners()) }
 }
 
-pub(super) fn vote_of(state: &HardState) -> Vote {
+pub(super) fn from_hard_state(state: &HardState) -> Vote {
     Vote { term: state.term, vote: broker_id(state.vote), commit: state.commit }
 }
 
@@ -93,13 +93,13 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub(super) fn new(recovered: &Recovered) -> Self {
-        let nothing = JournalSnapshot {
+    pub(super) fn new(recovered: &RecoveredState) -> Self {
+        let empty = JournalSnapshot {
             position: LogPosition { term: 0, index: 0 },
             members: Members::default(),
             data: Bytes::new(),
         };
-        let snapshot = recovered.snapshot.clone().unwrap_or(nothing);
+        let snapshot = recovered.snapshot.clone().unwrap_or(empty);
         let entries: Vec<Entry> = recovered.entries.iter().map(to_raft_entry).collect();
         let vote = recovered.vote;
         let state = HardState {
@@ -117,10 +117,10 @@ impl Log {
 
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
-        let kept =
+        let retained_len =
             usize::try_from(first.index - self.snapshot.position.index - 1).expect("entries fit in memory");
-        assert!(kept <= self.entries.len(), "an entry at {} leaves a gap", first.index);
-        self.entries.truncate(kept);
+        assert!(retained_len <= self.entries.len(), "an entry at {} leaves a gap", first.index);
+        self.entries.truncate(retained_len);
         self.entries.extend_from_slice(entries);
     }
 
@@ -139,7 +139,7 @@ impl Log {
     }
 
     /// Whether `raft` has requested a newer snapshot since the last call.
-    pub(super) fn take_wish(&self) -> bool {
+    pub(super) fn take_snapshot_request(&self) -> bool {
         self.wants_snapshot.take()
     }
 
@@ -152,15 +152,15 @@ impl Log {
         let entries = self.entries.iter().map(|entry| JournalRecord::Entry(from_raft_entry(entry)));
         std::iter::once(JournalRecord::Snapshot(self.snapshot.clone()))
             .chain(entries)
-            .chain([JournalRecord::Vote(vote_of(&self.state))])
+            .chain([JournalRecord::Vote(from_hard_state(&self.state))])
             .collect()
     }
 
-    fn last(&self) -> u64 {
+    fn last_entry_index(&self) -> u64 {
         self.snapshot.position.index + self.entries.len() as u64
     }
 
-    fn at(&self, index: u64) -> Option<usize> {
+    fn entry_offset(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.snapshot.position.index + 1)?).ok()
     }
 }
@@ -177,11 +177,11 @@ impl Storage for Log {
         max_size: impl Into<Option<u64>>,
         _: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        let (Some(low), Some(high)) = (self.at(low), self.at(high)) else {
+        let (Some(low), Some(high)) = (self.entry_offset(low), self.entry_offset(high)) else {
             return Err(StorageError::Compacted.into());
         };
-        let wanted = self.entries.get(low..high).ok_or(StorageError::Unavailable)?;
-        let mut entries = wanted.to_vec();
+        let requested = self.entries.get(low..high).ok_or(StorageError::Unavailable)?;
+        let mut entries = requested.to_vec();
         raft::util::limit_size(&mut entries, max_size.into());
         Ok(entries)
     }
@@ -190,8 +190,8 @@ impl Storage for Log {
         if index == self.snapshot.position.index {
             return Ok(self.snapshot.position.term);
         }
-        let at = self.at(index).ok_or(StorageError::Compacted)?;
-        Ok(self.entries.get(at).ok_or(StorageError::Unavailable)?.term)
+        let offset = self.entry_offset(index).ok_or(StorageError::Compacted)?;
+        Ok(self.entries.get(offset).ok_or(StorageError::Unavailable)?.term)
     }
 
     fn first_index(&self) -> raft::Result<u64> {
@@ -199,14 +199,14 @@ impl Storage for Log {
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.last())
+        Ok(self.last_entry_index())
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let Members { voters, learners } = &self.snapshot.members;
         // A node ignores a snapshot that does not list it as a member.
-        let names_receiver = voters.iter().chain(learners).any(|id| raft_id(*id) == to);
-        if self.snapshot.position.index < request_index || !names_receiver {
+        let includes_receiver = voters.iter().chain(learners).any(|id| raft_id(*id) == to);
+        if self.snapshot.position.index < request_index || !includes_receiver {
             self.wants_snapshot.set(true);
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }

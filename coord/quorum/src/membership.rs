@@ -51,12 +51,12 @@ pub struct MemberStatus {
     pub has_diverged: bool,
     /// Whether it has reported the last membership change as committed. Until then it would hold an election
     /// among the former voters.
-    pub knows_members: bool,
+    pub has_current_membership: bool,
 }
 
 impl MemberStatus {
     /// Whether the member could vote in an election if the leader failed now.
     pub fn is_responding(&self) -> bool {
-        self.is_active && self.knows_members
+        self.is_active && self.has_current_membership
     }
 }

@@ -18,8 +18,8 @@ use raft::eraftpb::{Message, MessageType};
 use thiserror::Error;
 
 use super::journal::{
-    decode_bytes, decode_entry, decode_id, decode_snapshot, encode_bytes, encode_entry, encode_snapshot,
-    unsigned,
+    decode_bytes, decode_entry, decode_id, decode_snapshot, decode_unsigned, encode_bytes, encode_entry,
+    encode_snapshot,
 };
 use super::log::{broker_id, from_raft_entry, from_raft_snapshot, raft_id, to_raft_entry, to_raft_snapshot};
 use super::output::QuorumSnapshot;
@@ -30,7 +30,7 @@ const MIN_ENTRY_BYTES: usize = 21;
 
 /// The message types sent between nodes, indexed by wire id. Proposals are not among them: commands are
 /// forwarded to the active controller before they are decided.
-const KINDS: [MessageType; 11] = [
+const WIRE_TYPES: [MessageType; 11] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
     MessageType::MsgRequestVote,
@@ -54,10 +54,10 @@ pub enum MessageError {
     #[error("cannot decode quorum message: {0}")]
     Malformed(#[from] RecordError),
     #[error("quorum message is addressed to node {0}")]
-    NotForMe(BrokerId),
+    WrongRecipient(BrokerId),
     /// The sender named in the message is not the peer that delivered it.
     #[error("quorum message claims to be from node {0}")]
-    NotFromThere(BrokerId),
+    WrongSender(BrokerId),
     /// This node lacks entries that it acknowledged earlier, so its journal was lost or replaced.
     #[error(
         "this node acknowledged quorum entries up to {acknowledged}, but its metadata log ends at {last}: it has lost its disk"
@@ -109,7 +109,7 @@ impl QuorumMessage {
 
     /// Whether the message is a vote or an acknowledgement, which a node that has lost its disk must not
     /// send.
-    pub fn is_answer(&self) -> bool {
+    pub fn is_response(&self) -> bool {
         matches!(
             self.raft.get_msg_type(),
             MessageType::MsgAppendResponse
@@ -120,15 +120,15 @@ impl QuorumMessage {
     }
 
     /// Whether messages of this type are sent to other nodes.
-    pub(super) fn travels(raft: &Message) -> bool {
-        KINDS.contains(&raft.get_msg_type())
+    pub(super) fn is_wire_message(raft: &Message) -> bool {
+        WIRE_TYPES.contains(&raft.get_msg_type())
     }
 
     pub fn encode(&self) -> Vec<u8> {
         let raft = &self.raft;
         let mut w = Writer::default();
         w.u8(VERSION);
-        let kind = KINDS.iter().position(|kind| *kind == raft.get_msg_type());
+        let kind = WIRE_TYPES.iter().position(|kind| *kind == raft.get_msg_type());
         w.u8(kind.expect("a QuorumMessage has a wire type") as u8);
         w.i32(self.to().0);
         w.i32(self.from().0);
@@ -158,19 +158,19 @@ impl QuorumMessage {
             other => return Err(RecordError::UnknownEntryVersion(other).into()),
         }
         let kind = r.u8("message kind")?;
-        let known = KINDS.get(usize::from(kind));
+        let message_type = WIRE_TYPES.get(usize::from(kind));
         let mut raft = Message::default();
-        raft.set_msg_type(*known.ok_or(RecordError::UnknownKind(kind))?);
+        raft.set_msg_type(*message_type.ok_or(RecordError::UnknownKind(kind))?);
         raft.to = raft_id(decode_id(&mut r)?);
         raft.from = raft_id(decode_id(&mut r)?);
-        raft.term = unsigned(&mut r, "term")?;
-        raft.log_term = unsigned(&mut r, "log term")?;
-        raft.index = unsigned(&mut r, "index")?;
-        raft.commit = unsigned(&mut r, "commit")?;
-        raft.commit_term = unsigned(&mut r, "commit term")?;
-        raft.request_snapshot = unsigned(&mut r, "requested snapshot")?;
+        raft.term = decode_unsigned(&mut r, "term")?;
+        raft.log_term = decode_unsigned(&mut r, "log term")?;
+        raft.index = decode_unsigned(&mut r, "index")?;
+        raft.commit = decode_unsigned(&mut r, "commit")?;
+        raft.commit_term = decode_unsigned(&mut r, "commit term")?;
+        raft.request_snapshot = decode_unsigned(&mut r, "requested snapshot")?;
         raft.reject = r.bool("reject")?;
-        raft.reject_hint = unsigned(&mut r, "reject hint")?;
+        raft.reject_hint = decode_unsigned(&mut r, "reject hint")?;
         raft.priority = r.i64("priority")?;
         raft.context = decode_bytes(&mut r)?;
         let count = r.len(MIN_ENTRY_BYTES, "entries")?;

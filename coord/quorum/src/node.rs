@@ -12,8 +12,8 @@ use raft::{Config, INVALID_ID, RawNode, SnapshotStatus, StateRole};
 use thiserror::Error;
 
 use super::divergence;
-use super::journal::{JournalRecord, JournalSnapshot, Recovered};
-use super::log::{Log, broker_id, from_raft_entry, from_raft_snapshot, members, raft_id, vote_of};
+use super::journal::{JournalRecord, JournalSnapshot, RecoveredState};
+use super::log::{Log, broker_id, from_hard_state, from_raft_entry, from_raft_snapshot, members, raft_id};
 use super::membership::{MemberChange, MemberStatus, Members};
 use super::message::{DIVERGED, MessageError, QuorumMessage};
 use super::output::{
@@ -22,12 +22,12 @@ use super::output::{
 use super::pre_votes::{PreVotes, UNVERIFIED};
 
 /// The number of ticks over which followers spread their campaigns after learning that the leader is down.
-const GONE_SPREAD_TICKS: u64 = 3;
+const LEADER_DOWN_JITTER_TICKS: u64 = 3;
 
 /// The Raft settings of a controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuorumConfig {
-    pub me: BrokerId,
+    pub node_id: BrokerId,
     /// The minimum election timeout. The actual timeout is randomized up to twice this value.
     pub election_ticks: usize,
     /// Ticks between two heartbeats of the leader.
@@ -67,11 +67,11 @@ pub enum QuorumError {
 }
 
 /// Messages that wait for records to be durable.
-struct Waiting {
+struct PendingMessages {
     /// The number of the `raft::Ready` that produced the messages.
-    ready: u64,
+    ready_number: u64,
     /// The last [`Persist`] that has to be durable first.
-    after: u64,
+    persist_number: u64,
     messages: Vec<QuorumMessage>,
 }
 
@@ -82,18 +82,18 @@ pub struct QuorumNode {
     members: Members,
     /// The index of the last membership change or of the snapshot that includes it.
     members_index: u64,
-    waiting: VecDeque<Waiting>,
+    pending: VecDeque<PendingMessages>,
     /// The numbers of the last [`Persist`] issued and of the last durable one.
-    persist_given: u64,
-    persist_done: u64,
+    last_issued_persist: u64,
+    last_durable_persist: u64,
     applied: LogPosition,
     known_leader: LeaderChange,
     /// The commit index must be persisted, because it has passed an entry that must stay committed across a
     /// restart.
-    must_note_commit: bool,
+    must_persist_commit: bool,
     rewrite: Option<Persist>,
     /// The number of the last read.
-    reads: u64,
+    last_read: u64,
     pre_votes: PreVotes,
     /// The last term whose leader proved to have all entries committed here. `None` if there was none since
     /// startup.
@@ -108,14 +108,14 @@ pub struct QuorumNode {
 impl QuorumNode {
     /// Creates a node from its recovered journal. The shell starts from the snapshot's image; later entries
     /// are output as committed again.
-    pub fn new(config: QuorumConfig, recovered: &Recovered) -> Result<Self, QuorumError> {
+    pub fn new(config: QuorumConfig, recovered: &RecoveredState) -> Result<Self, QuorumError> {
         let log = Log::new(recovered);
         let applied = recovered
             .snapshot
             .as_ref()
             .map_or(LogPosition { term: 0, index: 0 }, |snapshot| snapshot.position);
         let raft_config = Config {
-            id: raft_id(config.me),
+            id: raft_id(config.node_id),
             election_tick: config.election_ticks,
             heartbeat_tick: config.heartbeat_ticks,
             applied: applied.index,
@@ -135,27 +135,27 @@ impl QuorumNode {
             raft,
             members,
             members_index: applied.index,
-            waiting: VecDeque::new(),
-            persist_given: 0,
-            persist_done: 0,
+            pending: VecDeque::new(),
+            last_issued_persist: 0,
+            last_durable_persist: 0,
             applied,
             known_leader,
-            must_note_commit: false,
+            must_persist_commit: false,
             rewrite: None,
-            reads: 0,
+            last_read: 0,
             pre_votes: PreVotes::default(),
             verified_term: None,
             has_diverged: false,
             diverged_members: BTreeSet::new(),
             outbox: Vec::new(),
         };
-        node.draw_election_timeout();
+        node.set_election_timeout();
         Ok(node)
     }
 
     /// Replaces the random timeout that `raft` draws on every change of role or term with a deterministic
     /// one.
-    fn draw_election_timeout(&mut self) {
+    fn set_election_timeout(&mut self) {
         let raft = &mut self.raft.raft;
         let role = match raft.state {
             StateRole::Follower => 0u64,
@@ -181,9 +181,9 @@ impl QuorumNode {
                 self.pre_votes.begin_round();
             }
             self.release_pre_votes();
-            self.stand_alone();
+            self.campaign_if_sole_voter();
         }
-        self.draw_election_timeout();
+        self.set_election_timeout();
     }
 
     /// Whether a received snapshot is not durable yet. The node must not campaign until it is: `raft` would
@@ -193,9 +193,9 @@ impl QuorumNode {
     }
 
     /// The only voter need not wait for an election timeout.
-    fn stand_alone(&mut self) {
-        let is_alone = self.members.voters == [self.config.me];
-        if is_alone && self.raft.raft.state == StateRole::Follower {
+    fn campaign_if_sole_voter(&mut self) {
+        let is_sole_voter = self.members.voters == [self.config.node_id];
+        if is_sole_voter && self.raft.raft.state == StateRole::Follower {
             // This fails only if the node cannot campaign at all.
             let _ = self.raft.campaign();
         }
@@ -203,17 +203,17 @@ impl QuorumNode {
 
     /// Handles a message from the node `from`.
     pub fn receive(&mut self, from: BrokerId, message: QuorumMessage) -> Result<(), MessageError> {
-        if message.to() != self.config.me {
-            return Err(MessageError::NotForMe(message.to()));
+        if message.to() != self.config.node_id {
+            return Err(MessageError::WrongRecipient(message.to()));
         }
         if message.from() != from {
-            return Err(MessageError::NotFromThere(message.from()));
+            return Err(MessageError::WrongSender(message.from()));
         }
-        if message.is_answer() {
+        if message.is_response() {
             self.diverged_members.remove(&from);
         }
         let (is_vote_request, message) = (message.is_vote_request(), message.raft);
-        let their_commit = LogPosition { term: message.commit_term, index: message.commit };
+        let remote_commit = LogPosition { term: message.commit_term, index: message.commit };
         match message.get_msg_type() {
             MessageType::MsgHeartbeat if self.has_diverged => {
                 let (to, from, term) = (message.from, message.to, message.term);
@@ -222,10 +222,10 @@ impl QuorumNode {
                 self.outbox.push(response);
             }
             _ if self.has_diverged => {}
-            DIVERGED => self.diverged_members.extend(self.leads().then_some(from)),
+            DIVERGED => self.diverged_members.extend(self.is_leader().then_some(from)),
             MessageType::MsgTimeoutNow if self.is_restoring() => {}
             _ if is_vote_request
-                && divergence::excludes_committed(&self.raft.raft.raft_log, their_commit) => {}
+                && divergence::excludes_committed(&self.raft.raft.raft_log, remote_commit) => {}
             // A rolled-back voter has voted twice. The leader without a majority steps down, and then notices
             // the other history.
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
@@ -235,7 +235,7 @@ impl QuorumNode {
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
                 if message.term >= self.term() =>
             {
-                self.follow(message)?
+                self.on_leader_message(message)?
             }
             MessageType::MsgRequestPreVoteResponse if self.raft.raft.state == StateRole::PreCandidate => {
                 if let Some(response) = self.pre_votes.receive(message, self.verified_term.is_some()) {
@@ -244,7 +244,7 @@ impl QuorumNode {
                 self.release_pre_votes();
             }
             MessageType::MsgHeartbeatResponse
-                if self.leads() && message.term == self.term() && message.commit > self.last_index() =>
+                if self.is_leader() && message.term == self.term() && message.commit > self.last_index() =>
             {
                 // The member has committed more than this log holds. It notices that once it has an entry to
                 // compare.
@@ -265,7 +265,7 @@ impl QuorumNode {
     fn step(&mut self, message: Message) {
         // A response from a removed member fails here, which is harmless.
         let _ = self.raft.step(message);
-        self.draw_election_timeout();
+        self.set_election_timeout();
     }
 
     fn release_pre_votes(&mut self) {
@@ -279,14 +279,14 @@ impl QuorumNode {
     }
 
     /// Handles a message from the leader, unless its log conflicts with the local one.
-    fn follow(&mut self, mut message: Message) -> Result<(), MessageError> {
+    fn on_leader_message(&mut self, mut message: Message) -> Result<(), MessageError> {
         let log = &self.raft.raft.raft_log;
         if let Some(index) = divergence::find_conflict(log, &message) {
             self.diverge();
             return Err(MessageError::Diverged(index));
         }
-        let (is_covered, shown_end) =
-            (divergence::covers_committed(log, &message), divergence::shown_end(&message));
+        let (is_covered, sent_end) =
+            (divergence::covers_committed(log, &message), divergence::last_sent_index(&message));
         if message.get_msg_type() == MessageType::MsgHeartbeat {
             message.commit = self.verified_commit(&message)?;
         }
@@ -294,16 +294,16 @@ impl QuorumNode {
         self.step(message);
         for response in &mut self.raft.raft.msgs[queued..] {
             if response.get_msg_type() == MessageType::MsgAppendResponse && !response.reject {
-                response.index = response.index.min(shown_end.unwrap_or(u64::MAX));
+                response.index = response.index.min(sent_end.unwrap_or(u64::MAX));
             }
         }
         if is_covered {
-            self.note_verified();
+            self.mark_verified();
         }
         Ok(())
     }
 
-    fn note_verified(&mut self) {
+    fn mark_verified(&mut self) {
         (self.verified_term, self.pre_votes) = (Some(self.term()), PreVotes::default());
     }
 
@@ -313,7 +313,7 @@ impl QuorumNode {
         self.has_diverged = true;
         let term = self.term();
         self.raft.raft.become_follower(term, INVALID_ID);
-        self.draw_election_timeout();
+        self.set_election_timeout();
     }
 
     /// Validates the commit index of a heartbeat. `raft` trusts it, but a restored log may lack that entry or
@@ -336,7 +336,7 @@ impl QuorumNode {
     /// Proposes an entry and returns its position. The entry is committed if that position appears in the
     /// output, and lost if another entry appears at its index. Until then the outcome is unknown.
     pub fn propose(&mut self, data: Vec<u8>) -> Result<LogPosition, QuorumError> {
-        self.must_lead()?;
+        self.ensure_leader()?;
         self.raft.propose(Vec::new(), data).map_err(|_| QuorumError::Busy)?;
         Ok(self.last_position())
     }
@@ -345,19 +345,19 @@ impl QuorumNode {
     /// output confirms it once a majority has responded to a heartbeat, and never if this node loses
     /// leadership first.
     pub fn read_index(&mut self) -> Result<u64, QuorumError> {
-        self.must_lead()?;
+        self.ensure_leader()?;
         // `raft` would drop the request.
-        if !self.may_decide() {
+        if !self.is_active_leader() {
             return Err(QuorumError::Busy);
         }
-        self.reads += 1;
-        self.raft.read_index(self.reads.to_be_bytes().to_vec());
-        Ok(self.reads)
+        self.last_read += 1;
+        self.raft.read_index(self.last_read.to_be_bytes().to_vec());
+        Ok(self.last_read)
     }
 
     /// Proposes a membership change.
     pub fn change_members(&mut self, change: MemberChange) -> Result<LogPosition, QuorumError> {
-        self.must_lead()?;
+        self.ensure_leader()?;
         self.check_change(change)?;
         let mut w = Writer::default();
         encode_change(&mut w, change);
@@ -379,7 +379,7 @@ impl QuorumNode {
             MemberChange::Promote(id) if !is_learner(id) => invalid(id, "is not an observer"),
             MemberChange::Promote(id) if !self.has_caught_up(id) => Err(QuorumError::NotCaughtUp(id)),
             MemberChange::Demote(id) if !is_voter(id) => invalid(id, "is not a voter"),
-            MemberChange::Remove(id) | MemberChange::Demote(id) if id == self.config.me => {
+            MemberChange::Remove(id) | MemberChange::Demote(id) if id == self.config.node_id => {
                 invalid(id, "is the leader and must transfer leadership first")
             }
             MemberChange::Remove(id) if !is_voter(id) && !is_learner(id) => invalid(id, "is not a member"),
@@ -395,57 +395,57 @@ impl QuorumNode {
     }
 
     /// Transfers leadership to another voter, before this node stops or is removed.
-    pub fn hand_over(&mut self, to: BrokerId) -> Result<(), QuorumError> {
-        self.must_lead()?;
+    pub fn transfer_leadership(&mut self, to: BrokerId) -> Result<(), QuorumError> {
+        self.ensure_leader()?;
         self.raft.transfer_leader(raft_id(to));
-        self.draw_election_timeout();
+        self.set_election_timeout();
         Ok(())
     }
 
     /// Reports that a [`Persist`] and all earlier ones are durable.
-    pub fn persisted(&mut self, number: u64) {
-        assert!(number <= self.persist_given, "record {number} was never issued");
-        self.persist_done = self.persist_done.max(number);
+    pub fn on_persisted(&mut self, number: u64) {
+        assert!(number <= self.last_issued_persist, "record {number} was never issued");
+        self.last_durable_persist = self.last_durable_persist.max(number);
     }
 
     /// Reports whether a snapshot message was delivered.
-    pub fn snapshot_sent(&mut self, to: BrokerId, has_arrived: bool) {
-        let status = if has_arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
+    pub fn report_snapshot(&mut self, to: BrokerId, is_delivered: bool) {
+        let status = if is_delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.raft.report_snapshot(raft_id(to), status);
     }
 
     /// Reports that the connection to a node was lost.
-    pub fn disconnected(&mut self, from: BrokerId) {
+    pub fn on_disconnected(&mut self, from: BrokerId) {
         self.raft.report_unreachable(raft_id(from));
     }
 
     /// Reports that a node no longer accepts connections. If it was the leader, this node campaigns without
     /// waiting for the election timeout. A false report is harmless: voters in contact with the leader deny
     /// the pre-vote.
-    pub fn gone(&mut self, node: BrokerId) {
+    pub fn on_peer_down(&mut self, node: BrokerId) {
         let raft = &mut self.raft.raft;
         if raft.state != StateRole::Follower || raft.leader_id != raft_id(node) {
             return;
         }
         let term = raft.term;
         raft.become_follower(term, INVALID_ID);
-        self.draw_election_timeout();
+        self.set_election_timeout();
         let raft = &mut self.raft.raft;
         // Stagger the campaigns, because simultaneous candidates split the vote.
-        let wait = 1 + (mix(self.config.seed ^ raft.id ^ term) % GONE_SPREAD_TICKS) as usize;
-        raft.election_elapsed = raft.randomized_election_timeout().saturating_sub(wait);
+        let delay_ticks = 1 + (mix(self.config.seed ^ raft.id ^ term) % LEADER_DOWN_JITTER_TICKS) as usize;
+        raft.election_elapsed = raft.randomized_election_timeout().saturating_sub(delay_ticks);
     }
 
     /// Compacts the log. `data` is the image after all entries that were output as committed so far.
-    pub fn snapshot_taken(&mut self, data: Bytes) {
+    pub fn compact(&mut self, data: Bytes) {
         if self.applied.index == self.raft.store().snapshot_index() {
             return;
         }
         let snapshot = JournalSnapshot { position: self.applied, members: self.members.clone(), data };
         self.raft.mut_store().compact(snapshot);
-        self.persist_given += 1;
+        self.last_issued_persist += 1;
         let records = self.raft.store().records();
-        self.rewrite = Some(Persist { number: self.persist_given, rewrites: true, records });
+        self.rewrite = Some(Persist { number: self.last_issued_persist, rewrites: true, records });
     }
 
     // ---- outputs
@@ -454,32 +454,33 @@ impl QuorumNode {
     pub fn output(&mut self) -> Output {
         let mut output = Output::default();
         output.persist.extend(self.rewrite.take());
-        output.messages = travelling(std::mem::take(&mut self.outbox));
+        output.messages = wire_messages(std::mem::take(&mut self.outbox));
         loop {
-            self.release(&mut output);
+            self.release_pending(&mut output);
             if !self.raft.has_ready() {
                 break;
             }
             self.take_ready(&mut output);
         }
-        self.draw_election_timeout();
-        self.note_leader(&mut output);
-        output.wants_snapshot = self.raft.store().take_wish();
+        self.set_election_timeout();
+        self.report_leader_change(&mut output);
+        output.wants_snapshot = self.raft.store().take_snapshot_request();
         output
     }
 
     /// Releases the messages whose records are now durable.
-    fn release(&mut self, output: &mut Output) {
-        while self.waiting.front().is_some_and(|waiting| waiting.after <= self.persist_done) {
-            let waiting = self.waiting.pop_front().expect("the front was just checked");
-            self.raft.on_persist_ready(waiting.ready);
-            self.note_restored();
-            output.messages.extend(waiting.messages);
+    fn release_pending(&mut self, output: &mut Output) {
+        while self.pending.front().is_some_and(|pending| pending.persist_number <= self.last_durable_persist)
+        {
+            let pending = self.pending.pop_front().expect("the front was just checked");
+            self.raft.on_persist_ready(pending.ready_number);
+            self.advance_applied_to_snapshot();
+            output.messages.extend(pending.messages);
         }
     }
 
     /// A received snapshot counts as applied once it is durable.
-    fn note_restored(&mut self) {
+    fn advance_applied_to_snapshot(&mut self) {
         let log = &self.raft.raft.raft_log;
         let applied = self.applied.index.min(log.persisted);
         if applied > log.applied {
@@ -512,25 +513,29 @@ impl QuorumNode {
             let number = read.request_ctx.try_into().expect("the context is a read's number");
             output.read = Some(ConfirmedRead { number: u64::from_be_bytes(number), index: read.index });
         }
-        if std::mem::take(&mut self.must_note_commit) || ready.must_sync() {
+        if std::mem::take(&mut self.must_persist_commit) || ready.must_sync() {
             let state = self.hard_state();
-            records.push(JournalRecord::Vote(vote_of(&state)));
+            records.push(JournalRecord::Vote(from_hard_state(&state)));
         }
         if !records.is_empty() {
-            self.persist_given += 1;
-            output.persist.push(Persist { number: self.persist_given, rewrites: false, records });
+            self.last_issued_persist += 1;
+            output.persist.push(Persist { number: self.last_issued_persist, rewrites: false, records });
         }
-        for mut message in travelling(ready.take_messages()) {
+        for mut message in wire_messages(ready.take_messages()) {
             divergence::add_evidence(&self.raft.raft.raft_log, &mut message.raft);
             output.messages.push(message);
         }
-        let mut messages = travelling(ready.take_persisted_messages());
+        let mut messages = wire_messages(ready.take_persisted_messages());
         for QuorumMessage { raft } in messages.iter_mut().filter(|_| self.verified_term.is_none()) {
             if raft.get_msg_type() == MessageType::MsgRequestPreVoteResponse && !raft.reject {
                 raft.reject_hint = UNVERIFIED;
             }
         }
-        self.waiting.push_back(Waiting { ready: ready.number(), after: self.persist_given, messages });
+        self.pending.push_back(PendingMessages {
+            ready_number: ready.number(),
+            persist_number: self.last_issued_persist,
+            messages,
+        });
         self.raft.advance_append_async(ready);
     }
 
@@ -546,13 +551,13 @@ impl QuorumNode {
                 data = entry.data.clone();
                 // Otherwise a leader that has lost the entry could overwrite it after a restart. A quorum of
                 // one has no such leader.
-                self.must_note_commit |= !data.is_empty() && self.members.voters != [self.config.me];
+                self.must_persist_commit |= !data.is_empty() && self.members.voters != [self.config.node_id];
             } else {
                 let change = decode_change(&entry.context).expect("only well-formed changes are proposed");
                 let conf_state = self.raft.apply_conf_change(&raft_change(change));
                 self.members = members(&conf_state.expect("changes are checked before they are proposed"));
                 self.members_index = entry.index;
-                self.must_note_commit = true;
+                self.must_persist_commit = true;
             }
             output.committed.push(CommittedEntry { position: self.applied, data });
         }
@@ -561,12 +566,12 @@ impl QuorumNode {
         }
     }
 
-    fn note_leader(&mut self, output: &mut Output) {
+    fn report_leader_change(&mut self, output: &mut Output) {
         let leader = LeaderChange { leader: self.leader(), term: self.term() };
         if leader != self.known_leader {
             self.diverged_members.clear();
-            if self.leads() {
-                self.note_verified();
+            if self.is_leader() {
+                self.mark_verified();
             }
             self.known_leader = leader;
             output.leader = Some(leader);
@@ -587,8 +592,8 @@ impl QuorumNode {
 
     /// Whether this node is the leader and has applied all entries of earlier terms, so that it may decide
     /// commands.
-    pub fn may_decide(&self) -> bool {
-        self.leads() && self.applied.term == self.term()
+    pub fn is_active_leader(&self) -> bool {
+        self.is_leader() && self.applied.term == self.term()
     }
 
     /// Whether the current leader is known to have all entries that are committed here.
@@ -623,7 +628,7 @@ impl QuorumNode {
 
     /// The leader's view of the members; empty on other nodes.
     pub fn member_status(&self) -> Vec<MemberStatus> {
-        if !self.leads() {
+        if !self.is_leader() {
             return Vec::new();
         }
         let status = |(id, progress): (&u64, &raft::Progress)| MemberStatus {
@@ -632,19 +637,20 @@ impl QuorumNode {
             matched: progress.matched,
             is_active: progress.recent_active,
             has_diverged: self.diverged_members.contains(&broker_id(*id)),
-            knows_members: *id == self.raft.raft.id || progress.committed_index >= self.members_index,
+            has_current_membership: *id == self.raft.raft.id
+                || progress.committed_index >= self.members_index,
         };
         let mut members: Vec<MemberStatus> = self.raft.raft.prs().iter().map(status).collect();
         members.sort_by_key(|member| member.id);
         members
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         self.raft.raft.state == StateRole::Leader
     }
 
-    fn must_lead(&self) -> Result<(), QuorumError> {
-        if self.leads() { Ok(()) } else { Err(QuorumError::NotLeader { leader: self.leader() }) }
+    fn ensure_leader(&self) -> Result<(), QuorumError> {
+        if self.is_leader() { Ok(()) } else { Err(QuorumError::NotLeader { leader: self.leader() }) }
     }
 
     fn last_position(&self) -> LogPosition {
@@ -652,8 +658,8 @@ impl QuorumNode {
     }
 }
 
-fn travelling(messages: Vec<Message>) -> Vec<QuorumMessage> {
-    messages.into_iter().filter(QuorumMessage::travels).map(|raft| QuorumMessage { raft }).collect()
+fn wire_messages(messages: Vec<Message>) -> Vec<QuorumMessage> {
+    messages.into_iter().filter(QuorumMessage::is_wire_message).map(|raft| QuorumMessage { raft }).collect()
 }
 
 /// The SplitMix64 mixing function.

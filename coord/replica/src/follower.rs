@@ -45,7 +45,7 @@ impl Follower {
 pub enum AppendOutcome {
     /// Store nothing: the message has another leader epoch or does not match the log. On a mismatch, the
     /// reply reports where the logs may agree.
-    Refused,
+    Rejected,
     /// The message is inconsistent or would remove committed records, so the leader or the follower is
     /// corrupt. Take the partition offline.
     Corrupt(&'static str),
@@ -72,17 +72,17 @@ pub enum AppendOutcome {
 
 /// The result of matching a message against the local log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fit {
+pub(super) enum LogMatch {
     /// No match. The logs agree at most up to this epoch and its end offset.
-    Position(LeaderEpoch, Offset),
+    Mismatch(LeaderEpoch, Offset),
     /// The message is invalid.
     Malformed(&'static str),
     /// The logs agree up to the message's start; see [`AppendOutcome::Store`].
-    Fits(Fitting),
+    Match(AppendPlan),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Fitting {
+pub(super) struct AppendPlan {
     pub(super) restart_at: Option<Offset>,
     pub(super) truncate_to: Option<Offset>,
     pub(super) skip: usize,
@@ -90,24 +90,24 @@ pub(super) struct Fitting {
     pub(super) match_end: Offset,
 }
 
-impl Fitting {
+impl AppendPlan {
     /// Drops the log, which then consists of the message's batches.
     fn restart(append: &Append, batches: &[BatchSpan]) -> Self {
         let match_end = batches.last().map_or(append.previous_end, |last| last.end_offset);
-        Fitting { restart_at: Some(append.previous_end), truncate_to: None, skip: 0, match_end }
+        AppendPlan { restart_at: Some(append.previous_end), truncate_to: None, skip: 0, match_end }
     }
 
     /// Keeps the committed records that lie in a gap of the leader's compacted log.
-    pub(super) fn keeping_committed(
+    pub(super) fn retain_committed(
         self,
         log: &LogPositions,
         committed: Offset,
         batches: &[BatchSpan],
     ) -> Self {
         let (Some(to), Some(next)) = (self.truncate_to, batches.get(self.skip)) else { return self };
-        let kept = committed.min(next.base_offset);
-        match kept > to && log.epoch_before(kept) <= next.leader_epoch {
-            true => Fitting { truncate_to: (kept < log.end()).then_some(kept), ..self },
+        let retained_end = committed.min(next.base_offset);
+        match retained_end > to && log.epoch_before(retained_end) <= next.leader_epoch {
+            true => AppendPlan { truncate_to: (retained_end < log.end()).then_some(retained_end), ..self },
             false => self,
         }
     }
@@ -116,46 +116,54 @@ impl Fitting {
 /// Matches a message of the current leader against the log, which is known to equal the leader's below
 /// `verified_end`. Two logs agree up to an offset if the preceding record has the same epoch in both, because
 /// an epoch has one leader, which assigns each offset once.
-pub(super) fn fit(log: &LogPositions, proved: Option<Offset>, append: &Append, batches: &[BatchSpan]) -> Fit {
+pub(super) fn match_log(
+    log: &LogPositions,
+    verified_end: Option<Offset>,
+    append: &Append,
+    batches: &[BatchSpan],
+) -> LogMatch {
     if batches.iter().any(|batch| batch.base_offset < log.start() && log.start() < batch.end_offset) {
-        return Fit::Malformed("batch spans the log start offset");
+        return LogMatch::Malformed("batch spans the log start offset");
     }
     let from = append.previous_end;
     let match_end = batches.last().map_or(from, |last| last.end_offset);
     // Deleted records were committed, so there is nothing to compare below the log start.
-    let is_proved = from <= log.start() || proved.is_some_and(|end| from <= end);
-    let is_known = append.previous_epoch != LeaderEpoch::UNKNOWN;
-    if from <= log.end() && (is_proved || is_known && log.epoch_before(from) == append.previous_epoch) {
-        return Fit::Fits(continued(log, proved, append, batches, match_end));
+    let is_verified = from <= log.start() || verified_end.is_some_and(|end| from <= end);
+    let is_epoch_known = append.previous_epoch != LeaderEpoch::UNKNOWN;
+    if from <= log.end() && (is_verified || is_epoch_known && log.epoch_before(from) == append.previous_epoch)
+    {
+        return LogMatch::Match(plan_append(log, verified_end, append, batches, match_end));
     }
     if from != append.log_start_offset {
-        return position(log, append);
+        return mismatch(log, append);
     }
     // The message begins at the leader's log start, so the leader has no earlier records to send.
-    let restart = Fit::Fits(Fitting::restart(append, batches));
-    if from > log.end() || is_known {
+    let restart = LogMatch::Match(AppendPlan::restart(append, batches));
+    if from > log.end() || is_epoch_known {
         return restart;
     }
     match batches.first() {
         // The leader no longer knows the epoch before its first batch, but a match of that batch proves the
         // same.
-        Some(first) if has(log, first) => Fit::Fits(continued(log, proved, append, batches, match_end)),
+        Some(first) if contains_batch(log, first) => {
+            LogMatch::Match(plan_append(log, verified_end, append, batches, match_end))
+        }
         Some(_) => restart,
         None if append.log_end_offset == from => restart,
-        None => position(log, append),
+        None => mismatch(log, append),
     }
 }
 
 /// Responds as an empty log would, and drops the log once the leader sends from the start of its own.
-pub(super) fn replace(append: &Append, batches: &[BatchSpan]) -> Fit {
+pub(super) fn replace_log(append: &Append, batches: &[BatchSpan]) -> LogMatch {
     match append.previous_end == append.log_start_offset {
-        true => Fit::Fits(Fitting::restart(append, batches)),
-        false => Fit::Position(LeaderEpoch::UNKNOWN, Offset::ZERO),
+        true => LogMatch::Match(AppendPlan::restart(append, batches)),
+        false => LogMatch::Mismatch(LeaderEpoch::UNKNOWN, Offset::ZERO),
     }
 }
 
 /// Returns the reason why a message is invalid regardless of the follower's log, if it is.
-pub(super) fn malformed(append: &Append, batches: &[BatchSpan]) -> Option<&'static str> {
+pub(super) fn validation_error(append: &Append, batches: &[BatchSpan]) -> Option<&'static str> {
     let mut end = append.previous_end;
     let mut epoch = append.previous_epoch;
     for batch in batches {
@@ -172,32 +180,33 @@ pub(super) fn malformed(append: &Append, batches: &[BatchSpan]) -> Option<&'stat
     (!is_within).then_some("leader sent records outside its own log")
 }
 
-fn position(log: &LogPositions, append: &Append) -> Fit {
-    let (epoch, end) = log.end_of(append.previous_epoch);
-    Fit::Position(epoch, end)
+fn mismatch(log: &LogPositions, append: &Append) -> LogMatch {
+    let (epoch, end) = log.end_offset_for_epoch(append.previous_epoch);
+    LogMatch::Mismatch(epoch, end)
 }
 
-fn has(log: &LogPositions, batch: &BatchSpan) -> bool {
+fn contains_batch(log: &LogPositions, batch: &BatchSpan) -> bool {
     batch.end_offset <= log.start()
         || batch.end_offset <= log.end() && log.epoch_at(batch.base_offset) == batch.leader_epoch
 }
 
-fn continued(
+fn plan_append(
     log: &LogPositions,
-    proved: Option<Offset>,
+    verified_end: Option<Offset>,
     append: &Append,
     batches: &[BatchSpan],
     match_end: Offset,
-) -> Fitting {
-    let skip = batches.iter().take_while(|batch| has(log, batch)).count();
+) -> AppendPlan {
+    let skip = batches.iter().take_while(|batch| contains_batch(log, batch)).count();
     // Truncate even if the next batch starts later: compaction left a gap in the leader's log, and the local
     // log may have other records there.
-    let agreed = batches[..skip].last().map_or(append.previous_end, |last| last.end_offset).max(log.start());
+    let common_end =
+        batches[..skip].last().map_or(append.previous_end, |last| last.end_offset).max(log.start());
     // Records in the gap that came from this leader before it compacted them are kept.
-    let kept = batches.get(skip).and_then(|next| proved.map(|end| end.min(next.base_offset)));
-    let agreed = agreed.max(kept.unwrap_or(agreed));
-    let truncate_to = (skip < batches.len() && agreed < log.end()).then_some(agreed);
-    Fitting { restart_at: None, truncate_to, skip, match_end }
+    let retained_end = batches.get(skip).and_then(|next| verified_end.map(|end| end.min(next.base_offset)));
+    let common_end = common_end.max(retained_end.unwrap_or(common_end));
+    let truncate_to = (skip < batches.len() && common_end < log.end()).then_some(common_end);
+    AppendPlan { restart_at: None, truncate_to, skip, match_end }
 }
 
 #[cfg(test)]
@@ -207,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_leader_has_sent_and_then_compacted_away_stays_in_a_follower() {
+    fn a_follower_keeps_records_that_its_leader_sent_and_later_compacted() {
         let epoch = LeaderEpoch(3);
         let log =
             LogPositions::recovered(Offset(0), Offset(9), [EpochEntry { epoch, start_offset: Offset(0) }]);
@@ -225,10 +234,11 @@ mod tests {
             log_start_offset: Offset(0),
             log_end_offset: Offset(28),
         };
-        let truncate_to = |proved, batches: &[BatchSpan]| match fit(&log, proved, &append, batches) {
-            Fit::Fits(Fitting { truncate_to, .. }) => truncate_to,
-            other => panic!("{other:?}"),
-        };
+        let truncate_to =
+            |verified_end, batches: &[BatchSpan]| match match_log(&log, verified_end, &append, batches) {
+                LogMatch::Match(AppendPlan { truncate_to, .. }) => truncate_to,
+                other => panic!("{other:?}"),
+            };
         assert_eq!(truncate_to(Some(Offset(9)), &[batch(7), batch(27)]), None);
         assert_eq!(truncate_to(Some(Offset(8)), &[batch(7), batch(27)]), Some(Offset(8)));
         assert_eq!(truncate_to(None, &[batch(27)]), Some(Offset(7)));
@@ -240,12 +250,16 @@ mod tests {
         let truncate_to = |end: i64, next: i64| {
             let log = LogPositions::recovered(Offset(0), Offset(end), [first]);
             let (base_offset, end_offset) = (Offset(next), Offset(next + 1));
-            let fitting =
-                Fitting { restart_at: None, truncate_to: Some(Offset(0)), skip: 0, match_end: end_offset };
+            let plan =
+                AppendPlan { restart_at: None, truncate_to: Some(Offset(0)), skip: 0, match_end: end_offset };
             let batch = BatchSpan { leader_epoch: LeaderEpoch(2), base_offset, end_offset };
-            fitting.keeping_committed(&log, Offset(6), &[batch]).truncate_to
+            plan.retain_committed(&log, Offset(6), &[batch]).truncate_to
         };
         assert_eq!((truncate_to(6, 12), truncate_to(8, 12)), (None, Some(Offset(6))));
-        assert_eq!(truncate_to(6, 3), Some(Offset(3)), "a conflict below the high watermark is still reported");
+        assert_eq!(
+            truncate_to(6, 3),
+            Some(Offset(3)),
+            "a conflict below the high watermark is still reported"
+        );
     }
 }

@@ -3,7 +3,7 @@
 use coord_base::types::BrokerId;
 use storage::{MonotonicMs, Offset};
 
-use super::in_sync::InSync;
+use super::isr::IsrState;
 use super::state::ReplicaBroker;
 
 /// A leader in one epoch.
@@ -12,7 +12,7 @@ pub(super) struct Leader {
     /// The log end offset at the start of the epoch. Everything that earlier leaders committed is below it.
     pub(super) epoch_start: Offset,
     pub(super) followers: Vec<Progress>,
-    pub(super) in_sync: InSync,
+    pub(super) isr: IsrState,
     /// The log start offset that is sent to followers until they report it.
     pub(super) required_log_start: Offset,
     /// The log start offset that followers need to join the ISR. It is lower in a tiered log, whose followers
@@ -44,7 +44,7 @@ pub(super) struct Progress {
     /// The next offset to send.
     pub(super) next: Offset,
     /// The log start offset presented to this follower, if it is above the actual one.
-    pub(super) copies_from: Offset,
+    pub(super) copy_start: Offset,
     /// The offset below which the follower's log matches and is durable, as acknowledged in this leader epoch
     /// and broker epoch.
     pub(super) durable_match: Option<Offset>,
@@ -54,15 +54,15 @@ pub(super) struct Progress {
     pub(super) round: u32,
     /// The match point is not known yet, so only one message is sent at a time.
     pub(super) is_probing: bool,
-    pub(super) is_asked: bool,
+    pub(super) is_probe_in_flight: bool,
     pub(super) high_watermark_sent: Offset,
     /// The latest time as of which the follower is known to have the leader's whole log.
     caught_up_ms: MonotonicMs,
     /// A time and the log end offset at that time. When the follower reaches the offset, `caught_up_ms`
     /// advances to the time.
-    mark: Option<(MonotonicMs, Offset)>,
+    catch_up_target: Option<(MonotonicMs, Offset)>,
     /// The earliest time at which a replica removed for lag may rejoin the ISR. Prevents flapping.
-    rejoins_from_ms: MonotonicMs,
+    earliest_rejoin_ms: MonotonicMs,
 }
 
 impl Progress {
@@ -70,16 +70,16 @@ impl Progress {
         Progress {
             broker,
             next: log_end,
-            copies_from: Offset::ZERO,
+            copy_start: Offset::ZERO,
             durable_match: None,
             log_start: Offset::ZERO,
             round: 0,
             is_probing: true,
-            is_asked: false,
+            is_probe_in_flight: false,
             high_watermark_sent: Offset::ZERO,
             caught_up_ms: now_ms,
-            mark: None,
-            rejoins_from_ms: now_ms,
+            catch_up_target: None,
+            earliest_rejoin_ms: now_ms,
         }
     }
 
@@ -88,60 +88,60 @@ impl Progress {
         self.next = next;
         self.round += 1;
         self.is_probing = true;
-        self.is_asked = false;
+        self.is_probe_in_flight = false;
         self.high_watermark_sent = Offset::ZERO;
     }
 
     /// Resets the progress for a new broker epoch: the process, and possibly its disk, has changed.
-    pub(super) fn reborn(&mut self, broker: ReplicaBroker, log_end: Offset) {
+    pub(super) fn on_new_broker_epoch(&mut self, broker: ReplicaBroker, log_end: Offset) {
         self.broker = broker;
         self.durable_match = None;
         self.log_start = Offset::ZERO;
-        self.mark = None;
+        self.catch_up_target = None;
         self.probe(log_end);
     }
 
     /// Records that the follower's log is durable below `end`.
-    pub(super) fn acknowledged(&mut self, end: Offset, log_end: Offset, now_ms: MonotonicMs) {
-        let end = self.durable_match.map_or(end, |earlier| earlier.max(end));
+    pub(super) fn on_ack(&mut self, end: Offset, log_end: Offset, now_ms: MonotonicMs) {
+        let end = self.durable_match.map_or(end, |previous| previous.max(end));
         self.durable_match = Some(end);
         self.next = self.next.max(end);
         self.is_probing = false;
-        self.is_asked = false;
+        self.is_probe_in_flight = false;
         if end == log_end {
             self.caught_up_ms = self.caught_up_ms.max(now_ms);
-            self.mark = None;
+            self.catch_up_target = None;
             return;
         }
-        match self.mark {
-            Some((at_ms, reached)) if end >= reached => {
+        match self.catch_up_target {
+            Some((at_ms, target)) if end >= target => {
                 self.caught_up_ms = self.caught_up_ms.max(at_ms);
-                self.mark = Some((now_ms, log_end));
+                self.catch_up_target = Some((now_ms, log_end));
             }
             Some(_) => {}
-            None => self.mark = Some((now_ms, log_end)),
+            None => self.catch_up_target = Some((now_ms, log_end)),
         }
     }
 
     /// Records an append on the leader. A follower that was caught up starts to lag now.
-    pub(super) fn appended(&mut self, before: Offset, end: Offset, now_ms: MonotonicMs) {
-        if self.durable_match == Some(before) {
+    pub(super) fn on_leader_append(&mut self, previous_end: Offset, end: Offset, now_ms: MonotonicMs) {
+        if self.durable_match == Some(previous_end) {
             self.caught_up_ms = self.caught_up_ms.max(now_ms);
-            self.mark = Some((now_ms, end));
+            self.catch_up_target = Some((now_ms, end));
         }
     }
 
     /// The time since the follower was last caught up.
-    pub(super) fn behind_ms(&self, log_end: Offset, now_ms: MonotonicMs) -> i64 {
+    pub(super) fn lag_ms(&self, log_end: Offset, now_ms: MonotonicMs) -> i64 {
         if self.durable_match == Some(log_end) { 0 } else { now_ms - self.caught_up_ms }
     }
 
     pub(super) fn may_rejoin(&self, now_ms: MonotonicMs) -> bool {
-        now_ms >= self.rejoins_from_ms
+        now_ms >= self.earliest_rejoin_ms
     }
 
-    pub(super) fn stay_out_until(&mut self, ms: MonotonicMs) {
-        self.rejoins_from_ms = ms;
+    pub(super) fn delay_rejoin_until(&mut self, ms: MonotonicMs) {
+        self.earliest_rejoin_ms = ms;
     }
 }
 
@@ -154,5 +154,5 @@ pub struct ReplicaStatus {
     /// The last durable end offset that the replica acknowledged, if any.
     pub durable_end: Option<Offset>,
     /// The time since the replica was last caught up.
-    pub behind_ms: i64,
+    pub lag_ms: i64,
 }

@@ -32,29 +32,29 @@
 //! batches only from the newest leader that it knows. A deposed leader needs the new leader's
 //! acknowledgement, and so can commit nothing more.
 
-mod diverged;
 mod follower;
-mod following;
-mod in_sync;
+mod follower_role;
+mod isr;
 mod leader;
-mod leading;
+mod leader_role;
 mod log_start;
 pub mod message;
 #[cfg(test)]
 mod model;
 mod partition;
 mod positions;
-mod readded;
+mod readded_replica;
 mod selector;
 pub mod state;
 #[cfg(test)]
 mod testing;
+mod unclean_election;
 
 pub use follower::{AppendOutcome, LeaderPositions};
-pub use in_sync::{AlterPartition, AlterRefusal};
+pub use isr::{AlterPartition, AlterPartitionError};
 pub use leader::ReplicaStatus;
-pub use leading::NextMessage;
+pub use leader_role::NextMessage;
 pub use message::{Append, BatchSpan, Reply, ReplyBody};
-pub use partition::{AppendRefusal, Effect, Replica, ReplicaConfig, Role};
+pub use partition::{Effect, ProduceRejection, Replica, ReplicaConfig, Role};
 pub use positions::{LogGeneration, LogPositions};
 pub use state::{PartitionState, ReplicaBroker};

@@ -30,11 +30,11 @@ impl Replica {
         let State::Leader(leader) = &mut self.state else { return };
         leader.required_log_start = leader.required_log_start.max(start);
         leader.deleted_end = deleted_end.min(start);
-        self.repeat_log_start(effects);
+        self.resend_log_start(effects);
     }
 
     /// Sends the log start offset to the followers that have yet to report it.
-    pub(super) fn repeat_log_start(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn resend_log_start(&mut self, effects: &mut Vec<Effect>) {
         let State::Leader(leader) = &mut self.state else { return };
         let start = leader.required_log_start;
         for progress in leader.followers.iter_mut().filter(|progress| progress.log_start < start) {
@@ -52,18 +52,18 @@ impl Replica {
     /// Whether every replica that could be elected cleanly has deleted the records below `start`.
     pub fn is_deleted_below(&self, start: Offset) -> bool {
         let State::Leader(leader) = &self.state else { return false };
-        let mut followers = leader.in_sync.maximal().filter_map(|id| leader.follower(id));
+        let mut followers = leader.isr.maximal().filter_map(|id| leader.follower(id));
         // With too few in-sync replicas, there are eligible leaders outside the ISR.
-        self.has_enough_in_sync() && followers.all(|progress| progress.log_start >= start)
+        self.has_min_isr() && followers.all(|progress| progress.log_start >= start)
     }
 
     /// Whether this log start offset has yet to be reported to the leader in `round`.
-    pub fn owes_log_start(&self, round: u32, start: Offset) -> bool {
+    pub fn must_report_log_start(&self, round: u32, start: Offset) -> bool {
         matches!(&self.state, State::Follower(follower) if follower.reported_log_start != Some((round, start)))
     }
 
     /// Reports that the log start offset that resulted from a message of this epoch and round is durable.
-    pub fn log_start_synced(
+    pub fn on_log_start_synced(
         &mut self,
         epoch: LeaderEpoch,
         round: u32,
@@ -71,7 +71,7 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) {
         if epoch == self.leader_epoch
-            && self.owes_log_start(round, start)
+            && self.must_report_log_start(round, start)
             && let State::Follower(follower) = &mut self.state
         {
             follower.reported_log_start = Some((round, start));
@@ -91,7 +91,7 @@ mod tests {
 
     fn reply(replica: &mut Replica, from: i32, body: ReplyBody) {
         let reply = Reply { broker_epoch: 1, leader_epoch: LeaderEpoch(1), body };
-        replica.replied(BrokerId(from), &reply, MonotonicMs(1), &mut Vec::new());
+        replica.on_reply(BrokerId(from), &reply, MonotonicMs(1), &mut Vec::new());
     }
 
     /// Broker 2 is in sync, broker 3 is not, and the records below 7 were deleted.
@@ -116,8 +116,8 @@ mod tests {
     fn a_replica_joins_the_isr_only_with_the_log_start_offset() {
         let mut replica = leader_after_deletion();
         reply(&mut replica, 3, ReplyBody::Durable { end: Offset(10) });
-        assert!(!replica.awaits_controller());
+        assert!(!replica.has_pending_isr_change());
         reply(&mut replica, 3, ReplyBody::LogStart { start: Offset(7) });
-        assert!(replica.awaits_controller());
+        assert!(replica.has_pending_isr_change());
     }
 }

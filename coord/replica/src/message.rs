@@ -47,9 +47,7 @@ pub struct Reply {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyBody {
     /// The follower's log matches the leader's and is durable below `end`.
-    Durable {
-        end: Offset,
-    },
+    Durable { end: Offset },
     /// The follower's last epoch, or its last one up to the append's `previous_epoch`, and that epoch's end
     /// offset. The leader uses them to find the last offset at which the logs agree (KIP-101, KIP-279).
     Position {
@@ -61,16 +59,14 @@ pub enum ReplyBody {
         end: Offset,
     },
     /// The follower's durable log start offset. Requires format version 2.
-    LogStart {
-        start: Offset,
-    },
+    LogStart { start: Offset },
     /// The append came from a deposed leader.
     StaleLeader,
 }
 
 /// A reply and its destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Addressed {
+pub struct AddressedReply {
     /// The leader.
     pub to: BrokerId,
     pub reply: Reply,

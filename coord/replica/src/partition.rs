@@ -5,17 +5,17 @@ use storage::planted::{Planted, PlantedBug};
 use storage::{MonotonicMs, Offset};
 
 use super::follower::{Follower, LeaderPositions};
-use super::in_sync::{AlterPartition, InSync};
+use super::isr::{AlterPartition, IsrState};
 use super::leader::{Leader, Progress, ReplicaStatus};
-use super::leading::update_followers;
-use super::message::{Addressed, Reply, ReplyBody};
+use super::leader_role::update_followers;
+use super::message::{AddressedReply, Reply, ReplyBody};
 use super::positions::{LogGeneration, LogPositions};
 use super::state::{PartitionState, ReplicaBroker};
 
 /// The settings that all replicas of a broker share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaConfig {
-    pub me: BrokerId,
+    pub broker_id: BrokerId,
     /// The epoch of this broker's registration.
     pub broker_epoch: i64,
     /// `replica.lag.time.max.ms`: a follower that lags for this long is removed from the ISR.
@@ -36,11 +36,9 @@ pub struct ReplicaConfig {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// A message is due for a follower: call [`Replica::next_append`] when its channel has capacity.
-    Replicate {
-        to: BrokerId,
-    },
+    Replicate { to: BrokerId },
     /// Send a reply to the leader.
-    Reply(Addressed),
+    Reply(AddressedReply),
     /// The high watermark has advanced: expose the records to consumers and acknowledge acks=all producers.
     HighWatermark(Offset),
     /// Send an ISR proposal to the controller.
@@ -69,7 +67,7 @@ pub enum Role {
 
 /// The reason why a replica rejects a producer's batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AppendRefusal {
+pub enum ProduceRejection {
     /// NOT_LEADER_OR_FOLLOWER
     NotLeader,
     /// NOT_ENOUGH_REPLICAS
@@ -159,40 +157,38 @@ impl Replica {
     }
 
     /// Checks whether a producer's batch may be appended. `acks_all` also requires `min.insync.replicas`.
-    pub fn may_append(&self, acks_all: bool) -> Result<(), AppendRefusal> {
+    pub fn may_append(&self, acks_all: bool) -> Result<(), ProduceRejection> {
         match &self.state {
-            State::Leader(_) if acks_all && !self.has_enough_in_sync() => {
-                Err(AppendRefusal::NotEnoughReplicas)
-            }
+            State::Leader(_) if acks_all && !self.has_min_isr() => Err(ProduceRejection::NotEnoughReplicas),
             State::Leader(_) => Ok(()),
-            _ => Err(AppendRefusal::NotLeader),
+            _ => Err(ProduceRejection::NotLeader),
         }
     }
 
     /// Whether the ISR has at least `min.insync.replicas` members. Nothing is committed while it does not.
-    pub fn has_enough_in_sync(&self) -> bool {
+    pub fn has_min_isr(&self) -> bool {
         match &self.state {
-            State::Leader(leader) => leader.in_sync.committed.len() >= self.min_insync_replicas,
+            State::Leader(leader) => leader.isr.committed.len() >= self.min_insync_replicas,
             _ => false,
         }
     }
 
     /// Whether an ISR proposal is in flight. [`Replica::tick`] retries it until the partition state changes.
-    pub fn awaits_controller(&self) -> bool {
-        matches!(&self.state, State::Leader(leader) if leader.in_sync.pending.is_some())
+    pub fn has_pending_isr_change(&self) -> bool {
+        matches!(&self.state, State::Leader(leader) if leader.isr.pending.is_some())
     }
 
     /// The status of each follower; empty unless this replica leads.
     pub fn followers(&self, now_ms: MonotonicMs) -> impl Iterator<Item = ReplicaStatus> {
         let (followers, in_sync): (&[Progress], &[BrokerId]) = match &self.state {
-            State::Leader(leader) => (&leader.followers, &leader.in_sync.committed),
+            State::Leader(leader) => (&leader.followers, &leader.isr.committed),
             _ => (&[], &[]),
         };
         followers.iter().map(move |progress| ReplicaStatus {
             id: progress.broker.id,
             is_in_sync: in_sync.contains(&progress.broker.id),
             durable_end: progress.durable_match,
-            behind_ms: progress.behind_ms(self.log.end(), now_ms),
+            lag_ms: progress.lag_ms(self.log.end(), now_ms),
         })
     }
 
@@ -206,7 +202,12 @@ impl Replica {
 
     /// Applies a partition state from the controller. A stale state is ignored, but one with the current
     /// epochs may still update the brokers.
-    pub fn state_changed(&mut self, state: &PartitionState, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
+    pub fn on_state_changed(
+        &mut self,
+        state: &PartitionState,
+        now_ms: MonotonicMs,
+        effects: &mut Vec<Effect>,
+    ) {
         if !state.is_newer_than(self.leader_epoch, self.partition_epoch) {
             let is_same =
                 (state.leader_epoch, state.partition_epoch) == (self.leader_epoch, self.partition_epoch);
@@ -215,32 +216,32 @@ impl Replica {
             {
                 (leader.successors, leader.awaits_verification) = (state.successors.clone(), false);
                 update_followers(leader, state, &self.config, self.log.end(), now_ms, effects);
-                self.review_in_sync(now_ms, effects);
+                self.maybe_alter_isr(now_ms, effects);
             }
             return;
         }
-        let begins_epoch = state.leader_epoch > self.leader_epoch;
-        self.review_tombstones(state, begins_epoch);
+        let is_new_epoch = state.leader_epoch > self.leader_epoch;
+        self.update_may_lack_tombstones(state, is_new_epoch);
         self.leader_epoch = state.leader_epoch;
         self.partition_epoch = state.partition_epoch;
-        self.review_unclean_election(state);
+        self.update_unverified_since(state);
         self.min_insync_replicas = state.min_insync_replicas;
-        if begins_epoch || matches!(self.state, State::Leaderless) {
-            self.take_role(state, now_ms, effects);
-        } else if state.replica(self.config.me).is_none() {
+        if is_new_epoch || matches!(self.state, State::Leaderless) {
+            self.assume_role(state, now_ms, effects);
+        } else if state.replica(self.config.broker_id).is_none() {
             self.state = State::Leaderless;
             effects.push(Effect::RoleChanged(Role::Leaderless));
         } else if let State::Leader(leader) = &mut self.state {
-            leader.in_sync = InSync { committed: state.in_sync_replicas.clone(), pending: None };
+            leader.isr = IsrState { committed: state.in_sync_replicas.clone(), pending: None };
             update_followers(leader, state, &self.config, self.log.end(), now_ms, effects);
         }
         self.advance_high_watermark(effects);
-        self.review_in_sync(now_ms, effects);
-        self.check();
+        self.maybe_alter_isr(now_ms, effects);
+        self.assert_invariants();
     }
 
     /// Asserts the invariants that hold after every input.
-    pub(super) fn check(&self) {
+    pub(super) fn assert_invariants(&self) {
         let (start, end) = (self.log.start(), self.log.end());
         let high_watermark = self.high_watermark;
         assert!(
@@ -261,14 +262,14 @@ impl Replica {
         }
     }
 
-    fn take_role(&mut self, state: &PartitionState, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
-        let me = self.config.me;
+    fn assume_role(&mut self, state: &PartitionState, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
+        let broker_id = self.config.broker_id;
         // A state from before this process registered may name this broker as leader. It refers to the
         // previous process, whose log may have been longer.
-        let is_about_me =
-            state.replica(me).is_some_and(|replica| replica.broker_epoch == self.config.broker_epoch);
-        self.state = if state.leader == me && is_about_me {
-            let followers = state.replicas.iter().filter(|replica| replica.id != me);
+        let is_current_registration =
+            state.replica(broker_id).is_some_and(|replica| replica.broker_epoch == self.config.broker_epoch);
+        self.state = if state.leader == broker_id && is_current_registration {
+            let followers = state.replicas.iter().filter(|replica| replica.id != broker_id);
             let progress = |replica: &ReplicaBroker| Progress::new(*replica, self.log.end(), now_ms);
             State::Leader(Leader {
                 epoch_start: self.log.end(),
@@ -278,9 +279,9 @@ impl Replica {
                 successors: state.successors.clone(),
                 awaits_verification: false,
                 followers: followers.map(progress).collect(),
-                in_sync: InSync { committed: state.in_sync_replicas.clone(), pending: None },
+                isr: IsrState { committed: state.in_sync_replicas.clone(), pending: None },
             })
-        } else if state.leader == me || !state.leader.is_some() || state.replica(me).is_none() {
+        } else if state.leader == broker_id || !state.leader.is_some() || state.replica(broker_id).is_none() {
             State::Leaderless
         } else {
             State::Follower(Follower::new(state.leader))
@@ -298,14 +299,14 @@ impl Replica {
                     // The unclean election may have lost committed records.
                     self.high_watermark = self.log.start();
                 }
-                self.introduce(effects);
+                self.report_position(effects);
             }
             State::Leaderless => {}
         }
     }
 
     /// Reports a new channel to `peer`. Anything sent over an earlier channel may be lost.
-    pub fn channel_opened(&mut self, peer: BrokerId, effects: &mut Vec<Effect>) {
+    pub fn on_channel_opened(&mut self, peer: BrokerId, effects: &mut Vec<Effect>) {
         match &mut self.state {
             State::Leader(leader) => {
                 if let Some(progress) = leader.follower_mut(peer) {
@@ -314,13 +315,13 @@ impl Replica {
                     effects.push(Effect::Replicate { to: peer });
                 }
             }
-            State::Follower(follower) if follower.leader == peer => self.introduce(effects),
+            State::Follower(follower) if follower.leader == peer => self.report_position(effects),
             _ => {}
         }
     }
 
     /// Reports the follower's last epoch and log end offset to its leader, which saves probing.
-    pub fn introduce(&self, effects: &mut Vec<Effect>) {
+    pub fn report_position(&self, effects: &mut Vec<Effect>) {
         let (epoch, end) = (self.log.last_epoch(), self.log.end());
         self.reply(ReplyBody::Position { round: None, epoch, end }, effects);
     }
@@ -333,14 +334,14 @@ impl Replica {
 
     pub(super) fn reply_to(&self, to: BrokerId, body: ReplyBody) -> Effect {
         let reply = Reply { broker_epoch: self.config.broker_epoch, leader_epoch: self.leader_epoch, body };
-        Effect::Reply(Addressed { to, reply })
+        Effect::Reply(AddressedReply { to, reply })
     }
 
     /// Reports a completed sync: everything appended in `generation` below `end` is durable. Truncations
     /// change the generation ([`LogPositions::generation`]), so capture it when the append is submitted to
     /// the journal.
-    pub fn synced(&mut self, generation: LogGeneration, end: Offset, effects: &mut Vec<Effect>) {
-        if !self.log.synced(generation, end) {
+    pub fn on_synced(&mut self, generation: LogGeneration, end: Offset, effects: &mut Vec<Effect>) {
+        if !self.log.on_synced(generation, end) {
             return;
         }
         match self.state {
@@ -348,15 +349,15 @@ impl Replica {
             State::Follower(_) => self.acknowledge(false, effects),
             State::Leaderless => {}
         }
-        self.check();
+        self.assert_invariants();
     }
 
     /// Implements [`PlantedBug::TruncateToHighWatermark`]. The shell calls it when the replica becomes a
     /// follower. Returns the new log end if the log was truncated.
     pub fn truncate_to_high_watermark(&mut self) -> Option<Offset> {
         let is_planted = self.config.planted.has(PlantedBug::TruncateToHighWatermark);
-        let cuts = is_planted && self.high_watermark < self.log.end();
-        cuts.then(|| {
+        let truncates = is_planted && self.high_watermark < self.log.end();
+        truncates.then(|| {
             self.log.truncate(self.high_watermark);
             self.high_watermark
         })
@@ -365,10 +366,10 @@ impl Replica {
     /// Reports that retention or DeleteRecords has removed the records below the batch boundary `to`. Only
     /// committed records are deleted, so this also raises the high watermark, which a restarted replica may
     /// not know yet.
-    pub fn log_start_advanced(&mut self, to: Offset) {
+    pub fn on_log_start_advanced(&mut self, to: Offset) {
         self.high_watermark = self.high_watermark.max(to);
         self.log.advance_start(to);
-        self.check();
+        self.assert_invariants();
     }
 }
 
@@ -378,17 +379,16 @@ mod tests {
     use crate::testing::leader;
 
     #[test]
-    fn a_follower_goes_on_from_where_the_log_begins_even_if_its_leader_does_not_know_yet_that_so_much_was_committed()
-     {
+    fn a_log_start_above_the_high_watermark_advances_it_and_the_next_offset_to_send() {
         let mut replica = leader(&[(2, 2)], &[1]);
         assert_eq!(
             replica.high_watermark(),
             Offset(0),
             "nothing of the leader's own log counts as durable yet"
         );
-        replica.channel_opened(BrokerId(2), &mut Vec::new());
+        replica.on_channel_opened(BrokerId(2), &mut Vec::new());
         assert_eq!(replica.next_message(BrokerId(2)).map(|next| next.from), Some(Offset(2)));
-        replica.log_start_advanced(Offset(4));
+        replica.on_log_start_advanced(Offset(4));
         assert_eq!((replica.log().start(), replica.high_watermark()), (Offset(4), Offset(4)));
         assert_eq!(replica.next_message(BrokerId(2)).map(|next| next.from), Some(Offset(4)));
     }

@@ -23,7 +23,7 @@ pub struct LogPositions {
     durable_end: Offset,
     generation: LogGeneration,
     /// Truncations that may postdate a sync in flight: the generation that each started, and its offset.
-    cuts: Vec<(LogGeneration, Offset)>,
+    truncations: Vec<(LogGeneration, Offset)>,
     planted: Planted,
 }
 
@@ -39,7 +39,7 @@ impl LogPositions {
             end,
             durable_end: end,
             generation: LogGeneration::default(),
-            cuts: Vec::new(),
+            truncations: Vec::new(),
             planted: Planted::default(),
         }
     }
@@ -92,7 +92,7 @@ impl LogPositions {
 
     /// The largest epoch up to `epoch` and its end offset; the unknown epoch and the log start if there is
     /// none.
-    pub fn end_of(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let entries = self.epochs.entries();
         let next = entries.partition_point(|entry| entry.epoch <= epoch);
         match next.checked_sub(1) {
@@ -121,16 +121,16 @@ impl LogPositions {
         self.end = to;
         self.durable_end = self.durable_end.min(to);
         self.generation.0 += 1;
-        self.cuts.push((self.generation, to));
+        self.truncations.push((self.generation, to));
     }
 
     /// Discards the whole log and restarts it at `offset`.
-    pub(super) fn restart_at(&mut self, at: Offset) {
+    pub(super) fn restart_at(&mut self, offset: Offset) {
         self.truncate(self.start);
         self.epochs = LeaderEpochCache::default();
         self.epoch_before_start = LeaderEpoch::UNKNOWN;
-        self.start = at;
-        self.end = at;
+        self.start = offset;
+        self.end = offset;
         // Until the restart is durable, a crash may leave a log that ends below committed and deleted
         // records, and would reuse their offsets.
         self.durable_end = Offset::ZERO;
@@ -148,10 +148,11 @@ impl LogPositions {
 
     /// Records a completed sync of everything appended in `generation` up to `end`. Returns whether the
     /// durable end advanced.
-    pub(super) fn synced(&mut self, generation: LogGeneration, end: Offset) -> bool {
-        self.cuts.retain(|(began, _)| *began > generation);
-        let cut = self.cuts.iter().map(|(_, to)| *to).min().unwrap_or(self.end);
-        let end = if self.planted.has(PlantedBug::SyncOfTruncatedCounts) { end } else { end.min(cut) };
+    pub(super) fn on_synced(&mut self, generation: LogGeneration, end: Offset) -> bool {
+        self.truncations.retain(|(started, _)| *started > generation);
+        let truncated_to = self.truncations.iter().map(|(_, to)| *to).min().unwrap_or(self.end);
+        let end =
+            if self.planted.has(PlantedBug::SyncOfTruncatedCounts) { end } else { end.min(truncated_to) };
         let advances = end.min(self.end) > self.durable_end;
         self.durable_end = self.durable_end.max(end.min(self.end));
         advances

@@ -22,16 +22,20 @@ impl Replica {
         rack_of: impl Fn(BrokerId) -> Option<&'a str>,
         now_ms: MonotonicMs,
     ) -> Option<BrokerId> {
-        let is_near = |id: BrokerId| rack_of(id) == Some(client_rack);
-        let leads = matches!(self.state, State::Leader(_));
-        if !leads || client_rack.is_empty() || is_near(self.config.me) || fetch_offset < self.log.start() {
+        let is_in_client_rack = |id: BrokerId| rack_of(id) == Some(client_rack);
+        let is_leader = matches!(self.state, State::Leader(_));
+        if !is_leader
+            || client_rack.is_empty()
+            || is_in_client_rack(self.config.broker_id)
+            || fetch_offset < self.log.start()
+        {
             return None;
         }
         let has_offset = |status: &ReplicaStatus| status.durable_end.is_some_and(|end| end >= fetch_offset);
-        let near = self
+        let candidates = self
             .followers(now_ms)
-            .filter(|status| status.is_in_sync && has_offset(status) && is_near(status.id));
-        let best = near.max_by_key(|status| (status.durable_end, Reverse(status.behind_ms), status.id));
+            .filter(|status| status.is_in_sync && has_offset(status) && is_in_client_rack(status.id));
+        let best = candidates.max_by_key(|status| (status.durable_end, Reverse(status.lag_ms), status.id));
         best.map(|status| status.id)
     }
 }
@@ -55,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_is_sent_to_the_follower_in_its_rack_that_has_most() {
+    fn the_most_caught_up_follower_in_the_clients_rack_is_preferred() {
         let replica = leader(&[(2, 10), (3, 8), (4, 10)], &[1, 2, 3, 4]);
         assert_eq!(preferred(&replica, 5, "b"), Some(2));
         assert_eq!(preferred(&replica, 5, "c"), Some(4));
@@ -64,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn in_the_leaders_rack_in_none_and_in_one_without_replicas_consumers_stay_with_the_leader() {
+    fn consumers_stay_with_the_leader_unless_only_a_follower_is_in_their_rack() {
         let replica = leader(&[(2, 10), (3, 10)], &[1, 2, 3]);
         for rack in ["a", "", "c", "elsewhere"] {
             assert_eq!(preferred(&replica, 5, rack), None, "{rack}");
@@ -72,14 +76,14 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_is_out_of_sync_or_has_not_got_so_far_is_not_preferred() {
+    fn a_follower_that_is_out_of_sync_or_lacks_the_offset_is_not_preferred() {
         let replica = leader(&[(2, 7), (3, 10)], &[1, 2]);
         assert_eq!(preferred(&replica, 7, "b"), Some(2));
         assert_eq!(preferred(&replica, 8, "b"), None);
     }
 
     #[test]
-    fn only_a_leader_sends_consumers_elsewhere() {
+    fn only_a_leader_selects_a_preferred_read_replica() {
         let mut replica = leader(&[(2, 10)], &[1, 2]);
         let broker = |id| ReplicaBroker { id: BrokerId(id), broker_epoch: 1, is_active: true };
         let state = PartitionState {
@@ -95,7 +99,7 @@ mod tests {
             successors: Vec::new(),
             follows_gap: false,
         };
-        replica.state_changed(&state, MonotonicMs::default(), &mut Vec::new());
+        replica.on_state_changed(&state, MonotonicMs::default(), &mut Vec::new());
         assert_eq!(preferred(&replica, 5, "b"), None);
     }
 }

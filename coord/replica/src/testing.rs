@@ -10,9 +10,9 @@ use super::{
 
 pub(super) const LEADER: BrokerId = BrokerId(1);
 
-pub(super) fn config(me: BrokerId) -> ReplicaConfig {
+pub(super) fn config(broker_id: BrokerId) -> ReplicaConfig {
     ReplicaConfig {
-        me,
+        broker_id,
         broker_epoch: 1,
         replica_lag_time_max_ms: 1_000,
         slow_replica_time_max_ms: 1_000,
@@ -42,11 +42,11 @@ pub(super) fn leader(followers: &[(i32, i64)], in_sync: &[i32]) -> Replica {
         follows_gap: false,
     };
     let mut effects = Vec::new();
-    replica.state_changed(&state, MonotonicMs::default(), &mut effects);
+    replica.on_state_changed(&state, MonotonicMs::default(), &mut effects);
     for (id, end) in followers {
         let body = ReplyBody::Durable { end: Offset(*end) };
         let reply = Reply { broker_epoch: 1, leader_epoch: LeaderEpoch(1), body };
-        replica.replied(BrokerId(*id), &reply, MonotonicMs::default(), &mut effects);
+        replica.on_reply(BrokerId(*id), &reply, MonotonicMs::default(), &mut effects);
     }
     replica
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 use crate::source::NESTING_MAX;
 
 /// A JSON value. It is displayed without whitespace.
@@ -27,14 +27,14 @@ const VALUES_MAX: usize = 1 << 20;
 
 impl Json {
     /// Parses one value.
-    pub fn parse(bytes: &[u8]) -> Result<Json, Invalid> {
+    pub fn parse(bytes: &[u8]) -> Result<Json, SchemaError> {
         let text = std::str::from_utf8(bytes).map_err(|error| invalid!("invalid JSON: {error}"))?;
-        Reader { text, at: 0, values: 0, allows_comments: false }.document()
+        Reader { text, position: 0, values: 0, allows_comments: false }.document()
     }
 
     /// Like [`Json::parse`], with the comments that Avro's Java library accepts.
-    pub(crate) fn parse_commented(text: &str) -> Result<Json, Invalid> {
-        Reader { text, at: 0, values: 0, allows_comments: true }.document()
+    pub(crate) fn parse_commented(text: &str) -> Result<Json, SchemaError> {
+        Reader { text, position: 0, values: 0, allows_comments: true }.document()
     }
 
     /// A member of an object.
@@ -43,7 +43,7 @@ impl Json {
     }
 
     /// A member that is not null.
-    pub fn given(&self, key: &str) -> Option<&Json> {
+    pub fn get_non_null(&self, key: &str) -> Option<&Json> {
         self.get(key).filter(|value| **value != Json::Null)
     }
 
@@ -144,36 +144,39 @@ pub fn structure(text: &[u8]) -> impl Iterator<Item = u8> {
 
 struct Reader<'a> {
     text: &'a str,
-    at: usize,
+    position: usize,
     values: usize,
     allows_comments: bool,
 }
 
 impl<'a> Reader<'a> {
-    fn document(mut self) -> Result<Json, Invalid> {
+    fn document(mut self) -> Result<Json, SchemaError> {
         self.take("\u{feff}");
         let value = self.value(0)?;
         if self.rest().is_empty() { Ok(value) } else { Err(self.expected("the end")) }
     }
 
-    fn expected(&self, what: &str) -> Invalid {
-        let read = &self.text[..self.at];
+    fn expected(&self, expected: &str) -> SchemaError {
+        let read = &self.text[..self.position];
         let column = read.chars().rev().take_while(|character| *character != '\n').count() + 1;
-        invalid!("invalid JSON: expected {what} at line {}, column {column}", read.matches('\n').count() + 1)
+        invalid!(
+            "invalid JSON: expected {expected} at line {}, column {column}",
+            read.matches('\n').count() + 1
+        )
     }
 
     /// The input from the next token on.
     fn rest(&mut self) -> &'a str {
         loop {
-            let rest = self.text[self.at..].trim_start_matches([' ', '\t', '\r', '\n']);
-            self.at = self.text.len() - rest.len();
+            let rest = self.text[self.position..].trim_start_matches([' ', '\t', '\r', '\n']);
+            self.position = self.text.len() - rest.len();
             let comment = match rest.as_bytes() {
                 [b'/', b'/', ..] => rest.find('\n').or(Some(rest.len())),
                 [b'/', b'*', ..] => rest[2..].find("*/").map(|length| length + 4),
                 _ => None,
             };
             match comment.filter(|_| self.allows_comments) {
-                Some(length) => self.at += length,
+                Some(length) => self.position += length,
                 None => return rest,
             }
         }
@@ -181,11 +184,11 @@ impl<'a> Reader<'a> {
 
     fn take(&mut self, token: &str) -> bool {
         let is_next = self.rest().starts_with(token);
-        self.at += if is_next { token.len() } else { 0 };
+        self.position += if is_next { token.len() } else { 0 };
         is_next
     }
 
-    fn value(&mut self, depth: usize) -> Result<Json, Invalid> {
+    fn value(&mut self, depth: usize) -> Result<Json, SchemaError> {
         self.values += 1;
         if self.values > VALUES_MAX {
             return Err(invalid!("the JSON has more than {VALUES_MAX} values"));
@@ -205,7 +208,7 @@ impl<'a> Reader<'a> {
                 let digits =
                     &rest[..rest.bytes().take_while(|byte| b"0123456789+-.eE".contains(byte)).count()];
                 digits.parse::<serde_json::Number>().map_err(|_| self.expected("a value"))?;
-                self.at += digits.len();
+                self.position += digits.len();
                 Ok(Json::Number(digits.to_owned()))
             }
         }
@@ -214,9 +217,9 @@ impl<'a> Reader<'a> {
     fn list<T>(
         &mut self,
         close: &str,
-        item: impl Fn(&mut Self) -> Result<T, Invalid>,
-    ) -> Result<Vec<T>, Invalid> {
-        self.at += 1;
+        item: impl Fn(&mut Self) -> Result<T, SchemaError>,
+    ) -> Result<Vec<T>, SchemaError> {
+        self.position += 1;
         let mut items = Vec::new();
         while !self.take(close) {
             if !items.is_empty() && !self.take(",") {
@@ -227,15 +230,15 @@ impl<'a> Reader<'a> {
         Ok(items)
     }
 
-    fn member(&mut self, depth: usize) -> Result<(String, Json), Invalid> {
+    fn member(&mut self, depth: usize) -> Result<(String, Json), SchemaError> {
         let key = self.string()?;
         if self.take(":") { Ok((key, self.value(depth)?)) } else { Err(self.expected("':'")) }
     }
 
-    fn string(&mut self) -> Result<String, Invalid> {
+    fn string(&mut self) -> Result<String, SchemaError> {
         let mut strings = serde_json::Deserializer::from_str(self.rest()).into_iter::<String>();
         let text = strings.next().and_then(Result::ok).ok_or_else(|| self.expected("a valid string"))?;
-        self.at += strings.byte_offset();
+        self.position += strings.byte_offset();
         Ok(text)
     }
 }

@@ -10,7 +10,7 @@
 //! | [`registry`] | subjects, ids and settings. It never parses a schema. |
 //!
 //! The libraries for Protobuf and JSON Schema have no bound on their time and may panic, so the broker uses
-//! [`Parsed`] only in worker processes.
+//! [`ParsedSchema`] only in worker processes.
 
 mod avro;
 mod error;
@@ -23,7 +23,7 @@ pub mod registry;
 mod source;
 mod tokens;
 
-pub use error::Invalid;
-pub use parsed::Parsed;
+pub use error::SchemaError;
+pub use parsed::ParsedSchema;
 
 pub use source::{Format, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX, Source};

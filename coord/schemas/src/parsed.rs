@@ -1,14 +1,14 @@
 //! One interface to the three formats.
 
 use crate::avro::{self, Avro};
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 use crate::json::Json;
 use crate::json_schema::{self, JsonSchema};
 use crate::protobuf::{self, Protobuf};
 use crate::source::{Form, Format, RECORD_BYTES_MAX, Source};
 
 /// A parsed schema. A *payload* is a key or value without its schema id.
-pub struct Parsed(Kind);
+pub struct ParsedSchema(Kind);
 
 enum Kind {
     Avro(Avro),
@@ -16,10 +16,10 @@ enum Kind {
     Json(JsonSchema),
 }
 
-impl Parsed {
+impl ParsedSchema {
     /// Parses a schema. It reads nothing but `source`.
-    pub fn new(source: &Source) -> Result<Parsed, Invalid> {
-        Ok(Parsed(match source.format {
+    pub fn new(source: &Source) -> Result<ParsedSchema, SchemaError> {
+        Ok(ParsedSchema(match source.format {
             Format::Avro => Kind::Avro(avro::parse(source)?),
             Format::Protobuf => Kind::Protobuf(Protobuf::parse(source)?),
             Format::Json => Kind::Json(JsonSchema::parse(source)?),
@@ -27,7 +27,7 @@ impl Parsed {
     }
 
     /// A fault that rejects a new schema, but is tolerated in one that another registry has accepted.
-    pub fn defect(&self) -> Option<Invalid> {
+    pub fn defect(&self) -> Option<SchemaError> {
         match &self.0 {
             Kind::Avro(schema) => schema.defect.clone().or_else(|| avro::check_defaults(schema).err()),
             Kind::Protobuf(schema) => schema.defect(),
@@ -36,16 +36,16 @@ impl Parsed {
     }
 
     /// The text that the registry stores.
-    pub fn text(&self, normalize: bool) -> Result<String, Invalid> {
+    pub fn text(&self, normalize: bool) -> Result<String, SchemaError> {
         self.print(normalize, false)
     }
 
-    /// Like [`Parsed::text`], but Avro includes the types that it references.
-    pub fn resolved(&self, normalize: bool) -> Result<String, Invalid> {
+    /// Like [`ParsedSchema::text`], but Avro includes the types that it references.
+    pub fn resolved(&self, normalize: bool) -> Result<String, SchemaError> {
         self.print(normalize, true)
     }
 
-    fn print(&self, normalize: bool, resolve: bool) -> Result<String, Invalid> {
+    fn print(&self, normalize: bool, resolve: bool) -> Result<String, SchemaError> {
         let form = if normalize { Form::Normal } else { Form::Written };
         match &self.0 {
             Kind::Avro(schema) => avro::print(schema, form, resolve),
@@ -56,7 +56,7 @@ impl Parsed {
     }
 
     /// For Protobuf, the file descriptor in base64; otherwise the text.
-    pub fn serialized(&self) -> Result<String, Invalid> {
+    pub fn serialized(&self) -> Result<String, SchemaError> {
         if let Kind::Protobuf(schema) = &self.0 { Ok(schema.serialized()) } else { self.text(false) }
     }
 
@@ -66,7 +66,7 @@ impl Parsed {
     /// reorder declarations although that changes the meaning of some records. The second has the positions
     /// of nested messages as Java counts them, and the defaults of enums. The third has the positions as
     /// protoc counts them. For Avro, the second records whether the defaults are valid.
-    pub fn identity(&self, normalize: bool) -> Result<[String; 3], Invalid> {
+    pub fn identity(&self, normalize: bool) -> Result<[String; 3], SchemaError> {
         Ok(match &self.0 {
             Kind::Avro(schema) => {
                 // The default `1.0` of a long is invalid, and must not stand in for `1`.
@@ -96,7 +96,7 @@ impl Parsed {
     }
 
     /// The reasons that this schema cannot read data written with `writer`; empty if it can.
-    pub fn problems_reading(&self, writer: &Parsed) -> Result<Vec<String>, Invalid> {
+    pub fn problems_reading(&self, writer: &ParsedSchema) -> Result<Vec<String>, SchemaError> {
         match (&self.0, &writer.0) {
             // Avro's rules alone reject a field whose alias is the name of another.
             (Kind::Avro(_), Kind::Avro(_))
@@ -112,7 +112,7 @@ impl Parsed {
     }
 
     /// A payload as one line of JSON.
-    pub fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+    pub fn decode(&self, payload: &[u8]) -> Result<String, SchemaError> {
         let json = match &self.0 {
             Kind::Avro(schema) => avro::decode(schema, payload)?,
             Kind::Protobuf(schema) => protobuf::decode(schema, payload)?,
@@ -125,7 +125,7 @@ impl Parsed {
     }
 
     /// Whether a payload conforms to the schema.
-    pub fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
+    pub fn validate(&self, payload: &[u8]) -> Result<(), SchemaError> {
         match &self.0 {
             Kind::Avro(schema) => avro::decode(schema, payload).map(drop),
             Kind::Protobuf(schema) => protobuf::read(schema, payload).map(drop),
@@ -134,17 +134,22 @@ impl Parsed {
     }
 
     /// The payload for a JSON text. `message` selects a Protobuf message; the default is the first.
-    pub fn encode(&self, json: &[u8], message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+    pub fn encode(&self, json: &[u8], message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
         self.encode_as(json, message, false)
     }
 
     /// Like [`ParsedSchema::encode`], but an Avro decimal may also be a string of bytes. Any short text, such
     /// as `"N/A"`, is then interpreted as a number.
-    pub fn encode_standard(&self, json: &[u8]) -> Result<Vec<u8>, Invalid> {
+    pub fn encode_standard(&self, json: &[u8]) -> Result<Vec<u8>, SchemaError> {
         self.encode_as(json, None, true)
     }
 
-    fn encode_as(&self, json: &[u8], message: Option<&str>, is_standard: bool) -> Result<Vec<u8>, Invalid> {
+    fn encode_as(
+        &self,
+        json: &[u8],
+        message: Option<&str>,
+        is_standard: bool,
+    ) -> Result<Vec<u8>, SchemaError> {
         let json = Json::parse(json)?;
         match &self.0 {
             Kind::Avro(schema) => avro::encode(schema, &json, is_standard),

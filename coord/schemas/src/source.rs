@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 
 /// The limit for one schema's text.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
@@ -44,7 +44,7 @@ impl Format {
     }
 
     /// The inverse of [`Format::name`], in any case.
-    pub fn parse(name: &str) -> Result<Format, Invalid> {
+    pub fn parse(name: &str) -> Result<Format, SchemaError> {
         let mut all = [Format::Avro, Format::Protobuf, Format::Json].into_iter();
         all.find(|format| format.name().eq_ignore_ascii_case(name))
             .ok_or_else(|| invalid!("unknown schema type {name:?}; expected AVRO, PROTOBUF or JSON"))
@@ -84,15 +84,15 @@ pub(crate) enum Form {
 pub(crate) struct NameBudget(usize);
 
 impl NameBudget {
-    const FREE_BYTES: usize = 256 << 10;
+    const BASE_BYTES: usize = 256 << 10;
     const BYTES_PER_BYTE: usize = 32;
 
-    pub fn of(source: &Source) -> NameBudget {
+    pub fn for_source(source: &Source) -> NameBudget {
         let bytes = source.text.len() + source.references.iter().map(|(_, text)| text.len()).sum::<usize>();
-        NameBudget(Self::FREE_BYTES + Self::BYTES_PER_BYTE * bytes)
+        NameBudget(Self::BASE_BYTES + Self::BYTES_PER_BYTE * bytes)
     }
 
-    pub fn take(&mut self, bytes: usize) -> Result<(), Invalid> {
+    pub fn take(&mut self, bytes: usize) -> Result<(), SchemaError> {
         self.0 = self.0.checked_sub(bytes).ok_or_else(|| {
             invalid!(
                 "the qualified names exceed the limit of {} times the size of the schema",
@@ -105,10 +105,10 @@ impl NameBudget {
 
 /// Bounds the work of a compatibility check.
 #[derive(Debug, Default)]
-pub(crate) struct Steps(usize);
+pub(crate) struct StepBudget(usize);
 
-impl Steps {
-    pub fn take(&mut self, depth: usize) -> Result<(), Invalid> {
+impl StepBudget {
+    pub fn take(&mut self, depth: usize) -> Result<(), SchemaError> {
         self.0 += 1;
         if self.0 > CHECK_STEPS_MAX || depth > CHECK_DEPTH_MAX {
             return Err(invalid!(

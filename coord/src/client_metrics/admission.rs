@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use storage::MonotonicMs;
 use uuid::Uuid;
 
-use super::requested::Requested;
+use super::subscriptions::RequestedMetrics;
 use crate::security::Principal;
 
 /// A full table is searched for expired instances at most this often.
@@ -51,13 +51,13 @@ impl Admission {
         &mut self,
         id: Uuid,
         principal: &Principal,
-        requested: &Requested,
+        requested: &RequestedMetrics,
         is_terminating: bool,
         now: MonotonicMs,
     ) -> Result<(), Rejection> {
         let subscription_id = requested.subscription_id;
         match self.instances.get(&id) {
-            None => self.make_room(now)?,
+            None => self.ensure_capacity(now)?,
             Some(last) if last.expires <= now => {}
             Some(last) if last.principal != *principal => return Err(Rejection::OtherPrincipal),
             Some(last) if last.is_terminating => return Err(Rejection::Terminated),
@@ -78,7 +78,7 @@ impl Admission {
         Ok(())
     }
 
-    fn make_room(&mut self, now: MonotonicMs) -> Result<(), Rejection> {
+    fn ensure_capacity(&mut self, now: MonotonicMs) -> Result<(), Rejection> {
         if self.instances.len() >= self.instances_max && now >= self.next_purge {
             self.instances.retain(|_, last| last.expires > now);
             self.next_purge = now + PURGE_INTERVAL_MS;
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instance_is_paced_and_holds_its_place_for_three_intervals() {
+    fn an_instance_is_rate_limited_and_tracked_for_three_intervals() {
         let mut admission = Admission::new(1);
         for (now_ms, id, user, subscription_id, is_terminating, expected) in [
             (0, 1, "ann", 1, false, Ok(())),
@@ -105,7 +105,7 @@ mod tests {
             (3_502, 1, "ann", 2, true, Err(Rejection::Terminated)),
             (3_503, 2, "ann", 2, false, Ok(())),
         ] {
-            let requested = Requested { subscription_id, prefixes: Vec::new(), interval_ms: 1_000 };
+            let requested = RequestedMetrics { subscription_id, prefixes: Vec::new(), interval_ms: 1_000 };
             let outcome = admission.admit(
                 Uuid::from_u128(id),
                 &Principal::user(user),

@@ -4,7 +4,7 @@
 //! - `admission`: whether a client instance may push now.
 
 mod admission;
-mod requested;
+mod subscriptions;
 
 pub use admission::{Admission, Rejection};
-pub use requested::{Requested, Subscriptions};
+pub use subscriptions::{RequestedMetrics, Subscriptions};

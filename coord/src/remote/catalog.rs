@@ -61,7 +61,7 @@ impl Catalog {
                 Some(Garbage { objects, generations }),
             )
         };
-        let listed = |old: &Manifest| old.extents.iter().map(|extent| extent.object).collect();
+        let objects_of = |old: &Manifest| old.extents.iter().map(|extent| extent.object).collect();
         let (next, garbage) = match (command, current) {
             (Command::Clone(topic_id, generation), Some(source)) => {
                 return self.copy(id, source, TopicIdPartition { topic_id, ..id }, generation, token);
@@ -73,7 +73,7 @@ impl Catalog {
             (Command::Open(new), Some(old)) if may_open(&new, old) => match new.tiering_epoch
                 > old.tiering_epoch
             {
-                true => (Some(new), Some(garbage(old, listed(old), old.generations()))),
+                true => (Some(new), Some(garbage(old, objects_of(old), old.generations()))),
                 false => {
                     let Manifest { leader_epoch, tiering_epoch, .. } = new;
                     (
@@ -91,12 +91,12 @@ impl Catalog {
                 };
             }
             (Command::Update(new, objects), Some(old))
-                if succeeds(&new, old) || self.planted.has(PlantedBug::WriterNotChecked) =>
+                if is_valid_successor(&new, old) || self.planted.has(PlantedBug::WriterNotChecked) =>
             {
                 (Some(new), (!objects.is_empty()).then(|| garbage(old, objects, Vec::new())))
             }
-            (Command::Remove(known), Some(old)) if known == *old => {
-                (None, Some(garbage(old, listed(old), old.generations())))
+            (Command::Remove(expected), Some(old)) if expected == *old => {
+                (None, Some(garbage(old, objects_of(old), old.generations())))
             }
             _ => return Output::reply(token, Err(ErrorCode::FENCED_LEADER_EPOCH)),
         };
@@ -114,8 +114,8 @@ impl Catalog {
         generation: u64,
         token: ReplyToken,
     ) -> OutputOf<Self> {
-        if let Some(known) = self.manifests.get(&target) {
-            return Output::reply(token, Ok(Some(known.clone())));
+        if let Some(existing) = self.manifests.get(&target) {
+            return Output::reply(token, Ok(Some(existing.clone())));
         }
         let (fenced, copy) =
             (Manifest { writer: source.writer + 1, ..source.clone() }, source.descendant(generation));
@@ -151,7 +151,7 @@ impl Catalog {
     /// its ancestors.
     pub fn abandon(&self, id: TopicIdPartition, token: ReplyToken) -> OutputOf<Self> {
         let unopened =
-            self.manifests.get(&id).filter(|known| known.leader_epoch == storage::LeaderEpoch::UNKNOWN);
+            self.manifests.get(&id).filter(|existing| existing.leader_epoch == storage::LeaderEpoch::UNKNOWN);
         let records = unopened.into_iter().flat_map(|&Manifest { generation, revision, .. }| {
             let garbage = Garbage { objects: Vec::new(), generations: vec![generation] };
             let key = GarbageKey { id, generation, revision };
@@ -161,13 +161,13 @@ impl Catalog {
     }
 
     /// Records that the objects of `key` have been deleted.
-    pub fn collected(key: GarbageKey, token: ReplyToken) -> OutputOf<Self> {
+    pub fn mark_collected(key: GarbageKey, token: ReplyToken) -> OutputOf<Self> {
         Output { records: vec![CatalogRecord::Garbage(key, None)], ..Output::reply(token, Ok(None)) }
     }
 
     /// Writes a no-op record, which only the current leader can commit.
     pub fn barrier(id: TopicIdPartition, token: ReplyToken) -> OutputOf<Self> {
-        Self::collected(GarbageKey { id, generation: 0, revision: 0 }, token)
+        Self::mark_collected(GarbageKey { id, generation: 0, revision: 0 }, token)
     }
 }
 
@@ -178,9 +178,9 @@ fn may_open(new: &Manifest, old: &Manifest) -> bool {
         || new.leader_epoch >= old.leader_epoch && new.tiering_epoch >= old.tiering_epoch
 }
 
-fn succeeds(new: &Manifest, old: &Manifest) -> bool {
+fn is_valid_successor(new: &Manifest, old: &Manifest) -> bool {
     let is_allowed = |object: ObjectId| {
-        object == old.object(object.nonce) || old.extents.iter().any(|known| known.object == object)
+        object == old.object(object.nonce) || old.extents.iter().any(|existing| existing.object == object)
     };
     (new.generation, new.leader_epoch, new.writer, new.revision)
         == (old.generation, old.leader_epoch, old.writer, old.revision + 1)
@@ -204,7 +204,7 @@ impl Coordinator for Catalog {
         }
     }
 
-    fn loaded(&mut self, _: Now) -> OutputOf<Self> {
+    fn on_loaded(&mut self, _: Now) -> OutputOf<Self> {
         Output::default()
     }
 
@@ -216,7 +216,7 @@ impl Coordinator for Catalog {
         Output::default()
     }
 
-    fn append_refused(&mut self, output: OutputOf<Self>, code: ErrorCode, _: Now) -> OutputOf<Self> {
+    fn on_append_rejected(&mut self, output: OutputOf<Self>, code: ErrorCode, _: Now) -> OutputOf<Self> {
         Output {
             replies: output.replies.into_iter().map(|(token, _)| (token, Err(code))).collect(),
             ..Output::default()

@@ -10,4 +10,4 @@ mod step;
 
 pub use catalog::{Catalog, CatalogReply, Family};
 pub use record::{CatalogRecord, Command, Garbage, GarbageKey};
-pub use step::{Leadership, PackOrder, Report, Step};
+pub use step::{Leadership, PackRequest, Report, Step};

@@ -20,7 +20,7 @@ pub enum Step {
     /// Ends the pause, and fails if it has expired.
     Resume,
     /// Saves the logs up to their cuts.
-    Pack(PackOrder),
+    Pack(PackRequest),
     /// Ends a round that has failed.
     Abandon,
     /// Restores the replicas, once the metadata has reached this offset.
@@ -38,7 +38,7 @@ impl Document for Step {
 
 /// The parameters of [`Step::Pack`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PackOrder {
+pub struct PackRequest {
     /// See [`Backup`](crate::metadata::Backup).
     pub backup: u64,
     /// See `Backup`.
@@ -50,7 +50,7 @@ pub struct PackOrder {
     /// No earlier pack may be used: the owner has no points, or a pack is damaged.
     pub starts_over: bool,
 }
-wire_struct!(PackOrder: backup, owner, sequence, metadata_offset, starts_over);
+wire_struct!(PackRequest: backup, owner, sequence, metadata_offset, starts_over);
 
 /// A partition as reported by its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

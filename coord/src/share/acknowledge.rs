@@ -6,7 +6,7 @@ use protocol::ErrorCode;
 use storage::MonotonicMs;
 
 use super::window::{Event, HolderId, SharePartition, Slot};
-use crate::group::share::state::Cause;
+use crate::group::share::state::ArchiveCause;
 
 /// The limit on parsed runs, which exceeds the number that a window can have.
 const RUNS_MAX: usize = 1 << 15;
@@ -41,16 +41,16 @@ impl Acknowledgements {
         let mut runs: Vec<(Range<i64>, AckType)> = Vec::new();
         for (mut first, last, types) in batches {
             let end = last.checked_add(1)?;
-            let is_ordered = runs.last().map_or(0, |(before, _)| before.end) <= first && first < end;
+            let is_ordered = runs.last().map_or(0, |(previous, _)| previous.end) <= first && first < end;
             if !is_ordered || types.len() != 1 && types.len() as i64 != end - first {
                 return None;
             }
-            for same in types.chunk_by(|a, b| a == b) {
-                let kind = *TYPES.get(usize::try_from(same[0]).ok()?)?;
+            for run in types.chunk_by(|a, b| a == b) {
+                let kind = *TYPES.get(usize::try_from(run[0]).ok()?)?;
                 if kind == AckType::Renew && !may_renew || runs.len() == RUNS_MAX {
                     return None;
                 }
-                let next = if types.len() == 1 { end } else { first + same.len() as i64 };
+                let next = if types.len() == 1 { end } else { first + run.len() as i64 };
                 runs.push((std::mem::replace(&mut first, next)..next, kind));
             }
         }
@@ -63,7 +63,7 @@ impl Acknowledgements {
     }
 
     /// Whether all are renewals, which change no stored state.
-    pub fn only_renew(&self) -> bool {
+    pub fn is_renew_only(&self) -> bool {
         self.0.iter().all(|(_, kind)| *kind == AckType::Renew)
     }
 }
@@ -76,7 +76,7 @@ impl SharePartition {
     /// delivered.
     pub fn acknowledge(
         &mut self,
-        by: HolderId,
+        session: HolderId,
         acks: &Acknowledgements,
         now: MonotonicMs,
     ) -> Result<(), ErrorCode> {
@@ -92,7 +92,7 @@ impl SharePartition {
             let is_allowed = *kind != AckType::Renew || self.config.may_renew;
             for (range, slot) in self.slots.within(offsets.clone()) {
                 match slot {
-                    Slot::Acquired { deliveries, holder, .. } if holder == by && is_allowed => {
+                    Slot::Acquired { deliveries, holder, .. } if holder == session && is_allowed => {
                         held.push((range, deliveries, *kind))
                     }
                     _ => return Err(ErrorCode::INVALID_RECORD_STATE),
@@ -107,10 +107,14 @@ impl SharePartition {
                     self.set(range, Slot::Finished);
                 }
                 AckType::Release => self.release(range, deliveries, Event::Released, now),
-                AckType::Reject => self.give_up(range, deliveries, Cause::Rejected),
+                AckType::Reject => self.discard(range, deliveries, ArchiveCause::Rejected),
                 AckType::Renew => self.set(
                     range,
-                    Slot::Acquired { deliveries, holder: by, until: now + i64::from(self.config.lock_ms) },
+                    Slot::Acquired {
+                        deliveries,
+                        holder: session,
+                        until: now + i64::from(self.config.lock_ms),
+                    },
                 ),
             }
         }

@@ -7,7 +7,7 @@ use storage::MonotonicMs;
 
 use super::window::{Event, HolderId, SharePartition, Slot};
 use crate::coordinator::Now;
-use crate::group::share::state::Cause;
+use crate::group::share::state::ArchiveCause;
 
 /// Rounding up to the end of a batch exceeds the limit on unfinished records by at most this many.
 const OVERSHOOT_MAX: i64 = 4_096;
@@ -21,7 +21,7 @@ const PROVEN_CLOCK_LAG_MS: i64 = 60_000;
 
 /// The remaining acquisition limits of one fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Demand {
+pub struct FetchBudget {
     /// The fetch's share session.
     pub holder: HolderId,
     /// The number of records that the fetch may still acquire.
@@ -44,7 +44,7 @@ pub struct Batch {
 
 /// Records that a fetch has locked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Acquired {
+pub struct AcquiredRange {
     pub offsets: Range<i64>,
     /// The delivery count, including this delivery.
     pub deliveries: i16,
@@ -53,19 +53,19 @@ pub struct Acquired {
 impl SharePartition {
     /// How many records above the window may be acquired. Only unfinished ones count, so a slow record does
     /// not stall the partition.
-    fn room(&self) -> i64 {
+    fn capacity(&self) -> i64 {
         if self.delayed_until.is_some() { 0 } else { self.config.max_unfinished - self.unfinished }
     }
 
     /// The first run within `offsets` that can be acquired.
-    pub fn wanted(&self, mut offsets: Range<i64>) -> Option<Range<i64>> {
+    pub fn next_acquirable(&self, mut offsets: Range<i64>) -> Option<Range<i64>> {
         if let Some((first_delayed, _)) = self.delayed_until {
             offsets.end = offsets.end.min(first_delayed).max(offsets.start);
         }
         let end = self.slots.end();
         let available =
             self.slots.within(offsets.clone()).find(|(_, slot)| matches!(slot, Slot::Available { .. }));
-        let run = available.map_or(end..offsets.end.min(end + self.room()), |(range, _)| range);
+        let run = available.map_or(end..offsets.end.min(end + self.capacity()), |(range, _)| range);
         Some(run).filter(|run| !run.is_empty() && run.start >= offsets.start && !self.config.is_paused)
     }
 
@@ -98,8 +98,8 @@ impl SharePartition {
     pub fn acquire(
         &mut self,
         batch: &Batch,
-        demand: &mut Demand,
-        acquired: &mut Vec<Acquired>,
+        budget: &mut FetchBudget,
+        acquired: &mut Vec<AcquiredRange>,
         now: Now,
     ) -> bool {
         let is_expired = self.config.ttl_ms > 0
@@ -114,32 +114,36 @@ impl SharePartition {
         let mut has_acquired = false;
         for (mut range, deliveries) in self.available(batch.offsets.clone()) {
             if range.start == self.slots.end() {
-                range.end = range.end.min(range.start + self.admit(batch, demand, now));
+                range.end = range.end.min(range.start + self.admit(batch, budget, now));
             }
-            if range.is_empty() || demand.records <= 0 || self.config.is_paused {
+            if range.is_empty() || budget.records <= 0 || self.config.is_paused {
                 break;
             }
             if is_expired || deliveries >= self.config.delivery_limit {
-                self.give_up(range, deliveries, if is_expired { Cause::Expired } else { Cause::Exhausted });
+                self.discard(
+                    range,
+                    deliveries,
+                    if is_expired { ArchiveCause::Expired } else { ArchiveCause::Exhausted },
+                );
                 continue;
             }
-            range.end = range.start + self.take(range.end - range.start, deliveries, demand);
+            range.end = range.start + self.take(range.end - range.start, deliveries, budget);
             if range.is_empty() {
                 break;
             }
             let (deliveries, until) = (deliveries + 1, now.monotonic + i64::from(self.config.lock_ms));
             self.count(Event::Delivered, &range);
-            self.set(range.clone(), Slot::Acquired { deliveries, holder: demand.holder, until });
+            self.set(range.clone(), Slot::Acquired { deliveries, holder: budget.holder, until });
             match acquired
                 .last_mut()
                 .filter(|last| (last.offsets.end, last.deliveries) == (range.start, deliveries))
             {
                 Some(last)
-                    if demand.is_strict || last.offsets.end - last.offsets.start < demand.batch_size =>
+                    if budget.is_strict || last.offsets.end - last.offsets.start < budget.batch_size =>
                 {
                     last.offsets.end = range.end
                 }
-                _ => acquired.push(Acquired { offsets: range, deliveries }),
+                _ => acquired.push(AcquiredRange { offsets: range, deliveries }),
             }
             has_acquired = true;
         }
@@ -152,32 +156,32 @@ impl SharePartition {
     }
 
     /// How many records of a batch may enter the window.
-    fn admit(&mut self, batch: &Batch, demand: &Demand, now: Now) -> i64 {
+    fn admit(&mut self, batch: &Batch, budget: &FetchBudget, now: Now) -> i64 {
         let early_ms = batch.timestamp_ms.saturating_add(self.config.delay_ms).saturating_sub(now.wall.0);
         if self.config.delay_ms > 0 && early_ms > 0 {
             self.delay(self.slots.end(), now.monotonic + early_ms.min(DELAY_CHECK_MS));
         }
-        match self.room() {
-            room if room <= 0 || demand.is_strict => room,
-            room => room + OVERSHOOT_MAX,
+        match self.capacity() {
+            capacity if capacity <= 0 || budget.is_strict => capacity,
+            capacity => capacity + OVERSHOOT_MAX,
         }
     }
 
     /// How many records of a run the fetch takes. Records that keep failing go out in ever smaller groups,
     /// and alone on their last delivery, so that a poison record does not use up the deliveries of its
     /// neighbors.
-    fn take(&self, length: i64, deliveries: i16, demand: &mut Demand) -> i64 {
+    fn take(&self, length: i64, deliveries: i16, budget: &mut FetchBudget) -> i64 {
         let limit = self.config.delivery_limit;
         let halvings = deliveries - (limit - limit / 2).max(2) + 1;
-        let length = if demand.is_strict { length.min(demand.records) } else { length };
+        let length = if budget.is_strict { length.min(budget.records) } else { length };
         let taken = match halvings {
             ..=0 => length,
-            _ if !demand.is_first => 0,
+            _ if !budget.is_first => 0,
             _ if deliveries + 1 == limit => 1,
             _ => (length >> halvings.min(62)).max(1),
         };
-        demand.records = if halvings > 0 { 0 } else { demand.records - taken };
-        demand.is_first = false;
+        budget.records = if halvings > 0 { 0 } else { budget.records - taken };
+        budget.is_first = false;
         taken
     }
 }

@@ -15,7 +15,7 @@ mod tests;
 mod window;
 
 pub use acknowledge::{AckType, Acknowledgements};
-pub use acquire::{Acquired, Batch, Demand};
+pub use acquire::{AcquiredRange, Batch, FetchBudget};
 pub use window::{Event, HolderId, SharePartition};
 
 /// The feature that enables share groups (level 1) and dead letters (level 2).

@@ -12,7 +12,7 @@ use crate::config::group::GroupConfig;
 use crate::config::group::share::ShareConfig;
 use crate::coordinator::Now;
 use crate::group::share::ranges::Ranges;
-use crate::group::share::state::{Cause, Progress, ShareState};
+use crate::group::share::state::{ArchiveCause, Progress, ShareState};
 
 const LOG_END: i64 = 100;
 const NOT_HELD: Result<(), ErrorCode> = Err(ErrorCode::INVALID_RECORD_STATE);
@@ -27,7 +27,7 @@ struct Leader {
 
 impl Leader {
     fn new(configure: impl FnOnce(&mut ShareConfig)) -> Self {
-        let mut config = ShareConfig::of(&BTreeMap::new(), &GroupConfig::default());
+        let mut config = ShareConfig::from_configs(&BTreeMap::new(), &GroupConfig::default());
         configure(&mut config);
         let (stored, now) = (Ranges::new(0), MonotonicMs(0));
         Leader { partition: SharePartition::new(&stored, config, now), stored, now, unproven_ms: 0 }
@@ -39,21 +39,21 @@ impl Leader {
             wall: WallClockMs(self.now.0),
             proven: ProvenWallClockMs(self.now.0 - self.unproven_ms),
         };
-        let mut demand =
-            Demand { holder: HolderId(holder), records, is_strict, batch_size: 20, is_first: true };
+        let mut budget =
+            FetchBudget { holder: HolderId(holder), records, is_strict, batch_size: 20, is_first: true };
         let (mut acquired, mut from) = (Vec::new(), 0);
         self.partition.tick(self.now);
-        while let Some(run) = self.partition.wanted(from..LOG_END) {
+        while let Some(run) = self.partition.next_acquirable(from..LOG_END) {
             let base = run.start / 10 * 10;
             from = base + 10;
             self.partition.acquire(
                 &Batch { offsets: base..from, timestamp_ms: base },
-                &mut demand,
+                &mut budget,
                 &mut acquired,
                 now,
             );
         }
-        acquired.into_iter().map(|one| (one.offsets, one.deliveries)).collect()
+        acquired.into_iter().map(|range| (range.offsets, range.deliveries)).collect()
     }
 
     fn fetch(&mut self, records: i64) -> Vec<(Range<i64>, i16)> {
@@ -75,7 +75,7 @@ impl Leader {
         }
     }
 
-    fn pass(&mut self, ms: i64) {
+    fn advance(&mut self, ms: i64) {
         self.now += ms;
         self.partition.tick(self.now);
         self.write();
@@ -138,9 +138,9 @@ fn malformed_acknowledgements_are_rejected() {
 fn a_renewed_lock_outlasts_the_others() {
     let mut leader = Leader::new(|_| {});
     leader.fetch(2);
-    leader.pass(29_999);
+    leader.advance(29_999);
     leader.ack(1, 0..1, Renew).unwrap();
-    leader.pass(1);
+    leader.advance(1);
     assert_eq!(leader.fetch_as(2, 2, true), [(1..2, 2), (2..3, 1)]);
 }
 
@@ -154,7 +154,7 @@ fn a_poison_record_is_isolated_and_its_dead_letter_survives_a_failover() {
         leader.write();
     }
     leader.fail_over();
-    assert_eq!(leader.partition.dead_letters().collect::<Vec<_>>(), [(0..1, 5, Cause::Exhausted)]);
+    assert_eq!(leader.partition.dead_letters().collect::<Vec<_>>(), [(0..1, 5, ArchiveCause::Exhausted)]);
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn a_reject_on_the_last_delivery_is_stored_as_a_reject() {
         leader.write();
     }
     leader.fail_over();
-    assert_eq!(leader.partition.dead_letters().collect::<Vec<_>>(), [(0..1, 2, Cause::Rejected)]);
+    assert_eq!(leader.partition.dead_letters().collect::<Vec<_>>(), [(0..1, 2, ArchiveCause::Rejected)]);
 }
 
 #[test]
@@ -175,13 +175,13 @@ fn records_that_expired_during_an_outage_wait_until_the_clock_is_proven() {
     let mut leader = Leader::new(|config| config.ttl_ms = 1_000);
     leader.fetch(5);
     leader.unproven_ms = 7_200_000;
-    leader.pass(7_200_000);
+    leader.advance(7_200_000);
     assert_eq!(
-        (leader.fetch(50), leader.partition.wanted(0..LOG_END), leader.partition.unfinished()),
+        (leader.fetch(50), leader.partition.next_acquirable(0..LOG_END), leader.partition.unfinished()),
         (vec![], None, 5)
     );
     leader.unproven_ms = 0;
-    leader.pass(1_000);
+    leader.advance(1_000);
     assert_eq!(leader.fetch(50), []);
     assert_eq!(leader.partition.take_events()[Event::Expired as usize], 100);
 }
@@ -194,9 +194,9 @@ fn the_backoff_doubles_up_to_its_limit() {
     leader.fetch(1);
     for (wait_ms, deliveries) in [(100, 2), (200, 3), (300, 4)] {
         leader.ack(1, 0..1, Release).unwrap();
-        leader.pass(wait_ms - 1);
+        leader.advance(wait_ms - 1);
         assert_eq!(leader.fetch(1), []);
-        leader.pass(wait_ms / 5 + 1);
+        leader.advance(wait_ms / 5 + 1);
         assert_eq!(leader.fetch(1), [(0..1, deliveries)]);
     }
 }
@@ -205,7 +205,7 @@ fn the_backoff_doubles_up_to_its_limit() {
 fn records_are_delivered_between_their_delay_and_their_ttl() {
     let mut leader = Leader::new(|config| (config.delay_ms, config.ttl_ms) = (100, 115));
     assert_eq!((leader.fetch(50), leader.partition.tick(leader.now)), (vec![], MonotonicMs(100)));
-    leader.pass(130);
+    leader.advance(130);
     assert_eq!(leader.fetch(50), [(20..40, 1)]);
     assert_eq!(leader.partition.take_events()[Event::Expired as usize], 20);
 }
@@ -221,7 +221,7 @@ fn deleted_records_are_skipped_unless_they_are_locked() {
 
 proptest! {
     #[test]
-    fn every_record_ends_once_despite_failed_writes_and_failovers(steps in prop::collection::vec((0..12u8, 1..4u64, 1..12i64), 0..150)) {
+    fn every_record_is_finished_once_despite_failed_writes_and_failovers(steps in prop::collection::vec((0..12u8, 1..4u64, 1..12i64), 0..150)) {
         let mut leader = Leader::new(|config| (config.max_unfinished, config.dead_letter_topic) = (30, Some("dlq.t".into())));
         let (mut locks, mut accepted, mut durable) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let drain = [(9, 1, 1), (0, 1, 1), (3, 1, 0), (7, 1, 1)].repeat(LOG_END as usize + 2);
@@ -246,7 +246,7 @@ proptest! {
                     durable = accepted.clone();
                 }
                 9 => {
-                    leader.pass(30_000);
+                    leader.advance(30_000);
                     (locks, durable) = (BTreeMap::new(), accepted.clone());
                 }
                 10 => if let Some(changes) = leader.partition.begin_write() { leader.partition.write_failed(&changes); },

@@ -6,7 +6,7 @@ use storage::MonotonicMs;
 
 use crate::config::group::share::ShareConfig;
 use crate::group::share::ranges::Ranges;
-use crate::group::share::state::{Cause, Progress};
+use crate::group::share::state::{ArchiveCause, Progress};
 
 /// Identifies the share session that holds a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +31,7 @@ pub(super) enum Slot {
     /// The record's dead letter is due once `write` is durable.
     Archiving {
         deliveries: i16,
-        cause: Cause,
+        cause: ArchiveCause,
         write: u64,
     },
     Finished,
@@ -177,26 +177,30 @@ impl SharePartition {
         self.slots.skip(Slot::Finished);
     }
 
-    pub(super) fn select(&self, range: Range<i64>, wanted: impl Fn(Slot) -> bool) -> Vec<(Range<i64>, Slot)> {
-        self.slots.within(range).filter(|(_, slot)| wanted(*slot)).collect()
+    pub(super) fn select(
+        &self,
+        range: Range<i64>,
+        predicate: impl Fn(Slot) -> bool,
+    ) -> Vec<(Range<i64>, Slot)> {
+        self.slots.within(range).filter(|(_, slot)| predicate(*slot)).collect()
     }
 
     /// Ends a delivery that has failed.
     pub(super) fn release(&mut self, range: Range<i64>, deliveries: i16, cause: Event, now: MonotonicMs) {
         self.count(cause, &range);
         if deliveries >= self.config.delivery_limit {
-            return self.give_up(range, deliveries, Cause::Exhausted);
+            return self.discard(range, deliveries, ArchiveCause::Exhausted);
         }
         let until = now + self.config.retry_delay_ms(deliveries, now.0);
         self.set(range, Slot::Waiting { deliveries, write: self.next_write, until });
     }
 
     /// Stops delivering the records. They become dead letters if a dead letter topic is configured.
-    pub(super) fn give_up(&mut self, range: Range<i64>, deliveries: i16, cause: Cause) {
+    pub(super) fn discard(&mut self, range: Range<i64>, deliveries: i16, cause: ArchiveCause) {
         let event = match cause {
-            Cause::Rejected => Event::Rejected,
-            Cause::Exhausted => Event::Exhausted,
-            Cause::Expired => Event::Expired,
+            ArchiveCause::Rejected => Event::Rejected,
+            ArchiveCause::Exhausted => Event::Exhausted,
+            ArchiveCause::Expired => Event::Expired,
         };
         self.count(event, &range);
         let archiving = Slot::Archiving { deliveries, cause, write: self.next_write };
@@ -205,9 +209,9 @@ impl SharePartition {
 
     /// Releases the records of a session that has ended. The delivery is counted, or else a record that
     /// crashes its consumer would be redelivered forever.
-    pub fn release_all(&mut self, ended: HolderId, now: MonotonicMs) {
-        for (range, slot) in
-            self.select(0..i64::MAX, |slot| matches!(slot, Slot::Acquired { holder, .. } if holder == ended))
+    pub fn release_all(&mut self, session: HolderId, now: MonotonicMs) {
+        for (range, slot) in self
+            .select(0..i64::MAX, |slot| matches!(slot, Slot::Acquired { holder, .. } if holder == session))
         {
             if let Slot::Acquired { deliveries, .. } = slot {
                 self.release(range, deliveries, Event::Released, now);
@@ -245,7 +249,7 @@ impl SharePartition {
     }
 
     /// The records whose dead letters are due, with their delivery counts.
-    pub fn dead_letters(&self) -> impl Iterator<Item = (Range<i64>, i16, Cause)> {
+    pub fn dead_letters(&self) -> impl Iterator<Item = (Range<i64>, i16, ArchiveCause)> {
         self.slots.iter().filter_map(|(range, slot)| match slot {
             Slot::Archiving { deliveries, cause, write } if write <= self.durable_write => {
                 Some((range, deliveries, cause))

@@ -8,7 +8,7 @@ use super::record::TransactionRecord;
 use super::state::Producer;
 
 /// The records to append, and the replies and markers to send.
-pub type Output = crate::coordinator::Output<TransactionRecord, Answer, Marker>;
+pub type Output = crate::coordinator::Output<TransactionRecord, TransactionReply, Marker>;
 
 /// Partitions by topic.
 pub type Partitions = BTreeMap<String, BTreeSet<i32>>;
@@ -34,10 +34,7 @@ pub enum Request {
         version: i16,
     },
     /// Checks that the partitions are part of the transaction, without changing it.
-    Verify {
-        producer: Producer,
-        partitions: Partitions,
-    },
+    Verify { producer: Producer, partitions: Partitions },
     /// Commits or aborts the transaction (EndTxn).
     End {
         producer: Producer,
@@ -61,12 +58,12 @@ impl Request {
 
 /// The coordinator's reply to a `Request`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
+pub enum TransactionReply {
     /// Success, with the producer id and epoch to use from now on.
     Done(Producer),
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
     /// The request must be retried with an unused producer id.
-    WantsProducerId,
+    NeedsProducerId,
 }
 
 /// A commit or abort marker for the partition leaders to write. The shell reports completion with

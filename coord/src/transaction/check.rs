@@ -15,7 +15,7 @@ impl TransactionCoordinator {
             return;
         }
         self.ids.keys().for_each(|id| self.check_id(id));
-        let sizes = self.ids.iter().map(|(id, entry)| Memory::of(id, &entry.transaction.partitions));
+        let sizes = self.ids.iter().map(|(id, entry)| Memory::estimate(id, &entry.transaction.partitions));
         let sum = sizes.fold(Memory::default(), |sum, size| sum.replaced(Memory::default(), size));
         assert_eq!(self.memory.own, sum, "memory is accounted for");
     }
@@ -51,20 +51,21 @@ impl TransactionCoordinator {
             "only an unfinished transaction has partitions: {id}: {entry:?}"
         );
         assert!(
-            contains(&transaction.partitions, &entry.unmarked) && (is_prepared || entry.unmarked.is_empty()),
+            contains(&transaction.partitions, &entry.pending_markers)
+                && (is_prepared || entry.pending_markers.is_empty()),
             "markers go to the partitions of a prepared transaction: {id}: {entry:?}"
         );
         assert!(
-            entry.unmarked.values().all(|indexes| !indexes.is_empty()),
+            entry.pending_markers.values().all(|indexes| !indexes.is_empty()),
             "every awaited marker has a partition: {id}: {entry:?}"
         );
         assert_eq!(is_ongoing, has_timer(Timer::Timeout), "an open transaction times out: {id}: {entry:?}");
         assert!(
-            !self.is_marked(id) || has_timer(Timer::Completion),
+            !self.all_markers_written(id) || has_timer(Timer::Completion),
             "a transaction with all its markers completes: {id}: {entry:?}"
         );
         assert!(
-            entry.waiting.is_empty() || has_timer(Timer::Patience),
+            entry.waiters.is_empty() || has_timer(Timer::Waiters),
             "a waiting request gets a response: {id}: {entry:?}"
         );
     }

@@ -13,7 +13,7 @@ pub struct TransactionConfig {
     /// (`transaction.remove.expired.transaction.cleanup.interval.ms`).
     pub expiration_check_interval_ms: i64,
     /// How long a request waits for a transaction to complete before it fails with CONCURRENT_TRANSACTIONS.
-    pub patience_ms: i64,
+    pub wait_timeout_ms: i64,
     /// The epoch of a new producer id: 0, except in tests, which start near
     /// [`LAST_EPOCH`](super::state::LAST_EPOCH).
     pub first_epoch: i16,
@@ -30,7 +30,7 @@ impl Default for TransactionConfig {
             transaction_max_timeout_ms: 900_000,
             transactional_id_expiration_ms: 7 * 24 * 3_600_000,
             expiration_check_interval_ms: 3_600_000,
-            patience_ms: 1_000,
+            wait_timeout_ms: 1_000,
             first_epoch: 0,
             memory_max: Memory { ids: usize::MAX, partitions: usize::MAX },
             planted: Planted::default(),

@@ -7,28 +7,28 @@ use std::rc::Rc;
 use protocol::ErrorCode;
 use storage::clock::MonotonicMs;
 
-use super::api::{Answer, Marker, Output, Partitions, Request};
+use super::api::{Marker, Output, Partitions, Request, TransactionReply};
 use super::config::TransactionConfig;
 use super::limits::{Memory, MemoryShare, MemoryUsage, TRANSACTIONAL_ID_BYTES_MAX};
 use super::record::TransactionRecord;
 use super::state::{Transaction, TransactionState};
-use crate::coordinator::{Coordinator, Now, ReplyToken, do_due};
+use crate::coordinator::{Coordinator, Now, ReplyToken, handle_due_timers};
 use crate::names::TRANSACTION_STATE_TOPIC;
 use crate::planted::PlantedBug;
 use crate::security::Principal;
 use crate::timers::Timers;
 
 /// The backoff before background work is retried after a rejected append.
-const REFUSED_REST_MS: i64 = 10_000;
+const APPEND_BACKOFF_MS: i64 = 10_000;
 /// The maximum number of ids that expire in one batch.
-const AT_ONCE_MAX: usize = 1_000;
+const EXPIRY_BATCH_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
     /// The timeout of an open transaction.
     Timeout(Rc<str>),
     /// Resumes or times out the requests that wait for a transaction to complete.
-    Patience(Rc<str>),
+    Waiters(Rc<str>),
     /// Completes a transaction without pending markers: it has no partitions, or its completion record was
     /// rejected.
     Completion(Rc<str>),
@@ -42,9 +42,9 @@ pub(super) struct Entry {
     /// The persistent state.
     pub transaction: Transaction,
     /// Partitions whose marker is not confirmed yet.
-    pub unmarked: Partitions,
+    pub pending_markers: Partitions,
     /// Requests that wait for the transaction to complete, with their deadlines.
-    pub waiting: Vec<(ReplyToken, Request, MonotonicMs)>,
+    pub waiters: Vec<(ReplyToken, Request, MonotonicMs)>,
     /// Whether a partition has seen a later epoch of the producer than the markers have.
     pub is_superseded: bool,
 }
@@ -104,10 +104,10 @@ impl TransactionCoordinator {
         self.advance_clock(now);
         self.check_id(transactional_id);
         if transactional_id.is_empty() || transactional_id.len() > TRANSACTIONAL_ID_BYTES_MAX {
-            return Output::reply(token, Answer::Refused(ErrorCode::INVALID_REQUEST));
+            return Output::reply(token, TransactionReply::Rejected(ErrorCode::INVALID_REQUEST));
         }
-        let until_ms = now.monotonic + self.config.patience_ms;
-        self.serve(transactional_id, request, token, until_ms)
+        let deadline_ms = now.monotonic + self.config.wait_timeout_ms;
+        self.dispatch(transactional_id, request, token, deadline_ms)
     }
 
     /// As [`request`](Self::request), for a principal that may use its reserve if transactional ids have
@@ -130,12 +130,18 @@ impl TransactionCoordinator {
     pub fn abort(&mut self, transactional_id: &str, token: ReplyToken, now: Now) -> Output {
         self.advance_clock(now);
         let mut output = self.time_out(transactional_id);
-        output.replies.push((token, Answer::Refused(ErrorCode::PRODUCER_FENCED)));
+        output.replies.push((token, TransactionReply::Rejected(ErrorCode::PRODUCER_FENCED)));
         output
     }
 
     /// Handles a request, or queues it while a transaction is completing.
-    fn serve(&mut self, id: &str, request: Request, token: ReplyToken, until_ms: MonotonicMs) -> Output {
+    fn dispatch(
+        &mut self,
+        id: &str,
+        request: Request,
+        token: ReplyToken,
+        deadline_ms: MonotonicMs,
+    ) -> Output {
         // Verification is read-only, so it need not wait.
         if let Request::Verify { producer, partitions } = &request {
             return Output::reply(token, self.verify(id, *producer, partitions));
@@ -144,11 +150,11 @@ impl TransactionCoordinator {
             && entry.transaction.state.prepared().is_some()
         {
             let id = Rc::clone(id);
-            return self.wait(id, request, token, until_ms);
+            return self.wait(id, request, token, deadline_ms);
         }
         match request {
             Request::Init { timeout_ms, expected, spare_producer_id } => {
-                self.init(id, timeout_ms, expected, spare_producer_id, token, until_ms)
+                self.init(id, timeout_ms, expected, spare_producer_id, token, deadline_ms)
             }
             Request::Add { producer, partitions, version } => {
                 self.add(id, producer, partitions, version, token)
@@ -165,61 +171,63 @@ impl TransactionCoordinator {
         id: Rc<str>,
         request: Request,
         token: ReplyToken,
-        until_ms: MonotonicMs,
+        deadline_ms: MonotonicMs,
     ) -> Output {
-        if until_ms <= self.now.monotonic {
-            return Output::reply(token, Answer::Refused(ErrorCode::CONCURRENT_TRANSACTIONS));
+        if deadline_ms <= self.now.monotonic {
+            return Output::reply(token, TransactionReply::Rejected(ErrorCode::CONCURRENT_TRANSACTIONS));
         }
         let entry = self.ids.get_mut(&id).expect("its transaction is about to end");
-        entry.waiting.push((token, request, until_ms));
+        entry.waiters.push((token, request, deadline_ms));
         let earliest =
-            entry.waiting.iter().map(|(.., until_ms)| *until_ms).min().expect("one was just added");
-        self.timers.schedule(Timer::Patience(id), earliest);
+            entry.waiters.iter().map(|(.., deadline_ms)| *deadline_ms).min().expect("one was just added");
+        self.timers.schedule(Timer::Waiters(id), earliest);
         Output::default()
     }
 
     /// Handles the requests that waited for a transaction to complete. The completion record precedes their
     /// records.
-    pub(super) fn serve_waiting(&mut self, id: &str) -> Output {
+    pub(super) fn resume_waiters(&mut self, id: &str) -> Output {
         let Some(entry) = self.ids.get_mut(id) else { return Output::default() };
-        let mut waiting = std::mem::take(&mut entry.waiting).into_iter();
+        let mut waiters = std::mem::take(&mut entry.waiters).into_iter();
         let mut output = Output::default();
         while output.records.is_empty()
-            && let Some((token, request, until_ms)) = waiting.next()
+            && let Some((token, request, deadline_ms)) = waiters.next()
         {
-            output.extend(self.serve(id, request, token, until_ms));
+            output.extend(self.dispatch(id, request, token, deadline_ms));
         }
         // The remaining waiters depend on the new record, so they resume right after it is replayed.
-        if waiting.len() > 0 {
-            self.timers.schedule(Timer::Patience(Rc::from(id)), self.now.monotonic);
-            self.ids.get_mut(id).expect("looked up above").waiting.extend(waiting);
+        if waiters.len() > 0 {
+            self.timers.schedule(Timer::Waiters(Rc::from(id)), self.now.monotonic);
+            self.ids.get_mut(id).expect("looked up above").waiters.extend(waiters);
         }
         output
     }
 
     /// Resumes the waiters if the transaction is complete. Otherwise fails the expired ones with the
     /// retriable CONCURRENT_TRANSACTIONS.
-    fn patience_over(&mut self, id: &Rc<str>) -> Output {
+    fn poll_waiters(&mut self, id: &Rc<str>) -> Output {
         let now_ms = self.now.monotonic;
         let Some(entry) = self.ids.get_mut(id) else { return Output::default() };
         if entry.transaction.state.prepared().is_none() {
-            return self.serve_waiting(id);
+            return self.resume_waiters(id);
         }
-        let (over, waiting) =
-            std::mem::take(&mut entry.waiting).into_iter().partition(|(.., until_ms)| *until_ms <= now_ms);
-        entry.waiting = waiting;
-        let next = entry.waiting.iter().map(|(.., until_ms)| *until_ms).min();
+        let (expired, waiters) = std::mem::take(&mut entry.waiters)
+            .into_iter()
+            .partition(|(.., deadline_ms)| *deadline_ms <= now_ms);
+        entry.waiters = waiters;
+        let next = entry.waiters.iter().map(|(.., deadline_ms)| *deadline_ms).min();
         if let Some(next) = next {
-            self.timers.schedule(Timer::Patience(Rc::clone(id)), next);
+            self.timers.schedule(Timer::Waiters(Rc::clone(id)), next);
         }
-        let over: Vec<(ReplyToken, Request, MonotonicMs)> = over;
-        let replies =
-            over.into_iter().map(|(token, ..)| (token, Answer::Refused(ErrorCode::CONCURRENT_TRANSACTIONS)));
+        let expired: Vec<(ReplyToken, Request, MonotonicMs)> = expired;
+        let replies = expired
+            .into_iter()
+            .map(|(token, ..)| (token, TransactionReply::Rejected(ErrorCode::CONCURRENT_TRANSACTIONS)));
         Output { replies: replies.collect(), ..Output::default() }
     }
 
     /// Returns the record that stores `transaction` as the state of `id`.
-    pub(super) fn changed(&self, id: &str, transaction: Transaction) -> TransactionRecord {
+    pub(super) fn state_record(&self, id: &str, transaction: Transaction) -> TransactionRecord {
         let transaction = Transaction { updated_ms: self.now.wall, ..transaction };
         TransactionRecord { transactional_id: id.to_owned(), transaction: Some(transaction) }
     }
@@ -241,14 +249,15 @@ impl TransactionCoordinator {
         let oldest_ms = self.now.proven.0 - self.config.transactional_id_expiration_ms;
         let is_idle = |entry: &&Entry| {
             let transaction = &entry.transaction;
-            let is_at_rest =
+            let is_inactive =
                 transaction.state != TransactionState::Ongoing && transaction.state.prepared().is_none();
-            is_at_rest && entry.waiting.is_empty() && transaction.updated_ms.0 <= oldest_ms
+            is_inactive && entry.waiters.is_empty() && transaction.updated_ms.0 <= oldest_ms
         };
         let idle = self.ids.iter().filter(|(_, entry)| is_idle(entry)).map(|(id, _)| id.to_string());
-        let idle: Vec<String> = idle.take(AT_ONCE_MAX).collect();
-        let pause_ms = if idle.len() == AT_ONCE_MAX { 0 } else { self.config.expiration_check_interval_ms };
-        self.timers.schedule(Timer::Expiry, self.now.monotonic + pause_ms);
+        let idle: Vec<String> = idle.take(EXPIRY_BATCH_MAX).collect();
+        let delay_ms =
+            if idle.len() == EXPIRY_BATCH_MAX { 0 } else { self.config.expiration_check_interval_ms };
+        self.timers.schedule(Timer::Expiry, self.now.monotonic + delay_ms);
         let records = idle
             .into_iter()
             .map(|transactional_id| TransactionRecord { transactional_id, transaction: None });
@@ -265,20 +274,20 @@ impl TransactionCoordinator {
         let transaction = &self.ids[id].transaction;
         let open_for_ms =
             (self.now.wall.0 - transaction.started_ms.0).clamp(0, i64::from(transaction.timeout_ms));
-        let left_ms = i64::from(transaction.timeout_ms) - open_for_ms;
-        self.timers.schedule(Timer::Timeout(Rc::clone(id)), self.now.monotonic + left_ms);
+        let remaining_ms = i64::from(transaction.timeout_ms) - open_for_ms;
+        self.timers.schedule(Timer::Timeout(Rc::clone(id)), self.now.monotonic + remaining_ms);
     }
 }
 
 impl Coordinator for TransactionCoordinator {
     const TOPIC: &'static str = TRANSACTION_STATE_TOPIC;
     type Record<'a> = TransactionRecord;
-    type Reply = Answer;
+    type Reply = TransactionReply;
     type Message = Marker;
 
     fn replay(&mut self, record: &TransactionRecord) {
         let id: Rc<str> = record.transactional_id.as_str().into();
-        let size = |transaction: &Transaction| Memory::of(&id, &transaction.partitions);
+        let size = |transaction: &Transaction| Memory::estimate(&id, &transaction.partitions);
         let before = self.transaction(&id).map(size).unwrap_or_default();
         self.memory.replace(before, record.transaction.as_ref().map(size).unwrap_or_default());
         let Some(transaction) = &record.transaction else {
@@ -287,13 +296,13 @@ impl Coordinator for TransactionCoordinator {
         };
         let entry = self.ids.entry(Rc::clone(&id)).or_insert_with(|| Entry {
             transaction: transaction.clone(),
-            unmarked: Partitions::new(),
-            waiting: Vec::new(),
+            pending_markers: Partitions::new(),
+            waiters: Vec::new(),
             is_superseded: false,
         });
         entry.is_superseded = false;
         entry.transaction = transaction.clone();
-        entry.unmarked = match transaction.state.prepared() {
+        entry.pending_markers = match transaction.state.prepared() {
             Some(_) => transaction.partitions.clone(),
             None => Partitions::new(),
         };
@@ -301,7 +310,7 @@ impl Coordinator for TransactionCoordinator {
             return;
         }
         // A transaction without partitions has no markers to wait for.
-        if self.is_marked(&id) {
+        if self.all_markers_written(&id) {
             self.timers.schedule(Timer::Completion(Rc::clone(&id)), self.now.monotonic);
         }
         match transaction.state {
@@ -316,7 +325,7 @@ impl Coordinator for TransactionCoordinator {
         }
     }
 
-    fn loaded(&mut self, now: Now) -> Output {
+    fn on_loaded(&mut self, now: Now) -> Output {
         self.advance_clock(now);
         self.is_loaded = true;
         self.timers.schedule(Timer::Expiry, now.monotonic + self.config.expiration_check_interval_ms);
@@ -329,7 +338,7 @@ impl Coordinator for TransactionCoordinator {
             if !self.config.planted.has(PlantedBug::PreparedNotResumed) {
                 output.messages.extend(self.marker(&id));
             }
-            if self.is_marked(&id) {
+            if self.all_markers_written(&id) {
                 self.timers.schedule(Timer::Completion(id), now.monotonic);
             }
         }
@@ -344,44 +353,44 @@ impl Coordinator for TransactionCoordinator {
     fn tick(&mut self, now: Now) -> Output {
         self.advance_clock(now);
         self.check();
-        do_due(
+        handle_due_timers(
             self,
             |this| this.timers.pop_due(now.monotonic),
             |this, timer| match timer {
                 Timer::Timeout(id) => this.time_out(&id),
-                Timer::Patience(id) => this.patience_over(&id),
+                Timer::Waiters(id) => this.poll_waiters(&id),
                 Timer::Completion(id) => this.complete(&id),
                 Timer::Expiry => this.expire(),
             },
         )
     }
 
-    fn append_refused(&mut self, output: Output, code: ErrorCode, now: Now) -> Output {
+    fn on_append_rejected(&mut self, output: Output, code: ErrorCode, now: Now) -> Output {
         self.advance_clock(now);
         // Drop the markers, because their decision was not recorded.
-        let replies = output.replies.into_iter().map(|(token, _)| (token, Answer::Refused(code)));
-        let mut refused = Output { replies: replies.collect(), ..Output::default() };
+        let replies = output.replies.into_iter().map(|(token, _)| (token, TransactionReply::Rejected(code)));
+        let mut rejected = Output { replies: replies.collect(), ..Output::default() };
         for record in &output.records {
             if record.transaction.is_none() {
-                self.timers.schedule(Timer::Expiry, now.monotonic + REFUSED_REST_MS);
+                self.timers.schedule(Timer::Expiry, now.monotonic + APPEND_BACKOFF_MS);
             }
             let Some((id, _)) = self.ids.get_key_value(record.transactional_id.as_str()) else { continue };
-            let (id, rested_ms) = (Rc::clone(id), now.monotonic + REFUSED_REST_MS);
+            let (id, retry_at_ms) = (Rc::clone(id), now.monotonic + APPEND_BACKOFF_MS);
             let entry = self.ids.get_mut(&id).expect("looked up above");
             if entry.transaction.state.prepared().is_some() {
-                self.timers.schedule(Timer::Completion(id), rested_ms);
+                self.timers.schedule(Timer::Completion(id), retry_at_ms);
                 continue;
             }
             // The transaction was not prepared, so the completion that the waiters expect will not happen.
-            let waiting = std::mem::take(&mut entry.waiting).into_iter();
-            refused.replies.extend(waiting.map(|(token, ..)| (token, Answer::Refused(code))));
+            let waiters = std::mem::take(&mut entry.waiters).into_iter();
+            rejected.replies.extend(waiters.map(|(token, ..)| (token, TransactionReply::Rejected(code))));
             let timeout = Timer::Timeout(Rc::clone(&id));
             if entry.transaction.state == TransactionState::Ongoing
                 && self.timers.deadline_ms(&timeout).is_none()
             {
-                self.timers.schedule(timeout, rested_ms);
+                self.timers.schedule(timeout, retry_at_ms);
             }
         }
-        refused
+        rejected
     }
 }

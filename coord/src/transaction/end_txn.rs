@@ -6,7 +6,7 @@
 
 use protocol::ErrorCode;
 
-use super::api::{Answer, Output};
+use super::api::{Output, TransactionReply};
 use super::coordinator::TransactionCoordinator;
 use super::state::{
     EPOCH_PER_TRANSACTION, LAST_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Producer, Transaction,
@@ -25,44 +25,46 @@ impl TransactionCoordinator {
         token: ReplyToken,
     ) -> Output {
         let Some(stored) = self.transaction(id) else {
-            return Output::reply(token, Answer::Refused(ErrorCode::INVALID_PRODUCER_ID_MAPPING));
+            return Output::reply(token, TransactionReply::Rejected(ErrorCode::INVALID_PRODUCER_ID_MAPPING));
         };
         if version < EPOCH_PER_TRANSACTION {
             return self.end_with_same_epoch(id, producer, is_commit, version, token);
         }
-        let answer = match (self.is_current(stored, producer), stored.state, is_commit) {
+        let reply = match (self.is_current(stored, producer), stored.state, is_commit) {
             (None, ..) if stored.producer.id != producer.id => {
-                Answer::Refused(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
+                TransactionReply::Rejected(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
             }
-            (None, ..) => Answer::Refused(ErrorCode::PRODUCER_FENCED),
+            (None, ..) => TransactionReply::Rejected(ErrorCode::PRODUCER_FENCED),
             (Some(true), TransactionState::Ongoing, _) | (Some(true), _, false) => {
                 return self.end_with_next_epoch(id, producer, is_commit, version, spare_producer_id, token);
             }
-            (Some(true), _, true) => Answer::Refused(ErrorCode::INVALID_TXN_STATE),
+            (Some(true), _, true) => TransactionReply::Rejected(ErrorCode::INVALID_TXN_STATE),
             // The coordinator's abort has used the epoch that is reserved for markers: the producer continues
             // under a new id.
             (Some(false), TransactionState::CompleteAbort, false) if stored.producer.epoch > LAST_EPOCH => {
                 return self.end_with_next_epoch(id, producer, false, version, spare_producer_id, token);
             }
             (Some(false), TransactionState::CompleteCommit, true)
-            | (Some(false), TransactionState::CompleteAbort, false) => Answer::Done(stored.producer),
+            | (Some(false), TransactionState::CompleteAbort, false) => {
+                TransactionReply::Done(stored.producer)
+            }
             // The coordinator aborted the transaction. Kafka's INVALID_TXN_STATE would be fatal to the
             // application.
             (Some(false), TransactionState::CompleteAbort, true) => {
-                Answer::Refused(ErrorCode::PRODUCER_FENCED)
+                TransactionReply::Rejected(ErrorCode::PRODUCER_FENCED)
             }
             (Some(false), TransactionState::CompleteCommit, false) => {
-                Answer::Refused(ErrorCode::INVALID_TXN_STATE)
+                TransactionReply::Rejected(ErrorCode::INVALID_TXN_STATE)
             }
-            (Some(false), ..) => Answer::Refused(ErrorCode::PRODUCER_FENCED),
+            (Some(false), ..) => TransactionReply::Rejected(ErrorCode::PRODUCER_FENCED),
         };
-        Output::reply(token, answer)
+        Output::reply(token, reply)
     }
 
     /// Returns `Some(true)` for the stored producer, `Some(false)` for its id and epoch of one transaction
     /// ago, and `None` otherwise.
     fn is_current(&self, stored: &Transaction, producer: Producer) -> Option<bool> {
-        let last_of_former = producer.id == stored.previous_producer_id
+        let is_last_epoch_of_previous_id = producer.id == stored.previous_producer_id
             && producer.epoch >= LAST_EPOCH
             && stored.producer.epoch == self.config.first_epoch;
         match stored.producer {
@@ -70,7 +72,7 @@ impl TransactionCoordinator {
             current if current.id == producer.id && current.epoch == producer.epoch.wrapping_add(1) => {
                 Some(false)
             }
-            _ if last_of_former => Some(false),
+            _ if is_last_epoch_of_previous_id => Some(false),
             _ => None,
         }
     }
@@ -86,19 +88,19 @@ impl TransactionCoordinator {
     ) -> Output {
         let stored = match self.check_producer(id, producer) {
             Ok(stored) => stored,
-            Err(code) => return Output::reply(token, Answer::Refused(code)),
+            Err(code) => return Output::reply(token, TransactionReply::Rejected(code)),
         };
         match (stored.state, is_commit) {
             (TransactionState::Ongoing, _) => {
                 let transaction = Transaction { version, ..stored.clone() };
-                let mut output = Output::reply(token, Answer::Done(producer));
+                let mut output = Output::reply(token, TransactionReply::Done(producer));
                 output.extend(self.prepare(id, transaction, is_commit));
                 output
             }
             (TransactionState::CompleteCommit, true) | (TransactionState::CompleteAbort, false) => {
-                Output::reply(token, Answer::Done(producer))
+                Output::reply(token, TransactionReply::Done(producer))
             }
-            _ => Output::reply(token, Answer::Refused(ErrorCode::INVALID_TXN_STATE)),
+            _ => Output::reply(token, TransactionReply::Rejected(ErrorCode::INVALID_TXN_STATE)),
         }
     }
 
@@ -114,13 +116,14 @@ impl TransactionCoordinator {
         token: ReplyToken,
     ) -> Output {
         let Some(next) = self.with_next_epoch(id, version, spare_producer_id) else {
-            return Output::reply(token, Answer::WantsProducerId);
+            return Output::reply(token, TransactionReply::NeedsProducerId);
         };
         let next = Transaction { last_producer_epoch: producer.epoch, ..next };
-        let mut output = Output::reply(token, Answer::Done(next.successor(self.config.first_epoch)));
+        let mut output =
+            Output::reply(token, TransactionReply::Done(next.successor(self.config.first_epoch)));
         match next.state {
             TransactionState::Ongoing => output.extend(self.prepare(id, next, is_commit)),
-            _ => output.records.push(self.changed(id, self.completed(next, is_commit))),
+            _ => output.records.push(self.state_record(id, self.completed_state(next, is_commit))),
         }
         output
     }
@@ -152,9 +155,9 @@ impl TransactionCoordinator {
     pub(super) fn prepare(&self, id: &str, transaction: Transaction, is_commit: bool) -> Output {
         let state = if is_commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
         let transaction = Transaction { state, ..transaction };
-        let marker = Self::marker_of(id, &transaction, transaction.partitions.clone());
+        let marker = Self::build_marker(id, &transaction, transaction.partitions.clone());
         Output {
-            records: vec![self.changed(id, transaction)],
+            records: vec![self.state_record(id, transaction)],
             messages: marker.into_iter().collect(),
             ..Output::default()
         }

@@ -3,7 +3,7 @@
 use protocol::ErrorCode;
 use storage::clock::{MonotonicMs, WallClockMs};
 
-use super::api::{Answer, Output, Partitions, Request};
+use super::api::{Output, Partitions, Request, TransactionReply};
 use super::coordinator::TransactionCoordinator;
 use super::state::{
     EPOCH_PER_TRANSACTION, LAST_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Producer, Transaction,
@@ -21,9 +21,9 @@ impl TransactionCoordinator {
         token: ReplyToken,
         until_ms: MonotonicMs,
     ) -> Output {
-        let refused = |code| Output::reply(token, Answer::Refused(code));
+        let reject = |code| Output::reply(token, TransactionReply::Rejected(code));
         if timeout_ms <= 0 || timeout_ms > self.config.transaction_max_timeout_ms {
-            return refused(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
+            return reject(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
         }
         let fresh = spare_producer_id.map(|id| Producer { id, epoch: self.config.first_epoch });
         let Some((key, entry)) = self.ids.get_key_value(id) else {
@@ -31,27 +31,27 @@ impl TransactionCoordinator {
             if fresh.is_some()
                 && !self.memory.total.admits_id(id, self.principal.as_ref(), self.config.memory_max.ids)
             {
-                return refused(ErrorCode::POLICY_VIOLATION);
+                return reject(ErrorCode::POLICY_VIOLATION);
             }
-            return self.begin(id, fresh, expected, timeout_ms, token);
+            return self.assign_producer(id, fresh, expected, timeout_ms, token);
         };
         let stored = &entry.transaction;
         // The producer has missed the latest bump: the response was lost, or the coordinator aborted its
         // transaction.
         let is_behind = expected.is_some_and(|expected| expected != stored.producer);
         if is_behind && expected != stored.last_producer() {
-            return refused(ErrorCode::PRODUCER_FENCED);
+            return reject(ErrorCode::PRODUCER_FENCED);
         }
         let next = match stored.state {
             TransactionState::Ongoing => {
                 let key = std::rc::Rc::clone(key);
                 let mut output = self.fence(id, expected.is_some());
-                let again = Request::Init { timeout_ms, expected, spare_producer_id };
-                output.extend(self.wait(key, again, token, until_ms));
+                let retry = Request::Init { timeout_ms, expected, spare_producer_id };
+                output.extend(self.wait(key, retry, token, until_ms));
                 return output;
             }
             TransactionState::Empty if is_behind => {
-                return Output::reply(token, Answer::Done(stored.producer));
+                return Output::reply(token, TransactionReply::Done(stored.producer));
             }
             _ if stored.producer.epoch > LAST_EPOCH => fresh,
             // With version 2, a transaction may use the epoch of the preceding markers. With older versions,
@@ -60,12 +60,12 @@ impl TransactionCoordinator {
             _ if stored.producer.epoch == LAST_EPOCH => fresh,
             _ => Some(Producer { epoch: stored.producer.epoch + 1, ..stored.producer }),
         };
-        self.begin(id, next, expected, timeout_ms, token)
+        self.assign_producer(id, next, expected, timeout_ms, token)
     }
 
     /// Assigns the id to `producer`, which is `None` if a new producer id is needed and the request has none.
     /// `expected` is stored so that a retry is recognized.
-    fn begin(
+    fn assign_producer(
         &self,
         id: &str,
         producer: Option<Producer>,
@@ -73,7 +73,7 @@ impl TransactionCoordinator {
         timeout_ms: i32,
         token: ReplyToken,
     ) -> Output {
-        let Some(producer) = producer else { return Output::reply(token, Answer::WantsProducerId) };
+        let Some(producer) = producer else { return Output::reply(token, TransactionReply::NeedsProducerId) };
         let stored = self.transaction(id);
         let previous_producer_id = match stored {
             Some(stored) if stored.producer.id == producer.id => stored.previous_producer_id,
@@ -93,8 +93,8 @@ impl TransactionCoordinator {
             updated_ms: WallClockMs::default(),
             version: stored.map_or(0, |stored| stored.version),
         };
-        let mut output = Output::reply(token, Answer::Done(producer));
-        output.records.push(self.changed(id, transaction));
+        let mut output = Output::reply(token, TransactionReply::Done(producer));
+        output.records.push(self.state_record(id, transaction));
         output
     }
 }

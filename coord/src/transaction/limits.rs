@@ -32,7 +32,7 @@ pub struct Memory {
 
 impl Memory {
     /// Estimates the memory of an id with these partitions, which are held twice while markers are written.
-    pub(super) fn of(id: &str, partitions: &Partitions) -> Self {
+    pub(super) fn estimate(id: &str, partitions: &Partitions) -> Self {
         let topics = partitions.iter().map(|(topic, indexes)| 512 + topic.len() + 8 * indexes.len());
         Memory { ids: 512 + id.len(), partitions: 2 * topics.sum::<usize>() }
     }
@@ -61,7 +61,7 @@ impl MemoryUsage {
 
     /// Whether a new id fits within `limit` bytes, or in the principal's reserve.
     pub(super) fn admits_id(&self, id: &str, principal: Option<&Principal>, limit: usize) -> bool {
-        let (bytes, used) = (Memory::of(id, &Partitions::new()).ids, self.get().ids);
+        let (bytes, used) = (Memory::estimate(id, &Partitions::new()).ids, self.get().ids);
         self.id_reserve.admits(
             principal,
             Demand {

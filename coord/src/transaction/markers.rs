@@ -18,7 +18,13 @@ use crate::planted::PlantedBug;
 impl TransactionCoordinator {
     /// Handles partitions that have written this producer's marker, or whose topics were deleted. Completes
     /// the transaction when none is pending.
-    pub fn marked(&mut self, id: &str, producer: Producer, partitions: &Partitions, now: Now) -> Output {
+    pub fn on_markers_written(
+        &mut self,
+        id: &str,
+        producer: Producer,
+        partitions: &Partitions,
+        now: Now,
+    ) -> Output {
         self.now = now;
         self.check_id(id);
         let Some(entry) = self.ids.get_mut(id) else { return Output::default() };
@@ -26,42 +32,48 @@ impl TransactionCoordinator {
         if entry.transaction.producer != producer || entry.transaction.state.prepared().is_none() {
             return Output::default();
         }
-        for (topic, marked) in partitions {
-            if let Some(unmarked) = entry.unmarked.get_mut(topic) {
-                unmarked.retain(|partition| !marked.contains(partition));
-                if unmarked.is_empty() {
-                    entry.unmarked.remove(topic);
+        for (topic, written) in partitions {
+            if let Some(pending) = entry.pending_markers.get_mut(topic) {
+                pending.retain(|partition| !written.contains(partition));
+                if pending.is_empty() {
+                    entry.pending_markers.remove(topic);
                 }
             }
         }
         if self.config.planted.has(PlantedBug::CompleteBeforeMarkers) {
-            entry.unmarked.clear();
+            entry.pending_markers.clear();
         }
         self.complete(id)
     }
 
     /// Handles partitions that rejected this producer's marker because they have seen a later epoch. The
     /// transaction is not open in them.
-    pub fn superseded(&mut self, id: &str, producer: Producer, partitions: &Partitions, now: Now) -> Output {
+    pub fn on_markers_fenced(
+        &mut self,
+        id: &str,
+        producer: Producer,
+        partitions: &Partitions,
+        now: Now,
+    ) -> Output {
         if let Some(entry) = self.ids.get_mut(id)
             && entry.transaction.producer == producer
             && entry.transaction.state.prepared().is_some()
         {
             entry.is_superseded = true;
         }
-        self.marked(id, producer, partitions, now)
+        self.on_markers_written(id, producer, partitions, now)
     }
 
     /// Whether the transaction is prepared and has no pending markers.
-    pub(super) fn is_marked(&self, id: &str) -> bool {
-        let ends = |entry: &&super::coordinator::Entry| entry.transaction.state.prepared().is_some();
-        self.ids.get(id).filter(ends).is_some_and(|entry| entry.unmarked.is_empty())
+    pub(super) fn all_markers_written(&self, id: &str) -> bool {
+        let is_prepared = |entry: &&super::coordinator::Entry| entry.transaction.state.prepared().is_some();
+        self.ids.get(id).filter(is_prepared).is_some_and(|entry| entry.pending_markers.is_empty())
     }
 
     /// Records the completion of a transaction if all its markers are written, or first retires a superseded
     /// producer id.
     pub(super) fn complete(&mut self, id: &str) -> Output {
-        if !self.is_marked(id) {
+        if !self.all_markers_written(id) {
             return Output::default();
         }
         let stored = self.ids[id].transaction.clone();
@@ -70,17 +82,17 @@ impl TransactionCoordinator {
             return self.prepare(id, Transaction { producer, ..stored }, false);
         }
         let is_commit = stored.state == TransactionState::PrepareCommit;
-        let record = self.changed(id, self.completed(stored, is_commit));
+        let record = self.state_record(id, self.completed_state(stored, is_commit));
         // Waiters resume on the next tick, because their replies depend on this record.
-        if !self.ids[id].waiting.is_empty() {
+        if !self.ids[id].waiters.is_empty() {
             let id = Rc::clone(self.ids.get_key_value(id).expect("looked up above").0);
-            self.timers.schedule(super::coordinator::Timer::Patience(id), self.now.monotonic);
+            self.timers.schedule(super::coordinator::Timer::Waiters(id), self.now.monotonic);
         }
         Output { records: vec![record], ..Output::default() }
     }
 
     /// Returns the state of an id after its transaction has completed.
-    pub(super) fn completed(&self, transaction: Transaction, is_commit: bool) -> Transaction {
+    pub(super) fn completed_state(&self, transaction: Transaction, is_commit: bool) -> Transaction {
         let producer = transaction.successor(self.config.first_epoch);
         let has_new_id = transaction.next_producer_id != NO_PRODUCER_ID;
         Transaction {
@@ -100,10 +112,14 @@ impl TransactionCoordinator {
     /// Returns the marker for the partitions that are still pending, if any.
     pub fn marker(&self, id: &str) -> Option<Marker> {
         let entry = self.ids.get(id)?;
-        Self::marker_of(id, &entry.transaction, entry.unmarked.clone())
+        Self::build_marker(id, &entry.transaction, entry.pending_markers.clone())
     }
 
-    pub(super) fn marker_of(id: &str, transaction: &Transaction, partitions: Partitions) -> Option<Marker> {
+    pub(super) fn build_marker(
+        id: &str,
+        transaction: &Transaction,
+        partitions: Partitions,
+    ) -> Option<Marker> {
         let is_commit = transaction.state.prepared()?;
         (!partitions.is_empty()).then_some(Marker {
             transactional_id: id.to_owned(),

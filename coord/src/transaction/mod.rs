@@ -33,7 +33,7 @@ pub mod state;
 #[cfg(test)]
 mod tests;
 
-pub use api::{Answer, Marker, Request};
+pub use api::{Marker, Request, TransactionReply};
 pub use config::TransactionConfig;
 pub use coordinator::TransactionCoordinator;
 pub use limits::{Memory, MemoryUsage};

@@ -3,7 +3,7 @@
 
 use protocol::ErrorCode;
 
-use super::api::{Answer, Output, Partitions};
+use super::api::{Output, Partitions, TransactionReply};
 use super::coordinator::TransactionCoordinator;
 use super::limits::{Memory, PARTITIONS_RECORD_BYTES_MAX, record_bytes};
 use super::state::{LAST_EPOCH, NO_PRODUCER_EPOCH, Producer, Transaction, TransactionState};
@@ -20,30 +20,33 @@ impl TransactionCoordinator {
     ) -> Output {
         let stored = match self.check_producer(id, producer) {
             Ok(stored) => stored,
-            Err(code) => return Output::reply(token, Answer::Refused(code)),
+            Err(code) => return Output::reply(token, TransactionReply::Rejected(code)),
         };
         partitions.retain(|_, indexes| !indexes.is_empty());
-        let done = Answer::Done(producer);
-        let mut all = match stored.state {
+        let done = TransactionReply::Done(producer);
+        let mut merged = match stored.state {
             TransactionState::Ongoing if contains(&stored.partitions, &partitions) => {
                 return Output::reply(token, done);
             }
             TransactionState::Ongoing => stored.partitions.clone(),
             // Earlier releases handed out the epoch that is reserved for markers.
             _ if producer.epoch > LAST_EPOCH => {
-                return Output::reply(token, Answer::Refused(ErrorCode::PRODUCER_FENCED));
+                return Output::reply(token, TransactionReply::Rejected(ErrorCode::PRODUCER_FENCED));
             }
             _ => Partitions::new(),
         };
         for (topic, added) in partitions {
-            all.entry(topic).or_default().extend(added);
+            merged.entry(topic).or_default().extend(added);
         }
-        let needed =
-            self.memory.total.get().replaced(Memory::of(id, &stored.partitions), Memory::of(id, &all));
-        if record_bytes(&all) > PARTITIONS_RECORD_BYTES_MAX
+        let needed = self
+            .memory
+            .total
+            .get()
+            .replaced(Memory::estimate(id, &stored.partitions), Memory::estimate(id, &merged));
+        if record_bytes(&merged) > PARTITIONS_RECORD_BYTES_MAX
             || needed.partitions > self.config.memory_max.partitions
         {
-            return Output::reply(token, Answer::Refused(ErrorCode::POLICY_VIOLATION));
+            return Output::reply(token, TransactionReply::Rejected(ErrorCode::POLICY_VIOLATION));
         }
         let started_ms = match stored.state {
             TransactionState::Ongoing => stored.started_ms,
@@ -51,27 +54,27 @@ impl TransactionCoordinator {
         };
         let transaction = Transaction {
             state: TransactionState::Ongoing,
-            partitions: all,
+            partitions: merged,
             started_ms,
             last_producer_epoch: NO_PRODUCER_EPOCH,
             version,
             ..stored.clone()
         };
         let mut output = Output::reply(token, done);
-        output.records.push(self.changed(id, transaction));
+        output.records.push(self.state_record(id, transaction));
         output
     }
 
     /// Whether all of the partitions are part of the open transaction.
-    pub(super) fn verify(&self, id: &str, producer: Producer, partitions: &Partitions) -> Answer {
+    pub(super) fn verify(&self, id: &str, producer: Producer, partitions: &Partitions) -> TransactionReply {
         match self.check_producer(id, producer) {
-            Err(code) => Answer::Refused(code),
+            Err(code) => TransactionReply::Rejected(code),
             // The transaction has ended or is ending, so the batch is too late.
             Ok(stored) if stored.state != TransactionState::Ongoing => {
-                Answer::Refused(ErrorCode::INVALID_TXN_STATE)
+                TransactionReply::Rejected(ErrorCode::INVALID_TXN_STATE)
             }
-            Ok(stored) if contains(&stored.partitions, partitions) => Answer::Done(producer),
-            Ok(_) => Answer::Refused(ErrorCode::INVALID_TXN_STATE),
+            Ok(stored) if contains(&stored.partitions, partitions) => TransactionReply::Done(producer),
+            Ok(_) => TransactionReply::Rejected(ErrorCode::INVALID_TXN_STATE),
         }
     }
 
@@ -88,6 +91,8 @@ impl TransactionCoordinator {
     }
 }
 
-pub(super) fn contains(all: &Partitions, some: &Partitions) -> bool {
-    some.iter().all(|(topic, partitions)| all.get(topic).is_some_and(|known| partitions.is_subset(known)))
+pub(super) fn contains(superset: &Partitions, subset: &Partitions) -> bool {
+    subset
+        .iter()
+        .all(|(topic, partitions)| superset.get(topic).is_some_and(|indexes| partitions.is_subset(indexes)))
 }

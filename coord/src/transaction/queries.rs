@@ -12,26 +12,27 @@ use crate::pattern::NamePattern;
 impl TransactionCoordinator {
     /// Returns the DescribeTransactions entry of an id.
     pub fn describe(&self, id: &str) -> describe_transactions::TransactionState<'static> {
-        let Some(found) = self.transaction(id) else {
+        let Some(transaction) = self.transaction(id) else {
             return describe_transactions::TransactionState {
                 error_code: ErrorCode::TRANSACTIONAL_ID_NOT_FOUND.code(),
                 transactional_id: id.to_owned().into(),
                 ..Default::default()
             };
         };
-        let topics = found.partitions.iter().map(|(topic, partitions)| describe_transactions::TopicData {
-            topic: topic.clone().into(),
-            partitions: partitions.iter().copied().collect(),
-            ..Default::default()
-        });
+        let topics =
+            transaction.partitions.iter().map(|(topic, partitions)| describe_transactions::TopicData {
+                topic: topic.clone().into(),
+                partitions: partitions.iter().copied().collect(),
+                ..Default::default()
+            });
         describe_transactions::TransactionState {
             error_code: 0,
             transactional_id: id.to_owned().into(),
-            transaction_state: found.state.name().into(),
-            transaction_timeout_ms: found.timeout_ms,
-            transaction_start_time_ms: found.started_ms.0,
-            producer_id: found.producer.id,
-            producer_epoch: found.producer.epoch,
+            transaction_state: transaction.state.name().into(),
+            transaction_timeout_ms: transaction.timeout_ms,
+            transaction_start_time_ms: transaction.started_ms.0,
+            producer_id: transaction.producer.id,
+            producer_epoch: transaction.producer.epoch,
             topics: topics.collect(),
             ..Default::default()
         }
@@ -75,21 +76,21 @@ impl TransactionCoordinator {
         let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
         let pattern = pattern.map(NamePattern::compile).transpose();
         let pattern = pattern.map_err(|_| ErrorCode::INVALID_REGULAR_EXPRESSION)?;
-        let is_wanted = |state: TransactionState| {
+        let matches_state = |state: TransactionState| {
             request.state_filters.is_empty()
-                || request.state_filters.iter().any(|wanted| *wanted == state.name())
+                || request.state_filters.iter().any(|filter| *filter == state.name())
         };
-        let found = self.ids.iter().filter(|(id, entry)| {
+        let matching = self.ids.iter().filter(|(id, entry)| {
             let transaction = &entry.transaction;
             let producers = &request.producer_id_filters;
             let open_for_ms = now.wall.0 - transaction.started_ms.0;
-            is_wanted(transaction.state)
+            matches_state(transaction.state)
                 && (producers.is_empty() || producers.contains(&transaction.producer.id))
                 && (request.duration_filter < 0
                     || transaction.started_ms.0 >= 0 && open_for_ms > request.duration_filter)
                 && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
         });
-        let rows = found.map(|(id, entry)| list_transactions::TransactionState {
+        let rows = matching.map(|(id, entry)| list_transactions::TransactionState {
             transactional_id: id.to_string().into(),
             producer_id: entry.transaction.producer.id,
             transaction_state: entry.transaction.state.name().into(),

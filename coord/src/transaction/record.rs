@@ -28,10 +28,7 @@ pub enum TransactionRecordError {
     #[error("__transaction_state record has unknown key version {0}")]
     KeyVersion(i16),
     #[error("cannot decode the state of transactional id {id:?}: {error}")]
-    Value {
-        id: String,
-        error: DecodeError,
-    },
+    Value { id: String, error: DecodeError },
     /// An unknown value version or transaction status.
     #[error("the state of transactional id {id:?} has unknown {what} {number}")]
     Unknown {
@@ -115,14 +112,14 @@ fn encode_value(transaction: &Transaction) -> Result<Bytes, EncodeError> {
 }
 
 fn decode_value(id: &str, value: &[u8]) -> Result<Transaction, TransactionRecordError> {
-    let damaged = |error| TransactionRecordError::Value { id: id.to_owned(), error };
+    let malformed = |error| TransactionRecordError::Value { id: id.to_owned(), error };
     let unknown = |what, number| TransactionRecordError::Unknown { id: id.to_owned(), what, number };
     let mut decoder = Decoder::new(value);
-    let version = decoder.int16().map_err(damaged)?;
+    let version = decoder.int16().map_err(malformed)?;
     if !VALUE_VERSIONS.contains(&version) {
         return Err(unknown("version", version));
     }
-    let value = TransactionLogValue::decode(&mut decoder, version).map_err(damaged)?;
+    let value = TransactionLogValue::decode(&mut decoder, version).map_err(malformed)?;
     let state = TransactionState::from_number(value.transaction_status)
         .ok_or_else(|| unknown("status", value.transaction_status.into()))?;
     let last_epoch =

@@ -19,15 +19,15 @@ const TIMEOUT_MS: i32 = 60_000;
 /// Close to `LAST_EPOCH`, so that every code path reaches epoch exhaustion.
 const FIRST_EPOCH: i16 = LAST_EPOCH - 3;
 
-struct Shell {
+struct Harness {
     coordinator: TransactionCoordinator,
     log: Vec<(Bytes, Option<Bytes>)>,
-    answers: BTreeMap<ReplyToken, Answer>,
+    replies: BTreeMap<ReplyToken, TransactionReply>,
     markers: Vec<Marker>,
     now_ms: i64,
     next_token: u64,
     next_producer_id: i64,
-    refuses: Option<ErrorCode>,
+    append_error: Option<ErrorCode>,
 }
 
 fn coordinator() -> TransactionCoordinator {
@@ -35,21 +35,21 @@ fn coordinator() -> TransactionCoordinator {
     TransactionCoordinator::new(Rc::new(config), MemoryUsage::default())
 }
 
-impl Shell {
+impl Harness {
     fn new() -> Self {
-        let mut shell = Shell {
+        let mut harness = Harness {
             coordinator: coordinator(),
             log: Vec::new(),
-            answers: BTreeMap::new(),
+            replies: BTreeMap::new(),
             markers: Vec::new(),
             now_ms: 1_000_000,
             next_token: 0,
             next_producer_id: 1_000,
-            refuses: None,
+            append_error: None,
         };
-        let output = shell.coordinator.loaded(shell.now());
-        shell.carry_out(output);
-        shell
+        let output = harness.coordinator.on_loaded(harness.now());
+        harness.apply(output);
+        harness
     }
 
     fn now(&self) -> Now {
@@ -60,9 +60,9 @@ impl Shell {
         }
     }
 
-    fn carry_out(&mut self, mut output: Output) {
-        if let Some(code) = self.refuses.filter(|_| !output.records.is_empty()) {
-            output = self.coordinator.append_refused(output, code, self.now());
+    fn apply(&mut self, mut output: Output) {
+        if let Some(code) = self.append_error.filter(|_| !output.records.is_empty()) {
+            output = self.coordinator.on_append_rejected(output, code, self.now());
         }
         for record in &output.records {
             let (key, value) = record.encode().unwrap();
@@ -70,59 +70,59 @@ impl Shell {
             self.coordinator.replay(record);
             self.log.push((key, value));
         }
-        self.answers.extend(output.replies);
+        self.replies.extend(output.replies);
         self.markers.extend(output.messages);
         self.coordinator.check();
     }
 
     /// Sends a request, and retries it with a new producer id if one is needed. The reply is `None` while the
     /// request waits.
-    fn ask(&mut self, request: Request) -> (ReplyToken, Option<Answer>) {
+    fn call(&mut self, request: Request) -> (ReplyToken, Option<TransactionReply>) {
         let token = self.send(request.clone());
-        if self.answers.get(&token) != Some(&Answer::WantsProducerId) {
-            return (token, self.answers.get(&token).copied());
+        if self.replies.get(&token) != Some(&TransactionReply::NeedsProducerId) {
+            return (token, self.replies.get(&token).copied());
         }
         self.next_producer_id += 1;
         let token = self.send(request.with_producer_id(self.next_producer_id));
-        (token, self.answers.get(&token).copied())
+        (token, self.replies.get(&token).copied())
     }
 
     fn send(&mut self, request: Request) -> ReplyToken {
         let token = ReplyToken(self.next_token);
         self.next_token += 1;
         let output = self.coordinator.request(ID, request, token, self.now());
-        self.carry_out(output);
+        self.apply(output);
         token
     }
 
     /// Confirms all markers in flight.
-    fn mark(&mut self) {
+    fn write_markers(&mut self) {
         for marker in std::mem::take(&mut self.markers) {
-            self.mark_one(&marker);
+            self.write_marker(&marker);
         }
     }
 
-    fn mark_one(&mut self, marker: &Marker) {
+    fn write_marker(&mut self, marker: &Marker) {
         let now = self.now();
-        let output = self.coordinator.marked(ID, marker.producer, &marker.partitions, now);
-        self.carry_out(output);
-        self.settle();
+        let output = self.coordinator.on_markers_written(ID, marker.producer, &marker.partitions, now);
+        self.apply(output);
+        self.run_due_timers();
     }
 
-    fn settle(&mut self) {
+    fn run_due_timers(&mut self) {
         for _ in 0..100 {
             if self.coordinator.next_deadline_ms().is_none_or(|due_ms| due_ms.0 > self.now_ms) {
                 return;
             }
             let output = self.coordinator.tick(self.now());
-            self.carry_out(output);
+            self.apply(output);
         }
         panic!("timers keep firing");
     }
 
-    fn pass(&mut self, ms: i64) {
+    fn advance(&mut self, ms: i64) {
         self.now_ms += ms;
-        self.settle();
+        self.run_due_timers();
     }
 
     /// Loads a new coordinator from the log. Markers in flight are lost.
@@ -132,25 +132,25 @@ impl Shell {
             self.coordinator.replay(&TransactionRecord::decode(key, value.as_deref()).unwrap());
         }
         self.markers.clear();
-        let output = self.coordinator.loaded(self.now());
-        self.carry_out(output);
-        self.settle();
+        let output = self.coordinator.on_loaded(self.now());
+        self.apply(output);
+        self.run_due_timers();
     }
 
     fn init(&mut self) -> Producer {
-        match self.ask(init(None)) {
-            (_, Some(Answer::Done(producer))) => producer,
+        match self.call(init(None)) {
+            (_, Some(TransactionReply::Done(producer))) => producer,
             other => panic!("{other:?}"),
         }
     }
 
-    fn add(&mut self, producer: Producer, partition: i32, version: i16) -> Answer {
+    fn add(&mut self, producer: Producer, partition: i32, version: i16) -> TransactionReply {
         let partitions = partitions([partition]);
-        self.ask(Request::Add { producer, partitions, version }).1.expect("the reply is immediate")
+        self.call(Request::Add { producer, partitions, version }).1.expect("the reply is immediate")
     }
 
-    fn end(&mut self, producer: Producer, is_commit: bool, version: i16) -> Option<Answer> {
-        self.ask(Request::End { producer, is_commit, version, spare_producer_id: None }).1
+    fn end(&mut self, producer: Producer, is_commit: bool, version: i16) -> Option<TransactionReply> {
+        self.call(Request::End { producer, is_commit, version, spare_producer_id: None }).1
     }
 
     fn state(&self) -> TransactionState {
@@ -162,286 +162,300 @@ fn init(expected: Option<Producer>) -> Request {
     Request::Init { timeout_ms: TIMEOUT_MS, expected, spare_producer_id: None }
 }
 
-fn partitions(of: impl IntoIterator<Item = i32>) -> Partitions {
-    [("topic".to_owned(), of.into_iter().collect::<BTreeSet<i32>>())].into()
+fn partitions(indexes: impl IntoIterator<Item = i32>) -> Partitions {
+    [("topic".to_owned(), indexes.into_iter().collect::<BTreeSet<i32>>())].into()
 }
 
-fn refused(code: ErrorCode) -> Option<Answer> {
-    Some(Answer::Refused(code))
+fn rejected(code: ErrorCode) -> Option<TransactionReply> {
+    Some(TransactionReply::Rejected(code))
 }
 
 #[test]
-fn a_transaction_is_complete_when_all_partitions_know_how_it_ended() {
+fn a_transaction_completes_when_all_markers_are_written() {
     for version in [0, 2] {
-        let mut shell = Shell::new();
-        let producer = shell.init();
-        assert_eq!(shell.add(producer, 1, version), Answer::Done(producer));
-        assert_eq!(shell.add(producer, 2, version), Answer::Done(producer));
-        let records = shell.log.len();
-        assert_eq!(shell.add(producer, 1, version), Answer::Done(producer), "already added");
-        assert_eq!(shell.log.len(), records);
+        let mut harness = Harness::new();
+        let producer = harness.init();
+        assert_eq!(harness.add(producer, 1, version), TransactionReply::Done(producer));
+        assert_eq!(harness.add(producer, 2, version), TransactionReply::Done(producer));
+        let records = harness.log.len();
+        assert_eq!(harness.add(producer, 1, version), TransactionReply::Done(producer), "already added");
+        assert_eq!(harness.log.len(), records);
         let next = Producer { epoch: producer.epoch + i16::from(version == 2), ..producer };
-        assert_eq!(shell.end(producer, true, version), Some(Answer::Done(next)));
-        assert_eq!(shell.state(), TransactionState::PrepareCommit);
-        let marker = shell.markers.pop().expect("a marker was sent");
+        assert_eq!(harness.end(producer, true, version), Some(TransactionReply::Done(next)));
+        assert_eq!(harness.state(), TransactionState::PrepareCommit);
+        let marker = harness.markers.pop().expect("a marker was sent");
         assert_eq!(
             (marker.producer, marker.is_commit, &marker.partitions),
             (next, true, &partitions([1, 2]))
         );
-        shell.mark_one(&Marker { partitions: partitions([1]), ..marker.clone() });
-        assert_eq!(shell.state(), TransactionState::PrepareCommit, "one marker is pending");
-        shell.mark_one(&Marker { partitions: partitions([2]), ..marker });
-        assert_eq!(shell.state(), TransactionState::CompleteCommit);
+        harness.write_marker(&Marker { partitions: partitions([1]), ..marker.clone() });
+        assert_eq!(harness.state(), TransactionState::PrepareCommit, "one marker is pending");
+        harness.write_marker(&Marker { partitions: partitions([2]), ..marker });
+        assert_eq!(harness.state(), TransactionState::CompleteCommit);
     }
 }
 
 #[test]
-fn all_who_wait_for_the_end_of_a_transaction_are_served_right_after_it() {
-    let mut shell = Shell::new();
-    let producer = shell.init();
-    shell.add(producer, 1, 2);
-    let Some(Answer::Done(next)) = shell.end(producer, true, 2) else { panic!("the commit failed") };
+fn waiting_requests_resume_as_soon_as_the_transaction_completes() {
+    let mut harness = Harness::new();
+    let producer = harness.init();
+    harness.add(producer, 1, 2);
+    let Some(TransactionReply::Done(next)) = harness.end(producer, true, 2) else {
+        panic!("the commit failed")
+    };
     let add = |partition| Request::Add { producer: next, partitions: partitions([partition]), version: 2 };
-    let waiting: Vec<_> = (1..=4).map(|partition| shell.ask(add(partition))).collect();
-    assert!(waiting.iter().all(|(_, answer)| answer.is_none()), "{waiting:?}");
-    shell.mark();
+    let waiting: Vec<_> = (1..=4).map(|partition| harness.call(add(partition))).collect();
+    assert!(waiting.iter().all(|(_, reply)| reply.is_none()), "{waiting:?}");
+    harness.write_markers();
     for (token, _) in waiting {
-        assert_eq!(shell.answers.get(&token), Some(&Answer::Done(next)));
+        assert_eq!(harness.replies.get(&token), Some(&TransactionReply::Done(next)));
     }
-    let transaction = shell.coordinator.transaction(ID).expect("the id exists");
+    let transaction = harness.coordinator.transaction(ID).expect("the id exists");
     assert_eq!(transaction.partitions, partitions([1, 2, 3, 4]));
 }
 
 #[test]
-fn who_begins_fences_the_one_before_and_aborts_its_transaction() {
-    let mut shell = Shell::new();
-    let old = shell.init();
-    shell.add(old, 1, 2);
-    let (token, answer) = shell.ask(init(None));
-    assert_eq!(answer, None, "the old transaction has to end first");
-    assert_eq!(shell.add_refusal(old), ErrorCode::CONCURRENT_TRANSACTIONS);
-    let marker = shell.markers[0].clone();
+fn a_new_producer_fences_the_previous_one_and_aborts_its_transaction() {
+    let mut harness = Harness::new();
+    let old = harness.init();
+    harness.add(old, 1, 2);
+    let (token, reply) = harness.call(init(None));
+    assert_eq!(reply, None, "the old transaction has to end first");
+    assert_eq!(harness.add_error(old), ErrorCode::CONCURRENT_TRANSACTIONS);
+    let marker = harness.markers[0].clone();
     assert!(!marker.is_commit && marker.producer.epoch == old.epoch + 1);
-    shell.mark();
-    let Some(Answer::Done(new)) = shell.answers.get(&token).copied() else { panic!("{:?}", shell.answers) };
+    harness.write_markers();
+    let Some(TransactionReply::Done(new)) = harness.replies.get(&token).copied() else {
+        panic!("{:?}", harness.replies)
+    };
     assert_eq!(new, Producer { epoch: old.epoch + 2, ..old }, "the epoch of the markers is skipped");
-    assert_eq!(shell.add(old, 1, 2), Answer::Refused(ErrorCode::PRODUCER_FENCED));
-    assert_eq!(shell.end(old, true, 2), refused(ErrorCode::PRODUCER_FENCED));
+    assert_eq!(harness.add(old, 1, 2), TransactionReply::Rejected(ErrorCode::PRODUCER_FENCED));
+    assert_eq!(harness.end(old, true, 2), rejected(ErrorCode::PRODUCER_FENCED));
 }
 
-impl Shell {
+impl Harness {
     /// Adds a partition on a copy of the coordinator while markers are pending, and returns the error after
     /// the wait times out.
-    fn add_refusal(&mut self, producer: Producer) -> ErrorCode {
-        let mut other = Shell { coordinator: coordinator(), log: self.log.clone(), ..Shell::new() };
+    fn add_error(&mut self, producer: Producer) -> ErrorCode {
+        let mut other = Harness { coordinator: coordinator(), log: self.log.clone(), ..Harness::new() };
         other.now_ms = self.now_ms;
         other.reload();
-        let (token, answer) = other.ask(Request::Add { producer, partitions: partitions([1]), version: 2 });
-        assert_eq!(answer, None);
-        other.pass(TransactionConfig::default().patience_ms);
-        match other.answers.get(&token) {
-            Some(Answer::Refused(code)) => *code,
-            answer => panic!("{answer:?}"),
+        let (token, reply) = other.call(Request::Add { producer, partitions: partitions([1]), version: 2 });
+        assert_eq!(reply, None);
+        other.advance(TransactionConfig::default().wait_timeout_ms);
+        match other.replies.get(&token) {
+            Some(TransactionReply::Rejected(code)) => *code,
+            reply => panic!("{reply:?}"),
         }
     }
 }
 
 /// The result of EndTxn with transaction version 2 in each state, for the current epoch and for a retry.
 #[test]
-fn an_end_that_is_repeated_is_told_apart_from_one_that_comes_too_late() {
+fn a_retried_end_txn_is_distinguished_from_a_stale_one() {
     use TransactionState::*;
-    let done = |shell: &Shell| Some(Answer::Done(shell.coordinator.transaction(ID).unwrap().producer));
-    let fenced = refused(ErrorCode::PRODUCER_FENCED);
-    let invalid = refused(ErrorCode::INVALID_TXN_STATE);
+    let done = |harness: &Harness| {
+        Some(TransactionReply::Done(harness.coordinator.transaction(ID).unwrap().producer))
+    };
+    let fenced = rejected(ErrorCode::PRODUCER_FENCED);
+    let invalid = rejected(ErrorCode::INVALID_TXN_STATE);
     for state in [Empty, Ongoing, CompleteCommit, CompleteAbort] {
         for (is_retry, is_commit) in [(true, false), (false, false), (true, true), (false, true)] {
-            let mut shell = Shell::new();
-            let mut producer = shell.init();
+            let mut harness = Harness::new();
+            let mut producer = harness.init();
             if state == Ongoing || state == Empty {
                 // Bump the epoch, so that there is one below the stored epoch.
-                producer = shell.init();
+                producer = harness.init();
             }
             if state != Empty {
-                shell.add(producer, 1, 2);
+                harness.add(producer, 1, 2);
             }
             if state == CompleteCommit || state == CompleteAbort {
-                let Some(Answer::Done(next)) = shell.end(producer, state == CompleteCommit, 2) else {
+                let Some(TransactionReply::Done(next)) = harness.end(producer, state == CompleteCommit, 2)
+                else {
                     panic!()
                 };
                 producer = next;
-                shell.mark();
+                harness.write_markers();
             }
-            assert_eq!(shell.state(), state);
-            let asked = Producer { epoch: producer.epoch - i16::from(is_retry), ..producer };
-            let answer = shell.end(asked, is_commit, 2);
-            let next = Some(Answer::Done(Producer { epoch: producer.epoch + 1, ..producer }));
-            let right = match (state, is_retry, is_commit) {
+            assert_eq!(harness.state(), state);
+            let sender = Producer { epoch: producer.epoch - i16::from(is_retry), ..producer };
+            let reply = harness.end(sender, is_commit, 2);
+            let next = Some(TransactionReply::Done(Producer { epoch: producer.epoch + 1, ..producer }));
+            let expected = match (state, is_retry, is_commit) {
                 (Ongoing, true, _) => fenced,
                 (Ongoing, false, _) => next,
                 (Empty, true, _) => fenced,
-                (CompleteAbort, true, false) | (CompleteCommit, true, true) => done(&shell),
+                (CompleteAbort, true, false) | (CompleteCommit, true, true) => done(&harness),
                 (CompleteAbort, true, true) => fenced,
                 (CompleteCommit, true, false) => invalid,
                 (_, false, false) => next,
                 (_, false, true) => invalid,
                 other => panic!("{other:?}"),
             };
-            assert_eq!(answer, right, "{state:?}, retry: {is_retry}, commit: {is_commit}");
+            assert_eq!(reply, expected, "{state:?}, retry: {is_retry}, commit: {is_commit}");
         }
     }
 }
 
 #[test]
-fn epochs_run_out_and_a_new_producer_id_follows() {
-    let mut shell = Shell::new();
-    let mut producer = shell.init();
+fn epoch_exhaustion_leads_to_a_new_producer_id() {
+    let mut harness = Harness::new();
+    let mut producer = harness.init();
     let first = producer;
     for _ in FIRST_EPOCH..=LAST_EPOCH {
         assert_eq!(producer.id, first.id);
-        shell.add(producer, 1, 2);
-        let asked = producer;
-        let Some(Answer::Done(next)) = shell.end(asked, true, 2) else { panic!("{producer:?}") };
-        let marker = shell.markers[0].clone();
-        assert_eq!(marker.producer, Producer { epoch: asked.epoch + 1, ..asked });
-        shell.mark();
-        assert_eq!(shell.end(asked, true, 2), Some(Answer::Done(next)), "the response was lost");
+        harness.add(producer, 1, 2);
+        let sender = producer;
+        let Some(TransactionReply::Done(next)) = harness.end(sender, true, 2) else { panic!("{producer:?}") };
+        let marker = harness.markers[0].clone();
+        assert_eq!(marker.producer, Producer { epoch: sender.epoch + 1, ..sender });
+        harness.write_markers();
+        assert_eq!(harness.end(sender, true, 2), Some(TransactionReply::Done(next)), "the response was lost");
         producer = next;
     }
     assert_ne!(producer.id, first.id);
     assert_eq!(producer.epoch, FIRST_EPOCH);
-    assert_eq!(shell.add(producer, 1, 2), Answer::Done(producer));
+    assert_eq!(harness.add(producer, 1, 2), TransactionReply::Done(producer));
 }
 
 #[test]
-fn an_open_transaction_is_aborted_after_its_time_and_its_producer_fenced() {
+fn a_timed_out_transaction_is_aborted_and_its_producer_fenced() {
     for (version, is_reloaded) in [(0, false), (2, false), (2, true)] {
-        let mut shell = Shell::new();
-        let producer = shell.init();
-        shell.add(producer, 1, version);
-        shell.pass(i64::from(TIMEOUT_MS) - 1);
+        let mut harness = Harness::new();
+        let producer = harness.init();
+        harness.add(producer, 1, version);
+        harness.advance(i64::from(TIMEOUT_MS) - 1);
         assert_eq!(
-            shell.add(producer, 2, version),
-            Answer::Done(producer),
+            harness.add(producer, 2, version),
+            TransactionReply::Done(producer),
             "the transaction has not timed out yet"
         );
         if is_reloaded {
-            shell.reload();
+            harness.reload();
         }
-        assert_eq!(shell.state(), TransactionState::Ongoing);
-        shell.pass(1);
-        assert_eq!(shell.state(), TransactionState::PrepareAbort);
-        shell.mark();
-        assert_eq!(shell.state(), TransactionState::CompleteAbort);
-        assert_eq!(shell.end(producer, true, version), refused(ErrorCode::PRODUCER_FENCED));
-        shell.pass(i64::from(TIMEOUT_MS) * 2);
-        assert_eq!(shell.state(), TransactionState::CompleteAbort);
+        assert_eq!(harness.state(), TransactionState::Ongoing);
+        harness.advance(1);
+        assert_eq!(harness.state(), TransactionState::PrepareAbort);
+        harness.write_markers();
+        assert_eq!(harness.state(), TransactionState::CompleteAbort);
+        assert_eq!(harness.end(producer, true, version), rejected(ErrorCode::PRODUCER_FENCED));
+        harness.advance(i64::from(TIMEOUT_MS) * 2);
+        assert_eq!(harness.state(), TransactionState::CompleteAbort);
     }
 }
 
 #[test]
-fn a_new_coordinator_tells_the_partitions_again() {
-    let mut shell = Shell::new();
-    let producer = shell.init();
-    shell.add(producer, 1, 2);
-    shell.end(producer, true, 2);
-    let told = shell.markers.clone();
-    shell.reload();
-    assert_eq!(shell.markers, told);
-    shell.mark();
-    assert_eq!(shell.state(), TransactionState::CompleteCommit);
+fn a_new_coordinator_resends_the_markers() {
+    let mut harness = Harness::new();
+    let producer = harness.init();
+    harness.add(producer, 1, 2);
+    harness.end(producer, true, 2);
+    let sent = harness.markers.clone();
+    harness.reload();
+    assert_eq!(harness.markers, sent);
+    harness.write_markers();
+    assert_eq!(harness.state(), TransactionState::CompleteCommit);
     // The previous coordinator's marker is confirmed late.
-    shell.mark_one(&told[0]);
-    assert_eq!(shell.state(), TransactionState::CompleteCommit);
+    harness.write_marker(&sent[0]);
+    assert_eq!(harness.state(), TransactionState::CompleteCommit);
 }
 
 #[test]
-fn whoever_runs_out_of_epochs_gets_another_id_whatever_version_it_speaks() {
+fn the_producer_id_changes_on_epoch_exhaustion_in_every_transaction_version() {
     for version in [0, 2] {
-        let mut shell = Shell::new();
-        let first = shell.init();
+        let mut harness = Harness::new();
+        let first = harness.init();
         let mut last = first;
         for _ in 0..6 {
-            last = shell.init();
-            shell.add(last, 1, version);
-            assert!(matches!(shell.end(last, true, version), Some(Answer::Done(_))));
-            shell.mark();
+            last = harness.init();
+            harness.add(last, 1, version);
+            assert!(matches!(harness.end(last, true, version), Some(TransactionReply::Done(_))));
+            harness.write_markers();
         }
         assert_ne!(last.id, first.id);
-        let known = shell.coordinator.transaction(ID).cloned();
-        shell.reload();
-        assert_eq!(shell.coordinator.transaction(ID).cloned(), known);
+        let before = harness.coordinator.transaction(ID).cloned();
+        harness.reload();
+        assert_eq!(harness.coordinator.transaction(ID).cloned(), before);
     }
 }
 
 #[test]
-fn a_producer_that_goes_on_gets_the_same_answer_twice_and_a_stranger_none() {
-    let mut shell = Shell::new();
-    let first = shell.init();
-    let (_, answer) = shell.ask(init(Some(first)));
+fn a_retried_init_gets_the_same_epoch_and_a_replaced_producer_is_fenced() {
+    let mut harness = Harness::new();
+    let first = harness.init();
+    let (_, reply) = harness.call(init(Some(first)));
     let next = Producer { epoch: first.epoch + 1, ..first };
-    assert_eq!(answer, Some(Answer::Done(next)));
-    assert_eq!(shell.ask(init(Some(first))).1, Some(Answer::Done(next)), "the response was lost");
-    let third = shell.init();
-    assert_eq!(third.epoch, next.epoch + 1);
-    assert_eq!(shell.ask(init(Some(first))).1, refused(ErrorCode::PRODUCER_FENCED));
-    assert_eq!(shell.ask(init(Some(next))).1, refused(ErrorCode::PRODUCER_FENCED));
-}
-
-#[test]
-fn what_cannot_be_appended_has_not_happened() {
-    let mut shell = Shell::new();
-    let producer = shell.init();
-    shell.add(producer, 1, 2);
-    shell.refuses = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-    assert_eq!(shell.end(producer, true, 2), refused(ErrorCode::COORDINATOR_NOT_AVAILABLE));
-    assert!(shell.markers.is_empty());
-    assert_eq!(shell.ask(init(Some(producer))).1, refused(ErrorCode::COORDINATOR_NOT_AVAILABLE));
-    shell.refuses = None;
-    assert_eq!(shell.state(), TransactionState::Ongoing);
-    assert!(matches!(shell.end(producer, true, 2), Some(Answer::Done(_))));
-    shell.refuses = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-    shell.mark();
+    assert_eq!(reply, Some(TransactionReply::Done(next)));
     assert_eq!(
-        shell.state(),
-        TransactionState::PrepareCommit,
-        "the completion record was rejected"
+        harness.call(init(Some(first))).1,
+        Some(TransactionReply::Done(next)),
+        "the response was lost"
     );
-    shell.refuses = None;
-    shell.pass(20_000);
-    assert_eq!(shell.state(), TransactionState::CompleteCommit);
+    let third = harness.init();
+    assert_eq!(third.epoch, next.epoch + 1);
+    assert_eq!(harness.call(init(Some(first))).1, rejected(ErrorCode::PRODUCER_FENCED));
+    assert_eq!(harness.call(init(Some(next))).1, rejected(ErrorCode::PRODUCER_FENCED));
 }
 
 #[test]
-fn ids_that_nobody_uses_are_forgotten_but_none_with_a_transaction() {
-    let mut shell = Shell::new();
-    let producer = shell.init();
-    shell.pass(6 * 24 * 3_600_000);
-    shell.add(producer, 1, 0);
-    shell.end(producer, true, 0);
-    shell.pass(9 * 24 * 3_600_000);
-    assert_eq!(shell.state(), TransactionState::PrepareCommit, "the marker is pending");
-    shell.mark();
-    shell.pass(8 * 24 * 3_600_000);
-    assert_eq!(shell.coordinator.transaction(ID), None);
-    shell.reload();
-    assert!(shell.coordinator.is_empty());
+fn a_rejected_append_leaves_the_state_unchanged() {
+    let mut harness = Harness::new();
+    let producer = harness.init();
+    harness.add(producer, 1, 2);
+    harness.append_error = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    assert_eq!(harness.end(producer, true, 2), rejected(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    assert!(harness.markers.is_empty());
+    assert_eq!(harness.call(init(Some(producer))).1, rejected(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    harness.append_error = None;
+    assert_eq!(harness.state(), TransactionState::Ongoing);
+    assert!(matches!(harness.end(producer, true, 2), Some(TransactionReply::Done(_))));
+    harness.append_error = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    harness.write_markers();
+    assert_eq!(harness.state(), TransactionState::PrepareCommit, "the completion record was rejected");
+    harness.append_error = None;
+    harness.advance(20_000);
+    assert_eq!(harness.state(), TransactionState::CompleteCommit);
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
-    let mut shell = Shell::new();
-    let stranger = Producer { id: 5, epoch: 0 };
-    assert_eq!(shell.add(stranger, 1, 2), Answer::Refused(ErrorCode::INVALID_PRODUCER_ID_MAPPING));
-    assert_eq!(shell.end(stranger, true, 2), refused(ErrorCode::INVALID_PRODUCER_ID_MAPPING));
-    let endless = Request::Init { timeout_ms: 900_001, expected: None, spare_producer_id: None };
-    assert_eq!(shell.ask(endless).1, refused(ErrorCode::INVALID_TRANSACTION_TIMEOUT));
-    let producer = shell.init();
+fn idle_ids_expire_unless_their_transaction_is_unfinished() {
+    let mut harness = Harness::new();
+    let producer = harness.init();
+    harness.advance(6 * 24 * 3_600_000);
+    harness.add(producer, 1, 0);
+    harness.end(producer, true, 0);
+    harness.advance(9 * 24 * 3_600_000);
+    assert_eq!(harness.state(), TransactionState::PrepareCommit, "the marker is pending");
+    harness.write_markers();
+    harness.advance(8 * 24 * 3_600_000);
+    assert_eq!(harness.coordinator.transaction(ID), None);
+    harness.reload();
+    assert!(harness.coordinator.is_empty());
+}
+
+#[test]
+fn invalid_requests_are_rejected() {
+    let mut harness = Harness::new();
+    let unknown = Producer { id: 5, epoch: 0 };
+    assert_eq!(
+        harness.add(unknown, 1, 2),
+        TransactionReply::Rejected(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
+    );
+    assert_eq!(harness.end(unknown, true, 2), rejected(ErrorCode::INVALID_PRODUCER_ID_MAPPING));
+    let excessive_timeout = Request::Init { timeout_ms: 900_001, expected: None, spare_producer_id: None };
+    assert_eq!(harness.call(excessive_timeout).1, rejected(ErrorCode::INVALID_TRANSACTION_TIMEOUT));
+    let producer = harness.init();
     let verify = Request::Verify { producer, partitions: partitions([1]) };
-    assert_eq!(shell.ask(verify.clone()).1, refused(ErrorCode::INVALID_TXN_STATE));
-    shell.add(producer, 1, 0);
-    assert_eq!(shell.ask(verify).1, Some(Answer::Done(producer)));
-    assert_eq!(shell.end(producer, true, 0), Some(Answer::Done(producer)));
-    shell.mark();
-    assert_eq!(shell.end(producer, true, 0), Some(Answer::Done(producer)), "the response was lost");
-    assert_eq!(shell.end(producer, false, 0), refused(ErrorCode::INVALID_TXN_STATE));
+    assert_eq!(harness.call(verify.clone()).1, rejected(ErrorCode::INVALID_TXN_STATE));
+    harness.add(producer, 1, 0);
+    assert_eq!(harness.call(verify).1, Some(TransactionReply::Done(producer)));
+    assert_eq!(harness.end(producer, true, 0), Some(TransactionReply::Done(producer)));
+    harness.write_markers();
+    assert_eq!(
+        harness.end(producer, true, 0),
+        Some(TransactionReply::Done(producer)),
+        "the response was lost"
+    );
+    assert_eq!(harness.end(producer, false, 0), rejected(ErrorCode::INVALID_TXN_STATE));
 }

@@ -33,7 +33,7 @@ const GROUP_MAX_SIZE: usize = 3;
 #[derive(Debug, Clone)]
 enum Step {
     /// A member takes its next protocol step, unless it awaits a response.
-    Go(usize),
+    Poll(usize),
     /// A member joins, regardless of its state.
     Join {
         member: usize,
@@ -48,11 +48,11 @@ enum Step {
         partition: i32,
         as_member: bool,
     },
-    Pass(i64),
+    Advance(i64),
     /// Sets the offset of the wall clock, in milliseconds.
     SetClock(i64),
     /// The next append is rejected.
-    Refuse,
+    RejectAppend,
     Crash,
     Compact,
     DeleteGroups,
@@ -62,7 +62,7 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     let member = 0..MEMBERS;
     prop_oneof![
-        20 => member.clone().prop_map(Step::Go),
+        20 => member.clone().prop_map(Step::Poll),
         4 => (member.clone(), any::<bool>(), 1..8u8)
             .prop_map(|(member, forget_id, protocols)| Step::Join { member, forget_id, protocols }),
         2 => member.clone().prop_map(Step::Sync),
@@ -70,9 +70,9 @@ fn step() -> impl Strategy<Value = Step> {
         1 => member.clone().prop_map(Step::Leave),
         6 => (member, 0..3i32, any::<bool>())
             .prop_map(|(member, partition, as_member)| Step::Commit { member, partition, as_member }),
-        6 => prop_oneof![4 => 0..3_000i64, 2 => 3_000..20_000i64, 1 => Just(100_000_000)].prop_map(Step::Pass),
+        6 => prop_oneof![4 => 0..3_000i64, 2 => 3_000..20_000i64, 1 => Just(100_000_000)].prop_map(Step::Advance),
         1 => prop_oneof![Just(0), -100_000_000..100_000_000i64].prop_map(Step::SetClock),
-        1 => Just(Step::Refuse),
+        1 => Just(Step::RejectAppend),
         1 => Just(Step::Crash),
         1 => Just(Step::Compact),
         1 => Just(Step::DeleteGroups),
@@ -85,15 +85,15 @@ fn step() -> impl Strategy<Value = Step> {
 struct Member {
     id: String,
     generation: i32,
-    is_leader_of: Vec<String>,
+    members_to_assign: Vec<String>,
     joined: bool,
     assignment: Option<Vec<u8>>,
-    waits_for: Option<ReplyToken>,
+    pending_request: Option<ReplyToken>,
 }
 
 /// The state of a group as observed in responses.
 #[derive(Debug, Default)]
-struct Seen {
+struct ObservedGroup {
     /// The highest generation in any response.
     generation: i32,
     /// The leader of each generation.
@@ -111,11 +111,11 @@ struct World {
     next_token: u64,
     owners: BTreeMap<ReplyToken, usize>,
     members: Vec<Member>,
-    seen: BTreeMap<&'static str, Seen>,
+    observed: BTreeMap<&'static str, ObservedGroup>,
     /// Offsets whose commit was acknowledged.
     committed: BTreeMap<(String, i32), i64>,
     next_offset: i64,
-    refuses: bool,
+    rejects_append: bool,
     crashes: u64,
 }
 
@@ -144,14 +144,14 @@ impl World {
             next_token: 0,
             owners: BTreeMap::new(),
             members: vec![Member::default(); MEMBERS],
-            seen: GROUPS.iter().map(|group| (*group, Seen::default())).collect(),
+            observed: GROUPS.iter().map(|group| (*group, ObservedGroup::default())).collect(),
             committed: BTreeMap::new(),
             next_offset: 0,
-            refuses: false,
+            rejects_append: false,
             crashes: 0,
         };
-        let output = world.coordinator.loaded(world.now());
-        world.carry_out(output);
+        let output = world.coordinator.on_loaded(world.now());
+        world.apply(output);
         world
     }
 
@@ -163,12 +163,12 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, mut output: Output) -> Vec<(ReplyToken, GroupReply)> {
+    fn apply(&mut self, mut output: Output) -> Vec<(ReplyToken, GroupReply)> {
         let mut replies = Vec::new();
-        if self.refuses && !output.records.is_empty() {
-            self.refuses = false;
+        if self.rejects_append && !output.records.is_empty() {
+            self.rejects_append = false;
             output =
-                self.coordinator.append_refused(output, ErrorCode::COORDINATOR_NOT_AVAILABLE, self.now());
+                self.coordinator.on_append_rejected(output, ErrorCode::COORDINATOR_NOT_AVAILABLE, self.now());
         }
         for record in &output.records {
             let (key, value) = record.encode().unwrap();
@@ -204,27 +204,27 @@ impl World {
             token,
         };
         let output = request(&mut self.coordinator, &context);
-        let replies = self.carry_out(output);
-        (token, replies.into_iter().find(|(answered, _)| *answered == token).map(|(_, reply)| reply))
+        let replies = self.apply(output);
+        (token, replies.into_iter().find(|(reply_token, _)| *reply_token == token).map(|(_, reply)| reply))
     }
 
     /// Delivers a response to its member, and checks it against the responses that other members received.
     fn receive(&mut self, token: ReplyToken, reply: &GroupReply) {
         let owner = self.owners.remove(&token).expect("every request gets one response");
-        let seen = self.seen.get_mut(group_of(owner)).unwrap();
+        let observed = self.observed.get_mut(group_of(owner)).unwrap();
         let member = &mut self.members[owner];
-        let is_current = member.waits_for == Some(token);
+        let is_current = member.pending_request == Some(token);
         if is_current {
-            member.waits_for = None;
+            member.pending_request = None;
         }
         match reply {
             GroupReply::JoinGroup(reply) => match ErrorCode(reply.error_code) {
                 ErrorCode::NONE => {
-                    assert!(reply.generation_id >= seen.generation, "generations never go back");
-                    seen.generation = reply.generation_id;
+                    assert!(reply.generation_id >= observed.generation, "generations never go back");
+                    observed.generation = reply.generation_id;
                     let is_leader = reply.leader == reply.member_id;
                     if is_leader && instance_of(owner).is_none() {
-                        let leader = seen
+                        let leader = observed
                             .leaders
                             .entry(reply.generation_id)
                             .or_insert_with(|| reply.leader.to_string());
@@ -237,7 +237,7 @@ impl World {
                     if is_current {
                         member.id = reply.member_id.to_string();
                         member.generation = reply.generation_id;
-                        member.is_leader_of =
+                        member.members_to_assign =
                             reply.members.iter().map(|member| member.member_id.to_string()).collect();
                         (member.joined, member.assignment) = (true, None);
                     }
@@ -251,10 +251,10 @@ impl World {
             GroupReply::SyncGroup(reply) => match ErrorCode(reply.error_code) {
                 ErrorCode::NONE if is_current => {
                     let key = (member.generation, member.id.clone());
-                    let told = reply.assignment.to_vec();
-                    let former = seen.assignments.entry(key).or_insert_with(|| told.clone());
-                    assert_eq!(*former, told, "an assignment does not change within a generation");
-                    member.assignment = Some(told);
+                    let received = reply.assignment.to_vec();
+                    let previous = observed.assignments.entry(key).or_insert_with(|| received.clone());
+                    assert_eq!(*previous, received, "an assignment does not change within a generation");
+                    member.assignment = Some(received);
                 }
                 ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_INSTANCE_ID if is_current => {
                     *member = Member::default()
@@ -265,7 +265,7 @@ impl World {
             },
             GroupReply::Heartbeat(reply) => match ErrorCode(reply.error_code) {
                 ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_INSTANCE_ID
-                    if member.waits_for.is_none() =>
+                    if member.pending_request.is_none() =>
                 {
                     *member = Member::default();
                 }
@@ -297,19 +297,19 @@ impl World {
         if forget_id {
             self.members[index] = Member::default();
         }
-        self.expect_answer(index);
+        self.expect_response(index);
         self.call(index, |coordinator, context| coordinator.join_group(context, &request));
     }
 
     /// Makes the member wait for the response to its next request, and ignore earlier ones.
-    fn expect_answer(&mut self, index: usize) {
-        self.members[index].waits_for = Some(ReplyToken(self.next_token + 1));
+    fn expect_response(&mut self, index: usize) {
+        self.members[index].pending_request = Some(ReplyToken(self.next_token + 1));
     }
 
     fn sync(&mut self, index: usize) {
         let member = &self.members[index];
         let generation = member.generation;
-        let assignments = member.is_leader_of.iter().map(|id| SyncGroupRequestAssignment {
+        let assignments = member.members_to_assign.iter().map(|id| SyncGroupRequestAssignment {
             member_id: id.clone().into(),
             assignment: format!("{generation} {id}").into_bytes().into(),
             ..SyncGroupRequestAssignment::default()
@@ -322,13 +322,13 @@ impl World {
             assignments: assignments.collect(),
             ..SyncGroupRequest::default()
         };
-        self.expect_answer(index);
+        self.expect_response(index);
         self.call(index, |coordinator, context| coordinator.sync_group(context, &request));
     }
 
-    fn go(&mut self, index: usize) {
+    fn poll(&mut self, index: usize) {
         let member = &self.members[index];
-        if member.waits_for.is_some() {
+        if member.pending_request.is_some() {
             return;
         }
         match (member.joined, &member.assignment) {
@@ -362,7 +362,7 @@ impl World {
             ..LeaveGroupRequest::default()
         };
         self.call(index, |coordinator, context| coordinator.leave_group(context, &request));
-        if self.members[index].waits_for.is_none() {
+        if self.members[index].pending_request.is_none() {
             self.members[index] = Member::default();
         }
     }
@@ -396,20 +396,23 @@ impl World {
         self.check();
     }
 
-    fn pass(&mut self, ms: i64) {
+    fn advance(&mut self, ms: i64) {
         let end_ms = self.now_ms + ms;
         let mut rounds = 0;
         while let Some(due_ms) = self.coordinator.next_deadline_ms().filter(|due_ms| due_ms.0 <= end_ms) {
             self.now_ms = self.now_ms.max(due_ms.0);
             let output = self.coordinator.tick(self.now());
-            self.carry_out(output);
+            self.apply(output);
             rounds += 1;
             assert!(rounds < 10_000, "timers keep firing");
         }
         self.now_ms = end_ms;
         // No request outlives the longest possible rebalance and session timeouts.
         if ms >= 100_000_000 {
-            assert!(self.members.iter().all(|member| member.waits_for.is_none()), "a request waits forever");
+            assert!(
+                self.members.iter().all(|member| member.pending_request.is_none()),
+                "a request waits forever"
+            );
         }
     }
 
@@ -424,32 +427,34 @@ impl World {
     fn crash(&mut self) {
         self.crashes += 1;
         self.coordinator = self.replayed();
-        let output = self.coordinator.loaded(self.now());
+        let output = self.coordinator.on_loaded(self.now());
         self.owners.clear();
         for member in &mut self.members {
-            if member.waits_for.take().is_some() {
+            if member.pending_request.take().is_some() {
                 member.joined = false;
             }
         }
         // A generation without a recorded assignment may be reused after a crash.
-        for (group_id, seen) in &mut self.seen {
+        for (group_id, observed) in &mut self.observed {
             let generation = match self.coordinator.group(group_id) {
                 Some(Group::Classic(group)) => group.generation_id(),
                 _ => 0,
             };
-            seen.generation = generation;
-            seen.leaders.retain(|former, _| *former <= generation);
+            observed.generation = generation;
+            observed.leaders.retain(|previous, _| *previous <= generation);
         }
-        self.carry_out(output);
+        self.apply(output);
     }
 
     /// Keeps the last record of each key, and drops tombstones.
     fn compact(&mut self) {
         let last: BTreeMap<Bytes, usize> =
-            self.log.iter().enumerate().map(|(at, (key, _))| (key.clone(), at)).collect();
+            self.log.iter().enumerate().map(|(index, (key, _))| (key.clone(), index)).collect();
         let log = std::mem::take(&mut self.log);
-        let kept =
-            log.into_iter().enumerate().filter(|(at, (key, value))| last[key] == *at && value.is_some());
+        let kept = log
+            .into_iter()
+            .enumerate()
+            .filter(|(index, (key, value))| last[key] == *index && value.is_some());
         self.log = kept.map(|(_, record)| record).collect();
     }
 
@@ -462,35 +467,35 @@ impl World {
                 self.committed.keys().all(|(group, _)| *group != result.group_id),
                 "the group's offsets are deleted with it"
             );
-            let seen = self.seen.get_mut(&*result.group_id).unwrap();
-            *seen = Seen::default();
+            let observed = self.observed.get_mut(&*result.group_id).unwrap();
+            *observed = ObservedGroup::default();
         }
     }
 
     fn run(&mut self, step: &Step) {
         match step {
-            Step::Go(member) => self.go(*member),
+            Step::Poll(member) => self.poll(*member),
             Step::Join { member, forget_id, protocols } => self.join(*member, *forget_id, *protocols),
-            Step::Sync(member) if self.members[*member].waits_for.is_none() => self.sync(*member),
+            Step::Sync(member) if self.members[*member].pending_request.is_none() => self.sync(*member),
             Step::Sync(_) => {}
             Step::Heartbeat(member) => self.heartbeat(*member),
             Step::Leave(member) => self.leave(*member),
             Step::Commit { member, partition, as_member } => self.commit(*member, *partition, *as_member),
-            Step::Pass(ms) => self.pass(*ms),
+            Step::Advance(ms) => self.advance(*ms),
             Step::SetClock(ahead_ms) => self.wall_ahead_ms = *ahead_ms,
-            Step::Refuse => self.refuses = true,
+            Step::RejectAppend => self.rejects_append = true,
             Step::Crash => self.crash(),
             Step::Compact => self.compact(),
             Step::DeleteGroups => self.delete_groups(),
             Step::DeleteTopic => {
-                let output = self.coordinator.topics_deleted(&["topic"]);
-                self.carry_out(output);
+                let output = self.coordinator.on_topics_deleted(&["topic"]);
+                self.apply(output);
             }
         }
         // The generation of a group that was removed starts over.
-        for (group_id, seen) in &mut self.seen {
+        for (group_id, observed) in &mut self.observed {
             if self.coordinator.group(group_id).is_none() {
-                *seen = Seen::default();
+                *observed = ObservedGroup::default();
             }
         }
     }
@@ -514,10 +519,10 @@ impl World {
                     for member in group.members() {
                         // A member's assignment is the one that the leader sent, or empty if the leader
                         // omitted the member.
-                        let told = self.seen[group_id]
+                        let received = self.observed[group_id]
                             .assignments
                             .get(&(group.generation_id(), member.member_id.to_string()));
-                        assert!(told.is_none_or(|told| *told == *member.assignment));
+                        assert!(received.is_none_or(|received| *received == *member.assignment));
                     }
                 }
                 _ => {}
@@ -542,7 +547,7 @@ impl World {
                 let Some(Group::Classic(copy)) = replayed.group(group_id) else {
                     panic!("{group_id} is lost")
                 };
-                let shown = [group, copy].map(|group| {
+                let summaries = [group, copy].map(|group| {
                     let protocol = group.protocol_name().unwrap_or_default();
                     let members: Vec<_> = group
                         .members()
@@ -562,14 +567,14 @@ impl World {
                     let chosen = (group.protocol_type(), group.protocol_name(), group.leader_id());
                     (group.generation_id(), chosen.0, chosen.1, chosen.2, group.state_timestamp_ms(), members)
                 });
-                assert_eq!(shown[0], shown[1]);
+                assert_eq!(summaries[0], summaries[1]);
             }
         }
         for (group_id, group) in replayed.groups() {
             let Group::Classic(group) = group else { panic!("all members use the classic protocol") };
-            let is_anything = !group.is_simple() || replayed.offsets().group(group_id).is_some();
+            let has_state = !group.is_simple() || replayed.offsets().group(group_id).is_some();
             assert!(
-                !is_anything || self.coordinator.group(group_id).is_some(),
+                !has_state || self.coordinator.group(group_id).is_some(),
                 "{group_id} was removed, but a replay restores it"
             );
         }
@@ -593,7 +598,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn members_agree_offsets_stay_and_a_replay_brings_back_what_there_was(
+    fn members_agree_offsets_are_kept_and_a_replay_restores_the_state(
         steps in prop::collection::vec(step(), 1..150),
     ) {
         let mut world = World::new();
@@ -601,25 +606,25 @@ proptest! {
             world.run(step);
             world.check_replay();
         }
-        world.pass(100_000_000);
+        world.advance(100_000_000);
         world.check_replay();
     }
 
     #[test]
-    fn members_that_do_as_they_are_told_become_a_stable_group(
+    fn members_that_follow_the_protocol_form_a_stable_group(
         steps in prop::collection::vec(step(), 0..60),
     ) {
         let mut world = World::new();
         for step in &steps {
             world.run(step);
         }
-        world.refuses = false;
+        world.rejects_append = false;
         // The three members of `g`, which fill the group, poll once per second.
         for second in 0..200 {
             for member in [0, 2, 4] {
-                world.go(member);
+                world.poll(member);
             }
-            world.pass(1_000);
+            world.advance(1_000);
             let _ = second;
         }
         let Some(Group::Classic(group)) = world.coordinator.group("g") else { panic!("no group") };

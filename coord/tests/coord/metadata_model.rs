@@ -143,24 +143,24 @@ impl System {
                 let decision = create_topics(&self.image, &topics, options, &mut context).unwrap();
                 let mut names: Vec<String> = model.topics.keys().cloned().collect();
                 for (name, outcome) in &decision.reply {
-                    let wanted: Vec<_> = topics.iter().filter(|topic| topic.name == *name).collect();
+                    let requested: Vec<_> = topics.iter().filter(|topic| topic.name == *name).collect();
                     let brokers = model.brokers.len();
                     let active = model.brokers.values().filter(|fenced| !**fenced).count();
                     let partitions =
-                        if wanted[0].num_partitions == -1 { 3 } else { wanted[0].num_partitions };
-                    let factor = wanted[0].replication_factor.abs();
+                        if requested[0].num_partitions == -1 { 3 } else { requested[0].num_partitions };
+                    let factor = requested[0].replication_factor.abs();
                     let collides =
                         names.iter().any(|other| other.replace('.', "_") == name.replace('.', "_"));
-                    let possible = wanted.len() == 1
+                    let is_valid = requested.len() == 1
                         && !name.is_empty()
                         && !name.contains(' ')
                         && !collides
                         && partitions > 0
-                        && wanted[0].replication_factor != -2
+                        && requested[0].replication_factor != -2
                         && factor > 0
                         && factor as usize <= brokers
                         && active > 0;
-                    assert_eq!(outcome.is_ok(), possible, "{name}: {outcome:?}");
+                    assert_eq!(outcome.is_ok(), is_valid, "{name}: {outcome:?}");
                     if let Ok(created) = outcome {
                         names.push(name.clone());
                         assert_eq!(created.num_partitions, partitions);
@@ -180,8 +180,8 @@ impl System {
                 let decision = delete_topics(&self.image, &selectors);
                 for (selector, outcome) in &decision.reply {
                     let TopicSelector::Name(name) = selector else { unreachable!("only names were given") };
-                    let once = names.iter().filter(|other| *other == name).count() == 1;
-                    assert_eq!(outcome.is_ok(), once && model.topics.contains_key(name));
+                    let is_unique = names.iter().filter(|other| *other == name).count() == 1;
+                    assert_eq!(outcome.is_ok(), is_unique && model.topics.contains_key(name));
                     if outcome.is_ok() {
                         model.topics.remove(name);
                     }
@@ -321,7 +321,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_never_decode_into_more_than_they_hold(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_random_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut framed = vec![1, 0, 0, 0, 1];
         framed.extend_from_slice(&bytes);
         let _ = decode_entry(&framed);

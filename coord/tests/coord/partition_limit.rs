@@ -25,7 +25,11 @@ fn add_broker(image: &mut MetadataImage, id: i32) {
 }
 
 /// Creates topics in one request, and returns for each whether the limit rejected it.
-fn refusals(image: &mut MetadataImage, context: &mut DecideContext<'_>, topics: &[(&str, i32)]) -> Vec<bool> {
+fn rejections(
+    image: &mut MetadataImage,
+    context: &mut DecideContext<'_>,
+    topics: &[(&str, i32)],
+) -> Vec<bool> {
     let topic = |&(name, num_partitions): &(&str, i32)| NewTopic {
         name: name.to_owned(),
         num_partitions,
@@ -54,15 +58,15 @@ fn a_cluster_has_at_most_100_000_partitions_per_broker_besides_internal_topics()
     let (context, image) = (&mut DecideContext { random: &mut random }, &mut MetadataImage::new());
     add_broker(image, 1);
     for number in 0..10 {
-        assert_eq!(refusals(image, context, &[(&format!("large-{number}"), 9_999)]), [false]);
+        assert_eq!(rejections(image, context, &[(&format!("large-{number}"), 9_999)]), [false]);
     }
-    assert_eq!(refusals(image, context, &[("a", 6), ("b", 5), ("c", 4)]), [false, true, false]);
+    assert_eq!(rejections(image, context, &[("a", 6), ("b", 5), ("c", 4)]), [false, true, false]);
     assert_eq!(image.partition_count(), 100_000);
 
     let more = CreatePartitions { topic: "a".to_owned(), count: 7, assignments: None };
     let grown = create_partitions(image, &[more], false, context);
     assert!(grown.records.is_empty() && matches!(grown.reply[0].1, Err(CoordError::PolicyViolation(_))));
-    assert_eq!(refusals(image, context, &[(GROUP_METADATA_TOPIC, 50)]), [false]);
+    assert_eq!(rejections(image, context, &[(GROUP_METADATA_TOPIC, 50)]), [false]);
     add_broker(image, 2);
-    assert_eq!(refusals(image, context, &[("b", 5)]), [false]);
+    assert_eq!(rejections(image, context, &[("b", 5)]), [false]);
 }

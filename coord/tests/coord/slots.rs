@@ -77,11 +77,11 @@ impl Cluster {
 
     /// The difference in replica count between a broker's fullest and emptiest shard. Only replicas that
     /// match `filter` count.
-    fn spread(&self, broker: usize, shards: usize, counts: impl Fn(&str, &PartitionImage) -> bool) -> usize {
+    fn spread(&self, broker: usize, shards: usize, filter: impl Fn(&str, &PartitionImage) -> bool) -> usize {
         let (broker, mut loads) = (BrokerId(broker as i32), vec![0; shards]);
         for topic in self.image.topics() {
             for (index, state) in topic.indexed_partitions() {
-                if state.replicas.contains(&broker) && counts(&topic.name, state) {
+                if state.replicas.contains(&broker) && filter(&topic.name, state) {
                     let id = TopicIdPartition::new(topic.id, index);
                     loads[self.image.broker(broker).unwrap().log_dirs.owner(&id, state, broker, shards)] += 1;
                 }

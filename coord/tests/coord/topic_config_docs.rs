@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use coord::config::{Support, TOPIC_CONFIGS};
 
-const HEAD: &str = "\
+const HEADER: &str = "\
 # Topic configs
 
 The broker recognizes every topic config of Kafka 4.4, `message.downconversion.enable` from Kafka 3, and its own
@@ -27,7 +27,7 @@ properties are listed, the first one that is set takes precedence. [Descriptions
 const LINE_CHARS: usize = 120;
 
 fn document() -> String {
-    let mut text = HEAD.to_owned();
+    let mut text = HEADER.to_owned();
     let mut notes = "\n## Descriptions\n\n".to_owned();
     for definition in TOPIC_CONFIGS {
         let properties: Vec<String> = definition.synonyms.iter().map(|s| format!("`{}`", s.name)).collect();
@@ -36,23 +36,25 @@ fn document() -> String {
             "9223372036854775807" => "2^63-1".to_owned(),
             default => format!("`{default}`"),
         };
-        let (support, why) = match definition.support {
-            Support::Works => ("supported".to_owned(), None),
-            Support::Satisfied(why) => ("no effect".to_owned(), Some(why)),
-            Support::Only(&[], why) => ("default only".to_owned(), Some(why)),
-            Support::Only(values, why) => (format!("default and {} only", values.join(", ")), Some(why)),
+        let (support, reason) = match definition.support {
+            Support::Full => ("supported".to_owned(), None),
+            Support::Satisfied(reason) => ("no effect".to_owned(), Some(reason)),
+            Support::Only(&[], reason) => ("default only".to_owned(), Some(reason)),
+            Support::Only(values, reason) => {
+                (format!("default and {} only", values.join(", ")), Some(reason))
+            }
         };
         writeln!(
             text,
             "| `{}` | {} | {default} | {} | {} | {support} |",
             definition.name,
             definition.kind.name().to_lowercase(),
-            definition.valid.describe(),
+            definition.validator.describe(),
             properties.join(", "),
         )
         .expect("writing to a string");
-        let why = why.map(|why| format!(" *{support}*: {why}.")).unwrap_or_default();
-        push_item(&mut notes, &format!("**{}**: {}{why}", definition.name, definition.documentation));
+        let reason = reason.map(|reason| format!(" *{support}*: {reason}.")).unwrap_or_default();
+        push_item(&mut notes, &format!("**{}**: {}{reason}", definition.name, definition.documentation));
     }
     text + &notes
 }
@@ -74,15 +76,15 @@ fn push_item(text: &mut String, item: &str) {
 }
 
 #[test]
-fn the_documentation_of_topic_configs_is_that_of_the_table() {
+fn the_topic_config_documentation_matches_the_table() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/topic-configs.md");
-    let wanted = document();
+    let expected = document();
     if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(path, &wanted).expect("docs is writable");
+        std::fs::write(path, &expected).expect("docs is writable");
     }
-    let found = std::fs::read_to_string(path).expect("docs/topic-configs.md exists");
+    let actual = std::fs::read_to_string(path).expect("docs/topic-configs.md exists");
     assert!(
-        found == wanted,
+        actual == expected,
         "docs/topic-configs.md is out of date: UPDATE_DOCS=1 cargo test --test coord topic_config_docs"
     );
 }

@@ -35,7 +35,7 @@ pub struct Identity {
 /// The identities of one connection.
 #[derive(Debug, Clone, Default)]
 pub struct Identities {
-    known: Vec<Identity>,
+    entries: Vec<Identity>,
     is_super: bool,
 }
 
@@ -43,7 +43,7 @@ impl Identities {
     /// The identities of an unauthenticated client: only its address.
     pub fn new(address: IpAddr) -> Self {
         let address = Identity { scheme: "ip", id: address.to_canonical().to_string() };
-        Identities { known: vec![address], is_super: false }
+        Identities { entries: vec![address], is_super: false }
     }
 
     /// Adds the identity for the credentials of an auth request. `super_digest` is the `user:digest` of the
@@ -62,7 +62,7 @@ impl Identities {
             "digest" => {}
             // The address is already an identity.
             "ip" => return Ok(()),
-            "x509" if self.known.iter().any(|known| known.scheme == scheme) => return Ok(()),
+            "x509" if self.entries.iter().any(|identity| identity.scheme == scheme) => return Ok(()),
             _ => return Err(ErrorCode::AUTH_FAILED),
         }
         let id = digest(credentials).ok_or(ErrorCode::AUTH_FAILED)?;
@@ -71,47 +71,55 @@ impl Identities {
     }
 
     /// Adds an identity authenticated by SASL or TLS.
-    pub(super) fn add_proved(&mut self, identity: Identity, super_users: &[String]) -> Result<(), ErrorCode> {
+    pub(super) fn add_authenticated(
+        &mut self,
+        identity: Identity,
+        super_users: &[String],
+    ) -> Result<(), ErrorCode> {
         self.is_super |= super_users.contains(&format!("{}:{}", identity.scheme, identity.id));
         self.insert(identity)
     }
 
     fn insert(&mut self, identity: Identity) -> Result<(), ErrorCode> {
-        if !self.known.contains(&identity) {
+        if !self.entries.contains(&identity) {
             if self.bytes() + entry_bytes(&identity.id) > IDENTITIES_BYTES_MAX {
                 return Err(ErrorCode::AUTH_FAILED);
             }
-            self.known.push(identity);
+            self.entries.push(identity);
         }
         Ok(())
     }
 
     /// Whether the client is a super user, which bypasses all ACLs.
-    pub fn are_super(&self) -> bool {
+    pub fn is_super(&self) -> bool {
         self.is_super
     }
 
     /// The identities in the order in which they were added.
-    pub fn known(&self) -> &[Identity] {
-        &self.known
+    pub fn as_slice(&self) -> &[Identity] {
+        &self.entries
     }
 
     /// Whether `acl` grants the client any of the bits in `permission`.
-    pub fn may(&self, acl: &[Acl<'_>], permission: i32) -> bool {
-        self.is_super
-            || acl.iter().any(|entry| entry.permissions & permission != 0 && self.are_meant_by(entry))
+    pub fn has_permission(&self, acl: &[Acl<'_>], permission: i32) -> bool {
+        self.is_super || acl.iter().any(|entry| entry.permissions & permission != 0 && self.matches(entry))
     }
 
     /// The estimated memory usage.
     pub(super) fn bytes(&self) -> usize {
-        self.known.iter().map(|known| entry_bytes(&known.id)).sum()
+        self.entries.iter().map(|identity| entry_bytes(&identity.id)).sum()
     }
 
-    fn are_meant_by(&self, entry: &Acl<'_>) -> bool {
+    fn matches(&self, entry: &Acl<'_>) -> bool {
         match &*entry.scheme {
             "world" => entry.id == "anyone",
-            "ip" => self.known.iter().any(|known| known.scheme == "ip" && is_in_range(&known.id, &entry.id)),
-            scheme => self.known.iter().any(|known| known.scheme == scheme && known.id == entry.id),
+            "ip" => self
+                .entries
+                .iter()
+                .any(|identity| identity.scheme == "ip" && is_in_range(&identity.id, &entry.id)),
+            scheme => {
+                self.entries.iter().any(|identity| identity.scheme == scheme && identity.id == entry.id)
+            }
         }
     }
 
@@ -136,15 +144,16 @@ impl Identities {
         for entry in acl {
             match &*entry.scheme {
                 "auth" => {
-                    let mut shown = self.known.iter().filter(|known| known.scheme != "ip").peekable();
-                    if shown.peek().is_none() {
+                    let mut authenticated =
+                        self.entries.iter().filter(|identity| identity.scheme != "ip").peekable();
+                    if authenticated.peek().is_none() {
                         return Err(ErrorCode::INVALID_ACL);
                     }
-                    shown.for_each(|known| {
+                    authenticated.for_each(|identity| {
                         add(Acl {
                             permissions: entry.permissions,
-                            scheme: known.scheme.into(),
-                            id: known.id.clone().into(),
+                            scheme: identity.scheme.into(),
+                            id: identity.id.clone().into(),
                         });
                     });
                 }
@@ -158,16 +167,16 @@ impl Identities {
     }
 
     /// Returns the ACL with its digests masked, unless the client has the ADMIN permission.
-    pub fn shown<'a>(&self, acl: &'a [Acl<'static>]) -> Vec<Acl<'a>> {
-        let sees_all = self.may(acl, permission::ADMIN);
-        let show = |entry: &'a Acl<'static>| {
+    pub fn redact<'a>(&self, acl: &'a [Acl<'static>]) -> Vec<Acl<'a>> {
+        let is_admin = self.has_permission(acl, permission::ADMIN);
+        let redact_entry = |entry: &'a Acl<'static>| {
             let id = match entry.id.split_once(':') {
-                Some((user, _)) if entry.scheme == "digest" && !sees_all => format!("{user}:x").into(),
+                Some((user, _)) if entry.scheme == "digest" && !is_admin => format!("{user}:x").into(),
                 _ => Cow::Borrowed(&*entry.id),
             };
             Acl { permissions: entry.permissions, scheme: Cow::Borrowed(&entry.scheme), id }
         };
-        acl.iter().map(show).collect()
+        acl.iter().map(redact_entry).collect()
     }
 }
 
@@ -181,7 +190,7 @@ pub fn digest(credentials: &[u8]) -> Option<String> {
 fn is_valid(scheme: &str, id: &str) -> bool {
     match scheme {
         "world" => id == "anyone",
-        "ip" => range(id).is_some(),
+        "ip" => parse_cidr(id).is_some(),
         "digest" => id.split(':').count() == 2,
         "sasl" => !id.is_empty(),
         "x509" => id.contains('='),
@@ -190,22 +199,24 @@ fn is_valid(scheme: &str, id: &str) -> bool {
 }
 
 /// Parses an address with an optional prefix length.
-fn range(text: &str) -> Option<(IpAddr, u32)> {
+fn parse_cidr(text: &str) -> Option<(IpAddr, u32)> {
     let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
     let address: IpAddr = address.parse().ok()?;
-    let all = if address.is_ipv4() { 32 } else { 128 };
-    let bits = bits.map_or(Some(all), |bits| bits.parse().ok())?;
-    (bits <= all).then_some((address, bits))
+    let max_bits = if address.is_ipv4() { 32 } else { 128 };
+    let bits = bits.map_or(Some(max_bits), |bits| bits.parse().ok())?;
+    (bits <= max_bits).then_some((address, bits))
 }
 
 fn is_in_range(address: &str, text: &str) -> bool {
-    let (Some((wanted, bits)), Ok(address)) = (range(text), address.parse::<IpAddr>()) else { return false };
+    let (Some((network, bits)), Ok(address)) = (parse_cidr(text), address.parse::<IpAddr>()) else {
+        return false;
+    };
     let number = |address| match address {
         IpAddr::V4(address) => (u128::from(u32::from(address)), 32),
         IpAddr::V6(address) => (u128::from(address), 128),
     };
-    let ((one, width), (other, other_width)) = (number(address), number(wanted));
-    width == other_width && (bits == 0 || (one ^ other) >> (width - bits) == 0)
+    let ((address_bits, width), (network_bits, network_width)) = (number(address), number(network));
+    width == network_width && (bits == 0 || (address_bits ^ network_bits) >> (width - bits) == 0)
 }
 
 /// Up to this many bytes of an ACL are charged once for all nodes that share it. The rest is charged to each
@@ -216,30 +227,30 @@ const LIST_OVERHEAD_BYTES: usize = 128;
 
 /// The distinct ACLs of the tree, each with the number of nodes that use it.
 #[derive(Debug, Default)]
-pub struct SharedLists {
-    known: BTreeMap<AclList, Cell<usize>>,
+pub struct AclCache {
+    ref_counts: BTreeMap<AclList, Cell<usize>>,
     bytes: usize,
 }
 
-impl SharedLists {
+impl AclCache {
     /// Adds a reference to an ACL, and returns the shared copy.
-    pub fn share(&mut self, list: &AclList) -> AclList {
-        if let Some((known, nodes)) = self.known.get_key_value(list) {
+    pub fn intern(&mut self, list: &AclList) -> AclList {
+        if let Some((shared, nodes)) = self.ref_counts.get_key_value(list) {
             nodes.set(nodes.get() + 1);
-            return Rc::clone(known);
+            return Rc::clone(shared);
         }
         self.bytes += shared_bytes(list);
-        self.known.insert(Rc::clone(list), Cell::new(1));
+        self.ref_counts.insert(Rc::clone(list), Cell::new(1));
         Rc::clone(list)
     }
 
     /// Drops a reference to an ACL.
     pub fn release(&mut self, list: &AclList) {
-        let nodes = self.known.get(list).expect("every node's ACL was shared");
+        let nodes = self.ref_counts.get(list).expect("every node's ACL was shared");
         nodes.set(nodes.get() - 1);
         if nodes.get() == 0 {
             self.bytes -= shared_bytes(list);
-            self.known.remove(list);
+            self.ref_counts.remove(list);
         }
     }
 
@@ -250,12 +261,12 @@ impl SharedLists {
 
     /// Asserts that the reference counts match `in_tree`.
     pub(super) fn check(&self, in_tree: &BTreeMap<AclList, usize>) {
-        let known: BTreeMap<AclList, usize> =
-            self.known.iter().map(|(list, nodes)| (Rc::clone(list), nodes.get())).collect();
-        assert_eq!(&known, in_tree, "shared ACLs, and those in the tree");
+        let counts: BTreeMap<AclList, usize> =
+            self.ref_counts.iter().map(|(list, nodes)| (Rc::clone(list), nodes.get())).collect();
+        assert_eq!(&counts, in_tree, "shared ACLs, and those in the tree");
         assert_eq!(
             self.bytes,
-            known.keys().map(|list| shared_bytes(list)).sum::<usize>(),
+            counts.keys().map(|list| shared_bytes(list)).sum::<usize>(),
             "bytes of shared ACLs"
         );
     }
@@ -271,7 +282,7 @@ fn shared_bytes(list: &[Acl<'_>]) -> usize {
 }
 
 /// The part of an ACL's memory that is charged to each node that uses it.
-pub(super) fn counted_bytes(list: &[Acl<'_>]) -> usize {
+pub(super) fn per_node_bytes(list: &[Acl<'_>]) -> usize {
     list_bytes(list).saturating_sub(SHARED_BYTES)
 }
 
@@ -284,31 +295,31 @@ mod tests {
     }
 
     #[test]
-    fn digests_are_those_of_zookeeper() {
+    fn digests_match_zookeeper() {
         // From ZooKeeper's documentation of its super user.
         assert_eq!(digest(b"super:admin").unwrap(), "super:xQJmxLMiHGwaqBvst5y6rkB6HQs=");
     }
 
     #[test]
-    fn who_is_meant_by_an_entry_may_do_what_it_says() {
+    fn an_entry_grants_its_permissions_to_matching_identities() {
         let mut client = Identities::new("10.1.2.3".parse().unwrap());
-        assert!(client.may(&[entry(1, "world", "anyone")], 1));
-        assert!(!client.may(&[entry(1, "world", "anyone")], 2));
-        assert!(!client.may(&[], 1));
-        assert!(client.may(&[entry(31, "ip", "10.1.0.0/16")], 16));
-        assert!(!client.may(&[entry(31, "ip", "10.2.0.0/16")], 16));
-        assert!(client.may(&[entry(31, "ip", "10.1.2.3")], 16));
+        assert!(client.has_permission(&[entry(1, "world", "anyone")], 1));
+        assert!(!client.has_permission(&[entry(1, "world", "anyone")], 2));
+        assert!(!client.has_permission(&[], 1));
+        assert!(client.has_permission(&[entry(31, "ip", "10.1.0.0/16")], 16));
+        assert!(!client.has_permission(&[entry(31, "ip", "10.2.0.0/16")], 16));
+        assert!(client.has_permission(&[entry(31, "ip", "10.1.2.3")], 16));
         let own = [entry(31, "digest", "super:xQJmxLMiHGwaqBvst5y6rkB6HQs=")];
-        assert!(!client.may(&own, 1));
+        assert!(!client.has_permission(&own, 1));
         client.add("digest", b"super:admin", None).unwrap();
-        assert!(client.may(&own, 1) && !client.may(&[entry(31, "digest", "x:y")], 1));
+        assert!(client.has_permission(&own, 1) && !client.has_permission(&[entry(31, "digest", "x:y")], 1));
         client.add("digest", b"super:admin", Some("super:xQJmxLMiHGwaqBvst5y6rkB6HQs=")).unwrap();
-        assert!(client.may(&[], 1), "the super user may do everything");
+        assert!(client.has_permission(&[], 1), "the super user may do everything");
         assert_eq!(client.add("kerberos", b"", None), Err(ErrorCode::AUTH_FAILED));
     }
 
     #[test]
-    fn a_list_is_kept_with_who_has_set_it_and_names_somebody() {
+    fn acls_are_expanded_validated_and_redacted() {
         let mut client = Identities::new("::ffff:10.1.2.3".parse().unwrap());
         let auth = [entry(31, "auth", ""), entry(31, "auth", ""), entry(1, "world", "anyone")];
         assert_eq!(client.resolve(&auth), Err(ErrorCode::INVALID_ACL));
@@ -321,8 +332,8 @@ mod tests {
         {
             assert_eq!(client.resolve(&[entry(31, bad.0, bad.1)]), Err(ErrorCode::INVALID_ACL), "{bad:?}");
         }
-        let stranger = Identities::new("10.1.2.3".parse().unwrap());
-        assert_eq!(stranger.shown(&resolved)[0].id, "a:x");
-        assert_eq!(client.shown(&resolved)[0].id, resolved[0].id);
+        let anonymous = Identities::new("10.1.2.3".parse().unwrap());
+        assert_eq!(anonymous.redact(&resolved)[0].id, "a:x");
+        assert_eq!(client.redact(&resolved)[0].id, resolved[0].id);
     }
 }

@@ -33,7 +33,7 @@ impl ZnodeCoordinator {
             assert!(path::is_valid(path), "{path:?} is not a valid path");
             assert!(!state.acl.is_empty(), "{path} has an empty ACL");
             assert!(
-                state.created <= state.modified && state.modified.max(node.family().changed) <= last_zxid,
+                state.created <= state.modified && state.modified.max(node.child_stats().pzxid) <= last_zxid,
                 "the zxids of {path} are out of order or beyond {last_zxid}: {:?}",
                 node.stat()
             );
@@ -58,14 +58,14 @@ impl ZnodeCoordinator {
             .map(|(id, session)| (*id, session.ephemeral.iter().map(ToString::to_string).collect()))
             .collect();
         assert_eq!(indexed, ephemeral, "ephemeral nodes by session, and in the tree");
-        let indexed: BTreeSet<String> = self.passing.iter().map(ToString::to_string).collect();
+        let indexed: BTreeSet<String> = self.expirable.iter().map(ToString::to_string).collect();
         assert_eq!(indexed, expiring, "containers and TTL nodes in the index, and in the tree");
         assert!(
             expiring.is_empty() || self.timers.deadline_ms(&Timer::Sweep).is_some(),
             "containers and TTL nodes never expire"
         );
         assert_eq!(self.indexed_bytes, indexed_bytes, "bytes of indexed paths");
-        self.lists.check(&lists);
+        self.acls.check(&lists);
     }
 
     fn check_sessions(&self) {
@@ -84,7 +84,7 @@ impl ZnodeCoordinator {
             }
         }
         let watching = self.watches.by_connection().map(|(connection, _)| connection);
-        for connection in watching.chain(self.welcomed.keys().copied()) {
+        for connection in watching.chain(self.connecting.keys().copied()) {
             assert!(self.clients.contains_key(&connection), "{connection:?} is closed and still referred to");
         }
         let staged: usize = self.sessions.values().map(|session| staged_bytes(&session.staged)).sum();

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use coord_base::coordinator::{Coordinator, Now, do_due};
+use coord_base::coordinator::{Coordinator, Now, handle_due_timers};
 use coord_base::names::ZNODES_TOPIC;
 use coord_base::timers::Timers;
 use protocol::ErrorCode as KafkaError;
@@ -13,32 +13,32 @@ use protocol::zookeeper::{Acl, ErrorCode, Event, EventKind, Reply, ReplyHeader, 
 use storage::clock::MonotonicMs;
 use storage::planted::PlantedBug;
 
-use super::access::{Identities, SharedLists};
-use super::kafka::{Asked, View, staged_bytes};
+use super::access::{AclCache, Identities};
+use super::kafka::{AdminRequest, View, staged_bytes};
 use super::limits::Reserve;
 use super::node::{AclList, Lifetime, NodeState};
 use super::outbox::{Delivery, Outbox};
 use super::path;
 use super::quota::Quotas;
 use super::record::{SECRET_BYTES, ZnodeRecord};
-use super::restore::Restored;
+use super::restore::RestoredNodes;
 use super::settings::ZnodeSettings;
 use super::tree::Tree;
-use super::watches::{ConnectionId, Kinds, Watches};
+use super::watches::{ConnectionId, WatchKinds, Watches};
 use super::words::{Packets, Server};
 
 /// The records that a decision produces. Responses and events go through the [`Outbox`].
 pub type Output = coord_base::coordinator::Output<ZnodeRecord, Infallible, Infallible>;
 
 /// The interval between scans for expired container and TTL nodes.
-pub(super) const SWEEP_MS: i64 = 60_000;
+pub(super) const SWEEP_INTERVAL_MS: i64 = 60_000;
 /// The timeout value that marks a closed session whose ephemeral nodes are too many to remove in one
 /// transaction.
-pub(super) const ENDING: i32 = 0;
+pub(super) const CLOSING: i32 = 0;
 /// A timer that fires later than this indicates a process stall, during which pings could not be received.
-const STOOD_STILL_MS: i64 = 1_000;
+const STALL_THRESHOLD_MS: i64 = 1_000;
 /// The backoff before the removal of a session is retried after a rejected append.
-const REFUSED_REST_MS: i64 = 500;
+const APPEND_BACKOFF_MS: i64 = 500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
@@ -63,25 +63,25 @@ pub(super) struct Session {
 pub(super) struct Client {
     pub(super) address: SocketAddr,
     pub(super) server: Server,
-    pub(super) who: Identities,
+    pub(super) identities: Identities,
     /// The memory of the identities that the client has added.
     pub(super) identity_bytes: usize,
-    pub(super) restored: Restored,
+    pub(super) restored: RestoredNodes,
     /// The session id, set by the connect request.
     pub(super) session: Option<i64>,
     /// The highest zxid that the client has seen, or will see before the next response.
     pub(super) seen_zxid: i64,
     /// The xid, opcode and path of the admin request in flight. Later frames wait in `deferred_frames`.
-    pub(super) asked: Option<(i32, i32, String)>,
-    pub(super) later: VecDeque<Vec<u8>>,
+    pub(super) admin_request: Option<(i32, i32, String)>,
+    pub(super) deferred_frames: VecDeque<Vec<u8>>,
     pub(super) received: u64,
     pub(super) sent: u64,
-    pub(super) since_ms: i64,
+    pub(super) connected_at_ms: i64,
 }
 
 /// Statistics of the tree, for metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct TreeStats {
     pub nodes: usize,
     /// The estimated memory of the nodes.
     pub bytes: usize,
@@ -95,7 +95,7 @@ pub struct Figures {
 
 /// A response that enters the outbox once the records of its decision are appended.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingResponse {
     pub(super) connection: ConnectionId,
     /// The zxid that must be committed before the response is sent.
     zxid: i64,
@@ -110,7 +110,7 @@ pub(super) struct Pending {
 pub struct ZnodeCoordinator {
     pub(super) settings: Rc<ZnodeSettings>,
     pub(super) tree: Tree,
-    pub(super) lists: SharedLists,
+    pub(super) acls: AclCache,
     /// The memory of the path indexes of ephemeral, container and TTL nodes.
     pub(super) indexed_bytes: usize,
     /// The memory of the staged topic configs of all sessions.
@@ -130,27 +130,27 @@ pub struct ZnodeCoordinator {
     pub(super) packets: BTreeMap<Server, Packets>,
     pub(super) watches: Watches,
     pub(super) outbox: Outbox,
-    pub(super) pending: Vec<Pending>,
+    pub(super) pending: Vec<PendingResponse>,
     /// A session to attach to its connection once the decision's records are replayed.
     pub(super) opened: Option<(i64, ConnectionId)>,
     /// Connections that await their connect response, each with the zxid that it depends on. Clients send no
     /// pings until then.
-    pub(super) welcomed: BTreeMap<ConnectionId, i64>,
+    pub(super) connecting: BTreeMap<ConnectionId, i64>,
     pub(super) timers: Timers<Timer>,
     /// The paths of container and TTL nodes.
-    pub(super) passing: BTreeSet<Rc<str>>,
+    pub(super) expirable: BTreeSet<Rc<str>>,
     /// The cluster's metadata as virtual znodes.
     pub(super) view: View,
     /// Admin requests for the shell to execute.
-    pub(super) asked: Vec<(ConnectionId, Asked)>,
+    pub(super) admin_requests: Vec<(ConnectionId, AdminRequest)>,
     /// The offset that the next record gets.
     next_offset: i64,
     /// Whether commits need acknowledgements from other replicas.
     pub(super) is_replicated: bool,
     /// The zxid of the transaction being replayed.
-    replaying: i64,
+    replay_zxid: i64,
     /// The zxid of the last ACL change, on which permission checks depend.
-    pub(super) acl_changed: i64,
+    pub(super) acl_zxid: i64,
     pub(super) now: Now,
     is_loaded: bool,
 }
@@ -161,10 +161,10 @@ impl ZnodeCoordinator {
     pub fn new(settings: Rc<ZnodeSettings>, secret: [u8; SECRET_BYTES]) -> Self {
         let open: AclList = Rc::new(vec![Acl::OPEN]);
         let readable: AclList = Rc::new(vec![Acl { permissions: permission::READ, ..Acl::OPEN }]);
-        let mut lists = SharedLists::default();
-        let mut given = |acl: &AclList, data: Option<&[u8]>| NodeState {
+        let mut acls = AclCache::default();
+        let mut built_in = |acl: &AclList, data: Option<&[u8]>| NodeState {
             data: data.map(Rc::from),
-            acl: lists.share(acl),
+            acl: acls.intern(acl),
             created: 0,
             modified: 0,
             created_ms: 0,
@@ -173,11 +173,11 @@ impl ZnodeCoordinator {
             acl_version: 0,
             lifetime: Lifetime::Persistent,
         };
-        let mut tree = Tree::new(&given(&open, Some(b"")));
+        let mut tree = Tree::new(&built_in(&open, Some(b"")));
         for path in [path::ZOOKEEPER, path::QUOTA] {
-            tree.put(path, &given(&open, Some(b"")));
+            tree.put(path, &built_in(&open, Some(b"")));
         }
-        tree.put(path::CONFIG, &given(&readable, Some(b"")));
+        tree.put(path::CONFIG, &built_in(&readable, Some(b"")));
         let mut view = View::new(settings.shows_kafka, &settings.kafka_chroot);
         view.set_protected(settings.protects_kafka);
         ZnodeCoordinator {
@@ -185,7 +185,7 @@ impl ZnodeCoordinator {
             view,
             settings,
             tree,
-            lists,
+            acls,
             indexed_bytes: 0,
             staged_bytes: 0,
             identity_bytes: 0,
@@ -200,14 +200,14 @@ impl ZnodeCoordinator {
             outbox: Outbox::default(),
             pending: Vec::new(),
             opened: None,
-            welcomed: BTreeMap::new(),
+            connecting: BTreeMap::new(),
             timers: Timers::default(),
-            passing: BTreeSet::new(),
-            asked: Vec::new(),
+            expirable: BTreeSet::new(),
+            admin_requests: Vec::new(),
             next_offset: 0,
             is_replicated: false,
-            replaying: 0,
-            acl_changed: 0,
+            replay_zxid: 0,
+            acl_zxid: 0,
             now: Now::default(),
             is_loaded: false,
         }
@@ -227,8 +227,8 @@ impl ZnodeCoordinator {
     /// Begins a transaction. Its zxid is one more than the offset of its first record, so it is never used
     /// twice.
     pub(super) fn begin(&mut self) -> i64 {
-        self.replaying = self.next_offset + 1;
-        self.replaying
+        self.replay_zxid = self.next_offset + 1;
+        self.replay_zxid
     }
 
     /// The highest zxid that any client can have seen.
@@ -237,11 +237,11 @@ impl ZnodeCoordinator {
     }
 
     /// Releases the responses and events whose records are below `high_watermark`.
-    pub fn committed(&mut self, high_watermark: i64, now: Now) {
+    pub fn on_committed(&mut self, high_watermark: i64, now: Now) {
         self.advance_clock(now);
         self.outbox.commit(high_watermark, now.monotonic);
-        let told: Vec<_> = self.welcomed.extract_if(.., |_, zxid| *zxid <= high_watermark).collect();
-        for (connection, _) in told {
+        let connected: Vec<_> = self.connecting.extract_if(.., |_, zxid| *zxid <= high_watermark).collect();
+        for (connection, _) in connected {
             if let Some(id) = self.clients.get(&connection).and_then(|client| client.session) {
                 self.renew(id);
             }
@@ -249,7 +249,7 @@ impl ZnodeCoordinator {
     }
 
     /// Moves the pending responses to the outbox. Call it after each decision, once its records are replayed.
-    pub fn settle(&mut self) {
+    pub fn flush_responses(&mut self) {
         if let Some((id, connection)) = self.opened.take()
             && let Some(session) = self.sessions.get_mut(&id)
         {
@@ -263,7 +263,7 @@ impl ZnodeCoordinator {
             }
             let is_early = self.settings.planted.has(PlantedBug::ZnodeAnsweredBeforeCommit);
             let zxid = if is_early { 0 } else { pending.zxid };
-            self.outbox.answer(pending.connection, zxid, pending.frame, self.now.monotonic);
+            self.outbox.push_response(pending.connection, zxid, pending.frame, self.now.monotonic);
             if pending.is_last {
                 self.close(pending.connection);
             } else {
@@ -273,7 +273,7 @@ impl ZnodeCoordinator {
     }
 
     /// Takes the frames that are ready to send.
-    pub fn deliveries(&mut self) -> BTreeMap<ConnectionId, Delivery> {
+    pub fn take_deliveries(&mut self) -> BTreeMap<ConnectionId, Delivery> {
         self.outbox.take()
     }
 
@@ -289,20 +289,20 @@ impl ZnodeCoordinator {
     }
 
     /// Takes the queued admin requests. Their results go to [`ZnodeCoordinator::on_admin_response`].
-    pub fn take_asked(&mut self) -> Vec<(ConnectionId, Asked)> {
-        std::mem::take(&mut self.asked)
+    pub fn take_admin_requests(&mut self) -> Vec<(ConnectionId, AdminRequest)> {
+        std::mem::take(&mut self.admin_requests)
     }
 
     /// Queues a response, to be sent once `zxid` is committed.
-    pub(super) fn answer(
+    pub(super) fn respond(
         &mut self,
         connection: ConnectionId,
         xid: i32,
         zxid: i64,
         reply: Result<Reply<'_>, ErrorCode>,
     ) {
-        let frame = answer_frame(xid, self.zxid_for(connection, zxid), &reply);
-        self.answer_with(connection, zxid, frame, false);
+        let frame = response_frame(xid, self.zxid_for(connection, zxid), &reply);
+        self.respond_with_frame(connection, zxid, frame, false);
     }
 
     /// The header zxid for a response that depends on `zxid`. It never decreases within a session, because
@@ -314,27 +314,37 @@ impl ZnodeCoordinator {
 
     /// Like [`ZnodeCoordinator::respond`], for an encoded frame. If `is_last`, the connection is closed after
     /// it.
-    pub(super) fn answer_with(&mut self, connection: ConnectionId, zxid: i64, frame: Vec<u8>, is_last: bool) {
-        self.pending.push(Pending { connection, zxid, frame, is_last });
+    pub(super) fn respond_with_frame(
+        &mut self,
+        connection: ConnectionId,
+        zxid: i64,
+        frame: Vec<u8>,
+        is_last: bool,
+    ) {
+        self.pending.push(PendingResponse { connection, zxid, frame, is_last });
     }
 
     /// Closes a connection after its queued frames; the client will reconnect. Its requests that are still in
     /// flight are ignored.
     pub(super) fn close(&mut self, connection: ConnectionId) {
-        self.forget(connection);
-        self.outbox.end(connection, 0);
+        self.remove_client(connection);
+        self.outbox.push_close(connection, 0);
     }
 
     /// Sends an event to the watchers of a node that may read it.
-    fn tell(&mut self, path: &str, kind: EventKind, zxid: i64, acl: &[Acl<'_>]) {
-        let hearing = self.watches.fire(path, kind);
-        if hearing.is_empty() {
+    fn fire_watches(&mut self, path: &str, kind: EventKind, zxid: i64, acl: &[Acl<'_>]) {
+        let watchers = self.watches.fire(path, kind);
+        if watchers.is_empty() {
             return;
         }
         let frame = event_frame(path, kind, zxid);
-        for connection in hearing {
-            if self.clients.get(&connection).is_some_and(|client| client.who.may(acl, permission::READ)) {
-                self.outbox.event(connection, zxid, frame.clone());
+        for connection in watchers {
+            if self
+                .clients
+                .get(&connection)
+                .is_some_and(|client| client.identities.has_permission(acl, permission::READ))
+            {
+                self.outbox.push_event(connection, zxid, frame.clone());
                 self.close_if_backlogged(connection);
             }
         }
@@ -342,42 +352,42 @@ impl ZnodeCoordinator {
 
     /// Updates the view to new cluster metadata, and fires the watches on virtual nodes that changed.
     pub fn metadata_changed(&mut self, image: &Rc<coord_metadata::MetadataImage>, controller: i32) -> Output {
-        if !self.view.is_news(image, controller) {
+        if !self.view.is_outdated(image, controller) {
             return Output::default();
         }
         let watched = self
             .watches
             .by_path()
             .map(|(path, _)| path)
-            .filter(|path| self.view.is_shown(path) || self.view.is_shared(path));
+            .filter(|path| self.view.is_virtual(path) || self.view.is_shared(path));
         let watched: Vec<String> = watched.map(str::to_owned).collect();
-        let (is_change, events) = self.view.update(image, controller, &watched);
-        if !is_change {
+        let (needs_zxid, events) = self.view.update(image, controller, &watched);
+        if !needs_zxid {
             return Output::default();
         }
         let zxid = self.begin();
-        self.view.changed(zxid);
+        self.view.set_zxid(zxid);
         for (path, kind) in events {
-            self.tell(&path, kind, zxid, self.view.acl());
+            self.fire_watches(&path, kind, zxid, self.view.acl());
         }
-        Output { records: vec![self.view.seen()], ..Output::default() }
+        Output { records: vec![self.view.offset_record()], ..Output::default() }
     }
 
     /// Sends one client an event that it missed while disconnected.
-    pub(super) fn tell_one(&mut self, connection: ConnectionId, path: &str, kind: EventKind) {
+    pub(super) fn send_missed_event(&mut self, connection: ConnectionId, path: &str, kind: EventKind) {
         let zxid = self.last_zxid();
-        self.outbox.event(connection, zxid, event_frame(path, kind, zxid));
+        self.outbox.push_event(connection, zxid, event_frame(path, kind, zxid));
     }
 
-    pub(super) fn watch(&mut self, path: &str, connection: ConnectionId, kinds: Kinds) {
-        if self.view.is_shown(path) || self.view.is_shared(path) || path == "/" {
-            self.view.follow();
+    pub(super) fn watch(&mut self, path: &str, connection: ConnectionId, kinds: WatchKinds) {
+        if self.view.is_virtual(path) || self.view.is_shared(path) || path == "/" {
+            self.view.mark_watched();
         }
         self.watches.add(path, connection, kinds);
     }
 
-    pub fn figures(&self) -> Figures {
-        Figures {
+    pub fn stats(&self) -> TreeStats {
+        TreeStats {
             nodes: self.tree.count(),
             bytes: self.node_bytes(),
             sessions: self.sessions.len(),
@@ -388,16 +398,17 @@ impl ZnodeCoordinator {
     }
 
     fn replay_node(&mut self, path: &Rc<str>, state: Option<&NodeState>) {
-        let zxid = self.replaying;
-        let state = state.map(|state| NodeState { acl: self.lists.share(&state.acl), ..state.clone() });
-        let former = match &state {
+        let zxid = self.replay_zxid;
+        let state = state.map(|state| NodeState { acl: self.acls.intern(&state.acl), ..state.clone() });
+        let previous = match &state {
             Some(state) => self.tree.put(path, state),
             None => self.tree.remove(path),
         };
-        if let Some(former) = &former {
-            self.lists.release(&former.acl);
+        if let Some(previous) = &previous {
+            self.acls.release(&previous.acl);
         }
-        let lifetimes = (former.as_ref().map(|node| node.lifetime), state.as_ref().map(|node| node.lifetime));
+        let lifetimes =
+            (previous.as_ref().map(|node| node.lifetime), state.as_ref().map(|node| node.lifetime));
         if lifetimes.0 != lifetimes.1 {
             self.remove_from_index(path, lifetimes.0.unwrap_or_default());
             self.add_to_index(path, lifetimes.1.unwrap_or_default());
@@ -405,18 +416,23 @@ impl ZnodeCoordinator {
         if !self.is_loaded {
             return;
         }
-        let former_bytes = former.as_ref().map(|former| former.data_bytes);
-        self.quotas.changed(&self.tree, path, former_bytes, state.as_ref().map(NodeState::data_bytes));
-        match (former, state) {
+        let previous_bytes = previous.as_ref().map(|previous| previous.data_bytes);
+        self.quotas.on_node_changed(
+            &self.tree,
+            path,
+            previous_bytes,
+            state.as_ref().map(NodeState::data_bytes),
+        );
+        match (previous, state) {
             (None, None) => {}
-            (Some(former), None) => self.tell(path, EventKind::Deleted, zxid, &former.acl),
-            (None, Some(state)) => self.tell(path, EventKind::Created, zxid, &state.acl),
-            (Some(former), Some(state)) => {
-                if state.modified != zxid || !Rc::ptr_eq(&former.acl, &state.acl) {
-                    self.acl_changed = zxid;
+            (Some(previous), None) => self.fire_watches(path, EventKind::Deleted, zxid, &previous.acl),
+            (None, Some(state)) => self.fire_watches(path, EventKind::Created, zxid, &state.acl),
+            (Some(previous), Some(state)) => {
+                if state.modified != zxid || !Rc::ptr_eq(&previous.acl, &state.acl) {
+                    self.acl_zxid = zxid;
                 }
                 if state.modified == zxid {
-                    self.tell(path, EventKind::DataChanged, zxid, &state.acl);
+                    self.fire_watches(path, EventKind::DataChanged, zxid, &state.acl);
                 }
             }
         }
@@ -431,9 +447,9 @@ impl ZnodeCoordinator {
                 }
             }
             Lifetime::Container | Lifetime::TimeToLive(_) => {
-                self.passing.insert(Rc::clone(path));
+                self.expirable.insert(Rc::clone(path));
                 if self.is_loaded && self.timers.deadline_ms(&Timer::Sweep).is_none() {
-                    self.timers.schedule(Timer::Sweep, self.now.monotonic + SWEEP_MS);
+                    self.timers.schedule(Timer::Sweep, self.now.monotonic + SWEEP_INTERVAL_MS);
                 }
             }
             Lifetime::Persistent => {}
@@ -449,15 +465,15 @@ impl ZnodeCoordinator {
                 }
             }
             Lifetime::Container | Lifetime::TimeToLive(_) => {
-                self.passing.remove(path);
+                self.expirable.remove(path);
             }
             Lifetime::Persistent => {}
         }
     }
 
     /// Rebuilds the state that is derived from the whole tree, after loading.
-    fn index(&mut self) {
-        self.tree.forget_unknown();
+    fn rebuild_indexes(&mut self) {
+        self.tree.prune_orphans();
         let mut limits = Vec::new();
         let mut ephemeral = Vec::new();
         self.tree.walk("/", &mut |path, node| {
@@ -468,16 +484,16 @@ impl ZnodeCoordinator {
                 ephemeral.push((id, Rc::from(path)));
             }
         });
-        limits.iter().for_each(|path| self.quotas.changed(&self.tree, path, None, Some(0)));
+        limits.iter().for_each(|path| self.quotas.on_node_changed(&self.tree, path, None, Some(0)));
         for (id, path) in ephemeral {
             // Finish closing a session whose removal was interrupted by a leader change.
-            let session = self.sessions.entry(id).or_insert_with(|| Session::new(ENDING));
+            let session = self.sessions.entry(id).or_insert_with(|| Session::new(CLOSING));
             session.ephemeral.insert(path);
         }
     }
 
     /// Restarts the timeouts of all sessions, after a period in which their pings could not be received.
-    fn begin_sessions_anew(&mut self) {
+    fn renew_all_sessions(&mut self) {
         if self.settings.planted.has(PlantedBug::SessionsNotRenewed) {
             return;
         }
@@ -513,7 +529,7 @@ fn event_frame(path: &str, kind: EventKind, zxid: i64) -> Vec<u8> {
 }
 
 /// Encodes a response with its header.
-pub(super) fn answer_frame(xid: i32, zxid: i64, reply: &Result<Reply<'_>, ErrorCode>) -> Vec<u8> {
+pub(super) fn response_frame(xid: i32, zxid: i64, reply: &Result<Reply<'_>, ErrorCode>) -> Vec<u8> {
     let mut writer = Writer::frame();
     let error = reply.as_ref().err().copied().unwrap_or(ErrorCode::OK);
     ReplyHeader { xid, zxid, error }.write(&mut writer);
@@ -533,13 +549,13 @@ impl Coordinator for ZnodeCoordinator {
         match record {
             ZnodeRecord::Tree { secret } => self.secret = Some(*secret),
             ZnodeRecord::Node(path, state) => self.replay_node(path, state.as_ref()),
-            ZnodeRecord::Family(path, family) => {
-                self.tree.set_family(path, *family);
+            ZnodeRecord::ChildStats(path, family) => {
+                self.tree.set_child_stats(path, *family);
                 if self.is_loaded
-                    && family.is_some_and(|family| family.changed == self.replaying)
+                    && family.is_some_and(|family| family.pzxid == self.replay_zxid)
                     && let Some(acl) = self.tree.get(path).map(|node| node.state.acl)
                 {
-                    self.tell(path, EventKind::ChildrenChanged, self.replaying, &acl);
+                    self.fire_watches(path, EventKind::ChildrenChanged, self.replay_zxid, &acl);
                 }
             }
             ZnodeRecord::Session(id, Some(timeout_ms)) => {
@@ -550,22 +566,22 @@ impl Coordinator for ZnodeCoordinator {
                 self.staged_bytes -= self.sessions.remove(id).map_or(0, |ended| staged_bytes(&ended.staged));
                 self.timers.cancel(&Timer::Session(*id));
             }
-            ZnodeRecord::Seen(_) => {}
+            ZnodeRecord::MetadataOffset(_) => {}
         }
         if self.is_loaded {
             self.next_offset += 1;
         }
     }
 
-    fn loaded(&mut self, now: Now) -> Output {
+    fn on_loaded(&mut self, now: Now) -> Output {
         self.advance_clock(now);
-        self.index();
+        self.rebuild_indexes();
         self.is_loaded = true;
         // The tail of the log may be uncommitted, and any response may depend on it.
-        self.acl_changed = self.last_zxid();
-        self.begin_sessions_anew();
-        if !self.passing.is_empty() {
-            self.timers.schedule(Timer::Sweep, now.monotonic + SWEEP_MS);
+        self.acl_zxid = self.last_zxid();
+        self.renew_all_sessions();
+        if !self.expirable.is_empty() {
+            self.timers.schedule(Timer::Sweep, now.monotonic + SWEEP_INTERVAL_MS);
         }
         if self.sessions.is_empty() {
             return Output::default();
@@ -573,8 +589,8 @@ impl Coordinator for ZnodeCoordinator {
         // The metadata may have changed during the failover. A new zxid fires the watches that reconnecting
         // clients restore.
         let zxid = self.begin();
-        self.view.changed(zxid);
-        Output { records: vec![self.view.seen()], ..Output::default() }
+        self.view.set_zxid(zxid);
+        Output { records: vec![self.view.offset_record()], ..Output::default() }
     }
 
     fn next_deadline_ms(&self) -> Option<MonotonicMs> {
@@ -582,12 +598,12 @@ impl Coordinator for ZnodeCoordinator {
     }
 
     fn tick(&mut self, now: Now) -> Output {
-        if self.timers.next_ms().is_some_and(|due| now.monotonic - due > STOOD_STILL_MS) {
+        if self.timers.next_ms().is_some_and(|due| now.monotonic - due > STALL_THRESHOLD_MS) {
             self.advance_clock(now);
-            self.begin_sessions_anew();
+            self.renew_all_sessions();
         }
         self.advance_clock(now);
-        do_due(
+        handle_due_timers(
             self,
             |this| this.timers.pop_due(now.monotonic),
             |this, timer| match timer {
@@ -597,7 +613,7 @@ impl Coordinator for ZnodeCoordinator {
         )
     }
 
-    fn append_refused(&mut self, output: Output, _code: KafkaError, now: Now) -> Output {
+    fn on_append_rejected(&mut self, output: Output, _code: KafkaError, now: Now) -> Output {
         self.advance_clock(now);
         self.opened = None;
         // Clients treat this as a connection loss, and retry.
@@ -605,10 +621,10 @@ impl Coordinator for ZnodeCoordinator {
             self.close(pending.connection);
         }
         for record in &output.records {
-            if let ZnodeRecord::Session(id, None | Some(ENDING)) = record
+            if let ZnodeRecord::Session(id, None | Some(CLOSING)) = record
                 && self.sessions.contains_key(id)
             {
-                self.timers.schedule(Timer::Session(*id), now.monotonic + REFUSED_REST_MS);
+                self.timers.schedule(Timer::Session(*id), now.monotonic + APPEND_BACKOFF_MS);
             }
         }
         Output::default()

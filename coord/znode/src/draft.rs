@@ -7,7 +7,7 @@ use std::rc::Rc;
 use protocol::zookeeper::Stat;
 
 use super::access::entry_bytes;
-use super::node::{Family, NodeState};
+use super::node::{ChildStats, NodeState};
 use super::path;
 use super::record::ZnodeRecord;
 use super::tree::Tree;
@@ -21,7 +21,7 @@ pub struct Draft<'t> {
     /// The timestamp of the changes, in milliseconds since the Unix epoch.
     pub now_ms: i64,
     nodes: BTreeMap<Rc<str>, Option<NodeState>>,
-    families: BTreeMap<Rc<str>, (Family, usize)>,
+    child_stats: BTreeMap<Rc<str>, (ChildStats, usize)>,
     /// The resulting records, in operation order.
     pub records: Vec<ZnodeRecord>,
     /// The total size of the ACLs in `records`.
@@ -35,7 +35,7 @@ impl<'t> Draft<'t> {
             zxid,
             now_ms,
             nodes: BTreeMap::new(),
-            families: BTreeMap::new(),
+            child_stats: BTreeMap::new(),
             records: Vec::new(),
             acl_bytes: 0,
         }
@@ -50,14 +50,14 @@ impl<'t> Draft<'t> {
     }
 
     /// Returns a node's `ChildStats` and its number of children.
-    pub fn family(&self, path: &str) -> (Family, usize) {
-        let of_tree = || self.tree.get(path).map(|node| (node.family(), node.child_count()));
-        self.families.get(path).copied().or_else(of_tree).unwrap_or_default()
+    pub fn child_stats(&self, path: &str) -> (ChildStats, usize) {
+        let from_tree = || self.tree.get(path).map(|node| (node.child_stats(), node.child_count()));
+        self.child_stats.get(path).copied().or_else(from_tree).unwrap_or_default()
     }
 
     pub fn stat(&self, path: &str) -> Option<Stat> {
-        let (family, children) = self.family(path);
-        self.node(path).map(|node| node.stat(family, children))
+        let (stats, children) = self.child_stats(path);
+        self.node(path).map(|node| node.stat(stats, children))
     }
 
     /// Creates a node under an existing parent.
@@ -68,7 +68,7 @@ impl<'t> Draft<'t> {
     /// Creates a node, and advances its parent's sequence counter by `creations`.
     pub fn create_counting(&mut self, path: &str, state: NodeState, creations: i32) {
         let path: Rc<str> = path.into();
-        self.families.insert(Rc::clone(&path), Default::default());
+        self.child_stats.insert(Rc::clone(&path), Default::default());
         self.change(Rc::clone(&path), Some(state));
         self.change_parent(&path, 1, creations);
     }
@@ -76,11 +76,11 @@ impl<'t> Draft<'t> {
     /// Advances a node's sequence counter to `creations`. It never goes back, or sequential names would
     /// repeat.
     pub fn raise_creations(&mut self, path: &str, creations: i32) {
-        let (family, children) = self.family(path);
-        if creations.cast_unsigned() > family.creations.cast_unsigned() {
-            let (path, family): (Rc<str>, _) = (path.into(), Family { creations, ..family });
-            self.families.insert(Rc::clone(&path), (family, children));
-            self.records.push(ZnodeRecord::Family(path, Some(family)));
+        let (stats, children) = self.child_stats(path);
+        if creations.cast_unsigned() > stats.creations.cast_unsigned() {
+            let (path, stats): (Rc<str>, _) = (path.into(), ChildStats { creations, ..stats });
+            self.child_stats.insert(Rc::clone(&path), (stats, children));
+            self.records.push(ZnodeRecord::ChildStats(path, Some(stats)));
         }
     }
 
@@ -91,12 +91,12 @@ impl<'t> Draft<'t> {
     /// Deletes a node that has no children.
     pub fn delete(&mut self, path: &str) {
         let path: Rc<str> = path.into();
-        let (family, _) = self.family(&path);
+        let (stats, _) = self.child_stats(&path);
         self.change(Rc::clone(&path), None);
-        if family != Family::default() {
-            self.records.push(ZnodeRecord::Family(Rc::clone(&path), None));
+        if stats != ChildStats::default() {
+            self.records.push(ZnodeRecord::ChildStats(Rc::clone(&path), None));
         }
-        self.families.insert(Rc::clone(&path), Default::default());
+        self.child_stats.insert(Rc::clone(&path), Default::default());
         self.change_parent(&path, -1, 0);
     }
 
@@ -107,13 +107,13 @@ impl<'t> Draft<'t> {
         self.records.push(ZnodeRecord::Node(path, state));
     }
 
-    fn change_parent(&mut self, path: &str, more_children: isize, creations: i32) {
+    fn change_parent(&mut self, path: &str, child_delta: isize, creations: i32) {
         let (parent, _) = path::split(path).expect("the root is neither created nor deleted");
-        let (family, children) = self.family(parent);
-        let children = children.saturating_add_signed(more_children);
-        let family = Family { changed: self.zxid, creations: family.creations.wrapping_add(creations) };
+        let (stats, children) = self.child_stats(parent);
+        let children = children.saturating_add_signed(child_delta);
+        let stats = ChildStats { pzxid: self.zxid, creations: stats.creations.wrapping_add(creations) };
         let parent: Rc<str> = parent.into();
-        self.families.insert(Rc::clone(&parent), (family, children));
-        self.records.push(ZnodeRecord::Family(parent, Some(family)));
+        self.child_stats.insert(Rc::clone(&parent), (stats, children));
+        self.records.push(ZnodeRecord::ChildStats(parent, Some(stats)));
     }
 }

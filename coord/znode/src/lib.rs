@@ -50,7 +50,7 @@ pub mod write;
 
 pub use access::Identity;
 pub use coordinator::{Output, ZnodeCoordinator};
-pub use kafka::Asked;
+pub use kafka::AdminRequest;
 pub use outbox::Delivery;
 pub use record::ZnodeRecord;
 pub use settings::ZnodeSettings;

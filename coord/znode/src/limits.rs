@@ -27,14 +27,14 @@ const RECORD_OVERHEAD_BYTES: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
     /// `None` while there is enough disk space.
-    left_bytes: Option<usize>,
+    remaining_bytes: Option<usize>,
 }
 
 impl Reserve {
     /// Charges a transaction, or returns `false` if it is rejected. Deletions are free.
     pub(super) fn admit(&mut self, records: &[ZnodeRecord]) -> bool {
-        let Some(left_bytes) = &mut self.left_bytes else { return true };
-        let written = |record: &ZnodeRecord| match record {
+        let Some(remaining_bytes) = &mut self.remaining_bytes else { return true };
+        let record_bytes = |record: &ZnodeRecord| match record {
             ZnodeRecord::Node(path, Some(state)) => {
                 // A creation also writes the parent's record.
                 2 * (RECORD_OVERHEAD_BYTES + path.len())
@@ -43,10 +43,10 @@ impl Reserve {
             }
             _ => 0,
         };
-        let bytes: usize = records.iter().map(written).sum();
-        let is_admitted = bytes <= RESERVE_WRITE_BYTES_MAX.min(*left_bytes);
+        let bytes: usize = records.iter().map(record_bytes).sum();
+        let is_admitted = bytes <= RESERVE_WRITE_BYTES_MAX.min(*remaining_bytes);
         if is_admitted {
-            *left_bytes -= bytes;
+            *remaining_bytes -= bytes;
         }
         is_admitted
     }
@@ -55,21 +55,21 @@ impl Reserve {
 impl ZnodeCoordinator {
     /// Sets whether free disk space is below `low_space_bytes`. Call it before each decision.
     pub fn set_low_on_space(&mut self, is_low: bool) {
-        let left_bytes = self.reserve.left_bytes.unwrap_or(self.settings.reserve_bytes);
-        self.reserve.left_bytes = is_low.then_some(left_bytes);
+        let remaining_bytes = self.reserve.remaining_bytes.unwrap_or(self.settings.reserve_bytes);
+        self.reserve.remaining_bytes = is_low.then_some(remaining_bytes);
     }
 
     /// The estimated memory of the nodes with their ACLs and indexes.
     pub(super) fn node_bytes(&self) -> usize {
-        self.tree.bytes() + self.lists.bytes() + self.indexed_bytes + self.quotas.bytes()
+        self.tree.bytes() + self.acls.bytes() + self.indexed_bytes + self.quotas.bytes()
     }
 
-    pub(super) fn has_room_for_session(&self) -> bool {
+    pub(super) fn has_capacity_for_session(&self) -> bool {
         self.sessions.len() < SESSIONS_MIN.max(self.settings.memory_bytes / SESSION_BYTES)
     }
 
     /// Whether a connection may keep identities of this size, which are already counted.
-    pub(super) fn has_room_for_identities(&self, own_bytes: usize) -> bool {
+    pub(super) fn has_capacity_for_identities(&self, own_bytes: usize) -> bool {
         own_bytes <= OWN_IDENTITY_BYTES || self.identity_bytes <= self.settings.memory_bytes
     }
 
@@ -81,7 +81,7 @@ impl ZnodeCoordinator {
             && self.outbox.bytes_for(connection) > OWN_QUEUED_BYTES
         {
             self.pending.retain(|pending| pending.connection != connection);
-            self.outbox.disconnected(connection);
+            self.outbox.remove_connection(connection);
             self.close(connection);
         }
     }

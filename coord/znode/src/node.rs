@@ -44,9 +44,9 @@ pub struct NodeState<Data = Rc<[u8]>> {
 
 /// Tracks the changes to a node's children. It is stored in a separate record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Family {
+pub struct ChildStats {
     /// The zxid of the last creation or deletion of a child.
-    pub changed: i64,
+    pub pzxid: i64,
     /// The number of children ever created, which numbers sequential nodes.
     pub creations: i32,
 }
@@ -66,7 +66,7 @@ impl<Data: AsRef<[u8]>> NodeState<Data> {
     }
 
     /// Builds the `Stat` of a node with `children` children.
-    pub fn stat(&self, family: Family, children: usize) -> Stat {
+    pub fn stat(&self, child_stats: ChildStats, children: usize) -> Stat {
         let children = i32::try_from(children).unwrap_or(i32::MAX);
         Stat {
             czxid: self.created,
@@ -75,7 +75,7 @@ impl<Data: AsRef<[u8]>> NodeState<Data> {
             mtime: self.modified_ms,
             version: self.version,
             // Creations plus deletions, derived from the creations as in ZooKeeper.
-            cversion: family.creations.wrapping_mul(2).wrapping_sub(children),
+            cversion: child_stats.creations.wrapping_mul(2).wrapping_sub(children),
             aversion: self.acl_version,
             ephemeral_owner: match self.lifetime {
                 Lifetime::Session(id) => id,
@@ -83,7 +83,7 @@ impl<Data: AsRef<[u8]>> NodeState<Data> {
             },
             data_length: i32::try_from(self.data_bytes()).unwrap_or(i32::MAX),
             num_children: children,
-            pzxid: family.changed.max(self.created),
+            pzxid: child_stats.pzxid.max(self.created),
         }
     }
 

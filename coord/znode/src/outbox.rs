@@ -12,18 +12,18 @@ use super::watches::ConnectionId;
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Item {
     /// A response, with the arrival time of its request.
-    Answer(Vec<u8>, MonotonicMs),
+    Response(Vec<u8>, MonotonicMs),
     /// A watch event.
     Event(Vec<u8>),
     /// Closes the connection.
-    End,
+    Close,
 }
 
 impl Item {
     fn bytes(&self) -> usize {
         match self {
-            Item::Answer(frame, _) | Item::Event(frame) => frame.len(),
-            Item::End => 0,
+            Item::Response(frame, _) | Item::Event(frame) => frame.len(),
+            Item::Close => 0,
         }
     }
 }
@@ -41,9 +41,9 @@ pub struct Delivery {
     /// Whole frames.
     pub bytes: Vec<u8>,
     /// The number of frames that are responses.
-    pub answers: usize,
+    pub responses: usize,
     /// Whether to close the connection after these frames.
-    pub is_end: bool,
+    pub should_close: bool,
 }
 
 /// Response latency statistics.
@@ -60,7 +60,7 @@ impl Latencies {
         self.sum_ms as f64 / self.count.max(1) as f64
     }
 
-    fn note(&mut self, ms: i64) {
+    fn record(&mut self, ms: i64) {
         self.min_ms = if self.count == 0 { ms } else { self.min_ms.min(ms) };
         self.max_ms = self.max_ms.max(ms);
         self.sum_ms += ms;
@@ -108,18 +108,18 @@ impl Outbox {
     }
 
     /// Queues a response that depends on `zxid`, to a request that arrived at `now`.
-    pub fn answer(&mut self, connection: ConnectionId, zxid: i64, frame: Vec<u8>, now: MonotonicMs) {
-        self.push(connection, zxid, Item::Answer(frame, now));
+    pub fn push_response(&mut self, connection: ConnectionId, zxid: i64, frame: Vec<u8>, now: MonotonicMs) {
+        self.push(connection, zxid, Item::Response(frame, now));
     }
 
     /// Queues a watch event for the change at `zxid`.
-    pub fn event(&mut self, connection: ConnectionId, zxid: i64, frame: Vec<u8>) {
+    pub fn push_event(&mut self, connection: ConnectionId, zxid: i64, frame: Vec<u8>) {
         self.push(connection, zxid, Item::Event(frame));
     }
 
     /// Closes the connection after its queued items.
-    pub fn end(&mut self, connection: ConnectionId, zxid: i64) {
-        self.push(connection, zxid, Item::End);
+    pub fn push_close(&mut self, connection: ConnectionId, zxid: i64) {
+        self.push(connection, zxid, Item::Close);
     }
 
     fn push(&mut self, connection: ConnectionId, zxid: i64, item: Item) {
@@ -128,8 +128,8 @@ impl Outbox {
             self.queued_bytes += item.bytes();
             queue.items.push_back((zxid, item));
         } else if zxid <= self.committed {
-            if let Item::Answer(..) = item {
-                self.latencies.note(0);
+            if let Item::Response(..) = item {
+                self.latencies.record(0);
             }
             self.ready_bytes += self.ready.entry(connection).or_default().add(item);
         } else {
@@ -140,7 +140,7 @@ impl Outbox {
     }
 
     /// Discards the unsent items of a connection.
-    pub fn disconnected(&mut self, connection: ConnectionId) {
+    pub fn remove_connection(&mut self, connection: ConnectionId) {
         if let Some(queue) = self.queues.remove(&connection)
             && let Some((zxid, _)) = queue.items.front()
         {
@@ -160,8 +160,8 @@ impl Outbox {
             let queue = self.queues.get_mut(&connection).expect("a waiting connection has a queue");
             let delivery = self.ready.entry(connection).or_default();
             while let Some((_, item)) = queue.items.pop_front_if(|(zxid, _)| *zxid <= self.committed) {
-                if let Item::Answer(_, received) = &item {
-                    self.latencies.note(now - *received);
+                if let Item::Response(_, received) = &item {
+                    self.latencies.record(now - *received);
                 }
                 queue.bytes -= item.bytes();
                 self.queued_bytes -= item.bytes();
@@ -215,13 +215,13 @@ impl Delivery {
         let before = self.bytes.len();
         match item {
             // Items after the close are dropped.
-            _ if self.is_end => {}
-            Item::Answer(frame, _) => {
-                self.answers += 1;
+            _ if self.should_close => {}
+            Item::Response(frame, _) => {
+                self.responses += 1;
                 self.append(frame);
             }
             Item::Event(frame) => self.append(frame),
-            Item::End => self.is_end = true,
+            Item::Close => self.should_close = true,
         }
         self.bytes.len() - before
     }
@@ -248,31 +248,31 @@ mod tests {
     }
 
     #[test]
-    fn nothing_leaves_before_it_is_safe_and_nothing_overtakes() {
+    fn items_are_released_in_order_and_only_when_committed() {
         let mut outbox = Outbox::default();
         outbox.commit(5, NOW);
-        outbox.answer(ONE, 5, vec![1], NOW);
-        outbox.answer(ONE, 7, vec![2], NOW);
-        outbox.event(ONE, 0, vec![3]);
-        outbox.answer(ONE, 9, vec![4], NOW);
-        outbox.answer(TWO, 8, vec![5], NOW);
+        outbox.push_response(ONE, 5, vec![1], NOW);
+        outbox.push_response(ONE, 7, vec![2], NOW);
+        outbox.push_event(ONE, 0, vec![3]);
+        outbox.push_response(ONE, 9, vec![4], NOW);
+        outbox.push_response(TWO, 8, vec![5], NOW);
         assert_eq!((bytes(&mut outbox, ONE), bytes(&mut outbox, TWO)), (vec![1], vec![]));
         outbox.commit(6, NOW);
         assert!(outbox.is_empty() && outbox.is_waiting());
         outbox.commit(8, NOW);
         assert_eq!((bytes(&mut outbox, ONE), bytes(&mut outbox, TWO)), (vec![2, 3], vec![5]));
-        outbox.end(ONE, 0);
+        outbox.push_close(ONE, 0);
         outbox.commit(9, NOW);
         let delivery = outbox.take().remove(&ONE).unwrap();
-        assert_eq!(delivery, Delivery { bytes: vec![4], answers: 1, is_end: true });
+        assert_eq!(delivery, Delivery { bytes: vec![4], responses: 1, should_close: true });
         assert!(!outbox.is_waiting());
     }
 
     #[test]
-    fn a_connection_that_is_gone_is_told_nothing() {
+    fn the_items_of_a_removed_connection_are_discarded() {
         let mut outbox = Outbox::default();
-        outbox.answer(ONE, 1, vec![1], NOW);
-        outbox.disconnected(ONE);
+        outbox.push_response(ONE, 1, vec![1], NOW);
+        outbox.remove_connection(ONE);
         outbox.commit(1, NOW);
         assert!(outbox.is_empty() && !outbox.is_waiting());
     }

@@ -7,25 +7,25 @@ use std::rc::Rc;
 use protocol::records::put_varlong;
 use protocol::wire::Decoder;
 
-use super::access::counted_bytes;
+use super::access::per_node_bytes;
 use super::node::{AclList, Lifetime, NodeState};
 
 /// The memory of a node in addition to its block: its entry in the parent's set, and allocator overhead.
 const OVERHEAD_BYTES: usize = 56;
-const WRITTEN_HERE: &str = "the block was encoded by `PackedNode::new`";
+const VALID_ENCODING: &str = "the block was encoded by `PackedNode::new`";
 
 /// An encoded node. Nodes are ordered and compared by name only.
 #[derive(Debug, Clone)]
-pub(super) struct Packed {
+pub(super) struct PackedNode {
     block: Box<[u8]>,
     pub acl: AclList,
 }
 
-impl Packed {
+impl PackedNode {
     /// Encodes the header in `scratch`, so that the block is allocated at its exact size. Shrinking it would
     /// fragment the heap.
     pub fn new(name: &str, state: &NodeState, scratch: &mut Vec<u8>) -> Self {
-        let (kind, of_kind) = match state.lifetime {
+        let (kind, lifetime_value) = match state.lifetime {
             Lifetime::Persistent => (0, 0),
             Lifetime::Session(id) => (1, id),
             Lifetime::Container => (2, 0),
@@ -40,80 +40,89 @@ impl Packed {
             state.version.into(),
             state.acl_version.into(),
             kind,
-            of_kind,
+            lifetime_value,
         ];
         scratch.clear();
         put_varlong(scratch, name.len() as i64);
         scratch.extend_from_slice(name.as_bytes());
         numbers.into_iter().for_each(|number| put_varlong(scratch, number));
         let block = [&scratch[..], state.data.as_deref().unwrap_or_default()].concat();
-        Packed { block: block.into(), acl: Rc::clone(&state.acl) }
+        PackedNode { block: block.into(), acl: Rc::clone(&state.acl) }
     }
 
     pub fn name(&self) -> &str {
-        str::from_utf8(self.split().0).expect(WRITTEN_HERE)
+        str::from_utf8(self.split().0).expect(VALID_ENCODING)
     }
 
     pub fn state(&self) -> NodeState<&[u8]> {
         let mut rest = Decoder::new(self.split().1);
-        let [has_data, created, later, created_ms, later_ms, version, acl_version, kind, of_kind] =
-            std::array::from_fn(|_| rest.varlong().expect(WRITTEN_HERE));
+        let [
+            has_data,
+            created,
+            modified_delta,
+            created_ms,
+            modified_delta_ms,
+            version,
+            acl_version,
+            kind,
+            lifetime_value,
+        ] = std::array::from_fn(|_| rest.varlong().expect(VALID_ENCODING));
         NodeState {
             data: (has_data != 0).then(|| rest.rest()),
             acl: Rc::clone(&self.acl),
             created,
-            modified: created.wrapping_add(later),
+            modified: created.wrapping_add(modified_delta),
             created_ms,
-            modified_ms: created_ms.wrapping_add(later_ms),
+            modified_ms: created_ms.wrapping_add(modified_delta_ms),
             version: version as i32,
             acl_version: acl_version as i32,
             lifetime: match kind {
                 0 => Lifetime::Persistent,
-                1 => Lifetime::Session(of_kind),
+                1 => Lifetime::Session(lifetime_value),
                 2 => Lifetime::Container,
-                _ => Lifetime::TimeToLive(of_kind),
+                _ => Lifetime::TimeToLive(lifetime_value),
             },
         }
     }
 
     /// The estimated memory usage.
     pub fn bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.block.len() + counted_bytes(&self.acl)
+        OVERHEAD_BYTES + self.block.len() + per_node_bytes(&self.acl)
     }
 
     /// Splits the block into the name and the remainder.
     fn split(&self) -> (&[u8], &[u8]) {
         let mut rest = Decoder::new(&self.block);
-        let length = rest.varint().expect(WRITTEN_HERE);
+        let length = rest.varint().expect(VALID_ENCODING);
         rest.rest().split_at(length as usize)
     }
 }
 
-impl Borrow<[u8]> for Packed {
+impl Borrow<[u8]> for PackedNode {
     fn borrow(&self) -> &[u8] {
         self.split().0
     }
 }
 
-impl Ord for Packed {
+impl Ord for PackedNode {
     fn cmp(&self, other: &Self) -> Ordering {
         self.split().0.cmp(other.split().0)
     }
 }
 
-impl PartialOrd for Packed {
+impl PartialOrd for PackedNode {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Packed {
+impl PartialEq for PackedNode {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Packed {}
+impl Eq for PackedNode {}
 
 #[cfg(test)]
 mod tests {
@@ -126,7 +135,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
-        fn a_node_comes_back_as_it_was_packed(
+        fn a_packed_node_round_trips(
             name in ".{0,100}",
             data in any::<Option<Vec<u8>>>(),
             [created, modified, created_ms, modified_ms, number] in any::<[i64; 5]>(),
@@ -138,7 +147,7 @@ mod tests {
             let (data, acl) = (data.map(Rc::from), AclList::default());
             let state =
                 NodeState { data, acl, created, modified, created_ms, modified_ms, version, acl_version, lifetime };
-            let packed = Packed::new(&name, &state, &mut vec![7]);
+            let packed = PackedNode::new(&name, &state, &mut vec![7]);
             prop_assert_eq!((packed.name(), packed.state()), (&*name, state.borrowed()));
         }
     }

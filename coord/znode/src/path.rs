@@ -1,7 +1,7 @@
 //! Validation and manipulation of znode paths.
 
 /// The maximum number of components in a path.
-pub const NAMES_MAX: usize = 1_000;
+pub const DEPTH_MAX: usize = 1_000;
 
 /// The parent of the built-in quota and config nodes. Built-in nodes cannot be deleted.
 pub const ZOOKEEPER: &str = "/zookeeper";
@@ -28,22 +28,22 @@ pub fn is_valid(path: &str) -> bool {
     let mut count = 0;
     names.split('/').all(|name| {
         count += 1;
-        count <= NAMES_MAX && !matches!(name, "" | "." | "..") && name.chars().all(is_allowed)
+        count <= DEPTH_MAX && !matches!(name, "" | "." | "..") && name.chars().all(is_allowed)
     })
 }
 
 /// Splits a path into its parent's path and its name. Returns `None` for the root and for relative paths.
 pub fn split(path: &str) -> Option<(&str, &str)> {
-    let at = path.rfind('/')?;
-    let name = &path[at + 1..];
+    let slash = path.rfind('/')?;
+    let name = &path[slash + 1..];
     if !path.starts_with('/') || path.len() == 1 {
         return None;
     }
-    Some((if at == 0 { "/" } else { &path[..at] }, name))
+    Some((if slash == 0 { "/" } else { &path[..slash] }, name))
 }
 
 /// Iterates over the path and its ancestors, ending with the root.
-pub fn upwards(path: &str) -> impl Iterator<Item = &str> {
+pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| split(path).map(|(parent, _)| parent))
 }
 
@@ -72,8 +72,8 @@ mod tests {
         {
             assert!(!is_valid(bad), "{bad:?}");
         }
-        assert!(is_valid(&"/a".repeat(NAMES_MAX)));
-        assert!(!is_valid(&"/a".repeat(NAMES_MAX + 1)));
+        assert!(is_valid(&"/a".repeat(DEPTH_MAX)));
+        assert!(!is_valid(&"/a".repeat(DEPTH_MAX + 1)));
     }
 
     #[test]
@@ -81,7 +81,7 @@ mod tests {
         assert_eq!(split("/a/b"), Some(("/a", "b")));
         assert_eq!(split("/a"), Some(("/", "a")));
         assert_eq!((split("/"), split("a"), split("a/b"), split("")), (None, None, None, None));
-        assert_eq!(upwards("/a/b").collect::<Vec<_>>(), ["/a/b", "/a", "/"]);
+        assert_eq!(ancestors("/a/b").collect::<Vec<_>>(), ["/a/b", "/a", "/"]);
         assert_eq!((child("/", "a"), child("/a", "b")), ("/a".to_owned(), "/a/b".to_owned()));
         assert!(
             is_within("/a/b", "/a")

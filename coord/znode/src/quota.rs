@@ -36,9 +36,9 @@ pub struct Quotas {
 
 /// Parses the hard limits on nodes and on bytes.
 fn hard_limits(text: &str) -> (i64, i64) {
-    let value = |wanted: &str| {
+    let value = |key: &str| {
         let mut fields = text.split([',', ';']).map(|field| field.split('=').map(str::trim));
-        let found = fields.find_map(|mut field| if field.next()? == wanted { field.next() } else { None });
+        let found = fields.find_map(|mut field| if field.next()? == key { field.next() } else { None });
         let value = found.and_then(|value| value.parse::<i64>().ok());
         value.filter(|value| *value >= 0).unwrap_or(i64::MAX)
     };
@@ -77,23 +77,29 @@ impl Quotas {
     }
 
     /// If `path` is a quota node called `name`, returns the path of the subtree that it applies to.
-    fn limited<'p>(path: &'p str, name: &str) -> Option<&'p str> {
-        let limited = path.strip_prefix(path::QUOTA)?.strip_suffix(name)?.strip_suffix('/')?;
-        Some(if limited.is_empty() { "/" } else { limited })
+    fn subtree_path<'p>(path: &'p str, name: &str) -> Option<&'p str> {
+        let subtree = path.strip_prefix(path::QUOTA)?.strip_suffix(name)?.strip_suffix('/')?;
+        Some(if subtree.is_empty() { "/" } else { subtree })
     }
 
     /// Updates limits or usage after a node has changed. `previous` and `current` are its data sizes, or
     /// `None` if it does not exist.
-    pub fn changed(&mut self, tree: &Tree, path: &str, former: Option<usize>, current: Option<usize>) {
-        if let Some(limited) = Self::limited(path, LIMITS) {
-            return self.set(tree, limited, path);
+    pub fn on_node_changed(
+        &mut self,
+        tree: &Tree,
+        path: &str,
+        previous: Option<usize>,
+        current: Option<usize>,
+    ) {
+        if let Some(subtree) = Self::subtree_path(path, LIMITS) {
+            return self.set(tree, subtree, path);
         }
         if self.by_path.is_empty() || path::is_within(path, path::ZOOKEEPER) {
             return;
         }
-        let count = i64::from(current.is_some()) - i64::from(former.is_some());
-        let bytes = current.unwrap_or(0) as i64 - former.unwrap_or(0) as i64;
-        for path in path::upwards(path) {
+        let count = i64::from(current.is_some()) - i64::from(previous.is_some());
+        let bytes = current.unwrap_or(0) as i64 - previous.unwrap_or(0) as i64;
+        for path in path::ancestors(path) {
             if let Some(quota) = self.by_path.get_mut(path) {
                 quota.count += count;
                 quota.bytes += bytes;
@@ -101,21 +107,21 @@ impl Quotas {
         }
     }
 
-    fn set(&mut self, tree: &Tree, limited: &str, limits: &str) {
+    fn set(&mut self, tree: &Tree, subtree: &str, limits: &str) {
         let limits = tree.get(limits).and_then(|node| node.state.data);
         let Some(limits) = limits else {
-            self.path_bytes -= self.by_path.remove(limited).map_or(0, |_| limited.len());
+            self.path_bytes -= self.by_path.remove(subtree).map_or(0, |_| subtree.len());
             return;
         };
         let (count_max, bytes_max) = hard_limits(&String::from_utf8_lossy(limits));
-        let (count, bytes) = match self.by_path.get(limited) {
-            Some(known) => (known.count, known.bytes),
+        let (count, bytes) = match self.by_path.get(subtree) {
+            Some(existing) => (existing.count, existing.bytes),
             None => {
-                self.path_bytes += limited.len();
-                usage(tree, limited)
+                self.path_bytes += subtree.len();
+                usage(tree, subtree)
             }
         };
-        self.by_path.insert(limited.into(), Quota { count_max, bytes_max, count, bytes });
+        self.by_path.insert(subtree.into(), Quota { count_max, bytes_max, count, bytes });
     }
 
     /// Checks whether `count` nodes and `bytes` bytes may be added at a path.
@@ -132,12 +138,12 @@ impl Quotas {
                     || bytes > 0 && quota.bytes + bytes > quota.bytes_max
             })
         };
-        if path::upwards(path).any(is_exceeded) { Err(ErrorCode::QUOTA_EXCEEDED) } else { Ok(()) }
+        if path::ancestors(path).any(is_exceeded) { Err(ErrorCode::QUOTA_EXCEEDED) } else { Ok(()) }
     }
 
     /// Generates the data of a `zookeeper_stats` node: the usage of its subtree.
     pub fn stats(&self, path: &str) -> Option<String> {
-        let quota = self.by_path.get(Self::limited(path, STATS)?)?;
+        let quota = self.by_path.get(Self::subtree_path(path, STATS)?)?;
         Some(format!("count={},bytes={}", quota.count, quota.bytes))
     }
 }

@@ -13,42 +13,42 @@ use super::tree::Tree;
 
 /// The state from which one client's reads are served.
 #[derive(Debug, Clone, Copy)]
-pub struct Source<'a> {
+pub struct ReadContext<'a> {
     /// The stored nodes.
     pub tree: &'a Tree,
     /// The virtual nodes.
     pub view: &'a View,
     /// Supplies the data of `zookeeper_stats` nodes.
     pub quotas: &'a Quotas,
-    pub who: &'a Identities,
+    pub identities: &'a Identities,
 }
 
 /// The data and stat of a stored or virtual node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found<'a> {
+pub struct NodeData<'a> {
     pub data: Option<Cow<'a, [u8]>>,
     pub stat: Stat,
 }
 
 /// Returns the stat of a stored or virtual node, without checking permissions.
 pub fn stat(tree: &Tree, view: &View, path: &str) -> Option<Stat> {
-    match view.is_shown(path) {
+    match view.is_virtual(path) {
         true => view.find(path).map(|found| found.stat),
         false => tree.get(path).map(|node| node.stat()).or(view.is_shared(path).then(Stat::default)),
     }
 }
 
-impl<'a> Source<'a> {
+impl<'a> ReadContext<'a> {
     /// The zxid of the last change on which a read of `path` depends. A deletion counts as a change of the
     /// parent.
-    pub fn changed(&self, path: &str) -> i64 {
-        if self.view.is_shown(path) {
+    pub fn last_change_zxid(&self, path: &str) -> i64 {
+        if self.view.is_virtual(path) {
             return self.view.zxid();
         }
-        let above = path::upwards(path).find_map(|at| Some((at, self.tree.get(at)?)));
-        let Some((at, node)) = above else { return 0 };
-        let of_node = if at == path { node.state.created.max(node.state.modified) } else { 0 };
-        of_node.max(node.family().changed)
+        let nearest = path::ancestors(path).find_map(|ancestor| Some((ancestor, self.tree.get(ancestor)?)));
+        let Some((ancestor, node)) = nearest else { return 0 };
+        let node_zxid = if ancestor == path { node.state.created.max(node.state.modified) } else { 0 };
+        node_zxid.max(node.child_stats().pzxid)
     }
 
     /// Looks up a node without checking its stored ACL.
@@ -56,20 +56,20 @@ impl<'a> Source<'a> {
     /// # Errors
     /// The node does not exist, the path is invalid, or the node is virtual and the client has no access to
     /// the view.
-    fn find(&self, path: &str) -> Result<Found<'a>, ErrorCode> {
+    fn find(&self, path: &str) -> Result<NodeData<'a>, ErrorCode> {
         if !path::is_valid(path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
-        if self.view.is_shown(path) {
-            if !self.view.admits(self.who) {
+        if self.view.is_virtual(path) {
+            if !self.view.admits(self.identities) {
                 return Err(ErrorCode::NO_AUTH);
             }
             return self.view.find(path).ok_or(ErrorCode::NO_NODE);
         }
         if self.is_generated(path) {
-            let Found { data, stat } = self.view.find(path).ok_or(ErrorCode::NO_NODE)?;
+            let NodeData { data, stat } = self.view.find(path).ok_or(ErrorCode::NO_NODE)?;
             let num_children = self.added_children(path).len() as i32;
-            return Ok(Found {
+            return Ok(NodeData {
                 data,
                 stat: Stat { data_length: stat.data_length, num_children, ..Stat::default() },
             });
@@ -81,17 +81,17 @@ impl<'a> Source<'a> {
         };
         let mut stat = node.stat();
         stat.num_children += self.added_children(path).len() as i32;
-        Ok(Found { data, stat })
+        Ok(NodeData { data, stat })
     }
 
     /// Whether the node exists only in the view.
     fn is_generated(&self, path: &str) -> bool {
-        self.view.is_shown(path) || self.view.is_shared(path) && self.tree.get(path).is_none()
+        self.view.is_virtual(path) || self.view.is_shared(path) && self.tree.get(path).is_none()
     }
 
     /// The children that the view adds to the stored ones.
     fn added_children(&self, parent: &str) -> Vec<String> {
-        let mut names = self.view.added_children(parent, self.who);
+        let mut names = self.view.added_children(parent, self.identities);
         names.retain(|name| self.tree.get(&path::child(parent, name)).is_none());
         names
     }
@@ -100,11 +100,13 @@ impl<'a> Source<'a> {
     ///
     /// # Errors
     /// There is no such node, or the client may not read it.
-    pub fn readable(&self, path: &str) -> Result<Found<'a>, ErrorCode> {
+    pub fn readable(&self, path: &str) -> Result<NodeData<'a>, ErrorCode> {
         let found = self.find(path)?;
         let acl = self.tree.get(path).map(|node| node.acl());
         match acl {
-            Some(acl) if !self.view.is_shown(path) && !self.who.may(acl, permission::READ) => {
+            Some(acl)
+                if !self.view.is_virtual(path) && !self.identities.has_permission(acl, permission::READ) =>
+            {
                 Err(ErrorCode::NO_AUTH)
             }
             _ => Ok(found),
@@ -113,7 +115,7 @@ impl<'a> Source<'a> {
 
     /// The names of a node's children, in order.
     pub fn children(&self, path: &str) -> Vec<Cow<'a, str>> {
-        if self.view.is_shown(path) {
+        if self.view.is_virtual(path) {
             return self.view.children(path).into_iter().map(Cow::Owned).collect();
         }
         let mut names: Vec<Cow<'a, str>> =
@@ -136,10 +138,10 @@ impl<'a> Source<'a> {
             return Ok((vec![Acl::OPEN], stat));
         }
         let acl = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?.acl();
-        if !self.who.may(acl, permission::READ | permission::ADMIN) {
+        if !self.identities.has_permission(acl, permission::READ | permission::ADMIN) {
             return Err(ErrorCode::NO_AUTH);
         }
-        Ok((self.who.shown(acl), stat))
+        Ok((self.identities.redact(acl), stat))
     }
 
     /// Returns a node's kind and sequence counter. Any client may learn that a path is reserved for the
@@ -159,7 +161,7 @@ impl<'a> Source<'a> {
             Lifetime::Container => NodeKind::Container,
             Lifetime::TimeToLive(ms) => NodeKind::TimeToLive(ms),
         };
-        Ok((kind, node.family().creations))
+        Ok((kind, node.child_stats().creations))
     }
 
     /// Counts the stored descendants of a node.

@@ -20,7 +20,7 @@ use coord_base::coordinator::CoordinatorRecord;
 use protocol::EncodeError;
 use protocol::zookeeper::Acl;
 
-use super::node::{Family, Lifetime, NodeState};
+use super::node::{ChildStats, Lifetime, NodeState};
 
 /// The format version of all values.
 pub const FORMAT: u8 = 1;
@@ -38,19 +38,19 @@ pub enum ZnodeRecord {
     /// A node's state, or its deletion.
     Node(Rc<str>, Option<NodeState>),
     /// A node's `ChildStats`, or their deletion.
-    Family(Rc<str>, Option<Family>),
+    ChildStats(Rc<str>, Option<ChildStats>),
     /// A session id with its timeout in milliseconds, or the session's removal.
     Session(i64, Option<i32>),
     /// The metadata offset of the Kafka view. Replay ignores it: it is appended to allocate a zxid or to
     /// confirm leadership.
-    Seen(i64),
+    MetadataOffset(i64),
 }
 
 /// An error in decoding a `__znodes` record.
 #[derive(Debug, thiserror::Error)]
 pub enum ZnodeRecordError {
     #[error(transparent)]
-    Damaged(#[from] RecordError),
+    Malformed(#[from] RecordError),
     /// The record was written by a later release.
     #[error("znode record has unknown {what} {found}")]
     Unknown {
@@ -62,9 +62,9 @@ pub enum ZnodeRecordError {
 
 const TREE: u8 = 0;
 const NODE: u8 = 1;
-const FAMILY: u8 = 2;
+const CHILD_STATS: u8 = 2;
 const SESSION: u8 = 3;
-const SEEN: u8 = 4;
+const METADATA_OFFSET: u8 = 4;
 
 impl<'a> CoordinatorRecord<'a> for ZnodeRecord {
     type Error = ZnodeRecordError;
@@ -84,19 +84,19 @@ impl<'a> CoordinatorRecord<'a> for ZnodeRecord {
                 ZnodeRecord::Tree { secret }
             }
             NODE => ZnodeRecord::Node(key.string("path")?.into(), value.as_mut().map(read_node).transpose()?),
-            FAMILY => {
-                let family = value.as_mut().map(|value| -> Result<_, RecordError> {
-                    Ok(Family { changed: value.i64("changed")?, creations: value.i32("creations")? })
+            CHILD_STATS => {
+                let stats = value.as_mut().map(|value| -> Result<_, RecordError> {
+                    Ok(ChildStats { pzxid: value.i64("changed")?, creations: value.i32("creations")? })
                 });
-                ZnodeRecord::Family(key.string("path")?.into(), family.transpose()?)
+                ZnodeRecord::ChildStats(key.string("path")?.into(), stats.transpose()?)
             }
             SESSION => {
                 let timeout = value.as_mut().map(|value| value.i32("timeout")).transpose()?;
                 ZnodeRecord::Session(key.i64("session")?, timeout)
             }
-            SEEN => {
-                ZnodeRecord::Seen(value.as_mut().map(|value| value.i64("offset")).transpose()?.unwrap_or(-1))
-            }
+            METADATA_OFFSET => ZnodeRecord::MetadataOffset(
+                value.as_mut().map(|value| value.i64("offset")).transpose()?.unwrap_or(-1),
+            ),
             found => return Err(ZnodeRecordError::Unknown { what: "kind", found }),
         })
     }
@@ -115,22 +115,22 @@ impl<'a> CoordinatorRecord<'a> for ZnodeRecord {
                 key.string(path);
                 node.as_ref().map(|node| write_node(&mut value, node)).is_some()
             }
-            ZnodeRecord::Family(path, family) => {
-                key.u8(FAMILY);
+            ZnodeRecord::ChildStats(path, stats) => {
+                key.u8(CHILD_STATS);
                 key.string(path);
-                if let Some(family) = family {
-                    value.i64(family.changed);
-                    value.i32(family.creations);
+                if let Some(stats) = stats {
+                    value.i64(stats.pzxid);
+                    value.i32(stats.creations);
                 }
-                family.is_some()
+                stats.is_some()
             }
             ZnodeRecord::Session(id, timeout_ms) => {
                 key.u8(SESSION);
                 key.i64(*id);
                 timeout_ms.map(|timeout_ms| value.i32(timeout_ms)).is_some()
             }
-            ZnodeRecord::Seen(offset) => {
-                key.u8(SEEN);
+            ZnodeRecord::MetadataOffset(offset) => {
+                key.u8(METADATA_OFFSET);
                 value.i64(*offset);
                 true
             }
@@ -141,7 +141,7 @@ impl<'a> CoordinatorRecord<'a> for ZnodeRecord {
     fn is_tombstone(&self) -> bool {
         matches!(
             self,
-            ZnodeRecord::Node(_, None) | ZnodeRecord::Family(_, None) | ZnodeRecord::Session(_, None)
+            ZnodeRecord::Node(_, None) | ZnodeRecord::ChildStats(_, None) | ZnodeRecord::Session(_, None)
         )
     }
 }
@@ -163,14 +163,14 @@ fn write_node(value: &mut Writer, node: &NodeState) {
     value.i64(node.modified_ms);
     value.i32(node.version);
     value.i32(node.acl_version);
-    let (kind, of) = match node.lifetime {
+    let (kind, lifetime_value) = match node.lifetime {
         Lifetime::Persistent => (0, 0),
         Lifetime::Session(id) => (1, id),
         Lifetime::Container => (2, 0),
         Lifetime::TimeToLive(ms) => (3, ms),
     };
     value.u8(kind);
-    value.i64(of);
+    value.i64(lifetime_value);
 }
 
 fn read_node(value: &mut Reader<'_>) -> Result<NodeState, RecordError> {
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_read_as_they_were_written() {
+    fn records_round_trip() {
         let node = |data: Option<&[u8]>, lifetime| NodeState {
             data: data.map(Rc::from),
             acl: Rc::new(vec![Acl::OPEN]),
@@ -227,18 +227,18 @@ mod tests {
             ZnodeRecord::Node("/a".into(), Some(node(Some(b"\0x"), Lifetime::Container))),
             ZnodeRecord::Node("/a".into(), Some(node(None, Lifetime::TimeToLive(9)))),
             ZnodeRecord::Node("/a".into(), None),
-            ZnodeRecord::Family("/".into(), Some(Family { changed: 8, creations: i32::MIN })),
-            ZnodeRecord::Family("/a".into(), None),
+            ZnodeRecord::ChildStats("/".into(), Some(ChildStats { pzxid: 8, creations: i32::MIN })),
+            ZnodeRecord::ChildStats("/a".into(), None),
             ZnodeRecord::Session(5, Some(4000)),
             ZnodeRecord::Session(5, None),
-            ZnodeRecord::Seen(77),
+            ZnodeRecord::MetadataOffset(77),
         ];
         for record in records {
             let (key, value) = record.encode().unwrap();
             assert_eq!(ZnodeRecord::decode(&key, value.as_deref()).unwrap(), record);
             assert_eq!(record.is_tombstone(), value.is_none());
-            for cut in 0..value.as_deref().unwrap_or_default().len() {
-                assert!(ZnodeRecord::decode(&key, Some(&value.as_ref().unwrap()[..cut])).is_err());
+            for length in 0..value.as_deref().unwrap_or_default().len() {
+                assert!(ZnodeRecord::decode(&key, Some(&value.as_ref().unwrap()[..length])).is_err());
             }
         }
         let newer = ZnodeRecord::decode(&[9], None).unwrap_err();

@@ -10,7 +10,7 @@ use protocol::zookeeper::{
 use storage::planted::PlantedBug;
 
 use super::access::{Identities, Identity};
-use super::coordinator::{Output, Timer, ZnodeCoordinator, answer_frame};
+use super::coordinator::{Output, Timer, ZnodeCoordinator, response_frame};
 use super::draft::Draft;
 use super::kafka::{self, staged_bytes};
 use super::limits::STAGED_BYTES_MAX;
@@ -22,11 +22,11 @@ use super::{path, read, restore};
 
 /// The approximate limit on the responses buffered for one connection. Small requests can read a large node
 /// thousands of times.
-const ANSWERS_BYTES_MAX: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// Computes the event that a watch has missed, from its node's stat and the last zxid that the client has
 /// seen.
-type Missed = fn(Option<Stat>, i64) -> Option<EventKind>;
+type MissedEventFn = fn(Option<Stat>, i64) -> Option<EventKind>;
 
 impl ZnodeCoordinator {
     /// Handles a frame, without its length prefix.
@@ -42,11 +42,11 @@ impl ZnodeCoordinator {
             return Output::default();
         };
         self.timers.schedule(Timer::Session(session), now.monotonic + i64::from(timeout_ms));
-        if client.asked.is_some() {
-            client.later.push_back(frame.to_vec());
+        if client.admin_request.is_some() {
+            client.deferred_frames.push_back(frame.to_vec());
             return Output::default();
         }
-        if self.outbox.bytes_for(connection) > ANSWERS_BYTES_MAX {
+        if self.outbox.bytes_for(connection) > RESPONSE_BYTES_MAX {
             // The client receives the queued responses, and retries the rest after reconnecting.
             self.close(connection);
             return Output::default();
@@ -55,13 +55,13 @@ impl ZnodeCoordinator {
         let request =
             RequestHeader::read(&mut reader).map(|header| (header, Request::read(header.kind, &mut reader)));
         match request {
-            Ok((header, Ok(request))) => self.request(connection, session, header, &request),
+            Ok((header, Ok(request))) => self.handle_request(connection, session, header, &request),
             // An unknown opcode from a newer client. If disconnected, it would reconnect and retry forever.
             Ok((header, Err(protocol::zookeeper::JuteError::Kind(_)))) => {
-                self.answer_with(
+                self.respond_with_frame(
                     connection,
                     0,
-                    answer_frame(header.xid, -1, &Err(ErrorCode::UNIMPLEMENTED)),
+                    response_frame(header.xid, -1, &Err(ErrorCode::UNIMPLEMENTED)),
                     false,
                 );
                 Output::default()
@@ -73,7 +73,7 @@ impl ZnodeCoordinator {
         }
     }
 
-    fn request(
+    fn handle_request(
         &mut self,
         connection: ConnectionId,
         session: i64,
@@ -89,7 +89,7 @@ impl ZnodeCoordinator {
             | Request::AddWatch { .. }
                 if watch_bytes > limit =>
             {
-                self.answer(connection, xid, 0, Err(ErrorCode::QUOTA_EXCEEDED));
+                self.respond(connection, xid, 0, Err(ErrorCode::QUOTA_EXCEEDED));
                 Output::default()
             }
             // Restored watches have twice the limit. Clients ignore this response, so after an error they
@@ -99,8 +99,8 @@ impl ZnodeCoordinator {
                 Output::default()
             }
             Request::Ping if xid == protocol::zookeeper::xid::KEEP_ALIVE => Output::default(),
-            Request::Op(op) => self.change(connection, session, header, op),
-            Request::Multi(ops) => self.transaction(connection, session, xid, ops),
+            Request::Op(op) => self.handle_op(connection, session, header, op),
+            Request::Multi(ops) => self.handle_multi(connection, session, xid, ops),
             Request::SetAcl { path, acl, version } => {
                 self.write(connection, session, xid, |draft, context| {
                     write::set_acl(draft, context, path, acl, *version).map(Reply::Stat)
@@ -108,11 +108,11 @@ impl ZnodeCoordinator {
             }
             Request::RestoreNode(copy) => self.restore(connection, session, xid, copy),
             Request::Sync { path } => {
-                let (zxid, output) = self.confirm();
-                self.answer(connection, xid, zxid, Ok(Reply::Path((*path).into())));
+                let (zxid, output) = self.confirm_leadership();
+                self.respond(connection, xid, zxid, Ok(Reply::Path((*path).into())));
                 output
             }
-            Request::Close => self.end(connection, session, xid),
+            Request::Close => self.close_session(connection, session, xid),
             Request::Auth { scheme, credentials } => {
                 self.authenticate(connection, xid, scheme, credentials);
                 Output::default()
@@ -121,7 +121,7 @@ impl ZnodeCoordinator {
                 self.set_watches(connection, *relative_zxid, paths);
                 // The absence of events reveals the tree's state, so the response waits for the commit like a
                 // read.
-                self.answer(connection, xid, self.last_zxid(), Ok(Reply::Nothing));
+                self.respond(connection, xid, self.last_zxid(), Ok(Reply::Empty));
                 Output::default()
             }
             Request::AddWatch { path, mode } => {
@@ -136,7 +136,7 @@ impl ZnodeCoordinator {
                     }
                     _ => Err(ErrorCode::BAD_ARGUMENTS),
                 };
-                self.answer(connection, xid, 0, added);
+                self.respond(connection, xid, 0, added);
                 Output::default()
             }
             Request::Watches { path, kind, removes } => {
@@ -147,13 +147,13 @@ impl ZnodeCoordinator {
                             true => self.watches.remove(path, connection, kinds),
                             false => self.watches.has(path, connection, kinds),
                         };
-                        if found { Ok(Reply::Nothing) } else { Err(ErrorCode::NO_WATCHER) }
+                        if found { Ok(Reply::Empty) } else { Err(ErrorCode::NO_WATCHER) }
                     });
-                self.answer(connection, xid, 0, found);
+                self.respond(connection, xid, 0, found);
                 Output::default()
             }
             Request::Reconfig => {
-                self.answer(connection, xid, 0, Err(ErrorCode::RECONFIG_DISABLED));
+                self.respond(connection, xid, 0, Err(ErrorCode::RECONFIG_DISABLED));
                 Output::default()
             }
             Request::Ping
@@ -173,85 +173,89 @@ impl ZnodeCoordinator {
     }
 
     /// Handles a single write operation.
-    fn change(
+    fn handle_op(
         &mut self,
         connection: ConnectionId,
         session: i64,
         header: RequestHeader,
         op: &Op<'_>,
     ) -> Output {
-        if self.view.is_shown(op.path()) {
-            return self.ask_cluster(connection, session, header, op);
+        if self.view.is_virtual(op.path()) {
+            return self.write_virtual(connection, session, header, op);
         }
         self.write(connection, session, header.xid, |draft, context| {
             write::apply(draft, context, op).map(|result| match result {
                 OpResult::Create(path) => Reply::Path(path),
                 OpResult::Create2(path, stat) => Reply::Created(path, stat),
                 OpResult::SetData(stat) => Reply::Stat(stat),
-                _ => Reply::Nothing,
+                _ => Reply::Empty,
             })
         })
     }
 
     fn restore(&mut self, connection: ConnectionId, session: i64, xid: i32, copy: &NodeCopy<'_>) -> Output {
-        let is_reserved = self.view.is_shown(copy.path);
+        let is_reserved = self.view.is_virtual(copy.path);
         let output = self.write(connection, session, xid, |draft, context| match is_reserved {
             true => Err(ErrorCode::BAD_ARGUMENTS),
-            false => restore::restore(draft, context, copy).map(|()| Reply::Nothing),
+            false => restore::restore(draft, context, copy).map(|()| Reply::Empty),
         });
         if let Some(ZnodeRecord::Node(_, Some(state))) = output.records.first()
             && let Some(client) = self.clients.get_mut(&connection)
         {
-            client.restored.note(copy, state.modified);
+            client.restored.record(copy, state.modified);
         }
         output
     }
 
     /// Handles a write to a virtual node, which may become an admin request.
-    fn ask_cluster(
+    fn write_virtual(
         &mut self,
         connection: ConnectionId,
         session: i64,
         header: RequestHeader,
         op: &Op<'_>,
     ) -> Output {
-        if !self.view.admits(&self.clients[&connection].who) {
-            self.answer(connection, header.xid, self.view.zxid(), Err(ErrorCode::NO_AUTH));
+        if !self.view.admits(&self.clients[&connection].identities) {
+            self.respond(connection, header.xid, self.view.zxid(), Err(ErrorCode::NO_AUTH));
             return Output::default();
         }
         let staged = &mut self.sessions.get_mut(&session).expect("looked up by the caller").staged;
-        let of_others = self.staged_bytes - staged_bytes(staged);
-        let mut written = self.view.write(op, staged);
-        if of_others + staged_bytes(staged) > STAGED_BYTES_MAX
+        let other_sessions_bytes = self.staged_bytes - staged_bytes(staged);
+        let mut outcome = self.view.write(op, staged);
+        if other_sessions_bytes + staged_bytes(staged) > STAGED_BYTES_MAX
             && let Some((_, topic)) = path::split(op.path())
         {
             staged.remove(topic);
-            written = Err(ErrorCode::QUOTA_EXCEEDED);
+            outcome = Err(ErrorCode::QUOTA_EXCEEDED);
         }
-        self.staged_bytes = of_others + staged_bytes(staged);
-        match written {
-            Ok(kafka::Written::Done(reply)) => {
-                self.answer(connection, header.xid, self.view.zxid(), Ok(reply));
+        self.staged_bytes = other_sessions_bytes + staged_bytes(staged);
+        match outcome {
+            Ok(kafka::WriteOutcome::Done(reply)) => {
+                self.respond(connection, header.xid, self.view.zxid(), Ok(reply));
             }
-            Ok(kafka::Written::Asks(asked)) => {
+            Ok(kafka::WriteOutcome::Forward(request)) => {
                 let client = self.clients.get_mut(&connection).expect("looked up by the caller");
-                client.asked = Some((header.xid, header.kind, op.path().to_owned()));
-                self.asked.push((connection, asked));
+                client.admin_request = Some((header.xid, header.kind, op.path().to_owned()));
+                self.admin_requests.push((connection, request));
             }
-            Err(code) => self.answer(connection, header.xid, self.view.zxid(), Err(code)),
+            Err(code) => self.respond(connection, header.xid, self.view.zxid(), Err(code)),
         }
         Output::default()
     }
 
     /// Responds with the result of a client's admin request. Returns the frames deferred in the meantime,
     /// which the shell must resubmit.
-    pub fn answered(&mut self, connection: ConnectionId, outcome: Result<(), ErrorCode>) -> Vec<Vec<u8>> {
+    pub fn on_admin_response(
+        &mut self,
+        connection: ConnectionId,
+        outcome: Result<(), ErrorCode>,
+    ) -> Vec<Vec<u8>> {
         let Some(client) = self.clients.get_mut(&connection) else { return Vec::new() };
-        let Some((xid, kind, path)) = client.asked.take() else { return Vec::new() };
-        let later = std::mem::take(&mut client.later);
+        let Some((xid, kind, path)) = client.admin_request.take() else { return Vec::new() };
+        let deferred = std::mem::take(&mut client.deferred_frames);
         let reply = outcome.map(|()| self.view.reply(kind, &path));
-        self.answer(connection, xid, self.view.zxid(), reply);
-        later.into()
+        self.respond(connection, xid, self.view.zxid(), reply);
+        deferred.into()
     }
 
     fn write<'a>(
@@ -265,7 +269,7 @@ impl ZnodeCoordinator {
         let mut draft = Draft::new(&self.tree, zxid, self.now.wall.0);
         let client = &self.clients[&connection];
         let context = Context {
-            who: &client.who,
+            identities: &client.identities,
             restored: &client.restored,
             session,
             view: &self.view,
@@ -276,29 +280,29 @@ impl ZnodeCoordinator {
         let reply = write(&mut draft, context);
         let records = if reply.is_ok() { draft.records } else { Vec::new() };
         if !self.reserve.admit(&records) {
-            self.answer(connection, xid, self.last_zxid(), Err(ErrorCode::QUOTA_EXCEEDED));
+            self.respond(connection, xid, self.last_zxid(), Err(ErrorCode::QUOTA_EXCEEDED));
             return Output::default();
         }
         let (depends_on, output) = match records.is_empty() {
             // A stale leader may reject a write that the current leader would accept.
-            true => self.confirm(),
+            true => self.confirm_leadership(),
             false => (zxid, Output { records, ..Output::default() }),
         };
-        self.answer(connection, xid, depends_on, reply);
+        self.respond(connection, xid, depends_on, reply);
         if self.settings.planted.has(PlantedBug::AnswerBeforeEvent) {
-            self.settle();
+            self.flush_responses();
         }
         output
     }
 
-    fn transaction(&mut self, connection: ConnectionId, session: i64, xid: i32, ops: &[Op<'_>]) -> Output {
-        let shows = |path: &str| self.view.is_shown(path);
-        let shown: Vec<bool> = ops.iter().map(|op| shows(op.path())).collect();
-        let is_admitted = self.view.admits(&self.clients[&connection].who);
+    fn handle_multi(&mut self, connection: ConnectionId, session: i64, xid: i32, ops: &[Op<'_>]) -> Output {
+        let is_virtual_path = |path: &str| self.view.is_virtual(path);
+        let virtual_flags: Vec<bool> = ops.iter().map(|op| is_virtual_path(op.path())).collect();
+        let is_admitted = self.view.admits(&self.clients[&connection].identities);
         self.write(connection, session, xid, |draft, context| {
             let mut results = Vec::with_capacity(ops.len());
-            for (op, is_shown) in ops.iter().zip(shown) {
-                let applied = match (is_shown, op) {
+            for (op, is_virtual) in ops.iter().zip(virtual_flags) {
+                let applied = match (is_virtual, op) {
                     (true, _) if !is_admitted => Err(ErrorCode::NO_AUTH),
                     // Kafka's tools use these checks to verify that the controller has not changed.
                     (true, Op::Check { .. }) => Ok(OpResult::Check),
@@ -312,8 +316,8 @@ impl ZnodeCoordinator {
                         if !context.planted.has(PlantedBug::HalfMulti) {
                             draft.records.clear();
                         }
-                        let at = results.len();
-                        let error = |index: usize| match index.cmp(&at) {
+                        let failed_index = results.len();
+                        let error = |index: usize| match index.cmp(&failed_index) {
                             std::cmp::Ordering::Less => ErrorCode::OK,
                             std::cmp::Ordering::Equal => code,
                             std::cmp::Ordering::Greater => ErrorCode::RUNTIME_INCONSISTENCY,
@@ -328,9 +332,11 @@ impl ZnodeCoordinator {
     }
 
     /// Adds an identity authenticated by SASL or TLS. Closes the connection if that exceeds a memory limit.
-    pub fn authenticated(&mut self, connection: ConnectionId, identity: Identity) {
+    pub fn on_authenticated(&mut self, connection: ConnectionId, identity: Identity) {
         if self
-            .add_identity(connection, |who, settings| who.add_proved(identity, &settings.super_users))
+            .add_identity(connection, |identities, settings| {
+                identities.add_authenticated(identity, &settings.super_users)
+            })
             .is_err()
         {
             self.close(connection);
@@ -343,24 +349,24 @@ impl ZnodeCoordinator {
         add: impl FnOnce(&mut Identities, &ZnodeSettings) -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
         let Some(client) = self.clients.get_mut(&connection) else { return Ok(()) };
-        let before = client.who.bytes();
-        let added = add(&mut client.who, &self.settings);
-        let more_bytes = client.who.bytes() - before;
-        client.identity_bytes += more_bytes;
-        self.identity_bytes += more_bytes;
+        let before = client.identities.bytes();
+        let added = add(&mut client.identities, &self.settings);
+        let added_bytes = client.identities.bytes() - before;
+        client.identity_bytes += added_bytes;
+        self.identity_bytes += added_bytes;
         let own_bytes = client.identity_bytes;
-        let has_room = more_bytes == 0 || self.has_room_for_identities(own_bytes);
-        added.and(if has_room { Ok(()) } else { Err(ErrorCode::AUTH_FAILED) })
+        let has_capacity = added_bytes == 0 || self.has_capacity_for_identities(own_bytes);
+        added.and(if has_capacity { Ok(()) } else { Err(ErrorCode::AUTH_FAILED) })
     }
 
     fn authenticate(&mut self, connection: ConnectionId, xid: i32, scheme: &str, credentials: &[u8]) {
-        match self.add_identity(connection, |who, settings| {
-            who.add(scheme, credentials, settings.super_digest.as_deref())
+        match self.add_identity(connection, |identities, settings| {
+            identities.add(scheme, credentials, settings.super_digest.as_deref())
         }) {
-            Ok(()) => self.answer(connection, xid, 0, Ok(Reply::Nothing)),
+            Ok(()) => self.respond(connection, xid, 0, Ok(Reply::Empty)),
             Err(code) => {
-                let frame = answer_frame(xid, 0, &Err(code));
-                self.answer_with(connection, 0, frame, true);
+                let frame = response_frame(xid, 0, &Err(code));
+                self.respond_with_frame(connection, 0, frame, true);
             }
         }
     }
@@ -372,7 +378,7 @@ impl ZnodeCoordinator {
         let [data, exist, children, persistent, recursive] = paths;
         let since = if self.settings.planted.has(PlantedBug::WatchesNotCompared) { i64::MAX } else { since };
         // For each list, the kind of its watches and the event that one of them has missed.
-        let lists: [(_, _, Missed); 5] = [
+        let lists: [(_, _, MissedEventFn); 5] = [
             (data, watches::DATA, |stat, since| {
                 stat.map_or(Some(Deleted), |stat| (stat.mzxid > since).then_some(DataChanged))
             }),
@@ -386,46 +392,46 @@ impl ZnodeCoordinator {
         for (paths, kinds, missed) in lists {
             for path in paths.iter().filter(|path| path::is_valid(path)) {
                 // Whether the watch is set would show whether a topic exists.
-                if self.view.is_shown(path) && !self.view.admits(&self.clients[&connection].who) {
+                if self.view.is_virtual(path) && !self.view.admits(&self.clients[&connection].identities) {
                     continue;
                 }
-                let is_refused = self.source(connection).readable(path) == Err(ErrorCode::NO_AUTH);
+                let is_denied = self.read_context(connection).readable(path) == Err(ErrorCode::NO_AUTH);
                 match missed(read::stat(&self.tree, &self.view, path), since) {
                     None => self.watch(path, connection, kinds),
-                    Some(_) if is_refused => {}
-                    Some(event) => self.tell_one(connection, path, event),
+                    Some(_) if is_denied => {}
+                    Some(event) => self.send_missed_event(connection, path, event),
                 }
             }
         }
     }
 
-    fn source(&self, connection: ConnectionId) -> read::Source<'_> {
-        let who = &self.clients[&connection].who;
-        read::Source { tree: &self.tree, view: &self.view, quotas: &self.quotas, who }
+    fn read_context(&self, connection: ConnectionId) -> read::ReadContext<'_> {
+        let identities = &self.clients[&connection].identities;
+        read::ReadContext { tree: &self.tree, view: &self.view, quotas: &self.quotas, identities }
     }
 
     fn read(&mut self, connection: ConnectionId, session: i64, xid: i32, request: &Request<'_>) {
         let client = &self.clients[&connection];
         let mut depends_on = 0;
-        let source = self.source(connection);
+        let context = self.read_context(connection);
         let (reply, watch) = match request {
-            Request::Ping => (Ok(Reply::Nothing), None),
+            Request::Ping => (Ok(Reply::Empty), None),
             Request::Exists { path, watch } => {
-                depends_on = source.changed(path);
-                let reply = source.readable(path).map(|found| Reply::Stat(found.stat));
+                depends_on = context.last_change_zxid(path);
+                let reply = context.readable(path).map(|found| Reply::Stat(found.stat));
                 // `exists` also sets a watch on a missing node.
                 let is_watchable = matches!(reply, Ok(_) | Err(ErrorCode::NO_NODE));
                 (reply, (*watch && is_watchable).then_some((*path, watches::DATA)))
             }
             Request::GetData { path, watch } => {
-                depends_on = source.changed(path);
-                let found = source.readable(path);
+                depends_on = context.last_change_zxid(path);
+                let found = context.readable(path);
                 let watch = (*watch && found.is_ok()).then_some((*path, watches::DATA));
                 (found.map(|found| Reply::Data(found.data, found.stat)), watch)
             }
             Request::GetChildren { path, watch, with_stat } => {
-                depends_on = source.changed(path);
-                let found = source.readable(path).map(|found| (source.children(path), found.stat));
+                depends_on = context.last_change_zxid(path);
+                let found = context.readable(path).map(|found| (context.children(path), found.stat));
                 let watch = (*watch && found.is_ok()).then_some((*path, watches::CHILDREN));
                 let reply = found.map(|(names, stat)| match with_stat {
                     true => Reply::Children(names, stat),
@@ -434,22 +440,22 @@ impl ZnodeCoordinator {
                 (reply, watch)
             }
             Request::GetAcl { path } => {
-                depends_on = source.changed(path);
-                (source.acl(path).map(|(acl, stat)| Reply::Acl(acl, stat)), None)
+                depends_on = context.last_change_zxid(path);
+                (context.acl(path).map(|(acl, stat)| Reply::Acl(acl, stat)), None)
             }
             Request::MultiRead(ops) => {
                 let mut bytes = 0;
                 let read = |op: &Op<'_>| {
-                    if bytes > ANSWERS_BYTES_MAX {
+                    if bytes > RESPONSE_BYTES_MAX {
                         return OpResult::Error(ErrorCode::QUOTA_EXCEEDED);
                     }
-                    depends_on = depends_on.max(source.changed(op.path()));
-                    let found = source.readable(op.path());
+                    depends_on = depends_on.max(context.last_change_zxid(op.path()));
+                    let found = context.readable(op.path());
                     match (found, op) {
                         (Err(code), _) => OpResult::Error(code),
                         (Ok(_), Op::GetChildren { path }) => {
                             // The response does not borrow from the request.
-                            let names = source.children(path);
+                            let names = context.children(path);
                             bytes += names.iter().map(|name| size_of_val(name) + name.len()).sum::<usize>();
                             OpResult::Children(names)
                         }
@@ -468,15 +474,15 @@ impl ZnodeCoordinator {
             }
             Request::CountDescendants { path } => {
                 depends_on = self.last_zxid();
-                (source.count_descendants(path).map(Reply::Count), None)
+                (context.count_descendants(path).map(Reply::Count), None)
             }
             Request::DescribeNode { path } => {
-                depends_on = source.changed(path);
-                (source.describe(path).map(|(kind, creations)| Reply::Description(kind, creations)), None)
+                depends_on = context.last_change_zxid(path);
+                (context.describe(path).map(|(kind, creations)| Reply::Description(kind, creations)), None)
             }
             Request::WhoAmI => {
                 let name = |id: &'_ str| Cow::Owned(id.split(':').next().unwrap_or_default().to_owned());
-                let known = client.who.known().iter().map(|known| {
+                let known = client.identities.as_slice().iter().map(|known| {
                     let name =
                         if known.scheme == "digest" { name(&known.id) } else { Cow::Borrowed(&*known.id) };
                     (Cow::Borrowed(known.scheme), name)
@@ -487,10 +493,10 @@ impl ZnodeCoordinator {
         };
         if depends_on > 0 {
             // The result also depends on the last ACL change.
-            depends_on = depends_on.max(self.acl_changed);
+            depends_on = depends_on.max(self.acl_zxid);
         }
-        let frame = answer_frame(xid, self.zxid_for(connection, depends_on), &reply);
-        self.answer_with(connection, depends_on, frame, false);
+        let frame = response_frame(xid, self.zxid_for(connection, depends_on), &reply);
+        self.respond_with_frame(connection, depends_on, frame, false);
         if let Some((path, kinds)) = watch {
             self.watch(path, connection, kinds);
         }

@@ -17,20 +17,20 @@ use protocol::zookeeper::{ErrorCode, NodeCopy, NodeKind, permission};
 use super::draft::Draft;
 use super::node::{Lifetime, NodeState};
 use super::path;
-use super::write::{Context, TIME_TO_LIVE_MAX_MS, allow, find, store_shared};
+use super::write::{Context, TIME_TO_LIVE_MAX_MS, check_permission, find, store_shared};
 
 /// The node that a connection restored last, and those of its ancestors that it also restored.
 #[derive(Debug, Default)]
-pub(super) struct Restored {
+pub(super) struct RestoredNodes {
     /// The depth, restore zxid and ACL version of each, from the root down. The zxid identifies a node until
     /// the node is modified again.
     nodes: Vec<(usize, i64, i32)>,
 }
 
-impl Restored {
-    pub(super) fn note(&mut self, copy: &NodeCopy<'_>, zxid: i64) {
-        let depth = path::upwards(copy.path).count();
-        self.nodes.retain(|(above, ..)| *above < depth);
+impl RestoredNodes {
+    pub(super) fn record(&mut self, copy: &NodeCopy<'_>, zxid: i64) {
+        let depth = path::ancestors(copy.path).count();
+        self.nodes.retain(|(node_depth, ..)| *node_depth < depth);
         self.nodes.push((depth, zxid, copy.acl_version));
     }
 
@@ -68,40 +68,40 @@ pub(super) fn restore(
     {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
-    let acl = context.who.resolve(&copy.acl)?;
+    let acl = context.identities.resolve(&copy.acl)?;
     path::split(copy.path).map_or(Ok(()), |(parent, _)| store_shared(draft, context, parent))?;
-    let allow_on_parent = |permission| {
+    let check_parent = |permission| {
         let (parent, _) = path::split(copy.path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
         let parent = find(draft, parent)?;
         if !context.restored.includes(&parent) {
-            allow(context, &parent, permission)?;
+            check_permission(context, &parent, permission)?;
         }
         match parent.lifetime {
             Lifetime::Session(_) => Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS),
             _ => Ok(()),
         }
     };
-    let former = draft.node(copy.path);
-    match &former {
-        None => allow_on_parent(permission::CREATE)?,
-        Some(former) => {
-            allow(context, former, permission::WRITE)?;
-            allow(context, former, permission::ADMIN)?;
-            if matches!(former.lifetime, Lifetime::Session(_)) {
+    let existing = draft.node(copy.path);
+    match &existing {
+        None => check_parent(permission::CREATE)?,
+        Some(existing) => {
+            check_permission(context, existing, permission::WRITE)?;
+            check_permission(context, existing, permission::ADMIN)?;
+            if matches!(existing.lifetime, Lifetime::Session(_)) {
                 return Err(ErrorCode::NODE_EXISTS);
             }
-            if former.lifetime != lifetime {
-                allow_on_parent(permission::DELETE)?;
+            if existing.lifetime != lifetime {
+                check_parent(permission::DELETE)?;
             }
         }
     }
     if context.is_full {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
-    let (former_bytes, created) =
-        (former.as_ref().map(NodeState::data_bytes), former.map(|node| node.created));
-    let more_bytes = copy.data.map_or(0, <[u8]>::len) as i64 - former_bytes.unwrap_or(0) as i64;
-    context.quotas.check(copy.path, i64::from(created.is_none()), more_bytes)?;
+    let (existing_bytes, created) =
+        (existing.as_ref().map(NodeState::data_bytes), existing.map(|node| node.created));
+    let added_bytes = copy.data.map_or(0, <[u8]>::len) as i64 - existing_bytes.unwrap_or(0) as i64;
+    context.quotas.check(copy.path, i64::from(created.is_none()), added_bytes)?;
     let state = NodeState {
         data: copy.data.map(Rc::from),
         acl: Rc::new(acl),

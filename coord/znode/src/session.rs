@@ -12,7 +12,7 @@ use protocol::zookeeper::{ConnectRequest, ConnectResponse, Reader, Reply, Writer
 use storage::planted::PlantedBug;
 
 use super::access::Identities;
-use super::coordinator::{Client, ENDING, Output, Timer, ZnodeCoordinator};
+use super::coordinator::{CLOSING, Client, Output, Timer, ZnodeCoordinator};
 use super::draft::Draft;
 use super::node::Lifetime;
 use super::record::{SECRET_BYTES, ZnodeRecord};
@@ -23,7 +23,7 @@ use super::watches::ConnectionId;
 const REMOVALS_BYTES_MAX: usize = 4 << 20;
 
 /// Deletes nodes while the transaction fits into a batch. Returns whether all were deleted.
-fn delete_some<'p>(draft: &mut Draft<'_>, paths: impl Iterator<Item = &'p Rc<str>>) -> bool {
+fn delete_batch<'p>(draft: &mut Draft<'_>, paths: impl Iterator<Item = &'p Rc<str>>) -> bool {
     let mut bytes = 0;
     for path in paths {
         if bytes > REMOVALS_BYTES_MAX {
@@ -38,45 +38,45 @@ fn delete_some<'p>(draft: &mut Draft<'_>, paths: impl Iterator<Item = &'p Rc<str
 
 /// Derives a session's password from the stored secret, so that any leader can verify it.
 fn password(secret: &[u8; SECRET_BYTES], session: i64) -> [u8; PASSWORD_BYTES] {
-    let whole = hmac_sha256(secret, &[&session.to_be_bytes()]);
-    whole[..PASSWORD_BYTES].try_into().expect("a digest is longer")
+    let mac = hmac_sha256(secret, &[&session.to_be_bytes()]);
+    mac[..PASSWORD_BYTES].try_into().expect("a digest is longer")
 }
 
 /// Compares in constant time.
-fn is_password(secret: &[u8; SECRET_BYTES], session: i64, given: &[u8]) -> bool {
+fn verify_password(secret: &[u8; SECRET_BYTES], session: i64, given: &[u8]) -> bool {
     constant_time_eq(&password(secret, session), given)
 }
 
 impl ZnodeCoordinator {
     /// Registers a new connection.
-    pub fn connected(&mut self, connection: ConnectionId, address: SocketAddr, now: Now) {
+    pub fn on_connected(&mut self, connection: ConnectionId, address: SocketAddr, now: Now) {
         let client = Client {
             address: SocketAddr::new(address.ip().to_canonical(), address.port()),
             server: None,
-            who: Identities::new(address.ip()),
+            identities: Identities::new(address.ip()),
             identity_bytes: 0,
             restored: Default::default(),
             session: None,
             seen_zxid: 0,
-            asked: None,
-            later: Default::default(),
+            admin_request: None,
+            deferred_frames: Default::default(),
             received: 0,
             sent: 0,
-            since_ms: now.wall.0,
+            connected_at_ms: now.wall.0,
         };
         self.clients.insert(connection, client);
     }
 
     /// Removes a closed connection. Its session remains until it is resumed or expires.
-    pub fn disconnected(&mut self, connection: ConnectionId) {
-        self.outbox.disconnected(connection);
-        self.forget(connection);
+    pub fn on_disconnected(&mut self, connection: ConnectionId) {
+        self.outbox.remove_connection(connection);
+        self.remove_client(connection);
     }
 
     /// Removes a connection's state and watches, so that its further requests are ignored.
-    pub(super) fn forget(&mut self, connection: ConnectionId) {
-        self.watches.disconnected(connection);
-        self.welcomed.remove(&connection);
+    pub(super) fn remove_client(&mut self, connection: ConnectionId) {
+        self.watches.remove_connection(connection);
+        self.connecting.remove(&connection);
         let Some(client) = self.clients.remove(&connection) else { return };
         self.identity_bytes -= client.identity_bytes;
         if let Some(session) = client.session.and_then(|id| self.sessions.get_mut(&id))
@@ -102,33 +102,33 @@ impl ZnodeCoordinator {
         }
         let timeout_ms = self.settings.granted_timeout_ms(request.timeout_ms);
         if request.session_id == 0 {
-            return self.open(connection, timeout_ms, request.read_only);
+            return self.open_session(connection, timeout_ms, request.read_only);
         }
-        let known = self.sessions.get(&request.session_id).filter(|session| session.timeout_ms != ENDING);
-        let known = known.map(|session| (session.timeout_ms, session.connection));
-        let is_own = is_password(self.secret(), request.session_id, request.password);
-        let (Some((former_ms, former)), true) = (known, is_own) else {
-            return self.refuse_session(connection, request.read_only);
+        let existing = self.sessions.get(&request.session_id).filter(|session| session.timeout_ms != CLOSING);
+        let existing = existing.map(|session| (session.timeout_ms, session.connection));
+        let is_authenticated = verify_password(self.secret(), request.session_id, request.password);
+        let (Some((previous_timeout_ms, previous)), true) = (existing, is_authenticated) else {
+            return self.reject_session(connection, request.read_only);
         };
-        if let Some(former) = former.filter(|former| *former != connection) {
-            self.close(former);
+        if let Some(previous) = previous.filter(|previous| *previous != connection) {
+            self.close(previous);
         }
         // A write from the previous connection may be in another replica's log. Once this leader has
         // committed a record, that write is either in its log or can never commit. A client that checks
         // whether its lock node was created can thus rely on the result.
-        let (zxid, output) = if former_ms == timeout_ms {
+        let (zxid, output) = if previous_timeout_ms == timeout_ms {
             self.renew(request.session_id);
-            self.confirm()
+            self.confirm_leadership()
         } else {
             let records = vec![ZnodeRecord::Session(request.session_id, Some(timeout_ms))];
             (self.begin(), Output { records, ..Output::default() })
         };
-        self.welcome(connection, request.session_id, timeout_ms, zxid, request.read_only);
+        self.attach_session(connection, request.session_id, timeout_ms, zxid, request.read_only);
         output
     }
 
-    fn open(&mut self, connection: ConnectionId, timeout_ms: i32, read_only: Option<bool>) -> Output {
-        if !self.has_room_for_session() {
+    fn open_session(&mut self, connection: ConnectionId, timeout_ms: i32, read_only: Option<bool>) -> Output {
+        if !self.has_capacity_for_session() {
             // The client retries, as after any connection loss.
             self.close(connection);
             return Output::default();
@@ -139,12 +139,12 @@ impl ZnodeCoordinator {
             records.push(ZnodeRecord::Tree { secret: self.spare_secret });
         }
         records.push(ZnodeRecord::Session(zxid, Some(timeout_ms)));
-        self.welcome(connection, zxid, timeout_ms, zxid, read_only);
+        self.attach_session(connection, zxid, timeout_ms, zxid, read_only);
         Output { records, ..Output::default() }
     }
 
     /// Attaches a session to a connection, and queues the connect response.
-    fn welcome(
+    fn attach_session(
         &mut self,
         connection: ConnectionId,
         id: i64,
@@ -161,13 +161,13 @@ impl ZnodeCoordinator {
         };
         let mut writer = Writer::frame();
         response.write(&mut writer);
-        self.answer_with(connection, depends_on, writer.into_frame(), false);
+        self.respond_with_frame(connection, depends_on, writer.into_frame(), false);
         if let Some(client) = self.clients.get_mut(&connection) {
             client.session = Some(id);
         }
         self.opened = Some((id, connection));
         if depends_on > self.outbox.committed() {
-            self.welcomed.insert(connection, depends_on);
+            self.connecting.insert(connection, depends_on);
         }
     }
 
@@ -185,33 +185,33 @@ impl ZnodeCoordinator {
     }
 
     /// Responds that the session has expired. That is final for the client, so leadership is confirmed first.
-    fn refuse_session(&mut self, connection: ConnectionId, read_only: Option<bool>) -> Output {
+    fn reject_session(&mut self, connection: ConnectionId, read_only: Option<bool>) -> Output {
         let (zxid, output) = match self.settings.planted.has(PlantedBug::ExpiredWithoutCommit) {
             true => (0, Output::default()),
-            false => self.confirm(),
+            false => self.confirm_leadership(),
         };
         let mut writer = Writer::frame();
         ConnectResponse::expired(read_only).write(&mut writer);
-        self.answer_with(connection, zxid, writer.into_frame(), true);
+        self.respond_with_frame(connection, zxid, writer.into_frame(), true);
         output
     }
 
     /// Returns the zxid that a response must wait for to prove that this node is still the leader. With other
     /// replicas, that requires committing a no-op record.
-    pub(super) fn confirm(&mut self) -> (i64, Output) {
+    pub(super) fn confirm_leadership(&mut self) -> (i64, Output) {
         if !self.is_replicated {
             return (self.last_zxid(), Output::default());
         }
         let zxid = self.begin();
-        (zxid, Output { records: vec![self.view.seen()], ..Output::default() })
+        (zxid, Output { records: vec![self.view.offset_record()], ..Output::default() })
     }
 
     /// Handles a client's close request.
-    pub(super) fn end(&mut self, connection: ConnectionId, id: i64, xid: i32) -> Output {
+    pub(super) fn close_session(&mut self, connection: ConnectionId, id: i64, xid: i32) -> Output {
         let output = self.remove_session(id);
         let zxid = self.last_zxid() + i64::from(!output.records.is_empty());
-        let frame = super::coordinator::answer_frame(xid, zxid, &Ok(Reply::Nothing));
-        self.answer_with(connection, zxid, frame, true);
+        let frame = super::coordinator::response_frame(xid, zxid, &Ok(Reply::Empty));
+        self.respond_with_frame(connection, zxid, frame, true);
         output
     }
 
@@ -221,7 +221,7 @@ impl ZnodeCoordinator {
             return Output::default();
         };
         if let Some(connection) = connection {
-            if self.welcomed.contains_key(&connection) {
+            if self.connecting.contains_key(&connection) {
                 self.renew(id);
                 return Output::default();
             }
@@ -236,13 +236,13 @@ impl ZnodeCoordinator {
         let zxid = self.begin();
         let Some(session) = self.sessions.get(&id) else { return Output::default() };
         let mut draft = Draft::new(&self.tree, zxid, self.now.wall.0);
-        let is_own = |path: &&Rc<str>| {
+        let is_owned = |path: &&Rc<str>| {
             self.tree.get(path).is_some_and(|node| node.state.lifetime == Lifetime::Session(id))
         };
-        let is_all = delete_some(&mut draft, session.ephemeral.iter().filter(is_own));
+        let is_complete = delete_batch(&mut draft, session.ephemeral.iter().filter(is_owned));
         let mut records = draft.records;
         // `CLOSING` makes the removal of the remaining nodes due immediately, also on the next leader.
-        records.push(ZnodeRecord::Session(id, (!is_all).then_some(ENDING)));
+        records.push(ZnodeRecord::Session(id, (!is_complete).then_some(CLOSING)));
         Output { records, ..Output::default() }
     }
 
@@ -254,23 +254,23 @@ impl ZnodeCoordinator {
         // Skip nodes that were just restored, whose children may be about to be imported.
         let restored: BTreeSet<i64> =
             self.clients.values().flat_map(|client| client.restored.zxids()).collect();
-        let is_over = |path: &&Rc<str>| {
+        let is_expired = |path: &&Rc<str>| {
             let childless = self
                 .tree
                 .get(path)
                 .filter(|node| node.child_count() == 0 && !restored.contains(&node.state.modified));
             childless.is_some_and(|node| match node.state.lifetime {
-                Lifetime::Container => node.family().creations != 0,
+                Lifetime::Container => node.child_stats().creations != 0,
                 Lifetime::TimeToLive(ms) => now_ms.saturating_sub(node.state.modified_ms) > ms,
                 Lifetime::Persistent | Lifetime::Session(_) => false,
             })
         };
         let mut draft = Draft::new(&self.tree, zxid, self.now.wall.0);
-        let is_all = delete_some(&mut draft, self.passing.iter().filter(is_over));
+        let is_complete = delete_batch(&mut draft, self.expirable.iter().filter(is_expired));
         let records = draft.records;
-        let pause_ms = if is_all { super::coordinator::SWEEP_MS } else { 0 };
-        if !self.passing.is_empty() {
-            self.timers.schedule(Timer::Sweep, self.now.monotonic + pause_ms);
+        let delay_ms = if is_complete { super::coordinator::SWEEP_INTERVAL_MS } else { 0 };
+        if !self.expirable.is_empty() {
+            self.timers.schedule(Timer::Sweep, self.now.monotonic + delay_ms);
         }
         Output { records, ..Output::default() }
     }

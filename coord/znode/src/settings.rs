@@ -45,7 +45,7 @@ impl Default for ZnodeSettings {
 
 impl ZnodeSettings {
     /// The negotiated session timeout.
-    pub fn granted_timeout_ms(&self, asked_ms: i32) -> i32 {
-        asked_ms.clamp(self.tick_ms.saturating_mul(2), self.tick_ms.saturating_mul(20))
+    pub fn granted_timeout_ms(&self, requested_ms: i32) -> i32 {
+        requested_ms.clamp(self.tick_ms.saturating_mul(2), self.tick_ms.saturating_mul(20))
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::zookeeper::Stat;
 
-use super::node::{AclList, Family, Lifetime, NodeState};
-use super::packed::Packed;
+use super::node::{AclList, ChildStats, Lifetime, NodeState};
+use super::packed::PackedNode;
 use super::path;
 
 /// The estimated memory of a `Branch`, excluding its name.
@@ -26,8 +26,8 @@ pub struct Tree {
 /// compacted log, a branch may precede its node.
 #[derive(Debug, Clone, Default)]
 struct Branch {
-    family: Family,
-    children: BTreeSet<Packed>,
+    child_stats: ChildStats,
+    children: BTreeSet<PackedNode>,
     /// The branches of the children. They are boxed, because a `BTreeMap` allocates space for many values on
     /// the first insert.
     branches: BTreeMap<Box<str>, Box<Branch>>,
@@ -37,13 +37,13 @@ struct Branch {
 #[derive(Debug, Clone)]
 pub struct Node<'a> {
     pub state: NodeState<&'a [u8]>,
-    packed: &'a Packed,
+    packed: &'a PackedNode,
     branch: Option<&'a Branch>,
 }
 
 /// The previous state of a node that was changed or removed.
 #[derive(Debug)]
-pub struct Former {
+pub struct PreviousNode {
     pub acl: AclList,
     pub lifetime: Lifetime,
     pub data_bytes: usize,
@@ -55,8 +55,8 @@ impl<'a> Node<'a> {
         &self.packed.acl
     }
 
-    pub fn family(&self) -> Family {
-        self.branch.map(|branch| branch.family).unwrap_or_default()
+    pub fn child_stats(&self) -> ChildStats {
+        self.branch.map(|branch| branch.child_stats).unwrap_or_default()
     }
 
     pub fn child_count(&self) -> usize {
@@ -65,16 +65,16 @@ impl<'a> Node<'a> {
 
     /// The names of the children, sorted.
     pub fn child_names(&self) -> impl Iterator<Item = &'a str> + use<'a> {
-        self.branch.into_iter().flat_map(|branch| branch.children.iter().map(Packed::name))
+        self.branch.into_iter().flat_map(|branch| branch.children.iter().map(PackedNode::name))
     }
 
     pub fn stat(&self) -> Stat {
-        self.state.stat(self.family(), self.child_count())
+        self.state.stat(self.child_stats(), self.child_count())
     }
 }
 
 impl Branch {
-    fn node<'a>(&'a self, child: &'a Packed) -> Node<'a> {
+    fn node<'a>(&'a self, child: &'a PackedNode) -> Node<'a> {
         Node {
             state: child.state(),
             packed: child,
@@ -113,8 +113,8 @@ impl Tree {
 
     /// The node at a valid path.
     pub fn get(&self, path: &str) -> Option<Node<'_>> {
-        let (mut above, name) = place(path);
-        let parent = above.try_fold(&self.top, |branch, name| Some(&**branch.branches.get(name)?))?;
+        let (mut ancestors, name) = split_last(path);
+        let parent = ancestors.try_fold(&self.top, |branch, name| Some(&**branch.branches.get(name)?))?;
         Some(parent.node(parent.children.get(name.as_bytes())?))
     }
 
@@ -123,7 +123,7 @@ impl Tree {
     }
 
     /// Returns the branch at these path components, creating it if necessary.
-    fn make<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> &mut Branch {
+    fn get_or_create_branch<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> &mut Branch {
         names.fold(&mut self.top, |branch, name| {
             if !branch.branches.contains_key(name) {
                 branch.branches.insert(name.into(), Box::default());
@@ -134,54 +134,57 @@ impl Tree {
     }
 
     /// Creates or replaces a node, and returns its previous state.
-    pub fn put(&mut self, path: &str, state: &NodeState) -> Option<Former> {
-        let (above, name) = place(path);
-        let packed = Packed::new(name, state, &mut self.scratch);
+    pub fn put(&mut self, path: &str, state: &NodeState) -> Option<PreviousNode> {
+        let (ancestors, name) = split_last(path);
+        let packed = PackedNode::new(name, state, &mut self.scratch);
         self.count += 1;
         self.bytes += packed.bytes();
         self.data_bytes += state.data_bytes();
-        let former = self.make(above).children.replace(packed)?;
-        Some(self.subtract(&former))
+        let previous = self.get_or_create_branch(ancestors).children.replace(packed)?;
+        Some(self.subtract(&previous))
     }
 
     /// Removes a node, and returns its previous state. The root cannot be removed.
-    pub fn remove(&mut self, path: &str) -> Option<Former> {
+    pub fn remove(&mut self, path: &str) -> Option<PreviousNode> {
         path::split(path)?;
-        let (above, name) = place(path);
-        let parent = self.branch_mut(above)?;
-        let former = parent.children.take(name.as_bytes());
+        let (ancestors, name) = split_last(path);
+        let parent = self.branch_mut(ancestors)?;
+        let previous = parent.children.take(name.as_bytes());
         // Keep a branch that is not empty: in a partly compacted log, the children may be removed later.
         if parent.branches.get(name).is_some_and(|branch| branch.is_empty()) {
             parent.branches.remove(name);
             self.bytes -= BRANCH_BYTES + name.len();
         }
-        Some(self.subtract(&former?))
+        Some(self.subtract(&previous?))
     }
 
-    fn subtract(&mut self, former: &Packed) -> Former {
-        let state = former.state();
+    fn subtract(&mut self, previous: &PackedNode) -> PreviousNode {
+        let state = previous.state();
         self.count -= 1;
-        self.bytes -= former.bytes();
+        self.bytes -= previous.bytes();
         self.data_bytes -= state.data_bytes();
-        Former { data_bytes: state.data_bytes(), acl: state.acl, lifetime: state.lifetime }
+        PreviousNode { data_bytes: state.data_bytes(), acl: state.acl, lifetime: state.lifetime }
     }
 
     /// Sets a node's `ChildStats`. `None` resets them after the node's deletion.
-    pub fn set_family(&mut self, path: &str, family: Option<Family>) {
-        match family {
-            Some(family) => self.make(names(path)).family = family,
-            None => self.branch_mut(names(path)).into_iter().for_each(|of| of.family = Family::default()),
+    pub fn set_child_stats(&mut self, path: &str, child_stats: Option<ChildStats>) {
+        match child_stats {
+            Some(child_stats) => self.get_or_create_branch(names(path)).child_stats = child_stats,
+            None => self
+                .branch_mut(names(path))
+                .into_iter()
+                .for_each(|branch| branch.child_stats = ChildStats::default()),
         }
     }
 
     /// Drops empty branches without a node, which the replay of a compacted log may leave behind.
-    pub fn forget_unknown(&mut self) {
+    pub fn prune_orphans(&mut self) {
         fn prune(parent: &mut Branch, bytes: &mut usize) {
             parent.branches.retain(|name, branch| {
                 prune(branch, bytes);
-                let stays = parent.children.contains(name.as_bytes()) || !branch.is_empty();
-                *bytes -= if stays { 0 } else { BRANCH_BYTES + name.len() };
-                stays
+                let keep = parent.children.contains(name.as_bytes()) || !branch.is_empty();
+                *bytes -= if keep { 0 } else { BRANCH_BYTES + name.len() };
+                keep
             });
         }
         prune(&mut self.top, &mut self.bytes);
@@ -205,20 +208,20 @@ impl Tree {
     }
 
     /// Calls `visitor` for each node of the subtree at `path`, parents first and siblings in name order.
-    pub fn walk(&self, path: &str, look: &mut dyn FnMut(&str, &Node<'_>)) {
-        fn visit(path: &mut String, node: &Node<'_>, look: &mut dyn FnMut(&str, &Node<'_>)) {
-            look(if path.is_empty() { "/" } else { path }, node);
+    pub fn walk(&self, path: &str, visitor: &mut dyn FnMut(&str, &Node<'_>)) {
+        fn visit(path: &mut String, node: &Node<'_>, visitor: &mut dyn FnMut(&str, &Node<'_>)) {
+            visitor(if path.is_empty() { "/" } else { path }, node);
             let Some(branch) = node.branch else { return };
             for child in &branch.children {
                 let length = path.len();
                 path.push('/');
                 path.push_str(child.name());
-                visit(path, &branch.node(child), look);
+                visit(path, &branch.node(child), visitor);
                 path.truncate(length);
             }
         }
         if let Some(node) = self.get(path) {
-            visit(&mut path.trim_end_matches('/').to_owned(), &node, look);
+            visit(&mut path.trim_end_matches('/').to_owned(), &node, visitor);
         }
     }
 }
@@ -229,8 +232,8 @@ fn names(path: &str) -> impl DoubleEndedIterator<Item = &str> {
 }
 
 /// Splits a path into the components of its parent and its own name.
-fn place(path: &str) -> (impl Iterator<Item = &str>, &str) {
+fn split_last(path: &str) -> (impl Iterator<Item = &str>, &str) {
     let mut names = names(path);
-    let own = names.next_back().unwrap_or_default();
-    (names, own)
+    let name = names.next_back().unwrap_or_default();
+    (names, name)
 }

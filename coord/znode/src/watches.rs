@@ -12,21 +12,21 @@ use super::path;
 pub struct ConnectionId(pub u64);
 
 /// A bit set of watch kinds.
-pub type Kinds = u8;
+pub type WatchKinds = u8;
 /// A one-time watch set by `getData` or `exists`.
-pub const DATA: Kinds = 1;
+pub const DATA: WatchKinds = 1;
 /// A one-time watch set by `getChildren`.
-pub const CHILDREN: Kinds = 2;
+pub const CHILDREN: WatchKinds = 2;
 /// An `addWatch` watch on one node.
-pub const PERSISTENT: Kinds = 4;
+pub const PERSISTENT: WatchKinds = 4;
 /// An `addWatch` watch on a subtree.
-pub const RECURSIVE: Kinds = 8;
+pub const RECURSIVE: WatchKinds = 8;
 
 /// The estimated memory of one connection's watches on one path, excluding the path.
 const WATCH_BYTES: usize = 250;
 
 /// The watch kinds that a `checkWatches` or `removeWatches` request refers to.
-pub fn kinds_of(kind: WatcherKind) -> Kinds {
+pub fn kinds_of(kind: WatcherKind) -> WatchKinds {
     match kind {
         WatcherKind::Children => CHILDREN,
         WatcherKind::Data => DATA,
@@ -39,7 +39,7 @@ pub fn kinds_of(kind: WatcherKind) -> Kinds {
 /// All watches, indexed by path and by connection.
 #[derive(Debug, Default)]
 pub struct Watches {
-    by_path: BTreeMap<Rc<str>, BTreeMap<ConnectionId, Kinds>>,
+    by_path: BTreeMap<Rc<str>, BTreeMap<ConnectionId, WatchKinds>>,
     by_connection: BTreeMap<ConnectionId, BTreeSet<Rc<str>>>,
     /// The number of recursive watches. If it is zero, `fire` skips the ancestors.
     recursive: usize,
@@ -48,37 +48,37 @@ pub struct Watches {
 
 impl Watches {
     /// Adds watches of these kinds.
-    pub fn add(&mut self, path: &str, connection: ConnectionId, kinds: Kinds) {
+    pub fn add(&mut self, path: &str, connection: ConnectionId, kinds: WatchKinds) {
         let path = match self.by_path.get_key_value(path) {
             Some((path, _)) => Rc::clone(path),
             None => path.into(),
         };
-        let known = self.by_path.entry(Rc::clone(&path)).or_default().entry(connection).or_default();
-        self.recursive += usize::from(kinds & !*known & RECURSIVE != 0);
-        self.bytes += if *known == 0 { WATCH_BYTES + path.len() } else { 0 };
-        *known |= kinds;
+        let registered = self.by_path.entry(Rc::clone(&path)).or_default().entry(connection).or_default();
+        self.recursive += usize::from(kinds & !*registered & RECURSIVE != 0);
+        self.bytes += if *registered == 0 { WATCH_BYTES + path.len() } else { 0 };
+        *registered |= kinds;
         self.by_connection.entry(connection).or_default().insert(path);
     }
 
     /// Whether the connection has a watch of one of these kinds.
-    pub fn has(&self, path: &str, connection: ConnectionId, kinds: Kinds) -> bool {
+    pub fn has(&self, path: &str, connection: ConnectionId, kinds: WatchKinds) -> bool {
         self.by_path
             .get(path)
-            .and_then(|watching| watching.get(&connection))
-            .is_some_and(|known| known & kinds != 0)
+            .and_then(|watchers| watchers.get(&connection))
+            .is_some_and(|registered| registered & kinds != 0)
     }
 
     /// Removes watches of these kinds. Returns whether there were any.
-    pub fn remove(&mut self, path: &str, connection: ConnectionId, kinds: Kinds) -> bool {
-        let Some(watching) = self.by_path.get_mut(path) else { return false };
-        let Some(known) = watching.get_mut(&connection) else { return false };
-        let removed = *known & kinds;
-        *known &= !kinds;
+    pub fn remove(&mut self, path: &str, connection: ConnectionId, kinds: WatchKinds) -> bool {
+        let Some(watchers) = self.by_path.get_mut(path) else { return false };
+        let Some(registered) = watchers.get_mut(&connection) else { return false };
+        let removed = *registered & kinds;
+        *registered &= !kinds;
         self.recursive -= usize::from(removed & RECURSIVE != 0);
-        if *known == 0 {
+        if *registered == 0 {
             self.bytes -= WATCH_BYTES + path.len();
-            watching.remove(&connection);
-            if watching.is_empty() {
+            watchers.remove(&connection);
+            if watchers.is_empty() {
                 self.by_path.remove(path);
             }
             if let Some(paths) = self.by_connection.get_mut(&connection) {
@@ -89,9 +89,9 @@ impl Watches {
     }
 
     /// Removes all watches of a connection.
-    pub fn disconnected(&mut self, connection: ConnectionId) {
+    pub fn remove_connection(&mut self, connection: ConnectionId) {
         for path in self.by_connection.remove(&connection).unwrap_or_default() {
-            self.remove(&path, connection, Kinds::MAX);
+            self.remove(&path, connection, WatchKinds::MAX);
         }
     }
 
@@ -102,30 +102,35 @@ impl Watches {
             EventKind::Deleted => DATA | CHILDREN,
             EventKind::ChildrenChanged => CHILDREN,
         };
-        let mut hearing = BTreeSet::new();
-        if let Some(watching) = self.by_path.get(path) {
-            hearing.extend(
-                watching.iter().filter(|(_, known)| *known & (kinds | PERSISTENT) != 0).map(|(id, _)| *id),
+        let mut recipients = BTreeSet::new();
+        if let Some(watchers) = self.by_path.get(path) {
+            recipients.extend(
+                watchers
+                    .iter()
+                    .filter(|(_, registered)| *registered & (kinds | PERSISTENT) != 0)
+                    .map(|(id, _)| *id),
             );
         }
-        for connection in &hearing {
+        for connection in &recipients {
             self.remove(path, *connection, kinds);
         }
         if self.recursive > 0 && event != EventKind::ChildrenChanged {
-            for path in path::upwards(path) {
-                let watching = self.by_path.get(path).into_iter().flatten();
-                hearing.extend(watching.filter(|(_, known)| *known & RECURSIVE != 0).map(|(id, _)| *id));
+            for path in path::ancestors(path) {
+                let watchers = self.by_path.get(path).into_iter().flatten();
+                recipients.extend(
+                    watchers.filter(|(_, registered)| *registered & RECURSIVE != 0).map(|(id, _)| *id),
+                );
             }
         }
-        hearing
+        recipients
     }
 
     /// Panics unless both indexes and the counters agree.
     pub(super) fn check(&self) {
         let (mut watched, mut recursive, mut bytes) = (BTreeSet::new(), 0, 0);
-        for (path, watching) in &self.by_path {
-            assert!(!watching.is_empty(), "{path} is indexed without a watch");
-            for (connection, kinds) in watching {
+        for (path, watchers) in &self.by_path {
+            assert!(!watchers.is_empty(), "{path} is indexed without a watch");
+            for (connection, kinds) in watchers {
                 assert_ne!(*kinds, 0, "a watch of no kind on {path}");
                 watched.insert((*connection, path));
                 recursive += usize::from(kinds & RECURSIVE != 0);
@@ -144,20 +149,20 @@ impl Watches {
 
     /// The number of watches, and the number of watched paths.
     pub fn count(&self) -> (usize, usize) {
-        let ones = |kinds: &Kinds| kinds.count_ones() as usize;
+        let ones = |kinds: &WatchKinds| kinds.count_ones() as usize;
         (self.by_path.values().flat_map(BTreeMap::values).map(ones).sum(), self.by_path.len())
     }
 
     /// Like `count`, for the connections that match `filter`.
-    pub fn count_of(&self, counts: impl Fn(ConnectionId) -> bool) -> (usize, usize) {
-        let of_paths = self.by_path.values().map(|watching| {
-            watching
+    pub fn count_matching(&self, filter: impl Fn(ConnectionId) -> bool) -> (usize, usize) {
+        let per_path = self.by_path.values().map(|watchers| {
+            watchers
                 .iter()
-                .filter(|(id, _)| counts(**id))
+                .filter(|(id, _)| filter(**id))
                 .map(|(_, kinds)| kinds.count_ones() as usize)
                 .sum::<usize>()
         });
-        of_paths.fold((0, 0), |(watches, paths), count| (watches + count, paths + usize::from(count > 0)))
+        per_path.fold((0, 0), |(watches, paths), count| (watches + count, paths + usize::from(count > 0)))
     }
 
     /// Connections that watch anything, each with its paths.
@@ -167,7 +172,7 @@ impl Watches {
 
     /// Paths that are watched, each with its connections.
     pub fn by_path(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = ConnectionId>)> {
-        self.by_path.iter().map(|(path, watching)| (&**path, watching.keys().copied()))
+        self.by_path.iter().map(|(path, watchers)| (&**path, watchers.keys().copied()))
     }
 }
 
@@ -179,7 +184,7 @@ mod tests {
     const TWO: ConnectionId = ConnectionId(2);
 
     #[test]
-    fn a_watch_for_one_event_is_used_up_and_a_persistent_one_is_not() {
+    fn firing_removes_a_one_time_watch_but_not_a_persistent_one() {
         let mut watches = Watches::default();
         watches.add("/a", ONE, DATA | CHILDREN);
         watches.add("/a", TWO, PERSISTENT);
@@ -191,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recursive_watch_hears_of_everything_below_but_of_no_lists_of_children() {
+    fn a_recursive_watch_fires_for_descendants_but_not_for_children_changed() {
         let mut watches = Watches::default();
         watches.add("/a", ONE, RECURSIVE);
         watches.add("/a/b/c", ONE, DATA);
@@ -203,13 +208,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_of_a_connection_that_is_gone() {
+    fn removing_a_connection_removes_all_its_watches() {
         let mut watches = Watches::default();
         for path in ["/a", "/b", "/a/c"] {
             watches.add(path, ONE, DATA | RECURSIVE);
         }
         watches.add("/a", TWO, CHILDREN);
-        watches.disconnected(ONE);
+        watches.remove_connection(ONE);
         assert_eq!((watches.count(), watches.recursive, watches.bytes()), ((1, 1), 0, WATCH_BYTES + 2));
         assert!(watches.has("/a", TWO, CHILDREN) && !watches.has("/a", TWO, DATA));
     }

@@ -9,10 +9,10 @@ use super::outbox::Latencies;
 
 /// Information about the server that the shell supplies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct ServerInfo {
     /// For example `3.9.0-0.2.0, built on 06/25/2026 18:42 GMT`. Clients parse both the version and the date.
     pub version: String,
-    pub asked: Addressee,
+    pub target: TargetServer,
     /// The numbers of all, live and in-sync servers.
     pub servers: (usize, usize, usize),
     /// Settings under their ZooKeeper names, for `conf`.
@@ -28,7 +28,7 @@ pub type Server = Option<i32>;
 
 /// The server that a word was sent to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Addressee {
+pub struct TargetServer {
     /// Only this server's connections and watches are reported.
     pub server: Server,
     /// `standalone`, `leader` or `follower`.
@@ -47,39 +47,39 @@ pub(super) struct Packets {
 
 impl ZnodeCoordinator {
     /// Records which server accepted a new connection.
-    pub fn arrived_at(&mut self, connection: super::ConnectionId, server: Server) {
+    pub fn set_server(&mut self, connection: super::ConnectionId, server: Server) {
         if let Some(client) = self.clients.get_mut(&connection) {
             client.server = server;
         }
     }
 
     /// Executes a four-letter word, and returns its response.
-    pub fn word(&mut self, word: Word, facts: &Facts) -> String {
-        let server = facts.asked.server;
+    pub fn word(&mut self, word: Word, info: &ServerInfo) -> String {
+        let server = info.target.server;
         match word {
             Word::Ruok => "imok".to_owned(),
             Word::Isro => "rw".to_owned(),
             // There is no request tracing, and no digest of the tree.
             Word::Gtmk | Word::Stmk => "0".to_owned(),
             Word::Hash => String::new(),
-            Word::Srvr => self.server(facts, false),
-            Word::Stat => self.server(facts, true),
-            Word::Cons => self.connections(server, true) + "\n",
-            Word::Mntr => self.monitored(facts),
-            Word::Conf => lines(&facts.settings),
-            Word::Envi => "Environment:\n".to_owned() + &lines(&facts.environment),
-            Word::Dirs => format!("datadir_size: {}\nlogdir_size: 0\n", facts.disk_bytes),
+            Word::Srvr => self.format_server(info, false),
+            Word::Stat => self.format_server(info, true),
+            Word::Cons => self.format_connections(server, true) + "\n",
+            Word::Mntr => self.format_metrics(info),
+            Word::Conf => lines(&info.settings),
+            Word::Envi => "Environment:\n".to_owned() + &lines(&info.environment),
+            Word::Dirs => format!("datadir_size: {}\nlogdir_size: 0\n", info.disk_bytes),
             Word::Dump => self.dump(),
             Word::Wchs => {
-                let (watches, paths) = self.watches.count_of(|id| self.is_at(server, id));
+                let (watches, paths) = self.watches.count_matching(|id| self.is_connected_to(server, id));
                 let connections =
-                    self.watches.by_connection().filter(|(id, _)| self.is_at(server, *id)).count();
+                    self.watches.by_connection().filter(|(id, _)| self.is_connected_to(server, *id)).count();
                 format!("{connections} connections watching {paths} paths\nTotal watches:{watches}\n")
             }
             Word::Wchc => {
                 let mut text = String::new();
                 for (connection, paths) in
-                    self.watches.by_connection().filter(|(id, _)| self.is_at(server, *id))
+                    self.watches.by_connection().filter(|(id, _)| self.is_connected_to(server, *id))
                 {
                     let _ = writeln!(text, "{}", self.session_text(connection));
                     paths.iter().for_each(|path| text += &format!("\t{path}\n"));
@@ -89,7 +89,8 @@ impl ZnodeCoordinator {
             Word::Wchp => {
                 let mut text = String::new();
                 for (path, connections) in self.watches.by_path() {
-                    let mut connections = connections.filter(|id| self.is_at(server, *id)).peekable();
+                    let mut connections =
+                        connections.filter(|id| self.is_connected_to(server, *id)).peekable();
                     if connections.peek().is_some() {
                         let _ = writeln!(text, "{path}");
                     }
@@ -114,7 +115,7 @@ impl ZnodeCoordinator {
         }
     }
 
-    fn is_at(&self, server: Server, connection: super::ConnectionId) -> bool {
+    fn is_connected_to(&self, server: Server, connection: super::ConnectionId) -> bool {
         self.clients.get(&connection).is_some_and(|client| client.server == server)
     }
 
@@ -129,30 +130,30 @@ impl ZnodeCoordinator {
         format!("0x{:x}", session.unwrap_or_default())
     }
 
-    fn server(&self, facts: &Facts, with_clients: bool) -> String {
+    fn format_server(&self, info: &ServerInfo, with_clients: bool) -> String {
         let Latencies { min_ms, max_ms, .. } = self.outbox.latencies;
-        let (packets, connections) = self.traffic(facts.asked.server);
+        let (packets, connections) = self.traffic(info.target.server);
         let clients = if with_clients {
-            format!("Clients:\n{}\n", self.connections(facts.asked.server, false))
+            format!("Clients:\n{}\n", self.format_connections(info.target.server, false))
         } else {
             String::new()
         };
         format!(
             "Zookeeper version: {}\n{clients}Latency min/avg/max: {min_ms}/{:.1}/{max_ms}\nReceived: {}\nSent: {}\nConnections: {}\nOutstanding: {}\n\
              Zxid: 0x{:x}\nMode: {}\nNode count: {}\n",
-            facts.version,
+            info.version,
             self.outbox.latencies.average_ms(),
             packets.received,
             packets.sent,
             connections,
             self.outbox.waiting_connections(),
             self.outbox.committed(),
-            facts.asked.mode,
+            info.target.mode,
             self.tree.count(),
         )
     }
 
-    fn connections(&self, server: Server, with_details: bool) -> String {
+    fn format_connections(&self, server: Server, with_details: bool) -> String {
         let mut text = String::new();
         for client in self.clients.values().filter(|client| client.server == server) {
             let _ = write!(
@@ -165,20 +166,20 @@ impl ZnodeCoordinator {
             );
             if let Some(id) = client.session.filter(|_| with_details) {
                 let timeout_ms = self.sessions.get(&id).map_or(0, |session| session.timeout_ms);
-                let _ = write!(text, ",sid=0x{id:x},est={},to={timeout_ms}", client.since_ms);
+                let _ = write!(text, ",sid=0x{id:x},est={},to={timeout_ms}", client.connected_at_ms);
             }
             text.push_str(")\n");
         }
         text
     }
 
-    fn monitored(&self, facts: &Facts) -> String {
+    fn format_metrics(&self, info: &ServerInfo) -> String {
         let ephemeral: usize = self.sessions.values().map(|session| session.ephemeral.len()).sum();
         let latencies = self.outbox.latencies;
-        let Addressee { server, mode, descriptors, uptime_ms } = facts.asked;
+        let TargetServer { server, mode, descriptors, uptime_ms } = info.target;
         let (packets, connections) = self.traffic(server);
-        let mut figures = vec![
-            ("version", facts.version.clone()),
+        let mut metrics = vec![
+            ("version", info.version.clone()),
             ("server_state", mode.to_owned()),
             ("avg_latency", format!("{:.1}", latencies.average_ms())),
             ("max_latency", latencies.max_ms.to_string()),
@@ -188,7 +189,7 @@ impl ZnodeCoordinator {
             ("num_alive_connections", connections.to_string()),
             ("outstanding_requests", self.outbox.waiting_connections().to_string()),
             ("znode_count", self.tree.count().to_string()),
-            ("watch_count", self.watches.count_of(|id| self.is_at(server, id)).0.to_string()),
+            ("watch_count", self.watches.count_matching(|id| self.is_connected_to(server, id)).0.to_string()),
             ("ephemerals_count", ephemeral.to_string()),
             ("approximate_data_size", self.tree.data_bytes().to_string()),
             ("open_file_descriptor_count", descriptors.0.to_string()),
@@ -196,18 +197,18 @@ impl ZnodeCoordinator {
             ("uptime", uptime_ms.to_string()),
             ("global_sessions", self.sessions.len().to_string()),
         ];
-        let (all, up, in_sync) = facts.servers;
+        let (all, up, in_sync) = info.servers;
         if mode != "standalone" {
             let state = if mode == "leader" { "leading - broadcast" } else { "following - broadcast" };
-            figures.extend([("peer_state", state.to_owned()), ("quorum_size", all.to_string())]);
+            metrics.extend([("peer_state", state.to_owned()), ("quorum_size", all.to_string())]);
         }
         if mode == "leader" {
-            figures.extend(
+            metrics.extend(
                 [("learners", up), ("synced_followers", in_sync)]
                     .map(|(name, count)| (name, count.saturating_sub(1).to_string())),
             );
         }
-        figures.iter().map(|(name, value)| format!("zk_{name}\t{value}\n")).collect()
+        metrics.iter().map(|(name, value)| format!("zk_{name}\t{value}\n")).collect()
     }
 
     fn dump(&self) -> String {

@@ -12,7 +12,7 @@ use super::kafka::View;
 use super::node::{Lifetime, NodeState};
 use super::path;
 use super::quota::Quotas;
-use super::restore::Restored;
+use super::restore::RestoredNodes;
 
 /// The longest time to live of a node: 34 years.
 pub(super) const TIME_TO_LIVE_MAX_MS: i64 = (1 << 40) - 1;
@@ -24,7 +24,7 @@ const ACL_BYTES_MAX: usize = 4 << 20;
 /// The client of a write, and the limits that apply to it.
 #[derive(Debug, Clone, Copy)]
 pub struct Context<'a> {
-    pub who: &'a Identities,
+    pub identities: &'a Identities,
     /// The client's session id.
     pub session: i64,
     /// The nodes that exist without being stored.
@@ -33,7 +33,7 @@ pub struct Context<'a> {
     /// Whether the tree has reached its memory limit.
     pub is_full: bool,
     /// The nodes that the client has just restored.
-    pub(super) restored: &'a Restored,
+    pub(super) restored: &'a RestoredNodes,
     /// The planted bug, if any, for verifying that tests detect it.
     pub planted: Planted,
 }
@@ -72,7 +72,7 @@ pub fn apply<'a>(
         }
         Op::Check { path, version } => {
             let node = find(draft, path)?;
-            allow(context, &node, permission::READ)?;
+            check_permission(context, &node, permission::READ)?;
             next_version(node.version, *version)?;
             Ok(OpResult::Check)
         }
@@ -86,7 +86,7 @@ pub(super) fn store_shared(draft: &mut Draft<'_>, context: Context<'_>, path: &s
     if !context.view.is_shared(path) || draft.node(path).is_some() {
         return Ok(());
     }
-    let acl = path::upwards(path).find_map(|above| draft.node(above)).ok_or(ErrorCode::NO_NODE)?.acl;
+    let acl = path::ancestors(path).find_map(|ancestor| draft.node(ancestor)).ok_or(ErrorCode::NO_NODE)?.acl;
     let data = context.view.find(path).and_then(|found| found.data);
     create(
         draft,
@@ -107,8 +107,12 @@ pub(super) fn find<'d>(draft: &'d Draft<'_>, path: &str) -> Result<NodeState<&'d
     draft.node(path).ok_or(ErrorCode::NO_NODE)
 }
 
-pub(super) fn allow(context: Context<'_>, node: &NodeState<&[u8]>, permission: i32) -> Result<(), ErrorCode> {
-    if context.who.may(&node.acl, permission) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
+pub(super) fn check_permission(
+    context: Context<'_>,
+    node: &NodeState<&[u8]>,
+    permission: i32,
+) -> Result<(), ErrorCode> {
+    if context.identities.has_permission(&node.acl, permission) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
 }
 
 /// Checks the expected version, and returns the next one. -1 matches any version, so it is skipped on
@@ -141,16 +145,19 @@ fn create(
         "/" => ErrorCode::NODE_EXISTS,
         _ => ErrorCode::BAD_ARGUMENTS,
     })?;
-    let acl = context.who.resolve(acl)?;
+    let acl = context.identities.resolve(acl)?;
     store_shared(draft, context, parent)?;
-    let above = find(draft, parent)?;
-    allow(context, &above, permission::CREATE)?;
-    let is_below_ephemeral = matches!(above.lifetime, Lifetime::Session(_));
+    let parent_node = find(draft, parent)?;
+    check_permission(context, &parent_node, permission::CREATE)?;
+    let is_below_ephemeral = matches!(parent_node.lifetime, Lifetime::Session(_));
     let mut path = path.to_owned();
     if mode.is_sequential() {
-        let (family, children) = draft.family(parent);
-        let number =
-            if context.planted.has(PlantedBug::NameByChildren) { children as i32 } else { family.creations };
+        let (child_stats, children) = draft.child_stats(parent);
+        let number = if context.planted.has(PlantedBug::NameByChildren) {
+            children as i32
+        } else {
+            child_stats.creations
+        };
         path.push_str(&format!("{number:010}"));
     }
     if !path::is_valid(&path) {
@@ -187,10 +194,10 @@ fn delete(draft: &mut Draft<'_>, context: Context<'_>, path: &str, version: i32)
     if path::is_built_in(path) || !path::is_valid(path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
-    allow(context, &find(draft, parent)?, permission::DELETE)?;
+    check_permission(context, &find(draft, parent)?, permission::DELETE)?;
     let node = find(draft, path)?;
     next_version(node.version, version)?;
-    if draft.family(path).1 > 0 {
+    if draft.child_stats(path).1 > 0 {
         return Err(ErrorCode::NOT_EMPTY);
     }
     draft.delete(path);
@@ -206,12 +213,12 @@ fn set_data(
 ) -> Result<Stat, ErrorCode> {
     store_shared(draft, context, path)?;
     let node = find(draft, path)?;
-    allow(context, &node, permission::WRITE)?;
-    let more_bytes = data.map_or(0, <[u8]>::len) as i64 - node.data_bytes() as i64;
-    if more_bytes > 0 && context.is_full {
+    check_permission(context, &node, permission::WRITE)?;
+    let added_bytes = data.map_or(0, <[u8]>::len) as i64 - node.data_bytes() as i64;
+    if added_bytes > 0 && context.is_full {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
-    context.quotas.check(path, 0, more_bytes)?;
+    context.quotas.check(path, 0, added_bytes)?;
     let state = NodeState {
         version: next_version(node.version, version)?,
         modified: draft.zxid,
@@ -236,10 +243,10 @@ pub fn set_acl(
     if !path::is_valid(path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
-    let acl = context.who.resolve(acl)?;
+    let acl = context.identities.resolve(acl)?;
     store_shared(draft, context, path)?;
     let node = find(draft, path)?;
-    allow(context, &node, permission::ADMIN)?;
+    check_permission(context, &node, permission::ADMIN)?;
     if context.is_full && list_bytes(&acl) > list_bytes(&node.acl) {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }

@@ -142,7 +142,7 @@ impl<T: Transport> Client<T> {
 
     async fn routed(&self, target: Target) -> Result<Option<PooledConnection<T::Stream>>, ClientError> {
         let route = self.transport.route(target).await?;
-        Ok(route.map(|route| PooledConnection::unpooled(Connection::over(route, &self.config))))
+        Ok(route.map(|route| PooledConnection::unpooled(Connection::from_route(route, &self.config))))
     }
 
     async fn routed_or_bootstrap(&self, target: Target) -> Result<PooledConnection<T::Stream>, ClientError> {

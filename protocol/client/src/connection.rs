@@ -66,7 +66,7 @@ impl<S: Stream> Connection<S> {
     ) -> Result<Connection<S>, ClientError> {
         let stream = transport.connect(address, config.request_timeout).await?;
         let route = Route { stream, peer: address.to_owned(), versions: Versions::default() };
-        let mut connection = Connection::over(route, config);
+        let mut connection = Connection::from_route(route, config);
         connection.negotiate().await?;
         if let Some(credentials) = &config.credentials {
             connection.renewal = connection.authenticate(credentials).await?;
@@ -74,7 +74,7 @@ impl<S: Stream> Connection<S> {
         Ok(connection)
     }
 
-    pub(crate) fn over(route: Route<S>, config: &Config) -> Connection<S> {
+    pub(crate) fn from_route(route: Route<S>, config: &Config) -> Connection<S> {
         Connection {
             stream: route.stream,
             address: route.peer,
@@ -141,8 +141,8 @@ impl<S: Stream> Connection<S> {
         &self,
         wanted: RangeInclusive<i16>,
     ) -> Result<i16, ClientError> {
-        let ours = *wanted.start().max(M::VERSIONS.start())..=*wanted.end().min(M::VERSIONS.end());
-        self.versions.choose(M::KEY, ours).ok_or_else(|| ClientError::Unsupported {
+        let client_versions = *wanted.start().max(M::VERSIONS.start())..=*wanted.end().min(M::VERSIONS.end());
+        self.versions.choose(M::KEY, client_versions).ok_or_else(|| ClientError::Unsupported {
             address: self.address.clone(),
             api: M::NAME.trim_end_matches("Request"),
             is_controller_only: self.versions.choose(MetadataRequest::KEY, 0..=i16::MAX).is_none(),

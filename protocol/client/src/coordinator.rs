@@ -98,7 +98,7 @@ impl<T: Transport> Client<T> {
     }
 
     /// Discards a cached coordinator, so that the next request looks it up again.
-    pub fn forget_coordinator(&self, kind: CoordinatorType, key: &str) {
+    pub fn invalidate_coordinator(&self, kind: CoordinatorType, key: &str) {
         self.cache().coordinators.remove(&(kind, key.to_owned()));
     }
 
@@ -119,7 +119,7 @@ impl<T: Transport> Client<T> {
                 Err(error) => Err(error),
             };
             if result.as_ref().is_err_and(ClientError::is_retriable) {
-                self.forget_coordinator(kind, key);
+                self.invalidate_coordinator(kind, key);
             }
             result
         };
@@ -127,7 +127,7 @@ impl<T: Transport> Client<T> {
     }
 
     async fn find_coordinator(&self, kind: CoordinatorType, key: &str) -> Result<(i32, String), ClientError> {
-        let what = || match kind {
+        let action = || match kind {
             CoordinatorType::Group => format!("finding the coordinator of group '{key}'"),
             CoordinatorType::Transaction => format!("finding the coordinator of transactional id '{key}'"),
         };
@@ -139,19 +139,19 @@ impl<T: Transport> Client<T> {
         {
             request.key = key.into();
             let response = connection.call(&request).await?;
-            check(what, response.error_code, response.error_message.as_deref())?;
+            check(action, response.error_code, response.error_message.as_deref())?;
             return Ok((response.node_id, address_text(&response.host, response.port)));
         }
         request.coordinator_keys = vec![key.into()];
         let response = connection.call(&request).await?;
         let Some(found) = response.coordinators.first() else {
-            return Err(ClientError::Refused {
-                what: what(),
+            return Err(ClientError::Rejected {
+                action: action(),
                 code: ErrorCode::COORDINATOR_NOT_AVAILABLE,
                 message: None,
             });
         };
-        check(what, found.error_code, found.error_message.as_deref())?;
+        check(action, found.error_code, found.error_message.as_deref())?;
         Ok((found.node_id, address_text(&found.host, found.port)))
     }
 

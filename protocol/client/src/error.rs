@@ -14,22 +14,13 @@ pub enum ClientError {
     NoBootstrap,
     /// A connection could not be established.
     #[error("cannot connect to {address}: {source}")]
-    Connect {
-        address: String,
-        source: io::Error,
-    },
+    Connect { address: String, source: io::Error },
     /// A connection was lost or a request timed out. The broker may have executed the request.
     #[error("connection to {address} failed: {source}")]
-    Connection {
-        address: String,
-        source: io::Error,
-    },
+    Connection { address: String, source: io::Error },
     /// TLS failed in a way that a retry will not fix.
     #[error("TLS connection to {address} failed: {reason}")]
-    Tls {
-        address: String,
-        reason: String,
-    },
+    Tls { address: String, reason: String },
     /// A request has a string or a list that the protocol cannot carry.
     #[error("cannot encode {api}: {reason}")]
     Unencodable {
@@ -39,10 +30,7 @@ pub enum ClientError {
     },
     /// A response is malformed.
     #[error("Kafka protocol error with {address}: {reason}")]
-    Protocol {
-        address: String,
-        reason: String,
-    },
+    Protocol { address: String, reason: String },
     /// The client and the broker have no version of a request in common.
     #[error("{address} does not support a compatible version of {api}{}", controller_hint(*.is_controller_only))]
     Unsupported {
@@ -54,15 +42,13 @@ pub enum ClientError {
     },
     /// The cluster metadata does not list this broker.
     #[error("broker {id} is not in the cluster metadata (it may be down)")]
-    UnknownBroker {
-        id: i32,
-    },
+    UnknownBroker { id: i32 },
     /// The partition is offline.
-    #[error("partition {} of '{}' has no leader: {why}", .partition.partition, .partition.topic)]
+    #[error("partition {} of '{}' has no leader: {reason}", .partition.partition, .partition.topic)]
     NoLeader {
         partition: TopicPartition,
         /// Where its replicas are, and which of those brokers are down.
-        why: String,
+        reason: String,
     },
     /// The topic does not exist.
     #[error("topic '{name}' does not exist{}", did_you_mean(.nearest.as_deref()))]
@@ -107,13 +93,13 @@ pub enum ClientError {
     },
     /// The broker responded with an error code.
     #[error(
-        "{what}: {}{}",
+        "{action}: {}{}",
         code_text(*.code, .message.as_deref()),
         controller_hint(*.code == ErrorCode::MISMATCHED_ENDPOINT_TYPE)
     )]
-    Refused {
+    Rejected {
         /// A description of the operation, such as "listing ACLs".
-        what: String,
+        action: String,
         /// Kafka's error code.
         code: ErrorCode,
         /// The broker's error message, unchanged.
@@ -125,7 +111,7 @@ impl ClientError {
     /// The error code, if a broker returned one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
-            ClientError::Refused { code, .. } => Some(*code),
+            ClientError::Rejected { code, .. } => Some(*code),
             _ => None,
         }
     }
@@ -137,7 +123,7 @@ impl ClientError {
             | ClientError::Connection { .. }
             | ClientError::UnknownBroker { .. }
             | ClientError::NoLeader { .. } => true,
-            ClientError::Refused { code, .. } => code.is_retriable(),
+            ClientError::Rejected { code, .. } => code.is_retriable(),
             _ => false,
         }
     }
@@ -189,18 +175,18 @@ pub fn code_text(code: ErrorCode, message: Option<&str>) -> String {
 }
 
 /// Turns a nonzero error code into [`ClientError::Rejected`]. `action` describes the operation.
-pub fn check(what: impl FnOnce() -> String, code: i16, message: Option<&str>) -> Result<(), ClientError> {
+pub fn check(action: impl FnOnce() -> String, code: i16, message: Option<&str>) -> Result<(), ClientError> {
     let code = ErrorCode(code);
     if code.is_none() {
         return Ok(());
     }
-    Err(ClientError::Refused { what: what(), code, message: message.map(str::to_owned) })
+    Err(ClientError::Rejected { action: action(), code, message: message.map(str::to_owned) })
 }
 
 /// The error for a response that omits the requested item.
-pub(crate) fn missing_result(what: String) -> ClientError {
+pub(crate) fn missing_result(action: String) -> ClientError {
     let message = Some("The response contains no result.".to_owned());
-    ClientError::Refused { what, code: ErrorCode::UNKNOWN_SERVER_ERROR, message }
+    ClientError::Rejected { action, code: ErrorCode::UNKNOWN_SERVER_ERROR, message }
 }
 
 #[cfg(test)]

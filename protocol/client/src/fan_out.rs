@@ -40,7 +40,7 @@ impl PartitionsByBroker {
 
     /// Splits this into one value per broker, so that the brokers can be queried independently.
     pub fn split(self) -> impl Iterator<Item = PartitionsByBroker> {
-        self.0.into_iter().map(|of_broker| PartitionsByBroker([of_broker].into()))
+        self.0.into_iter().map(|entry| PartitionsByBroker([entry].into()))
     }
 
     /// Adds a partition to those that `broker` is queried for.

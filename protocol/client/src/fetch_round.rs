@@ -116,7 +116,7 @@ impl<T: Transport> Client<T> {
                         .as_ref()
                         .map(|records| records.contiguous().into_owned())
                         .unwrap_or_default(),
-                    aborted: AbortedTransactions::of(data.aborted_transactions.as_deref()),
+                    aborted: AbortedTransactions::new(data.aborted_transactions.as_deref()),
                     last_stable_offset: data.last_stable_offset,
                     is_throttled: false,
                 });

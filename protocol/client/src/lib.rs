@@ -60,7 +60,7 @@ pub use metadata::{is_recreated, select_partitions};
 pub use offsets::{LogRange, OffsetSpec};
 pub use pool::PooledConnection;
 pub use position::LogPosition;
-pub use produce::{Appended, ProduceBatch};
+pub use produce::{AppendInfo, ProduceBatch};
 pub use sasl::{BearerSource, Credentials};
 pub use share::*;
 pub use transaction::*;

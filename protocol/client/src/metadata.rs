@@ -59,7 +59,7 @@ impl<T: Transport> Client<T> {
             Some(Ok(topic)) => Ok(topic),
             Some(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) | None => Err(self.no_such_topic(name).await),
             Some(Err(code)) => {
-                Err(ClientError::Refused { what: format!("topic '{name}'"), code, message: None })
+                Err(ClientError::Rejected { action: format!("topic '{name}'"), code, message: None })
             }
         }
     }
@@ -148,11 +148,11 @@ impl<T: Transport> Client<T> {
 
     async fn no_leader(&self, topic: &Topic, partition: i32, also_offline: &[String]) -> ClientError {
         let live_brokers = self.brokers().await.unwrap_or_default();
-        let mut why = explain_offline(topic, partition, &live_brokers);
+        let mut reason = explain_offline(topic, partition, &live_brokers);
         if !also_offline.is_empty() {
-            why.push_str(&format!("; also offline: {}", also_offline.join(", ")));
+            reason.push_str(&format!("; also offline: {}", also_offline.join(", ")));
         }
-        ClientError::NoLeader { partition: TopicPartition::new(&topic.name, partition), why }
+        ClientError::NoLeader { partition: TopicPartition::new(&topic.name, partition), reason }
     }
 
     async fn metadata(
@@ -235,8 +235,8 @@ mod tests {
             let (replicas, in_sync_replicas) = (replicas.to_vec(), in_sync.to_vec());
             let partition = Partition { index: 0, leader: -1, leader_epoch: 3, replicas, in_sync_replicas };
             let topic = Topic { name: "demo".to_owned(), partitions: vec![partition], ..Topic::default() };
-            let why = explain_offline(&topic, 0, &live.iter().map(|id| (*id, String::new())).collect());
-            let error = ClientError::NoLeader { partition: TopicPartition::new("demo", 0), why };
+            let reason = explain_offline(&topic, 0, &live.iter().map(|id| (*id, String::new())).collect());
+            let error = ClientError::NoLeader { partition: TopicPartition::new("demo", 0), reason };
             assert_eq!(error.to_string(), format!("partition 0 of 'demo' has no leader: {expected}"));
         }
     }

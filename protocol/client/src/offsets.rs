@@ -115,12 +115,12 @@ impl<T: Transport> Client<T> {
     ) -> BrokerResult<(TopicPartition, i64)> {
         let mut connection = self.broker(broker).await?;
         let response = connection.call(&request).await?;
-        let what = |partition: &TopicPartition| format!("listing offsets of {partition}");
+        let action = |partition: &TopicPartition| format!("listing offsets of {partition}");
         let mut offsets = BTreeMap::new();
         for topic in &response.topics {
             for result in &topic.partitions {
                 let partition = TopicPartition::new(topic.name.as_ref(), result.partition_index);
-                let checked = check(|| what(&partition), result.error_code, None);
+                let checked = check(|| action(&partition), result.error_code, None);
                 offsets.insert(partition, checked.map(|()| result.offset));
             }
         }
@@ -134,7 +134,7 @@ impl<T: Transport> Client<T> {
         let requested: BTreeSet<TopicPartition> = requested.collect();
         let results = requested.into_iter().map(|partition| {
             let offset =
-                offsets.remove(&partition).unwrap_or_else(|| Err(missing_result(what(&partition))))?;
+                offsets.remove(&partition).unwrap_or_else(|| Err(missing_result(action(&partition))))?;
             Ok((partition, offset))
         });
         Ok(results.collect())

@@ -25,7 +25,7 @@ pub struct ProduceBatch {
 
 /// The leader's result for an appended batch.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Appended {
+pub struct AppendInfo {
     /// The base offset, which is unknown with `acks=0` and for some duplicates.
     pub offset: Option<i64>,
     /// The timestamp, if the topic uses `LogAppendTime`.
@@ -40,7 +40,7 @@ impl<T: Transport> Client<T> {
         topic: &str,
         topic_id: Uuid,
         batch: &ProduceBatch,
-    ) -> Result<Appended, ClientError> {
+    ) -> Result<AppendInfo, ClientError> {
         let data = PartitionProduceData {
             index: batch.partition,
             records: Some(batch.records.clone().into()),
@@ -60,21 +60,21 @@ impl<T: Transport> Client<T> {
         };
         let mut connection = self.broker(leader).await?;
         if batch.acks == 0 {
-            return connection.send(&request).await.map(|()| Appended::default());
+            return connection.send(&request).await.map(|()| AppendInfo::default());
         }
         let response = connection.call(&request).await?;
-        let what = || format!("producing to {topic}-{}", batch.partition);
+        let action = || format!("producing to {topic}-{}", batch.partition);
         let result = response.responses.iter().flat_map(|topic| &topic.partition_responses).next();
-        let result = result.ok_or_else(|| missing_result(what()))?;
+        let result = result.ok_or_else(|| missing_result(action()))?;
         // A duplicate means that an earlier attempt succeeded.
         if ErrorCode(result.error_code) != ErrorCode::DUPLICATE_SEQUENCE_NUMBER {
             let cause =
                 result.record_errors.iter().find_map(|error| error.batch_index_error_message.as_deref());
-            check(what, result.error_code, cause.or(result.error_message.as_deref()))?;
+            check(action, result.error_code, cause.or(result.error_message.as_deref()))?;
         }
         let [offset, log_append_time_ms] =
-            [result.base_offset, result.log_append_time_ms].map(|it| (it >= 0).then_some(it));
-        Ok(Appended { offset, log_append_time_ms })
+            [result.base_offset, result.log_append_time_ms].map(|value| (value >= 0).then_some(value));
+        Ok(AppendInfo { offset, log_append_time_ms })
     }
 
     /// Sends a batch to the partition's leader. After a retriable error it refreshes `topic` and resends, for

@@ -86,12 +86,12 @@ impl<S: Stream> Connection<S> {
     /// Runs the handshake and the mechanism's exchange, and returns the last step.
     async fn log_in(&mut self, credentials: &Credentials) -> Result<Step, ClientError> {
         let Credentials { mechanism, user, password, is_token, kerberos, bearer } = credentials;
-        let what = format!("authenticating to {} with {mechanism}", self.address());
+        let action = format!("authenticating to {} with {mechanism}", self.address());
         let handshake = self.call_sasl(&SaslHandshakeRequest { mechanism: (*mechanism).into() }).await?;
         let enabled = format!("the broker supports {}", handshake.mechanisms.join(", "));
-        check(|| what.clone(), handshake.error_code, Some(&enabled))?;
+        check(|| action.clone(), handshake.error_code, Some(&enabled))?;
         if let Some(identity) = kerberos {
-            return self.authenticate_kerberos(&what, identity).await;
+            return self.authenticate_kerberos(&action, identity).await;
         }
         match Mechanism::from_name(mechanism) {
             Some(mechanism) => {
@@ -100,20 +100,20 @@ impl<S: Stream> Connection<S> {
                     true => scram::Client::with_token(mechanism, user, password, &nonce),
                     false => scram::Client::new(mechanism, user, password, &nonce),
                 };
-                self.authenticate_scram(&what, client).await
+                self.authenticate_scram(&action, client).await
             }
             None if *mechanism == bearer::NAME => {
                 let message = bearer.as_ref().map_or_else(|| bearer::message(password), |source| source());
-                match self.sasl_step(&what, &message).await? {
+                match self.sasl_step(&action, &message).await? {
                     step if step.message.is_empty() => Ok(step),
-                    _ => self.sasl_step(&what, BEARER_ERROR_ACK).await,
+                    _ => self.sasl_step(&action, BEARER_ERROR_ACK).await,
                 }
             }
             None if *mechanism == plain::NAME => {
-                self.sasl_step(&what, &plain::Login::message(user, password)).await
+                self.sasl_step(&action, &plain::Login::message(user, password)).await
             }
-            None => Err(ClientError::Refused {
-                what,
+            None => Err(ClientError::Rejected {
+                action,
                 code: ErrorCode::UNSUPPORTED_SASL_MECHANISM,
                 message: Some("it is supported only for ZooKeeper".to_owned()),
             }),
@@ -122,28 +122,32 @@ impl<S: Stream> Connection<S> {
 
     async fn authenticate_scram(
         &mut self,
-        what: &str,
+        action: &str,
         mut client: scram::Client,
     ) -> Result<Step, ClientError> {
-        let server_first = self.sasl_step(what, client.first().as_bytes()).await?;
+        let server_first = self.sasl_step(action, client.first_message().as_bytes()).await?;
         let client_final =
-            client.answer(&server_first.message).map_err(|error| self.protocol_error(error))?;
-        let server_final = self.sasl_step(what, client_final.as_bytes()).await?;
-        match client.is_proof(&server_final.message) {
+            client.final_message(&server_first.message).map_err(|error| self.protocol_error(error))?;
+        let server_final = self.sasl_step(action, client_final.as_bytes()).await?;
+        match client.verify_server_final(&server_final.message) {
             true => Ok(server_final),
             false => Err(self.protocol_error("invalid SCRAM server signature")),
         }
     }
 
-    async fn authenticate_kerberos(&mut self, what: &str, identity: &Identity) -> Result<Step, ClientError> {
+    async fn authenticate_kerberos(
+        &mut self,
+        action: &str,
+        identity: &Identity,
+    ) -> Result<Step, ClientError> {
         let (mut exchange, mut challenge) = (ClientExchange::new(identity, self.address()), Vec::new());
         loop {
-            let (response, is_last) = exchange.step(&challenge).map_err(|reason| ClientError::Refused {
-                what: what.to_owned(),
+            let (response, is_last) = exchange.step(&challenge).map_err(|reason| ClientError::Rejected {
+                action: action.to_owned(),
                 code: ErrorCode::SASL_AUTHENTICATION_FAILED,
                 message: Some(reason),
             })?;
-            let step = self.sasl_step(what, &response).await?;
+            let step = self.sasl_step(action, &response).await?;
             if is_last {
                 return Ok(step);
             }
@@ -151,15 +155,15 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    async fn sasl_step(&mut self, what: &str, message: &[u8]) -> Result<Step, ClientError> {
+    async fn sasl_step(&mut self, action: &str, message: &[u8]) -> Result<Step, ClientError> {
         let request = SaslAuthenticateRequest { auth_bytes: message.into(), ..Default::default() };
         // The session does not begin before the request is sent.
-        let sent = now();
+        let sent_at = now();
         let response = self.call_sasl(&request).await?;
-        check(|| what.to_owned(), response.error_code, response.error_message.as_deref())?;
+        check(|| action.to_owned(), response.error_code, response.error_message.as_deref())?;
         let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
         let renewal_time =
-            lifetime_ms.and_then(|ms| sent.checked_add(Duration::from_millis(ms).mul_f64(RENEW_AT)));
+            lifetime_ms.and_then(|ms| sent_at.checked_add(Duration::from_millis(ms).mul_f64(RENEW_AT)));
         Ok(Step { message: response.auth_bytes.to_vec(), renewal_time })
     }
 }

@@ -38,7 +38,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     assert!(check(&String::from_utf8_lossy(bytes)).is_err());
     for token in [sign(bytes, claims), sign(header, bytes)] {
         if let Ok(bearer) = check(&token) {
-            assert!(!bearer.user.is_empty() && bearer.ends_s >= NOW_S, "{bearer:?}");
+            assert!(!bearer.user.is_empty() && bearer.expires_at_s >= NOW_S, "{bearer:?}");
         }
     }
 });

@@ -24,9 +24,9 @@ fn certificate(common_name: &[u8]) -> Vec<u8> {
 }
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    Subject::of(bytes);
+    Subject::from_der(bytes);
     let Some((tag, value)) = bytes.split_first().filter(|(_, value)| value.len() <= 100) else { return };
-    let name = Subject::of(&certificate(&element(*tag, &[value]))).name;
+    let name = Subject::from_der(&certificate(&element(*tag, &[value]))).name;
     // No value may inject a second attribute.
     let unescaped = name.replace("\\\\", "").replace("\\,", "").replace("\\+", "");
     assert!(name.is_empty() || name.starts_with("CN=") && !unescaped.contains([',', '+']), "{name:?}");

@@ -6,7 +6,7 @@
 use protocol_fuzz::MemoryBound;
 use schemas::json::Json;
 use schemas::registry::Record;
-use schemas::{Format, Parsed, RECORD_BYTES_MAX, Source};
+use schemas::{Format, ParsedSchema, RECORD_BYTES_MAX, Source};
 
 const AVRO: MemoryBound = MemoryBound { constant_bytes: 1 << 20, factor: 256 };
 const PROTOBUF: MemoryBound = MemoryBound { constant_bytes: 2 << 20, factor: 1024 };
@@ -22,7 +22,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     for (format, bound) in [(Format::Avro, AVRO), (Format::Json, JSON_SCHEMA), (Format::Protobuf, PROTOBUF)] {
         let parse = |text: String| {
             let source = Source { format, text, references: Vec::new() };
-            bound.check(source.text.len(), || Parsed::new(&source))
+            bound.check(source.text.len(), || ParsedSchema::new(&source))
         };
         let Ok(schema) = parse(String::from_utf8_lossy(text).into()) else { continue };
         if let Ok(stored) = schema.text(false).and_then(parse) {

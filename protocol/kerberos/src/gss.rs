@@ -12,14 +12,14 @@ type Handle = *mut c_void;
 const CONTINUE_NEEDED: u32 = 1;
 const MUTUAL_AND_INTEGRITY: u32 = 2 | 32;
 const ANONYMOUS: u32 = 64;
-const KERBEROS: Oid = Oid::of(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02");
-const PRINCIPAL_NAME: Oid = Oid::of(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01");
+const KERBEROS: Oid = Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02");
+const PRINCIPAL_NAME: Oid = Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01");
 
 #[repr(C)]
 struct Oid(u32, *const u8);
 
 impl Oid {
-    const fn of(bytes: &'static [u8]) -> Oid {
+    const fn new(bytes: &'static [u8]) -> Oid {
         Oid(bytes.len() as u32, bytes.as_ptr())
     }
 }

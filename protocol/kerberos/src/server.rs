@@ -53,11 +53,11 @@ pub enum Step {
 pub struct ServerExchange {
     service: Service,
     context: Context,
-    awaited: Awaited,
+    expected: ExpectedMessage,
 }
 
 #[derive(Debug)]
-enum Awaited {
+enum ExpectedMessage {
     Ticket,
     Acknowledgment,
     SecurityLayer,
@@ -66,24 +66,24 @@ enum Awaited {
 impl ServerExchange {
     /// An exchange that waits for the ticket. Does not block.
     pub fn new(service: Service) -> ServerExchange {
-        ServerExchange { service, context: Context::default(), awaited: Awaited::Ticket }
+        ServerExchange { service, context: Context::default(), expected: ExpectedMessage::Ticket }
     }
 
     /// Processes the client's next message. The error text is intended for the log.
     pub fn step(&mut self, message: &[u8]) -> Result<Step, String> {
-        match self.awaited {
-            Awaited::Ticket => {
+        match self.expected {
+            ExpectedMessage::Ticket => {
                 let reply = self.context.accept(&self.service.credential()?, message)?;
                 if !reply.is_empty() {
-                    self.awaited = Awaited::Acknowledgment;
+                    self.expected = ExpectedMessage::Acknowledgment;
                     return Ok(Step::Challenge(reply));
                 }
             }
-            Awaited::Acknowledgment if message.is_empty() => {}
-            Awaited::Acknowledgment => return Err("expected an empty GSSAPI message".to_owned()),
-            Awaited::SecurityLayer => return self.finish(message),
+            ExpectedMessage::Acknowledgment if message.is_empty() => {}
+            ExpectedMessage::Acknowledgment => return Err("expected an empty GSSAPI message".to_owned()),
+            ExpectedMessage::SecurityLayer => return self.finish(message),
         }
-        self.awaited = Awaited::SecurityLayer;
+        self.expected = ExpectedMessage::SecurityLayer;
         self.context.wrap(&NO_SECURITY_LAYER).map(Step::Challenge)
     }
 

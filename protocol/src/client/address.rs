@@ -7,7 +7,7 @@ use crate::redact;
 /// Kafka's default client port.
 const DEFAULT_PORT: u16 = 9092;
 /// Schemes that require more than a plaintext connection. Any other scheme is treated as a listener name.
-const NOT_PLAIN: [&str; 5] = ["SSL", "SASL_SSL", "SASL_PLAINTEXT", "HTTP", "HTTPS"];
+const NON_PLAINTEXT_SCHEMES: [&str; 5] = ["SSL", "SASL_SSL", "SASL_PLAINTEXT", "HTTP", "HTTPS"];
 
 /// Normalizes one address of a list to `host:port`. Accepts `localhost`, `broker-1:9092`, `[::1]:9092` and
 /// `PLAINTEXT://broker-1:9092`. Empty input yields an empty string, so that a list may end with a comma.
@@ -20,14 +20,14 @@ pub fn parse_address(text: &str) -> Result<String, String> {
         return Err("a broker address cannot have a user or password: set them in the --command-config file"
             .to_owned());
     }
-    let wrong = || {
+    let invalid = || {
         let text = redact::rejected(text);
         format!(
             "invalid broker address '{text}': expected host:port, [IPv6 address]:port or host (default port {DEFAULT_PORT})"
         )
     };
     let address = match text.split_once("://") {
-        Some((scheme, _)) if NOT_PLAIN.iter().any(|known| known.eq_ignore_ascii_case(scheme)) => {
+        Some((scheme, _)) if NON_PLAINTEXT_SCHEMES.iter().any(|known| known.eq_ignore_ascii_case(scheme)) => {
             return Err(match scheme.to_ascii_uppercase().as_str() {
                 "HTTP" | "HTTPS" => {
                     format!("unsupported scheme {scheme}: use the address of a Kafka client listener")
@@ -40,10 +40,10 @@ pub fn parse_address(text: &str) -> Result<String, String> {
         Some((_, address)) => address,
         None => text,
     };
-    let (host, port) = split(address).ok_or_else(wrong)?;
-    let port = port.map_or(Ok(DEFAULT_PORT), str::parse).map_err(|_| wrong())?;
+    let (host, port) = split(address).ok_or_else(invalid)?;
+    let port = port.map_or(Ok(DEFAULT_PORT), str::parse).map_err(|_| invalid())?;
     if host.is_empty() || host.contains(|char: char| char.is_whitespace() || "[]/;,'\"".contains(char)) {
-        return Err(wrong());
+        return Err(invalid());
     }
     Ok(address_text(host, port))
 }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_people_type_them() {
+    fn common_address_forms_are_normalized() {
         for (text, address) in [
             ("localhost", "localhost:9092"),
             (" broker-1.example.com:19092 ", "broker-1.example.com:19092"),
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_with_the_form_of_one() {
+    fn invalid_addresses_are_rejected_with_the_expected_format() {
         for text in
             ["a:b", "a:", ":9092", "a:99999", "a:1 b:2", "a:1;b:2", "[::1", "[::1]9092", "a/b", "a:1:2"]
         {

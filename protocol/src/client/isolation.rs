@@ -16,29 +16,30 @@ pub const READ_COMMITTED: i8 = 1;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AbortedTransactions {
     /// The first offset and producer id of the aborted transactions that start after the current position.
-    ahead: VecDeque<(i64, i64)>,
+    upcoming: VecDeque<(i64, i64)>,
     /// The producers that are in an aborted transaction at the current position.
     producers: BTreeSet<i64>,
 }
 
 impl AbortedTransactions {
     /// Takes the list from a fetch response, which is `None` for `read_uncommitted`.
-    pub fn of(named: Option<&[AbortedTransaction]>) -> AbortedTransactions {
-        let mut ahead: Vec<(i64, i64)> = named
+    pub fn new(transactions: Option<&[AbortedTransaction]>) -> AbortedTransactions {
+        let mut upcoming: Vec<(i64, i64)> = transactions
             .unwrap_or_default()
             .iter()
             .map(|aborted| (aborted.first_offset, aborted.producer_id))
             .collect();
-        ahead.sort_unstable();
-        AbortedTransactions { ahead: ahead.into(), producers: BTreeSet::new() }
+        upcoming.sort_unstable();
+        AbortedTransactions { upcoming: upcoming.into(), producers: BTreeSet::new() }
     }
 
     /// Whether the next batch is part of an aborted transaction.
-    pub fn has(&mut self, batch: &BatchView<'_>) -> bool {
+    pub fn is_aborted(&mut self, batch: &BatchView<'_>) -> bool {
         if !batch.has_producer_id() {
             return false;
         }
-        while let Some((_, producer)) = self.ahead.pop_front_if(|(first, _)| *first < batch.next_offset()) {
+        while let Some((_, producer)) = self.upcoming.pop_front_if(|(first, _)| *first < batch.next_offset())
+        {
             self.producers.insert(producer);
         }
         if EndTxnMarker::read(batch).is_some_and(|marker| !marker.committed) {
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn only_batches_between_the_start_and_the_marker_of_an_aborted_transaction_are_left_out() {
+    fn only_batches_between_the_start_and_the_marker_of_an_aborted_transaction_are_skipped() {
         use Step::{End, Record};
         let steps = [
             Record(1, true),
@@ -108,12 +109,15 @@ mod tests {
             ..Default::default()
         };
         let bytes = log(&steps);
-        let left_out = |named: Option<&[AbortedTransaction]>| {
-            let mut filter = AbortedTransactions::of(named);
+        let skipped = |transactions: Option<&[AbortedTransaction]>| {
+            let mut filter = AbortedTransactions::new(transactions);
             let batches = iter_batches(&bytes).map(|batch| batch.expect("a valid batch"));
-            batches.filter(|batch| filter.has(batch)).map(|batch| batch.base_offset()).collect::<Vec<_>>()
+            batches
+                .filter(|batch| filter.is_aborted(batch))
+                .map(|batch| batch.base_offset())
+                .collect::<Vec<_>>()
         };
-        assert_eq!(left_out(Some(&[aborted(2, 7), aborted(1, 0)])), [0, 7]);
-        assert_eq!(left_out(None), [] as [i64; 0]);
+        assert_eq!(skipped(Some(&[aborted(2, 7), aborted(1, 0)])), [0, 7]);
+        assert_eq!(skipped(None), [] as [i64; 0]);
     }
 }

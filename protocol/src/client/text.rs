@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_the_same_text_however_they_were_saved() {
+    fn all_encodings_and_line_endings_decode_to_the_same_text() {
         let text = "topic,partition\nürün,0\n";
         let utf_16 = |unit: fn(u16) -> [u8; 2]| {
             "\u{feff}topic,partition\r\nürün,0\r\n".encode_utf16().flat_map(unit).collect::<Vec<u8>>()
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused_with_its_line() {
+    fn invalid_text_is_rejected_with_its_line_number() {
         assert!(decode(b"a\nb\xfc\n").is_err_and(|reason| reason.starts_with("line 2 is not valid UTF-8")));
         assert!(decode(b"a\0b\0").is_err_and(|reason| reason.contains("UTF-16")));
         assert!(decode(b"\xFF\xFEa").is_err_and(|reason| reason.contains("UTF-16")));

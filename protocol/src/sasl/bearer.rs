@@ -17,7 +17,7 @@ pub fn parse(message: &[u8]) -> Result<(&str, &str), SaslError> {
     let (header, rest) =
         text.split_once(SEPARATOR).ok_or(malformed("missing separator after the GS2 header"))?;
     let header = header.strip_prefix("n,").and_then(|header| header.strip_suffix(','));
-    let acts_as = match header.ok_or(malformed("invalid GS2 header"))? {
+    let authorization_id = match header.ok_or(malformed("invalid GS2 header"))? {
         "" => "",
         id => id.strip_prefix("a=").ok_or(malformed("invalid authorization id"))?,
     };
@@ -26,7 +26,7 @@ pub fn parse(message: &[u8]) -> Result<(&str, &str), SaslError> {
         scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
     });
     let token = token.filter(|token| !token.is_empty()).ok_or(malformed("missing token"))?;
-    Ok((token, acts_as))
+    Ok((token, authorization_id))
 }
 
 /// Builds the client's first message.
@@ -54,16 +54,16 @@ mod tests {
     #[test]
     fn a_token_is_read_with_and_without_extensions() {
         assert_eq!(parse(&message("abc.def.g")), Ok(("abc.def.g", "")));
-        let with_more = "n,a=alice,\u{1}host=h\u{1}auth=bearer abc\u{1}traceId=1\u{1}\u{1}";
-        assert_eq!(parse(with_more.as_bytes()), Ok(("abc", "alice")));
-        for wrong in [
+        let with_extensions = "n,a=alice,\u{1}host=h\u{1}auth=bearer abc\u{1}traceId=1\u{1}\u{1}";
+        assert_eq!(parse(with_extensions.as_bytes()), Ok(("abc", "alice")));
+        for invalid in [
             "",
             "n,,",
             "n,,\u{1}auth=Bearer \u{1}\u{1}",
             "n,,\u{1}auth=Basic x\u{1}\u{1}",
             "p,,\u{1}auth=Bearer x\u{1}",
         ] {
-            assert!(parse(wrong.as_bytes()).is_err(), "{wrong:?}");
+            assert!(parse(invalid.as_bytes()).is_err(), "{invalid:?}");
         }
     }
 }

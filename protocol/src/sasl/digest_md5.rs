@@ -12,7 +12,7 @@ pub const NAME: &str = "DIGEST-MD5";
 /// ZooKeeper's fixed server name.
 const REALM: &str = "zk-sasl-md5";
 const URI: &str = "zookeeper/zk-sasl-md5";
-const FIRST_USE: &str = "00000001";
+const FIRST_NONCE_COUNT: &str = "00000001";
 const MESSAGE_BYTES_MAX: usize = 4096;
 
 /// The server's first message. `nonce` is random and used once.
@@ -27,7 +27,7 @@ impl Response {
     /// Parses the response to the challenge with `nonce`.
     pub fn parse(message: &[u8], nonce: &str) -> Result<Response, SaslError> {
         let response = Response(directives(message).ok_or(malformed("invalid directives"))?);
-        if response.get("nonce") != nonce || response.get("nc") != FIRST_USE {
+        if response.get("nonce") != nonce || response.get("nc") != FIRST_NONCE_COUNT {
             return Err(malformed("the nonce does not match"));
         }
         if !matches!(response.get("qop"), "" | "auth") {
@@ -40,7 +40,7 @@ impl Response {
     }
 
     /// A client's response to `challenge`.
-    pub fn to(
+    pub fn for_challenge(
         challenge: &[u8],
         user: &str,
         password: &str,
@@ -51,7 +51,7 @@ impl Response {
         let own = [
             ("username", user),
             ("cnonce", client_nonce),
-            ("nc", FIRST_USE),
+            ("nc", FIRST_NONCE_COUNT),
             ("qop", "auth"),
             ("digest-uri", URI),
         ];
@@ -90,7 +90,7 @@ impl Response {
             .finalize();
         let a2 = Md5::digest(format!("{method}:{}", self.get("digest-uri")));
         let (a1, a2) = (hex(a1.into()), hex(a2.into()));
-        hex(Md5::digest(format!("{a1}:{nonce}:{FIRST_USE}:{client_nonce}:auth:{a2}")).into())
+        hex(Md5::digest(format!("{a1}:{nonce}:{FIRST_NONCE_COUNT}:{client_nonce}:auth:{a2}")).into())
     }
 }
 
@@ -161,7 +161,7 @@ mod tests {
 
         #[test]
         fn any_user_authenticates(user in "[a=,\"\\\\é€ ]{0,12}", password in ".*") {
-            let message = Response::to(challenge("n").as_bytes(), &user, &password, "c").unwrap().message();
+            let message = Response::for_challenge(challenge("n").as_bytes(), &user, &password, "c").unwrap().message();
             let response = Response::parse(message.as_bytes(), "n").unwrap();
             prop_assert!(response.user() == user && response.verify(&password).is_some());
         }

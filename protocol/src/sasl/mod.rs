@@ -24,6 +24,6 @@ pub struct SaslError {
 }
 
 /// Compares in constant time.
-pub fn is_same_secret(one: &str, other: &str) -> bool {
-    constant_time_eq(&sha256(&[one.as_bytes()]), &sha256(&[other.as_bytes()]))
+pub fn is_same_secret(a: &str, b: &str) -> bool {
+    constant_time_eq(&sha256(&[a.as_bytes()]), &sha256(&[b.as_bytes()]))
 }

@@ -46,8 +46,8 @@ mod tests {
         let message = Login::message("alice", "päss");
         let login = Login::parse(&message).unwrap();
         assert!((login.authorization_id, login.user, login.password) == ("", "alice", "päss"));
-        for wrong in [&b""[..], b"alice", b"\0alice", b"\0alice\0", b"\0\0p", b"\0a\0b\0c", b"\0a\0\xff"] {
-            assert!(Login::parse(wrong).is_err(), "{wrong:?}");
+        for invalid in [&b""[..], b"alice", b"\0alice", b"\0alice\0", b"\0\0p", b"\0a\0b\0c", b"\0a\0\xff"] {
+            assert!(Login::parse(invalid).is_err(), "{invalid:?}");
         }
     }
 }

@@ -140,7 +140,7 @@ impl ServerKeys {
     }
 
     /// Whether these keys were derived from `salted_password`.
-    pub fn are_of(&self, mechanism: Mechanism, salted_password: &[u8]) -> bool {
+    pub fn matches_password(&self, mechanism: Mechanism, salted_password: &[u8]) -> bool {
         constant_time_eq(&mechanism.keys(salted_password).stored_key, &self.stored_key)
     }
 }
@@ -177,7 +177,7 @@ impl<'a> ClientFirst<'a> {
         let (authorization_id, bare) = rest.split_once(',').ok_or(malformed("truncated GS2 header"))?;
         let authorization_id = match authorization_id {
             "" => String::new(),
-            id => unescaped(id.strip_prefix("a=").ok_or(malformed("invalid authorization id"))?)?,
+            id => unescape_name(id.strip_prefix("a=").ok_or(malformed("invalid authorization id"))?)?,
         };
         let mut fields = bare.split(',');
         let user =
@@ -189,7 +189,7 @@ impl<'a> ClientFirst<'a> {
         }
         let is_token = fields.any(|field| field == "tokenauth=true");
         let gs2_header = &text[..text.len() - bare.len()];
-        Ok(ClientFirst { authorization_id, user: unescaped(user)?, nonce, is_token, gs2_header, bare })
+        Ok(ClientFirst { authorization_id, user: unescape_name(user)?, nonce, is_token, gs2_header, bare })
     }
 }
 
@@ -236,11 +236,11 @@ pub fn auth_message(client_first_bare: &str, server_first: &str, client_final_wi
 }
 
 /// Escapes `=` and `,` in a user name.
-fn escaped(name: &str) -> String {
+fn escape_name(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
 
-fn unescaped(name: &str) -> Result<String, SaslError> {
+fn unescape_name(name: &str) -> Result<String, SaslError> {
     let mut parts = name.split('=');
     let mut result = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -267,7 +267,7 @@ pub struct Client {
 impl Client {
     /// Begins an exchange; `nonce` is random, without commas.
     pub fn new(mechanism: Mechanism, user: &str, password: &str, nonce: &str) -> Client {
-        let first_bare = format!("n={},r={nonce}", escaped(user));
+        let first_bare = format!("n={},r={nonce}", escape_name(user));
         let (password, nonce) = (password.to_owned(), nonce.to_owned());
         Client { mechanism, password, first_bare, nonce, expected_signature: None }
     }
@@ -279,13 +279,13 @@ impl Client {
         client
     }
 
-    pub fn first(&self) -> String {
+    pub fn first_message(&self) -> String {
         format!("n,,{}", self.first_bare)
     }
 
     /// Computes the client's final message from the server's first. The iteration count is bounded, so that a
     /// server cannot make the client burn CPU time.
-    pub fn answer(&mut self, server_first: &[u8]) -> Result<String, SaslError> {
+    pub fn final_message(&mut self, server_first: &[u8]) -> Result<String, SaslError> {
         let text = std::str::from_utf8(server_first).map_err(|_| malformed("invalid UTF-8"))?;
         let field = |name: &str| text.split(',').find_map(|field| field.strip_prefix(name));
         let nonce = field("r=")
@@ -316,7 +316,7 @@ impl Client {
 
     /// Whether the server's final message has a valid signature, which proves that the server has the user's
     /// credential.
-    pub fn is_proof(&self, server_final: &[u8]) -> bool {
+    pub fn verify_server_final(&self, server_final: &[u8]) -> bool {
         let signature = server_final.strip_prefix(b"v=").and_then(|text| BASE64.decode(text).ok());
         matches!((&self.expected_signature, signature), (Some(expected), Some(signature)) if constant_time_eq(expected, &signature))
     }
@@ -330,50 +330,52 @@ mod tests {
 
     /// RFC 7677, section 3.
     #[test]
-    fn the_exchange_of_the_standard_comes_out_as_it_stands_there() {
+    fn the_exchange_matches_the_rfc_example() {
         let mut client = Client::new(Mechanism::Sha256, "user", "pencil", "rOprNGfwEbeRWgbNEkqO");
-        assert_eq!(client.first(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
+        assert_eq!(client.first_message(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let server_first =
             "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
-        let last = client.answer(server_first.as_bytes()).unwrap();
+        let last = client.final_message(server_first.as_bytes()).unwrap();
         let proof = "dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
         assert_eq!(last, format!("c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p={proof}"));
-        assert!(client.is_proof(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="));
+        assert!(client.verify_server_final(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="));
         assert!(
-            !client.is_proof(b"v=7rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=") && !client.is_proof(b"e=no")
+            !client.verify_server_final(b"v=7rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=")
+                && !client.verify_server_final(b"e=no")
         );
     }
 
-    fn is_let_in(mechanism: Mechanism, known: &str, tried: &str) -> bool {
-        let keys = mechanism.keys(&mechanism.salt_password(known, b"salt", ITERATIONS_MIN));
-        let mut client = Client::new(mechanism, "a,b=c", tried, "abc");
-        let first = client.first();
+    fn authenticates(mechanism: Mechanism, stored_password: &str, client_password: &str) -> bool {
+        let keys = mechanism.keys(&mechanism.salt_password(stored_password, b"salt", ITERATIONS_MIN));
+        let mut client = Client::new(mechanism, "a,b=c", client_password, "abc");
+        let first = client.first_message();
         let first = ClientFirst::parse(first.as_bytes()).unwrap();
         assert_eq!((first.user.as_str(), first.nonce, first.is_token), ("a,b=c", "abc", false));
         let server_first = server_first("abcdef", b"salt", ITERATIONS_MIN);
-        let last = client.answer(server_first.as_bytes()).unwrap();
+        let last = client.final_message(server_first.as_bytes()).unwrap();
         let last = ClientFinal::parse(last.as_bytes()).unwrap();
         assert_eq!(last.nonce, "abcdef");
         let signed = auth_message(first.bare, &server_first, last.without_proof);
         let signature = keys.verify(mechanism, signed.as_bytes(), &last.proof);
-        signature.is_some_and(|signature| client.is_proof(server_final(&signature).as_bytes()))
+        signature.is_some_and(|signature| client.verify_server_final(server_final(&signature).as_bytes()))
     }
 
     #[test]
-    fn who_knows_the_password_is_let_in_and_nobody_else() {
+    fn only_the_correct_password_authenticates() {
         for mechanism in Mechanism::ALL {
-            assert!(is_let_in(mechanism, "sécret", "sécret"));
-            assert!(!is_let_in(mechanism, "sécret", "secret"));
+            assert!(authenticates(mechanism, "sécret", "sécret"));
+            assert!(!authenticates(mechanism, "sécret", "secret"));
         }
     }
 
     #[test]
-    fn malformed_messages_are_refused() {
-        for wrong in ["", "n", "n,,", "p=tls,,n=a,r=b", "n,,n=a", "n,,n=,r=b", "n,,n=a=,r=b", "n,b,n=a,r=b"] {
-            assert!(ClientFirst::parse(wrong.as_bytes()).is_err(), "{wrong}");
+    fn malformed_messages_are_rejected() {
+        for invalid in ["", "n", "n,,", "p=tls,,n=a,r=b", "n,,n=a", "n,,n=,r=b", "n,,n=a=,r=b", "n,b,n=a,r=b"]
+        {
+            assert!(ClientFirst::parse(invalid.as_bytes()).is_err(), "{invalid}");
         }
-        for wrong in ["", "c=biws,r=a", "r=a,p=AA==", "c=biws,r=a,p=?"] {
-            assert!(ClientFinal::parse(wrong.as_bytes()).is_err(), "{wrong}");
+        for invalid in ["", "c=biws,r=a", "r=a,p=AA==", "c=biws,r=a,p=?"] {
+            assert!(ClientFinal::parse(invalid.as_bytes()).is_err(), "{invalid}");
         }
         let token = ClientFirst::parse(b"n,a=x,n=id,r=b,tokenauth=true").unwrap();
         assert!(token.is_token && token.authorization_id == "x");
@@ -381,17 +383,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_comes_is_read_or_refused(message: Vec<u8>, text in "[ncyrap=,a-z0-9]{0,40}") {
+        fn arbitrary_input_does_not_panic(message: Vec<u8>, text in "[ncyrap=,a-z0-9]{0,40}") {
             for message in [&message[..], text.as_bytes()] {
                 let _ = ClientFirst::parse(message);
                 let _ = ClientFinal::parse(message);
-                let _ = Client::new(Mechanism::Sha256, "u", "p", "n").answer(message);
+                let _ = Client::new(Mechanism::Sha256, "u", "p", "n").final_message(message);
             }
         }
 
         #[test]
-        fn names_come_back_from_messages(name in "[a,=2C3D]{1,12}") {
-            prop_assert_eq!(unescaped(&escaped(&name)).unwrap(), name);
+        fn escaped_names_round_trip(name in "[a,=2C3D]{1,12}") {
+            prop_assert_eq!(unescape_name(&escape_name(&name)).unwrap(), name);
         }
     }
 }

@@ -26,12 +26,12 @@ pub struct Decoder<'a> {
     /// The unread bytes.
     buf: &'a [u8],
     /// How many bytes may still be allocated.
-    memory: usize,
+    memory_budget: usize,
 }
 
 impl<'a> Decoder<'a> {
     pub fn new(buf: &'a [u8]) -> Self {
-        Decoder { buf, memory: buf.len().saturating_mul(MEMORY_FACTOR) }
+        Decoder { buf, memory_budget: buf.len().saturating_mul(MEMORY_FACTOR) }
     }
 
     /// How many bytes have not been read yet.
@@ -290,7 +290,7 @@ impl<'a> Decoder<'a> {
             return Err(self.truncated(len.saturating_mul(min_size)));
         }
         let memory = len.saturating_mul(memory_size);
-        self.memory = self.memory.checked_sub(memory).ok_or(DecodeError::TooMuchMemory)?;
+        self.memory_budget = self.memory_budget.checked_sub(memory).ok_or(DecodeError::TooMuchMemory)?;
         Ok(())
     }
 
@@ -354,14 +354,14 @@ mod tests {
     }
 
     #[test]
-    fn an_array_longer_than_the_frame_is_refused_before_it_is_allocated() {
+    fn an_array_longer_than_the_frame_is_rejected_before_it_is_allocated() {
         let frame = [0x7f, 0xff, 0xff, 0xff, 0, 0];
         let array = Decoder::new(&frame).array(false, 4, Decoder::int32);
         assert!(matches!(array, Err(DecodeError::Truncated { .. })));
     }
 
     #[test]
-    fn strings_are_null_empty_or_text_and_what_is_no_text_is_replaced() {
+    fn null_empty_and_invalid_utf8_strings_are_decoded() {
         assert_eq!(Decoder::new(&[0xff, 0xff]).nullable_string(false), Ok(None));
         assert_eq!(Decoder::new(&[0xff, 0xff]).string(false), Err(DecodeError::UnexpectedNull));
         assert_eq!(Decoder::new(&[0xff, 0xfe]).string(false), Err(DecodeError::NegativeLength(-2)));

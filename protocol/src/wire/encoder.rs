@@ -13,7 +13,7 @@ const COPY_OUT_BYTES: usize = 4096;
 
 thread_local! {
     /// A small buffer for reuse by the next encoder on this thread.
-    static KEPT: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    static SPARE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 /// Collects the bytes of a message.
@@ -34,7 +34,7 @@ impl Encoder {
 
     /// Preallocates `capacity` bytes for small fields.
     pub fn with_capacity(capacity: usize) -> Self {
-        let mut buf = KEPT.take();
+        let mut buf = SPARE_BUFFER.take();
         buf.reserve(capacity);
         Encoder { buf, ..Self::default() }
     }
@@ -278,7 +278,7 @@ fn into_bytes(mut buf: Vec<u8>) -> Bytes {
     }
     let bytes = Bytes::copy_from_slice(&buf);
     buf.clear();
-    KEPT.set(buf);
+    SPARE_BUFFER.set(buf);
     bytes
 }
 
@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_shared_records_become_segments_of_their_own() {
+    fn large_shared_records_become_separate_segments() {
         let large = Bytes::from(vec![7; SHARE_FROM_BYTES]);
         let small = Bytes::from_static(b"small");
         let mut e = Encoder::new();
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tagged_field_has_its_size_in_front_however_long_it_is() {
+    fn a_tagged_field_of_any_length_has_a_size_prefix() {
         for size in [0, 1, 127, 128, 20_000] {
             let mut e = Encoder::new();
             let start = e.begin_tag(3);

@@ -26,15 +26,15 @@ impl<T> Few<T> {
     }
 
     /// Allocates only if `capacity` is greater than one.
-    pub fn with_capacity(elements: usize) -> Self {
-        Few::Many(if elements > 1 { Vec::with_capacity(elements) } else { Vec::new() })
+    pub fn with_capacity(capacity: usize) -> Self {
+        Few::Many(if capacity > 1 { Vec::with_capacity(capacity) } else { Vec::new() })
     }
 
     /// Reserves capacity for `additional` more elements.
-    pub fn reserve(&mut self, more: usize) {
-        if self.len() + more > 1 {
+    pub fn reserve(&mut self, additional: usize) {
+        if self.len() + additional > 1 {
             let mut elements = std::mem::take(self).into_vec();
-            elements.reserve(more);
+            elements.reserve(additional);
             *self = Few::Many(elements);
         }
     }
@@ -61,7 +61,7 @@ impl<T> Few<T> {
 
     pub fn into_vec(self) -> Vec<T> {
         match self {
-            Few::One(one) => one.into(),
+            Few::One(inline) => inline.into(),
             Few::Many(elements) => elements,
         }
     }
@@ -79,7 +79,7 @@ impl<T> Deref for Few<T> {
     #[inline]
     fn deref(&self) -> &[T] {
         match self {
-            Few::One(one) => one,
+            Few::One(inline) => inline,
             Few::Many(elements) => elements,
         }
     }
@@ -89,7 +89,7 @@ impl<T> DerefMut for Few<T> {
     #[inline]
     fn deref_mut(&mut self) -> &mut [T] {
         match self {
-            Few::One(one) => one,
+            Few::One(inline) => inline,
             Few::Many(elements) => elements,
         }
     }
@@ -158,14 +158,14 @@ impl<T> Iterator for IntoIter<T> {
     #[inline]
     fn next(&mut self) -> Option<T> {
         match self {
-            IntoIter::One(one) => one.next(),
+            IntoIter::One(inline) => inline.next(),
             IntoIter::Many(elements) => elements.next(),
         }
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
         match self {
-            IntoIter::One(one) => one.size_hint(),
+            IntoIter::One(inline) => inline.size_hint(),
             IntoIter::Many(elements) => elements.size_hint(),
         }
     }
@@ -174,7 +174,7 @@ impl<T> Iterator for IntoIter<T> {
 impl<T> DoubleEndedIterator for IntoIter<T> {
     fn next_back(&mut self) -> Option<T> {
         match self {
-            IntoIter::One(one) => one.next_back(),
+            IntoIter::One(inline) => inline.next_back(),
             IntoIter::Many(elements) => elements.next_back(),
         }
     }
@@ -188,7 +188,7 @@ impl<T> IntoIterator for Few<T> {
 
     fn into_iter(self) -> IntoIter<T> {
         match self {
-            Few::One(one) => IntoIter::One(one.into_iter()),
+            Few::One(inline) => IntoIter::One(inline.into_iter()),
             Few::Many(elements) => IntoIter::Many(elements.into_iter()),
         }
     }
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_list_that_went_in_however_it_was_made() {
+    fn it_matches_a_vec_however_it_is_built() {
         for len in 0..5 {
             let list: Vec<usize> = (0..len).collect();
             let mut pushed = Few::new();
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn one_element_needs_no_memory_of_its_own() {
+    fn a_single_element_is_stored_inline() {
         let mut pushed = Few::with_capacity(1);
         pushed.push("one");
         for few in [pushed, Few::one("one"), ["one"].into_iter().collect()] {

@@ -63,11 +63,11 @@ impl<'a> TaggedFields<'a> {
         d: &mut Decoder<'a>,
         tag: u32,
         size: usize,
-        left: u32,
+        remaining: u32,
     ) -> Result<(), DecodeError> {
         let value = d.take(size)?;
         if self.0.capacity() == 0 {
-            self.0.reserve_exact(left as usize);
+            self.0.reserve_exact(remaining as usize);
         }
         self.0.push((tag, Cow::Borrowed(value)));
         Ok(())

@@ -7,11 +7,11 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum JuteError {
     /// A field extends beyond the end of the message.
-    #[error("truncated message: {needed} bytes needed, {left} remaining")]
+    #[error("truncated message: {needed} bytes needed, {remaining} remaining")]
     Truncated {
         /// Bytes that the field needs.
         needed: usize,
-        left: usize,
+        remaining: usize,
     },
     /// A negative length other than -1.
     #[error("invalid length {0}")]
@@ -40,9 +40,9 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, needed: usize) -> Result<&'a [u8], JuteError> {
-        let left = self.bytes.len();
+        let remaining = self.bytes.len();
         let (head, tail) =
-            self.bytes.split_at_checked(needed).ok_or(JuteError::Truncated { needed, left })?;
+            self.bytes.split_at_checked(needed).ok_or(JuteError::Truncated { needed, remaining })?;
         self.bytes = tail;
         Ok(head)
     }
@@ -93,7 +93,7 @@ impl<'a> Reader<'a> {
         let length = self.length()?.unwrap_or_default();
         let needed = length.saturating_mul(element_bytes);
         if needed > self.remaining() {
-            return Err(JuteError::Truncated { needed, left: self.remaining() });
+            return Err(JuteError::Truncated { needed, remaining: self.remaining() });
         }
         (0..length).map(|_| element(self)).collect()
     }

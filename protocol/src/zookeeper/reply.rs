@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::copy::NodeKind;
 use super::jute::{JuteError, Reader, Writer};
-use super::request::{OpCode, read_parts, write_part_head, write_parts_end};
+use super::request::{OpCode, read_multi, write_multi_end, write_multi_header};
 use super::types::{Acl, ErrorCode, Stat};
 
 /// The response to a connect request. It has no header.
@@ -76,7 +76,7 @@ impl ReplyHeader {
 /// The body of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply<'a> {
-    Nothing,
+    Empty,
     /// The path returned by `create` and `sync`.
     Path(Cow<'a, str>),
     /// The path and stat of a created node.
@@ -156,7 +156,7 @@ impl<'a> OpResult<'a> {
             OpResult::Data(..) => (OpCode::GET_DATA, 0),
             OpResult::Error(error) => (OpCode::ERROR, error.0),
         };
-        write_part_head(writer, kind, error);
+        write_multi_header(writer, kind, error);
         match self {
             OpResult::Create(path) => writer.string(path),
             OpResult::Create2(path, stat) => {
@@ -193,16 +193,16 @@ impl<'a> Reply<'a> {
                 reader.list(8, |reader| Ok((reader.string()?.into(), reader.string()?.into())))?,
             ),
             OpCode::ADD_WATCH => Reply::Error(ErrorCode(reader.i32()?)),
-            OpCode::MULTI | OpCode::MULTI_READ => Reply::Multi(read_parts(reader, OpResult::read)?),
+            OpCode::MULTI | OpCode::MULTI_READ => Reply::Multi(read_multi(reader, OpResult::read)?),
             OpCode::DESCRIBE_NODE => Reply::Description(NodeKind::read(reader)?, reader.i32()?),
-            _ => Reply::Nothing,
+            _ => Reply::Empty,
         })
     }
 
     /// Writes the body.
     pub fn write(&self, writer: &mut Writer) {
         match self {
-            Reply::Nothing => {}
+            Reply::Empty => {}
             Reply::Path(path) => writer.string(path),
             Reply::Created(path, stat) => {
                 writer.string(path);
@@ -234,7 +234,7 @@ impl<'a> Reply<'a> {
             }
             Reply::Multi(results) => {
                 results.iter().for_each(|result| result.write(writer));
-                write_parts_end(writer);
+                write_multi_end(writer);
             }
         }
     }

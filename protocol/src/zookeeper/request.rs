@@ -69,7 +69,6 @@ impl RequestHeader {
 #[derive(Debug)]
 pub struct OpCode;
 
-#[allow(missing_docs, reason = "the names are self-explanatory")]
 impl OpCode {
     pub const ERROR: i32 = -1;
     pub const CLOSE: i32 = -11;
@@ -143,13 +142,9 @@ pub enum Op<'a> {
         version: i32,
     },
     /// List a node's children, in a `multiRead`.
-    GetChildren {
-        path: &'a str,
-    },
+    GetChildren { path: &'a str },
     /// Read a node's data, in a `multiRead`.
-    GetData {
-        path: &'a str,
-    },
+    GetData { path: &'a str },
 }
 
 /// The body of a request in an established session.
@@ -182,9 +177,7 @@ pub enum Request<'a> {
         with_stat: bool,
     },
     /// Read a node's ACL.
-    GetAcl {
-        path: &'a str,
-    },
+    GetAcl { path: &'a str },
     /// Replace a node's ACL.
     SetAcl {
         path: &'a str,
@@ -202,10 +195,7 @@ pub enum Request<'a> {
     /// Close the session.
     Close,
     /// Authenticate with the credentials of a scheme.
-    Auth {
-        scheme: &'a str,
-        credentials: &'a [u8],
-    },
+    Auth { scheme: &'a str, credentials: &'a [u8] },
     /// Restore watches after a reconnect.
     SetWatches {
         /// The last zxid that the client has seen.
@@ -233,17 +223,13 @@ pub enum Request<'a> {
         prefix: &'a str,
     },
     /// Count a node's descendants (`getAllChildrenNumber`).
-    CountDescendants {
-        path: &'a str,
-    },
+    CountDescendants { path: &'a str },
     /// List the client's authenticated identities.
     WhoAmI,
     /// Change the membership of the ensemble.
     Reconfig,
     /// Read the metadata that a node's stat lacks; see [`super::copy`].
-    DescribeNode {
-        path: &'a str,
-    },
+    DescribeNode { path: &'a str },
     /// Create or replace a node with given metadata; see [`super::copy`].
     RestoreNode(NodeCopy<'a>),
 }
@@ -316,7 +302,7 @@ impl<'a> Op<'a> {
 
 /// Decodes the operations or results of a `multi`, each after its `MultiHeader`, up to the header with the
 /// done flag.
-pub(super) fn read_parts<'a, T>(
+pub(super) fn read_multi<'a, T>(
     reader: &mut Reader<'a>,
     mut part: impl FnMut(i32, &mut Reader<'a>) -> Result<T, JuteError>,
 ) -> Result<Vec<T>, JuteError> {
@@ -331,14 +317,14 @@ pub(super) fn read_parts<'a, T>(
 }
 
 /// Writes the `MultiHeader` of one operation or result.
-pub(super) fn write_part_head(writer: &mut Writer, kind: i32, error: i32) {
+pub(super) fn write_multi_header(writer: &mut Writer, kind: i32, error: i32) {
     writer.i32(kind);
     writer.bool(false);
     writer.i32(error);
 }
 
 /// Writes the `MultiHeader` that terminates a `multi`.
-pub(super) fn write_parts_end(writer: &mut Writer) {
+pub(super) fn write_multi_end(writer: &mut Writer) {
     writer.i32(-1);
     writer.bool(true);
     writer.i32(-1);
@@ -349,8 +335,8 @@ impl<'a> Request<'a> {
     /// response; all other errors close the connection.
     pub fn read(kind: i32, reader: &mut Reader<'a>) -> Result<Self, JuteError> {
         Ok(match kind {
-            OpCode::MULTI => Request::Multi(read_parts(reader, Op::read)?),
-            OpCode::MULTI_READ => Request::MultiRead(read_parts(reader, |kind, reader| {
+            OpCode::MULTI => Request::Multi(read_multi(reader, Op::read)?),
+            OpCode::MULTI_READ => Request::MultiRead(read_multi(reader, |kind, reader| {
                 let path = reader.string()?;
                 reader.bool()?;
                 match kind {
@@ -460,10 +446,10 @@ impl<'a> Request<'a> {
             Request::Op(op) => op.write(writer),
             Request::Multi(ops) | Request::MultiRead(ops) => {
                 for op in ops {
-                    write_part_head(writer, op.kind(), -1);
+                    write_multi_header(writer, op.kind(), -1);
                     op.write(writer);
                 }
-                write_parts_end(writer);
+                write_multi_end(writer);
             }
             Request::Exists { path, watch }
             | Request::GetData { path, watch }

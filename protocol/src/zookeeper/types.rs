@@ -198,19 +198,13 @@ impl<'a> Acl<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CreateMode {
     /// Exists until it is explicitly deleted.
-    Persistent {
-        is_sequential: bool,
-    },
+    Persistent { is_sequential: bool },
     /// Deleted when its session ends.
-    Ephemeral {
-        is_sequential: bool,
-    },
+    Ephemeral { is_sequential: bool },
     /// Deleted some time after its last child is deleted.
     Container,
     /// Deleted when it has no children and has not been modified within its TTL.
-    TimeToLive {
-        is_sequential: bool,
-    },
+    TimeToLive { is_sequential: bool },
 }
 
 impl CreateMode {

@@ -151,53 +151,51 @@ fn encode<'a, M: Message<'a>>(value: &M, version: i16) -> Bytes {
 /// Decodes and re-encodes a message with the oracle.
 fn rewrite<M: Decodable + Encodable>(bytes: &Bytes, version: i16) -> Result<Bytes, String> {
     let mut input = bytes.clone();
-    let message =
-        M::decode(&mut input, version).map_err(|problem| format!("the oracle cannot decode it: {problem}"))?;
+    let message = M::decode(&mut input, version)
+        .map_err(|problem| format!("the oracle cannot decode it: {problem}"))?;
     if !input.is_empty() {
         return Err(format!("the oracle left {} bytes", input.len()));
     }
     let mut output = BytesMut::new();
-    message.encode(&mut output, version).map_err(|problem| format!("the oracle cannot encode it: {problem}"))?;
+    message
+        .encode(&mut output, version)
+        .map_err(|problem| format!("the oracle cannot encode it: {problem}"))?;
     Ok(output.freeze())
 }
 
 #[test]
-fn no_api_of_the_oracle_is_forgotten() {
+fn every_api_of_the_oracle_is_covered() {
     for number in -1..1000 {
-        let theirs = theirs::ApiKey::try_from(number).ok();
-        let ours = ApiKey::from_i16(number);
-        let Some(theirs) = theirs else { continue };
-        let ours = ours.unwrap_or_else(|| panic!("no name for {theirs:?}"));
-        assert_eq!(ours.name(), format!("{theirs:?}"));
+        let oracle_key = theirs::ApiKey::try_from(number).ok();
+        let key = ApiKey::from_i16(number);
+        let Some(oracle_key) = oracle_key else { continue };
+        let key = key.unwrap_or_else(|| panic!("no name for {oracle_key:?}"));
+        assert_eq!(key.name(), format!("{oracle_key:?}"));
         for version in 0..20 {
-            if (theirs.valid_versions().min..=theirs.valid_versions().max).contains(&version) {
+            if (oracle_key.valid_versions().min..=oracle_key.valid_versions().max).contains(&version) {
                 let (request, response) =
-                    (theirs.request_header_version(version), theirs.response_header_version(version));
+                    (oracle_key.request_header_version(version), oracle_key.response_header_version(version));
+                assert_eq!(protocol::api::request_header_version(key, version), request, "{key} v{version}");
                 assert_eq!(
-                    protocol::api::request_header_version(ours, version),
-                    request,
-                    "{ours} v{version}"
-                );
-                assert_eq!(
-                    protocol::api::response_header_version(ours, version),
+                    protocol::api::response_header_version(key, version),
                     response,
-                    "{ours} v{version}"
+                    "{key} v{version}"
                 );
             }
         }
-        match ours.codec_versions() {
+        match key.codec_versions() {
             Some(versions) => {
-                let known = theirs.valid_versions();
+                let known = oracle_key.valid_versions();
                 // The oracle omits the versions that Kafka 4 removed (KIP-896); the golden frames cover some
                 // of them.
-                assert!(*versions.start() <= known.min, "{ours}: {versions:?} begins after {}", known.min);
+                assert!(*versions.start() <= known.min, "{key}: {versions:?} begins after {}", known.min);
                 assert!(
                     *versions.end() >= known.max,
-                    "{ours}: {versions:?} lacks versions up to {}",
+                    "{key}: {versions:?} lacks versions up to {}",
                     known.max
                 );
             }
-            None => assert!(NAME_ONLY.contains(&ours), "{ours} has no messages"),
+            None => assert!(NAME_ONLY.contains(&key), "{key} has no messages"),
         }
     }
 }

@@ -47,7 +47,7 @@ fn samples() -> impl Strategy<Value = Vec<Sample>> {
     vec(sample, 1..60)
 }
 
-fn their_codec(codec: Compression) -> TheirCompression {
+fn oracle_codec(codec: Compression) -> TheirCompression {
     match codec {
         Compression::None => TheirCompression::None,
         Compression::Gzip => TheirCompression::Gzip,
@@ -100,7 +100,7 @@ fn read(batch: &[u8]) -> Vec<Sample> {
         .collect()
 }
 
-fn theirs(samples: &[Sample]) -> Vec<TheirRecord> {
+fn oracle_records(samples: &[Sample]) -> Vec<TheirRecord> {
     let bytes = |bytes: &Option<Vec<u8>>| bytes.clone().map(Bytes::from);
     samples
         .iter()
@@ -131,21 +131,21 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn the_other_implementation_reads_what_we_build(samples in samples()) {
+    fn the_oracle_decodes_our_batches(samples in samples()) {
         for codec in Compression::ALL {
             let batch = build(&samples, codec);
             let decoded = RecordBatchDecoder::decode(&mut batch.clone()).unwrap();
-            prop_assert_eq!(decoded.compression, their_codec(codec));
-            prop_assert_eq!(decoded.records, theirs(&samples));
+            prop_assert_eq!(decoded.compression, oracle_codec(codec));
+            prop_assert_eq!(decoded.records, oracle_records(&samples));
         }
     }
 
     #[test]
-    fn we_validate_and_read_what_the_other_implementation_builds(samples in samples()) {
+    fn batches_from_the_oracle_are_validated_and_decoded(samples in samples()) {
         for codec in Compression::ALL {
             let mut batch = BytesMut::new();
-            let options = RecordEncodeOptions { version: 2, compression: their_codec(codec) };
-            RecordBatchEncoder::encode(&mut batch, &theirs(&samples), &options).unwrap();
+            let options = RecordEncodeOptions { version: 2, compression: oracle_codec(codec) };
+            RecordBatchEncoder::encode(&mut batch, &oracle_records(&samples), &options).unwrap();
 
             let validated = validate(&batch, &ValidationLimits::default(), NOW_MS).unwrap();
             prop_assert_eq!(validated.compression, codec);
@@ -165,7 +165,7 @@ proptest! {
     }
 
     #[test]
-    fn what_we_build_passes_our_validation_and_reads_back_the_same(samples in samples()) {
+    fn our_batches_pass_validation_and_round_trip(samples in samples()) {
         for codec in Compression::ALL {
             let batch = build(&samples, codec);
             let validated = validate(&batch, &ValidationLimits::default(), NOW_MS).unwrap();

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use proptest::{collection::vec, option, prelude::*};
 use protocol::ErrorCode;
 use protocol::compression::{
-    Compression, CompressionError, Lz4HeaderChecksum, compress, decompress_bounded, seal_lz4_header,
+    Compression, CompressionError, Lz4HeaderChecksum, compress, decompress_bounded,
+    rewrite_lz4_header_checksum,
 };
 use protocol::message_set::{
-    Converted, DownConversion, Magic, Message, UpConversion, down_convert, messages, up_convert,
+    ConvertedRecords, DownConversion, Magic, Message, UpConversion, down_convert, messages, up_convert,
 };
 use protocol::records::{
     BatchBuilder, BatchError, BatchOptions, BatchView, EndTxnMarker, RecordFault, RecordHeader, RecordIter,
@@ -18,7 +19,7 @@ use protocol::records::{
 
 const NOW_MS: i64 = 1_500_000_000_000;
 const MAX_BYTES: usize = 1 << 20;
-const LIMITS: UpConversion = UpConversion { max_message_bytes: MAX_BYTES, max_plain_bytes: MAX_BYTES };
+const LIMITS: UpConversion = UpConversion { max_message_bytes: MAX_BYTES, max_decompressed_bytes: MAX_BYTES };
 const OLD_CODECS: [Compression; 4] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4];
 
@@ -96,9 +97,9 @@ fn rows_of_set(message_set: &[u8]) -> Vec<Row> {
         let mut value = message.value.unwrap().to_vec();
         if message.compression == Compression::Lz4 && message.magic == Magic::V0 {
             let written = value.clone();
-            seal_lz4_header(&mut value, Lz4HeaderChecksum::WithMagic);
+            rewrite_lz4_header_checksum(&mut value, Lz4HeaderChecksum::WithMagic);
             assert_eq!(value, written, "the checksum is that of Kafka's first clients with LZ4");
-            seal_lz4_header(&mut value, Lz4HeaderChecksum::Standard);
+            rewrite_lz4_header_checksum(&mut value, Lz4HeaderChecksum::Standard);
         }
         let plain = decompress_bounded(message.compression, &value, 1 << 30).unwrap();
         let inner: Vec<_> = messages(&plain).map(Result::unwrap).collect();
@@ -123,18 +124,18 @@ fn batch(base_offset: i64, compression: Compression, values: &[&str]) -> Bytes {
     builder.build().unwrap()
 }
 
-fn wanted(magic: Magic, first_offset: i64) -> DownConversion {
-    DownConversion { magic, first_offset, max_bytes: MAX_BYTES, max_plain_bytes: MAX_BYTES }
+fn conversion(magic: Magic, first_offset: i64) -> DownConversion {
+    DownConversion { magic, first_offset, max_bytes: MAX_BYTES, max_decompressed_bytes: MAX_BYTES }
 }
 
-fn offsets(converted: &Converted) -> Vec<i64> {
+fn offsets(converted: &ConvertedRecords) -> Vec<i64> {
     rows_of_set(&converted.message_set).iter().map(|row| row.0).collect()
 }
 
 #[test]
-fn what_another_client_writes_in_either_format_and_every_codec_becomes_a_batch() {
-    for (place, (magic, set)) in WRITTEN_BY_KAFKA_PYTHON.into_iter().enumerate() {
-        let codec = OLD_CODECS[place % 4];
+fn kafka_python_message_sets_are_up_converted_in_every_format_and_codec() {
+    for (index, (magic, set)) in WRITTEN_BY_KAFKA_PYTHON.into_iter().enumerate() {
+        let codec = OLD_CODECS[index % 4];
         let batch = up_convert(&hex(set), LIMITS).unwrap();
         assert_eq!(rows_of_batch(&batch), python_rows(magic), "{magic:?} {codec}");
         assert_eq!(BatchView::parse(&batch).unwrap().compression(), Ok(codec), "the codec stays");
@@ -142,10 +143,10 @@ fn what_another_client_writes_in_either_format_and_every_codec_becomes_a_batch()
 }
 
 #[test]
-fn plain_messages_are_written_as_the_other_client_writes_them() {
+fn uncompressed_messages_are_encoded_as_kafka_python_does() {
     for (magic, set) in [WRITTEN_BY_KAFKA_PYTHON[0], WRITTEN_BY_KAFKA_PYTHON[4]] {
         let batch = up_convert(&hex(set), LIMITS).unwrap();
-        assert_eq!(down_convert(&[batch], wanted(magic, 0)).unwrap().message_set, hex(set));
+        assert_eq!(down_convert(&[batch], conversion(magic, 0)).unwrap().message_set, hex(set));
     }
 }
 
@@ -167,11 +168,11 @@ fn every_flipped_bit_of_a_message_set_is_detected() {
             }
         }
         for length in 1..good.len() {
-            let whole = messages(&good).scan(0, |at, message| {
+            let message_ends = messages(&good).scan(0, |at, message| {
                 *at += message.unwrap().size();
                 Some(*at)
             });
-            if !whole.into_iter().any(|end| end == length) {
+            if !message_ends.into_iter().any(|end| end == length) {
                 assert!(up_convert(&good[..length], LIMITS).is_err(), "cut at {length}");
             }
         }
@@ -179,7 +180,7 @@ fn every_flipped_bit_of_a_message_set_is_detected() {
 }
 
 #[test]
-fn what_kafka_refuses_is_refused_with_its_code() {
+fn invalid_message_sets_are_rejected_with_the_kafka_error_code() {
     let message = Message {
         offset: 0,
         magic: Magic::V1,
@@ -199,8 +200,8 @@ fn what_kafka_refuses_is_refused_with_its_code() {
         compress(Compression::Gzip, None, inner, &mut value).unwrap();
         set(Message { compression: Compression::Gzip, value: Some(&value), ..message })
     };
-    let of_other_format = wrapped(&set(Message { magic: Magic::V0, ..message }));
-    let damaged = {
+    let mismatched_magic = wrapped(&set(Message { magic: Magic::V0, ..message }));
+    let corrupt = {
         let mut inner = set(message);
         *inner.last_mut().unwrap() ^= 1;
         wrapped(&inner)
@@ -209,66 +210,66 @@ fn what_kafka_refuses_is_refused_with_its_code() {
     let empty = set(Message { compression: Compression::Gzip, value: None, ..message });
     let cases = [
         (wrapped(&wrapped(&set(message))), ErrorCode::INVALID_RECORD),
-        (of_other_format, ErrorCode::INVALID_RECORD),
+        (mismatched_magic, ErrorCode::INVALID_RECORD),
         (empty, ErrorCode::INVALID_RECORD),
         (wrapped(&[]), ErrorCode::INVALID_RECORD),
         ([wrapped(&set(message)), set(message)].concat(), ErrorCode::INVALID_RECORD),
         ([set(message), wrapped(&set(message))].concat(), ErrorCode::INVALID_RECORD),
-        (damaged, ErrorCode::CORRUPT_MESSAGE),
+        (corrupt, ErrorCode::CORRUPT_MESSAGE),
         (set(appended), ErrorCode::INVALID_TIMESTAMP),
         (set(Message { value: Some(&vec![0; MAX_BYTES]), ..message }), ErrorCode::MESSAGE_TOO_LARGE),
         (wrapped(&vec![0; MAX_BYTES + 1]), ErrorCode::MESSAGE_TOO_LARGE),
         (set(Message { compression: Compression::Zstd, ..message }), ErrorCode::UNSUPPORTED_COMPRESSION_TYPE),
         (vec![], ErrorCode::INVALID_RECORD),
     ];
-    for (place, (bytes, code)) in cases.into_iter().enumerate() {
-        assert_eq!(up_convert(&bytes, LIMITS).unwrap_err().code(), code, "case {place}");
+    for (index, (bytes, code)) in cases.into_iter().enumerate() {
+        assert_eq!(up_convert(&bytes, LIMITS).unwrap_err().code(), code, "case {index}");
     }
     assert!(up_convert(&wrapped(&set(message)), LIMITS).is_ok());
 }
 
 #[test]
-fn a_consumer_in_the_middle_of_a_batch_gets_plain_messages_from_there_and_wrappers_whole() {
+fn a_mid_batch_fetch_trims_uncompressed_messages_but_not_wrappers() {
     let plain = [batch(10, Compression::None, &["a", "b", "c"]), batch(13, Compression::None, &["d"])];
-    let converted = down_convert(&plain, wanted(Magic::V1, 11)).unwrap();
+    let converted = down_convert(&plain, conversion(Magic::V1, 11)).unwrap();
     assert_eq!((offsets(&converted), converted.next_offset), (vec![11, 12, 13], 14));
     assert_eq!(converted.record_count, 3);
     let compressed = [batch(10, Compression::Gzip, &["a", "b", "c"]), batch(13, Compression::Lz4, &["d"])];
     for magic in [Magic::V0, Magic::V1] {
-        let converted = down_convert(&compressed, wanted(magic, 11)).unwrap();
+        let converted = down_convert(&compressed, conversion(magic, 11)).unwrap();
         assert_eq!((offsets(&converted), converted.next_offset), (vec![10, 11, 12, 13], 14));
         assert_eq!(converted.record_count, 4);
-        let converted = down_convert(&compressed, wanted(magic, 13)).unwrap();
+        let converted = down_convert(&compressed, conversion(magic, 13)).unwrap();
         assert_eq!(offsets(&converted), [13], "a batch that was read is left out");
     }
 }
 
 #[test]
-fn control_records_are_left_out_and_the_consumer_passes_over_them() {
+fn control_records_are_omitted_but_advance_the_next_offset() {
     let marker = end_txn_marker(7, 0, EndTxnMarker { committed: true, coordinator_epoch: 0 }, NOW_MS);
-    let only_marker = down_convert(std::slice::from_ref(&marker), wanted(Magic::V1, 0)).unwrap();
-    assert_eq!(only_marker, Converted { next_offset: 1, ..Converted::default() });
+    let only_marker = down_convert(std::slice::from_ref(&marker), conversion(Magic::V1, 0)).unwrap();
+    assert_eq!(only_marker, ConvertedRecords { next_offset: 1, ..ConvertedRecords::default() });
     let slices = [marker, batch(1, Compression::None, &["a"])];
-    assert_eq!(offsets(&down_convert(&slices, wanted(Magic::V1, 0)).unwrap()), [1]);
+    assert_eq!(offsets(&down_convert(&slices, conversion(Magic::V1, 0)).unwrap()), [1]);
 }
 
 #[test]
-fn zstd_is_refused_where_the_consumer_is_and_ends_the_set_elsewhere() {
+fn zstd_is_rejected_in_the_first_batch_and_otherwise_ends_the_set() {
     let slices = [batch(0, Compression::Snappy, &["a"]), batch(1, Compression::Zstd, &["b"])];
-    let converted = down_convert(&slices, wanted(Magic::V1, 0)).unwrap();
+    let converted = down_convert(&slices, conversion(Magic::V1, 0)).unwrap();
     assert_eq!((offsets(&converted), converted.next_offset), (vec![0], 1));
-    let refused = down_convert(&slices, wanted(Magic::V1, 1)).unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
+    let error = down_convert(&slices, conversion(Magic::V1, 1)).unwrap_err();
+    assert_eq!(error.code(), ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
 }
 
 #[test]
 fn a_message_set_ends_at_its_limit_but_has_at_least_one_message() {
     for codec in OLD_CODECS {
         let slices: Vec<_> = (0..10).map(|n| batch(n, codec, &["0123456789"])).collect();
-        let all = down_convert(&slices, wanted(Magic::V1, 0)).unwrap();
+        let all = down_convert(&slices, conversion(Magic::V1, 0)).unwrap();
         let size = all.message_set.len() / 10;
         for (max_bytes, count) in [(0, 1), (size, 1), (size * 3, 3), (size * 4 - 1, 3)] {
-            let limited = DownConversion { max_bytes, ..wanted(Magic::V1, 0) };
+            let limited = DownConversion { max_bytes, ..conversion(Magic::V1, 0) };
             let converted = down_convert(&slices, limited).unwrap();
             let expected: Vec<i64> = (0..count).collect();
             assert_eq!((offsets(&converted), converted.next_offset), (expected, count), "{codec}");
@@ -282,7 +283,7 @@ fn log_append_time_reaches_the_consumer() {
         let options = BatchOptions { compression, log_append_time_ms: Some(77), ..BatchOptions::default() };
         let mut builder = BatchBuilder::new(options);
         builder.append(5, None, Some(b"a"), &[]);
-        let converted = down_convert(&[builder.build().unwrap()], wanted(Magic::V1, 0)).unwrap();
+        let converted = down_convert(&[builder.build().unwrap()], conversion(Magic::V1, 0)).unwrap();
         let message = messages(&converted.message_set).next().unwrap().unwrap();
         assert_eq!((message.timestamp_type, message.timestamp), (TimestampType::LogAppendTime, 77));
         assert_eq!(rows_of_set(&converted.message_set), [(0, 77, None, Some(b"a".to_vec()))]);
@@ -290,7 +291,7 @@ fn log_append_time_reaches_the_consumer() {
 }
 
 #[test]
-fn little_that_expands_to_much_is_given_up_at_the_limit() {
+fn a_decompression_bomb_is_stopped_at_the_limit() {
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4] {
         let value = vec![0; 16 << 20];
         let mut compressed = Vec::new();
@@ -306,7 +307,7 @@ fn little_that_expands_to_much_is_given_up_at_the_limit() {
         };
         let mut set = Vec::new();
         wrapper.write(&mut set);
-        let limits = UpConversion { max_message_bytes: usize::MAX, max_plain_bytes: 1 << 20 };
+        let limits = UpConversion { max_message_bytes: usize::MAX, max_decompressed_bytes: 1 << 20 };
         let (result, peak) = peak_of(|| up_convert(&set, limits));
         assert!(matches!(result, Err(BatchError::Compression(CompressionError::TooLarge { .. }))), "{codec}");
         assert!(peak < 4 << 20, "{codec}: {peak} bytes");
@@ -314,10 +315,10 @@ fn little_that_expands_to_much_is_given_up_at_the_limit() {
 }
 
 #[test]
-fn lengths_that_cannot_be_are_faults() {
+fn negative_lengths_are_rejected() {
     let mut set = hex(WRITTEN_BY_KAFKA_PYTHON[0].1)[..30].to_vec();
     set[18..22].copy_from_slice(&(-2i32).to_be_bytes());
-    protocol::message_set::seal_message(&mut set);
+    protocol::message_set::update_message_crc(&mut set);
     let fault = RecordFault::NegativeLength;
     assert_eq!(up_convert(&set, LIMITS), Err(BatchError::MalformedRecord { index: 0, fault }));
     set[8..12].copy_from_slice(&(-1i32).to_be_bytes());
@@ -341,7 +342,7 @@ proptest! {
         let batch = builder.build().unwrap();
         let rows = rows_of_batch(&batch);
         for magic in [Magic::V0, Magic::V1] {
-            let converted = down_convert(std::slice::from_ref(&batch), wanted(magic, base_offset)).unwrap();
+            let converted = down_convert(std::slice::from_ref(&batch), conversion(magic, base_offset)).unwrap();
             prop_assert_eq!(converted.next_offset, base_offset + samples.len() as i64);
             let seen = |offset: i64| {
                 let time = |time| if magic == Magic::V1 { time } else { -1 };
@@ -361,9 +362,9 @@ proptest! {
         noise in vec(any::<u8>(), 0..60),
     ) {
         let mut bytes = hex(WRITTEN_BY_KAFKA_PYTHON[start].1);
-        for (place, byte) in changes {
-            let place = place.index(bytes.len());
-            bytes[place] = byte;
+        for (index, byte) in changes {
+            let index = index.index(bytes.len());
+            bytes[index] = byte;
         }
         exercise_message_set(&bytes);
         exercise_message_set(&noise);

@@ -25,7 +25,7 @@ fn batch(codec: Compression) -> Vec<u8> {
 }
 
 /// Wraps `payload` in a batch with a valid header and CRC.
-fn around(payload: &[u8], codec: Compression, record_count: i32) -> Vec<u8> {
+fn batch_with_payload(payload: &[u8], codec: Compression, record_count: i32) -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default()).build().unwrap()[..HEADER].to_vec();
     batch.extend_from_slice(payload);
     let length = i32::try_from(batch.len() - 12).unwrap();
@@ -34,10 +34,10 @@ fn around(payload: &[u8], codec: Compression, record_count: i32) -> Vec<u8> {
     batch[23..27].copy_from_slice(&(record_count - 1).to_be_bytes());
     batch[27..35].copy_from_slice(&NOW_MS.to_be_bytes());
     batch[57..61].copy_from_slice(&record_count.to_be_bytes());
-    sealed(batch)
+    with_valid_crc(batch)
 }
 
-fn sealed(mut batch: Vec<u8>) -> Vec<u8> {
+fn with_valid_crc(mut batch: Vec<u8>) -> Vec<u8> {
     let crc = BatchView::parse(&batch).unwrap().computed_crc();
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
     batch
@@ -48,7 +48,7 @@ fn check(batch: &[u8]) -> Result<(), BatchError> {
 }
 
 fn fault_of(payload: &[u8], record_count: i32) -> RecordFault {
-    match check(&around(payload, Compression::None, record_count)) {
+    match check(&batch_with_payload(payload, Compression::None, record_count)) {
         Err(BatchError::MalformedRecord { fault, .. }) => fault,
         other => panic!("{other:?}"),
     }
@@ -71,7 +71,7 @@ fn a_flipped_bit_is_detected_everywhere_except_in_the_leader_epoch_which_is_over
 }
 
 #[test]
-fn a_batch_cut_anywhere_is_refused() {
+fn a_batch_truncated_anywhere_is_rejected() {
     for codec in Compression::ALL {
         let good = batch(codec);
         for length in 0..good.len() {
@@ -81,18 +81,18 @@ fn a_batch_cut_anywhere_is_refused() {
 }
 
 #[test]
-fn compressed_records_cut_anywhere_are_refused_even_with_a_right_crc() {
+fn truncated_compressed_records_are_rejected_even_with_a_valid_crc() {
     for codec in Compression::ALL {
         let good = batch(codec);
         for length in 0..good.len() - HEADER {
-            let cut = around(&good[HEADER..HEADER + length], codec, 20);
+            let cut = batch_with_payload(&good[HEADER..HEADER + length], codec, 20);
             assert!(check(&cut).is_err(), "{codec} cut at {length}");
         }
     }
 }
 
 #[test]
-fn impossible_lengths_are_refused() {
+fn invalid_lengths_are_rejected() {
     for length in [i32::MIN, -1, 0, 48, i32::MAX] {
         let mut bad = batch(Compression::None);
         bad[8..12].copy_from_slice(&length.to_be_bytes());
@@ -106,8 +106,9 @@ fn two_billion_records_claimed_by_a_small_batch_cost_no_memory() {
         let payload = &batch(codec)[HEADER..];
         for origin in [Origin::Client, Origin::Replication] {
             let limits = ValidationLimits { origin, ..ValidationLimits::default() };
-            let (result, peak) =
-                peak_of(|| validate(&around(payload, codec, i32::MAX), &limits, NOW_MS).map(drop));
+            let (result, peak) = peak_of(|| {
+                validate(&batch_with_payload(payload, codec, i32::MAX), &limits, NOW_MS).map(drop)
+            });
             assert!(
                 matches!(result, Err(BatchError::MalformedRecord { index: 20, .. })),
                 "{codec} {result:?}"
@@ -118,15 +119,15 @@ fn two_billion_records_claimed_by_a_small_batch_cost_no_memory() {
 }
 
 #[test]
-fn counts_below_one_are_refused() {
+fn counts_below_one_are_rejected() {
     for count in [i32::MIN + 1, -1, 0] {
-        let bad = around(&[], Compression::None, count);
+        let bad = batch_with_payload(&[], Compression::None, count);
         assert!(matches!(check(&bad), Err(BatchError::RecordCount { .. })), "{count}");
     }
 }
 
 #[test]
-fn fields_of_a_record_that_do_not_fit_are_named() {
+fn malformed_record_fields_report_the_specific_fault() {
     // length, attributes, timestamp delta, offset delta, key length, value length, header count; zigzag: 1 is
     // -1
     assert_eq!(fault_of(&[12, 0, 0, 0, 1, 1, 0], 2), RecordFault::Truncated);
@@ -144,7 +145,7 @@ fn fields_of_a_record_that_do_not_fit_are_named() {
     let mut overlong = vec![60, 0];
     overlong.extend([0xff; 10]);
     assert_eq!(fault_of(&overlong, 1), RecordFault::Varint);
-    check(&around(&[12, 0, 0, 0, 1, 1, 0], Compression::None, 1)).unwrap();
+    check(&batch_with_payload(&[12, 0, 0, 0, 1, 1, 0], Compression::None, 1)).unwrap();
 }
 
 #[test]
@@ -157,7 +158,7 @@ fn iterating_finds_the_same_faults_as_validation() {
         &[12, 0, 0, 0, 1, 1, 0, 0],
     ];
     for payload in bad {
-        let bytes = around(payload, Compression::None, 1);
+        let bytes = batch_with_payload(payload, Compression::None, 1);
         let batch = BatchView::parse(&bytes).unwrap();
         let mut records = RecordIter::new(&batch, batch.payload());
         let errors = records.by_ref().take(10).filter(Result::is_err).count();
@@ -182,7 +183,7 @@ fn a_decompression_bomb_is_stopped_at_the_limit_and_never_held_in_memory() {
         record.resize(record.len() + value_bytes + 1, 0);
         let mut bomb = Vec::new();
         compress(codec, None, &record, &mut bomb).unwrap();
-        let bytes = around(&bomb, codec, 1);
+        let bytes = batch_with_payload(&bomb, codec, 1);
 
         let (result, peak) = peak_of(|| validate(&bytes, &limits, NOW_MS));
         let stopped = matches!(result, Err(BatchError::Compression(CompressionError::TooLarge { .. })));
@@ -198,16 +199,16 @@ fn a_decompression_bomb_is_stopped_at_the_limit_and_never_held_in_memory() {
 }
 
 #[test]
-fn the_ratio_counts_only_beyond_the_free_bytes() {
+fn the_ratio_limit_applies_only_above_the_exempt_size() {
     let limit = DecompressionLimit { max_bytes: 100 << 20, max_ratio: 10 };
-    assert_eq!(limit.for_input(1), DecompressionLimit::FREE_BYTES);
+    assert_eq!(limit.for_input(1), DecompressionLimit::RATIO_EXEMPT_BYTES);
     assert_eq!(limit.for_input(5 << 20), 50 << 20);
     assert_eq!(limit.for_input(50 << 20), 100 << 20);
     assert_eq!(DecompressionLimit::bytes(5).for_input(1), 5);
 }
 
 #[test]
-fn lengths_declared_by_compressed_data_allocate_nothing_by_themselves() {
+fn declared_lengths_in_compressed_data_cause_no_large_allocations() {
     // Snappy cases: a raw block that declares 4 GiB, a chunk length of 4 GiB, and a chunk that declares 1 GiB
     // of output.
     let raw = [0xff, 0xff, 0xff, 0xff, 0x0f, 0];
@@ -232,7 +233,7 @@ fn lengths_declared_by_compressed_data_allocate_nothing_by_themselves() {
     ];
     for (codec, input) in cases {
         let (result, peak) = peak_of(|| decompress_bounded(codec, &input, 1 << 30));
-        assert!(matches!(result, Err(CompressionError::Damaged { .. })), "{codec} {result:?}");
+        assert!(matches!(result, Err(CompressionError::Corrupt { .. })), "{codec} {result:?}");
         assert!(peak < 70 << 10, "{codec}: {peak} bytes");
     }
 }
@@ -280,7 +281,7 @@ impl Random {
 }
 
 #[test]
-fn ten_thousand_random_mutations_neither_panic_nor_break_what_valid_means() {
+fn random_mutations_neither_panic_nor_violate_validation_invariants() {
     let seeds: Vec<Bytes> = Compression::ALL.into_iter().map(|codec| batch(codec).into()).collect();
     let mut random = Random(0x9e37_79b9_7f4a_7c15);
     for _ in 0..10_000 {

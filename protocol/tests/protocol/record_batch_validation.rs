@@ -25,13 +25,13 @@ fn batch() -> Vec<u8> {
     batch_with(BatchOptions::default(), &[NOW_MS, NOW_MS + 2, NOW_MS + 1])
 }
 
-fn refused(batch: &[u8], limits: &ValidationLimits) -> (ErrorCode, BatchError) {
+fn rejection(batch: &[u8], limits: &ValidationLimits) -> (ErrorCode, BatchError) {
     let error = validate(batch, limits, NOW_MS).unwrap_err();
     (error.code(), error)
 }
 
 fn code(batch: &[u8]) -> ErrorCode {
-    refused(batch, &ValidationLimits::default()).0
+    rejection(batch, &ValidationLimits::default()).0
 }
 
 #[test]
@@ -56,17 +56,17 @@ fn a_small_old_message_is_recognised_although_it_is_shorter_than_a_header() {
     message.extend([0; 4]);
     message.extend([0, 0]);
     message.extend([0xff; 8]);
-    assert_eq!(refused(&message, &ValidationLimits::default()).1, BatchError::OldMagic(0));
+    assert_eq!(rejection(&message, &ValidationLimits::default()).1, BatchError::OldMagic(0));
 }
 
 #[test]
-fn nothing_and_half_a_batch_are_invalid_records() {
+fn empty_and_truncated_batches_are_invalid_records() {
     assert_eq!(code(&[]), ErrorCode::INVALID_RECORD);
     assert_eq!(code(&batch()[..70]), ErrorCode::INVALID_RECORD);
 }
 
 #[test]
-fn a_second_batch_or_bytes_behind_the_first_are_refused() {
+fn a_second_batch_or_trailing_bytes_are_rejected() {
     let mut two = batch();
     two.extend(batch());
     assert_eq!(code(&two), ErrorCode::INVALID_RECORD);
@@ -88,7 +88,7 @@ fn the_size_limit_counts_the_whole_batch() {
     let mut limits = ValidationLimits { max_message_bytes: bytes.len(), ..ValidationLimits::default() };
     validate(&bytes, &limits, NOW_MS).unwrap();
     limits.max_message_bytes -= 1;
-    assert_eq!(refused(&bytes, &limits).0, ErrorCode::MESSAGE_TOO_LARGE);
+    assert_eq!(rejection(&bytes, &limits).0, ErrorCode::MESSAGE_TOO_LARGE);
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn the_decompressed_size_limit_applies_to_each_record_of_a_compressed_batch() {
 }
 
 #[test]
-fn producers_start_at_offset_zero_and_the_log_does_not() {
+fn only_produced_batches_must_have_base_offset_zero() {
     let bytes = batch_with(BatchOptions { base_offset: 5, ..BatchOptions::default() }, &[NOW_MS]);
     assert_eq!(code(&bytes), ErrorCode::INVALID_RECORD);
     let limits = ValidationLimits { origin: Origin::Replication, ..ValidationLimits::default() };
@@ -134,7 +134,7 @@ fn an_idempotent_batch_needs_a_sequence() {
 }
 
 #[test]
-fn what_only_brokers_set_is_refused_from_producers() {
+fn broker_only_attributes_are_rejected_from_producers() {
     let append_time = BatchOptions { log_append_time_ms: Some(NOW_MS), ..BatchOptions::default() };
     assert_eq!(code(&batch_with(append_time, &[NOW_MS])), ErrorCode::INVALID_TIMESTAMP);
     let horizon = BatchOptions { delete_horizon_ms: Some(NOW_MS), ..BatchOptions::default() };
@@ -142,7 +142,7 @@ fn what_only_brokers_set_is_refused_from_producers() {
 }
 
 #[test]
-fn undefined_codecs_are_unsupported_and_zstd_is_for_those_who_know_it() {
+fn undefined_codecs_and_zstd_from_old_clients_are_unsupported() {
     for id in 5..8 {
         let mut bytes = batch();
         bytes[22] |= id;
@@ -151,7 +151,7 @@ fn undefined_codecs_are_unsupported_and_zstd_is_for_those_who_know_it() {
     let options = BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() };
     let bytes = batch_with(options, &[NOW_MS]);
     let limits = ValidationLimits { allow_zstd: false, ..ValidationLimits::default() };
-    assert_eq!(refused(&bytes, &limits).0, ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
+    assert_eq!(rejection(&bytes, &limits).0, ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn timestamps_outside_the_window_are_listed_record_by_record() {
         let options = BatchOptions { compression, ..BatchOptions::default() };
         let after = NOW_MS + HOUR_MS;
         let bytes = batch_with(options, &[NOW_MS, after + 1, after, -1, after + 5]);
-        let (code, error) = refused(&bytes, &ValidationLimits::default());
+        let (code, error) = rejection(&bytes, &ValidationLimits::default());
         assert_eq!(code, ErrorCode::INVALID_TIMESTAMP);
         let indexes: Vec<_> = error.record_errors().iter().map(|error| error.batch_index).collect();
         assert_eq!(indexes, [1, 4], "-1 is no timestamp, and passes");
@@ -170,10 +170,10 @@ fn timestamps_outside_the_window_are_listed_record_by_record() {
 }
 
 #[test]
-fn the_window_also_has_a_beginning_and_does_not_overflow() {
+fn the_timestamp_window_has_a_lower_bound_and_does_not_overflow() {
     let bytes = batch_with(BatchOptions::default(), &[NOW_MS - 1_000]);
     let mut limits = ValidationLimits { message_timestamp_before_max_ms: 999, ..ValidationLimits::default() };
-    assert_eq!(refused(&bytes, &limits).0, ErrorCode::INVALID_TIMESTAMP);
+    assert_eq!(rejection(&bytes, &limits).0, ErrorCode::INVALID_TIMESTAMP);
     limits.message_timestamp_before_max_ms = 1_000;
     validate(&bytes, &limits, NOW_MS).unwrap();
     let ancient = batch_with(BatchOptions::default(), &[-1_000_000_000]);
@@ -201,14 +201,14 @@ fn compacted_topics_need_keys() {
     let bytes = builder.build().unwrap();
     validate(&bytes, &ValidationLimits::default(), NOW_MS).unwrap();
     let limits = ValidationLimits { require_keys: true, ..ValidationLimits::default() };
-    let (code, error) = refused(&bytes, &limits);
+    let (code, error) = rejection(&bytes, &limits);
     assert_eq!(code, ErrorCode::INVALID_RECORD);
     assert_eq!(error.record_errors().len(), 1);
     assert_eq!(error.record_errors()[0].batch_index, 1);
 }
 
 #[test]
-fn compressed_garbage_and_bytes_behind_the_records_are_invalid_records() {
+fn compressed_garbage_and_bytes_after_the_records_are_invalid_records() {
     for compression in Compression::ALL {
         let good = batch_with(BatchOptions { compression, ..BatchOptions::default() }, &[NOW_MS; 10]);
         let view = BatchView::parse(&good).unwrap();
@@ -216,15 +216,15 @@ fn compressed_garbage_and_bytes_behind_the_records_are_invalid_records() {
         records.push(0);
         let mut bytes = good[..61].to_vec();
         compress(compression, None, &records, &mut bytes).unwrap();
-        assert_eq!(code(&resealed(bytes)), ErrorCode::INVALID_RECORD, "{compression}");
+        assert_eq!(code(&with_valid_length_and_crc(bytes)), ErrorCode::INVALID_RECORD, "{compression}");
 
         let mut garbage = good[..61].to_vec();
         garbage.extend(b"this is nothing that a codec writes");
-        assert_eq!(code(&resealed(garbage)), ErrorCode::INVALID_RECORD, "{compression}");
+        assert_eq!(code(&with_valid_length_and_crc(garbage)), ErrorCode::INVALID_RECORD, "{compression}");
     }
 }
 
-fn resealed(mut bytes: Vec<u8>) -> Vec<u8> {
+fn with_valid_length_and_crc(mut bytes: Vec<u8>) -> Vec<u8> {
     let length = bytes.len() as i32 - 12;
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
     let crc = BatchView::parse(&bytes).unwrap().computed_crc();
@@ -233,7 +233,7 @@ fn resealed(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn looking_at_the_header_only_believes_its_timestamps() {
+fn header_only_validation_trusts_the_header_timestamps() {
     let limits = ValidationLimits { depth: Depth::Header, ..ValidationLimits::default() };
     let validated = validate(&batch(), &limits, NOW_MS).unwrap();
     assert_eq!((validated.max_timestamp, validated.max_timestamp_offset_delta), (NOW_MS + 2, 2));
@@ -268,7 +268,7 @@ fn assigning_log_append_time_gives_every_record_that_time() {
 }
 
 #[test]
-fn a_max_timestamp_that_is_not_the_records_is_corrected_when_the_batch_is_placed() {
+fn a_wrong_max_timestamp_is_corrected_when_offsets_are_assigned() {
     let mut bytes = batch();
     set_max_timestamp(&mut bytes, TimestampType::CreateTime, NOW_MS + 1_000_000_000);
     let validated = validate(&bytes, &ValidationLimits::default(), NOW_MS).unwrap();
@@ -326,8 +326,9 @@ fn a_compacted_batch_keeps_offsets_and_sequences_and_may_be_empty() {
         assert_eq!(kept.delete_horizon_ms(), Some(NOW_MS + 7_000));
         let payload = protocol::records::decompress(&kept, 1 << 20).unwrap();
         let records: Vec<_> = RecordIter::new(&kept, &payload).map(Result::unwrap).collect();
-        let places: Vec<_> = records.iter().map(|record| (record.offset, record.timestamp)).collect();
-        assert_eq!(places, [(101, NOW_MS), (103, NOW_MS + 2)]);
+        let offsets_and_timestamps: Vec<_> =
+            records.iter().map(|record| (record.offset, record.timestamp)).collect();
+        assert_eq!(offsets_and_timestamps, [(101, NOW_MS), (103, NOW_MS + 2)]);
         assert_eq!(kept.max_timestamp(), NOW_MS + 2);
 
         let none = BatchBuilder::replacing(&view, None).unwrap().build().unwrap();
@@ -367,7 +368,7 @@ fn recompressing_changes_nothing_but_the_codec() {
 }
 
 #[test]
-fn recompressing_gives_a_batch_up_that_becomes_larger_than_it_may() {
+fn recompression_fails_if_the_batch_exceeds_the_size_limit() {
     // Highly compressible, and large enough for `recompress` to use streaming.
     let value = vec![7; 3 << 20];
     for from in [Compression::Gzip, Compression::Zstd] {
@@ -383,20 +384,20 @@ fn recompressing_gives_a_batch_up_that_becomes_larger_than_it_may() {
                 NOW_MS,
             );
             assert_eq!(validated.unwrap().compression, to, "{from} to {to}");
-            let refused = recompress(&batch, to, None, 4 << 20, whole.len() - 1).unwrap_err();
-            assert_eq!(refused, BatchError::TooLargeRecompressed { codec: to, max: whole.len() - 1 });
-            assert_eq!(refused.code(), ErrorCode::MESSAGE_TOO_LARGE);
+            let error = recompress(&batch, to, None, 4 << 20, whole.len() - 1).unwrap_err();
+            assert_eq!(error, BatchError::TooLargeRecompressed { codec: to, max: whole.len() - 1 });
+            assert_eq!(error.code(), ErrorCode::MESSAGE_TOO_LARGE);
         }
     }
 }
 
 #[test]
-fn batches_in_a_row_are_found_up_to_a_cut_tail() {
+fn consecutive_batches_are_iterated_up_to_a_truncated_tail() {
     let mut bytes = batch();
     let whole = bytes.len() * 2;
     bytes.extend(batch());
     bytes.extend(&batch()[..40]);
-    let mut tolerant = iter_batches(&bytes).tolerate_cut_tail();
+    let mut tolerant = iter_batches(&bytes).allow_truncated_tail();
     assert_eq!(tolerant.by_ref().filter(Result::is_ok).count(), 2);
     assert_eq!(tolerant.position(), whole);
     let strict: Vec<_> = iter_batches(&bytes).collect();

@@ -23,7 +23,7 @@ const CREATE: &[u8] =
     b"\0\0\0\x01\0\0\0\x01\0\0\0\x02/a\0\0\0\x01x\0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone\0\0\0\0";
 
 #[test]
-fn a_request_of_zookeepers_client_is_understood_and_written_alike() {
+fn a_request_from_the_java_client_round_trips() {
     let (header, request) = read(CREATE).unwrap();
     assert_eq!((header.xid, header.kind), (1, OpCode::CREATE));
     let expected = Op::Create {
@@ -41,7 +41,7 @@ fn a_request_of_zookeepers_client_is_understood_and_written_alike() {
 }
 
 #[test]
-fn clients_before_3_4_say_nothing_of_read_only_servers_and_hear_nothing() {
+fn the_read_only_field_is_omitted_for_clients_before_3_4() {
     let old = [0; 4 + 8 + 4 + 8 + 4 + 16].map(|zero: u8| zero);
     let mut old = old.to_vec();
     old[27] = 16;
@@ -57,7 +57,7 @@ fn clients_before_3_4_say_nothing_of_read_only_servers_and_hear_nothing() {
 }
 
 #[test]
-fn a_failed_transaction_has_an_error_for_each_part() {
+fn a_failed_multi_has_an_error_for_each_operation() {
     let results = [0, -101, -2].map(|code| OpResult::Error(ErrorCode(code)));
     let mut writer = Writer::default();
     Reply::Multi(results.into()).write(&mut writer);
@@ -68,7 +68,7 @@ fn a_failed_transaction_has_an_error_for_each_part() {
 }
 
 #[test]
-fn a_length_that_the_bytes_do_not_have_costs_nothing() {
+fn oversized_and_negative_lengths_are_rejected() {
     let mut huge = b"\0\0\0\x01\0\0\0\x65\0\0\0\0\0\0\0\0".to_vec();
     huge.extend(i32::MAX.to_be_bytes());
     assert!(matches!(read(&huge), Err(JuteError::Truncated { .. })));
@@ -88,7 +88,7 @@ fn no_word_could_be_the_length_of_a_frame() {
 }
 
 #[test]
-fn ways_to_create_a_node_have_the_flags_of_zookeeper() {
+fn create_modes_round_trip_through_their_flags() {
     for flags in 0..7 {
         assert_eq!(CreateMode::from_flags(flags).unwrap().flags(), flags);
     }
@@ -217,7 +217,7 @@ fn replies() -> Vec<(i32, Reply<'static>)> {
         OpResult::Error(ErrorCode::NO_NODE),
     ];
     vec![
-        (OpCode::DELETE, Reply::Nothing),
+        (OpCode::DELETE, Reply::Empty),
         (OpCode::CREATE, Reply::Path("/a".into())),
         (OpCode::CREATE2, Reply::Created("/a".into(), stat)),
         (OpCode::EXISTS, Reply::Stat(stat)),
@@ -236,7 +236,7 @@ fn replies() -> Vec<(i32, Reply<'static>)> {
 }
 
 #[test]
-fn answers_and_events_are_read_as_they_were_written() {
+fn responses_and_events_round_trip() {
     for (kind, reply) in replies() {
         let mut writer = Writer::frame();
         ReplyHeader { xid: 7, zxid: 1 << 40, error: ErrorCode::OK }.write(&mut writer);
@@ -259,7 +259,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, rng_seed: proptest::test_runner::RngSeed::Fixed(7), ..ProptestConfig::default() })]
 
     #[test]
-    fn requests_are_read_as_they_were_written_and_damaged_ones_do_no_harm(
+    fn requests_round_trip_and_corrupt_ones_do_not_panic(
         request in request(),
         xid in any::<i32>(),
         cut in any::<prop::sample::Index>(),
@@ -278,9 +278,9 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_do_no_harm(bytes in vec(any::<u8>(), 0..200), kind in 0..30i32) {
+    fn arbitrary_bytes_do_not_panic(bytes in vec(any::<u8>(), 0..200), kind in 0..30i32) {
         exercise_zookeeper::exercise_zookeeper(&bytes);
-        let headed = [&[0; 4][..], &kind.to_be_bytes(), &bytes].concat();
-        exercise_zookeeper::exercise_zookeeper(&headed);
+        let with_header = [&[0; 4][..], &kind.to_be_bytes(), &bytes].concat();
+        exercise_zookeeper::exercise_zookeeper(&with_header);
     }
 }

@@ -5,10 +5,10 @@ use std::{
     cell::Cell,
 };
 
-struct Counting;
+struct CountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 thread_local! {
     static HELD: Cell<isize> = const { Cell::new(0) };
@@ -23,7 +23,7 @@ fn count(bytes: isize) {
 
 // SAFETY: every call is forwarded unchanged to the system allocator; the counters are plain cells without
 // destructors.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
         // SAFETY: the caller upholds `alloc`'s contract.

@@ -11,15 +11,15 @@ const MAX_BYTES: usize = 1 << 20;
 /// Parses and validates `bytes` in every way that the broker does, and checks the invariants of accepted
 /// batches. Also tries them with a corrected CRC, because random input would hardly ever pass that check.
 pub fn exercise_batch(bytes: &[u8]) {
-    for batch in iter_batches(bytes).tolerate_cut_tail().flatten() {
+    for batch in iter_batches(bytes).allow_truncated_tail().flatten() {
         read_records(&batch);
     }
     check(bytes);
     if let Ok(batch) = BatchView::parse(bytes) {
         let crc = batch.computed_crc();
-        let mut sealed = bytes.to_vec();
-        sealed[17..21].copy_from_slice(&crc.to_be_bytes());
-        check(&sealed);
+        let mut with_valid_crc = bytes.to_vec();
+        with_valid_crc[17..21].copy_from_slice(&crc.to_be_bytes());
+        check(&with_valid_crc);
     }
 }
 
@@ -41,14 +41,14 @@ fn check_valid(bytes: &[u8], validated: &ValidatedBatch, origin: Origin) {
     let batch = BatchView::parse(bytes).expect("a valid batch parses");
     assert_eq!(read_records(&batch), Some(validated.record_count as usize));
 
-    let mut placed = bytes.to_vec();
-    validated.assign(&mut placed, 1 << 40, 3, None);
+    let mut assigned = bytes.to_vec();
+    validated.assign(&mut assigned, 1 << 40, 3, None);
     let replicated = ValidationLimits { origin: Origin::Replication, ..ValidationLimits::default() };
-    let again = validate(&placed, &replicated, NOW_MS).expect("an assigned batch is valid for a follower");
+    let again = validate(&assigned, &replicated, NOW_MS).expect("an assigned batch is valid for a follower");
     assert_eq!(again.max_timestamp, validated.max_timestamp);
     if origin != Origin::Replication {
-        validated.assign(&mut placed, 1 << 40, 3, Some(NOW_MS));
-        validate(&placed, &replicated, NOW_MS).expect("a LogAppendTime batch is valid for a follower");
+        validated.assign(&mut assigned, 1 << 40, 3, Some(NOW_MS));
+        validate(&assigned, &replicated, NOW_MS).expect("a LogAppendTime batch is valid for a follower");
     }
 }
 

@@ -30,7 +30,7 @@ fn exercise_message(message: &[u8]) {
     }
     if let Ok(first) = ClientFirst::parse(message) {
         let begin = if first.is_token { Client::with_token } else { Client::new };
-        let again = begin(Mechanism::Sha256, &first.user, "", first.nonce).first();
+        let again = begin(Mechanism::Sha256, &first.user, "", first.nonce).first_message();
         let again = ClientFirst::parse(again.as_bytes()).expect("our own message");
         assert_eq!((&again.user, again.nonce, again.is_token), (&first.user, first.nonce, first.is_token));
     }

@@ -19,14 +19,14 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     if !text.contains(is_unprintable) {
         return text.into();
     }
-    let mut shown = String::with_capacity(text.len() + 8);
+    let mut escaped = String::with_capacity(text.len() + 8);
     for char in text.chars() {
         match is_unprintable(char) {
-            true => shown.extend(char.escape_default()),
-            false => shown.push(char),
+            true => escaped.extend(char.escape_default()),
+            false => escaped.push(char),
         }
     }
-    shown.into()
+    escaped.into()
 }
 
 /// Whole lines of output: unprintable characters other than line feeds and tabs become `\u001b` and so on.
@@ -36,14 +36,14 @@ pub fn printable_lines(text: &str) -> Cow<'_, str> {
     if !text.contains(needs_escape) {
         return text.into();
     }
-    let mut shown = String::with_capacity(text.len() + 8);
+    let mut escaped = String::with_capacity(text.len() + 8);
     for char in text.chars() {
         match needs_escape(char) {
-            true => _ = write!(shown, "\\u{:04x}", u32::from(char)),
-            false => shown.push(char),
+            true => _ = write!(escaped, "\\u{:04x}", u32::from(char)),
+            false => escaped.push(char),
         }
     }
-    shown.into()
+    escaped.into()
 }
 
 /// Applies [`printable_lines`] to all that is written. Each write must hold whole characters; other bytes

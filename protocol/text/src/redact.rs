@@ -83,12 +83,12 @@ pub fn path(path: &Path) -> String {
 /// The message of a command-line parser without the secrets in `arguments`, of which the first is the
 /// program. `None` if it quotes none.
 pub fn usage_error(text: &str, arguments: &mut dyn Iterator<Item = std::ffi::OsString>) -> Option<String> {
-    let (mut shown, mut follows_secret_name) = (text.to_owned(), false);
+    let (mut redacted, mut follows_secret_name) = (text.to_owned(), false);
     for argument in arguments.skip(1) {
         let argument = argument.to_string_lossy();
         // As in `--set NAME PASSWORD`, or a password with a space and no quotes.
         if follows_secret_name && !argument.starts_with("--") {
-            shown = shown.replace(&format!("'{argument}'"), &format!("'{HIDDEN}'"));
+            redacted = redacted.replace(&format!("'{argument}'"), &format!("'{HIDDEN}'"));
         } else {
             let name = argument.trim_start_matches("--set=").split('=').next().unwrap_or_default();
             follows_secret_name = is_secret(&name.to_ascii_lowercase().replace(['.', '-'], "_"));
@@ -97,10 +97,10 @@ pub fn usage_error(text: &str, arguments: &mut dyn Iterator<Item = std::ffi::OsS
         let given = option.map_or(&*argument, |(_, given)| given);
         // The parser quotes only the invalid item of a list.
         for part in std::iter::once(given).chain(given.split(',')).filter(|part| !part.is_empty()) {
-            shown = shown.replace(part, &rejected(part));
+            redacted = redacted.replace(part, &rejected(part));
         }
     }
-    Some(message(&shown)).filter(|shown| shown != text)
+    Some(message(&redacted)).filter(|redacted| redacted != text)
 }
 
 /// `line 3, column 7: REASON`, for a parser whose own message would quote the line. `span` is in bytes.
@@ -136,17 +136,17 @@ fn is_random_key(text: &str) -> bool {
 
 fn without_private_keys(text: &str) -> String {
     const LABEL_END: &str = "PRIVATE KEY-----";
-    let (mut shown, mut rest) = (String::new(), text);
+    let (mut redacted, mut rest) = (String::new(), text);
     while let Some(begin) = rest.find("-----BEGIN ") {
         let (before, section) = rest.split_at(begin);
         let (header, body) = section.split_at(section[5..].find("-----").map_or(5, |end| end + 10));
-        shown.push_str(before);
+        redacted.push_str(before);
         if !header.ends_with(LABEL_END) {
-            shown.push_str(header);
+            redacted.push_str(header);
             rest = body;
             continue;
         }
-        shown.push_str(HIDDEN);
+        redacted.push_str(HIDDEN);
         let is_body =
             |char: char| char.is_ascii_alphanumeric() || char.is_whitespace() || "+/=\\".contains(char);
         rest = match body.split_once(LABEL_END).filter(|(key, _)| key.contains("-----END ")) {
@@ -154,23 +154,23 @@ fn without_private_keys(text: &str) -> String {
             None => body.trim_start_matches(is_body),
         };
     }
-    shown + rest
+    redacted + rest
 }
 
 fn without_url_credentials(text: &str) -> String {
     let mut parts = text.split("://");
-    let mut shown = parts.next().unwrap_or_default().to_owned();
+    let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let ends = |(position, char): &(usize, char)| {
             char.is_whitespace() || *char == '"' && !part[..*position].ends_with('\\')
         };
         let (url, after) = part.split_at(part.char_indices().find(ends).map_or(part.len(), |(end, _)| end));
-        shown.push_str("://");
+        redacted.push_str("://");
         // A password may have a slash that is not percent-encoded, as AWS keys do.
         let has_login = url.split('/').next().is_some_and(|authority| authority.contains([':', '@']));
         let address = match url.rfind('@').filter(|_| has_login) {
             Some(at) => {
-                shown.push_str(HIDDEN);
+                redacted.push_str(HIDDEN);
                 &url[at..]
             }
             None => url,
@@ -181,14 +181,14 @@ fn without_url_credentials(text: &str) -> String {
                 .filter(|(name, _)| index > 0 && contains_any(name, &SECRET_PARAMETERS))
             {
                 Some((name, _)) => {
-                    shown.extend([name, "=", HIDDEN, if parameter.ends_with('&') { "&" } else { "" }])
+                    redacted.extend([name, "=", HIDDEN, if parameter.ends_with('&') { "&" } else { "" }])
                 }
-                None => shown.push_str(parameter),
+                None => redacted.push_str(parameter),
             }
         }
-        shown.push_str(after);
+        redacted.push_str(after);
     }
-    shown
+    redacted
 }
 
 #[cfg(test)]
@@ -198,8 +198,8 @@ mod tests {
     const KEY: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 
     #[test]
-    fn a_message_loses_private_keys_and_url_credentials() {
-        for (text, shown) in [
+    fn private_keys_and_url_credentials_are_redacted_from_messages() {
+        for (text, redacted) in [
             ("at https://ann:p@ss@idp/keys: refused", "at https://[hidden]@idp/keys: refused"),
             ("s3://AKIA:a/b?c@bucket/x", "s3://[hidden]@bucket/x"),
             ("A://a:1,B://token@b:2", "A://a:1,B://[hidden]@b:2"),
@@ -211,8 +211,8 @@ mod tests {
             ),
             (r#""-----BEGIN PRIVATE KEY-----\nAA/A AA" is invalid"#, r#""[hidden]" is invalid"#),
         ] {
-            assert_eq!(message(text), shown);
-            assert_eq!(message(shown), shown);
+            assert_eq!(message(text), redacted);
+            assert_eq!(message(redacted), redacted);
         }
     }
 
@@ -235,8 +235,8 @@ mod tests {
     }
 
     #[test]
-    fn a_rejected_value_loses_all_that_looks_like_a_secret() {
-        for (text, shown) in [
+    fn anything_resembling_a_secret_is_redacted_from_rejected_values() {
+        for (text, redacted) in [
             ("M required username=\"a\" password = \"b\";", "M required username=\"a\" password =[hidden]"),
             ("user_ann=\"b\"", "user_ann=[hidden]"),
             ("ann:b@host:9092", "[hidden]@host:9092"),
@@ -245,7 +245,7 @@ mod tests {
             ("00112233445566778899aabbccddeeff", HIDDEN),
             ("eyJhbGciOiJIUzI1NiJ9.e30.abc", HIDDEN),
         ] {
-            assert_eq!(rejected(text), shown);
+            assert_eq!(rejected(text), redacted);
         }
     }
 
@@ -261,15 +261,18 @@ mod tests {
 
     #[test]
     fn a_usage_error_changes_only_if_it_quotes_a_secret() {
-        let shown = |text, line: &str| {
+        let redacted = |text, line: &str| {
             usage_error(text, &mut format!("/secret/broker {line}").split(' ').map(Into::into))
         };
         for line in ["--set ssl.key.password x", "--set ssl_key_password = x", "--password y x"] {
-            assert_eq!(shown("unexpected 'x'", line).as_deref(), Some("unexpected '[hidden]'"), "{line}");
+            assert_eq!(redacted("unexpected 'x'", line).as_deref(), Some("unexpected '[hidden]'"), "{line}");
         }
-        assert_eq!(shown("invalid 'x'", "--password y --cores x"), None);
-        assert_eq!(shown("invalid 'a:b@c'", "--bootstrap=d,a:b@c").as_deref(), Some("invalid '[hidden]@c'"));
-        assert_eq!(shown("invalid 'a:b'", "a:b"), None);
+        assert_eq!(redacted("invalid 'x'", "--password y --cores x"), None);
+        assert_eq!(
+            redacted("invalid 'a:b@c'", "--bootstrap=d,a:b@c").as_deref(),
+            Some("invalid '[hidden]@c'")
+        );
+        assert_eq!(redacted("invalid 'a:b'", "a:b"), None);
     }
 
     #[test]

@@ -2,22 +2,22 @@
 
 use rustls::{CertificateError, Error, InvalidMessage};
 
-use crate::session::Broken;
+use crate::session::SessionError;
 
-impl Broken {
+impl SessionError {
     /// An explanation for the log.
     pub fn reason(&self) -> String {
-        explained(&self.error)
+        explain(&self.error)
     }
 
     /// Whether the client's certificate was missing or rejected.
-    pub fn is_about_certificate(&self) -> bool {
+    pub fn is_certificate_error(&self) -> bool {
         matches!(self.error, Error::NoCertificatesPresented | Error::InvalidCertificate(_))
     }
 }
 
 /// Describes the error, with advice on how to fix it.
-fn explained(error: &Error) -> String {
+fn explain(error: &Error) -> String {
     match error {
         Error::InvalidMessage(
             InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
@@ -30,15 +30,15 @@ fn explained(error: &Error) -> String {
             "the client sent no certificate, but ssl.client.auth is required".to_owned()
         }
         Error::InvalidCertificate(problem) => {
-            format!("client certificate rejected: {}", problem_of(problem))
+            format!("client certificate rejected: {}", explain_certificate_error(problem))
         }
         other => format!("TLS: {other}"),
     }
 }
 
 /// Describes why a client certificate was rejected.
-fn problem_of(problem: &CertificateError) -> String {
-    let words = match problem {
+fn explain_certificate_error(problem: &CertificateError) -> String {
+    let message = match problem {
         CertificateError::UnknownIssuer => "it is not signed by a CA in ssl.truststore.location",
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "it has expired",
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
@@ -60,5 +60,5 @@ fn problem_of(problem: &CertificateError) -> String {
             return problem + advice;
         }
     };
-    words.to_owned()
+    message.to_owned()
 }

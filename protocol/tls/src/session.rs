@@ -12,13 +12,13 @@ use rustls::unbuffered::{
 use rustls::{CipherSuite, Error};
 
 /// The maximum size of a record, including its header and encryption overhead.
-pub const RECORD_BYTES_MAX: usize = RECORD_CONTENT_BYTES + 2048 + HEADER_BYTES;
+pub const RECORD_BYTES_MAX: usize = RECORD_PLAINTEXT_BYTES + 2048 + HEADER_BYTES;
 /// The maximum plaintext size of one record.
-pub const RECORD_CONTENT_BYTES: usize = 16 * 1024;
+pub const RECORD_PLAINTEXT_BYTES: usize = 16 * 1024;
 /// Type, version, length.
 const HEADER_BYTES: usize = 5;
 /// The maximum per-record overhead with the offered cipher suites.
-const AROUND_BYTES: usize = 64;
+const RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// An unbuffered rustls client or server connection.
 pub trait Side: Send {
@@ -71,43 +71,43 @@ pub struct Session<S> {
     side: S,
     /// The received bytes of an incomplete record or handshake message.
     incoming: Vec<u8>,
-    has_said_goodbye: bool,
+    has_sent_close_notify: bool,
     /// Set after an error. rustls must not be called again, because it would look for the rest of a handshake
     /// flight that has been discarded.
-    is_broken: bool,
+    has_failed: bool,
 }
 
 /// The result of processing received bytes.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Opened {
+pub struct DecryptOutcome {
     /// The number of plaintext bytes.
     pub bytes: usize,
     /// TLS protocol messages to send to the peer.
     pub reply: Vec<u8>,
     /// Whether the peer has sent close_notify.
-    pub is_end: bool,
+    pub is_peer_closed: bool,
 }
 
 /// Encrypted records at the start of a reusable buffer. The rest of the buffer is not cleared.
 #[derive(Debug)]
-pub struct Records<'a> {
+pub struct RecordBuffer<'a> {
     /// Grows as needed.
-    pub memory: &'a mut Vec<u8>,
+    pub buffer: &'a mut Vec<u8>,
     /// The number of bytes that the records occupy.
     pub filled: usize,
 }
 
 /// A fatal session error.
 #[derive(Debug, PartialEq)]
-pub struct Broken {
+pub struct SessionError {
     pub error: Error,
     /// The encoded alert to send to the peer.
     pub alert: Vec<u8>,
 }
 
 impl<S: Side> Session<S> {
-    pub fn of(side: S) -> Session<S> {
-        Session { side, incoming: Vec::new(), has_said_goodbye: false, is_broken: false }
+    pub fn new(side: S) -> Session<S> {
+        Session { side, incoming: Vec::new(), has_sent_close_notify: false, has_failed: false }
     }
 
     pub fn is_handshaking(&self) -> bool {
@@ -115,7 +115,7 @@ impl<S: Side> Session<S> {
     }
 
     /// The number of bytes that are buffered between receives.
-    pub fn kept_bytes(&self) -> usize {
+    pub fn buffered_bytes(&self) -> usize {
         self.incoming.len()
     }
 
@@ -130,35 +130,39 @@ impl<S: Side> Session<S> {
     }
 
     /// The maximum number of bytes to receive next so that their plaintext fits in `capacity`.
-    pub fn receive_limit(&self, room: usize) -> usize {
-        room.saturating_sub(self.incoming.len())
+    pub fn receive_limit(&self, capacity: usize) -> usize {
+        capacity.saturating_sub(self.incoming.len())
     }
 
     /// Decrypts `received` in place, and passes the plaintext of each record to `on_plaintext`.
     ///
     /// # Errors
     /// The session has failed: send the alert and close the connection.
-    pub fn open(&mut self, received: &mut [u8], mut content: impl FnMut(&[u8])) -> Result<Opened, Broken> {
-        let content = &mut content;
-        let mut opened = Opened::default();
+    pub fn decrypt(
+        &mut self,
+        received: &mut [u8],
+        mut on_plaintext: impl FnMut(&[u8]),
+    ) -> Result<DecryptOutcome, SessionError> {
+        let on_plaintext = &mut on_plaintext;
+        let mut outcome = DecryptOutcome::default();
         // Complete the buffered partial record, then decrypt the following records in place.
-        let (first, others) = received.split_at_mut(self.missing_bytes(received));
-        if !self.incoming.is_empty() || others.is_empty() {
+        let (first, rest) = received.split_at_mut(self.missing_bytes(received));
+        if !self.incoming.is_empty() || rest.is_empty() {
             self.incoming.extend_from_slice(first);
-            self.open_kept(content, &mut opened)?;
+            self.process_buffered(on_plaintext, &mut outcome)?;
         }
-        if others.is_empty() {
-            return Ok(opened);
+        if rest.is_empty() {
+            return Ok(outcome);
         }
         if self.incoming.is_empty() {
-            let used = self.process(others, content, &mut opened)?;
-            self.incoming = others[used..].to_vec();
+            let consumed = self.process(rest, on_plaintext, &mut outcome)?;
+            self.incoming = rest[consumed..].to_vec();
         } else {
             // A handshake message continues in the next record.
-            self.incoming.extend_from_slice(others);
-            self.open_kept(content, &mut opened)?;
+            self.incoming.extend_from_slice(rest);
+            self.process_buffered(on_plaintext, &mut outcome)?;
         }
-        Ok(opened)
+        Ok(outcome)
     }
 
     /// The number of bytes of `received` that complete the buffered record, or all of them if that is
@@ -170,16 +174,20 @@ impl<S: Side> Session<S> {
         if self.incoming.is_empty() {
             return 0;
         }
-        let mut head = self.incoming.iter().chain(received).skip(HEADER_BYTES - 2);
-        let (Some(high), Some(low)) = (head.next(), head.next()) else { return received.len() };
+        let mut header = self.incoming.iter().chain(received).skip(HEADER_BYTES - 2);
+        let (Some(high), Some(low)) = (header.next(), header.next()) else { return received.len() };
         let record = HEADER_BYTES + usize::from(u16::from_be_bytes([*high, *low]));
         record.checked_sub(self.incoming.len()).map_or(received.len(), |missing| missing.min(received.len()))
     }
 
-    fn open_kept(&mut self, content: &mut impl FnMut(&[u8]), opened: &mut Opened) -> Result<(), Broken> {
+    fn process_buffered(
+        &mut self,
+        on_plaintext: &mut impl FnMut(&[u8]),
+        outcome: &mut DecryptOutcome,
+    ) -> Result<(), SessionError> {
         let mut incoming = std::mem::take(&mut self.incoming);
-        let used = self.process(&mut incoming, content, opened)?;
-        incoming.drain(..used);
+        let consumed = self.process(&mut incoming, on_plaintext, outcome)?;
+        incoming.drain(..consumed);
         // Release the buffer, so that an idle connection holds no memory.
         incoming.shrink_to(if incoming.is_empty() { 0 } else { RECORD_BYTES_MAX });
         self.incoming = incoming;
@@ -190,54 +198,54 @@ impl<S: Side> Session<S> {
     fn process(
         &mut self,
         incoming: &mut [u8],
-        content: &mut impl FnMut(&[u8]),
-        opened: &mut Opened,
-    ) -> Result<usize, Broken> {
-        let mut used = 0;
+        on_plaintext: &mut impl FnMut(&[u8]),
+        outcome: &mut DecryptOutcome,
+    ) -> Result<usize, SessionError> {
+        let mut consumed = 0;
         loop {
             let UnbufferedStatus { discard, state, .. } =
-                self.side.process_tls_records(&mut incoming[used..]);
-            let mut goes_on = true;
+                self.side.process_tls_records(&mut incoming[consumed..]);
+            let mut should_continue = true;
             match state {
                 Ok(ConnectionState::ReadTraffic(mut traffic)) => {
                     while let Some(Ok(record)) = traffic.next_record() {
-                        opened.bytes += record.payload.len();
-                        content(record.payload);
+                        outcome.bytes += record.payload.len();
+                        on_plaintext(record.payload);
                     }
                 }
                 Ok(ConnectionState::EncodeTlsData(mut data)) => {
-                    append(&mut opened.reply, 0, |room| data.encode(room).map_err(encode_error));
+                    append(&mut outcome.reply, 0, |out| data.encode(out).map_err(encode_error));
                 }
                 Ok(ConnectionState::TransmitTlsData(data)) => data.done(),
-                Ok(ConnectionState::PeerClosed) => opened.is_end = true,
+                Ok(ConnectionState::PeerClosed) => outcome.is_peer_closed = true,
                 // Early data is never enabled, so it cannot occur here.
-                Ok(_) => goes_on = false,
-                Err(error) => return Err(Broken { error, alert: self.break_off() }),
+                Ok(_) => should_continue = false,
+                Err(error) => return Err(SessionError { error, alert: self.fail() }),
             }
-            used += discard;
-            if !goes_on {
-                return Ok(used);
+            consumed += discard;
+            if !should_continue {
+                return Ok(consumed);
             }
         }
     }
 
     /// Marks the session as failed, and returns the alert for the peer.
-    fn break_off(&mut self) -> Vec<u8> {
-        self.is_broken = true;
+    fn fail(&mut self) -> Vec<u8> {
+        self.has_failed = true;
         let mut alert = Vec::new();
         while self.side.wants_write() {
             let Ok(ConnectionState::EncodeTlsData(mut data)) = self.side.process_tls_records(&mut []).state
             else {
                 break;
             };
-            append(&mut alert, 0, |room| data.encode(room).map_err(encode_error));
+            append(&mut alert, 0, |out| data.encode(out).map_err(encode_error));
         }
         alert
     }
 
     /// Encrypts `plaintext` and appends the records. Returns `None` if the session is not usable.
-    pub fn encrypt(&mut self, content: &[u8], records: &mut Records<'_>) -> Option<()> {
-        if self.is_broken {
+    pub fn encrypt(&mut self, plaintext: &[u8], records: &mut RecordBuffer<'_>) -> Option<()> {
+        if self.has_failed {
             return None;
         }
         let ConnectionState::WriteTraffic(mut traffic) =
@@ -245,15 +253,16 @@ impl<S: Side> Session<S> {
         else {
             return None;
         };
-        records.filled = write(records.memory, records.filled, sealed_bytes(content.len()), |room| {
-            traffic.encrypt(content, room).map_err(encrypt_error)
-        })?;
+        records.filled =
+            write(records.buffer, records.filled, max_encrypted_bytes(plaintext.len()), |out| {
+                traffic.encrypt(plaintext, out).map_err(encrypt_error)
+            })?;
         Some(())
     }
 
     /// Encodes a close_notify alert. Returns `None` on later calls, or if the session is not usable.
-    pub fn goodbye(&mut self) -> Option<Vec<u8>> {
-        if self.is_broken || std::mem::replace(&mut self.has_said_goodbye, true) {
+    pub fn close_notify(&mut self) -> Option<Vec<u8>> {
+        if self.has_failed || std::mem::replace(&mut self.has_sent_close_notify, true) {
             return None;
         }
         let ConnectionState::WriteTraffic(mut traffic) =
@@ -261,15 +270,17 @@ impl<S: Side> Session<S> {
         else {
             return None;
         };
-        let mut sealed = Vec::new();
-        append(&mut sealed, AROUND_BYTES, |room| traffic.queue_close_notify(room).map_err(encrypt_error))?;
-        Some(sealed)
+        let mut alert = Vec::new();
+        append(&mut alert, RECORD_OVERHEAD_BYTES, |out| {
+            traffic.queue_close_notify(out).map_err(encrypt_error)
+        })?;
+        Some(alert)
     }
 }
 
 /// An upper bound on the encrypted size of `plaintext_bytes`.
-pub fn sealed_bytes(content: usize) -> usize {
-    content + content.div_ceil(RECORD_CONTENT_BYTES) * AROUND_BYTES
+pub fn max_encrypted_bytes(plaintext_bytes: usize) -> usize {
+    plaintext_bytes + plaintext_bytes.div_ceil(RECORD_PLAINTEXT_BYTES) * RECORD_OVERHEAD_BYTES
 }
 
 /// Appends the output of `encode` to `buffer`. Returns `None` if encoding fails.
@@ -287,19 +298,19 @@ fn append(
 /// Writes the output of `encode` at `start`, growing the buffer to the size that it requires. Returns the end
 /// position, or `None` if encoding fails.
 fn write(
-    memory: &mut Vec<u8>,
+    buffer: &mut Vec<u8>,
     start: usize,
     expected: usize,
     mut encode: impl FnMut(&mut [u8]) -> Result<usize, Option<usize>>,
 ) -> Option<usize> {
-    let mut room = expected;
+    let mut capacity = expected;
     loop {
-        if memory.len() < start + room {
-            memory.resize(start + room, 0);
+        if buffer.len() < start + capacity {
+            buffer.resize(start + capacity, 0);
         }
-        match encode(&mut memory[start..]) {
+        match encode(&mut buffer[start..]) {
             Ok(written) => return Some(start + written),
-            Err(Some(required)) if required > room => room = required,
+            Err(Some(required)) if required > capacity => capacity = required,
             Err(_) => return None,
         }
     }

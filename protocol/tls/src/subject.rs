@@ -33,7 +33,7 @@ pub struct Subject {
 
 impl Subject {
     /// The subject of a DER certificate. An unparsable certificate has empty names, which match no user.
-    pub fn of(certificate: &[u8]) -> Subject {
+    pub fn from_der(certificate: &[u8]) -> Subject {
         let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return Subject::default() };
         let subject = parsed.subject();
         Subject {
@@ -50,9 +50,9 @@ impl Subject {
 }
 
 /// When the certificate expires, in seconds since the epoch.
-pub fn ends_s(certificate: &[u8]) -> Option<i64> {
-    let (_, known) = X509Certificate::from_der(certificate).ok()?;
-    Some(known.validity().not_after.timestamp())
+pub fn expires_at_s(certificate: &[u8]) -> Option<i64> {
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    Some(parsed.validity().not_after.timestamp())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_certificate_has_no_subject() {
-        assert_eq!(Subject::of(b"nonsense").spellings(), [""; 3]);
+    fn an_invalid_certificate_has_an_empty_subject() {
+        assert_eq!(Subject::from_der(b"nonsense").spellings(), [""; 3]);
     }
 }

@@ -29,7 +29,7 @@ impl Entry {
     }
 
     /// Whether `presented` is exactly this certificate.
-    pub fn is(&self, presented: &CertificateDer<'_>) -> bool {
+    pub fn matches(&self, presented: &CertificateDer<'_>) -> bool {
         self.certificate[..] == presented[..]
     }
 

@@ -63,7 +63,7 @@ impl Truststore {
         let chains = (!roots.is_empty()).then(|| {
             WebPkiClientVerifier::builder_with_provider(
                 Arc::new(roots),
-                Arc::new(version1::accepting(&provider)),
+                Arc::new(version1::chain_provider(&provider)),
             )
             .with_crls(parsed_crls.iter().map(|(_, der)| (*der).clone()))
             .allow_unknown_revocation_status()
@@ -89,7 +89,7 @@ impl ClientCertVerifier for Truststore {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if let Some(entry) = self.entries.iter().find(|entry| entry.is(end_entity)) {
+        if let Some(entry) = self.entries.iter().find(|entry| entry.matches(end_entity)) {
             entry.verify(now)?;
             return Ok(ClientCertVerified::assertion());
         }

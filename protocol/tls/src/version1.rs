@@ -28,7 +28,7 @@ pub fn upgraded<'c>(certificate: &'c CertificateDer<'_>) -> CertificateDer<'c> {
 }
 
 /// The provider for chain validation of [`upgraded`] certificates.
-pub fn accepting(provider: &CryptoProvider) -> CryptoProvider {
+pub fn chain_provider(provider: &CryptoProvider) -> CryptoProvider {
     static ALGORITHMS: OnceLock<Vec<&dyn SignatureVerificationAlgorithm>> = OnceLock::new();
     let mut provider = provider.clone();
     // Our providers differ only in their cipher suites.

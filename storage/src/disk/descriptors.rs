@@ -14,32 +14,34 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub(super) const PAUSE: Duration = Duration::from_millis(20);
+const LOGGER: &str = "storage::disk::descriptors";
+
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// The minimum interval between log lines about exhaustion.
-const COMPLAINT_INTERVAL_MS: u64 = 60_000;
+const LOG_INTERVAL_MS: u64 = 60_000;
 
 /// Whether `error` is EMFILE or ENFILE. Logs it, with a rate limit.
-pub(super) fn are_used_up(error: &io::Error) -> bool {
-    let are_used_up = matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE));
-    if are_used_up && is_complaint_due() {
-        tracing::error!(%error, "cannot open files in the data directory: too many open files; raise LimitNOFILE, or fs.file-max if the system-wide limit is reached");
+pub(super) fn are_exhausted(error: &io::Error) -> bool {
+    let are_exhausted = matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE));
+    if are_exhausted && is_log_due() {
+        tracing::error!(target: LOGGER, %error, "cannot open files in the data directory: too many open files; raise LimitNOFILE, or fs.file-max if the system-wide limit is reached");
     }
-    are_used_up
+    are_exhausted
 }
 
-fn is_complaint_due() -> bool {
-    static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
+fn is_log_due() -> bool {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     static NEXT_MS: AtomicU64 = AtomicU64::new(0);
-    let (now_ms, next_ms) = (BEGAN.elapsed().as_millis() as u64, NEXT_MS.load(Ordering::Relaxed));
-    let next = now_ms + COMPLAINT_INTERVAL_MS;
+    let (now_ms, next_ms) = (START.elapsed().as_millis() as u64, NEXT_MS.load(Ordering::Relaxed));
+    let next = now_ms + LOG_INTERVAL_MS;
     now_ms >= next_ms && NEXT_MS.compare_exchange(next_ms, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
 }
 
 /// Retries `open` until a descriptor is available. Blocks, so it must run on a helper thread.
-pub(super) fn open_patiently<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+pub(super) fn open_with_retry<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match open() {
-            Err(error) if are_used_up(&error) => std::thread::sleep(PAUSE),
+            Err(error) if are_exhausted(&error) => std::thread::sleep(RETRY_BACKOFF),
             outcome => return outcome,
         }
     }

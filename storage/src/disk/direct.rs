@@ -12,10 +12,10 @@
 //! A background thread removes deleted files (`deleter.rs`).
 
 use super::{
-    BLOCK, BufferPool, DirEntry, Disk, DiskResult, IoBuf, NameStep, OpenMode, Surveyed, SurveyedFile,
-    descriptors::open_patiently,
+    BLOCK, BufferPool, DirEntry, DirScan, Disk, DiskResult, FsOperation, IoBuf, OpenMode, ScannedFile,
+    deleter::{self, BackgroundDeleter},
+    descriptors::open_with_retry,
     direct_file::{DirectFile, Handle},
-    giving_back::{self, GivingBack},
     open::{FILE_MODE, Opener, io_error},
     sys,
     threaded::{FileAccess, Threads},
@@ -35,7 +35,7 @@ use std::{
 };
 
 /// The number of threads for one [`Disk::scan_dirs`].
-const SURVEY_THREADS: usize = 4;
+const SCAN_THREADS: usize = 4;
 
 /// An io_uring that reads, writes and syncs instead of glommio's. It keeps the file and the buffer alive
 /// until the operation completes, even if the future is dropped.
@@ -51,30 +51,30 @@ pub trait FileRing: fmt::Debug {
 /// Observes the operations of a [`DirectDisk`] that glommio executes, so that a watchdog can wake an executor
 /// that sleeps while one is in flight.
 pub trait DiskObserver: fmt::Debug {
-    fn begun(&self);
+    fn on_start(&self);
     /// Called when an operation has completed or been cancelled.
-    fn ended(&self);
+    fn on_finish(&self);
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Observed(Option<Rc<dyn DiskObserver>>);
+pub(super) struct ObserverHandle(Option<Rc<dyn DiskObserver>>);
 
 /// A guard for an in-flight operation, which notifies the observer on drop.
-pub(super) struct Operation(Observed);
+pub(super) struct OperationGuard(ObserverHandle);
 
-impl Observed {
-    pub fn begin(&self) -> Operation {
+impl ObserverHandle {
+    pub fn begin(&self) -> OperationGuard {
         if let Some(observer) = &self.0 {
-            observer.begun();
+            observer.on_start();
         }
-        Operation(self.clone())
+        OperationGuard(self.clone())
     }
 }
 
-impl Drop for Operation {
+impl Drop for OperationGuard {
     fn drop(&mut self) {
         if let Some(observer) = &self.0.0 {
-            observer.ended();
+            observer.on_finish();
         }
     }
 }
@@ -84,8 +84,8 @@ impl Drop for Operation {
 pub struct DirectDisk {
     pool: BufferPool,
     backend: Backend,
-    giving_back: Rc<OnceCell<GivingBack>>,
-    pub(super) observed: Observed,
+    deleter: Rc<OnceCell<BackgroundDeleter>>,
+    pub(super) observer: ObserverHandle,
     pub(super) ring: Option<Rc<dyn FileRing>>,
     created: Instant,
 }
@@ -103,8 +103,8 @@ impl DirectDisk {
     ///
     /// `max_free_buffer_bytes` limits the unused I/O buffers that are kept for reuse.
     pub async fn new(data_dir: &Path, max_free_buffer_bytes: usize) -> DiskResult<Self> {
-        settle_poll_probe(data_dir).await?;
-        Ok(Self::with(Backend::Glommio(Opener::new()), max_free_buffer_bytes))
+        disable_polled_io(data_dir).await?;
+        Ok(Self::with_backend(Backend::Glommio(Opener::new()), max_free_buffer_bytes))
     }
 
     /// Creates a disk that uses I/O threads. It works on any executor, and uses neither an observer nor a
@@ -116,19 +116,19 @@ impl DirectDisk {
     ) -> DiskResult<Self> {
         let threads = Threads::start(access)
             .map_err(|source| DiskError::new("start I/O threads for", data_dir, source))?;
-        let disk = Self::with(Backend::Threads(Rc::new(threads)), max_free_buffer_bytes);
+        let disk = Self::with_backend(Backend::Threads(Rc::new(threads)), max_free_buffer_bytes);
         if access == FileAccess::Buffered {
             disk.sync_all(data_dir).await?;
         }
         Ok(disk)
     }
 
-    fn with(backend: Backend, max_free_buffer_bytes: usize) -> Self {
+    fn with_backend(backend: Backend, max_free_buffer_bytes: usize) -> Self {
         Self {
             pool: BufferPool::new(max_free_buffer_bytes),
             backend,
-            giving_back: Rc::default(),
-            observed: Observed::default(),
+            deleter: Rc::default(),
+            observer: ObserverHandle::default(),
             ring: None,
             created: Instant::now(),
         }
@@ -138,7 +138,7 @@ impl DirectDisk {
     async fn offload<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
         match &self.backend {
             Backend::Glommio(_) => {
-                let _operation = self.observed.begin();
+                let _operation = self.observer.begin();
                 glommio::executor().spawn_blocking(work).await
             }
             Backend::Threads(threads) => threads.ordered.run(work).await,
@@ -156,8 +156,8 @@ impl DirectDisk {
     }
 
     /// Reports subsequent operations to `observer`.
-    pub fn observed_by(self, observer: Rc<dyn DiskObserver>) -> Self {
-        Self { observed: Observed(Some(observer)), ..self }
+    pub fn with_observer(self, observer: Rc<dyn DiskObserver>) -> Self {
+        Self { observer: ObserverHandle(Some(observer)), ..self }
     }
 
     /// Routes reads, writes and syncs through `ring`.
@@ -171,7 +171,7 @@ impl DirectDisk {
 }
 
 /// Opens a write-only `DmaFile` on the file system of `dir`, so that glommio does not use polled I/O there.
-pub async fn settle_poll_probe(dir: &Path) -> DiskResult<()> {
+pub async fn disable_polled_io(dir: &Path) -> DiskResult<()> {
     let path = dir.join(format!(".probe-{}", std::process::id()));
     // The name must also be unique per executor, because they probe concurrently.
     let path = path.with_extension(format!("{:?}", std::thread::current().id()).replace(['(', ')'], ""));
@@ -190,67 +190,66 @@ fn disk_error(op: impl Into<DiskOperation>, path: &Path, error: GlommioError<()>
 }
 
 fn sync_directory(dir: &Path) -> io::Result<()> {
-    open_patiently(|| std::fs::File::open(dir))?.sync_all()
+    open_with_retry(|| std::fs::File::open(dir))?.sync_all()
 }
 
 /// Uses several threads, so that uncached directories and inodes are read concurrently.
-fn survey_in_parallel(dirs: &[PathBuf], file: &str) -> DiskResult<Vec<Surveyed>> {
-    let part = dirs.len().div_ceil(SURVEY_THREADS).max(1);
+fn scan_in_parallel(dirs: &[PathBuf], file: &str) -> DiskResult<Vec<DirScan>> {
+    let part = dirs.len().div_ceil(SCAN_THREADS).max(1);
     std::thread::scope(|scope| {
-        let look = |dirs: &'_ [PathBuf]| {
-            dirs.iter().map(|dir| survey_one(dir, file)).collect::<DiskResult<Vec<_>>>()
-        };
-        let begin = |dirs| {
+        let scan =
+            |dirs: &'_ [PathBuf]| dirs.iter().map(|dir| scan_dir(dir, file)).collect::<DiskResult<Vec<_>>>();
+        let spawn = |dirs| {
             let thread = std::thread::Builder::new().name("survey".to_owned());
             // If no thread can be spawned, the current one scans these directories.
-            thread.spawn_scoped(scope, move || look(dirs)).map_err(|_| dirs)
+            thread.spawn_scoped(scope, move || scan(dirs)).map_err(|_| dirs)
         };
-        let parts: Vec<_> = dirs.chunks(part).map(begin).collect();
+        let parts: Vec<_> = dirs.chunks(part).map(spawn).collect();
         let mut all = Vec::with_capacity(dirs.len());
         for part in parts {
             all.extend(match part {
                 Ok(thread) => thread.join().expect("scanning a directory does not panic")?,
-                Err(dirs) => look(dirs)?,
+                Err(dirs) => scan(dirs)?,
             });
         }
         Ok(all)
     })
 }
 
-fn carry_out(step: &NameStep) -> DiskResult<()> {
-    let (op, path, done) = match step {
-        NameStep::CreateDir(dir) => {
+fn execute(operation: &FsOperation) -> DiskResult<()> {
+    let (op, path, result) = match operation {
+        FsOperation::CreateDir(dir) => {
             let created = std::fs::create_dir(dir);
-            let is_there = created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AlreadyExists);
-            ("create directory", dir, if is_there { Ok(()) } else { created })
+            let exists = created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AlreadyExists);
+            ("create directory", dir, if exists { Ok(()) } else { created })
         }
-        NameStep::WriteFile(path, content) => {
+        FsOperation::WriteFile(path, content) => {
             let mut options = std::fs::OpenOptions::new();
             options.write(true).create(true).truncate(true).mode(FILE_MODE);
-            let file = open_patiently(|| options.open(path));
+            let file = open_with_retry(|| options.open(path));
             ("write", path, file.and_then(|mut file| file.write_all(content)))
         }
-        NameStep::Rename { from, to } => ("rename", from, std::fs::rename(from, to)),
+        FsOperation::Rename { from, to } => ("rename", from, std::fs::rename(from, to)),
     };
-    done.map_err(|source| DiskError::new(op, path, source))
+    result.map_err(|source| DiskError::new(op, path, source))
 }
 
-fn survey_one(dir: &Path, file: &str) -> DiskResult<Surveyed> {
+fn scan_dir(dir: &Path, file: &str) -> DiskResult<DirScan> {
     let fail = |source| DiskError::new("survey", dir, source);
     let mut files = Vec::new();
-    for entry in open_patiently(|| std::fs::read_dir(dir)).map_err(fail)? {
+    for entry in open_with_retry(|| std::fs::read_dir(dir)).map_err(fail)? {
         let entry = entry.map_err(fail)?;
         let metadata = entry.metadata().map_err(fail)?;
         // The broker's file names are ASCII, so names that are not UTF-8 can be skipped.
         if let (Ok(name), false) = (entry.file_name().into_string(), metadata.is_dir()) {
-            files.push(SurveyedFile {
+            files.push(ScannedFile {
                 name,
                 bytes: metadata.len(),
                 modified_ms: metadata
                     .mtime()
                     .saturating_mul(1000)
                     .saturating_add(metadata.mtime_nsec() / 1_000_000),
-                is_shared: metadata.nlink() > 1,
+                is_hard_linked: metadata.nlink() > 1,
             });
         }
     }
@@ -260,13 +259,13 @@ fn survey_one(dir: &Path, file: &str) -> DiskResult<Surveyed> {
         true => {
             let path = dir.join(file);
             let mut content = Vec::new();
-            let file = open_patiently(|| std::fs::File::open(&path));
+            let file = open_with_retry(|| std::fs::File::open(&path));
             let read = file.and_then(|file| file.take(BLOCK as u64).read_to_end(&mut content));
             read.map_err(|source| DiskError::new("read", &path, source))?;
             Some(content)
         }
     };
-    Ok(Surveyed { files, content })
+    Ok(DirScan { files, content })
 }
 
 /// `rename(2)` does nothing if both names are links to one file.
@@ -289,7 +288,7 @@ impl Disk for DirectDisk {
     async fn open(&self, path: &Path, mode: OpenMode) -> DiskResult<DirectFile> {
         let opened = match &self.backend {
             Backend::Glommio(opener) => {
-                opener.open(path, mode, self.observed.begin()).await.map(|file| Handle::Dma(Rc::new(file)))
+                opener.open(path, mode, self.observer.begin()).await.map(|file| Handle::Dma(Rc::new(file)))
             }
             Backend::Threads(threads) => threads.open(path, mode).await.map(Handle::Threaded),
         };
@@ -300,7 +299,7 @@ impl Disk for DirectDisk {
     async fn list(&self, dir: &Path) -> DiskResult<Vec<DirEntry>> {
         self.blocking("list", dir, |dir| {
             let mut entries = Vec::new();
-            for entry in open_patiently(|| std::fs::read_dir(dir))? {
+            for entry in open_with_retry(|| std::fs::read_dir(dir))? {
                 let entry = entry?;
                 // The broker's file names are ASCII, so names that are not UTF-8 can be skipped.
                 if let Ok(name) = entry.file_name().into_string() {
@@ -313,18 +312,19 @@ impl Disk for DirectDisk {
         .await
     }
 
-    async fn survey(&self, dirs: Vec<PathBuf>, file: &'static str) -> DiskResult<Vec<Surveyed>> {
-        self.offload(move || survey_in_parallel(&dirs, file)).await
+    async fn scan_dirs(&self, dirs: Vec<PathBuf>, file: &'static str) -> DiskResult<Vec<DirScan>> {
+        self.offload(move || scan_in_parallel(&dirs, file)).await
     }
 
     async fn create_dir_all(&self, dir: &Path) -> DiskResult<()> {
         let parents = self
             .blocking("create directory", dir, |dir| {
                 let mut parents = Vec::new();
-                let mut at = Some(dir);
-                while let Some(path) = at.filter(|path| !path.as_os_str().is_empty() && !path.is_dir()) {
-                    at = path.parent();
-                    parents.extend(at.filter(|parent| !parent.as_os_str().is_empty()).map(Path::to_owned));
+                let mut current = Some(dir);
+                while let Some(path) = current.filter(|path| !path.as_os_str().is_empty() && !path.is_dir()) {
+                    current = path.parent();
+                    parents
+                        .extend(current.filter(|parent| !parent.as_os_str().is_empty()).map(Path::to_owned));
                 }
                 std::fs::create_dir_all(dir)?;
                 Ok(parents)
@@ -339,8 +339,8 @@ impl Disk for DirectDisk {
         .await
     }
 
-    async fn carry_out(&self, steps: Vec<NameStep>) -> DiskResult<()> {
-        self.offload(move || steps.iter().try_for_each(carry_out)).await
+    async fn execute_batch(&self, operations: Vec<FsOperation>) -> DiskResult<()> {
+        self.offload(move || operations.iter().try_for_each(execute)).await
     }
 
     async fn set_modified(&self, path: &Path, modified_ms: i64) -> DiskResult<()> {
@@ -368,18 +368,18 @@ impl Disk for DirectDisk {
         self.blocking("remove", path, |path| std::fs::remove_file(path)).await
     }
 
-    async fn give_back(&self, path: &Path) -> DiskResult<()> {
-        if self.giving_back.get().is_none() {
-            match GivingBack::start() {
-                Ok(started) => drop(self.giving_back.set(started)),
+    async fn remove_in_background(&self, path: &Path) -> DiskResult<()> {
+        if self.deleter.get().is_none() {
+            match BackgroundDeleter::start() {
+                Ok(started) => drop(self.deleter.set(started)),
                 // If no thread can be spawned, remove it immediately: a brief stall is better than a full
                 // disk.
                 Err(_) => {
-                    return self.blocking("remove", path, giving_back::remove_at_once).await;
+                    return self.blocking("remove", path, deleter::remove_immediately).await;
                 }
             }
         }
-        self.giving_back.get().expect("started above").take(path);
+        self.deleter.get().expect("started above").enqueue(path);
         Ok(())
     }
 
@@ -392,7 +392,7 @@ impl Disk for DirectDisk {
     }
 
     async fn can_sync_all(&self, dir: &Path) -> DiskResult<bool> {
-        self.blocking("stat the file system of", dir, sys::syncs_as_a_whole).await
+        self.blocking("stat the file system of", dir, sys::has_durable_syncfs).await
     }
 
     async fn sync_all(&self, dir: &Path) -> DiskResult<()> {

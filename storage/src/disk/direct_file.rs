@@ -60,7 +60,7 @@ impl DiskFile for DirectFile {
             (Handle::Threaded(file), _) => file.write_at(pos, buf.slice(..len)).await,
             (Handle::Dma(file), Some(ring)) => ring.write(Rc::clone(file), pos, buf.slice(..len)).await,
             (Handle::Dma(file), None) => {
-                let (_operation, prefix) = (self.disk.observed.begin(), buf.dma_prefix(len));
+                let (_operation, prefix) = (self.disk.observer.begin(), buf.dma_prefix(len));
                 file.write_rc_at(prefix.handle(), pos).await.map_err(io_error)
             }
         };
@@ -68,8 +68,8 @@ impl DiskFile for DirectFile {
         if written != len {
             // A full disk causes a short write, and only the next write would report ENOSPC. The rest is not
             // retried: the journal must never retry, and the flusher restarts from its own state.
-            let what = format!("no space left: {written} of {len} bytes were written");
-            return Err(self.fail("write")(io::Error::new(io::ErrorKind::StorageFull, what)));
+            let message = format!("no space left: {written} of {len} bytes were written");
+            return Err(self.fail("write")(io::Error::new(io::ErrorKind::StorageFull, message)));
         }
         Ok(())
     }
@@ -86,7 +86,7 @@ impl DiskFile for DirectFile {
             (Handle::Threaded(file), _) => file.read_at(start, buffer).await,
             (Handle::Dma(file), Some(ring)) => ring.read(Rc::clone(file), start, buffer).await,
             (Handle::Dma(file), None) => {
-                let _operation = self.disk.observed.begin();
+                let _operation = self.disk.observer.begin();
                 file.read_at_aligned(start, aligned).await.map_err(io_error).map(|read| {
                     buffer[..read.len()].copy_from_slice(&read);
                     buffer.split_to(read.len())
@@ -94,9 +94,9 @@ impl DiskFile for DirectFile {
             }
         };
         let filled = filled.map_err(self.fail("read"))?.into_bytes();
-        let wanted = filled.slice(skip.min(filled.len())..filled.len().min(skip + len));
+        let data = filled.slice(skip.min(filled.len())..filled.len().min(skip + len));
         // A short result must not pin a large buffer.
-        Ok(if wanted.len() < aligned / 2 { Bytes::copy_from_slice(&wanted) } else { wanted })
+        Ok(if data.len() < aligned / 2 { Bytes::copy_from_slice(&data) } else { data })
     }
 
     async fn sync_data(&self) -> DiskResult<()> {
@@ -104,7 +104,7 @@ impl DiskFile for DirectFile {
             (Handle::Threaded(file), _) => file.sync_data().await,
             (Handle::Dma(file), Some(ring)) => ring.sync_data(Rc::clone(file)).await,
             (Handle::Dma(file), None) => {
-                let _operation = self.disk.observed.begin();
+                let _operation = self.disk.observer.begin();
                 file.fdatasync().await.map_err(io_error)
             }
         };
@@ -115,7 +115,7 @@ impl DiskFile for DirectFile {
         let reserved = match &self.handle {
             Handle::Threaded(file) => file.preallocate(len).await,
             Handle::Dma(file) => {
-                let _operation = self.disk.observed.begin();
+                let _operation = self.disk.observer.begin();
                 file.pre_allocate(len, false).await.map_err(io_error)
             }
         };
@@ -133,7 +133,7 @@ impl DiskFile for DirectFile {
         match &self.handle {
             Handle::Threaded(file) => file.truncate(len).await,
             Handle::Dma(file) => {
-                let _operation = self.disk.observed.begin();
+                let _operation = self.disk.observer.begin();
                 file.truncate(len).await.map_err(io_error)
             }
         }
@@ -144,7 +144,7 @@ impl DiskFile for DirectFile {
         Ok(self.status()?.0)
     }
 
-    async fn is_shared(&self) -> DiskResult<bool> {
+    async fn is_hard_linked(&self) -> DiskResult<bool> {
         Ok(self.status()?.1 > 1)
     }
 
@@ -152,7 +152,7 @@ impl DiskFile for DirectFile {
         match self.handle {
             Handle::Threaded(file) => file.close().await,
             Handle::Dma(file) => {
-                let _operation = self.disk.observed.begin();
+                let _operation = self.disk.observer.begin();
                 file.close_rc()
                     .await
                     .map_err(|error| DiskError::new("close", &self.path, io_error(error)))?;

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn one_thread_keeps_the_order_and_finishes_before_the_pool_is_gone() {
+    fn a_single_thread_runs_jobs_in_order_and_drop_waits_for_them() {
         let (pool, (sender, done)) = (IoThreads::start(1).unwrap(), mpsc::channel());
         for job in 0..100 {
             let sender = sender.clone();

@@ -13,13 +13,13 @@
 //! - a directory entry (created, renamed, removed) is durable after [`Disk::sync_dir`] of its directory;
 //! - [`Disk::sync_all`] makes both writes and directory entries durable, where it is supported.
 
+#[expect(clippy::disallowed_methods, reason = "a thread of the real disk")]
+mod deleter;
 #[expect(clippy::disallowed_methods, reason = "the clock and the helper threads of the real disk")]
 mod descriptors;
 #[expect(clippy::disallowed_methods, reason = "the clock of the real disk")]
 mod direct;
 mod direct_file;
-#[expect(clippy::disallowed_methods, reason = "a thread of the real disk")]
-mod giving_back;
 mod io_threads;
 mod open;
 mod packer;
@@ -89,7 +89,7 @@ pub struct DirEntry {
 
 /// The metadata of a file, from a directory scan.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SurveyedFile {
+pub struct ScannedFile {
     /// The last component of the path.
     pub name: String,
     /// The file's length.
@@ -97,30 +97,27 @@ pub struct SurveyedFile {
     /// The time of the last write or truncation, or as set by [`Disk::set_modified`], in ms since the epoch.
     pub modified_ms: i64,
     /// Whether the file has more than one hard link.
-    pub is_shared: bool,
+    pub is_hard_linked: bool,
 }
 
 /// The result of [`Disk::scan_dirs`] for one directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Surveyed {
+pub struct DirScan {
     /// Sorted by name.
-    pub files: Vec<SurveyedFile>,
+    pub files: Vec<ScannedFile>,
     /// Up to the first block of the requested file; `None` if it does not exist.
     pub content: Option<Vec<u8>>,
 }
 
 /// An operation of [`Disk::execute_batch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NameStep {
+pub enum FsOperation {
     /// Creates a directory unless it exists. Its parent must exist.
     CreateDir(PathBuf),
     /// Creates or overwrites a small file.
     WriteFile(PathBuf, Vec<u8>),
     /// Renames a file, replacing any file at `to`.
-    Rename {
-        from: PathBuf,
-        to: PathBuf,
-    },
+    Rename { from: PathBuf, to: PathBuf },
 }
 
 /// A disk of one executor. Cheap to clone.
@@ -139,10 +136,10 @@ pub trait Disk: Clone + 'static {
     /// Lists the files of many directories, and reads the start of `file` in each. For thousands of
     /// directories, this is much faster than separate calls of [`Disk::list`], [`DiskFile::len`] and
     /// [`DiskFile::read_at`]. Fails if a directory does not exist.
-    async fn survey(&self, dirs: Vec<PathBuf>, file: &'static str) -> DiskResult<Vec<Surveyed>>;
+    async fn scan_dirs(&self, dirs: Vec<PathBuf>, file: &'static str) -> DiskResult<Vec<DirScan>>;
     /// Executes the operations in order, and stops at the first error. For thousands of them, this is much
     /// faster than separate calls. Durable after [`Disk::sync_all`].
-    async fn carry_out(&self, steps: Vec<NameStep>) -> DiskResult<()>;
+    async fn execute_batch(&self, operations: Vec<FsOperation>) -> DiskResult<()>;
     /// Creates a directory and its missing parents, durably. No error if it exists.
     async fn create_dir_all(&self, dir: &Path) -> DiskResult<()>;
     /// Sets the modification time of a file. Milliseconds since the epoch.
@@ -156,7 +153,7 @@ pub trait Disk: Clone + 'static {
     /// Removes a file, or a directory with its files, after a delay and incrementally, because freeing a lot
     /// of space in one step can stall all other writes. The path must already be named as deleted, because it
     /// may survive a crash.
-    async fn give_back(&self, path: &Path) -> DiskResult<()>;
+    async fn remove_in_background(&self, path: &Path) -> DiskResult<()>;
     /// Removes an empty directory.
     async fn remove_dir(&self, dir: &Path) -> DiskResult<()>;
     /// Makes the entries of a directory durable.
@@ -179,10 +176,7 @@ pub trait Disk: Clone + 'static {
 
 /// An open file. All methods take `&self`: wrap it in an `Rc` to share it.
 #[allow(async_fn_in_trait, reason = "disks are !Send by design; no caller wants a Send bound")]
-#[allow(
-    clippy::len_without_is_empty,
-    reason = "len is fallible I/O, and no caller tests for emptiness"
-)]
+#[allow(clippy::len_without_is_empty, reason = "len is fallible I/O, and no caller tests for emptiness")]
 pub trait DiskFile: 'static {
     /// Writes the first `len` bytes of `buf` at `pos`; both must be multiples of [`BLOCK`]. Writes all or
     /// fails. If the future is dropped the write may still reach the disk.
@@ -199,32 +193,32 @@ pub trait DiskFile: 'static {
     async fn truncate(&self, len: u64) -> DiskResult<()>;
     async fn len(&self) -> DiskResult<u64>;
     /// Whether the file has another hard link. That may belong to a backup, which writes must not modify.
-    async fn is_shared(&self) -> DiskResult<bool>;
+    async fn is_hard_linked(&self) -> DiskResult<bool>;
     /// Closes the file; dropping it does the same without waiting.
     async fn close(self) -> DiskResult<()>;
 }
 
 /// The suffix of files that are awaiting background removal.
-pub const DELETED_ENDING: &str = ".deleted";
+pub const DELETED_FILE_SUFFIX: &str = ".deleted";
 
 /// Renames a possibly large file as deleted, and removes it in the background. The rename is durable after
 /// [`Disk::sync_dir`].
-pub async fn remove_slowly<D: Disk>(disk: &D, path: &Path) -> DiskResult<()> {
-    let mut doomed = path.as_os_str().to_owned();
-    doomed.push(DELETED_ENDING);
-    disk.rename(path, Path::new(&doomed)).await?;
-    disk.give_back(Path::new(&doomed)).await
+pub async fn schedule_removal<D: Disk>(disk: &D, path: &Path) -> DiskResult<()> {
+    let mut deleted_path = path.as_os_str().to_owned();
+    deleted_path.push(DELETED_FILE_SUFFIX);
+    disk.rename(path, Path::new(&deleted_path)).await?;
+    disk.remove_in_background(Path::new(&deleted_path)).await
 }
 
 /// Writes zeros over `from..to` (multiples of [`BLOCK`]) in large writes, without syncing.
 pub async fn zero_fill<D: Disk>(disk: &D, file: &D::File, from: u64, to: u64) -> DiskResult<()> {
-    const PIECE: usize = 256 * 1024;
-    let mut zeros = disk.alloc(PIECE);
+    const WRITE_BYTES: usize = 256 * 1024;
+    let mut zeros = disk.alloc(WRITE_BYTES);
     zeros.fill(0);
     let zeros = zeros.freeze();
     let mut pos = from;
     while pos < to {
-        let len = (to - pos).min(PIECE as u64) as usize;
+        let len = (to - pos).min(WRITE_BYTES as u64) as usize;
         file.write_at(pos, &zeros, len).await?;
         pos += len as u64;
     }

@@ -19,9 +19,11 @@ use std::{
     rc::Rc,
 };
 
+const LOGGER: &str = "storage::disk::open";
+
 /// Owner only: the metadata log, journals and segments hold credentials and clients' data.
 pub(super) const FILE_MODE: u32 = 0o600;
-const OWN_DESCRIPTORS: &str = "/proc/self/fd";
+const PROC_SELF_FD: &str = "/proc/self/fd";
 
 /// Opens the files of one executor.
 #[derive(Debug)]
@@ -34,9 +36,10 @@ pub(super) struct Opener {
 
 impl Opener {
     pub fn new() -> Rc<Self> {
-        let has_procfs = Path::new(OWN_DESCRIPTORS).is_dir();
+        let has_procfs = Path::new(PROC_SELF_FD).is_dir();
         if !has_procfs {
             tracing::warn!(
+                target: LOGGER,
                 "/proc is not mounted: deleting a topic while it is being read can abort the broker"
             );
         }
@@ -63,9 +66,9 @@ impl Opener {
         let mut retrying = None;
         loop {
             match self.try_open(path, &mut mode).await.map_err(io_error) {
-                Err(error) if descriptors::are_used_up(&error) => match retrying {
+                Err(error) if descriptors::are_exhausted(&error) => match retrying {
                     None => retrying = Some(self.retrying.lock().await),
-                    Some(_) => glommio::timer::sleep(descriptors::PAUSE).await,
+                    Some(_) => glommio::timer::sleep(descriptors::RETRY_BACKOFF).await,
                 },
                 outcome => return outcome,
             }
@@ -80,7 +83,7 @@ impl Opener {
         }
         let first = options(*mode).buffered_open(path).await?;
         mode.create = false;
-        let stable_path = PathBuf::from(format!("{OWN_DESCRIPTORS}/{}", first.as_raw_fd()));
+        let stable_path = PathBuf::from(format!("{PROC_SELF_FD}/{}", first.as_raw_fd()));
         let file = options(*mode).dma_open(stable_path).await;
         first.close().await?;
         file

@@ -34,11 +34,11 @@ const SPARE_CHUNKS: usize = 2;
 /// The pool of an executor's I/O buffers. Cheap to clone; all clones are the same pool.
 #[derive(Clone)]
 pub struct BufferPool {
-    home: Arc<Home>,
+    inner: Arc<PoolInner>,
 }
 
 /// The state that the pool shares with its buffers, which may be released on any thread.
-struct Home {
+struct PoolInner {
     max_free_bytes: usize,
     free: Mutex<FreeList>,
     /// `None` if the thread could not be spawned.
@@ -78,7 +78,9 @@ impl HeapBuffer {
 impl BufferPool {
     /// Creates a pool that keeps at most `max_free_bytes` of unused buffers, and frees the excess.
     pub fn new(max_free_bytes: usize) -> Self {
-        Self { home: Arc::new(Home { max_free_bytes, free: Mutex::default(), prefault: OnceLock::new() }) }
+        Self {
+            inner: Arc::new(PoolInner { max_free_bytes, free: Mutex::default(), prefault: OnceLock::new() }),
+        }
     }
 
     /// Returns a buffer of at least `len` bytes, with unspecified content. It may exceed its `size_class`,
@@ -86,7 +88,7 @@ impl BufferPool {
     pub fn alloc(&self, len: usize) -> IoBuf {
         let capacity = size_class(len);
         let reused = {
-            let mut free = self.home.lock();
+            let mut free = self.inner.lock();
             let reused = free.take_fitting(capacity);
             free.used_bytes += reused.as_ref().map_or(capacity, |buffer| buffer.0.len());
             reused
@@ -96,24 +98,24 @@ impl BufferPool {
             self.prepare_chunks();
         }
         let (start, len) = (buffer.0.as_mut_ptr(), buffer.0.len());
-        let memory = Arc::new(Shared { buffer: ManuallyDrop::new(buffer), home: self.home.clone() });
-        IoBuf(Piece { memory, start, len })
+        let memory = Arc::new(PooledBuffer { buffer: ManuallyDrop::new(buffer), pool: self.inner.clone() });
+        IoBuf(Region { memory, start, len })
     }
 
     fn prepare_chunks(&self) {
-        let lacks_chunks = |home: &Home| {
-            let free = home.lock();
+        let lacks_chunks = |inner: &PoolInner| {
+            let free = inner.lock();
             free.by_capacity.get(&CHUNK_BYTES).map_or(0, Vec::len) < SPARE_CHUNKS
-                && free.free_bytes + CHUNK_BYTES <= home.max_free_bytes
+                && free.free_bytes + CHUNK_BYTES <= inner.max_free_bytes
         };
-        if lacks_chunks(&self.home)
-            && let Some(thread) = self.home.prefault.get_or_init(|| IdleThread::start().ok())
+        if lacks_chunks(&self.inner)
+            && let Some(thread) = self.inner.prefault.get_or_init(|| IdleThread::start().ok())
         {
-            let home = Arc::clone(&self.home);
+            let inner = Arc::clone(&self.inner);
             thread.offer(move || {
-                while lacks_chunks(&home) {
+                while lacks_chunks(&inner) {
                     let chunk = HeapBuffer::new(CHUNK_BYTES);
-                    home.lock().put(chunk);
+                    inner.lock().put(chunk);
                 }
             });
         }
@@ -121,12 +123,12 @@ impl BufferPool {
 
     /// The total size of the buffers that are still referenced, whole or through a slice.
     pub fn used_bytes(&self) -> usize {
-        self.home.lock().used_bytes
+        self.inner.lock().used_bytes
     }
 
     /// The total size of the buffers in the free list.
     pub fn free_bytes(&self) -> usize {
-        self.home.lock().free_bytes
+        self.inner.lock().free_bytes
     }
 }
 
@@ -148,13 +150,13 @@ pub fn size_class(len: usize) -> usize {
     len.next_multiple_of(step)
 }
 
-impl Home {
+impl PoolInner {
     fn lock(&self) -> MutexGuard<'_, FreeList> {
         // The list is consistent between any two statements, so poisoning can be ignored.
         self.free.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn give_back(&self, buffer: HeapBuffer) {
+    fn release(&self, buffer: HeapBuffer) {
         {
             let mut free = self.lock();
             free.used_bytes -= buffer.0.len();
@@ -180,8 +182,9 @@ impl FreeList {
     /// Takes the smallest free buffer that fits: an exact match for small sizes, and up to 50% larger for
     /// large ones.
     fn take_fitting(&mut self, capacity: usize) -> Option<HeapBuffer> {
-        let most = if capacity > SMALL_BYTES { capacity + capacity / 2 } else { capacity };
-        let (&fitting, _) = self.by_capacity.range(capacity..=most).find(|(_, free)| !free.is_empty())?;
+        let max_capacity = if capacity > SMALL_BYTES { capacity + capacity / 2 } else { capacity };
+        let (&fitting, _) =
+            self.by_capacity.range(capacity..=max_capacity).find(|(_, free)| !free.is_empty())?;
         self.take(fitting)
     }
 
@@ -204,31 +207,31 @@ impl FreeList {
 }
 
 /// A buffer in use, which returns to the pool on drop.
-struct Shared {
+struct PooledBuffer {
     buffer: ManuallyDrop<HeapBuffer>,
-    home: Arc<Home>,
+    pool: Arc<PoolInner>,
 }
 
-impl Drop for Shared {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         // SAFETY: taken here only, and `self.buffer` is not used afterwards.
         let buffer = unsafe { ManuallyDrop::take(&mut self.buffer) };
-        self.home.give_back(buffer);
+        self.pool.release(buffer);
     }
 }
 
 /// A range of a buffer that overlaps no other region.
-struct Piece {
+struct Region {
     /// Only keeps the memory alive: a reference to all its bytes would alias a region that is being written.
-    memory: Arc<Shared>,
+    memory: Arc<PooledBuffer>,
     start: *mut u8,
     len: usize,
 }
 
 // SAFETY: `start` points into `memory`, which is `Send`, at bytes that only this region refers to.
-unsafe impl Send for Piece {}
+unsafe impl Send for Region {}
 
-impl AsRef<[u8]> for Piece {
+impl AsRef<[u8]> for Region {
     fn as_ref(&self) -> &[u8] {
         // SAFETY: `memory` keeps the bytes alive, they are initialized, and writing them requires exclusive
         // access to this region.
@@ -237,7 +240,7 @@ impl AsRef<[u8]> for Piece {
 }
 
 /// A uniquely owned, writable, block-aligned buffer. Dereferences to its bytes.
-pub struct IoBuf(Piece);
+pub struct IoBuf(Region);
 
 impl IoBuf {
     /// Makes the buffer immutable and shareable.
@@ -256,9 +259,9 @@ impl IoBuf {
     /// # Panics
     /// If `len` exceeds the buffer's length.
     pub fn split_to(&mut self, len: usize) -> IoBuf {
-        let Piece { memory, start, len: total } = &mut self.0;
+        let Region { memory, start, len: total } = &mut self.0;
         assert!(len <= *total, "cannot split {len} bytes off a buffer of {total}");
-        let front = Piece { memory: Arc::clone(memory), start: *start, len };
+        let front = Region { memory: Arc::clone(memory), start: *start, len };
         (*start, *total) = (start.wrapping_add(len), *total - len);
         IoBuf(front)
     }
@@ -290,7 +293,7 @@ impl fmt::Debug for IoBuf {
 #[derive(Clone)]
 pub struct FrozenBuf {
     bytes: Bytes,
-    shared: Arc<Shared>,
+    shared: Arc<PooledBuffer>,
 }
 
 impl FrozenBuf {
@@ -314,7 +317,7 @@ impl FrozenBuf {
         assert!(len <= self.capacity(), "a write of {len} bytes from a buffer of {}", self.capacity());
         // glommio writes only from the start of its buffers.
         if self.capacity() < self.shared.buffer.0.len() {
-            let mut whole = BufferPool { home: Arc::clone(&self.shared.home) }.alloc(len);
+            let mut whole = BufferPool { inner: Arc::clone(&self.shared.pool) }.alloc(len);
             whole[..len].copy_from_slice(&self.bytes[..len]);
             return whole.freeze().dma_prefix(len);
         }
@@ -323,10 +326,10 @@ impl FrozenBuf {
         // the last reference, and otherwise leaks a reference. (2) The memory outlives it: `DmaPrefix` holds
         // `keep_alive`, and leaks it in the latter case. (3) The memory is not written in the meantime:
         // frozen buffers are read-only, and `keep_alive` prevents its return to the pool.
-        let mut twin = unsafe { std::ptr::read(&self.shared.buffer.0) };
-        twin.trim_to_size(len);
+        let mut alias = unsafe { std::ptr::read(&self.shared.buffer.0) };
+        alias.trim_to_size(len);
         DmaPrefix {
-            twin: ManuallyDrop::new(Rc::new(twin)),
+            alias: ManuallyDrop::new(Rc::new(alias)),
             keep_alive: ManuallyDrop::new(self.shared.clone()),
         }
     }
@@ -340,24 +343,24 @@ impl fmt::Debug for FrozenBuf {
 
 /// A shortened alias of a frozen buffer for the duration of one write.
 pub(super) struct DmaPrefix {
-    twin: ManuallyDrop<Rc<DmaBuffer>>,
-    keep_alive: ManuallyDrop<Arc<Shared>>,
+    alias: ManuallyDrop<Rc<DmaBuffer>>,
+    keep_alive: ManuallyDrop<Arc<PooledBuffer>>,
 }
 
 impl DmaPrefix {
     /// A handle for `DmaFile::write_rc_at`. It outlives `self` if a cancelled write is still in flight.
     pub(super) fn handle(&self) -> Rc<DmaBuffer> {
-        Rc::clone(&self.twin)
+        Rc::clone(&self.alias)
     }
 }
 
 impl Drop for DmaPrefix {
     fn drop(&mut self) {
         // SAFETY: both are taken here only, and not used afterwards.
-        let (twin, keep_alive) =
-            unsafe { (ManuallyDrop::take(&mut self.twin), ManuallyDrop::take(&mut self.keep_alive)) };
-        match Rc::try_unwrap(twin) {
-            Ok(twin) => std::mem::forget(twin),
+        let (alias, keep_alive) =
+            unsafe { (ManuallyDrop::take(&mut self.alias), ManuallyDrop::take(&mut self.keep_alive)) };
+        match Rc::try_unwrap(alias) {
+            Ok(alias) => std::mem::forget(alias),
             // The write's future was dropped while the kernel still uses the memory, so leak both. This
             // happens only at shutdown.
             Err(in_flight) => {
@@ -373,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_split_buffer_returns_to_the_pool_with_its_last_piece() {
+    fn a_split_buffer_returns_to_the_pool_with_its_last_part() {
         let pool = BufferPool::new(1 << 20);
         let mut rest = pool.alloc(BLOCK);
         let mut first = rest.split_to(3);
@@ -399,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn slices_dropped_on_other_threads_bring_the_buffer_home_once_the_last_one_is_gone() {
+    fn a_buffer_returns_to_the_pool_when_its_last_slice_is_dropped_on_any_thread() {
         let pool = BufferPool::new(1 << 20);
         let mut buffer = pool.alloc(64 * 1024);
         for (i, byte) in buffer.iter_mut().enumerate() {
@@ -422,14 +425,14 @@ mod tests {
         assert_eq!(pool.free_bytes(), 0, "one slice still holds the buffer");
         std::thread::spawn(move || drop(last)).join().expect("drops");
         assert_eq!(pool.free_bytes(), 64 * 1024);
-        let again = pool.alloc(64 * 1024);
+        let reused = pool.alloc(64 * 1024);
         assert_eq!(pool.free_bytes(), 0, "the buffer was used again");
-        drop(again);
+        drop(reused);
         assert_eq!(pool.free_bytes(), 64 * 1024);
     }
 
     #[test]
-    fn the_pool_frees_what_it_may_not_retain() {
+    fn buffers_beyond_the_free_limit_are_freed() {
         let pool = BufferPool::new(100_000);
         let buffers: Vec<_> = (0..4).map(|_| pool.alloc(65_536)).collect();
         drop(buffers);
@@ -437,20 +440,20 @@ mod tests {
     }
 
     #[test]
-    fn what_there_is_much_of_makes_room_for_what_there_is_little_of() {
+    fn the_size_class_with_the_most_free_bytes_is_evicted_first() {
         let pool = BufferPool::new(1 << 20);
         let many: Vec<_> = (0..40).map(|_| pool.alloc(65_536)).collect();
         let few = [pool.alloc(256 << 10), pool.alloc(256 << 10)];
         drop(many);
         drop(few);
         assert_eq!(pool.free_bytes(), 1 << 20);
-        let again = [pool.alloc(256 << 10), pool.alloc(256 << 10)];
+        let reused = [pool.alloc(256 << 10), pool.alloc(256 << 10)];
         assert_eq!(pool.free_bytes(), 512 << 10, "both buffers were reused");
-        drop(again);
+        drop(reused);
     }
 
     #[test]
-    fn a_free_buffer_that_is_a_little_too_large_does_as_well() {
+    fn a_slightly_larger_free_buffer_is_reused() {
         let pool = BufferPool::new(4 << 20);
         drop([pool.alloc(8192), pool.alloc(300 << 10), pool.alloc(400 << 10)]);
         let free_bytes = pool.free_bytes();
@@ -474,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_alias_is_shorter_and_leaves_ownership_alone() {
+    fn a_write_alias_covers_a_prefix_and_does_not_free_the_buffer() {
         let pool = BufferPool::new(1 << 20);
         let frozen = pool.alloc(8192).freeze();
         let prefix = frozen.dma_prefix(4096);
@@ -486,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_alias_that_outlives_its_guard_keeps_the_memory_for_ever() {
+    fn a_write_alias_that_outlives_its_guard_leaks_the_memory() {
         let pool = BufferPool::new(1 << 20);
         let mut buffer = pool.alloc(4096);
         buffer.fill(3);

@@ -78,22 +78,22 @@ struct State {
     crash_at: Option<u64>,
     stopped: bool,
     /// Injected faults, as (operation, remaining successes, errno).
-    failing: Vec<(SimOp, u64, i32)>,
+    faults: Vec<(SimOp, u64, i32)>,
     lying_sync: bool,
     is_full: bool,
     /// Writes to files with this extension fail with ENOSPC.
-    copied_on_write: Option<&'static str>,
+    cow_extension: Option<&'static str>,
     free_space: u64,
     /// Whether the file lengths are subtracted from `free_space`.
     counts_files: bool,
-    pace: Option<Pace>,
+    latency: Option<LatencyModel>,
     now_ms: i64,
     /// Whether any hard link has been created.
     has_links: bool,
 }
 
 /// Models latency: an operation proceeds when the returned future completes.
-type Pace = Rc<dyn Fn(SimOp) -> LocalBoxFuture<'static, ()>>;
+type LatencyModel = Rc<dyn Fn(SimOp) -> LocalBoxFuture<'static, ()>>;
 
 /// A change of a file's directory entry, which a crash can lose. Directories themselves are durable
 /// immediately.
@@ -110,11 +110,11 @@ struct Inode {
     /// The content that reads return: `durable` with `unsynced` applied.
     current: Vec<u8>,
     /// Oldest first. An entry is removed when it and all earlier ones are durable.
-    unsynced: Vec<Pending>,
+    unsynced: Vec<PendingChange>,
     modified_ms: i64,
 }
 
-struct Pending {
+struct PendingChange {
     id: u64,
     change: Change,
     /// The write has returned, so a sync that starts now covers it.
@@ -124,12 +124,12 @@ struct Pending {
 }
 
 impl Inode {
-    fn mark_durable(&mut self, is_covered: impl Fn(&Pending) -> bool) {
+    fn mark_durable(&mut self, is_covered: impl Fn(&PendingChange) -> bool) {
         for pending in &mut self.unsynced {
             pending.durable |= is_covered(pending);
         }
-        let settled = self.unsynced.iter().take_while(|pending| pending.durable).count();
-        for pending in self.unsynced.drain(..settled) {
+        let durable_count = self.unsynced.iter().take_while(|pending| pending.durable).count();
+        for pending in self.unsynced.drain(..durable_count) {
             pending.change.apply(&mut self.durable, || true);
         }
     }
@@ -146,11 +146,11 @@ impl Change {
             Change::Write { pos, data } => {
                 for (i, sector) in data.chunks(SECTOR).enumerate() {
                     if survives() {
-                        let at = *pos as usize + i * SECTOR;
-                        if content.len() < at + sector.len() {
-                            set_len(content, at + sector.len());
+                        let start = *pos as usize + i * SECTOR;
+                        if content.len() < start + sector.len() {
+                            set_len(content, start + sector.len());
                         }
-                        content[at..at + sector.len()].copy_from_slice(sector);
+                        content[start..start + sector.len()].copy_from_slice(sector);
                     }
                 }
             }
@@ -179,8 +179,8 @@ impl State {
         z ^ (z >> 31)
     }
 
-    fn mutating(&mut self) -> io::Result<()> {
-        self.alive()?;
+    fn begin_mutation(&mut self) -> io::Result<()> {
+        self.check_alive()?;
         self.operations += 1;
         if self.crash_at == Some(self.operations) {
             self.stopped = true;
@@ -188,16 +188,16 @@ impl State {
         Ok(())
     }
 
-    fn alive(&self) -> io::Result<()> {
+    fn check_alive(&self) -> io::Result<()> {
         if self.stopped { Err(io::Error::other("the simulated machine has stopped")) } else { Ok(()) }
     }
 
-    fn injected(&mut self, op: SimOp) -> io::Result<()> {
-        if let Some(i) = self.failing.iter().position(|(failing, ..)| *failing == op) {
-            if self.failing[i].1 == 0 {
-                return Err(io::Error::from_raw_os_error(self.failing[i].2));
+    fn inject_fault(&mut self, op: SimOp) -> io::Result<()> {
+        if let Some(i) = self.faults.iter().position(|(fault_op, ..)| *fault_op == op) {
+            if self.faults[i].1 == 0 {
+                return Err(io::Error::from_raw_os_error(self.faults[i].2));
             }
-            self.failing[i].1 -= 1;
+            self.faults[i].1 -= 1;
         }
         Ok(())
     }
@@ -214,12 +214,12 @@ impl State {
         let inode = self.inode(id);
         inode.modified_ms = now_ms;
         change.apply(&mut inode.current, || true);
-        inode.unsynced.push(Pending { id: change_id, change, returned, durable: false });
+        inode.unsynced.push(PendingChange { id: change_id, change, returned, durable: false });
         change_id
     }
 
-    fn is_shared(&self, id: InodeId) -> bool {
-        self.has_links && self.names.values().filter(|named| **named == id).count() > 1
+    fn is_hard_linked(&self, id: InodeId) -> bool {
+        self.has_links && self.names.values().filter(|inode_id| **inode_id == id).count() > 1
     }
 
     fn lookup(&self, path: &Path) -> io::Result<InodeId> {
@@ -263,13 +263,13 @@ impl SimDisk {
             operations: 0,
             crash_at: None,
             stopped: false,
-            failing: Vec::new(),
+            faults: Vec::new(),
             lying_sync: false,
             is_full: false,
-            copied_on_write: None,
+            cow_extension: None,
             free_space: 1 << 40,
             counts_files: false,
-            pace: None,
+            latency: None,
             now_ms: 0,
             has_links: false,
         })
@@ -306,19 +306,19 @@ impl SimDisk {
     /// Like `crash`, but this disk keeps working.
     pub fn after_power_loss(&self, survival: Survival, seed: u64) -> SimDisk {
         let old = &*self.state.borrow();
-        let mut chance = State { seed, ..Self::new(seed).take_state() };
+        let mut rng = State { seed, ..Self::new(seed).take_state() };
         let survives = |coin: u64| match survival {
             Survival::Nothing => false,
             Survival::Everything => true,
             Survival::AnySubset => coin & 1 == 1,
         };
         let mut names = old.durable_names.clone();
-        let kept = match survival {
+        let surviving = match survival {
             Survival::Nothing => 0,
             Survival::Everything => old.unsynced_names.len(),
-            Survival::AnySubset => (chance.random() % (old.unsynced_names.len() as u64 + 1)) as usize,
+            Survival::AnySubset => (rng.random() % (old.unsynced_names.len() as u64 + 1)) as usize,
         };
-        for change in &old.unsynced_names[..kept] {
+        for change in &old.unsynced_names[..surviving] {
             State::apply_name(&mut names, change);
         }
         let mut inodes = BTreeMap::new();
@@ -326,13 +326,13 @@ impl SimDisk {
             let inode = &old.inodes[id];
             let mut content = inode.durable.clone();
             for pending in &inode.unsynced {
-                pending.change.apply(&mut content, || pending.durable || survives(chance.random() >> 32));
+                pending.change.apply(&mut content, || pending.durable || survives(rng.random() >> 32));
             }
             let (durable, modified_ms) = (content.clone(), inode.modified_ms);
             inodes.insert(*id, Inode { durable, current: content, unsynced: Vec::new(), modified_ms });
         }
         Self::with_state(State {
-            seed: chance.random(),
+            seed: rng.random(),
             inodes,
             durable_names: names.clone(),
             names,
@@ -352,12 +352,12 @@ impl SimDisk {
 
     /// After `successes` more operations of this kind, all of them fail with EIO.
     pub fn fail_after(&self, op: SimOp, successes: u64) {
-        self.state.borrow_mut().failing.push((op, successes, libc::EIO));
+        self.state.borrow_mut().faults.push((op, successes, libc::EIO));
     }
 
     /// Like `fail_after`, but with ENOSPC, as on a file system with delayed allocation.
     pub fn fill_up_after(&self, op: SimOp, successes: u64) {
-        self.state.borrow_mut().failing.push((op, successes, libc::ENOSPC));
+        self.state.borrow_mut().faults.push((op, successes, libc::ENOSPC));
     }
 
     /// Makes syncs and O_DSYNC writes succeed without making anything durable, to verify that tests detect
@@ -377,20 +377,20 @@ impl SimDisk {
     /// copy-on-write file system.
     pub fn fill_up_for_writes(&self, extension: &'static str) {
         self.fill_up();
-        self.state.borrow_mut().copied_on_write = Some(extension);
+        self.state.borrow_mut().cow_extension = Some(extension);
     }
 
     /// Clears all injected ENOSPC errors.
-    pub fn make_room(&self) {
+    pub fn clear_disk_full(&self) {
         let mut state = self.state.borrow_mut();
-        (state.is_full, state.copied_on_write) = (false, None);
-        state.failing.retain(|(_, _, code)| *code != libc::ENOSPC);
+        (state.is_full, state.cow_extension) = (false, None);
+        state.faults.retain(|(_, _, code)| *code != libc::ENOSPC);
     }
 
     /// Makes every operation wait for the future that `latency` returns, for tests with a clock. The setting
     /// does not survive a crash.
-    pub fn set_pace(&self, pace: impl Fn(SimOp) -> LocalBoxFuture<'static, ()> + 'static) {
-        self.state.borrow_mut().pace = Some(Rc::new(pace));
+    pub fn set_latency(&self, latency: impl Fn(SimOp) -> LocalBoxFuture<'static, ()> + 'static) {
+        self.state.borrow_mut().latency = Some(Rc::new(latency));
     }
 
     /// Sets the value that [`Disk::free_space`](super::Disk::free_space) reports.
@@ -445,9 +445,9 @@ impl SimDisk {
 
     /// Waits for the configured latency, or else yields a random number of times.
     async fn delay(&self, op: SimOp) {
-        let pace = self.state.borrow().pace.clone();
-        if let Some(pace) = pace {
-            return pace(op).await;
+        let latency = self.state.borrow().latency.clone();
+        if let Some(latency) = latency {
+            return latency(op).await;
         }
         let mut polls = self.state.borrow_mut().random() % 3;
         poll_fn(|cx| {
@@ -470,8 +470,10 @@ impl SimDisk {
     ) -> DiskResult<R> {
         self.delay(SimOp::Meta).await;
         let state = &mut *self.state.borrow_mut();
-        let counted =
-            state.mutating().and_then(|()| state.injected(SimOp::Meta)).and_then(|()| state.alive());
+        let counted = state
+            .begin_mutation()
+            .and_then(|()| state.inject_fault(SimOp::Meta))
+            .and_then(|()| state.check_alive());
         counted.and_then(|()| work(state)).map_err(|source| DiskError::new(op, path, source))
     }
 }

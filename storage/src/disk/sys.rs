@@ -1,6 +1,6 @@
 //! System calls that have no suitable safe wrapper in std or glommio.
 
-use super::descriptors::open_patiently;
+use super::descriptors::open_with_retry;
 use std::{
     ffi::CString,
     fs::File,
@@ -41,7 +41,7 @@ pub fn file_system_space(path: &Path) -> io::Result<FileSystemSpace> {
 /// Whether [`sync_file_system`] is durable on the file system of `path`, including a flush of the device
 /// cache. True for ext4 and XFS. Others (FUSE, network file systems) report success without forwarding the
 /// sync.
-pub(super) fn syncs_as_a_whole(path: &Path) -> io::Result<bool> {
+pub(super) fn has_durable_syncfs(path: &Path) -> io::Result<bool> {
     const EXT4: u64 = 0xef53;
     const XFS: u64 = 0x5846_5342;
     let path = CString::new(path.as_os_str().as_bytes())?;
@@ -60,7 +60,7 @@ pub(super) fn syncs_as_a_whole(path: &Path) -> io::Result<bool> {
 /// Makes all changes to the file system of `dir` durable.
 pub(super) fn sync_file_system(dir: &Path) -> io::Result<()> {
     // Use a new descriptor: an error is reported to the descriptors that were open when it occurred.
-    let dir = open_patiently(|| File::open(dir))?;
+    let dir = open_with_retry(|| File::open(dir))?;
     // SAFETY: the descriptor stays open during the call; no memory is involved.
     if unsafe { libc::syncfs(dir.as_raw_fd()) } != 0 {
         return Err(io::Error::last_os_error());
@@ -80,8 +80,8 @@ pub(super) fn file_status(fd: RawFd) -> io::Result<(u64, u64)> {
     // SAFETY: the call succeeded, so it has filled the structure.
     let stat = unsafe { stat.assume_init() };
     #[allow(clippy::unnecessary_cast, reason = "its type differs between platforms")]
-    let names = stat.st_nlink as u64;
-    Ok((u64::try_from(stat.st_size).map_err(io::Error::other)?, names))
+    let link_count = stat.st_nlink as u64;
+    Ok((u64::try_from(stat.st_size).map_err(io::Error::other)?, link_count))
 }
 
 /// fallocate(2) of the first `len` bytes.

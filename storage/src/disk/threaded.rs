@@ -6,7 +6,7 @@
 //! marks them clean.
 
 use super::{
-    BLOCK, BufferPool, IoBuf, OpenMode, descriptors::open_patiently, io_threads::IoThreads, open::FILE_MODE,
+    BLOCK, BufferPool, IoBuf, OpenMode, descriptors::open_with_retry, io_threads::IoThreads, open::FILE_MODE,
     sys,
 };
 use bytes::Bytes;
@@ -81,7 +81,7 @@ impl Threads {
 
     pub async fn open(self: &Rc<Self>, path: &Path, mode: OpenMode) -> io::Result<ThreadedFile> {
         let (path, access) = (path.to_owned(), self.access);
-        let file = self.background.run(move || open_patiently(|| open(&path, mode, access))).await?;
+        let file = self.background.run(move || open_with_retry(|| open(&path, mode, access))).await?;
         Ok(ThreadedFile { file: Arc::new(file), is_dsync: mode.dsync, threads: Rc::clone(self) })
     }
 }
@@ -114,7 +114,7 @@ impl ThreadedFile {
         let (is_buffered, is_dsync) = (self.threads.access == FileAccess::Buffered, self.is_dsync);
         self.run(move |file| {
             let written =
-                uninterrupted(|| file.write_at(&bytes, pos)).inspect_err(|_| sys::drop_cache(file))?;
+                retry_on_interrupt(|| file.write_at(&bytes, pos)).inspect_err(|_| sys::drop_cache(file))?;
             if is_buffered && !is_dsync {
                 // Otherwise the next sync writes everything in one burst, and stalls the journal.
                 sys::start_writeback(file, pos, written);
@@ -132,7 +132,8 @@ impl ThreadedFile {
         self.run(move |file| {
             let mut filled = 0;
             while filled < len {
-                let read = uninterrupted(|| file.read_at(&mut buffer[filled..len], pos + filled as u64))?;
+                let read =
+                    retry_on_interrupt(|| file.read_at(&mut buffer[filled..len], pos + filled as u64))?;
                 filled += read;
                 // A short read is either the end of the file, or precedes an error.
                 if read == 0 || filled < len && pos + filled as u64 >= file.metadata()?.len() {
@@ -149,7 +150,7 @@ impl ThreadedFile {
     }
 
     pub async fn preallocate(&self, len: u64) -> io::Result<()> {
-        self.run(move |file| uninterrupted(|| sys::allocate(file, len))).await
+        self.run(move |file| retry_on_interrupt(|| sys::allocate(file, len))).await
     }
 
     pub async fn truncate(&self, len: u64) -> io::Result<()> {
@@ -170,7 +171,7 @@ impl AsRawFd for ThreadedFile {
     }
 }
 
-fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+fn retry_on_interrupt<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

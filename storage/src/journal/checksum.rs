@@ -20,18 +20,18 @@ const CRC_OFFSET: usize = CRC_START - 4;
 static SHIFTS: [[u32; 256]; 4] = shifts();
 
 /// Below this, reading the payload again is faster than two multiplications.
-const COMBINE_FROM_BYTES: usize = 2048;
+const COMBINE_BYTES_MIN: usize = 2048;
 
 /// Returns the CRC-32C of a payload. If the payload is a batch, its stored checksum must be valid.
-pub(super) fn of_payload(kind: EntryKind, payload: &[u8]) -> u32 {
-    if kind != EntryKind::Batch || payload.len() < COMBINE_FROM_BYTES {
+pub(super) fn for_payload(kind: EntryKind, payload: &[u8]) -> u32 {
+    if kind != EntryKind::Batch || payload.len() < COMBINE_BYTES_MIN {
         return crc32c::crc32c(payload);
     }
-    let (front, covered) = payload.split_at(CRC_START);
-    let stored = front[CRC_OFFSET..].try_into().expect("the CRC has four bytes");
-    let whole = combine(crc32c::crc32c(front), u32::from_be_bytes(stored), covered.len() as u32);
-    debug_assert_eq!(whole, crc32c::crc32c(payload), "a batch with a wrong checksum is appended");
-    whole
+    let (prefix, covered) = payload.split_at(CRC_START);
+    let stored = prefix[CRC_OFFSET..].try_into().expect("the CRC has four bytes");
+    let combined = combine(crc32c::crc32c(prefix), u32::from_be_bytes(stored), covered.len() as u32);
+    debug_assert_eq!(combined, crc32c::crc32c(payload), "a batch with a wrong checksum is appended");
+    combined
 }
 
 /// Returns the checksum of the concatenation of two buffers, given their checksums and the length of the
@@ -74,8 +74,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn combining_gives_the_checksum_of_both_together(bytes in proptest::collection::vec(any::<u8>(), 0..5000), cut in any::<prop::sample::Index>()) {
-            let (a, b) = bytes.split_at(cut.index(bytes.len() + 1));
+        fn combining_gives_the_checksum_of_the_concatenation(bytes in proptest::collection::vec(any::<u8>(), 0..5000), split in any::<prop::sample::Index>()) {
+            let (a, b) = bytes.split_at(split.index(bytes.len() + 1));
             prop_assert_eq!(combine(crc32c::crc32c(a), crc32c::crc32c(b), b.len() as u32), crc32c::crc32c(&bytes));
         }
 
@@ -90,12 +90,12 @@ mod tests {
         let mut batch: Vec<u8> = (0..1_000_003u32).map(|i| (i * 7) as u8).collect();
         let stored = crc32c::crc32c(&batch[CRC_START..]);
         batch[CRC_OFFSET..CRC_START].copy_from_slice(&stored.to_be_bytes());
-        assert_eq!(of_payload(EntryKind::Batch, &batch), crc32c::crc32c(&batch));
+        assert_eq!(for_payload(EntryKind::Batch, &batch), crc32c::crc32c(&batch));
     }
 
     #[test]
-    fn what_is_no_batch_is_read_whole() {
+    fn other_payloads_are_checksummed_in_full() {
         let bytes = vec![7; 100_000];
-        assert_eq!(of_payload(EntryKind::Truncate, &bytes), crc32c::crc32c(&bytes));
+        assert_eq!(for_payload(EntryKind::Truncate, &bytes), crc32c::crc32c(&bytes));
     }
 }

@@ -45,13 +45,13 @@ pub(super) struct SealedCommit<F> {
 /// A commit that follows one of this size takes its buffer from a chunk.
 const LARGE_COMMIT_BYTES: usize = 32 << 10;
 /// A chunk is used until fewer bytes than this remain.
-const CHUNK_REST_BYTES_MIN: usize = 256 << 10;
+const CHUNK_REMAINDER_BYTES_MIN: usize = 256 << 10;
 /// A commit up to this size is cached as a copy without its padding, and its buffer is reused immediately.
 /// Separate aligned buffers would touch several times as many new pages.
 const PACKED_COMMIT_BYTES_MAX: usize = 8 << 10;
 const PACK_BYTES: usize = 64 << 10;
 /// The size of a commit buffer until there are recent sizes to predict from.
-const FIRST_BUFFER_BYTES: usize = 16 * 1024;
+const INITIAL_BUFFER_BYTES: usize = 16 * 1024;
 
 /// The allocator of commit buffers. Large commits are laid out consecutively in a [chunk](CHUNK_BYTES), so
 /// they need no size prediction.
@@ -59,14 +59,14 @@ const FIRST_BUFFER_BYTES: usize = 16 * 1024;
 pub(super) struct CommitBuffers {
     uses_chunks: bool,
     /// The unused part of the last chunk.
-    rest: Option<IoBuf>,
+    remainder: Option<IoBuf>,
     packer: Packer,
     pub sizes: RecentSizes,
 }
 
 impl CommitBuffers {
     pub fn new(uses_chunks: bool) -> Self {
-        Self { uses_chunks, rest: None, packer: Packer::new(PACK_BYTES), sizes: RecentSizes::default() }
+        Self { uses_chunks, remainder: None, packer: Packer::new(PACK_BYTES), sizes: RecentSizes::default() }
     }
 
     /// Returns the unused part of a chunk for a commit of at least `bytes`, or `None` while commits are
@@ -74,8 +74,11 @@ impl CommitBuffers {
     fn take_chunk(&mut self, disk: &impl Disk, bytes: usize) -> Option<IoBuf> {
         let is_large = self.sizes.newest_first.iter().any(|recent| *recent >= LARGE_COMMIT_BYTES);
         (self.uses_chunks && is_large && bytes <= CHUNK_BYTES / 4).then(|| {
-            let rest = self.rest.take().filter(|rest| rest.len() >= bytes.max(CHUNK_REST_BYTES_MIN));
-            rest.unwrap_or_else(|| disk.alloc(CHUNK_BYTES))
+            let remainder = self
+                .remainder
+                .take()
+                .filter(|remainder| remainder.len() >= bytes.max(CHUNK_REMAINDER_BYTES_MIN));
+            remainder.unwrap_or_else(|| disk.alloc(CHUNK_BYTES))
         })
     }
 }
@@ -88,12 +91,12 @@ pub(super) struct RecentSizes {
 
 impl Default for RecentSizes {
     fn default() -> Self {
-        Self { newest_first: [FIRST_BUFFER_BYTES; 4] }
+        Self { newest_first: [INITIAL_BUFFER_BYTES; 4] }
     }
 }
 
 impl RecentSizes {
-    pub fn note(&mut self, bytes: usize) {
+    pub fn record(&mut self, bytes: usize) {
         self.newest_first.rotate_right(1);
         self.newest_first[0] = bytes;
     }
@@ -116,11 +119,12 @@ impl<F> OpenCommit<F> {
         bytes: RangeInclusive<usize>,
         buffers: &mut CommitBuffers,
     ) -> Self {
-        let (least, most) = bytes.into_inner();
-        let chunk = buffers.take_chunk(disk, least);
+        let (min_bytes, max_bytes) = bytes.into_inner();
+        let chunk = buffers.take_chunk(disk, min_bytes);
         let (limit, is_in_chunk) =
-            (chunk.as_ref().map_or(most, |chunk| most.min(chunk.len())), chunk.is_some());
-        let buffer = chunk.unwrap_or_else(|| disk.alloc(buffers.sizes.expected().clamp(least, most)));
+            (chunk.as_ref().map_or(max_bytes, |chunk| max_bytes.min(chunk.len())), chunk.is_some());
+        let buffer =
+            chunk.unwrap_or_else(|| disk.alloc(buffers.sizes.expected().clamp(min_bytes, max_bytes)));
         Self {
             seq,
             file,
@@ -140,7 +144,7 @@ impl<F> OpenCommit<F> {
     }
 
     /// Whether an entry of `entry_bytes`, including its header, still fits.
-    pub fn has_room(&self, entry_bytes: usize) -> bool {
+    pub fn has_capacity(&self, entry_bytes: usize) -> bool {
         self.used + entry_bytes <= self.limit
     }
 
@@ -156,15 +160,15 @@ impl<F> OpenCommit<F> {
         let payload_bytes: usize = parts.iter().map(|part| part.len()).sum();
         let entry_bytes = ENTRY_HEADER_BYTES + payload_bytes;
         assert!(
-            self.has_room(entry_bytes),
+            self.has_capacity(entry_bytes),
             "an entry of {entry_bytes} bytes after {} of {}",
             self.used,
             self.limit
         );
         self.reserve(disk, entry_bytes);
 
-        let (header_at, payload_at) = (self.used, self.used + ENTRY_HEADER_BYTES);
-        let entry = &mut self.buffer[header_at..header_at + entry_bytes];
+        let (header_start, payload_start) = (self.used, self.used + ENTRY_HEADER_BYTES);
+        let entry = &mut self.buffer[header_start..header_start + entry_bytes];
         let (entry_header, payload) = entry.split_at_mut(ENTRY_HEADER_BYTES);
         let mut at = 0;
         for part in parts {
@@ -172,17 +176,17 @@ impl<F> OpenCommit<F> {
             at += part.len();
         }
         patch(payload);
-        let payload_checksum = checksum::of_payload(header.kind, payload);
+        let payload_checksum = checksum::for_payload(header.kind, payload);
         format::encode_entry_header(entry_header, self.seq, header, payload_bytes as u32, payload_checksum);
         self.entries_checksum = crc32c::crc32c_append(self.entries_checksum, entry_header);
         self.entry_count += 1;
         self.used += entry_bytes;
-        Location { start: payload_at as u32, len: payload_bytes as u32 }
+        Location { start: payload_start as u32, len: payload_bytes as u32 }
     }
 
     /// Grows the buffer if necessary. This is rare, because [`RecentSizes`] predicted its size.
-    fn reserve<D: Disk<File = F>>(&mut self, disk: &D, more: usize) {
-        let needed = self.used + more;
+    fn reserve<D: Disk<File = F>>(&mut self, disk: &D, additional: usize) {
+        let needed = self.used + additional;
         if needed > self.buffer.len() {
             let mut larger = disk.alloc(needed.max((self.buffer.len() * 2).min(self.limit)));
             larger[..self.used].copy_from_slice(&self.buffer[..self.used]);
@@ -194,17 +198,17 @@ impl<F> OpenCommit<F> {
     /// because cached batches will pin it.
     pub fn seal<D: Disk<File = F>>(mut self, disk: &D, buffers: &mut CommitBuffers) -> SealedCommit<F> {
         let bytes = block_align(self.used);
-        buffers.sizes.note(bytes);
+        buffers.sizes.record(bytes);
         let mut packed = None;
         if self.is_in_chunk {
             let used = self.buffer.split_to(bytes);
-            buffers.rest = Some(std::mem::replace(&mut self.buffer, used));
+            buffers.remainder = Some(std::mem::replace(&mut self.buffer, used));
         } else if bytes <= PACKED_COMMIT_BYTES_MAX {
             packed = Some(buffers.packer.copy(disk, &self.buffer[..self.used], |_| ()).0);
         } else if bytes * 2 <= self.buffer.len() {
-            let mut fitting = disk.alloc(bytes);
-            fitting[..self.used].copy_from_slice(&self.buffer[..self.used]);
-            self.buffer = fitting;
+            let mut smaller = disk.alloc(bytes);
+            smaller[..self.used].copy_from_slice(&self.buffer[..self.used]);
+            self.buffer = smaller;
         }
         self.buffer[self.used..bytes].fill(0);
         SealedCommit {
@@ -246,33 +250,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_and_small_commits_that_take_turns_are_both_expected() {
+    fn alternating_large_and_small_commits_are_both_predicted() {
         let mut sizes = RecentSizes::default();
         let (large, small) = (448 << 10, 192 << 10);
         for _ in 0..2 {
-            sizes.note(large);
-            sizes.note(small);
+            sizes.record(large);
+            sizes.record(small);
         }
         assert_eq!(sizes.expected(), large);
-        sizes.note(large);
+        sizes.record(large);
         assert_eq!(sizes.expected(), small);
     }
 
     #[test]
-    fn one_small_commit_among_large_ones_does_not_count_and_many_do() {
+    fn the_prediction_shrinks_only_after_several_small_commits() {
         let mut sizes = RecentSizes::default();
         for bytes in [1 << 20, 1 << 20, 1 << 20, 4096] {
-            sizes.note(bytes);
+            sizes.record(bytes);
         }
         assert_eq!(sizes.expected(), 1 << 20);
-        sizes.note(1 << 20);
-        assert_eq!(
-            sizes.expected(),
-            1 << 20,
-            "the fourth most recent commit was large"
-        );
+        sizes.record(1 << 20);
+        assert_eq!(sizes.expected(), 1 << 20, "the fourth most recent commit was large");
         for _ in 0..4 {
-            sizes.note(4096);
+            sizes.record(4096);
         }
         assert_eq!(sizes.expected(), 4096);
     }

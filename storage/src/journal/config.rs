@@ -61,7 +61,7 @@ impl JournalConfig {
     }
 
     pub(super) fn validate(&self) -> Result<(), StorageError> {
-        let invalid = |what: String| Err(StorageError::InvalidConfig(what));
+        let invalid = |reason: String| Err(StorageError::InvalidConfig(reason));
         if !self.file_bytes.is_multiple_of(BLOCK as u64)
             || self.file_bytes < (FILE_HEADER_BYTES + BLOCK) as u64
         {

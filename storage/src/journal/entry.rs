@@ -61,7 +61,7 @@ pub enum EntryKind {
 pub(crate) fn batch_summary(batch: &[u8]) -> [u8; 8] {
     let mut summary = [0; 8];
     summary[..4].copy_from_slice(&(batch.len() as u32).to_le_bytes());
-    summary[4..].copy_from_slice(&checksum::of_payload(EntryKind::Batch, batch).to_le_bytes());
+    summary[4..].copy_from_slice(&checksum::for_payload(EntryKind::Batch, batch).to_le_bytes());
     summary
 }
 
@@ -168,7 +168,7 @@ pub struct FullFile {
     /// Valid until the file is released.
     pub path: PathBuf,
     pub bytes: u64,
-    pub last: CommitSeq,
+    pub last_commit: CommitSeq,
 }
 
 /// The space usage of the ring.
@@ -196,7 +196,7 @@ pub struct Pressure {
 
 impl Pressure {
     /// The fraction of the existing files that are in use, from 0 to 1. At 1, there is no next file yet.
-    pub fn fullness(&self) -> f64 {
+    pub fn utilization(&self) -> f64 {
         self.used_files as f64 / (self.used_files + self.free_files).max(1) as f64
     }
 }

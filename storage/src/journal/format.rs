@@ -322,15 +322,16 @@ pub(super) struct EntryView {
 
 /// Parses the entries of `commit`, which includes the commit header, up to the first invalid entry header.
 /// Also returns the checksum of the parsed headers.
-pub(super) fn walk_entries(commit: &[u8], header: &CommitHeader) -> (Vec<EntryView>, u32) {
+pub(super) fn parse_entries(commit: &[u8], header: &CommitHeader) -> (Vec<EntryView>, u32) {
     let end = commit.len().min(COMMIT_HEADER_BYTES + header.entries_bytes as usize);
-    let mut at = COMMIT_HEADER_BYTES;
+    let mut pos = COMMIT_HEADER_BYTES;
     let mut entries = Vec::new();
     let mut checksum = 0;
-    while let Some(bytes) = commit.get(at..at + ENTRY_HEADER_BYTES).filter(|_| at + ENTRY_HEADER_BYTES <= end)
+    while let Some(bytes) =
+        commit.get(pos..pos + ENTRY_HEADER_BYTES).filter(|_| pos + ENTRY_HEADER_BYTES <= end)
     {
         let Ok(raw) = RawEntryHeader::read_from_bytes(bytes) else { break };
-        let payload_start = at + ENTRY_HEADER_BYTES;
+        let payload_start = pos + ENTRY_HEADER_BYTES;
         let payload_bytes = raw.payload_bytes.get() as usize;
         if raw.checksum.get() != entry_checksum(header.seq, &raw) || payload_bytes > end - payload_start {
             break;
@@ -352,13 +353,13 @@ pub(super) fn walk_entries(commit: &[u8], header: &CommitHeader) -> (Vec<EntryVi
             payload_bytes,
             is_intact: crc32c::crc32c(payload) == raw.payload_checksum.get(),
         });
-        at = payload_start + payload_bytes;
+        pos = payload_start + payload_bytes;
     }
     (entries, checksum)
 }
 
 /// Whether the whole commit verifies. `entries` and `checksum` are the result of [`parse_entries`].
-pub(super) fn is_whole(header: &CommitHeader, entries: &[EntryView], checksum: u32) -> bool {
+pub(super) fn is_commit_intact(header: &CommitHeader, entries: &[EntryView], checksum: u32) -> bool {
     let used: usize = entries.iter().map(|entry| ENTRY_HEADER_BYTES + entry.payload_bytes).sum();
     entries.len() == header.entry_count as usize
         && used == header.entries_bytes as usize

@@ -5,7 +5,7 @@ use super::{
     config::{Durability, JournalConfig},
     entry::{AddedEntry, CommitSeq, EntryHeader, FileSeq, FullFile, JournalEvent, Pressure},
     format::{COMMIT_HEADER_BYTES, ENTRY_HEADER_BYTES, Identity},
-    maintain,
+    maintenance,
     ring::{RetiredFile, Ring, UsedFile, max_payload_bytes},
     scan::{self, Scan},
     signal::{Durable, Progress, Signal},
@@ -21,6 +21,8 @@ use std::{
     path::{Path, PathBuf},
     rc::Rc,
 };
+
+const LOGGER: &str = "storage::journal::handle";
 
 /// A handle to one shard's journal. Cheap to clone.
 pub struct Journal<D: Disk> {
@@ -88,7 +90,7 @@ impl<D: Disk> Journal<D> {
         scan::remove_unfinished(&disk, dir).await?;
         let scan = Scan::open(disk.clone(), dir).await?;
         if let commits @ 1.. = scan.dropped_commits() {
-            tracing::warn!(commits, dir = %dir.display(), "dropping journal commits that follow an incomplete one, as after a power failure");
+            tracing::warn!(target: LOGGER, commits, dir = %dir.display(), "dropping journal commits that follow an incomplete one, as after a power failure");
         }
         let identity = scan.next_identity(&config);
         let last = scan.last();
@@ -96,7 +98,7 @@ impl<D: Disk> Journal<D> {
 
         let (mut used, mut empty) = (Vec::new(), Vec::new());
         for file in scan.files() {
-            let opened = maintain::open_ring_file(&disk, file.seq, file.path.clone(), file.bytes).await?;
+            let opened = maintenance::open_ring_file(&disk, file.seq, file.path.clone(), file.bytes).await?;
             if file.last == CommitSeq::NONE && !file.is_damaged {
                 // The file was unused when the broker stopped. Recycle it now: if it waited for the release
                 // of the earlier files, the ring would grow with every crash.
@@ -149,7 +151,7 @@ impl<D: Disk> Journal<D> {
             observer: RefCell::new(None),
             config,
         });
-        writer::prepare_first_files(&inner).await?;
+        writer::prepare_initial_files(&inner).await?;
         Ok((Self { inner }, scan))
     }
 
@@ -173,7 +175,7 @@ impl<D: Disk> Journal<D> {
         patch: impl FnOnce(&mut [u8]),
     ) -> Result<AddedEntry, JournalError> {
         let inner = &*self.inner;
-        if let Some(reason) = inner.progress.ended() {
+        if let Some(reason) = inner.progress.close_reason() {
             return Err(reason);
         }
         let state = &mut *inner.state.borrow_mut();
@@ -186,7 +188,7 @@ impl<D: Disk> Journal<D> {
             return Err(JournalError::TooLarge { bytes: payload_bytes, limit_bytes });
         }
         let entry_bytes = ENTRY_HEADER_BYTES + payload_bytes as usize;
-        if state.open.as_ref().is_some_and(|open| !open.has_room(entry_bytes)) {
+        if state.open.as_ref().is_some_and(|open| !open.has_capacity(entry_bytes)) {
             inner.seal(state);
         }
         if state.open.is_none() && !inner.open_commit(state, entry_bytes) {
@@ -224,11 +226,11 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Undoes one call of `hold`.
-    pub fn let_go(&self, commit: CommitSeq) {
+    pub fn release_hold(&self, commit: CommitSeq) {
         let state = &mut *self.inner.state.borrow_mut();
-        let reasons = state.held.get_mut(&commit).expect("the commit is held");
-        *reasons -= 1;
-        if *reasons == 0 {
+        let hold_count = state.held.get_mut(&commit).expect("the commit is held");
+        *hold_count -= 1;
+        if *hold_count == 0 {
             state.held.remove(&commit);
             self.inner.writer_signal.set();
         }
@@ -236,10 +238,10 @@ impl<D: Disk> Journal<D> {
 
     /// Stops the journal after the failure of a write that a held commit depends on, so that the commit's
     /// waiters get an error.
-    pub(crate) fn abandon(&self, error: &StorageError) {
+    pub(crate) fn abort(&self, error: &StorageError) {
         match error {
             StorageError::Disk(error) => drop(self.inner.fail(error.clone())),
-            _ => self.inner.end(JournalError::Closed),
+            _ => self.inner.close(JournalError::Closed),
         }
     }
 
@@ -282,7 +284,7 @@ impl<D: Disk> Journal<D> {
     pub async fn sync_now(&self) -> Result<(), JournalError> {
         writer::sync_written(&self.inner).await.map_err(|error| self.inner.fail(error))?;
         // The kernel may have reported the error to a concurrent sync instead.
-        match self.inner.progress.ended() {
+        match self.inner.progress.close_reason() {
             Some(failed @ JournalError::Failed(_)) => Err(failed),
             _ => Ok(()),
         }
@@ -304,7 +306,7 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Retries file maintenance that failed for lack of space. The shard calls this about once per second.
-    pub fn retry_upkeep(&self) {
+    pub fn retry_maintenance(&self) {
         if self.inner.state.borrow_mut().ring.retry() {
             self.inner.maintainer_signal.set();
         }
@@ -339,7 +341,9 @@ impl<D: Disk> Journal<D> {
     /// or a disk error, after which the broker must stop. Must be spawned exactly once.
     pub async fn run(&self) -> Result<(), StorageError> {
         let inner = &self.inner;
-        futures::future::try_join(writer::write_loop(inner), writer::maintain_loop(inner)).await.map(|_| ())
+        futures::future::try_join(writer::write_loop(inner), writer::maintenance_loop(inner))
+            .await
+            .map(|_| ())
     }
 
     /// Rejects new entries, syncs all commits, persists the release point and stops [`Journal::run`], which
@@ -347,7 +351,7 @@ impl<D: Disk> Journal<D> {
     pub async fn shutdown(&self) -> Result<(), JournalError> {
         self.inner.state.borrow_mut().is_closing = true;
         self.sync_release().await?;
-        self.inner.end(JournalError::Closed);
+        self.inner.close(JournalError::Closed);
         Ok(())
     }
 
@@ -356,8 +360,8 @@ impl<D: Disk> Journal<D> {
         let inner = &self.inner;
         let last = {
             let state = &mut *inner.state.borrow_mut();
-            let is_news = state.released > state.recorded_released && state.sealed.is_empty();
-            if is_news && state.open.is_none() && inner.open_commit(state, 0) {
+            let has_unrecorded_release = state.released > state.recorded_released && state.sealed.is_empty();
+            if has_unrecorded_release && state.open.is_none() && inner.open_commit(state, 0) {
                 // The header of this empty commit records which commits recovery can skip.
                 inner.writer_signal.set();
             }
@@ -372,15 +376,15 @@ impl<D: Disk> Inner<D> {
     /// Opens the next commit, with space for at least one entry of `entry_bytes` including its header.
     /// Returns false if the ring is full.
     fn open_commit(&self, state: &mut State<D::File>, entry_bytes: usize) -> bool {
-        let at_least = COMMIT_HEADER_BYTES + entry_bytes;
-        let Some((file, pos, room)) = state.ring.place(at_least) else { return false };
-        let limit = room.min(self.config.max_commit_bytes.max(at_least));
+        let min_bytes = COMMIT_HEADER_BYTES + entry_bytes;
+        let Some((file, pos, available)) = state.ring.allocate(min_bytes) else { return false };
+        let limit = available.min(self.config.max_commit_bytes.max(min_bytes));
         state.open = Some(OpenCommit::new(
             &self.disk,
             state.next_seq,
             file,
             pos,
-            at_least..=limit,
+            min_bytes..=limit,
             &mut state.buffers,
         ));
         state.next_seq = state.next_seq.next();
@@ -391,7 +395,7 @@ impl<D: Disk> Inner<D> {
     pub fn seal(&self, state: &mut State<D::File>) {
         let Some(open) = state.open.take() else { return };
         let sealed = open.seal(&self.disk, &mut state.buffers);
-        state.ring.occupy(sealed.seq, sealed.file.seq, sealed.bytes);
+        state.ring.on_sealed(sealed.seq, sealed.file.seq, sealed.bytes);
         state.sealed.push_back(sealed);
     }
 
@@ -406,17 +410,17 @@ impl<D: Disk> Inner<D> {
 
     /// Stops the journal permanently.
     pub fn fail(&self, error: DiskError) -> JournalError {
-        if self.progress.ended().is_none() {
-            tracing::error!(%error, dir = %self.dir.display(), "journal failed; pending writes will not be acknowledged");
+        if self.progress.close_reason().is_none() {
+            tracing::error!(target: LOGGER, %error, dir = %self.dir.display(), "journal failed; pending writes will not be acknowledged");
             self.notify(JournalEvent::Failed(error.clone()));
         }
         let reason = JournalError::Failed(error);
-        self.end(reason.clone());
+        self.close(reason.clone());
         reason
     }
 
-    fn end(&self, reason: JournalError) {
-        self.progress.end(reason);
+    fn close(&self, reason: JournalError) {
+        self.progress.close(reason);
         self.writer_signal.set();
         self.maintainer_signal.set();
     }

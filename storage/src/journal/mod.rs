@@ -29,7 +29,7 @@ mod config;
 mod entry;
 mod format;
 mod handle;
-mod maintain;
+mod maintenance;
 mod pipeline;
 mod ring;
 mod scan;
@@ -44,7 +44,7 @@ pub use entry::{
 };
 pub(crate) use format::FILE_HEADER_BYTES;
 pub use handle::Journal;
-pub(crate) use maintain::FILE_SUFFIX;
+pub(crate) use maintenance::FILE_SUFFIX;
 pub(crate) use pipeline::COMMITS_IN_FLIGHT_MAX;
 pub use pipeline::Pipelining;
 pub use scan::{Damage, Scan, ScannedCommit, ScannedEntry};

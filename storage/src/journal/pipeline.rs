@@ -56,9 +56,9 @@ impl Pipeline {
     }
 
     /// Records a completed commit. `has_successor` is true if entries were added while it was in flight.
-    pub fn note_commit(&mut self, bytes: usize, latency: Duration, has_successor: bool) {
+    pub fn record_commit(&mut self, bytes: usize, latency: Duration, has_successor: bool) {
         if let Pipeline::Adaptive(sampler) = self {
-            sampler.note_commit(latency, has_successor && is_latency_bound(sampler, bytes));
+            sampler.record_commit(latency, has_successor && is_latency_bound(sampler, bytes));
         }
     }
 }
@@ -82,7 +82,7 @@ mod tests {
             let mut pipeline = Pipeline::new(&Pipelining::Adaptive(Window::new(COMMITS_IN_FLIGHT_MAX, 1)));
             let pipelined = (0..20_000).filter(|_| {
                 let is_pipelined = pipeline.stagger(bytes).is_some();
-                pipeline.note_commit(
+                pipeline.record_commit(
                     bytes,
                     Duration::from_micros(latency_us[usize::from(is_pipelined)]),
                     true,

@@ -54,12 +54,12 @@ pub(super) struct RetiredFile<F> {
     /// file.
     pub replacement: Option<RingFile<F>>,
     /// Whether an attempt to recycle the file ran out of disk space.
-    has_found_no_space: bool,
+    ran_out_of_space: bool,
 }
 
 impl<F> RetiredFile<F> {
     pub fn new(file: Rc<RingFile<F>>, is_damaged: bool) -> Self {
-        Self { file, is_damaged, replacement: None, has_found_no_space: false }
+        Self { file, is_damaged, replacement: None, ran_out_of_space: false }
     }
 
     /// Whether the file can be recycled in place.
@@ -85,11 +85,11 @@ pub(super) struct Ring<F> {
     /// [`Ring::retry`] is called.
     is_out_of_space: bool,
     /// Whether the lack of space was logged since a file was last prepared.
-    is_want_told: bool,
+    is_out_of_space_logged: bool,
 }
 
 /// A unit of work for the maintenance loop.
-pub(super) enum Chore<F> {
+pub(super) enum MaintenanceTask<F> {
     Recycle(RetiredFile<F>, FileSeq),
     Create(FileSeq),
     /// Replaces the last ready file with one of the given size in bytes.
@@ -108,21 +108,21 @@ impl<F> Ring<F> {
             is_starved: false,
             oversized_commit_bytes: None,
             is_out_of_space: false,
-            is_want_told: false,
+            is_out_of_space_logged: false,
         }
     }
 
     /// Finds space for a commit of `min_bytes`, including its header. Returns the file, the position and the
     /// available bytes, or `None` if the ring is full.
-    pub fn place(&mut self, at_least: usize) -> Option<(Rc<RingFile<F>>, u64, usize)> {
-        let fits = |file: &UsedFile<F>| file.file.bytes - file.tail >= block_align(at_least) as u64;
+    pub fn allocate(&mut self, min_bytes: usize) -> Option<(Rc<RingFile<F>>, u64, usize)> {
+        let fits = |file: &UsedFile<F>| file.file.bytes - file.tail >= block_align(min_bytes) as u64;
         if !self.has_current || !self.used.back().is_some_and(fits) {
-            let Some(too_small) = self.first_ready_with(block_align(at_least) as u64) else {
+            let Some(skipped) = self.find_ready_file(block_align(min_bytes) as u64) else {
                 self.is_starved |= self.ready.is_empty();
                 return None;
             };
             // Files are used in the order of their sequence, so the skipped ones need new numbers.
-            self.retired.extend(self.ready.drain(..too_small).map(|file| RetiredFile::new(file, false)));
+            self.retired.extend(self.ready.drain(..skipped).map(|file| RetiredFile::new(file, false)));
             let file = self.ready.pop_front().expect("found above");
             self.used.push_back(UsedFile {
                 file,
@@ -136,8 +136,8 @@ impl<F> Ring<F> {
         Some((current.file.clone(), current.tail, (current.file.bytes - current.tail) as usize))
     }
 
-    fn first_ready_with(&self, room: u64) -> Option<usize> {
-        self.ready.iter().position(|file| file.bytes - FILE_HEADER_BYTES as u64 >= room)
+    fn find_ready_file(&self, capacity: u64) -> Option<usize> {
+        self.ready.iter().position(|file| file.bytes - FILE_HEADER_BYTES as u64 >= capacity)
     }
 
     /// Requests a file large enough for a commit of `bytes`.
@@ -147,13 +147,13 @@ impl<F> Ring<F> {
 
     /// Handles a lack of space for an oversized file. The original file stays ready, so that other entries
     /// are not blocked.
-    pub fn not_oversized(&mut self, kept: RetiredFile<F>) {
+    pub fn on_oversize_failed(&mut self, original: RetiredFile<F>) {
         self.preparing -= 1;
-        self.ready.push_back(kept.file);
+        self.ready.push_back(original.file);
     }
 
     /// Advances the tail of the current file past a sealed commit.
-    pub fn occupy(&mut self, seq: CommitSeq, file_seq: FileSeq, bytes: usize) {
+    pub fn on_sealed(&mut self, seq: CommitSeq, file_seq: FileSeq, bytes: usize) {
         let current = self.used.back_mut().expect("a commit was placed in it");
         assert_eq!(current.file.seq, file_seq, "commits are sealed in the order of their placement");
         current.tail += bytes as u64;
@@ -163,8 +163,8 @@ impl<F> Ring<F> {
 
     /// Retires the files whose commits are all released.
     pub fn release(&mut self, released: CommitSeq) {
-        let complete = |ring: &Self| ring.used.len() - usize::from(ring.has_current);
-        while complete(self) > 0 && self.used[0].last <= released {
+        let full_files = |ring: &Self| ring.used.len() - usize::from(ring.has_current);
+        while full_files(self) > 0 && self.used[0].last <= released {
             let used = self.used.pop_front().expect("there is a complete file");
             self.retired.push_back(RetiredFile::new(used.file, used.is_damaged));
         }
@@ -175,32 +175,34 @@ impl<F> Ring<F> {
         let mut full = self.used.iter().take(self.used.len() - usize::from(self.has_current));
         let UsedFile { file, last, .. } =
             full.find(|used| used.last > released).filter(|used| !used.is_damaged)?;
-        Some(FullFile { seq: file.seq, path: file.path.clone(), bytes: file.bytes, last: *last })
+        Some(FullFile { seq: file.seq, path: file.path.clone(), bytes: file.bytes, last_commit: *last })
     }
 
-    pub fn total(&self) -> usize {
+    pub fn file_count(&self) -> usize {
         self.used.len() + self.ready.len() + self.retired.len() + self.preparing
     }
 
     /// Returns the next maintenance task. Recycling has priority. The ring grows when no file is ready and
     /// the current one is half full.
-    pub fn next_chore(&mut self, config: &JournalConfig) -> Option<Chore<F>> {
-        if let Some(recycle) = self.next_retired(config) {
+    pub fn next_task(&mut self, config: &JournalConfig) -> Option<MaintenanceTask<F>> {
+        if let Some(recycle) = self.next_recycle_task(config) {
             return Some(recycle);
         }
         let half_full = |file: &UsedFile<F>| file.tail > file.file.bytes / 2;
         let needs_more = self.ready.is_empty()
             && (self.is_starved || !self.has_current || self.used.back().is_some_and(half_full));
-        if needs_more && self.total() < config.max_files && !self.is_out_of_space {
+        if needs_more && self.file_count() < config.max_files && !self.is_out_of_space {
             self.preparing += 1;
-            return Some(Chore::Create(self.take_file_seq()));
+            return Some(MaintenanceTask::Create(self.take_file_seq()));
         }
-        let room =
-            self.oversized_commit_bytes.take().filter(|room| self.first_ready_with(*room).is_none())?;
+        let capacity = self
+            .oversized_commit_bytes
+            .take()
+            .filter(|capacity| self.find_ready_file(*capacity).is_none())?;
         let replaced = RetiredFile::new(self.ready.pop_back()?, false);
         self.preparing += 1;
         // Other entries may reach the file before the large one is retried.
-        Some(Chore::Oversize(replaced, self.take_file_seq(), room + config.file_bytes))
+        Some(MaintenanceTask::Oversize(replaced, self.take_file_seq(), capacity + config.file_bytes))
     }
 
     /// Whether appends will soon be throttled unless a file becomes ready.
@@ -210,13 +212,12 @@ impl<F> Ring<F> {
     }
 
     /// Returns a task for the next retired file that can be recycled.
-    pub fn next_retired(&mut self, config: &JournalConfig) -> Option<Chore<F>> {
-        let needs_space =
-            |retired: &RetiredFile<F>| retired.has_found_no_space || !retired.is_reusable(config);
-        let at = self.retired.iter().position(|retired| !self.is_out_of_space || !needs_space(retired))?;
-        let retired = self.retired.remove(at).expect("found above");
+    pub fn next_recycle_task(&mut self, config: &JournalConfig) -> Option<MaintenanceTask<F>> {
+        let needs_space = |retired: &RetiredFile<F>| retired.ran_out_of_space || !retired.is_reusable(config);
+        let index = self.retired.iter().position(|retired| !self.is_out_of_space || !needs_space(retired))?;
+        let retired = self.retired.remove(index).expect("found above");
         self.preparing += 1;
-        Some(Chore::Recycle(retired, self.take_file_seq()))
+        Some(MaintenanceTask::Recycle(retired, self.take_file_seq()))
     }
 
     /// Whether growth is paused for lack of disk space.
@@ -238,21 +239,21 @@ impl<F> Ring<F> {
     }
 
     /// Adds the file that a maintenance task has prepared.
-    pub fn prepared(&mut self, file: RingFile<F>, was_recycled: bool) {
+    pub fn on_prepared(&mut self, file: RingFile<F>, was_recycled: bool) {
         self.preparing -= 1;
         self.is_starved = false;
         self.is_out_of_space &= !was_recycled;
-        self.is_want_told &= self.is_out_of_space;
+        self.is_out_of_space_logged &= self.is_out_of_space;
         self.ready.push_back(Rc::new(file));
     }
 
     /// Handles a task that ran out of space, and requeues its retired file. Returns whether the error should
     /// be logged.
-    pub fn not_prepared(&mut self, retired: Option<RetiredFile<F>>) -> bool {
+    pub fn on_out_of_space(&mut self, retired: Option<RetiredFile<F>>) -> bool {
         self.preparing -= 1;
         self.is_out_of_space = true;
-        self.retired.extend(retired.map(|file| RetiredFile { has_found_no_space: true, ..file }));
-        !std::mem::replace(&mut self.is_want_told, true)
+        self.retired.extend(retired.map(|file| RetiredFile { ran_out_of_space: true, ..file }));
+        !std::mem::replace(&mut self.is_out_of_space_logged, true)
     }
 
     /// Resumes the tasks that need disk space. Returns whether they were paused.
@@ -265,14 +266,14 @@ impl<F> Ring<F> {
     }
 
     pub fn pressure(&self, config: &JournalConfig, released: CommitSeq, waiting_bytes: u64) -> Pressure {
-        let complete = self.used.len() - usize::from(self.has_current);
+        let full_files = self.used.len() - usize::from(self.has_current);
         let current = self.used.back().filter(|_| self.has_current);
         // No flush can release the current file, so an oversized one must not count as a full ring.
         let excess = current.map_or(0, |used| used.tail.saturating_sub(config.file_bytes));
-        let room = |file: &RingFile<F>| file.bytes - FILE_HEADER_BYTES as u64;
+        let capacity = |file: &RingFile<F>| file.bytes - FILE_HEADER_BYTES as u64;
         Pressure {
             ready_bytes: current.map_or(0, |used| used.file.bytes - used.tail)
-                + self.ready.iter().map(|file| room(file)).sum::<u64>(),
+                + self.ready.iter().map(|file| capacity(file)).sum::<u64>(),
             used_files: self.used.len(),
             free_files: self.ready.len() + self.retired.len() + self.preparing,
             max_files: config.max_files,
@@ -281,7 +282,7 @@ impl<F> Ring<F> {
             capacity_bytes: (config.file_bytes - FILE_HEADER_BYTES as u64) * config.max_files as u64,
             waiting_bytes,
             oldest_unreleased: released.next(),
-            oldest_file_last: (complete > 0).then(|| self.used[0].last),
+            oldest_file_last: (full_files > 0).then(|| self.used[0].last),
         }
     }
 }

@@ -23,7 +23,7 @@ use super::{
         self, COMMIT_HEADER_BYTES, CommitHeader, FILE_HEADER_BYTES, FORMAT_VERSION, FileHeader, Identity,
         Parsed,
     },
-    maintain::{FILE_SUFFIX, NEW_SUFFIX},
+    maintenance::{FILE_SUFFIX, NEW_SUFFIX},
 };
 use crate::{
     disk::{BLOCK, Disk, DiskFile, DiskResult, OpenMode},
@@ -84,11 +84,11 @@ pub struct ScannedEntry {
 /// A reader of a journal's unreleased commits.
 pub struct Scan<D: Disk> {
     readers: Vec<Reader<D>>,
-    files: Vec<FoundFile>,
-    pending: VecDeque<Place>,
+    files: Vec<ScannedFile>,
+    pending: VecDeque<CommitInfo>,
     damage: Vec<Damage>,
     /// The partitions with a damaged entry, each with the first affected commit.
-    hit: BTreeMap<TopicIdPartition, CommitSeq>,
+    damaged_partitions: BTreeMap<TopicIdPartition, CommitSeq>,
     end_offsets: BTreeMap<TopicIdPartition, Offset>,
     journal: Option<(Uuid, u64)>,
     released: CommitSeq,
@@ -98,7 +98,7 @@ pub struct Scan<D: Disk> {
 }
 
 /// A file that holds, or held, commits of this journal.
-pub(super) struct FoundFile {
+pub(super) struct ScannedFile {
     pub seq: FileSeq,
     pub path: PathBuf,
     pub bytes: u64,
@@ -111,20 +111,20 @@ pub(super) struct FoundFile {
 
 /// The location and a summary of a commit, which may be corrupt.
 #[derive(Clone)]
-struct Place {
+struct CommitInfo {
     file: usize,
     pos: u64,
     header: CommitHeader,
-    is_whole: bool,
+    is_intact: bool,
     /// Whether all entry headers are readable, in which case `damaged_partitions` is exhaustive.
-    is_listed: bool,
-    hit: BTreeSet<TopicIdPartition>,
+    has_all_headers: bool,
+    damaged_partitions: BTreeSet<TopicIdPartition>,
     /// The large batches that the commit references, each identified by its end offset.
-    named: Vec<(TopicIdPartition, Offset)>,
+    referenced_batches: Vec<(TopicIdPartition, Offset)>,
     /// The partitions that the commit deletes.
     deleted: Vec<TopicIdPartition>,
     /// The partitions whose offset 0 the commit contains, references, or marks as the start of a gap.
-    begun: Vec<TopicIdPartition>,
+    starts_at_zero: Vec<TopicIdPartition>,
 }
 
 /// Removes files whose creation was interrupted by a crash.
@@ -146,7 +146,7 @@ impl<D: Disk> Scan<D> {
             files: Vec::new(),
             pending: VecDeque::new(),
             damage: Vec::new(),
-            hit: BTreeMap::new(),
+            damaged_partitions: BTreeMap::new(),
             end_offsets: BTreeMap::new(),
             journal: None,
             released: CommitSeq::NONE,
@@ -155,35 +155,36 @@ impl<D: Disk> Scan<D> {
             dropped: 0,
         };
         let mut headers = Vec::new();
-        let mut places = Vec::new();
+        let mut commit_infos = Vec::new();
         for entry in disk.list(dir).await? {
             let Some(number) = entry.name.strip_suffix(FILE_SUFFIX).filter(|_| !entry.is_dir) else {
                 continue;
             };
-            let named = FileSeq(number.parse().unwrap_or(0));
-            scan.max_file_seq = scan.max_file_seq.max(named);
-            scan.survey(&disk, dir.join(&entry.name), named, &mut headers, &mut places).await?;
+            let seq_from_name = FileSeq(number.parse().unwrap_or(0));
+            scan.max_file_seq = scan.max_file_seq.max(seq_from_name);
+            scan.scan_file(&disk, dir.join(&entry.name), seq_from_name, &mut headers, &mut commit_infos)
+                .await?;
         }
-        scan.judge(&headers, places);
-        scan.order_files();
+        scan.classify_commits(&headers, commit_infos);
+        scan.sort_files();
         Ok(scan)
     }
 
     /// Returns the next commit, or `None` after the last one.
     pub async fn next(&mut self) -> Result<Option<ScannedCommit>, StorageError> {
-        let Some(place) = self.pending.pop_front() else { return Ok(None) };
-        let reader = &mut self.readers[place.file];
-        let commit = reader.get(place.pos, place.header.commit_bytes() as usize).await?;
-        let (entries, checksum) = format::walk_entries(&commit, &place.header);
-        if place.is_whole && !format::is_whole(&place.header, &entries, checksum) {
+        let Some(info) = self.pending.pop_front() else { return Ok(None) };
+        let reader = &mut self.readers[info.file];
+        let commit = reader.get(info.pos, info.header.commit_bytes() as usize).await?;
+        let (entries, checksum) = format::parse_entries(&commit, &info.header);
+        if info.is_intact && !format::is_commit_intact(&info.header, &entries, checksum) {
             return Err(StorageError::Corrupt {
                 path: reader.path.clone(),
-                position: place.pos,
-                what: format!("commit {} returned different data on a second read", place.header.seq),
+                position: info.pos,
+                reason: format!("commit {} returned different data on a second read", info.header.seq),
                 partitions: Vec::new(),
             });
         }
-        let seq = place.header.seq;
+        let seq = info.header.seq;
         let (after_damage, entries) = entries
             .iter()
             .filter(|entry| entry.is_intact)
@@ -196,24 +197,28 @@ impl<D: Disk> Scan<D> {
                     location,
                 })
             })
-            .partition(|entry| self.is_hit(&entry.header.partition, seq));
+            .partition(|entry| self.is_damaged(&entry.header.partition, seq));
         let next_file = self.pending.front().map(|next| next.file);
-        if next_file != Some(place.file) {
-            self.readers[place.file].forget();
+        if next_file != Some(info.file) {
+            self.readers[info.file].release_buffer();
         }
-        Ok(Some(ScannedCommit { seq, file_seq: place.header.file_seq, entries, after_damage, bytes: commit }))
+        Ok(Some(ScannedCommit { seq, file_seq: info.header.file_seq, entries, after_damage, bytes: commit }))
     }
 
     /// The large batches that the remaining commits reference, in order, each identified by its end offset.
-    pub fn named_batches(&self) -> impl Iterator<Item = (CommitSeq, TopicIdPartition, Offset)> {
+    pub fn referenced_batches(&self) -> impl Iterator<Item = (CommitSeq, TopicIdPartition, Offset)> {
         self.pending
             .iter()
-            .flat_map(|place| place.named.iter().map(|(id, end)| (place.header.seq, *id, *end)))
+            .flat_map(|info| info.referenced_batches.iter().map(|(id, end)| (info.header.seq, *id, *end)))
     }
 
     /// The undamaged partitions whose offset 0 is among the remaining entries.
-    pub fn beginnings(&self) -> impl Iterator<Item = TopicIdPartition> {
-        self.pending.iter().flat_map(|place| &place.begun).copied().filter(|id| !self.hit.contains_key(id))
+    pub fn partitions_starting_at_zero(&self) -> impl Iterator<Item = TopicIdPartition> {
+        self.pending
+            .iter()
+            .flat_map(|info| &info.starts_at_zero)
+            .copied()
+            .filter(|id| !self.damaged_partitions.contains_key(id))
     }
 
     /// For each partition, an upper bound of the offset that a replay can reach. It also covers released
@@ -224,29 +229,30 @@ impl<D: Disk> Scan<D> {
 
     /// The partition deletions among the remaining entries, in order.
     pub fn deletions(&self) -> impl Iterator<Item = (CommitSeq, TopicIdPartition)> {
-        let all =
-            self.pending.iter().flat_map(|place| place.deleted.iter().map(|id| (place.header.seq, *id)));
-        all.filter(|(seq, id)| !self.is_hit(id, *seq))
+        let deletions =
+            self.pending.iter().flat_map(|info| info.deleted.iter().map(|id| (info.header.seq, *id)));
+        deletions.filter(|(seq, id)| !self.is_damaged(id, *seq))
     }
 
     /// The undamaged partitions that have batches among the remaining entries. Rereads all remaining commits.
     pub async fn partitions_with_batches(&mut self) -> Result<BTreeSet<TopicIdPartition>, StorageError> {
         let mut found = BTreeSet::new();
-        for place in &self.pending {
-            let commit =
-                self.readers[place.file].get(place.pos, place.header.commit_bytes() as usize).await?;
-            let (entries, _) = format::walk_entries(&commit, &place.header);
+        for info in &self.pending {
+            let commit = self.readers[info.file].get(info.pos, info.header.commit_bytes() as usize).await?;
+            let (entries, _) = format::parse_entries(&commit, &info.header);
             let headers = entries.iter().filter(|entry| entry.is_intact).filter_map(|entry| entry.header);
             let batches = headers.filter(|entry| entry.kind.is_batch());
-            found.extend(batches.map(|entry| entry.partition).filter(|id| !self.hit.contains_key(id)));
+            found.extend(
+                batches.map(|entry| entry.partition).filter(|id| !self.damaged_partitions.contains_key(id)),
+            );
         }
-        self.readers.iter_mut().for_each(Reader::forget);
+        self.readers.iter_mut().for_each(Reader::release_buffer);
         Ok(found)
     }
 
     /// Whether an entry of the partition is damaged in commit `seq` or before it.
-    fn is_hit(&self, partition: &TopicIdPartition, seq: CommitSeq) -> bool {
-        self.hit.get(partition).is_some_and(|from| *from <= seq)
+    fn is_damaged(&self, partition: &TopicIdPartition, seq: CommitSeq) -> bool {
+        self.damaged_partitions.get(partition).is_some_and(|from| *from <= seq)
     }
 
     /// Acknowledged commits that are corrupt or missing. Always empty on a healthy disk, even after a crash.
@@ -275,7 +281,7 @@ impl<D: Disk> Scan<D> {
     }
 
     /// The files, oldest first.
-    pub(super) fn files(&self) -> impl Iterator<Item = &FoundFile> {
+    pub(super) fn files(&self) -> impl Iterator<Item = &ScannedFile> {
         self.files.iter()
     }
 
@@ -295,71 +301,71 @@ impl<D: Disk> Scan<D> {
     }
 
     /// Reads a whole file and collects its header and commits.
-    async fn survey(
+    async fn scan_file(
         &mut self,
         disk: &D,
         path: PathBuf,
-        named: FileSeq,
+        seq_from_name: FileSeq,
         headers: &mut Vec<(Identity, CommitSeq)>,
-        places: &mut Vec<Place>,
+        commit_infos: &mut Vec<CommitInfo>,
     ) -> Result<(), StorageError> {
         let file = Rc::new(disk.open(&path, OpenMode::READ).await?);
         let bytes = file.len().await?;
         let mut reader = Reader { file, path: path.clone(), start: 0, window: Bytes::new() };
-        let newer = |found| StorageError::UnsupportedFormat {
+        let unsupported_format = |found| StorageError::UnsupportedFormat {
             path: path.clone(),
             found,
             supported: FORMAT_VERSION.into(),
         };
         let file_header = match FileHeader::parse(&reader.get(0, FILE_HEADER_BYTES).await?) {
             Parsed::Valid(header) => Some(header),
-            Parsed::Newer(found) => return Err(newer(found)),
+            Parsed::Newer(found) => return Err(unsupported_format(found)),
             Parsed::Invalid => None,
         };
         let index = self.files.len();
         let mut found = Vec::new();
         let mut pos = FILE_HEADER_BYTES as u64;
         while pos + BLOCK as u64 <= bytes {
-            let here = match CommitHeader::parse(&reader.get(pos, COMMIT_HEADER_BYTES).await?) {
+            let parsed = match CommitHeader::parse(&reader.get(pos, COMMIT_HEADER_BYTES).await?) {
                 Parsed::Valid(header) => Some(header),
-                Parsed::Newer(found) => return Err(newer(found)),
+                Parsed::Newer(found) => return Err(unsupported_format(found)),
                 Parsed::Invalid => None,
             };
-            let is_ours = |header: &CommitHeader| {
+            let belongs_to_file = |header: &CommitHeader| {
                 pos + header.commit_bytes() <= bytes
                     && file_header.is_none_or(|file| {
                         file.file_seq == header.file_seq
                             && file.identity.journal_id == header.identity.journal_id
                     })
             };
-            let Some(header) = here.filter(is_ours) else {
+            let Some(header) = parsed.filter(belongs_to_file) else {
                 pos += BLOCK as u64;
                 continue;
             };
             let commit = reader.get(pos, header.commit_bytes() as usize).await?;
-            let place = inspect(index, pos, header, &commit, &mut self.end_offsets);
+            let info = inspect_commit(index, pos, header, &commit, &mut self.end_offsets);
             // Another commit may start inside a corrupt one.
-            pos += if place.is_whole { header.commit_bytes() } else { BLOCK as u64 };
-            found.push(place);
+            pos += if info.is_intact { header.commit_bytes() } else { BLOCK as u64 };
+            found.push(info);
         }
         // Without a file header, use the highest file sequence among the commits.
         let seq = file_header
             .map(|header| header.file_seq)
-            .or_else(|| found.iter().map(|place| place.header.file_seq).max());
-        found.retain(|place| Some(place.header.file_seq) == seq);
-        let found_end = found.iter().map(|place| place.pos + place.header.commit_bytes()).max();
+            .or_else(|| found.iter().map(|info| info.header.file_seq).max());
+        found.retain(|info| Some(info.header.file_seq) == seq);
+        let found_end = found.iter().map(|info| info.pos + info.header.commit_bytes()).max();
 
         for identity in file_header
             .map(|header| header.identity)
             .into_iter()
-            .chain(found.iter().map(|place| place.header.identity))
+            .chain(found.iter().map(|info| info.header.identity))
         {
-            self.belongs(&identity, &path)?;
+            self.check_identity(&identity, &path)?;
         }
         headers.extend(file_header.map(|header| (header.identity, header.released)));
-        let seq = seq.unwrap_or(named);
+        let seq = seq.unwrap_or(seq_from_name);
         self.max_file_seq = self.max_file_seq.max(seq);
-        self.files.push(FoundFile {
+        self.files.push(ScannedFile {
             seq,
             path: path.clone(),
             bytes,
@@ -367,20 +373,20 @@ impl<D: Disk> Scan<D> {
             last: CommitSeq::NONE,
             is_damaged: false,
         });
-        reader.forget();
+        reader.release_buffer();
         self.readers.push(reader);
-        places.extend(found);
+        commit_infos.extend(found);
         Ok(())
     }
 
     /// Records the journal id and its newest generation. Fails if the file belongs to another journal.
-    fn belongs(&mut self, identity: &Identity, path: &Path) -> Result<(), StorageError> {
+    fn check_identity(&mut self, identity: &Identity, path: &Path) -> Result<(), StorageError> {
         let (journal_id, generation) = self.journal.unwrap_or((identity.journal_id, 0));
         if journal_id != identity.journal_id {
             return Err(StorageError::Corrupt {
                 path: path.to_owned(),
                 position: 0,
-                what: format!("file belongs to journal {}, expected {journal_id}", identity.journal_id),
+                reason: format!("file belongs to journal {}, expected {journal_id}", identity.journal_id),
                 partitions: Vec::new(),
             });
         }
@@ -389,119 +395,127 @@ impl<D: Disk> Scan<D> {
     }
 
     /// Determines the valid commits, as described in the module documentation.
-    fn judge(&mut self, file_headers: &[(Identity, CommitSeq)], places: Vec<Place>) {
-        let whole = || places.iter().filter(|place| place.is_whole).map(|place| &place.header);
+    fn classify_commits(&mut self, file_headers: &[(Identity, CommitSeq)], commit_infos: Vec<CommitInfo>) {
+        let intact_headers = || commit_infos.iter().filter(|info| info.is_intact).map(|info| &info.header);
         let mut generations = BTreeMap::new();
-        for identity in
-            file_headers.iter().map(|(identity, _)| *identity).chain(whole().map(|header| header.identity))
+        for identity in file_headers
+            .iter()
+            .map(|(identity, _)| *identity)
+            .chain(intact_headers().map(|header| header.identity))
         {
             generations.insert(identity.generation, identity.generation_first);
         }
-        let is_void = |header: &CommitHeader| {
+        let is_stale = |header: &CommitHeader| {
             generations.range(header.identity.generation + 1..).any(|(_, first)| *first <= header.seq)
         };
         let released = file_headers.iter().map(|(_, released)| *released);
         self.released =
-            released.chain(whole().map(|header| header.released)).max().unwrap_or(CommitSeq::NONE);
+            released.chain(intact_headers().map(|header| header.released)).max().unwrap_or(CommitSeq::NONE);
 
-        let (mut live, mut broken): (Vec<_>, Vec<_>) =
-            places.into_iter().filter(|place| !is_void(&place.header)).partition(|place| place.is_whole);
-        let in_files: Vec<_> = live.iter().map(|place| (place.file, place.header.seq)).collect();
-        live.retain(|place| place.header.seq > self.released);
-        live.sort_by_key(|place| (place.header.seq, place.header.identity.generation));
-        broken.sort_by_key(|place| place.header.seq);
+        let (mut live, mut corrupt): (Vec<_>, Vec<_>) =
+            commit_infos.into_iter().filter(|info| !is_stale(&info.header)).partition(|info| info.is_intact);
+        let commits_by_file: Vec<_> = live.iter().map(|info| (info.file, info.header.seq)).collect();
+        live.retain(|info| info.header.seq > self.released);
+        live.sort_by_key(|info| (info.header.seq, info.header.identity.generation));
+        corrupt.sort_by_key(|info| info.header.seq);
 
         let mut synced_later = vec![CommitSeq::NONE; live.len() + 1];
-        for (i, place) in live.iter().enumerate().rev() {
-            synced_later[i] = synced_later[i + 1].max(place.header.synced);
+        for (i, info) in live.iter().enumerate().rev() {
+            synced_later[i] = synced_later[i + 1].max(info.header.synced);
         }
         self.last = self.released;
         let total = live.len();
-        for (i, place) in live.into_iter().enumerate() {
+        for (i, info) in live.into_iter().enumerate() {
             let expected = self.last.next();
-            if place.header.seq > expected {
+            if info.header.seq > expected {
                 if synced_later[i] < expected {
                     self.dropped = total - i;
                     break;
                 }
-                let missing = expected..=CommitSeq(place.header.seq.0 - 1);
-                self.note_damage(missing, &place, &broken);
+                let missing = expected..=CommitSeq(info.header.seq.0 - 1);
+                self.record_damage(missing, &info, &corrupt);
             }
-            self.last = place.header.seq;
-            self.pending.push_back(place);
+            self.last = info.header.seq;
+            self.pending.push_back(info);
         }
-        for (file, seq) in in_files.into_iter().filter(|(_, seq)| *seq <= self.last) {
+        for (file, seq) in commits_by_file.into_iter().filter(|(_, seq)| *seq <= self.last) {
             let last = &mut self.files[file].last;
             *last = (*last).max(seq);
         }
     }
 
     /// Records that the synced commits `missing`, which precede `next`, are corrupt or absent.
-    fn note_damage(&mut self, missing: RangeInclusive<CommitSeq>, next: &Place, broken: &[Place]) {
-        let previous = self.pending.back().map(|place| (place.file, place.pos + place.header.commit_bytes()));
-        let remains: Vec<_> =
-            broken.iter().filter(|place| missing.contains(&place.header.seq)).cloned().collect();
-        let (file, position) = match (remains.first(), previous) {
-            (Some(place), _) => (place.file, place.pos),
+    fn record_damage(
+        &mut self,
+        missing: RangeInclusive<CommitSeq>,
+        next: &CommitInfo,
+        corrupt: &[CommitInfo],
+    ) {
+        let previous = self.pending.back().map(|info| (info.file, info.pos + info.header.commit_bytes()));
+        let partial_commits: Vec<_> =
+            corrupt.iter().filter(|info| missing.contains(&info.header.seq)).cloned().collect();
+        let (file, position) = match (partial_commits.first(), previous) {
+            (Some(info), _) => (info.file, info.pos),
             (None, Some(end_of_previous)) => end_of_previous,
             (None, None) => (next.file, FILE_HEADER_BYTES as u64),
         };
-        for file in remains.iter().map(|place| place.file).chain([file, next.file]) {
+        for file in partial_commits.iter().map(|info| info.file).chain([file, next.file]) {
             self.files[file].is_damaged = true;
         }
-        let listed: BTreeSet<_> =
-            remains.iter().filter(|place| place.is_listed).map(|place| place.header.seq).collect();
-        let partitions: BTreeSet<_> = remains.iter().flat_map(|place| place.hit.iter().copied()).collect();
+        let with_all_headers: BTreeSet<_> =
+            partial_commits.iter().filter(|info| info.has_all_headers).map(|info| info.header.seq).collect();
+        let partitions: BTreeSet<_> =
+            partial_commits.iter().flat_map(|info| info.damaged_partitions.iter().copied()).collect();
         for partition in &partitions {
-            self.hit.entry(*partition).or_insert(*missing.start());
+            self.damaged_partitions.entry(*partition).or_insert(*missing.start());
         }
         self.damage.push(Damage {
             path: self.files[file].path.clone(),
             position,
             partitions: partitions.into_iter().collect(),
-            is_complete: listed.len() as u64 == missing.end().0 - missing.start().0 + 1,
+            is_complete: with_all_headers.len() as u64 == missing.end().0 - missing.start().0 + 1,
             commits: missing,
         });
         // The intact entries of these commits remain valid for the unaffected partitions.
-        self.pending.extend(remains);
+        self.pending.extend(partial_commits);
     }
 
     /// Sorts the files and their readers by file sequence.
-    fn order_files(&mut self) {
+    fn sort_files(&mut self) {
         let mut order: Vec<usize> = (0..self.files.len()).collect();
         order.sort_by_key(|i| self.files[*i].seq);
         let new_index: BTreeMap<usize, usize> =
             order.iter().enumerate().map(|(new, old)| (*old, new)).collect();
-        for place in &mut self.pending {
-            place.file = new_index[&place.file];
+        for info in &mut self.pending {
+            info.file = new_index[&info.file];
         }
-        let mut both: Vec<_> = std::mem::take(&mut self.files)
+        let mut pairs: Vec<_> = std::mem::take(&mut self.files)
             .into_iter()
             .zip(std::mem::take(&mut self.readers))
             .enumerate()
             .map(|(old, pair)| (new_index[&old], pair))
             .collect();
-        both.sort_by_key(|(new, _)| *new);
-        (self.files, self.readers) = both.into_iter().map(|(_, pair)| pair).unzip();
+        pairs.sort_by_key(|(new, _)| *new);
+        (self.files, self.readers) = pairs.into_iter().map(|(_, pair)| pair).unzip();
     }
 }
 
 /// Verifies and summarizes a commit whose header is valid.
-fn inspect(
+fn inspect_commit(
     file: usize,
     pos: u64,
     header: CommitHeader,
     commit: &[u8],
     end_offsets: &mut BTreeMap<TopicIdPartition, Offset>,
-) -> Place {
-    let (entries, checksum) = format::walk_entries(commit, &header);
-    let is_whole = format::is_whole(&header, &entries, checksum);
-    let listed_bytes: usize =
+) -> CommitInfo {
+    let (entries, checksum) = format::parse_entries(commit, &header);
+    let is_intact = format::is_commit_intact(&header, &entries, checksum);
+    let parsed_bytes: usize =
         entries.iter().map(|entry| format::ENTRY_HEADER_BYTES + entry.payload_bytes).sum();
-    let is_listed =
-        listed_bytes == header.entries_bytes as usize && entries.len() == header.entry_count as usize;
-    let is_hit = |entry: &&format::EntryView| !entry.is_intact || entry.header.is_none();
-    let hit = entries.iter().filter(is_hit).map(|entry| entry.partition).collect();
+    let has_all_headers =
+        parsed_bytes == header.entries_bytes as usize && entries.len() == header.entry_count as usize;
+    let is_damaged = |entry: &&format::EntryView| !entry.is_intact || entry.header.is_none();
+    let damaged_partitions = entries.iter().filter(is_damaged).map(|entry| entry.partition).collect();
     let headers = entries.iter().filter(|entry| entry.is_intact).filter_map(|entry| entry.header);
     for entry in headers.clone() {
         let end = end_offsets.entry(entry.partition).or_insert(Offset::ZERO);
@@ -509,16 +523,26 @@ fn inspect(
     }
     let deletions = headers.clone().filter(|entry| entry.kind == EntryKind::PartitionDeleted);
     let deleted = deletions.map(|entry| entry.partition).collect();
-    let beginnings = headers.clone().filter(|entry| {
+    let entries_at_zero = headers.clone().filter(|entry| {
         (entry.kind.is_batch() || entry.kind == EntryKind::LogStartOffset)
             && entry.base_offset == Offset::ZERO
     });
-    let begun = beginnings.map(|entry| entry.partition).collect();
-    let named = headers
+    let starts_at_zero = entries_at_zero.map(|entry| entry.partition).collect();
+    let referenced_batches = headers
         .filter(|entry| entry.kind == EntryKind::BatchInSegment)
         .map(|entry| (entry.partition, entry.last_offset.next()))
         .collect();
-    Place { file, pos, header, is_whole, is_listed, hit, named, deleted, begun }
+    CommitInfo {
+        file,
+        pos,
+        header,
+        is_intact,
+        has_all_headers,
+        damaged_partitions,
+        referenced_batches,
+        deleted,
+        starts_at_zero,
+    }
 }
 
 /// A buffered file reader.
@@ -543,7 +567,7 @@ impl<D: Disk> Reader<D> {
     }
 
     /// Frees the read buffer. Later reads are still possible.
-    fn forget(&mut self) {
+    fn release_buffer(&mut self) {
         self.window = Bytes::new();
     }
 }

@@ -51,7 +51,7 @@ type Waiters = Vec<Option<Waker>>;
 #[derive(Default)]
 pub(super) struct Progress {
     durable: Cell<CommitSeq>,
-    end: RefCell<Option<JournalError>>,
+    close_reason: RefCell<Option<JournalError>>,
     /// Sorted by commit.
     waiters: RefCell<VecDeque<(CommitSeq, Waiters)>>,
     /// Empty lists for reuse, so that commits do not allocate in steady state.
@@ -72,14 +72,17 @@ impl Progress {
     /// Marks all commits through `seq` as durable and wakes their waiters.
     pub fn advance(&self, seq: CommitSeq) {
         assert!(seq > self.durable.get(), "commit {seq} is confirmed after {}", self.durable.get());
-        assert!(self.end.borrow().is_none(), "commit {seq} is confirmed after the journal has ended");
+        assert!(
+            self.close_reason.borrow().is_none(),
+            "commit {seq} is confirmed after the journal has ended"
+        );
         self.durable.set(seq);
         self.wake_through(seq);
     }
 
     /// Fails all waits for commits that are not durable yet. Only the first reason is kept.
-    pub fn end(&self, reason: JournalError) {
-        self.end.borrow_mut().get_or_insert(reason);
+    pub fn close(&self, reason: JournalError) {
+        self.close_reason.borrow_mut().get_or_insert(reason);
         self.wake_through(CommitSeq(u64::MAX));
     }
 
@@ -95,8 +98,8 @@ impl Progress {
         }
     }
 
-    pub fn ended(&self) -> Option<JournalError> {
-        self.end.borrow().clone()
+    pub fn close_reason(&self) -> Option<JournalError> {
+        self.close_reason.borrow().clone()
     }
 
     pub fn wait_for(self: &Rc<Self>, seq: CommitSeq) -> Durable {
@@ -106,11 +109,11 @@ impl Progress {
     /// Stores `waker` in the commit's list, reusing `slot` if given. Returns the slot.
     fn register(&self, seq: CommitSeq, slot: Option<usize>, waker: Waker) -> usize {
         let mut waiters = self.waiters.borrow_mut();
-        let at = waiters.partition_point(|(commit, _)| *commit < seq);
-        if waiters.get(at).is_none_or(|(commit, _)| *commit != seq) {
-            waiters.insert(at, (seq, self.spare.borrow_mut().pop().unwrap_or_default()));
+        let index = waiters.partition_point(|(commit, _)| *commit < seq);
+        if waiters.get(index).is_none_or(|(commit, _)| *commit != seq) {
+            waiters.insert(index, (seq, self.spare.borrow_mut().pop().unwrap_or_default()));
         }
-        let list = &mut waiters[at].1;
+        let list = &mut waiters[index].1;
         let slot = slot.unwrap_or(list.len());
         if slot == list.len() {
             list.push(Some(waker));
@@ -120,10 +123,10 @@ impl Progress {
         slot
     }
 
-    fn forget(&self, seq: CommitSeq, slot: usize) {
+    fn deregister(&self, seq: CommitSeq, slot: usize) {
         let mut waiters = self.waiters.borrow_mut();
-        if let Ok(at) = waiters.binary_search_by_key(&seq, |(commit, _)| *commit) {
-            waiters[at].1[slot] = None;
+        if let Ok(index) = waiters.binary_search_by_key(&seq, |(commit, _)| *commit) {
+            waiters[index].1[slot] = None;
         }
     }
 }
@@ -145,7 +148,7 @@ impl Future for Durable {
             self.slot = None;
             return Poll::Ready(Ok(()));
         }
-        if let Some(reason) = self.progress.ended() {
+        if let Some(reason) = self.progress.close_reason() {
             self.slot = None;
             return Poll::Ready(Err(reason));
         }
@@ -158,7 +161,7 @@ impl Future for Durable {
 impl Drop for Durable {
     fn drop(&mut self) {
         if let Some(slot) = self.slot {
-            self.progress.forget(self.seq, slot);
+            self.progress.deregister(self.seq, slot);
         }
     }
 }

@@ -4,9 +4,9 @@ use super::{
     config::{Durability, JournalConfig},
     entry::{Commit, CommitSeq, JournalEvent},
     handle::{Inner, UnsyncedFile},
-    maintain,
+    maintenance,
     pipeline::{COMMITS_IN_FLIGHT_MAX, Pipeline},
-    ring::{Chore, RingFile},
+    ring::{MaintenanceTask, RingFile},
 };
 use crate::{
     disk::{Disk, DiskFile, DiskResult},
@@ -19,24 +19,26 @@ use futures::{
 };
 use std::{pin::pin, rc::Rc};
 
+const LOGGER: &str = "storage::journal::writer";
+
 /// Writes commits until the journal is closed or fails.
 pub(super) async fn write_loop<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), StorageError> {
     let mut pipeline = Pipeline::new(&inner.config.pipelining);
     loop {
-        if let Some(reason) = inner.progress.ended() {
-            return ended(reason);
+        if let Some(reason) = inner.progress.close_reason() {
+            return exit_result(reason);
         }
         let Some(commit) = start_next(inner, Durability::Write) else {
             inner.writer_signal.wait().await;
             continue;
         };
         if let Err(error) = write(inner, &mut pipeline, commit).await {
-            return ended(inner.fail(error));
+            return exit_result(inner.fail(error));
         }
     }
 }
 
-fn ended(reason: JournalError) -> Result<(), StorageError> {
+fn exit_result(reason: JournalError) -> Result<(), StorageError> {
     match reason {
         JournalError::Closed => Ok(()),
         reason => Err(reason.into()),
@@ -44,17 +46,19 @@ fn ended(reason: JournalError) -> Result<(), StorageError> {
 }
 
 /// A commit that has started, and its file.
-type Started<D> = (Commit, Rc<RingFile<<D as Disk>::File>>);
+type StartedCommit<D> = (Commit, Rc<RingFile<<D as Disk>::File>>);
 
 /// Starts the oldest sealed commit, or else the open one, unless it is held or its durability is below
 /// `min_durability`.
-fn start_next<D: Disk>(inner: &Inner<D>, at_least: Durability) -> Option<Started<D>> {
+fn start_next<D: Disk>(inner: &Inner<D>, min_durability: Durability) -> Option<StartedCommit<D>> {
     let mut state = inner.state.borrow_mut();
-    if state.sealed.is_empty() && state.open.as_ref().is_some_and(|open| open.durability >= at_least) {
+    if state.sealed.is_empty() && state.open.as_ref().is_some_and(|open| open.durability >= min_durability) {
         inner.seal(&mut state);
     }
     let held = state.held.first_key_value().map(|(seq, _)| *seq);
-    let mut sealed = state.sealed.pop_front_if(|it| held != Some(it.seq) && it.durability >= at_least)?;
+    let mut sealed = state
+        .sealed
+        .pop_front_if(|queued| held != Some(queued.seq) && queued.durability >= min_durability)?;
     sealed.finish(inner.identity, state.released, state.synced);
     state.recorded_released = state.released;
     drop(state);
@@ -76,7 +80,7 @@ fn start_next<D: Disk>(inner: &Inner<D>, at_least: Durability) -> Option<Started
 async fn write<D: Disk>(
     inner: &Inner<D>,
     pipeline: &mut Pipeline,
-    (commit, file): Started<D>,
+    (commit, file): StartedCommit<D>,
 ) -> DiskResult<()> {
     let Commit { seq, bytes, durability, .. } = commit;
     if durability == Durability::Sync && inner.state.borrow().synced.next() == seq {
@@ -87,7 +91,7 @@ async fn write<D: Disk>(
         return Ok(());
     }
     file.plain.write_at(commit.position.into(), &commit.buffer, bytes).await?;
-    written(inner, seq, bytes, |state| {
+    mark_written(inner, seq, bytes, |state| {
         match state.unsynced.iter_mut().find(|unsynced| unsynced.seq == file.seq) {
             Some(unsynced) => unsynced.last = seq,
             None => state.unsynced.push(UnsyncedFile { seq: file.seq, file: file.plain.clone(), last: seq }),
@@ -102,7 +106,7 @@ async fn write<D: Disk>(
     Ok(())
 }
 
-async fn write_through<D: Disk>((commit, file): Started<D>) -> DiskResult<Commit> {
+async fn write_through<D: Disk>((commit, file): StartedCommit<D>) -> DiskResult<Commit> {
     file.write_through.write_at(commit.position.into(), &commit.buffer, commit.bytes).await.map(|()| commit)
 }
 
@@ -111,7 +115,7 @@ async fn write_through<D: Disk>((commit, file): Started<D>) -> DiskResult<Commit
 async fn write_pipelined<D: Disk>(
     inner: &Inner<D>,
     pipeline: &mut Pipeline,
-    first: Started<D>,
+    first: StartedCommit<D>,
 ) -> DiskResult<()> {
     let (mut in_flight, mut next, mut next_due) = (FuturesOrdered::new(), Some(first), None);
     loop {
@@ -125,7 +129,7 @@ async fn write_pipelined<D: Disk>(
             Either::Right(_) => {}
         }
         if in_flight.len() < COMMITS_IN_FLIGHT_MAX
-            && inner.progress.ended().is_none()
+            && inner.progress.close_reason().is_none()
             && next_due.is_some_and(|due| inner.disk.elapsed() >= due)
         {
             next = start_next(inner, Durability::Sync);
@@ -133,34 +137,34 @@ async fn write_pipelined<D: Disk>(
     }
 }
 
-fn written<D: Disk>(
+fn mark_written<D: Disk>(
     inner: &Inner<D>,
     seq: CommitSeq,
     bytes: usize,
-    note: impl FnOnce(&mut super::handle::State<D::File>),
+    update: impl FnOnce(&mut super::handle::State<D::File>),
 ) {
     let state = &mut *inner.state.borrow_mut();
     assert_eq!(seq, state.written.next(), "commits count as written in order");
     state.written = seq;
     state.written_bytes += bytes as u64;
-    note(state);
+    update(state);
 }
 
 impl<D: Disk> Inner<D> {
     /// Confirms a commit that was written with O_DSYNC.
     fn confirm_synced(&self, pipeline: &mut Pipeline, commit: Commit) {
         let Commit { seq, bytes, started, .. } = commit;
-        written(self, seq, bytes, |state| {
+        mark_written(self, seq, bytes, |state| {
             assert_eq!(seq, state.synced.next(), "all earlier commits are synced");
             state.synced = seq;
-            pipeline.note_commit(bytes, self.disk.elapsed() - started, state.next_seq > seq.next());
+            pipeline.record_commit(bytes, self.disk.elapsed() - started, state.next_seq > seq.next());
         });
         self.confirm(commit);
     }
 
     fn confirm(&self, commit: Commit) {
         // Nothing may be confirmed after a concurrent failure of the maintenance loop or `sync_now`.
-        if self.progress.ended().is_none() {
+        if self.progress.close_reason().is_none() {
             let seq = commit.seq;
             self.notify(JournalEvent::Done(commit));
             self.progress.advance(seq);
@@ -186,52 +190,52 @@ pub(super) async fn sync_written<D: Disk>(inner: &Inner<D>) -> DiskResult<()> {
 }
 
 /// Creates and recycles files until the journal is closed or fails.
-pub(super) async fn maintain_loop<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), StorageError> {
+pub(super) async fn maintenance_loop<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), StorageError> {
     loop {
-        if let Some(reason) = inner.progress.ended() {
-            return ended(reason);
+        if let Some(reason) = inner.progress.close_reason() {
+            return exit_result(reason);
         }
-        let chore = inner.state.borrow_mut().ring.next_chore(&inner.config);
-        let Some(chore) = chore else {
+        let task = inner.state.borrow_mut().ring.next_task(&inner.config);
+        let Some(task) = task else {
             inner.maintainer_signal.wait().await;
             continue;
         };
-        if let Err(error) = carry_out(inner, chore).await {
-            return ended(inner.fail(error));
+        if let Err(error) = run_task(inner, task).await {
+            return exit_result(inner.fail(error));
         }
     }
 }
 
-async fn carry_out<D: Disk>(inner: &Inner<D>, chore: Chore<D::File>) -> DiskResult<()> {
+async fn run_task<D: Disk>(inner: &Inner<D>, task: MaintenanceTask<D::File>) -> DiskResult<()> {
     let released = inner.state.borrow().released;
     let config = &inner.config;
-    let (outcome, retired) = match chore {
-        Chore::Recycle(mut retired, seq) => {
-            let recycled = maintain::recycle(inner, config, &mut retired, seq, released).await;
+    let (outcome, retired) = match task {
+        MaintenanceTask::Recycle(mut retired, seq) => {
+            let recycled = maintenance::recycle(inner, config, &mut retired, seq, released).await;
             (recycled, Some(retired))
         }
-        Chore::Oversize(mut replaced, seq, file_bytes) => {
+        MaintenanceTask::Oversize(mut replaced, seq, file_bytes) => {
             let config = JournalConfig { file_bytes, ..config.clone() };
-            match maintain::recycle(inner, &config, &mut replaced, seq, released).await {
+            match maintenance::recycle(inner, &config, &mut replaced, seq, released).await {
                 Err(error) if error.is_out_of_space() && replaced.replacement.is_none() => {
-                    tracing::warn!(%error, file_bytes, "no space for a journal file that can hold a large batch");
-                    inner.state.borrow_mut().ring.not_oversized(replaced);
+                    tracing::warn!(target: LOGGER, %error, file_bytes, "no space for a journal file that can hold a large batch");
+                    inner.state.borrow_mut().ring.on_oversize_failed(replaced);
                     inner.notify(JournalEvent::FileReady);
                     return Ok(());
                 }
                 outcome => (outcome, Some(replaced)),
             }
         }
-        Chore::Create(seq) => (maintain::create(inner, config, seq, released).await, None),
+        MaintenanceTask::Create(seq) => (maintenance::create(inner, config, seq, released).await, None),
     };
     match outcome {
         Ok(file) => {
-            inner.state.borrow_mut().ring.prepared(file, retired.is_some());
+            inner.state.borrow_mut().ring.on_prepared(file, retired.is_some());
             inner.notify(JournalEvent::FileReady);
         }
         Err(error) if error.is_out_of_space() => {
-            if inner.state.borrow_mut().ring.not_prepared(retired) {
-                tracing::warn!(%error, "no space for another journal file; the journal cannot grow until space is freed");
+            if inner.state.borrow_mut().ring.on_out_of_space(retired) {
+                tracing::warn!(target: LOGGER, %error, "no space for another journal file; the journal cannot grow until space is freed");
             }
         }
         Err(error) => return Err(error),
@@ -241,18 +245,18 @@ async fn carry_out<D: Disk>(inner: &Inner<D>, chore: Chore<D::File>) -> DiskResu
 
 /// Recycles the released files, and creates files until the ring has `initial_files` and at least one is
 /// ready.
-pub(super) async fn prepare_first_files<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), DiskError> {
+pub(super) async fn prepare_initial_files<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), DiskError> {
     loop {
-        let chore = {
+        let task = {
             let ring = &mut inner.state.borrow_mut().ring;
-            let has_enough = ring.total() >= inner.config.initial_files && ring.ready_files() > 0;
-            match ring.next_retired(&inner.config) {
+            let has_enough = ring.file_count() >= inner.config.initial_files && ring.ready_files() > 0;
+            match ring.next_recycle_task(&inner.config) {
                 Some(recycle) => recycle,
                 None if has_enough || ring.is_out_of_space() => break,
-                None => Chore::Create(ring.start_creating()),
+                None => MaintenanceTask::Create(ring.start_creating()),
             }
         };
-        carry_out(inner, chore).await?;
+        run_task(inner, task).await?;
     }
     if inner.state.borrow().ring.ready_files() == 0 {
         let full = std::io::ErrorKind::StorageFull.into();

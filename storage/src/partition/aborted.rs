@@ -12,13 +12,13 @@
 //! All integers are big-endian.
 
 use crate::{
-    aborted::{Aborted, gather},
+    aborted::{AbortedTxnEntry, collect_overlapping},
     disk::{Disk, DiskFile, OpenMode},
     error::StorageError,
     partition::{
         directory::write_file,
         error::ReadError,
-        intact::{IntactBatches, Stretch},
+        intact_batches::{IntactBatches, ScanItem},
         log::{LogInner, PartitionLog},
         producer_state::{BatchKind, ProducerBatch, ProducerStates},
         segment::SegmentMeta,
@@ -29,6 +29,8 @@ use crate::{
 };
 use protocol::records::iter_batches;
 use std::rc::Rc;
+
+const LOGGER: &str = "storage::partition::aborted";
 
 /// The file name suffix of a transaction index.
 pub(crate) const SUFFIX: &str = "txnindex";
@@ -43,10 +45,12 @@ pub struct AbortedTransaction {
     pub first_offset: Offset,
 }
 
-impl Aborted {
+impl AbortedTxnEntry {
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&VERSION.to_be_bytes());
-        for value in [self.producer_id.0, self.first_offset.0, self.marker.0, self.last_stable_offset.0] {
+        for value in
+            [self.producer_id.0, self.first_offset.0, self.marker_offset.0, self.last_stable_offset.0]
+        {
             out.extend_from_slice(&value.to_be_bytes());
         }
     }
@@ -60,38 +64,38 @@ impl Aborted {
         let entry = Self {
             producer_id: ProducerId(i64::from_be_bytes(producer_id)),
             first_offset: offset(first_offset),
-            marker: offset(marker),
+            marker_offset: offset(marker),
             last_stable_offset: offset(last_stable_offset),
         };
-        let is_sound = i16::from_be_bytes(*version) == VERSION
+        let is_valid = i16::from_be_bytes(*version) == VERSION
             && entry.producer_id.0 >= 0
             && entry.first_offset.0 >= 0
-            && entry.first_offset < entry.marker
-            && entry.last_stable_offset <= entry.marker.next();
-        is_sound.then_some(entry)
+            && entry.first_offset < entry.marker_offset
+            && entry.last_stable_offset <= entry.marker_offset.next();
+        is_valid.then_some(entry)
     }
 }
 
 /// Encodes a transaction index file.
-pub(crate) fn encode(entries: &[Aborted]) -> Vec<u8> {
+pub(crate) fn encode(entries: &[AbortedTxnEntry]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
     entries.iter().for_each(|entry| entry.encode(&mut bytes));
     bytes
 }
 
 /// The CRC-32C of the index file. `None` without entries, because no file is written then.
-pub(crate) fn checksum(entries: &[Aborted]) -> Option<u32> {
+pub(crate) fn checksum(entries: &[AbortedTxnEntry]) -> Option<u32> {
     (!entries.is_empty()).then(|| crc32c::crc32c(&encode(entries)))
 }
 
 /// Decodes the index file of a segment that ends at `end`. Returns `None` if it is corrupt.
-fn decode(bytes: &[u8], end: Offset) -> Option<Vec<Aborted>> {
+fn decode(bytes: &[u8], end: Offset) -> Option<Vec<AbortedTxnEntry>> {
     let (entries, []) = bytes.as_chunks::<ENTRY_BYTES>() else { return None };
-    let entries = entries.iter().map(Aborted::decode).collect::<Option<Vec<_>>>()?;
-    let is_sound = !entries.is_empty()
-        && entries.is_sorted_by(|a, b| a.marker < b.marker)
-        && entries.last().is_none_or(|last| last.marker < end);
-    is_sound.then_some(entries)
+    let entries = entries.iter().map(AbortedTxnEntry::decode).collect::<Option<Vec<_>>>()?;
+    let is_valid = !entries.is_empty()
+        && entries.is_sorted_by(|a, b| a.marker_offset < b.marker_offset)
+        && entries.last().is_none_or(|last| last.marker_offset < end);
+    is_valid.then_some(entries)
 }
 
 impl<D: Disk> PartitionLog<D> {
@@ -109,38 +113,46 @@ impl<D: Disk> PartitionLog<D> {
         from: Offset,
         next_offset: Offset,
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
-        let from = self.past_gap(from);
-        let found = match self.aborted_locally(from, next_offset).await {
+        let from = self.skip_remote_gap(from);
+        let found = match self.local_aborted_between(from, next_offset).await {
             Err(ReadError::OffsetOutOfRange { .. }) if self.is_remote(from) && from >= next_offset => {
                 Vec::new()
             }
             Err(ReadError::OffsetOutOfRange { .. }) if self.is_remote(from) => {
-                self.aborted_remote(from, next_offset)?
+                self.remote_aborted_between(from, next_offset)?
             }
             found => found?,
         };
         Ok(found
             .into_iter()
-            .map(|Aborted { producer_id, first_offset, .. }| AbortedTransaction { producer_id, first_offset })
+            .map(|AbortedTxnEntry { producer_id, first_offset, .. }| AbortedTransaction {
+                producer_id,
+                first_offset,
+            })
             .collect())
     }
 
-    async fn aborted_locally(&self, from: Offset, next_offset: Offset) -> Result<Vec<Aborted>, ReadError> {
-        let has_some = {
+    async fn local_aborted_between(
+        &self,
+        from: Offset,
+        next_offset: Offset,
+    ) -> Result<Vec<AbortedTxnEntry>, ReadError> {
+        let has_aborted = {
             let state = self.inner.state.borrow();
             // A repair omits the records below the local start, so the chunk footer is authoritative for
             // them.
             if state.config.tiering.is_some() {
                 state.check_read(from)?
             } else {
-                state.check_held(from)?
+                state.check_stored(from)?
             }
             !state.aborted().is_empty() || state.next_with_aborted(from).is_some()
         };
-        if from >= next_offset || !has_some {
+        if from >= next_offset || !has_aborted {
             return Ok(Vec::new());
         }
-        let found = self.inner.undisturbed(async || self.inner.aborted_between(from, next_offset).await);
+        let found =
+            self.inner.retry_on_file_change(async || self.inner.aborted_between(from, next_offset).await);
 
         // Boxed to keep the caller's future small, as for segment reads.
         Box::pin(found).await
@@ -153,23 +165,23 @@ impl<D: Disk> LogInner<D> {
         &self,
         from: Offset,
         next_offset: Offset,
-    ) -> Result<Vec<Aborted>, ReadError> {
+    ) -> Result<Vec<AbortedTxnEntry>, ReadError> {
         let mut found = Vec::new();
-        let mut at = from;
+        let mut cursor = from;
         loop {
             // Look up one segment at a time, because a roll or retention may change the list during an await.
             let (segment, end) = {
                 let state = self.state.borrow();
-                state.check_held(from)?;
-                match state.next_with_aborted(at) {
+                state.check_stored(from)?;
+                match state.next_with_aborted(cursor) {
                     Some(segment) => segment,
                     None => {
-                        gather(state.aborted(), at, next_offset, &mut found);
+                        collect_overlapping(state.aborted(), cursor, next_offset, &mut found);
                         return Ok(found);
                     }
                 }
             };
-            let entries = match self.load_aborted(&segment, end).await {
+            let entries = match self.load_txn_index(&segment, end).await {
                 Err(ReadError::Storage(StorageError::Disk(error)))
                     if error.is_not_found() && !self.has_segment(&segment) =>
                 {
@@ -178,10 +190,10 @@ impl<D: Disk> LogInner<D> {
                 loaded => loaded?,
             };
             let ends_early = self.state.borrow().config.planted.has(PlantedBug::AbortedSearchEndsEarly);
-            if gather(&entries, at, next_offset, &mut found) || ends_early {
+            if collect_overlapping(&entries, cursor, next_offset, &mut found) || ends_early {
                 return Ok(found);
             }
-            at = end.max(at);
+            cursor = end.max(cursor);
         }
     }
 
@@ -192,32 +204,32 @@ impl<D: Disk> LogInner<D> {
 
     /// Loads the entries of a closed segment that has some and ends at `end`: from the cache, from the index
     /// file, or from the batches if that file is corrupt.
-    pub(crate) async fn load_aborted(
+    pub(crate) async fn load_txn_index(
         &self,
         segment: &SegmentMeta,
         end: Offset,
-    ) -> Result<Rc<[Aborted]>, ReadError> {
+    ) -> Result<Rc<[AbortedTxnEntry]>, ReadError> {
         let (shared, key) = (&self.shared, self.segment_key(segment));
         if let Some(entries) = shared.files.aborted(key) {
             return Ok(entries);
         }
         let swaps = self.state.borrow().swaps;
-        let entries: Rc<[Aborted]> = match self.read_aborted(segment, end).await? {
+        let entries: Rc<[AbortedTxnEntry]> = match self.read_txn_index(segment, end).await? {
             Some(entries) => entries.into(),
-            None => self.rebuild_aborted(segment, end).await?.into(),
+            None => self.rebuild_txn_index(segment, end).await?.into(),
         };
-        if self.has_segment(segment) && !self.was_disturbed(swaps) {
+        if self.has_segment(segment) && !self.files_changed_since(swaps) {
             shared.files.put_aborted(key, entries.clone());
         }
         Ok(entries)
     }
 
     /// Reads the index file of a closed segment. Returns `None` if it is missing or corrupt.
-    pub(super) async fn read_aborted(
+    pub(super) async fn read_txn_index(
         &self,
         segment: &SegmentMeta,
         end: Offset,
-    ) -> Result<Option<Vec<Aborted>>, ReadError> {
+    ) -> Result<Option<Vec<AbortedTxnEntry>>, ReadError> {
         let path = self.segment_file(segment.base_offset, SUFFIX);
         let file = match self.shared.disk.open(&path, OpenMode::READ).await {
             Err(error) if error.is_not_found() => return Ok(None),
@@ -232,7 +244,11 @@ impl<D: Disk> LogInner<D> {
     /// Rebuilds a segment's entries by scanning from the start of the log, which is the only way to find
     /// where each transaction began. The result is valid only up to `end`. It is not persisted while the
     /// log's files are being changed, so the rebuild may be repeated after a restart.
-    async fn rebuild_aborted(&self, segment: &SegmentMeta, end: Offset) -> Result<Vec<Aborted>, ReadError> {
+    async fn rebuild_txn_index(
+        &self,
+        segment: &SegmentMeta,
+        end: Offset,
+    ) -> Result<Vec<AbortedTxnEntry>, ReadError> {
         let swaps = self.state.borrow().swaps;
         let mut closed: Vec<_> = {
             let state = self.state.borrow();
@@ -250,30 +266,30 @@ impl<D: Disk> LogInner<D> {
         );
         let (mut producers, mut transactions) = (ProducerStates::default(), Transactions::default());
         let mut found = Vec::new();
-        for (walked, offsets) in closed {
-            let is_later = walked.base_offset > segment.base_offset;
+        for (scanned, offsets) in closed {
+            let is_later = scanned.base_offset > segment.base_offset;
             if is_later && self.state.borrow().check_not_missing(offsets.clone()).is_err() {
                 break;
             }
             let before = transactions.aborted().len();
-            match self.replay_transactions(&walked, offsets.clone(), &mut producers, &mut transactions).await
+            match self.replay_transactions(&scanned, offsets.clone(), &mut producers, &mut transactions).await
             {
                 Err(_) if is_later => break,
                 replayed => replayed?,
             }
             let entries = &transactions.aborted()[before..];
-            if walked.base_offset == segment.base_offset {
+            if scanned.base_offset == segment.base_offset {
                 found = entries.to_vec();
                 if end < offsets.end {
                     break;
                 }
             } else if !is_later
-                || !walked.has_aborted
-                || self.read_aborted(&walked, offsets.end).await?.is_some()
+                || !scanned.has_aborted
+                || self.read_txn_index(&scanned, offsets.end).await?.is_some()
             {
                 continue;
             }
-            self.keep_rebuilt(&walked, entries, swaps).await;
+            self.persist_rebuilt_txn_index(&scanned, entries, swaps).await;
         }
         Ok(found)
     }
@@ -288,35 +304,43 @@ impl<D: Disk> LogInner<D> {
         let mut batches = IntactBatches::open(self, segment, offsets).await?;
         loop {
             let bytes = match batches.next().await? {
-                Stretch::Batches(bytes) => bytes,
-                Stretch::Damage(position, what) => return Err(self.damaged(segment, position, what).into()),
-                Stretch::End => return Ok(()),
+                ScanItem::Batches(bytes) => bytes,
+                ScanItem::Damage(position, reason) => {
+                    return Err(self.corruption_error(segment, position, reason).into());
+                }
+                ScanItem::End => return Ok(()),
             };
-            let batches = iter_batches(&bytes).flatten().filter_map(|batch| ProducerBatch::of(&batch));
+            let batches =
+                iter_batches(&bytes).flatten().filter_map(|batch| ProducerBatch::from_batch(&batch));
             for batch in batches.filter(|batch| batch.kind != BatchKind::Plain) {
                 let before = producers.get(batch.producer_id).cloned();
                 producers.apply(&batch);
-                transactions.appended(&batch, before, Offset(i64::MAX), batch.timestamp_ms);
+                transactions.on_appended(&batch, before, Offset(i64::MAX), batch.timestamp_ms);
             }
         }
     }
 
     /// Writes a rebuilt index, unless the log's files have changed since `swaps` or are being changed.
-    async fn keep_rebuilt(&self, segment: &SegmentMeta, entries: &[Aborted], swaps: u64) {
+    async fn persist_rebuilt_txn_index(
+        &self,
+        segment: &SegmentMeta,
+        entries: &[AbortedTxnEntry],
+        swaps: u64,
+    ) {
         let path = self.segment_file(segment.base_offset, SUFFIX);
         if !entries.is_empty() {
-            tracing::warn!(path = %path.display(), "rebuilt a corrupt or missing aborted transaction index");
+            tracing::warn!(target: LOGGER, path = %path.display(), "rebuilt a corrupt or missing aborted transaction index");
         }
         if let Some(_lock) = self.shared.maintenance.try_lock()
             && self.has_segment(segment)
-            && !self.was_disturbed(swaps)
+            && !self.files_changed_since(swaps)
         {
-            match self.write_aborted(segment.base_offset, entries).await {
-                Ok(()) => self.state.borrow_mut().segment_flagged(segment.base_offset, |segment| {
+            match self.write_txn_index(segment.base_offset, entries).await {
+                Ok(()) => self.state.borrow_mut().update_segment(segment.base_offset, |segment| {
                     (segment.has_aborted, segment.aborted_crc) = (!entries.is_empty(), checksum(entries));
                 }),
                 Err(error) => {
-                    tracing::warn!(path = %path.display(), %error, "cannot write the aborted transaction index")
+                    tracing::warn!(target: LOGGER, path = %path.display(), %error, "cannot write the aborted transaction index")
                 }
             }
         }
@@ -324,53 +348,53 @@ impl<D: Disk> LogInner<D> {
 
     /// Writes the transaction index of the active segment before a roll. It must be durable before the next
     /// segment exists.
-    pub(crate) async fn index_aborted(&self, active: &SegmentMeta) -> Result<(), StorageError> {
-        let entries: Rc<[Aborted]> = {
+    pub(crate) async fn write_active_txn_index(&self, active: &SegmentMeta) -> Result<(), StorageError> {
+        let entries: Rc<[AbortedTxnEntry]> = {
             let state = self.state.borrow();
             state.aborted_below(state.written_end).into()
         };
         if entries.is_empty() && !active.has_aborted {
             return Ok(());
         }
-        self.write_aborted(active.base_offset, &entries).await?;
-        self.state.borrow_mut().aborted_indexed(checksum(&entries));
+        self.write_txn_index(active.base_offset, &entries).await?;
+        self.state.borrow_mut().on_txn_index_written(checksum(&entries));
         self.shared.files.put_aborted(self.segment_key(active), entries);
         Ok(())
     }
 
     /// Returns the aborted transactions of the segment that becomes active after a truncation to `to`.
     /// `segments` are the remaining segments.
-    pub(crate) async fn aborted_at(
+    pub(crate) async fn aborted_after_truncation(
         &self,
         to: Offset,
         segments: &[SegmentMeta],
-    ) -> Result<Vec<Aborted>, ReadError> {
+    ) -> Result<Vec<AbortedTxnEntry>, ReadError> {
         let (in_memory, next) = {
             let state = self.state.borrow();
             (state.aborted_below(to), state.segments.get(segments.len()).copied())
         };
         let mut entries = match (segments.last(), next) {
             (Some(last), Some(next)) if last.has_aborted => {
-                match self.load_aborted(last, next.base_offset).await {
+                match self.load_txn_index(last, next.base_offset).await {
                     // The missing records are being truncated, and possibly no replica has them.
                     Err(ReadError::Missing { first, .. }) if first >= to => {
-                        self.rebuild_aborted(last, to).await?
+                        self.rebuild_txn_index(last, to).await?
                     }
                     loaded => loaded?.to_vec(),
                 }
             }
             _ => Vec::new(),
         };
-        entries.retain(|entry| entry.marker < to);
+        entries.retain(|entry| entry.marker_offset < to);
         entries.extend(in_memory);
         Ok(entries)
     }
 
     /// Writes a segment's index file durably, or removes it if there are no entries.
-    pub(crate) async fn write_aborted(
+    pub(crate) async fn write_txn_index(
         &self,
         base_offset: Offset,
-        entries: &[Aborted],
+        entries: &[AbortedTxnEntry],
     ) -> Result<(), StorageError> {
         let (disk, path) = (&self.shared.disk, self.segment_file(base_offset, SUFFIX));
         if !entries.is_empty() {
@@ -387,17 +411,17 @@ impl<D: Disk> LogInner<D> {
 mod tests {
     use super::*;
 
-    fn aborted(first_offset: i64, marker: i64, last_stable_offset: i64) -> Aborted {
-        Aborted {
+    fn aborted(first_offset: i64, marker: i64, last_stable_offset: i64) -> AbortedTxnEntry {
+        AbortedTxnEntry {
             producer_id: ProducerId(marker),
             first_offset: Offset(first_offset),
-            marker: Offset(marker),
+            marker_offset: Offset(marker),
             last_stable_offset: Offset(last_stable_offset),
         }
     }
 
     #[test]
-    fn entries_have_kafkas_format_and_damage_is_noticed() {
+    fn entries_have_kafkas_format_and_corruption_is_detected() {
         let entries = vec![aborted(1, 5, 3), aborted(3, 9, 10)];
         let bytes = encode(&entries);
         let first: Vec<u8> = [&[0, 0][..], &5i64.to_be_bytes(), &1i64.to_be_bytes()].concat();
@@ -413,19 +437,19 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_is_told_of_those_that_overlap_with_what_it_has_read() {
+    fn a_read_returns_the_aborted_transactions_that_overlap_it() {
         // One transaction spans offsets 0 to 20, and two others are nested in it.
         let entries = [aborted(2, 5, 0), aborted(7, 9, 0), aborted(0, 20, 21), aborted(30, 35, 36)];
-        let told = |from, next| {
+        let overlapping = |from, next| {
             let mut found = Vec::new();
-            let is_over = gather(&entries, Offset(from), Offset(next), &mut found);
-            (found.iter().map(|found| found.first_offset.0).collect::<Vec<_>>(), is_over)
+            let is_complete = collect_overlapping(&entries, Offset(from), Offset(next), &mut found);
+            (found.iter().map(|found| found.first_offset.0).collect::<Vec<_>>(), is_complete)
         };
-        assert_eq!(told(0, 1), (vec![0], true));
-        assert_eq!(told(0, 8), (vec![2, 7, 0], true));
-        assert_eq!(told(6, 7), (vec![0], true), "an end is exclusive");
-        assert_eq!(told(9, 21), (vec![7, 0], true));
-        assert_eq!(told(21, 30), (vec![], true));
-        assert_eq!(told(35, 100), (vec![30], false));
+        assert_eq!(overlapping(0, 1), (vec![0], true));
+        assert_eq!(overlapping(0, 8), (vec![2, 7, 0], true));
+        assert_eq!(overlapping(6, 7), (vec![0], true), "an end is exclusive");
+        assert_eq!(overlapping(9, 21), (vec![7, 0], true));
+        assert_eq!(overlapping(21, 30), (vec![], true));
+        assert_eq!(overlapping(35, 100), (vec![30], false));
     }
 }

@@ -10,7 +10,7 @@ use crate::partition::error::AppendError;
 use crate::partition::log::{LogInner, PartitionLog};
 use crate::partition::producer_state::{BatchKind, ProducerBatch, SequenceCheck};
 use crate::partition::segment::NextBatch;
-use crate::partition::state::{Availability, LogState, PlacedBatch};
+use crate::partition::state::{AppendedBatch, Availability, LogState};
 use crate::partition::tail::{TailBatch, whole_seconds};
 use crate::partition::transactions::{EPOCH_PER_TRANSACTION, MarkerCheck, check_marker};
 use crate::planted::PlantedBug;
@@ -69,7 +69,7 @@ impl<D: Disk> PartitionLog<D> {
         let shared = &self.inner.shared;
         let mut state = self.inner.state.borrow_mut();
         self.check_append(&state, validated, context)?;
-        let kind = kind_of(batch, validated);
+        let kind = batch_kind(batch, validated);
         let sequence = check_producer(&state, validated, kind, context);
         if let Ok(Some(duplicate)) = sequence {
             return Ok(duplicate);
@@ -87,9 +87,9 @@ impl<D: Disk> PartitionLog<D> {
 
         let base_offset = state.log_end;
         let last_offset = base_offset + i64::from(validated.last_offset_delta);
-        let is_stamped = state.config.timestamp_type == TimestampType::LogAppendTime
+        let uses_append_time = state.config.timestamp_type == TimestampType::LogAppendTime
             && context.origin != Origin::Replication;
-        let append_time = is_stamped.then_some(context.now_ms.0);
+        let append_time = uses_append_time.then_some(context.now_ms.0);
         let entry = EntryHeader {
             kind: EntryKind::Batch,
             partition: self.inner.id,
@@ -112,9 +112,10 @@ impl<D: Disk> PartitionLog<D> {
                 kind,
             }),
         };
-        let commit = self.inner.place(&mut state, &entry, content, context.now_ms, |copy: &mut [u8]| {
-            validated.assign(copy, base_offset.0, context.leader_epoch.0, append_time);
-        })?;
+        let commit =
+            self.inner.append_entry(&mut state, &entry, content, context.now_ms, |copy: &mut [u8]| {
+                validated.assign(copy, base_offset.0, context.leader_epoch.0, append_time);
+            })?;
         let log_start_offset = state.visible_start();
         drop(state);
         shared.evict_after_append();
@@ -135,8 +136,8 @@ impl<D: Disk> PartitionLog<D> {
         context: AppendContext,
     ) -> Result<(), AppendError> {
         state.check_appendable()?;
-        if let Some(why) = state.incompleteness() {
-            return Err(AppendError::Offline(why));
+        if let Some(reason) = state.incomplete_reason() {
+            return Err(AppendError::Offline(reason));
         }
         if state.config.is_mirror && context.origin == Origin::Client {
             return Err(AppendError::Mirror);
@@ -144,7 +145,7 @@ impl<D: Disk> PartitionLog<D> {
         if let Some(current) = state.leader_epochs.latest()
             && context.leader_epoch < current
         {
-            return Err(AppendError::StaleLeaderEpoch { offered: context.leader_epoch, current });
+            return Err(AppendError::StaleLeaderEpoch { received: context.leader_epoch, current });
         }
         if validated.size as u64 > state.config.segment_bytes {
             let segment_bytes = state.config.segment_bytes;
@@ -155,7 +156,7 @@ impl<D: Disk> PartitionLog<D> {
 }
 
 /// The batch's role for its producer, or `None` if it has no producer id.
-fn kind_of(batch: &[u8], validated: &ValidatedBatch) -> Option<BatchKind> {
+fn batch_kind(batch: &[u8], validated: &ValidatedBatch) -> Option<BatchKind> {
     if !validated.has_producer_id() {
         return None;
     }
@@ -175,14 +176,14 @@ fn check_producer(
 ) -> Result<Option<AppendOutcome>, AppendError> {
     match (kind, context.origin) {
         (None, _) | (_, Origin::Replication) => Ok(None),
-        (Some(BatchKind::Marker(marker)), _) => check_end(state, validated, marker, context),
+        (Some(BatchKind::Marker(marker)), _) => check_txn_marker(state, validated, marker, context),
         (Some(kind), Origin::Client) => check_sequence(state, validated, kind, context),
         (Some(_), Origin::Coordinator) => {
             let producer_id = ProducerId(validated.producer_id);
             let current = state.producers.get(producer_id).map_or(-1, |entry| entry.producer_epoch);
             match validated.producer_epoch {
-                offered if offered < current => {
-                    Err(AppendError::InvalidProducerEpoch { producer_id, offered, current })
+                received if received < current => {
+                    Err(AppendError::InvalidProducerEpoch { producer_id, received, current })
                 }
                 _ => Ok(None),
             }
@@ -216,10 +217,10 @@ fn check_sequence(
         SequenceCheck::Append => Ok(None),
         SequenceCheck::Duplicate(original) => {
             let offsets = (original.first_offset(), original.last_offset);
-            Ok(Some(repetition(state, offsets, original.timestamp_ms)))
+            Ok(Some(duplicate_outcome(state, offsets, original.timestamp_ms)))
         }
         SequenceCheck::StaleEpoch { current } => {
-            Err(AppendError::InvalidProducerEpoch { producer_id, offered: epoch, current })
+            Err(AppendError::InvalidProducerEpoch { producer_id, received: epoch, current })
         }
         SequenceCheck::OutOfOrder { expected } => {
             Err(AppendError::OutOfOrderSequence { producer_id, got: sequence, expected })
@@ -228,44 +229,44 @@ fn check_sequence(
 }
 
 /// Validates the producer epoch and coordinator epoch of a transaction marker.
-fn check_end(
+fn check_txn_marker(
     state: &LogState,
     validated: &ValidatedBatch,
     marker: EndTxnMarker,
     context: AppendContext,
 ) -> Result<Option<AppendOutcome>, AppendError> {
-    let (producer_id, offered) = (ProducerId(validated.producer_id), validated.producer_epoch);
-    let known = state.producers.get(producer_id);
+    let (producer_id, received) = (ProducerId(validated.producer_id), validated.producer_epoch);
+    let producer = state.producers.get(producer_id);
     if state.config.is_mirror && !state.has_open_transaction(producer_id) {
         // All batches of this transaction were rejected. A marker would take an offset that belongs to a
         // record of the source cluster.
         let last_offset = Offset(state.log_end.0 - 1);
-        return Ok(Some(repetition(state, (last_offset, last_offset), context.now_ms.0)));
+        return Ok(Some(duplicate_outcome(state, (last_offset, last_offset), context.now_ms.0)));
     }
     let planted = state.config.planted;
     let marker = match planted.has(PlantedBug::OldCoordinatorObeyed) {
         true => EndTxnMarker { coordinator_epoch: i32::MAX, ..marker },
         false => marker,
     };
-    match check_marker(known, offered, marker, context.transaction_version) {
+    match check_marker(producer, received, marker, context.transaction_version) {
         MarkerCheck::Append => Ok(None),
-        MarkerCheck::Repeated { .. } if planted.has(PlantedBug::RepeatedMarkerRefused) => {
-            Err(AppendError::InvalidProducerEpoch { producer_id, offered, current: offered })
+        MarkerCheck::Duplicate { .. } if planted.has(PlantedBug::RepeatedMarkerRefused) => {
+            Err(AppendError::InvalidProducerEpoch { producer_id, received, current: received })
         }
-        MarkerCheck::Repeated { offset, timestamp_ms } => {
-            Ok(Some(repetition(state, (offset, offset), timestamp_ms)))
+        MarkerCheck::Duplicate { offset, timestamp_ms } => {
+            Ok(Some(duplicate_outcome(state, (offset, offset), timestamp_ms)))
         }
         MarkerCheck::StaleProducerEpoch { current } => {
-            Err(AppendError::InvalidProducerEpoch { producer_id, offered, current })
+            Err(AppendError::InvalidProducerEpoch { producer_id, received, current })
         }
         MarkerCheck::Fenced { current } => {
-            Err(AppendError::CoordinatorFenced { producer_id, offered: marker.coordinator_epoch, current })
+            Err(AppendError::CoordinatorFenced { producer_id, received: marker.coordinator_epoch, current })
         }
     }
 }
 
 /// The outcome for a batch that is already in the log.
-fn repetition(
+fn duplicate_outcome(
     state: &LogState,
     (base_offset, last_offset): (Offset, Offset),
     timestamp_ms: i64,
@@ -287,7 +288,7 @@ fn repetition(
 impl<D: Disk> LogInner<D> {
     /// Adds a batch with assigned offsets to the journal, or directly to its segment, and updates the log
     /// state. `patch` may edit the copy.
-    pub(super) fn place(
+    pub(super) fn append_entry(
         &self,
         state: &mut LogState,
         entry: &EntryHeader,
@@ -296,9 +297,9 @@ impl<D: Disk> LogInner<D> {
         patch: impl FnOnce(&mut [u8]),
     ) -> Result<CommitSeq, AppendError> {
         let shared = &self.shared;
-        let (at_least, synced) = (shared.config.durability, shared.journal.synced_end().0);
+        let (min_durability, synced) = (shared.config.durability, shared.journal.synced_end().0);
         let now = (now_ms, shared.now_ms.get());
-        let durability = state.appending(batch.record_count, at_least, synced, now);
+        let durability = state.prepare_append(batch.record_count, min_durability, synced, now);
         let BatchContent { bytes, max_timestamp, producer, .. } = batch;
         // Direct segment writes are always synced, regardless of the topic's durability. So are markers: if
         // one were lost after the coordinator has completed the transaction, that transaction would stay open
@@ -319,14 +320,14 @@ impl<D: Disk> LogInner<D> {
             _ => None,
         };
         let large = match bypass {
-            Some(bypass) => self.place_large(state, entry, bypass, bytes, next, &mut patch_once)?,
+            Some(bypass) => self.stage_large_batch(state, entry, bypass, bytes, next, &mut patch_once)?,
             None => None,
         };
         let can_bypass = entry.kind == EntryKind::Batch && !state.has_gaps && !state.config.cleanup_compact;
         let (size, limit_bytes) = (bytes.len(), shared.journal.oversized_payload_bytes_max());
         let added = match &large {
             Some(large) => large.added,
-            None if needs_segment && can_bypass => return Err(self.make_ready(state, next)),
+            None if needs_segment && can_bypass => return Err(self.reject_and_prepare(state, next)),
             None if size as u64 > limit_bytes => {
                 return Err(AppendError::LargerThanJournal { size, limit_bytes });
             }
@@ -337,24 +338,24 @@ impl<D: Disk> LogInner<D> {
             commit: added.commit.0,
             max_timestamp,
             last_offset_delta: (entry.last_offset - entry.base_offset) as u32,
-            at: added.location.start,
+            location: added.location.start,
             size: added.location.len,
             appended_s: whole_seconds(now_ms),
         };
         let producers_before = state.producers.len();
-        state.appended(&PlacedBatch { tail, leader_epoch: entry.leader_epoch, producer });
-        shared.producers.note_added(state.producers.len() - producers_before);
-        shared.note_sync_due(state.unsynced.due_ms(&state.config));
-        shared.note_changed(self.index, state, added.commit);
+        state.on_appended(&AppendedBatch { tail, leader_epoch: entry.leader_epoch, producer });
+        shared.producers.record_added(state.producers.len() - producers_before);
+        shared.schedule_sync(state.unsynced.due_ms(&state.config));
+        shared.mark_dirty(self.index, state, added.commit);
         match (large, bypass) {
-            (Some(large), _) => self.begin_large(state, &tail, large),
-            (None, Some(bypass)) => self.prepare_for_large(state, bypass),
+            (Some(large), _) => self.submit_large_batch(state, &tail, large),
+            (None, Some(bypass)) => self.prepare_for_bypass(state, bypass),
             (None, None) => {}
         }
         add(&shared.counters.appended_batches, 1);
         add(&shared.counters.appended_bytes, bytes.len() as u64);
-        shared.space.note_used(bytes.len() as u64);
-        shared.throttle.note_appended(bytes.len(), shared.room_used());
+        shared.space.record_used(bytes.len() as u64);
+        shared.throttle.on_append(bytes.len(), shared.utilization());
         Ok(added.commit)
     }
 }
@@ -366,7 +367,7 @@ impl LogState {
             Availability::Online if self.is_sealed => Err(AppendError::Deleted),
             Availability::Online if self.is_truncating => Err(AppendError::BeingTruncated),
             Availability::Online => Ok(()),
-            Availability::Offline(why) => Err(AppendError::Offline(why.clone())),
+            Availability::Offline(reason) => Err(AppendError::Offline(reason.clone())),
             Availability::Deleted => Err(AppendError::Deleted),
         }
     }

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_just_below_the_threshold_keeps_the_verdict() {
+    fn the_busy_state_has_hysteresis() {
         let mut backlog = Backlog::default();
         assert!(!run(&mut backlog, 7 << 10, 3));
         assert!(run(&mut backlog, 7 << 10, 4));

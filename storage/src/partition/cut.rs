@@ -36,7 +36,7 @@ impl<D: Disk> PartitionLog<D> {
     pub fn cut(&self) -> Cut {
         let mut state = self.inner.state.borrow_mut();
         let upload_limit = Rc::new(Cell::new(state.last_stable_offset()));
-        state.tier().upload_limit = Rc::downgrade(&upload_limit);
+        state.tier_mut().upload_limit = Rc::downgrade(&upload_limit);
         Cut { end: state.high_watermark, upload_limit }
     }
 

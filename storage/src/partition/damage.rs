@@ -21,6 +21,8 @@ use crate::{
 use protocol::records::BatchView;
 use std::{ops::Range, rc::Rc};
 
+const LOGGER: &str = "storage::partition::damage";
+
 /// The error of the last header check. It implies that the other header checks passed.
 pub(super) const WRONG_EPOCH: &str = "the batch has a wrong leader epoch";
 
@@ -39,34 +41,39 @@ pub(crate) struct Damage {
 impl Damage {
     /// Adds offsets to the missing ones.
     pub fn add(&mut self, range: Range<Offset>) {
-        let first = self.missing.partition_point(|known| known.end < range.start);
-        let last = self.missing.partition_point(|known| known.start <= range.end);
+        let first = self.missing.partition_point(|existing| existing.end < range.start);
+        let last = self.missing.partition_point(|existing| existing.start <= range.end);
         let merged = self.missing[first..last].iter();
-        let merged = merged.fold(range, |all, known| all.start.min(known.start)..all.end.max(known.end));
+        let merged = merged.fold(range, |combined, existing| {
+            combined.start.min(existing.start)..combined.end.max(existing.end)
+        });
         self.missing.splice(first..last, (!merged.is_empty()).then_some(merged));
     }
 
     /// Removes offsets from the missing ones.
     pub fn remove(&mut self, range: Range<Offset>) {
-        let rest = |known: &Range<Offset>| {
-            [known.start..known.end.min(range.start), known.start.max(range.end)..known.end]
+        let remainder = |existing: &Range<Offset>| {
+            [existing.start..existing.end.min(range.start), existing.start.max(range.end)..existing.end]
         };
         if !range.is_empty() {
-            self.missing = self.missing.iter().flat_map(rest).filter(|rest| !rest.is_empty()).collect();
+            self.missing =
+                self.missing.iter().flat_map(remainder).filter(|remainder| !remainder.is_empty()).collect();
         }
     }
 
     /// The missing offsets within `range`.
-    pub fn within(&self, range: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
-        let overlaps =
-            self.missing.iter().map(move |known| known.start.max(range.start)..known.end.min(range.end));
+    pub fn missing_within(&self, range: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
+        let overlaps = self
+            .missing
+            .iter()
+            .map(move |existing| existing.start.max(range.start)..existing.end.min(range.end));
         overlaps.filter(|overlap| !overlap.is_empty())
     }
 
     /// Returns the damage that remains if the log keeps only the offsets in `range`.
-    pub fn keeping(&self, range: Range<Offset>) -> Damage {
+    pub fn restricted_to(&self, range: Range<Offset>) -> Damage {
         let mixed_below = if range.is_empty() { Offset::ZERO } else { self.mixed_below.min(range.end) };
-        Damage { missing: self.within(range).collect(), mixed_below, ..*self }
+        Damage { missing: self.missing_within(range).collect(), mixed_below, ..*self }
     }
 }
 
@@ -98,7 +105,7 @@ impl LogFields {
     }
 
     /// Whether a log that cannot be opened may be quarantined and replicated again.
-    pub fn can_start_over(&self) -> bool {
+    pub fn can_reset(&self) -> bool {
         self.records_integrity && self.high_watermark_mode == HighWatermarkMode::Replicated
     }
 
@@ -110,7 +117,12 @@ impl LogFields {
 
     /// Fails if records within `range` are missing.
     pub fn check_not_missing(&self, range: Range<Offset>) -> Result<(), ReadError> {
-        match self.damage.missing.iter().find(|known| known.start < range.end && range.start < known.end) {
+        match self
+            .damage
+            .missing
+            .iter()
+            .find(|existing| existing.start < range.end && range.start < existing.end)
+        {
             Some(missing) => {
                 Err(ReadError::Missing { first: missing.start, last: Offset(missing.end.0 - 1) })
             }
@@ -119,21 +131,21 @@ impl LogFields {
     }
 
     /// The reason to reject client reads and appends, if the log is incomplete.
-    pub fn incompleteness(&self) -> Option<Rc<str>> {
+    pub fn incomplete_reason(&self) -> Option<Rc<str>> {
         if self.is_unverified() {
             return Some("it is being loaded from tiered storage".into());
         }
-        let why = || {
+        let reason = || {
             format!("records from offset {} on may be lost; see 'brokerctl log repair'", self.log_end).into()
         };
-        self.damage.is_incomplete.then(why)
+        self.damage.is_incomplete.then(reason)
     }
 
     /// Whether the absence of batches in `gap` is expected.
     pub fn allows_gap(&self, gap: Range<Offset>) -> bool {
         gap.is_empty()
             || gap.end <= self.gaps_below
-            || self.damage.within(gap.start.max(self.gaps_below)..gap.end).next()
+            || self.damage.missing_within(gap.start.max(self.gaps_below)..gap.end).next()
                 == Some(gap.start.max(self.gaps_below)..gap.end)
     }
 
@@ -220,7 +232,7 @@ impl<D: Disk> PartitionLog<D> {
 impl<D: Disk> LogInner<D> {
     /// Marks a segment as corrupt if `error` reports its file as damaged, unreadable or missing. The file
     /// must still belong to the log.
-    pub(crate) fn note_read_error(&self, error: &ReadError) {
+    pub(crate) fn on_read_error(&self, error: &ReadError) {
         let path = match error {
             ReadError::Storage(StorageError::Corrupt { path, .. }) => path,
             ReadError::Storage(StorageError::Disk(error))
@@ -237,7 +249,7 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Marks a segment as corrupt and triggers its repair.
-    pub(crate) fn mark_corrupt(&self, base_offset: Offset, why: &dyn std::fmt::Display) {
+    pub(crate) fn mark_corrupt(&self, base_offset: Offset, reason: &dyn std::fmt::Display) {
         let mut state = self.state.borrow_mut();
         let found = state.segment_ranges().find(|(segment, _)| segment.base_offset == base_offset);
         let Some((_, offsets)) =
@@ -246,10 +258,11 @@ impl<D: Disk> LogInner<D> {
             return;
         };
         tracing::error!(
+            target: LOGGER,
             partition = %format_args!("{}-{}", self.topic, self.id.partition),
-            first_offset = offsets.start.0, last_offset = offsets.end.0 - 1, "a segment is damaged: {why}"
+            first_offset = offsets.start.0, last_offset = offsets.end.0 - 1, "a segment is damaged: {reason}"
         );
-        state.segment_flagged(base_offset, |segment| segment.is_corrupt = true);
+        state.update_segment(base_offset, |segment| segment.is_corrupt = true);
         self.shared.damage_changed();
     }
 }

@@ -8,7 +8,7 @@
 
 use crate::{
     clock::WallClockMs,
-    disk::{Disk, DiskFile, OpenMode, remove_slowly},
+    disk::{Disk, DiskFile, OpenMode, schedule_removal},
     error::StorageError,
     partition::{
         directory::{METADATA_FILE, write_metadata},
@@ -28,9 +28,11 @@ use std::{
     rc::Rc,
 };
 
+const LOGGER: &str = "storage::partition::damaged_files";
+
 pub(crate) const SALVAGED_SUFFIX: &str = "salvaged";
-pub(crate) const DAMAGED_ENDING: &str = ".damaged";
-const LOST_ENDING: &str = ".lost";
+pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
+const LOST_SUFFIX: &str = ".lost";
 /// How many versions of one segment are kept.
 const KEPT_VERSIONS_MAX: usize = 16;
 
@@ -39,9 +41,9 @@ pub(crate) fn is_salvaged(name: &str) -> bool {
     parse_file_name(name).is_some_and(|(_, suffix)| suffix == SALVAGED_SUFFIX)
 }
 
-fn with_ending(path: &Path, ending: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(ending);
+    name.push(suffix);
     name.into()
 }
 
@@ -60,11 +62,11 @@ impl<D: Disk> ShardStore<D> {
         }
         log.state.borrow().check_available()?;
         let was_damaged = log.state.borrow().is_damaged();
-        log.state.borrow_mut().unrecorded_repair_changed(was_damaged);
+        log.state.borrow_mut().set_has_unrecorded_repair(was_damaged);
         change(&mut log.state.borrow_mut());
         self.shared.damage_changed();
-        log.settle_checkpoint(self).await?;
-        log.state.borrow_mut().unrecorded_repair_changed(false);
+        log.sync_and_checkpoint(self).await?;
+        log.state.borrow_mut().set_has_unrecorded_repair(false);
         self.shared.damage_changed();
         Ok(())
     }
@@ -75,8 +77,8 @@ impl<D: Disk> ShardStore<D> {
     /// # Errors
     /// The log is not available, or the disk is full.
     pub async fn resume_incomplete(&self, log: &PartitionLog<D>) -> Result<(), ReadError> {
-        log.inner.add_ending(is_salvaged, DAMAGED_ENDING).await?;
-        self.checkpoint_log(&log.inner, |state| state.damage_changed(|damage| damage.is_incomplete = false))
+        log.inner.rename_with_suffix(is_salvaged, DAMAGED_SUFFIX).await?;
+        self.checkpoint_log(&log.inner, |state| state.update_damage(|damage| damage.is_incomplete = false))
             .await
     }
 
@@ -85,8 +87,8 @@ impl<D: Disk> ShardStore<D> {
     /// # Errors
     /// As [`resume_incomplete`](Self::resume_incomplete).
     pub async fn accept_missing(&self, log: &PartitionLog<D>, lost: Range<Offset>) -> Result<(), ReadError> {
-        log.inner.add_ending(|name| name.ends_with(DAMAGED_ENDING), LOST_ENDING).await?;
-        self.checkpoint_log(&log.inner, |state| state.loss_accepted(lost)).await
+        log.inner.rename_with_suffix(|name| name.ends_with(DAMAGED_SUFFIX), LOST_SUFFIX).await?;
+        self.checkpoint_log(&log.inner, |state| state.accept_loss(lost)).await
     }
 
     /// Accepts the loss of an incomplete log's end, and appends the later salvaged batches. Used for a
@@ -101,16 +103,18 @@ impl<D: Disk> ShardStore<D> {
     ) -> Result<(), ReadError> {
         for (_, bytes) in log.inner.read_salvaged().await? {
             for batch in iter_batches(&bytes).map_while(|batch| batch.ok()?.checked().ok()) {
-                self.wait_for_room().await;
+                self.wait_for_capacity().await;
                 match log.append_replica(&batch, now_ms) {
-                    Ok(_) | Err(AppendError::Unfit(_)) => {}
+                    Ok(_) | Err(AppendError::InvalidReplicaBatch(_)) => {}
                     Err(AppendError::NotWritable(error)) => return Err(error.into()),
                     Err(error) => return Err(ReadError::Offline(error.to_string().into())),
                 }
             }
         }
         self.all_durable().await?;
-        log.inner.add_ending(|name| is_salvaged(name) || name.ends_with(DAMAGED_ENDING), LOST_ENDING).await?;
+        log.inner
+            .rename_with_suffix(|name| is_salvaged(name) || name.ends_with(DAMAGED_SUFFIX), LOST_SUFFIX)
+            .await?;
         self.resume_incomplete(log).await
     }
 }
@@ -139,14 +143,14 @@ impl<D: Disk> PartitionLog<D> {
         let log = &self.inner;
         let _lock = log.shared.maintenance.lock().await;
         log.state.borrow().check_available()?;
-        for path in log.files_named(|name| name.ends_with(DAMAGED_ENDING)).await? {
+        for path in log.files_matching(|name| name.ends_with(DAMAGED_SUFFIX)).await? {
             // Damage may have been found since the caller checked.
             if log.state.borrow().is_damaged() {
                 return Ok(());
             }
-            remove_slowly(&log.shared.disk, &path).await?;
+            schedule_removal(&log.shared.disk, &path).await?;
         }
-        log.state.borrow_mut().damaged_files_changed(false);
+        log.state.borrow_mut().set_has_damaged_files(false);
         Ok(())
     }
 
@@ -155,25 +159,26 @@ impl<D: Disk> PartitionLog<D> {
     /// # Errors
     /// The log is not available, or the disk fails.
     pub async fn keep_damaged_files(&self) -> Result<(), ReadError> {
-        let (log, is_damaged) = (&self.inner, |name: &str| name.ends_with(DAMAGED_ENDING));
+        let (log, is_damaged) = (&self.inner, |name: &str| name.ends_with(DAMAGED_SUFFIX));
         let _lock = log.shared.maintenance.lock().await;
         log.state.borrow().check_available()?;
-        if !log.files_named(is_damaged).await?.is_empty() {
-            log.add_ending(is_damaged, LOST_ENDING).await?;
+        if !log.files_matching(is_damaged).await?.is_empty() {
+            log.rename_with_suffix(is_damaged, LOST_SUFFIX).await?;
             tracing::warn!(
+                target: LOGGER,
                 path = %log.directory().display(),
                 "keeping damaged files as *.lost, because they may have records that no replica has; see docs/repair.md"
             );
         }
-        log.state.borrow_mut().damaged_files_changed(false);
+        log.state.borrow_mut().set_has_damaged_files(false);
         Ok(())
     }
 }
 
 impl<D: Disk> LogInner<D> {
-    pub(super) async fn files_named(
+    pub(super) async fn files_matching(
         &self,
-        is_wanted: impl Fn(&str) -> bool,
+        predicate: impl Fn(&str) -> bool,
     ) -> Result<Vec<PathBuf>, StorageError> {
         let directory = self.directory();
         let entries = match self.shared.disk.list(&directory).await {
@@ -182,31 +187,31 @@ impl<D: Disk> LogInner<D> {
         };
         Ok(entries
             .iter()
-            .filter(|entry| is_wanted(&entry.name))
+            .filter(|entry| predicate(&entry.name))
             .map(|entry| directory.join(&entry.name))
             .collect())
     }
 
     /// Durably appends `suffix` to the names of the matching files.
-    pub(crate) async fn add_ending(
+    pub(crate) async fn rename_with_suffix(
         &self,
-        is_wanted: impl Fn(&str) -> bool,
-        ending: &str,
+        predicate: impl Fn(&str) -> bool,
+        suffix: &str,
     ) -> Result<(), StorageError> {
-        let paths = self.files_named(is_wanted).await?;
+        let paths = self.files_matching(predicate).await?;
         for path in &paths {
-            let mut target = with_ending(path, ending);
+            let mut target = with_suffix(path, suffix);
             // Do not overwrite a previously quarantined file, which may hold other records.
             for number in 1_u64.. {
                 if self.shared.disk.open(&target, OpenMode::READ).await.is_err() {
                     break;
                 }
-                target = with_ending(path, &format!(".{number}{ending}"));
+                target = with_suffix(path, &format!(".{number}{suffix}"));
             }
             self.shared.disk.rename(path, &target).await?;
         }
         if !paths.is_empty() {
-            self.state.borrow_mut().damaged_files_changed(true);
+            self.state.borrow_mut().set_has_damaged_files(true);
             self.shared.disk.sync_dir(&self.directory()).await?;
         }
         Ok(())
@@ -214,18 +219,18 @@ impl<D: Disk> LogInner<D> {
 
     /// Renames salvaged files to `*.lost` for the operator, because the log has other batches at their
     /// offsets.
-    pub(crate) async fn set_aside_salvaged(
+    pub(crate) async fn quarantine_salvaged(
         &self,
-        is_wanted: impl Fn(&str) -> bool,
+        predicate: impl Fn(&str) -> bool,
     ) -> Result<(), StorageError> {
-        tracing::warn!(path = %self.directory().display(), "the log or the journal has records at the salvaged offsets; keeping the files as *.salvaged.lost");
-        self.add_ending(is_wanted, LOST_ENDING).await
+        tracing::warn!(target: LOGGER, path = %self.directory().display(), "the log or the journal has records at the salvaged offsets; keeping the files as *.salvaged.lost");
+        self.rename_with_suffix(predicate, LOST_SUFFIX).await
     }
 
     /// Returns the paths and contents of the salvaged files, in order.
     pub(crate) async fn read_salvaged(&self) -> Result<Vec<(PathBuf, Bytes)>, StorageError> {
         let mut files = Vec::new();
-        for path in self.files_named(is_salvaged).await? {
+        for path in self.files_matching(is_salvaged).await? {
             let file = self.shared.disk.open(&path, OpenMode::READ).await?;
             files.push((
                 path,
@@ -237,11 +242,16 @@ impl<D: Disk> LogInner<D> {
 
     /// Hard-links a segment file under a quarantine name, so that it survives being replaced. Earlier
     /// quarantined versions are kept.
-    pub(crate) async fn keep_as(&self, base_offset: Offset, ending: &str) -> Result<(), StorageError> {
+    pub(crate) async fn quarantine_segment(
+        &self,
+        base_offset: Offset,
+        extension: &str,
+    ) -> Result<(), StorageError> {
         let (disk, path) = (&self.shared.disk, self.segment_file(base_offset, "log"));
-        self.state.borrow_mut().damaged_files_changed(true);
+        self.state.borrow_mut().set_has_damaged_files(true);
         for number in 0..KEPT_VERSIONS_MAX {
-            let suffix = if number == 0 { format!("log{ending}") } else { format!("log.{number}{ending}") };
+            let suffix =
+                if number == 0 { format!("log{extension}") } else { format!("log.{number}{extension}") };
             match disk.hard_link(&path, &self.segment_file(base_offset, &suffix)).await {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 Err(error) if error.is_not_found() => break,
@@ -258,12 +268,12 @@ impl<D: Disk> LogInner<D> {
 
     /// Quarantines the active segment's file unchanged, and replaces it with a copy of its first `size`
     /// bytes.
-    pub(super) async fn part_from_untrimmed(
+    pub(super) async fn quarantine_untrimmed(
         &self,
         base_offset: Offset,
         size: u64,
     ) -> Result<(), StorageError> {
-        self.keep_as(base_offset, DAMAGED_ENDING).await?;
+        self.quarantine_segment(base_offset, DAMAGED_SUFFIX).await?;
         self.copy_segment(base_offset, size).await?;
         self.shared.files.remove_log(self.index);
         Ok(())
@@ -272,10 +282,10 @@ impl<D: Disk> LogInner<D> {
     /// Durably recreates the partition directory, if necessary, and its metadata file.
     pub(crate) async fn restore_directory(&self) -> Result<(), StorageError> {
         let (disk, directory) = (&self.shared.disk, self.directory());
-        tracing::warn!(path = %directory.join(METADATA_FILE).display(), "the file is missing or invalid; writing it again");
+        tracing::warn!(target: LOGGER, path = %directory.join(METADATA_FILE).display(), "the file is missing or invalid; writing it again");
         disk.create_dir_all(&directory).await?;
         write_metadata(disk, &directory, self.id.topic_id).await?;
-        self.state.borrow_mut().directory_created();
+        self.state.borrow_mut().on_directory_created();
         Ok(disk.sync_dir(&directory).await?)
     }
 
@@ -286,7 +296,7 @@ impl<D: Disk> LogInner<D> {
             Err(error) if error.is_not_found() => {}
             opened => return Ok(opened.map(drop)?),
         }
-        if self.files_named(|name| name == METADATA_FILE).await?.is_empty() {
+        if self.files_matching(|name| name == METADATA_FILE).await?.is_empty() {
             self.restore_directory().await?;
         }
         disk.open(&path, OpenMode::CREATE).await?.close().await?;

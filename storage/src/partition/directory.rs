@@ -2,7 +2,9 @@
 //! deletion.
 
 use crate::{
-    disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, NameStep, OpenMode, block_align, remove_slowly},
+    disk::{
+        DELETED_FILE_SUFFIX, Disk, DiskFile, DiskResult, FsOperation, OpenMode, block_align, schedule_removal,
+    },
     error::{DiskError, StorageError},
     partition::{aborted, log::LogInner, segment::file_name},
     types::Offset,
@@ -32,18 +34,18 @@ pub(crate) async fn write_metadata<D: Disk>(
 
 /// The steps that create the directory and a temporary metadata file. [`metadata_rename_step`] must follow
 /// once they are durable.
-pub(crate) fn preparation(directory: &Path, topic_id: Uuid) -> [NameStep; 2] {
-    let beside = temporary_name(&directory.join(METADATA_FILE));
+pub(crate) fn creation_steps(directory: &Path, topic_id: Uuid) -> [FsOperation; 2] {
+    let temporary = temporary_name(&directory.join(METADATA_FILE));
     [
-        NameStep::CreateDir(directory.to_owned()),
-        NameStep::WriteFile(beside, metadata_text(topic_id).into_bytes()),
+        FsOperation::CreateDir(directory.to_owned()),
+        FsOperation::WriteFile(temporary, metadata_text(topic_id).into_bytes()),
     ]
 }
 
 /// The step that gives the temporary metadata file its final name.
-pub(crate) fn naming(directory: &Path) -> NameStep {
+pub(crate) fn metadata_rename_step(directory: &Path) -> FsOperation {
     let to = directory.join(METADATA_FILE);
-    NameStep::Rename { from: temporary_name(&to), to }
+    FsOperation::Rename { from: temporary_name(&to), to }
 }
 
 /// Writes a file atomically and durably, by syncing and renaming a temporary file.
@@ -113,9 +115,10 @@ pub(crate) async fn remove_segment<D: Disk>(
     base_offset: Offset,
 ) -> Result<(), StorageError> {
     let index = remove_index(disk, directory, base_offset).await;
-    let aborted = or_gone(disk.remove(&directory.join(file_name(base_offset, aborted::SUFFIX))).await);
-    let log = remove_slowly(disk, &directory.join(file_name(base_offset, "log"))).await;
-    index.and(aborted.and(or_gone(log)).map_err(StorageError::from))
+    let aborted =
+        ignore_not_found(disk.remove(&directory.join(file_name(base_offset, aborted::SUFFIX))).await);
+    let log = schedule_removal(disk, &directory.join(file_name(base_offset, "log"))).await;
+    index.and(aborted.and(ignore_not_found(log)).map_err(StorageError::from))
 }
 
 /// Removes the offset and time indexes of a segment, ignoring missing ones.
@@ -126,7 +129,7 @@ pub(crate) async fn remove_index<D: Disk>(
 ) -> Result<(), StorageError> {
     let path = |suffix: &str| directory.join(file_name(base_offset, suffix));
     let outcomes = [disk.remove(&path("index")).await, disk.remove(&path("timeindex")).await];
-    outcomes.into_iter().try_for_each(or_gone).map_err(StorageError::from)
+    outcomes.into_iter().try_for_each(ignore_not_found).map_err(StorageError::from)
 }
 
 impl<D: Disk> LogInner<D> {
@@ -147,7 +150,7 @@ impl<D: Disk> LogInner<D> {
         let (disk, directory) = (&self.shared.disk, &self.directory());
         let path = directory.join(file_name(base_offset, "log"));
         // With this suffix, recovery removes an unfinished copy.
-        let copy = directory.join(file_name(base_offset, &format!("log.copy{DELETED_ENDING}")));
+        let copy = directory.join(file_name(base_offset, &format!("log.copy{DELETED_FILE_SUFFIX}")));
         let from = self.open_uncached(base_offset).await?;
         let to = disk.open(&copy, OpenMode::CREATE).await?;
         to.truncate(0).await?;
@@ -155,9 +158,9 @@ impl<D: Disk> LogInner<D> {
         while position < bytes {
             let piece = from.read_at(position, WRITE_BYTES.min((bytes - position) as usize)).await?;
             if piece.is_empty() {
-                let what =
+                let source =
                     io::Error::new(io::ErrorKind::UnexpectedEof, "the segment is shorter than expected");
-                return Err(DiskError::new("read", &path, what).into());
+                return Err(DiskError::new("read", &path, source).into());
             }
             let aligned = block_align(piece.len());
             let mut buffer = disk.alloc(aligned);
@@ -175,7 +178,7 @@ impl<D: Disk> LogInner<D> {
 }
 
 /// Treats a missing file as successfully removed.
-pub(crate) fn or_gone(removed: DiskResult<()>) -> DiskResult<()> {
+pub(crate) fn ignore_not_found(removed: DiskResult<()>) -> DiskResult<()> {
     match removed {
         Err(error) if error.is_not_found() => Ok(()),
         removed => removed,
@@ -197,12 +200,12 @@ pub(crate) async fn remove_directory<D: Disk>(
     let suffix = format!(".{}{DELETED_SUFFIX}", topic_id.simple());
     // The end of the name has the partition number, which keeps the result unique.
     let excess = (name.len() + suffix.len()).saturating_sub(libc::NAME_MAX as usize);
-    let doomed = parent.join(format!("{}{suffix}", name.get(excess..).unwrap_or_default()));
-    let moved = match disk.rename(directory, &doomed).await {
+    let deleted_dir = parent.join(format!("{}{suffix}", name.get(excess..).unwrap_or_default()));
+    let moved = match disk.rename(directory, &deleted_dir).await {
         // An earlier incarnation of the partition is still being deleted in the background.
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
-            remove_now(disk, &doomed).await?;
-            disk.rename(directory, &doomed).await
+            remove_now(disk, &deleted_dir).await?;
+            disk.rename(directory, &deleted_dir).await
         }
         moved => moved,
     };
@@ -217,29 +220,29 @@ pub(crate) async fn remove_directory<D: Disk>(
         Err(error) => return Err(error.into()),
     }
     disk.sync_dir(&parent).await?;
-    disk.give_back(&doomed).await?;
+    disk.remove_in_background(&deleted_dir).await?;
     Ok(())
 }
 
 /// Removes a directory and its files immediately. Tolerates a concurrent removal.
-async fn remove_now<D: Disk>(disk: &D, doomed: &Path) -> Result<(), StorageError> {
-    let found = |outcome: DiskResult<()>| match outcome {
+async fn remove_now<D: Disk>(disk: &D, deleted_dir: &Path) -> Result<(), StorageError> {
+    let ignore_missing = |outcome: DiskResult<()>| match outcome {
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),
     };
-    let mut entries = disk.list(doomed).await?;
+    let mut entries = disk.list(deleted_dir).await?;
     // Remove the oldest segments first and the metadata last, so that an interruption leaves a contiguous log
     // with a topic id.
     entries.sort_by_cached_key(|entry| (entry.name == METADATA_FILE, entry.name.clone()));
     for entry in entries {
-        found(disk.remove(&doomed.join(&entry.name)).await)?;
+        ignore_missing(disk.remove(&deleted_dir.join(&entry.name)).await)?;
     }
-    found(disk.remove_dir(doomed).await)?;
+    ignore_missing(disk.remove_dir(deleted_dir).await)?;
     Ok(())
 }
 
 /// Whether `name` has the form `<name>.<32 hex digits>-delete`.
-pub(crate) fn is_doomed_name(name: &str) -> bool {
+pub(crate) fn is_deleted_dir_name(name: &str) -> bool {
     let Some((_, id)) = name.strip_suffix(DELETED_SUFFIX).and_then(|n| n.rsplit_once('.')) else {
         return false;
     };
@@ -262,9 +265,9 @@ mod tests {
     }
 
     #[test]
-    fn only_our_own_endings_mean_a_doomed_directory() {
-        assert!(is_doomed_name("a.b-0.0123456789abcdef0123456789abcdef-delete"));
-        assert!(!is_doomed_name("topic-delete"));
-        assert!(!is_doomed_name("my.topic-delete"));
+    fn only_the_full_suffix_marks_a_deleted_directory() {
+        assert!(is_deleted_dir_name("a.b-0.0123456789abcdef0123456789abcdef-delete"));
+        assert!(!is_deleted_dir_name("topic-delete"));
+        assert!(!is_deleted_dir_name("my.topic-delete"));
     }
 }

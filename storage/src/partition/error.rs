@@ -21,13 +21,10 @@ pub enum AppendError {
     BeingTruncated,
     /// A leader's batch does not continue the log, or is damaged.
     #[error("cannot append a batch from the leader: {0}")]
-    Unfit(&'static str),
+    InvalidReplicaBatch(&'static str),
     /// The caller's leader epoch is older than the log's.
-    #[error("leader epoch {offered} is older than {current}")]
-    StaleLeaderEpoch {
-        offered: LeaderEpoch,
-        current: LeaderEpoch,
-    },
+    #[error("leader epoch {received} is older than {current}")]
+    StaleLeaderEpoch { received: LeaderEpoch, current: LeaderEpoch },
     /// The batch does not fit into a segment.
     #[error("a batch of {size} bytes exceeds segment.bytes = {segment_bytes}")]
     LargerThanSegment {
@@ -61,19 +58,17 @@ pub enum AppendError {
         expected: i32,
     },
     /// The producer was fenced by a newer epoch.
-    #[error("epoch {offered} of producer {producer_id} is older than {current}")]
+    #[error("epoch {received} of producer {producer_id} is older than {current}")]
     InvalidProducerEpoch {
         producer_id: ProducerId,
         /// The batch's epoch.
-        offered: i16,
+        received: i16,
         /// The newest epoch.
         current: i16,
     },
     /// A producer with an open transaction sent a non-transactional batch.
     #[error("producer {producer_id} has an open transaction, but the batch is not part of it")]
-    InvalidTransactionState {
-        producer_id: ProducerId,
-    },
+    InvalidTransactionState { producer_id: ProducerId },
     /// The producer is new to the partition, and the shard has reached its limit on producer entries.
     /// Retriable.
     #[error(
@@ -91,12 +86,12 @@ pub enum AppendError {
     Mirror,
     /// The marker comes from a fenced transaction coordinator.
     #[error(
-        "transaction marker for producer {producer_id} has coordinator epoch {offered}, which is older than {current}"
+        "transaction marker for producer {producer_id} has coordinator epoch {received}, which is older than {current}"
     )]
     CoordinatorFenced {
         producer_id: ProducerId,
         /// The marker's coordinator epoch.
-        offered: i32,
+        received: i32,
         /// The coordinator epoch of the producer's last marker.
         current: i32,
     },
@@ -126,9 +121,10 @@ impl AppendError {
             Self::Mirror => ErrorCode::POLICY_VIOLATION,
             // Not THROTTLING_QUOTA_EXCEEDED, which not every producer retries.
             Self::TooManyProducers { .. } => ErrorCode::KAFKA_STORAGE_ERROR,
-            Self::Offline(_) | Self::NotWritable(_) | Self::Unfit(_) | Self::SegmentNotReady { .. } => {
-                ErrorCode::KAFKA_STORAGE_ERROR
-            }
+            Self::Offline(_)
+            | Self::NotWritable(_)
+            | Self::InvalidReplicaBatch(_)
+            | Self::SegmentNotReady { .. } => ErrorCode::KAFKA_STORAGE_ERROR,
         }
     }
 }
@@ -140,11 +136,7 @@ pub enum ReadError {
     #[error(
         "offset {offset} is out of range: the log start offset is {log_start_offset} and the log end offset is {log_end_offset}"
     )]
-    OffsetOutOfRange {
-        offset: Offset,
-        log_start_offset: Offset,
-        log_end_offset: Offset,
-    },
+    OffsetOutOfRange { offset: Offset, log_start_offset: Offset, log_end_offset: Offset },
     /// The partition is deleted or being deleted.
     #[error("the partition has been deleted")]
     Deleted,

@@ -61,15 +61,15 @@ pub struct IndexedBatch {
 
 /// The result of an offset lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Near {
+pub struct IndexLookup {
     /// The byte position of a batch at or before the target.
     pub position: u64,
     /// The offset in that batch's index entry, for validation with [`matches_entry`].
-    pub named: Option<Offset>,
+    pub entry_offset: Option<Offset>,
     /// The position and offset of the next index entry, if its batch is probably the target. An entry gives
     /// only a batch's last offset, but consecutive large batches are all indexed. Trying it first avoids
     /// reading the preceding batch.
-    pub likely: Option<(u64, Offset)>,
+    pub likely_target: Option<(u64, Offset)>,
 }
 
 /// With the default `index.interval.bytes`, entries at least this far apart imply a large batch.
@@ -90,7 +90,7 @@ pub(crate) fn holds_offset(bytes: &[u8], offset: Offset) -> bool {
 }
 
 /// Whether `offset` is a valid index entry offset for the batch that begins with `bytes`.
-pub fn names_batch(offset: Offset, bytes: &[u8]) -> bool {
+pub fn matches_entry(offset: Offset, bytes: &[u8]) -> bool {
     BatchHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| {
         let first = header.base_offset.get();
         offset.0 == first || offset.0.checked_sub(first) == Some(header.last_offset_delta.get().into())
@@ -98,7 +98,7 @@ pub fn names_batch(offset: Offset, bytes: &[u8]) -> bool {
 }
 
 impl IndexedBatch {
-    pub fn of(position: u64, batch: &BatchView<'_>) -> Self {
+    pub fn new(position: u64, batch: &BatchView<'_>) -> Self {
         Self {
             last_offset: Offset(batch.last_offset()),
             position,
@@ -143,7 +143,7 @@ impl SegmentIndex {
 
     /// Records an appended batch, and adds an entry if it starts at least `interval` bytes after the last
     /// one.
-    pub fn note(&mut self, segment_base: Offset, batch: IndexedBatch, interval: u64) {
+    pub fn add_batch(&mut self, segment_base: Offset, batch: IndexedBatch, interval: u64) {
         debug_assert!(batch.last_offset >= segment_base);
         let relative_offset = (batch.last_offset.0 - segment_base.0) as u32;
         let newer = self.max_timestamp.is_none_or(|m| batch.max_timestamp > m.timestamp);
@@ -164,7 +164,7 @@ impl SegmentIndex {
     /// Returns a batch boundary at which a read of about `bytes` from `position` can end: the last known one
     /// within `bytes`, or else the next. Returns `None` if that one is too far away.
     pub fn piece_end(&self, position: u64, bytes: u64, segment_bytes: u64) -> Option<u64> {
-        const FAR_BYTES: u64 = 8 << 20;
+        const DISTANCE_BYTES_MAX: u64 = 8 << 20;
         if segment_bytes <= position + bytes {
             return Some(segment_bytes);
         }
@@ -174,7 +174,7 @@ impl SegmentIndex {
             return last;
         }
         let next = self.offsets.get(next).map_or(segment_bytes, |e| e.position as u64);
-        (next - position <= FAR_BYTES).then_some(next)
+        (next - position <= DISTANCE_BYTES_MAX).then_some(next)
     }
 
     /// Position of the last indexed batch that starts at or before `offset`; the start of the indexed part
@@ -186,19 +186,20 @@ impl SegmentIndex {
     }
 
     /// Finds where to start reading for the batch that contains `offset`.
-    pub fn near(&self, segment_base: Offset, offset: Offset) -> Near {
+    pub fn lookup(&self, segment_base: Offset, offset: Offset) -> IndexLookup {
         let relative = offset.0.saturating_sub(segment_base.0).clamp(0, u32::MAX as i64) as u32;
         let next = self.offsets.partition_point(|e| e.relative_offset <= relative);
-        let named = |i: usize| {
+        let entry_at = |i: usize| {
             let entry = self.offsets.get(i)?;
             Some((entry.position as u64, Offset(segment_base.0 + entry.relative_offset as i64)))
         };
-        let floor = next.checked_sub(1).and_then(named);
+        let floor = next.checked_sub(1).and_then(entry_at);
         let position = floor.map_or(self.indexed_from, |(position, _)| position);
         // Otherwise, the batch at `position` is the target.
-        let is_behind = floor.map_or(segment_base, |(_, named)| named) < offset;
-        let likely = named(next).filter(|(next, _)| is_behind && next - position >= LARGE_STEP_BYTES);
-        Near { position, named: floor.map(|(_, named)| named), likely }
+        let is_past_floor = floor.map_or(segment_base, |(_, entry_offset)| entry_offset) < offset;
+        let likely_target =
+            entry_at(next).filter(|(next, _)| is_past_floor && next - position >= LARGE_STEP_BYTES);
+        IndexLookup { position, entry_offset: floor.map(|(_, entry_offset)| entry_offset), likely_target }
     }
 
     /// Returns an offset from which to search for the first record at or after `timestamp`. All earlier
@@ -224,8 +225,8 @@ impl SegmentIndex {
             }
         }
         for t in &self.times {
-            let rising = front.times.last().is_none_or(|l| l.timestamp < t.timestamp);
-            if rising && front_max.is_none_or(|m| m.timestamp < t.timestamp) {
+            let is_increasing = front.times.last().is_none_or(|l| l.timestamp < t.timestamp);
+            if is_increasing && front_max.is_none_or(|m| m.timestamp < t.timestamp) {
                 front.times.push(*t);
             }
         }
@@ -269,10 +270,10 @@ impl SegmentIndex {
                 relative_offset: u32::from_be_bytes(c[..4].try_into().ok()?),
                 position: u32::from_be_bytes(c[4..].try_into().ok()?),
             };
-            let rising = index.offsets.last().is_none_or(|l: &OffsetEntry| {
+            let is_increasing = index.offsets.last().is_none_or(|l: &OffsetEntry| {
                 l.relative_offset < e.relative_offset && l.position < e.position
             });
-            if !rising || e.position as u64 >= segment_size {
+            if !is_increasing || e.position as u64 >= segment_size {
                 return None;
             }
             index.offsets.push(e);
@@ -282,10 +283,10 @@ impl SegmentIndex {
                 timestamp: i64::from_be_bytes(c[..8].try_into().ok()?),
                 relative_offset: u32::from_be_bytes(c[8..].try_into().ok()?),
             };
-            let rising = index.times.last().is_none_or(|l: &TimeEntry| {
+            let is_increasing = index.times.last().is_none_or(|l: &TimeEntry| {
                 l.timestamp < e.timestamp && l.relative_offset < e.relative_offset
             });
-            if !rising {
+            if !is_increasing {
                 return None;
             }
             index.times.push(e);
@@ -308,7 +309,7 @@ mod tests {
 
     /// A batch with its first offset.
     #[derive(Clone, Copy)]
-    struct Built {
+    struct TestBatch {
         base_offset: Offset,
         position: u64,
         size: u32,
@@ -316,109 +317,109 @@ mod tests {
         indexed: IndexedBatch,
     }
 
-    fn build(base: i64, batches: &[(u32, u32, i64)], interval: u64) -> (SegmentIndex, Vec<Built>) {
+    fn build(base: i64, batches: &[(u32, u32, i64)], interval: u64) -> (SegmentIndex, Vec<TestBatch>) {
         let (mut index, mut offset, mut position) = (SegmentIndex::default(), base, 0);
-        let mut all = Vec::new();
+        let mut built = Vec::new();
         for &(count, size, max_timestamp) in batches {
             let last_offset = Offset(offset + count as i64 - 1);
             let indexed = IndexedBatch { last_offset, position, size, max_timestamp };
-            index.note(Offset(base), indexed, interval);
-            all.push(Built { base_offset: Offset(offset), position, size, max_timestamp, indexed });
+            index.add_batch(Offset(base), indexed, interval);
+            built.push(TestBatch { base_offset: Offset(offset), position, size, max_timestamp, indexed });
             offset += count as i64;
             position += size as u64;
         }
-        (index, all)
+        (index, built)
     }
 
     proptest! {
         #[test]
-        fn a_look_up_lands_on_a_batch_at_or_before_the_wanted_one_and_within_reach(
+        fn a_lookup_finds_a_nearby_batch_at_or_before_the_target(
             base in 0i64..1_000_000,
             batches in prop::collection::vec((1u32..50, 61u32..9000, 0i64..1000), 1..200),
             interval in 1u64..20_000,
         ) {
-            let (index, all) = build(base, &batches, interval);
-            for b in &all {
+            let (index, built) = build(base, &batches, interval);
+            for b in &built {
                 let p = index.position_floor(Offset(base), b.base_offset);
                 prop_assert!(p <= b.position);
-                prop_assert!(all.iter().any(|x| x.position == p));
+                prop_assert!(built.iter().any(|x| x.position == p));
                 prop_assert!(b.position - p < interval + 9000);
             }
         }
 
         #[test]
-        fn a_batch_behind_a_large_one_is_found_without_that(
-            batches in prop::collection::vec((1u32..50, 8192u32..20_000), 2..50), wanted in 0usize..50,
+        fn a_lookup_skips_a_preceding_large_batch(
+            batches in prop::collection::vec((1u32..50, 8192u32..20_000), 2..50), target in 0usize..50,
         ) {
             let batches: Vec<_> = batches.into_iter().map(|(count, size)| (count, size, 0)).collect();
-            let (index, all) = build(5, &batches, 4096);
-            let wanted = all[wanted.min(all.len() - 1)];
-            let near = index.near(Offset(5), wanted.base_offset);
-            prop_assert_eq!(near.likely.map_or(near.position, |(position, _)| position), wanted.position);
+            let (index, built) = build(5, &batches, 4096);
+            let target = built[target.min(built.len() - 1)];
+            let lookup = index.lookup(Offset(5), target.base_offset);
+            prop_assert_eq!(lookup.likely_target.map_or(lookup.position, |(position, _)| position), target.position);
         }
 
         #[test]
-        fn a_search_by_timestamp_never_starts_behind_the_first_match(
+        fn a_search_by_timestamp_never_starts_after_the_first_match(
             batches in prop::collection::vec((1u32..50, 61u32..9000, 0i64..1000), 1..200),
-            interval in 1u64..20_000, wanted in 0i64..1100,
+            interval in 1u64..20_000, target in 0i64..1100,
         ) {
-            let (index, all) = build(7, &batches, interval);
-            let start = index.offset_before_timestamp(Offset(7), wanted);
-            if let Some(first) = all.iter().find(|b| b.max_timestamp >= wanted) {
+            let (index, built) = build(7, &batches, interval);
+            let start = index.offset_before_timestamp(Offset(7), target);
+            if let Some(first) = built.iter().find(|b| b.max_timestamp >= target) {
                 prop_assert!(start <= first.base_offset);
             }
         }
 
         #[test]
-        fn the_files_bring_the_same_index_back(
+        fn index_files_round_trip(
             batches in prop::collection::vec((1u32..50, 61u32..9000, 0i64..1000), 1..100),
             interval in 1u64..20_000,
         ) {
-            let (index, all) = build(3, &batches, interval);
-            let size = all.last().map(|b| b.position + b.size as u64).unwrap();
-            let back = SegmentIndex::parse(&index.offset_file(), &index.time_file(), size).unwrap();
-            prop_assert_eq!(&back.offsets, &index.offsets);
-            prop_assert_eq!(back.max_timestamp, index.max_timestamp);
-            for b in &all {
-                prop_assert_eq!(back.position_floor(Offset(3), b.base_offset), index.position_floor(Offset(3), b.base_offset));
+            let (index, built) = build(3, &batches, interval);
+            let size = built.last().map(|b| b.position + b.size as u64).unwrap();
+            let parsed = SegmentIndex::parse(&index.offset_file(), &index.time_file(), size).unwrap();
+            prop_assert_eq!(&parsed.offsets, &index.offsets);
+            prop_assert_eq!(parsed.max_timestamp, index.max_timestamp);
+            for b in &built {
+                prop_assert_eq!(parsed.position_floor(Offset(3), b.base_offset), index.position_floor(Offset(3), b.base_offset));
             }
         }
 
         #[test]
-        fn an_index_in_two_halves_is_as_good_as_a_whole(
+        fn an_index_merged_from_two_halves_gives_valid_lookups(
             batches in prop::collection::vec((1u32..50, 61u32..9000, 0i64..1000), 2..100),
-            cut in 1usize..99, interval in 1u64..20_000,
+            split in 1usize..99, interval in 1u64..20_000,
         ) {
-            let (_, all) = build(0, &batches, interval);
-            let cut = cut.min(all.len() - 1);
+            let (_, built) = build(0, &batches, interval);
+            let split = split.min(built.len() - 1);
             let mut front = SegmentIndex::default();
-            let mut back = SegmentIndex::starting_at(all[cut].position);
-            for (i, b) in all.iter().enumerate() {
-                let half = if i < cut { &mut front } else { &mut back };
-                half.note(Offset(0), b.indexed, interval);
+            let mut back = SegmentIndex::starting_at(built[split].position);
+            for (i, b) in built.iter().enumerate() {
+                let half = if i < split { &mut front } else { &mut back };
+                half.add_batch(Offset(0), b.indexed, interval);
             }
             back.prepend(front);
-            for b in &all {
+            for b in &built {
                 let p = back.position_floor(Offset(0), b.base_offset);
-                prop_assert!(p <= b.position && all.iter().any(|x| x.position == p));
+                prop_assert!(p <= b.position && built.iter().any(|x| x.position == p));
                 let start = back.offset_before_timestamp(Offset(0), b.max_timestamp);
-                let first = all.iter().find(|x| x.max_timestamp >= b.max_timestamp).unwrap();
+                let first = built.iter().find(|x| x.max_timestamp >= b.max_timestamp).unwrap();
                 prop_assert!(start <= first.base_offset);
             }
-            prop_assert_eq!(back.max_timestamp().map(|m| m.timestamp), all.iter().map(|b| b.max_timestamp).max());
+            prop_assert_eq!(back.max_timestamp().map(|m| m.timestamp), built.iter().map(|b| b.max_timestamp).max());
         }
     }
 
     #[test]
-    fn files_that_cannot_be_right_are_refused() {
-        let (index, all) = build(0, &[(1, 5000, 1), (1, 5000, 2), (1, 5000, 3)], 4096);
-        let size = all.last().map(|b| b.position + b.size as u64).unwrap();
+    fn invalid_index_files_are_rejected() {
+        let (index, built) = build(0, &[(1, 5000, 1), (1, 5000, 2), (1, 5000, 3)], 4096);
+        let size = built.last().map(|b| b.position + b.size as u64).unwrap();
         let (o, t) = (index.offset_file(), index.time_file());
         assert!(SegmentIndex::parse(&o, &t, size).is_some());
         assert!(SegmentIndex::parse(&o[..o.len() - 1], &t, size).is_none());
         assert!(SegmentIndex::parse(&o, &t, 6000).is_none());
-        let mut twice = o.clone();
-        twice.extend_from_slice(&o);
-        assert!(SegmentIndex::parse(&twice, &t, size).is_none());
+        let mut duplicated = o.clone();
+        duplicated.extend_from_slice(&o);
+        assert!(SegmentIndex::parse(&duplicated, &t, size).is_none());
     }
 }

@@ -23,7 +23,7 @@ pub(crate) enum Bypass {
 
 /// A batch that is not durable in the segment yet.
 #[derive(Debug, Clone, Copy)]
-struct Pending {
+struct PendingBatch {
     last_offset: Offset,
     /// The commit that is held until the batch is durable.
     commit: u64,
@@ -37,7 +37,7 @@ type SegmentEnd = (Offset, u64, u64);
 #[derive(Debug, Default)]
 pub(crate) struct LargeBatches {
     /// Oldest first.
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingBatch>,
     /// The segment's last, partial block, which the next write must rewrite.
     last_block: Option<(SegmentEnd, Bytes)>,
     /// The end of the log, if its last batch is a large one.
@@ -45,7 +45,7 @@ pub(crate) struct LargeBatches {
     /// Whether the log is queued for direct writes, or they are in progress.
     is_queued: bool,
     /// A batch that was rejected because the segment was not ready, and will be retried.
-    awaited: Option<NextBatch>,
+    rejected: Option<NextBatch>,
 }
 
 /// The planned end, in the segment, of a large batch at the end of the log.
@@ -59,52 +59,56 @@ pub(crate) struct LargeBatchEnd {
 
 impl LargeBatches {
     /// Records an appended large batch. `end` is set if the contents of its last block are known.
-    pub fn appended(&mut self, batch: &TailBatch, bypass: Bypass, end: Option<LargeBatchEnd>) {
+    pub fn on_appended(&mut self, batch: &TailBatch, bypass: Bypass, end: Option<LargeBatchEnd>) {
         assert!(
             self.pending.back().is_none_or(|last| last.last_offset < batch.base_offset),
             "batches are in order"
         );
-        self.pending.push_back(Pending { last_offset: batch.last_offset(), commit: batch.commit, bypass });
+        self.pending.push_back(PendingBatch {
+            last_offset: batch.last_offset(),
+            commit: batch.commit,
+            bypass,
+        });
         self.end = end;
     }
 
     /// Marks the log as queued for direct writes. Returns false if it already was.
-    pub fn queued(&mut self) -> bool {
+    pub fn mark_queued(&mut self) -> bool {
         !std::mem::replace(&mut self.is_queued, true)
     }
 
     /// Records a batch that was rejected because the segment is not ready.
-    pub fn refused(&mut self, batch: NextBatch) {
-        self.awaited = Some(batch);
+    pub fn on_rejected(&mut self, batch: NextBatch) {
+        self.rejected = Some(batch);
     }
 
     /// Removes the batches below `written_end`, which are now durable. Returns the commits whose holds can be
     /// released, one per batch.
-    pub fn written_up_to(&mut self, written_end: Offset) -> Vec<u64> {
-        let mut safe = Vec::new();
+    pub fn on_written(&mut self, written_end: Offset) -> Vec<u64> {
+        let mut commits = Vec::new();
         while let Some(batch) = self.pending.pop_front_if(|batch| batch.last_offset < written_end) {
-            safe.push(batch.commit);
+            commits.push(batch.commit);
         }
-        safe
+        commits
     }
 
     /// Records that all batches are written, and the segment is ready for the next one.
-    pub fn segment_prepared(&mut self) {
-        (self.is_queued, self.awaited) = (false, None);
+    pub fn on_segment_prepared(&mut self) {
+        (self.is_queued, self.rejected) = (false, None);
     }
 
     /// Records that the segment could not be prepared. No commit may be waiting for it.
-    pub fn given_up(&mut self) {
+    pub fn on_preparation_failed(&mut self) {
         self.is_queued = false;
     }
 
     /// Whether no write or retry is pending.
     pub fn is_idle(&self) -> bool {
-        !self.is_queued && self.pending.is_empty() && self.awaited.is_none()
+        !self.is_queued && self.pending.is_empty() && self.rejected.is_none()
     }
 
     /// Invalidates the cached end after a truncation.
-    pub fn truncated(&mut self) {
+    pub fn on_truncated(&mut self) {
         assert!(self.pending.is_empty(), "large batches are written before their commits");
         self.end = None;
     }
@@ -112,13 +116,13 @@ impl LargeBatches {
 
 /// The planned position of the next batch in the active segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Planned {
+pub(crate) struct PlannedPosition {
     pub position: u64,
 }
 
-impl Planned {
+impl PlannedPosition {
     /// The offset of the position within its block.
-    pub fn lead(self) -> usize {
+    pub fn block_offset(self) -> usize {
         (self.position % BLOCK as u64) as usize
     }
 }
@@ -126,7 +130,7 @@ impl Planned {
 impl LogState {
     /// Plans the position of a direct write, after all batches already in the log. Returns `None` if the
     /// active segment does not exist, must be rolled first, or lacks preallocated space.
-    pub fn plan_large_batch(&self, next: NextBatch, jitter_seed: u64) -> Option<Planned> {
+    pub fn plan_large_batch(&self, next: NextBatch, jitter_seed: u64) -> Option<PlannedPosition> {
         if self.has_gaps {
             // Recovery accepts data from segments only if it continues the log without a gap.
             return None;
@@ -137,13 +141,13 @@ impl LogState {
         let index_entries = self.active_index.len() + self.tail.len_from(self.written_end);
         let is_full = segment::should_roll(&active, index_entries, next, &self.config, jitter_seed);
         let end = active.size + u64::from(next.size);
-        (!is_full && end <= self.preallocated).then_some(Planned { position: active.size })
+        (!is_full && end <= self.preallocated).then_some(PlannedPosition { position: active.size })
     }
 
     /// Whether the batch to be retried needs a new segment, and the log is fully written so that it can be
     /// rolled.
-    pub fn awaits_segment(&self, jitter_seed: u64) -> bool {
-        let Some(next) = self.awaited_large_batch() else { return false };
+    pub fn needs_roll_for_retry(&self, jitter_seed: u64) -> bool {
+        let Some(next) = self.rejected_large_batch() else { return false };
         let is_due = |active: &SegmentMeta| {
             segment::should_roll(active, self.active_index.len(), next, &self.config, jitter_seed)
         };
@@ -152,8 +156,8 @@ impl LogState {
 
     /// The segment's bytes between the preceding block boundary and `planned`. Known only if a large batch
     /// ends there.
-    pub fn block_before(&self, planned: Planned) -> Option<&[u8]> {
-        if planned.lead() == 0 {
+    pub fn block_before(&self, planned: PlannedPosition) -> Option<&[u8]> {
+        if planned.block_offset() == 0 {
             return Some(&[]);
         }
         let end = self.large_batches.as_ref()?.end.as_ref()?;
@@ -165,8 +169,8 @@ impl LogState {
     }
 
     /// Caches the active segment's last, partial block after a write.
-    pub fn keep_last_block(&mut self, block: Bytes) {
-        self.large_batches().last_block = self.segment_end().map(|end| (end, block));
+    pub fn cache_last_block(&mut self, block: Bytes) {
+        self.large_batches_mut().last_block = self.segment_end().map(|end| (end, block));
     }
 
     /// The cached last block, if the segment still ends with it.
@@ -187,7 +191,7 @@ impl LogState {
     }
 
     /// The batch that was rejected because the segment was not ready, and will be retried.
-    pub fn awaited_large_batch(&self) -> Option<NextBatch> {
-        self.large_batches.as_ref()?.awaited
+    pub fn rejected_large_batch(&self) -> Option<NextBatch> {
+        self.large_batches.as_ref()?.rejected
     }
 }

@@ -61,12 +61,16 @@ impl LeaderEpochCache {
     /// Kafka stores such an entry when a broker becomes leader. Here it is derived instead: the metadata has
     /// the epoch and no other epoch can append, so the result is the same after a restart or a truncation.
     /// Replicas compare their logs only by epochs that have batches.
-    pub fn seen_by_clients(&self, led_in: Option<LeaderEpoch>, log_end_offset: Offset) -> Cow<'_, Self> {
-        match led_in {
+    pub fn client_view(
+        &self,
+        leadership_epoch: Option<LeaderEpoch>,
+        log_end_offset: Offset,
+    ) -> Cow<'_, Self> {
+        match leadership_epoch {
             Some(epoch) if self.latest().is_none_or(|latest| latest < epoch) => {
-                let mut seen = self.clone();
-                seen.assign(epoch, log_end_offset);
-                Cow::Owned(seen)
+                let mut view = self.clone();
+                view.assign(epoch, log_end_offset);
+                Cow::Owned(view)
             }
             _ => Cow::Borrowed(self),
         }
@@ -159,14 +163,14 @@ mod tests {
     }
 
     /// Returns the epoch end offset lookup that clients see for a log that ends at 50.
-    fn seen(
+    fn client_lookup(
         stored: &LeaderEpochCache,
-        led_in: i32,
+        leadership_epoch: i32,
         log_start: i64,
     ) -> impl Fn(i32) -> Option<(i32, i64)> + use<> {
-        let seen = stored.seen_by_clients(Some(LeaderEpoch(led_in)), Offset(50)).into_owned();
+        let view = stored.client_view(Some(LeaderEpoch(leadership_epoch)), Offset(50)).into_owned();
         move |epoch| {
-            let found = seen.end_offset_for(LeaderEpoch(epoch), Offset(log_start), Offset(50));
+            let found = view.end_offset_for(LeaderEpoch(epoch), Offset(log_start), Offset(50));
             found.map(|(epoch, end)| (epoch.0, end.0))
         }
     }
@@ -174,36 +178,39 @@ mod tests {
     #[test]
     fn a_leaders_epoch_in_which_nothing_was_appended_begins_and_ends_at_the_end_of_the_log() {
         let stored = cache(&[(0, 0), (2, 10)]);
-        let end_of = seen(&stored, 5, 0);
+        let end_of = client_lookup(&stored, 5, 0);
         // The leaders of epochs 3 and 4 appended nothing either.
         assert_eq!([0, 2, 3, 4, 5].map(end_of), [(0, 10), (2, 50), (2, 50), (2, 50), (5, 50)].map(Some));
-        assert_eq!(seen(&stored, 5, 0)(6), None);
+        assert_eq!(client_lookup(&stored, 5, 0)(6), None);
         assert_eq!(stored, cache(&[(0, 0), (2, 10)]), "replicas do not see it");
 
         // Everything was deleted.
         let mut stored = stored;
         stored.truncate_front(Offset(50));
-        assert_eq!([0, 2, 4, 5].map(seen(&stored, 5, 50)), [(0, 50), (2, 50), (4, 50), (5, 50)].map(Some));
-        let of_start = stored.seen_by_clients(Some(LeaderEpoch(5)), Offset(50)).epoch_for_offset(Offset(50));
-        assert_eq!(of_start, Some(LeaderEpoch(5)));
+        assert_eq!(
+            [0, 2, 4, 5].map(client_lookup(&stored, 5, 50)),
+            [(0, 50), (2, 50), (4, 50), (5, 50)].map(Some)
+        );
+        let start_epoch = stored.client_view(Some(LeaderEpoch(5)), Offset(50)).epoch_for_offset(Offset(50));
+        assert_eq!(start_epoch, Some(LeaderEpoch(5)));
     }
 
     #[test]
     fn an_empty_log_has_the_epoch_of_its_leader_and_a_followers_has_none() {
         let empty = LeaderEpochCache::default();
-        let led = empty.seen_by_clients(Some(LeaderEpoch(0)), Offset(0));
-        let end = led.end_offset_for(LeaderEpoch(0), Offset(0), Offset(0));
+        let leader_view = empty.client_view(Some(LeaderEpoch(0)), Offset(0));
+        let end = leader_view.end_offset_for(LeaderEpoch(0), Offset(0), Offset(0));
         assert_eq!(end, Some((LeaderEpoch(0), Offset(0))));
-        assert_eq!(led.epoch_for_offset(Offset(0)), Some(LeaderEpoch(0)));
-        assert_eq!(*empty.seen_by_clients(None, Offset(0)), empty);
+        assert_eq!(leader_view.epoch_for_offset(Offset(0)), Some(LeaderEpoch(0)));
+        assert_eq!(*empty.client_view(None, Offset(0)), empty);
     }
 
     #[test]
     fn the_epoch_of_a_leader_that_has_appended_begins_with_its_first_batch() {
         let stored = cache(&[(0, 0), (2, 10)]);
-        assert_eq!(*stored.seen_by_clients(Some(LeaderEpoch(2)), Offset(50)), stored);
+        assert_eq!(*stored.client_view(Some(LeaderEpoch(2)), Offset(50)), stored);
         // The caller's metadata may be stale, while the log already has batches of the next epoch.
-        assert_eq!(*stored.seen_by_clients(Some(LeaderEpoch(1)), Offset(50)), stored);
+        assert_eq!(*stored.client_view(Some(LeaderEpoch(1)), Offset(50)), stored);
     }
 
     #[test]
@@ -216,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_keeps_the_epoch_that_spans_the_edge() {
+    fn truncation_keeps_the_epoch_that_spans_the_boundary() {
         let mut c = cache(&[(0, 0), (1, 10), (2, 20)]);
         c.truncate_front(Offset(15));
         assert_eq!(c, cache(&[(1, 15), (2, 20)]));

@@ -6,9 +6,9 @@ use crate::{
     partition::{
         directory::remove_index,
         error::ReadError,
-        index::{IndexedBatch, SegmentIndex, first_offset, names_batch},
+        index::{IndexedBatch, SegmentIndex, first_offset, matches_entry},
         log::LogInner,
-        read_cold::Chunk,
+        read_cold::ReadBuffer,
         scan::{ScanEnd, scan_batches},
         segment::SegmentMeta,
     },
@@ -17,35 +17,43 @@ use crate::{
 };
 use std::{ops::ControlFlow, rc::Rc};
 
+const LOGGER: &str = "storage::partition::load_index";
+
 impl<D: Disk> LogInner<D> {
     /// Uses `read_at` to read from a batch at or before the one that contains `offset`, and also returns its
     /// position. An index entry that does not point at its batch causes a rebuild of the index.
-    pub(crate) async fn read_near(
+    pub(crate) async fn read_via_index(
         &self,
         segment: &SegmentMeta,
         is_active: bool,
         offset: Offset,
-        mut read_at: impl AsyncFnMut(u64) -> Result<Chunk, ReadError>,
-    ) -> Result<(u64, Chunk), ReadError> {
-        let mut is_second_try = false;
+        mut read_at: impl AsyncFnMut(u64) -> Result<ReadBuffer, ReadError>,
+    ) -> Result<(u64, ReadBuffer), ReadError> {
+        let mut is_retry = false;
         loop {
             let base = segment.base_offset;
-            let near = self.with_index(segment, is_active, |i| i.near(base, offset)).await?;
-            if let Some((position, named)) = near.likely {
+            let lookup = self.with_index(segment, is_active, |i| i.lookup(base, offset)).await?;
+            if let Some((position, entry_offset)) = lookup.likely_target {
                 let chunk = read_at(position).await?;
-                let found = chunk.at(position);
-                if names_batch(named, found) && first_offset(found).is_some_and(|first| first <= offset) {
+                let found = chunk.bytes_from(position);
+                if matches_entry(entry_offset, found)
+                    && first_offset(found).is_some_and(|first| first <= offset)
+                {
                     return Ok((position, chunk));
                 }
             }
-            let position = near.position;
+            let position = lookup.position;
             let chunk = read_at(position).await?;
-            if is_second_try || near.named.is_none_or(|named| names_batch(named, chunk.at(position))) {
+            if is_retry
+                || lookup
+                    .entry_offset
+                    .is_none_or(|entry_offset| matches_entry(entry_offset, chunk.bytes_from(position)))
+            {
                 return Ok((position, chunk));
             }
-            tracing::warn!(path = %self.segment_file(base, "index").display(), "index is corrupt; rebuilding it");
+            tracing::warn!(target: LOGGER, path = %self.segment_file(base, "index").display(), "index is corrupt; rebuilding it");
             self.discard_index(segment).await?;
-            is_second_try = true;
+            is_retry = true;
         }
     }
 
@@ -54,10 +62,10 @@ impl<D: Disk> LogInner<D> {
         let base_offset = segment.base_offset;
         remove_index(&self.shared.disk, &self.directory(), base_offset).await?;
         self.shared.files.remove(self.segment_key(segment));
-        self.shared.read_ahead.borrow_mut().forget(self.index);
+        self.shared.read_ahead.borrow_mut().remove_log(self.index);
         let mut state = self.state.borrow_mut();
         if state.is_active(base_offset) {
-            state.active_index_dropped();
+            state.take_active_index();
         }
         Ok(())
     }
@@ -67,28 +75,28 @@ impl<D: Disk> LogInner<D> {
         &self,
         segment: &SegmentMeta,
         is_active: bool,
-        look_up: impl Fn(&SegmentIndex) -> R,
+        lookup: impl Fn(&SegmentIndex) -> R,
     ) -> Result<R, ReadError> {
         let swaps = self.state.borrow().swaps;
         if is_active {
             let until = {
                 let state = self.state.borrow();
                 match state.is_active(segment.base_offset).then(|| state.active_index.indexed_from()) {
-                    Some(0) => return Ok(look_up(&state.active_index)),
+                    Some(0) => return Ok(lookup(&state.active_index)),
                     other => other,
                 }
             };
             if let Some(until) = until {
                 let front = self.load_index(segment, until).await?;
-                let is_outdated = self.was_disturbed(swaps);
+                let is_outdated = self.files_changed_since(swaps);
                 let mut state = self.state.borrow_mut();
                 let is_still_active = !is_outdated && state.is_active(segment.base_offset);
                 if is_still_active && state.active_index.indexed_from() == until {
-                    state.active_index_completed(front);
-                    return Ok(look_up(&state.active_index));
+                    state.prepend_active_index(front);
+                    return Ok(lookup(&state.active_index));
                 }
                 if is_still_active && state.active_index.indexed_from() == 0 {
-                    return Ok(look_up(&state.active_index));
+                    return Ok(lookup(&state.active_index));
                 }
             }
         }
@@ -97,21 +105,22 @@ impl<D: Disk> LogInner<D> {
         let segment = closed.as_ref().unwrap_or(segment);
         let key = self.segment_key(segment);
         if let Some(index) = self.shared.files.index(key) {
-            return Ok(look_up(&index));
+            return Ok(lookup(&index));
         }
         let index = Rc::new(self.load_index(segment, segment.size).await?);
-        if closed.is_some() && self.closed_segment(segment).is_some() && !self.was_disturbed(swaps) {
+        if closed.is_some() && self.closed_segment(segment).is_some() && !self.files_changed_since(swaps) {
             self.shared.files.put_index(key, index.clone());
         }
-        Ok(look_up(&index))
+        Ok(lookup(&index))
     }
 
     /// The current metadata of a segment, if it is closed and has not been replaced.
     fn closed_segment(&self, segment: &SegmentMeta) -> Option<SegmentMeta> {
         let state = self.state.borrow();
         let (_, closed) = state.segments.split_last()?;
-        let is_it = |s: &&SegmentMeta| (s.base_offset, s.revision) == (segment.base_offset, segment.revision);
-        closed.iter().find(is_it).copied()
+        let is_same =
+            |s: &&SegmentMeta| (s.base_offset, s.revision) == (segment.base_offset, segment.revision);
+        closed.iter().find(is_same).copied()
     }
 
     /// Builds the index of a segment's first `until` bytes. Uses the index files if their last entry is
@@ -131,13 +140,13 @@ impl<D: Disk> LogInner<D> {
             // Skip a batch whose offset is outside the segment. Reading it reports the damage.
             let is_within = batch.base_offset() >= base.0 && batch.last_offset_delta() >= 0;
             if is_within && index.last_offset_entry().is_none_or(|e| (e.position as u64) < position) {
-                index.note(base, IndexedBatch::of(position, batch), interval);
+                index.add_batch(base, IndexedBatch::new(position, batch), interval);
             }
             ControlFlow::Continue(())
         })
         .await?;
         if scanned.end != ScanEnd::Complete {
-            return Err(self.damaged(segment, scanned.position, "not a record batch").into());
+            return Err(self.corruption_error(segment, scanned.position, "not a record batch").into());
         }
         index.shrink();
         Ok(index)
@@ -165,8 +174,8 @@ impl<D: Disk> LogInner<D> {
     ) -> Result<Option<u64>, ReadError> {
         let Some(entry) = index.last_offset_entry() else { return Ok(Some(0)) };
         let header = file.read_at(entry.position as u64, protocol::records::BATCH_HEADER_BYTES).await?;
-        let named = Offset(segment.base_offset.0 + entry.relative_offset as i64);
-        Ok(names_batch(named, &header).then_some(entry.position as u64))
+        let entry_offset = Offset(segment.base_offset.0 + entry.relative_offset as i64);
+        Ok(matches_entry(entry_offset, &header).then_some(entry.position as u64))
     }
 
     /// Writes a segment's index files. They are not synced, because they are validated on load and can be

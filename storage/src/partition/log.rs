@@ -14,7 +14,7 @@ use crate::config::LogConfig;
 use crate::data_dir::FormatVersion;
 use crate::disk::Disk;
 use crate::partition::producer_state::ProducerEntry;
-use crate::partition::recover::Findings;
+use crate::partition::recover::RecoveryFindings;
 use crate::partition::segment::{self, SegmentMeta};
 use crate::partition::state::{Availability, LogOffsets, LogState};
 use crate::partition::transactions::OpenTransaction;
@@ -25,6 +25,8 @@ use crate::store::segment_files::SegmentKey;
 use crate::store::shared::Shared;
 use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition};
 use crate::wake::WakeSignal;
+
+const LOGGER: &str = "storage::partition::log";
 
 /// A handle to the log of one partition on this shard. Cheap to clone. Operations on a deleted log fail with
 /// `Deleted`.
@@ -43,7 +45,7 @@ pub(crate) struct LogInner<D: Disk> {
     /// The number of tasks waiting for the write lock.
     pub waiting_writers: Cell<u32>,
     /// The results of segment recovery that still need processing.
-    pub findings: RefCell<Option<Box<Findings>>>,
+    pub findings: RefCell<Option<Box<RecoveryFindings>>>,
 }
 
 impl<D: Disk> Clone for PartitionLog<D> {
@@ -62,7 +64,7 @@ impl<D: Disk> LogInner<D> {
     /// Creates an empty log with this index in the shard's table.
     pub fn new(shared: &Rc<Shared<D>>, spec: &PartitionSpec, index: LogIndex) -> Self {
         let mut state = LogState::new(spec.config.clone(), spec.high_watermark);
-        state.format_changed(shared.format_version.get() >= FormatVersion::V2);
+        state.set_records_integrity(shared.format_version.get() >= FormatVersion::V2);
         Self {
             id: spec.id(),
             topic: spec.topic.clone(),
@@ -91,10 +93,10 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Takes the log offline, and logs the reason.
-    pub fn take_offline(&self, why: impl Into<Rc<str>>) {
-        let why = why.into();
-        tracing::error!(partition = %format_args!("{}-{}", self.topic, self.id.partition), "taking partition offline: {why}");
-        self.state.borrow_mut().taken_offline(why);
+    pub fn take_offline(&self, reason: impl Into<Rc<str>>) {
+        let reason = reason.into();
+        tracing::error!(target: LOGGER, partition = %format_args!("{}-{}", self.topic, self.id.partition), "taking partition offline: {reason}");
+        self.state.borrow_mut().take_offline(reason);
         self.shared.damage_changed();
     }
 }
@@ -131,13 +133,13 @@ impl<D: Disk> PartitionLog<D> {
     /// Moves the high watermark forward (never back, never past the durable end) and wakes subscribers if it
     /// moved.
     pub fn advance_high_watermark(&self, to: Offset) -> bool {
-        self.inner.state.borrow_mut().committed(to)
+        self.inner.state.borrow_mut().advance_high_watermark(to)
     }
 
     /// Registers a signal that fires once when high watermark or last stable offset advance next, or when the
     /// log is deleted or goes offline.
     pub fn subscribe(&self, signal: &Rc<WakeSignal>) {
-        self.inner.state.borrow_mut().subscribed(signal);
+        self.inner.state.borrow_mut().subscribe(signal);
     }
 
     /// Wakes all [subscribers](Self::subscribe).
@@ -159,18 +161,22 @@ impl<D: Disk> PartitionLog<D> {
     pub fn end_offset_for_epoch(
         &self,
         epoch: LeaderEpoch,
-        led_in: Option<LeaderEpoch>,
+        leadership_epoch: Option<LeaderEpoch>,
     ) -> Option<(LeaderEpoch, Offset)> {
         let state = self.inner.state.borrow();
-        let epochs = state.leader_epochs.seen_by_clients(led_in, state.log_end);
+        let epochs = state.leader_epochs.client_view(leadership_epoch, state.log_end);
         epochs.end_offset_for(epoch, state.visible_start(), state.log_end)
     }
 
     /// The leader epoch of the record at `offset`, or of the next record at the log end. See
     /// [`Self::end_offset_for_epoch`] for `leadership_epoch`.
-    pub fn epoch_for_offset(&self, offset: Offset, led_in: Option<LeaderEpoch>) -> Option<LeaderEpoch> {
+    pub fn epoch_for_offset(
+        &self,
+        offset: Offset,
+        leadership_epoch: Option<LeaderEpoch>,
+    ) -> Option<LeaderEpoch> {
         let state = self.inner.state.borrow();
-        state.leader_epochs.seen_by_clients(led_in, state.log_end).epoch_for_offset(offset)
+        state.leader_epochs.client_view(leadership_epoch, state.log_end).epoch_for_offset(offset)
     }
 
     /// The size of all batches, including those not yet in segments.
@@ -181,7 +187,7 @@ impl<D: Disk> PartitionLog<D> {
     /// `None` unless the log is offline.
     pub fn offline_reason(&self) -> Option<Rc<str>> {
         match &self.inner.state.borrow().availability {
-            Availability::Offline(why) => Some(why.clone()),
+            Availability::Offline(reason) => Some(reason.clone()),
             _ => None,
         }
     }

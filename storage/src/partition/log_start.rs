@@ -6,7 +6,7 @@ use crate::error::StorageError;
 use crate::journal::{CommitSeq, Durability, EntryHeader, EntryKind};
 use crate::partition::error::ReadError;
 use crate::partition::log::{LogInner, PartitionLog};
-use crate::partition::retention::{RetentionDecision, RetentionFacts};
+use crate::partition::retention::{RetentionDecision, RetentionInput};
 use crate::partition::state::LogState;
 use crate::types::Offset;
 
@@ -61,17 +61,17 @@ impl<D: Disk> LogInner<D> {
         };
         let added = shared.journal.add_entry(&entry, Durability::Sync, &[], |_| {})?;
         // Leader epochs are kept, because replicas can still read below the log start offset.
-        state.log_start_moved(to);
-        shared.note_changed(self.index, state, added.commit);
+        state.advance_log_start(to);
+        shared.mark_dirty(self.index, state, added.commit);
         Ok(added.commit)
     }
 
     /// Returns the retention decision for the oldest segment.
-    pub(crate) fn retention(&self, now_ms: i64) -> RetentionDecision {
+    pub(crate) fn retention_decision(&self, now_ms: i64) -> RetentionDecision {
         let mut due_end = None;
         let decision = self.assess_retention(now_ms, &mut due_end);
         if let Some(end) = due_end {
-            self.eviction_due(end);
+            self.mark_eviction_due(end);
         }
         decision
     }
@@ -81,10 +81,10 @@ impl<D: Disk> LogInner<D> {
         if !state.is_online() {
             return RetentionDecision::Keep;
         }
-        let ahead = state.segments_ahead(self.index.into());
-        let segments = ahead.as_ref().unwrap_or(&state.segments);
+        let projected = state.projected_segments(self.index.into());
+        let segments = projected.as_ref().unwrap_or(&state.segments);
         let Some(first) = segments.first() else { return RetentionDecision::Keep };
-        let facts = RetentionFacts {
+        let input = RetentionInput {
             first,
             first_end: segments.get(1).map_or(state.log_end, |s| s.base_offset),
             written_end: state.written_end,
@@ -96,14 +96,14 @@ impl<D: Disk> LogInner<D> {
         };
         // The age of a damaged segment is unknown, and deleting it would move the log start of the intact
         // replicas too.
-        if first.is_corrupt || state.check_not_missing(first.base_offset..facts.first_end).is_err() {
+        if first.is_corrupt || state.check_not_missing(first.base_offset..input.first_end).is_err() {
             let config = LogConfig {
                 retention_ms: -1,
                 cleanup_delete: state.config.cleanup_delete && first.size > 0,
                 ..(*state.config).clone()
             };
-            return self.decide_retention(&state, facts, &config, due_end);
+            return self.decide_retention(&state, input, &config, due_end);
         }
-        self.decide_retention(&state, facts, &state.config, due_end)
+        self.decide_retention(&state, input, &state.config, due_end)
     }
 }

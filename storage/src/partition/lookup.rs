@@ -34,10 +34,10 @@ impl<D: Disk> PartitionLog<D> {
     pub async fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampedOffset>, ReadError> {
         loop {
             let local_start = self.local_start_offset();
-            if let Some(found) = Box::pin(self.remote_record_at(timestamp)).await? {
+            if let Some(found) = Box::pin(self.remote_offset_for_timestamp(timestamp)).await? {
                 return Ok(Some(found));
             }
-            let found = self.local_record_at(timestamp).await?;
+            let found = self.local_offset_for_timestamp(timestamp).await?;
             // Retry if segments were deleted in between, because neither search covered them.
             if self.config().tiering.is_none() || self.local_start_offset() == local_start {
                 return Ok(found);
@@ -45,11 +45,14 @@ impl<D: Disk> PartitionLog<D> {
         }
     }
 
-    async fn local_record_at(&self, timestamp: i64) -> Result<Option<TimestampedOffset>, ReadError> {
+    async fn local_offset_for_timestamp(
+        &self,
+        timestamp: i64,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
         let at_least = |t| t >= timestamp;
         let found = self
             .inner
-            .undisturbed(async || self.first_record(at_least, at_least, Some(timestamp)).await)
+            .retry_on_file_change(async || self.find_first_record(at_least, at_least, Some(timestamp)).await)
             .await?;
         // A missing record could have been the first match.
         let state = self.inner.state.borrow();
@@ -63,7 +66,7 @@ impl<D: Disk> PartitionLog<D> {
     /// # Errors
     /// See [`ReadError`].
     pub async fn max_timestamp(&self) -> Result<Option<TimestampedOffset>, ReadError> {
-        let local = self.inner.undisturbed(async || self.find_max_timestamp().await).await?;
+        let local = self.inner.retry_on_file_change(async || self.find_max_timestamp().await).await?;
         let start = self.exact_log_start_offset()?;
         let remote = self.manifest().and_then(|manifest| {
             manifest
@@ -87,31 +90,31 @@ impl<D: Disk> PartitionLog<D> {
         }
         {
             let state = self.inner.state.borrow();
-            let unwritten = state.tail.from(state.written_end).map(|b| b.max_timestamp);
+            let unwritten = state.tail.iter_from(state.written_end).map(|b| b.max_timestamp);
             largest = unwritten.fold(largest, i64::max);
         }
         if largest < 0 {
             return Ok(None);
         }
         let is_largest = |t| t >= largest;
-        self.first_record(is_largest, is_largest, Some(largest)).await
+        self.find_first_record(is_largest, is_largest, Some(largest)).await
     }
 
-    async fn first_record(
+    async fn find_first_record(
         &self,
-        is_batch: impl Fn(i64) -> bool,
-        is_record: impl Fn(i64) -> bool,
-        search: Option<i64>,
+        batch_matches: impl Fn(i64) -> bool,
+        record_matches: impl Fn(i64) -> bool,
+        min_timestamp: Option<i64>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let inner = &self.inner;
         for (segment, is_active) in inner.readable_segments()? {
-            if !is_batch(inner.largest_timestamp(&segment, is_active).await?) {
+            if !batch_matches(inner.largest_timestamp(&segment, is_active).await?) {
                 continue;
             }
             let log_start = inner.state.borrow().log_start;
             let base = segment.base_offset;
             let position = inner
-                .with_index(&segment, is_active, |index| match search {
+                .with_index(&segment, is_active, |index| match min_timestamp {
                     Some(t) => {
                         index.position_floor(base, index.offset_before_timestamp(base, t).max(log_start))
                     }
@@ -121,26 +124,28 @@ impl<D: Disk> PartitionLog<D> {
             let file = inner.open_segment(&segment).await?;
             let mut found = Ok(None);
             let scanned = scan_batches(&file, position, segment.size, |_, batch| {
-                if !is_batch(batch.max_timestamp()) {
+                if !batch_matches(batch.max_timestamp()) {
                     return ControlFlow::Continue(());
                 }
                 found = batch
                     .check_crc()
                     .map_err(|error| error.to_string())
-                    .and_then(|()| record_in(batch, log_start, &is_record));
+                    .and_then(|()| find_in_batch(batch, log_start, &record_matches));
                 if matches!(found, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })
             .await?;
             if let ScanEnd::NotABatch(_) = scanned.end {
-                return Err(inner.damaged(&segment, scanned.position, "not a record batch").into());
+                return Err(inner.corruption_error(&segment, scanned.position, "not a record batch").into());
             }
             match found {
                 Ok(None) => {}
-                Ok(some) => return Ok(some),
-                Err(what) => return Err(inner.damaged(&segment, scanned.position, &what).into()),
+                Ok(record) => return Ok(record),
+                Err(reason) => {
+                    return Err(inner.corruption_error(&segment, scanned.position, &reason).into());
+                }
             }
         }
-        Ok(inner.record_in_tail(is_batch, is_record))
+        Ok(inner.find_in_tail(batch_matches, record_matches))
     }
 }
 
@@ -166,44 +171,44 @@ impl<D: Disk> LogInner<D> {
         segment: &SegmentMeta,
         is_active: bool,
     ) -> Result<i64, ReadError> {
-        if let Some(known) = segment.max_timestamp {
-            return Ok(known);
+        if let Some(timestamp) = segment.max_timestamp {
+            return Ok(timestamp);
         }
         let found =
             self.with_index(segment, is_active, |i| i.max_timestamp().map_or(-1, |m| m.timestamp)).await?;
-        self.state.borrow_mut().segment_looked_into(segment, |known| {
-            if known.size == segment.size {
-                known.max_timestamp.get_or_insert(found);
+        self.state.borrow_mut().update_segment_timestamps(segment, |meta| {
+            if meta.size == segment.size {
+                meta.max_timestamp.get_or_insert(found);
             }
         });
         Ok(found)
     }
 
     /// Searches the batches that are not in a segment yet.
-    fn record_in_tail(
+    fn find_in_tail(
         &self,
-        is_batch: impl Fn(i64) -> bool,
-        is_record: impl Fn(i64) -> bool,
+        batch_matches: impl Fn(i64) -> bool,
+        record_matches: impl Fn(i64) -> bool,
     ) -> Option<TimestampedOffset> {
         let state = self.state.borrow();
         let cache = self.shared.cache.borrow();
-        let candidates = state.tail.from(state.written_end).filter(|b| is_batch(b.max_timestamp));
-        candidates
-            .filter_map(|b| cache.slice(b.commit, b.at, b.size))
-            .find_map(|bytes| record_in(&BatchView::parse(&bytes).ok()?, state.log_start, &is_record).ok()?)
+        let candidates = state.tail.iter_from(state.written_end).filter(|b| batch_matches(b.max_timestamp));
+        candidates.filter_map(|b| cache.slice(b.commit, b.location, b.size)).find_map(|bytes| {
+            find_in_batch(&BatchView::parse(&bytes).ok()?, state.log_start, &record_matches).ok()?
+        })
     }
 }
 
 /// Returns the first record of a batch, at or above `from`, whose timestamp matches.
-pub(super) fn record_in(
+pub(super) fn find_in_batch(
     batch: &BatchView<'_>,
     from: Offset,
-    is_record: impl Fn(i64) -> bool,
+    record_matches: impl Fn(i64) -> bool,
 ) -> Result<Option<TimestampedOffset>, String> {
     let payload = decompress(batch, MAX_DECOMPRESSED_BYTES).map_err(|e| e.to_string())?;
     for record in RecordIter::new(batch, &payload) {
         let record = record.map_err(|e| e.to_string())?;
-        if record.offset >= from.0 && is_record(record.timestamp) {
+        if record.offset >= from.0 && record_matches(record.timestamp) {
             return Ok(Some(TimestampedOffset {
                 timestamp: record.timestamp,
                 offset: Offset(record.offset),

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 
 /// The number of batches retained per producer. Idempotent producers have at most this many requests in
 /// flight.
-pub const BATCHES_REMEMBERED: usize = 5;
+pub const BATCHES_TO_RETAIN: usize = 5;
 
 /// The role of a batch in its producer's transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub struct ProducerBatch {
 
 impl ProducerBatch {
     /// Returns `None` for a batch without a producer id, and for a marker that compaction has emptied.
-    pub fn of(batch: &BatchView<'_>) -> Option<Self> {
+    pub fn from_batch(batch: &BatchView<'_>) -> Option<Self> {
         if !batch.has_producer_id() {
             return None;
         }
@@ -72,9 +72,9 @@ impl ProducerBatch {
         matches!(self.kind, BatchKind::Marker(_))
     }
 
-    fn remembered(&self) -> RememberedBatch {
+    fn metadata(&self) -> BatchMetadata {
         let delta = (self.last_offset.0 - self.base_offset.0) as i32;
-        RememberedBatch {
+        BatchMetadata {
             last_sequence: add_sequence(self.base_sequence, delta),
             offset_delta: delta,
             last_offset: self.last_offset,
@@ -85,7 +85,7 @@ impl ProducerBatch {
 
 /// A recent batch of a producer, retained to detect duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RememberedBatch {
+pub struct BatchMetadata {
     /// Sequence number of the last record.
     pub last_sequence: i32,
     /// Number of records minus one.
@@ -95,7 +95,7 @@ pub struct RememberedBatch {
     pub timestamp_ms: i64,
 }
 
-impl RememberedBatch {
+impl BatchMetadata {
     /// Sequence number of the first record.
     pub fn first_sequence(&self) -> i32 {
         subtract_sequence(self.last_sequence, self.offset_delta)
@@ -114,7 +114,7 @@ pub struct ProducerEntry {
     pub producer_epoch: i16,
     /// The last batches in that epoch, oldest first, at most [`BATCHES_TO_RETAIN`]. Empty after a marker with
     /// a new epoch.
-    pub batches: VecDeque<RememberedBatch>,
+    pub batches: VecDeque<BatchMetadata>,
     /// The offset of the producer's last record or marker.
     pub last_offset: Offset,
     /// The timestamp of that record or marker.
@@ -127,10 +127,10 @@ pub struct ProducerEntry {
 
 impl ProducerEntry {
     /// Creates an entry without transaction state from a producer's last batches.
-    pub fn of_batches(
+    pub fn from_batches(
         producer_id: ProducerId,
         producer_epoch: i16,
-        batches: VecDeque<RememberedBatch>,
+        batches: VecDeque<BatchMetadata>,
     ) -> Self {
         let last = batches.back();
         Self {
@@ -147,13 +147,13 @@ impl ProducerEntry {
     /// Creates an entry from a producer's first batch.
     fn new(batch: &ProducerBatch) -> Self {
         let batches = VecDeque::with_capacity(usize::from(batch.base_sequence >= 0));
-        let mut entry = Self::of_batches(batch.producer_id, batch.producer_epoch, batches);
+        let mut entry = Self::from_batches(batch.producer_id, batch.producer_epoch, batches);
         entry.apply(batch);
         entry
     }
 
     /// Whether `from_batches` would reconstruct this entry exactly.
-    pub fn is_told_by_batches(&self) -> bool {
+    pub fn is_derivable_from_batches(&self) -> bool {
         let last = self.batches.back().map(|batch| (batch.last_offset, batch.timestamp_ms));
         last == Some((self.last_offset, self.last_timestamp_ms))
             && self.coordinator_epoch.is_none()
@@ -177,10 +177,10 @@ impl ProducerEntry {
             BatchKind::Plain => {}
         }
         if batch.base_sequence >= 0 {
-            if self.batches.len() == BATCHES_REMEMBERED {
+            if self.batches.len() == BATCHES_TO_RETAIN {
                 self.batches.pop_front();
             }
-            self.batches.push_back(batch.remembered());
+            self.batches.push_back(batch.metadata());
         }
     }
 }
@@ -191,31 +191,29 @@ pub enum SequenceCheck {
     /// The batch continues the sequence.
     Append,
     /// The batch is a duplicate of this one.
-    Duplicate(RememberedBatch),
+    Duplicate(BatchMetadata),
     /// The batch's epoch is older than `current` (`INVALID_PRODUCER_EPOCH`).
     StaleEpoch {
         /// The newest epoch known.
         current: i16,
     },
     /// The batch does not continue the sequence (`OUT_OF_ORDER_SEQUENCE_NUMBER`).
-    OutOfOrder {
-        expected: i32,
-    },
+    OutOfOrder { expected: i32 },
 }
 
 /// The producers of one partition. Clients choose their ids, so inserting one must be cheap in any order.
 /// Boxed, because most partitions have only a few.
 #[derive(Debug, Clone, Default)]
 pub struct ProducerStates {
-    known: BTreeMap<ProducerId, Box<Known>>,
+    by_id: BTreeMap<ProducerId, Box<TrackedProducer>>,
 }
 
 #[derive(Debug, Clone)]
-struct Known {
+struct TrackedProducer {
     entry: ProducerEntry,
     /// The time of the first [`ProducerStates::expire`] call since the producer's last append. Expiry uses
     /// this clock because record timestamps are arbitrary. A restart resets it.
-    seen_ms: Option<MonotonicMs>,
+    idle_since_ms: Option<MonotonicMs>,
 }
 
 impl PartialEq for ProducerStates {
@@ -238,28 +236,28 @@ impl ProducerStates {
 
     /// All entries, by producer id.
     pub fn entries(&self) -> impl ExactSizeIterator<Item = &ProducerEntry> + '_ {
-        self.known.values().map(|known| &known.entry)
+        self.by_id.values().map(|tracked| &tracked.entry)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.known.is_empty()
+        self.by_id.is_empty()
     }
 
     pub fn len(&self) -> usize {
-        self.known.len()
+        self.by_id.len()
     }
 
     pub fn get(&self, id: ProducerId) -> Option<&ProducerEntry> {
-        self.known.get(&id).map(|known| &known.entry)
+        self.by_id.get(&id).map(|tracked| &tracked.entry)
     }
 
     /// Inserts or replaces a producer's entry.
     pub fn put(&mut self, entry: ProducerEntry) {
-        self.known.insert(entry.producer_id, Box::new(Known { entry, seen_ms: None }));
+        self.by_id.insert(entry.producer_id, Box::new(TrackedProducer { entry, idle_since_ms: None }));
     }
 
     pub fn remove(&mut self, id: ProducerId) {
-        self.known.remove(&id);
+        self.by_id.remove(&id);
     }
 
     /// Validates a client batch of `record_count` records.
@@ -271,10 +269,10 @@ impl ProducerStates {
             return SequenceCheck::StaleEpoch { current: entry.producer_epoch };
         }
         let last_sequence = add_sequence(base_sequence, record_count - 1);
-        let same =
-            |b: &&RememberedBatch| b.first_sequence() == base_sequence && b.last_sequence == last_sequence;
+        let is_same =
+            |b: &&BatchMetadata| b.first_sequence() == base_sequence && b.last_sequence == last_sequence;
         let is_new_epoch = epoch > entry.producer_epoch;
-        if !is_new_epoch && let Some(b) = entry.batches.iter().find(same) {
+        if !is_new_epoch && let Some(b) = entry.batches.iter().find(is_same) {
             return SequenceCheck::Duplicate(*b);
         }
         let expected = match entry.batches.back() {
@@ -290,14 +288,17 @@ impl ProducerStates {
     /// Updates the state for a batch that was appended to the log.
     pub fn apply(&mut self, batch: &ProducerBatch) {
         debug_assert!(batch.producer_id.0 >= 0);
-        match self.known.entry(batch.producer_id) {
-            Entry::Occupied(known) => {
-                let known = known.into_mut();
-                known.seen_ms = None;
-                known.entry.apply(batch);
+        match self.by_id.entry(batch.producer_id) {
+            Entry::Occupied(tracked) => {
+                let tracked = tracked.into_mut();
+                tracked.idle_since_ms = None;
+                tracked.entry.apply(batch);
             }
-            Entry::Vacant(place) => {
-                place.insert(Box::new(Known { entry: ProducerEntry::new(batch), seen_ms: None }));
+            Entry::Vacant(vacant) => {
+                vacant.insert(Box::new(TrackedProducer {
+                    entry: ProducerEntry::new(batch),
+                    idle_since_ms: None,
+                }));
             }
         }
     }
@@ -309,9 +310,9 @@ impl ProducerStates {
     /// last unacknowledged batches, at most [`BATCHES_TO_RETAIN`], and the removed ones are the newest of
     /// those.
     pub fn truncate(&mut self, end: Offset) -> Vec<ProducerId> {
-        let mut unknown = Vec::new();
-        self.known.retain(|_, known| {
-            let entry = &mut known.entry;
+        let mut removed = Vec::new();
+        self.by_id.retain(|_, tracked| {
+            let entry = &mut tracked.entry;
             if entry.last_offset < end {
                 return true;
             }
@@ -320,26 +321,26 @@ impl ProducerStates {
                 Some(last) => {
                     (entry.last_offset, entry.last_timestamp_ms) = (last.last_offset, last.timestamp_ms);
                 }
-                None => unknown.push(entry.producer_id),
+                None => removed.push(entry.producer_id),
             }
             !entry.batches.is_empty()
         });
-        unknown
+        removed
     }
 
     /// Removes the producers that have been idle for `expiration_ms`, as measured between calls of this
     /// function, except those with an open transaction. Returns the number removed.
     pub fn expire(&mut self, now_ms: MonotonicMs, expiration_ms: i64) -> usize {
-        let before = self.known.len();
-        self.known.retain(|_, known| {
-            let Known { entry, seen_ms } = &mut **known;
-            let since_ms = *seen_ms.get_or_insert(now_ms);
+        let before = self.by_id.len();
+        self.by_id.retain(|_, tracked| {
+            let TrackedProducer { entry, idle_since_ms } = &mut **tracked;
+            let since_ms = *idle_since_ms.get_or_insert(now_ms);
             now_ms - since_ms < expiration_ms || entry.transaction_start.is_some()
         });
-        if self.known.is_empty() {
+        if self.by_id.is_empty() {
             *self = Self::default();
         }
-        before - self.known.len()
+        before - self.by_id.len()
     }
 
     /// Removes the `count` producers whose last batches are the oldest, except those with an open
@@ -357,31 +358,31 @@ impl ProducerStates {
 
     /// Bytes of memory held, approximately.
     pub fn heap_bytes(&self) -> usize {
-        let batches: usize =
-            self.entries().map(|e| e.batches.capacity() * size_of::<RememberedBatch>()).sum();
+        let batches: usize = self.entries().map(|e| e.batches.capacity() * size_of::<BatchMetadata>()).sum();
         // The tree's nodes are at least half full.
-        self.len() * (size_of::<Known>() + 2 * size_of::<(ProducerId, Box<Known>)>()) + batches
+        self.len() * (size_of::<TrackedProducer>() + 2 * size_of::<(ProducerId, Box<TrackedProducer>)>())
+            + batches
     }
 }
 
 /// A copy-on-write snapshot of the producer state at an earlier offset. Stores only the producers that have
 /// appended since.
 #[derive(Debug, Default)]
-pub(crate) struct EarlierProducers {
+pub(crate) struct ProducerSnapshot {
     /// `None` if the producer was unknown at that offset.
     changed: AHashMap<ProducerId, Option<ProducerEntry>>,
 }
 
-impl EarlierProducers {
+impl ProducerSnapshot {
     /// Saves a producer's entry before its first change.
-    pub fn keep(&mut self, id: ProducerId, now: &ProducerStates) {
-        self.changed.entry(id).or_insert_with(|| now.get(id).cloned());
+    pub fn save(&mut self, id: ProducerId, current: &ProducerStates) {
+        self.changed.entry(id).or_insert_with(|| current.get(id).cloned());
     }
 
     /// Advances the snapshot past this batch.
     pub fn apply(&mut self, batch: &ProducerBatch) {
         match self.changed.get_mut(&batch.producer_id) {
-            Some(Some(known)) => known.apply(batch),
+            Some(Some(entry)) => entry.apply(batch),
             Some(unknown) => *unknown = Some(ProducerEntry::new(batch)),
             None => {}
         }
@@ -394,12 +395,12 @@ impl EarlierProducers {
 
     /// Returns all entries of the snapshot, sorted by id. Producers that have expired from `current` are
     /// omitted.
-    pub fn all(&self, now: &ProducerStates) -> Vec<ProducerEntry> {
-        let then = |entry: &ProducerEntry| match self.changed.get(&entry.producer_id) {
+    pub fn entries(&self, current: &ProducerStates) -> Vec<ProducerEntry> {
+        let snapshot_entry = |entry: &ProducerEntry| match self.changed.get(&entry.producer_id) {
             Some(changed) => changed.clone(),
             None => Some(entry.clone()),
         };
-        now.entries().filter_map(then).collect()
+        current.entries().filter_map(snapshot_entry).collect()
     }
 
     /// The memory used, excluding the entries' own allocations.
@@ -434,7 +435,7 @@ mod tests {
             Self { states: ProducerStates::default(), end: 0 }
         }
 
-        fn offer(&mut self, epoch: i16, base_sequence: i32, count: i32) -> SequenceCheck {
+        fn try_append(&mut self, epoch: i16, base_sequence: i32, count: i32) -> SequenceCheck {
             let check = self.states.check(P, epoch, base_sequence, count);
             if check == SequenceCheck::Append {
                 let base = self.end;
@@ -462,51 +463,51 @@ mod tests {
 
     #[test]
     fn an_unknown_producer_may_start_anywhere() {
-        assert_eq!(Log::new().offer(3, 1000, 2), SequenceCheck::Append);
+        assert_eq!(Log::new().try_append(3, 1000, 2), SequenceCheck::Append);
     }
 
     #[test]
-    fn a_repetition_of_the_last_five_is_answered_with_its_offsets_and_an_older_one_refused() {
+    fn a_retry_of_the_last_five_batches_returns_its_offsets_and_an_older_one_is_rejected() {
         let mut log = Log::new();
         for i in 0..6 {
-            assert_eq!(log.offer(0, i * 10, 10), SequenceCheck::Append);
+            assert_eq!(log.try_append(0, i * 10, 10), SequenceCheck::Append);
         }
         for i in 1..6 {
             let base = i as i64 * 10;
-            assert_eq!(duplicate_of(log.offer(0, i * 10, 10)), Some((base, base + 9)));
+            assert_eq!(duplicate_of(log.try_append(0, i * 10, 10)), Some((base, base + 9)));
         }
-        assert_eq!(log.offer(0, 0, 10), SequenceCheck::OutOfOrder { expected: 60 });
-        assert_eq!(log.offer(0, 50, 11), SequenceCheck::OutOfOrder { expected: 60 });
-        assert_eq!(log.offer(0, 61, 1), SequenceCheck::OutOfOrder { expected: 60 });
+        assert_eq!(log.try_append(0, 0, 10), SequenceCheck::OutOfOrder { expected: 60 });
+        assert_eq!(log.try_append(0, 50, 11), SequenceCheck::OutOfOrder { expected: 60 });
+        assert_eq!(log.try_append(0, 61, 1), SequenceCheck::OutOfOrder { expected: 60 });
     }
 
     #[test]
     fn a_new_epoch_starts_at_zero_and_an_old_one_is_fenced() {
         let mut log = Log::new();
-        log.offer(1, 0, 5);
-        assert_eq!(log.offer(2, 5, 1), SequenceCheck::OutOfOrder { expected: 0 });
-        assert_eq!(log.offer(2, 0, 1), SequenceCheck::Append);
-        assert_eq!(log.offer(1, 5, 1), SequenceCheck::StaleEpoch { current: 2 });
+        log.try_append(1, 0, 5);
+        assert_eq!(log.try_append(2, 5, 1), SequenceCheck::OutOfOrder { expected: 0 });
+        assert_eq!(log.try_append(2, 0, 1), SequenceCheck::Append);
+        assert_eq!(log.try_append(1, 5, 1), SequenceCheck::StaleEpoch { current: 2 });
     }
 
     #[test]
     fn sequence_numbers_wrap_to_zero() {
         let mut log = Log::new();
-        assert_eq!(log.offer(0, i32::MAX - 1, 4), SequenceCheck::Append);
-        assert_eq!(duplicate_of(log.offer(0, i32::MAX - 1, 4)), Some((0, 3)));
-        assert_eq!(log.offer(0, 2, 1), SequenceCheck::Append);
+        assert_eq!(log.try_append(0, i32::MAX - 1, 4), SequenceCheck::Append);
+        assert_eq!(duplicate_of(log.try_append(0, i32::MAX - 1, 4)), Some((0, 3)));
+        assert_eq!(log.try_append(0, 2, 1), SequenceCheck::Append);
         let mut edge = Log::new();
-        assert_eq!(edge.offer(0, i32::MAX, 1), SequenceCheck::Append);
-        assert_eq!(edge.offer(0, 0, 1), SequenceCheck::Append);
+        assert_eq!(edge.try_append(0, i32::MAX, 1), SequenceCheck::Append);
+        assert_eq!(edge.try_append(0, 0, 1), SequenceCheck::Append);
     }
 
     #[test]
-    fn producers_that_fell_silent_are_forgotten() {
+    fn idle_producers_expire() {
         let mut log = Log::new();
-        log.offer(0, 0, 1);
+        log.try_append(0, 0, 1);
         assert_eq!(log.states.expire(MonotonicMs(5_000), 100), 0, "the records' old timestamps do not count");
         assert_eq!(log.states.expire(MonotonicMs(5_099), 100), 0);
-        log.offer(0, 1, 1);
+        log.try_append(0, 1, 1);
         assert_eq!(log.states.expire(MonotonicMs(5_100), 100), 0, "it has appended");
         assert_eq!(log.states.expire(MonotonicMs(5_199), 100), 0);
         assert_eq!(log.states.expire(MonotonicMs(5_200), 100), 1);
@@ -526,12 +527,12 @@ mod tests {
             let mut next = start;
             for (count, back) in steps {
                 let base = log.end;
-                prop_assert_eq!(log.offer(0, next, count), SequenceCheck::Append);
+                prop_assert_eq!(log.try_append(0, next, count), SequenceCheck::Append);
                 sent.push((next, count, base));
                 next = add_sequence(next, count);
                 if let Some(&(seq, n, offset)) = sent.len().checked_sub(1 + back).and_then(|i| sent.get(i)) {
-                    let got = log.offer(0, seq, n);
-                    if back < BATCHES_REMEMBERED {
+                    let got = log.try_append(0, seq, n);
+                    if back < BATCHES_TO_RETAIN {
                         prop_assert_eq!(duplicate_of(got), Some((offset, offset + n as i64 - 1)));
                     } else {
                         prop_assert_eq!(got, SequenceCheck::OutOfOrder { expected: next });

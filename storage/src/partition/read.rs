@@ -33,13 +33,13 @@ impl ReadOutcome {
     fn without_placeholders(&self) -> Self {
         let mut slices = Few::new();
         for slice in &self.slices {
-            let (mut kept_from, mut at) = (0, 0);
+            let (mut kept_from, mut position) = (0, 0);
             for batch in protocol::records::iter_batches(slice).map_while(Result::ok) {
                 if batch.is_placeholder() {
-                    slices.extend((kept_from < at).then(|| slice.slice(kept_from..at)));
-                    kept_from = at + batch.size();
+                    slices.extend((kept_from < position).then(|| slice.slice(kept_from..position)));
+                    kept_from = position + batch.size();
                 }
-                at += batch.size();
+                position += batch.size();
             }
             slices.extend((kept_from < slice.len()).then(|| slice.slice(kept_from..)));
         }
@@ -48,10 +48,10 @@ impl ReadOutcome {
 }
 
 /// The next step of a read.
-enum Step {
+enum ReadStep {
     Done(ReadOutcome),
     /// Segment files are being swapped.
-    AfterSwap,
+    WaitForSwap,
     /// Read from this segment, which holds offsets below `end`.
     Cold {
         segment: SegmentMeta,
@@ -62,7 +62,7 @@ enum Step {
 
 /// The parameters of a read.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct ReadParams {
     pub from: Offset,
     pub upper: Offset,
     pub max_bytes: usize,
@@ -75,8 +75,8 @@ impl LogState {
     /// Checks that clients can read the log, and that `offset` is in range.
     pub(crate) fn check_read(&self, offset: Offset) -> Result<(), ReadError> {
         self.check_available()?;
-        if let Some(why) = self.incompleteness() {
-            return Err(ReadError::Offline(why));
+        if let Some(reason) = self.incomplete_reason() {
+            return Err(ReadError::Offline(reason));
         }
         if offset < self.log_start || offset > self.log_end {
             return Err(ReadError::OffsetOutOfRange {
@@ -89,7 +89,7 @@ impl LogState {
     }
 
     /// Checks that replicas can read the log, and that `offset` is within the locally stored batches.
-    pub(crate) fn check_held(&self, offset: Offset) -> Result<(), ReadError> {
+    pub(crate) fn check_stored(&self, offset: Offset) -> Result<(), ReadError> {
         self.check_available()?;
         let first = self.first_batch_offset();
         if offset < first || offset > self.log_end {
@@ -111,7 +111,7 @@ impl LogState {
     pub(crate) fn check_available(&self) -> Result<(), ReadError> {
         match &self.availability {
             Availability::Online => Ok(()),
-            Availability::Offline(why) => Err(ReadError::Offline(why.clone())),
+            Availability::Offline(reason) => Err(ReadError::Offline(reason.clone())),
             Availability::Deleted => Err(ReadError::Deleted),
         }
     }
@@ -140,18 +140,18 @@ impl<D: Disk> PartitionLog<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<ReadOutcome, ReadError> {
-        let (requested, from) = (from, self.past_gap(from));
+        let (requested, from) = (from, self.skip_remote_gap(from));
         // No record would move the consumer's position across the gap.
         if requested < upper && upper <= from {
             return Ok(ReadOutcome::placeholders(requested, upper));
         }
-        let wanted = Wanted { from, upper, max_bytes, at_least_one, is_for_replica: false };
-        let read = self.read_wanted(wanted).await?;
+        let params = ReadParams { from, upper, max_bytes, at_least_one, is_for_replica: false };
+        let read = self.read_with(params).await?;
         let may_be_compacted = {
             let state = self.inner.state.borrow();
             (state.config.cleanup_compact || from < state.gaps_below) && !self.is_remote(from)
         };
-        if may_be_compacted { Box::pin(self.skip_placeholders(read, wanted)).await } else { Ok(read) }
+        if may_be_compacted { Box::pin(self.skip_placeholders(read, params)).await } else { Ok(read) }
     }
 
     /// Placeholders are for replicas: some clients stall or crash on empty batches. A consumer gets them only
@@ -159,19 +159,19 @@ impl<D: Disk> PartitionLog<D> {
     async fn skip_placeholders(
         &self,
         mut read: ReadOutcome,
-        wanted: Wanted,
+        params: ReadParams,
     ) -> Result<ReadOutcome, ReadError> {
         // The last records were lost, and the loss was accepted.
-        if read.bytes == 0 && wanted.from < wanted.upper && read.next_offset >= wanted.upper {
-            return Ok(ReadOutcome::placeholders(wanted.from, wanted.upper));
+        if read.bytes == 0 && params.from < params.upper && read.next_offset >= params.upper {
+            return Ok(ReadOutcome::placeholders(params.from, params.upper));
         }
         loop {
-            let rest = read.without_placeholders();
-            if rest.bytes > 0 || read.bytes == 0 {
-                return Ok(rest);
+            let filtered = read.without_placeholders();
+            if filtered.bytes > 0 || read.bytes == 0 {
+                return Ok(filtered);
             }
-            let next = self.read_wanted(Wanted { from: read.next_offset, ..wanted }).await?;
-            if next.bytes == 0 && next.next_offset >= wanted.upper {
+            let next = self.read_with(ReadParams { from: read.next_offset, ..params }).await?;
+            if next.bytes == 0 && next.next_offset >= params.upper {
                 return Ok(read);
             }
             read = next;
@@ -191,53 +191,59 @@ impl<D: Disk> PartitionLog<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<ReadOutcome, ReadError> {
-        self.read_wanted(Wanted { from, upper, max_bytes, at_least_one, is_for_replica: true }).await
+        self.read_with(ReadParams { from, upper, max_bytes, at_least_one, is_for_replica: true }).await
     }
 
-    async fn read_wanted(&self, mut wanted: Wanted) -> Result<ReadOutcome, ReadError> {
-        let from = wanted.from;
+    async fn read_with(&self, mut params: ReadParams) -> Result<ReadOutcome, ReadError> {
+        let from = params.from;
         loop {
-            if !wanted.is_for_replica && self.is_remote(wanted.from) {
-                return self.read_remote(wanted);
+            if !params.is_for_replica && self.is_remote(params.from) {
+                return self.read_remote(params);
             }
-            let (segment, end, is_active) = match self.inner.plan_read(wanted)? {
-                Step::Done(outcome) => {
+            let (segment, end, is_active) = match self.inner.plan_read(params)? {
+                ReadStep::Done(outcome) => {
                     return Ok(ReadOutcome { next_offset: outcome.next_offset.max(from), ..outcome });
                 }
-                Step::AfterSwap => {
-                    self.inner.swap_over().await;
+                ReadStep::WaitForSwap => {
+                    self.inner.wait_for_swap().await;
                     continue;
                 }
-                Step::Cold { segment, end, is_active } => (segment, end, is_active),
+                ReadStep::Cold { segment, end, is_active } => (segment, end, is_active),
             };
             let (swaps, upper) = {
                 let state = self.inner.state.borrow();
-                state.check_not_missing(wanted.from..wanted.from.next())?;
-                let next_missing = state.damage.within(wanted.from..wanted.upper).next();
-                (state.swaps, next_missing.map_or(wanted.upper, |missing| missing.start))
+                state.check_not_missing(params.from..params.from.next())?;
+                let next_missing = state.damage.missing_within(params.from..params.upper).next();
+                (state.swaps, next_missing.map_or(params.upper, |missing| missing.start))
             };
             // Boxed, because this future takes kilobytes that every read from memory would otherwise move.
-            let read =
-                Box::pin(self.inner.read_cold(&segment, end, is_active, swaps, Wanted { upper, ..wanted }))
-                    .await;
-            if self.inner.was_disturbed(swaps) {
+            let read = Box::pin(self.inner.read_cold(
+                &segment,
+                end,
+                is_active,
+                swaps,
+                ReadParams { upper, ..params },
+            ))
+            .await;
+            if self.inner.files_changed_since(swaps) {
                 continue;
             }
-            let rest = wanted.from.max(segment.base_offset)..end;
+            let remaining = params.from.max(segment.base_offset)..end;
             let read = match read {
-                Ok(None) if !self.inner.state.borrow().allows_gap(rest) => {
-                    Err(self.inner.damaged(&segment, segment.size, "its last records are absent").into())
-                }
+                Ok(None) if !self.inner.state.borrow().allows_gap(remaining) => Err(self
+                    .inner
+                    .corruption_error(&segment, segment.size, "its last records are absent")
+                    .into()),
                 read => read,
             };
             match read {
                 Ok(Some(outcome)) => return Ok(outcome),
                 // The segment has nothing at or after `from`, so continue with the next one.
-                Ok(None) => wanted.from = end.min(upper).max(wanted.from.next()),
+                Ok(None) => params.from = end.min(upper).max(params.from.next()),
                 // The segment or the partition was deleted concurrently, which the next iteration reports.
                 Err(_) if !self.inner.has_segment(&segment) || !self.inner.state.borrow().is_online() => {}
                 Err(error) => {
-                    self.inner.note_read_error(&error);
+                    self.inner.on_read_error(&error);
                     return Err(error);
                 }
             }
@@ -250,7 +256,7 @@ impl<D: Disk> PartitionLog<D> {
     /// # Errors
     /// The error that [`read`](Self::read) would return for `from`.
     pub fn available_bytes(&self, from: Offset, upper: Offset, cap: usize) -> Result<usize, ReadError> {
-        let (requested, from) = (from, self.past_gap(from));
+        let (requested, from) = (from, self.skip_remote_gap(from));
         if requested < upper && upper <= from {
             return Ok(ReadOutcome::placeholders(requested, upper).bytes.min(cap));
         }
@@ -269,7 +275,7 @@ impl<D: Disk> PartitionLog<D> {
             bytes += cold_bytes(&state, from, upper.min(tail_start));
             tail_from = tail_start;
         }
-        for batch in state.tail.from(tail_from) {
+        for batch in state.tail.iter_from(tail_from) {
             if bytes >= cap || batch.end_offset() > upper {
                 break;
             }
@@ -294,59 +300,59 @@ fn cold_bytes(state: &LogState, from: Offset, to: Offset) -> usize {
 }
 
 impl<D: Disk> LogInner<D> {
-    fn plan_read(&self, wanted: Wanted) -> Result<Step, ReadError> {
+    fn plan_read(&self, params: ReadParams) -> Result<ReadStep, ReadError> {
         let state = self.state.borrow();
-        match wanted.is_for_replica {
-            true => state.check_held(wanted.from)?,
-            false => state.check_read(wanted.from)?,
+        match params.is_for_replica {
+            true => state.check_stored(params.from)?,
+            false => state.check_read(params.from)?,
         }
-        if wanted.from >= wanted.upper {
-            return Ok(Step::Done(ReadOutcome { next_offset: wanted.from, ..ReadOutcome::default() }));
+        if params.from >= params.upper {
+            return Ok(ReadStep::Done(ReadOutcome { next_offset: params.from, ..ReadOutcome::default() }));
         }
-        if state.is_in_memory(wanted.from) {
+        if state.is_in_memory(params.from) {
             add(&self.shared.counters.cache_reads, 1);
-            return Ok(Step::Done(self.read_memory(&state, wanted)));
+            return Ok(ReadStep::Done(self.read_memory(&state, params)));
         }
         if state.is_swapping {
-            return Ok(Step::AfterSwap);
+            return Ok(ReadStep::WaitForSwap);
         }
-        let Some((segment, end)) = state.segment_for(wanted.from) else {
-            return Ok(Step::Done(self.read_memory(&state, wanted)));
+        let Some((segment, end)) = state.segment_for(params.from) else {
+            return Ok(ReadStep::Done(self.read_memory(&state, params)));
         };
-        self.note_cache_miss(&state, wanted.from);
+        self.record_cache_miss(&state, params.from);
         let is_active = state.is_active(segment.base_offset);
-        Ok(Step::Cold { segment, end, is_active })
+        Ok(ReadStep::Cold { segment, end, is_active })
     }
 
     /// Lets the cache grow if it could cover the reader's lag, which is estimated from this log's cached
     /// offsets.
-    fn note_cache_miss(&self, state: &LogState, from: Offset) {
+    fn record_cache_miss(&self, state: &LogState, from: Offset) {
         let Some(first) = state.tail.first_offset() else { return };
         let ratio = (state.log_end - from) as f64 / (state.log_end - first) as f64;
         let lag_bytes = (self.shared.cache.borrow().retained_bytes() as f64 * ratio) as usize;
         if lag_bytes <= self.shared.config.cache_bytes {
-            self.shared.cache_demand.borrow_mut().note_read(lag_bytes);
+            self.shared.cache_demand.borrow_mut().record_read(lag_bytes);
         }
     }
 
-    fn read_memory(&self, state: &LogState, wanted: Wanted) -> ReadOutcome {
+    fn read_memory(&self, state: &LogState, params: ReadParams) -> ReadOutcome {
         let cache = self.shared.cache.borrow();
-        let mut outcome = ReadOutcome { next_offset: wanted.from, ..ReadOutcome::default() };
-        let mut batches = state.tail.from(wanted.from).peekable();
+        let mut outcome = ReadOutcome { next_offset: params.from, ..ReadOutcome::default() };
+        let mut batches = state.tail.iter_from(params.from).peekable();
         if let Some(first) = batches.peek() {
-            let fitting = wanted.max_bytes / first.size.max(1) as usize;
+            let estimated_batches = params.max_bytes / first.size.max(1) as usize;
             let lag_bytes = cache.bytes_from(first.commit);
-            self.shared.cache_demand.borrow_mut().note_read(lag_bytes);
-            outcome.slices.reserve(fitting.clamp(1, batches.len()));
+            self.shared.cache_demand.borrow_mut().record_read(lag_bytes);
+            outcome.slices.reserve(estimated_batches.clamp(1, batches.len()));
         }
         for batch in batches {
-            let fits = outcome.bytes + batch.size as usize <= wanted.max_bytes
-                || (outcome.bytes == 0 && wanted.at_least_one);
-            if !fits || batch.end_offset() > wanted.upper {
+            let fits = outcome.bytes + batch.size as usize <= params.max_bytes
+                || (outcome.bytes == 0 && params.at_least_one);
+            if !fits || batch.end_offset() > params.upper {
                 break;
             }
             // A commit becomes readable only when its write starts.
-            let Some(slice) = cache.slice(batch.commit, batch.at, batch.size) else { break };
+            let Some(slice) = cache.slice(batch.commit, batch.location, batch.size) else { break };
             outcome.bytes += slice.len();
             outcome.slices.push(slice);
             outcome.next_offset = batch.end_offset();
@@ -355,33 +361,33 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Waits until no swap or truncation of this log's files is in progress.
-    pub(crate) async fn swap_over(&self) {
-        self.shared.swapped.wait_until(|| !self.state.borrow().is_swapping).await;
+    pub(crate) async fn wait_for_swap(&self) {
+        self.shared.swap_completed.wait_until(|| !self.state.borrow().is_swapping).await;
     }
 
     /// Whether a swap, truncation or recycling has begun since the swap count was `swaps`. Data read in
     /// between may come from inconsistent or deleted files, and must not be cached.
-    pub(crate) fn was_disturbed(&self, swaps: u64) -> bool {
+    pub(crate) fn files_changed_since(&self, swaps: u64) -> bool {
         let state = self.state.borrow();
         state.is_swapping || state.swaps != swaps
     }
 
     /// Runs `lookup` on segment files. Retries if they are swapped or recycled concurrently, or if it fails
     /// while retention deletes a segment.
-    pub(crate) async fn undisturbed<R>(
+    pub(crate) async fn retry_on_file_change<R>(
         &self,
-        mut look_up: impl AsyncFnMut() -> Result<R, ReadError>,
+        mut lookup: impl AsyncFnMut() -> Result<R, ReadError>,
     ) -> Result<R, ReadError> {
         loop {
-            self.swap_over().await;
+            self.wait_for_swap().await;
             let first_segment = || self.state.borrow().segments.first().map(|segment| segment.base_offset);
             let (swaps, first) = (self.state.borrow().swaps, first_segment());
-            let found = look_up().await;
-            if found.is_err() {
+            let result = lookup().await;
+            if result.is_err() {
                 self.state.borrow().check_available()?;
             }
-            if !self.was_disturbed(swaps) && (found.is_ok() || first == first_segment()) {
-                return found.inspect_err(|error| self.note_read_error(error));
+            if !self.files_changed_since(swaps) && (result.is_ok() || first == first_segment()) {
+                return result.inspect_err(|error| self.on_read_error(error));
             }
         }
     }
@@ -407,11 +413,16 @@ impl<D: Disk> LogInner<D> {
         SegmentReader::new(file, Rc::clone(&self.shared.retained), self.id, base_offset)
     }
 
-    pub(crate) fn damaged(&self, segment: &SegmentMeta, position: u64, what: &str) -> StorageError {
+    pub(crate) fn corruption_error(
+        &self,
+        segment: &SegmentMeta,
+        position: u64,
+        reason: &str,
+    ) -> StorageError {
         StorageError::Corrupt {
             path: self.segment_file(segment.base_offset, "log"),
             position,
-            what: what.to_owned(),
+            reason: reason.to_owned(),
             partitions: vec![self.id],
         }
     }

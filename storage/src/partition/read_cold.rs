@@ -23,7 +23,7 @@ use crate::error::StorageError;
 use crate::partition::error::ReadError;
 use crate::partition::index::holds_offset;
 use crate::partition::log::{LogInner, PartitionLog};
-use crate::partition::read::Wanted;
+use crate::partition::read::ReadParams;
 use crate::partition::scan::{batch_size_at, may_allocate};
 use crate::partition::segment::SegmentMeta;
 use crate::retained::SegmentReader;
@@ -35,14 +35,14 @@ use crate::store::shared::{Shared, add};
 use crate::types::Offset;
 
 /// The maximum size of a read without read-ahead, unless a single batch is larger.
-const STRANGER_BYTES_MAX: usize = 2 << 20;
+const RANDOM_READ_BYTES_MAX: usize = 2 << 20;
 /// The minimum size of such a read. Smaller reads cost the same.
-const STRANGER_BYTES_MIN: usize = 64 << 10;
+const RANDOM_READ_BYTES_MIN: usize = 64 << 10;
 /// The read size for finding a batch header from the preceding index entry.
 const HEADER_SEARCH_BYTES: u64 = 8 << 10;
 
 /// Part of a segment in memory.
-pub(crate) struct Chunk {
+pub(crate) struct ReadBuffer {
     /// The byte position in the segment.
     start: u64,
     bytes: Bytes,
@@ -50,19 +50,19 @@ pub(crate) struct Chunk {
     verified: usize,
 }
 
-impl Chunk {
+impl ReadBuffer {
     /// The bytes from segment position `position` on.
-    pub fn at(&self, position: u64) -> &[u8] {
-        self.bytes.get(self.place(position)..).unwrap_or_default()
+    pub fn bytes_from(&self, position: u64) -> &[u8] {
+        self.bytes.get(self.index_of(position)..).unwrap_or_default()
     }
 
-    fn place(&self, position: u64) -> usize {
+    fn index_of(&self, position: u64) -> usize {
         (position - self.start) as usize
     }
 }
 
 /// The range of whole batches in a buffer that a read returns.
-struct Taken {
+struct BatchSelection {
     start: usize,
     end: usize,
     next_offset: Offset,
@@ -83,45 +83,46 @@ struct Verifier<'a, D: Disk> {
 
 /// Selects and validates the batches for `params`, starting at index `start` of a buffer. `bytes_read` is the
 /// size of the result so far.
-fn take_batches<D: Disk>(
-    Chunk { bytes, verified, .. }: &Chunk,
-    at: usize,
-    wanted: Wanted,
-    have: usize,
+fn select_batches<D: Disk>(
+    ReadBuffer { bytes, verified, .. }: &ReadBuffer,
+    start: usize,
+    params: ReadParams,
+    bytes_read: usize,
     verifier: &mut Verifier<'_, D>,
-) -> Taken {
+) -> BatchSelection {
     let state = verifier.log.state.borrow();
-    let mut taken = Taken { start: at, end: at, next_offset: wanted.from, is_full: false, problem: None };
-    while taken.end < bytes.len()
-        && let Ok(batch) = BatchView::parse(&bytes[taken.end..])
+    let mut selection =
+        BatchSelection { start, end: start, next_offset: params.from, is_full: false, problem: None };
+    while selection.end < bytes.len()
+        && let Ok(batch) = BatchView::parse(&bytes[selection.end..])
     {
         let last_offset = Offset(batch.base_offset().saturating_add(batch.last_offset_delta().into()));
-        let is_skipped = last_offset < wanted.from;
-        let bytes_before = have + taken.end - taken.start;
+        let is_skipped = last_offset < params.from;
+        let bytes_before = bytes_read + selection.end - selection.start;
         let fits =
-            bytes_before + batch.size() <= wanted.max_bytes || (bytes_before == 0 && wanted.at_least_one);
-        taken.is_full = !is_skipped && (!fits || last_offset >= wanted.upper);
+            bytes_before + batch.size() <= params.max_bytes || (bytes_before == 0 && params.at_least_one);
+        selection.is_full = !is_skipped && (!fits || last_offset >= params.upper);
         // Damaged offsets could make a batch look skipped or out of reach, and a reader would never get past
         // it.
-        if !taken.is_full || bytes_before == 0 && fits {
-            let following = &bytes[taken.end + batch.size()..];
-            taken.problem =
+        if !selection.is_full || bytes_before == 0 && fits {
+            let following = &bytes[selection.end + batch.size()..];
+            selection.problem =
                 state.check_header(&batch, verifier.previous_end, &verifier.offsets, following).err();
-            if taken.end + batch.size() > *verified {
-                taken.problem = taken.problem.or_else(|| state.check_checksum(&batch).err());
+            if selection.end + batch.size() > *verified {
+                selection.problem = selection.problem.or_else(|| state.check_checksum(&batch).err());
             }
         }
-        if taken.is_full || taken.problem.is_some() {
+        if selection.is_full || selection.problem.is_some() {
             break;
         }
-        taken.end += batch.size();
+        selection.end += batch.size();
         verifier.previous_end = Some(last_offset.next());
         match is_skipped {
-            true => taken.start = taken.end,
-            false => taken.next_offset = last_offset.next(),
+            true => selection.start = selection.end,
+            false => selection.next_offset = last_offset.next(),
         }
     }
-    taken
+    selection
 }
 
 /// One read of one segment.
@@ -147,69 +148,71 @@ impl<D: Disk> LogInner<D> {
         end: Offset,
         is_active: bool,
         swaps: u64,
-        wanted: Wanted,
+        params: ReadParams,
     ) -> Result<Option<ReadOutcome>, ReadError> {
         let shared = &self.shared;
         add(&shared.counters.cold_reads, 1);
         if segment.size == 0 {
             return Ok(None);
         }
-        let read = SegmentRead::open(self, segment, is_active, swaps, wanted.max_bytes).await?;
-        let left_off = shared.read_ahead.borrow_mut().take_reader(self.index, wanted.from);
-        let mut window = left_off.as_ref().map_or(0, |reader| reader.window);
-        let known = left_off.as_ref().and_then(|reader| match reader.segment == read.key {
+        let read = SegmentRead::open(self, segment, is_active, swaps, params.max_bytes).await?;
+        let previous_reader = shared.read_ahead.borrow_mut().take_reader(self.index, params.from);
+        let mut window = previous_reader.as_ref().map_or(0, |reader| reader.window);
+        let known_position = previous_reader.as_ref().and_then(|reader| match reader.segment == read.key {
             true => Some(reader.position),
             // The reader has finished the previous segment.
-            false => (wanted.from <= segment.base_offset).then_some(0),
+            false => (params.from <= segment.base_offset).then_some(0),
         });
-        if !wanted.at_least_one
-            && read.oversized_batch_bytes(known, wanted.from, wanted.max_bytes).await?.is_some()
+        if !params.at_least_one
+            && read.oversized_batch_bytes(known_position, params.from, params.max_bytes).await?.is_some()
         {
-            if let Some(reader) = left_off.filter(|_| !read.is_outdated()) {
+            if let Some(reader) = previous_reader.filter(|_| !read.is_outdated()) {
                 shared.read_ahead.borrow_mut().put_reader(reader, read.now_ms);
             }
-            return Ok(Some(ReadOutcome { next_offset: wanted.from, ..ReadOutcome::default() }));
+            return Ok(Some(ReadOutcome { next_offset: params.from, ..ReadOutcome::default() }));
         }
-        let (mut position, mut chunk) = match known {
+        let (mut position, mut buffer) = match known_position {
             Some(position) if position >= segment.size => return Ok(None),
             Some(position) => {
-                window = read.read_ahead(position, window.max(PIECE_BYTES_MIN), wanted.max_bytes);
-                let (chunk, has_waited) = read.chunk_at(position).await?;
+                window = read.read_ahead(position, window.max(PIECE_BYTES_MIN), params.max_bytes);
+                let (buffer, has_waited) = read.buffer_at(position).await?;
                 if has_waited {
                     window *= 2;
                 }
-                (position, chunk)
+                (position, buffer)
             }
             None => {
-                let read_at = async |position| Ok(read.chunk_at(position).await?.0);
-                self.read_near(segment, is_active, wanted.from, read_at).await?
+                let read_at = async |position| Ok(read.buffer_at(position).await?.0);
+                self.read_via_index(segment, is_active, params.from, read_at).await?
             }
         };
 
-        let previous_end = if position == 0 { Some(segment.base_offset) } else { known.map(|_| wanted.from) };
+        let previous_end =
+            if position == 0 { Some(segment.base_offset) } else { known_position.map(|_| params.from) };
         let mut verifier = Verifier { log: self, offsets: segment.base_offset..end, previous_end };
-        let mut outcome = ReadOutcome { next_offset: wanted.from, ..ReadOutcome::default() };
+        let mut outcome = ReadOutcome { next_offset: params.from, ..ReadOutcome::default() };
         loop {
-            let wanted = Wanted { from: outcome.next_offset, ..wanted };
-            let taken = take_batches(&chunk, chunk.place(position), wanted, outcome.bytes, &mut verifier);
-            position = chunk.start + taken.end as u64;
-            let has_taken = taken.start < taken.end;
-            if has_taken {
-                outcome.bytes += taken.end - taken.start;
-                outcome.slices.push(chunk.bytes.slice(taken.start..taken.end));
-                outcome.next_offset = taken.next_offset;
-                shared.read_ahead.borrow_mut().note_read(read.key, chunk.start, position, read.now_ms);
+            let params = ReadParams { from: outcome.next_offset, ..params };
+            let selection =
+                select_batches(&buffer, buffer.index_of(position), params, outcome.bytes, &mut verifier);
+            position = buffer.start + selection.end as u64;
+            let has_batches = selection.start < selection.end;
+            if has_batches {
+                outcome.bytes += selection.end - selection.start;
+                outcome.slices.push(buffer.bytes.slice(selection.start..selection.end));
+                outcome.next_offset = selection.next_offset;
+                shared.read_ahead.borrow_mut().record_read(read.key, buffer.start, position, read.now_ms);
             }
-            if let Some(problem) = taken.problem.filter(|_| outcome.slices.is_empty()) {
-                return Err(read.damaged(position, problem));
+            if let Some(problem) = selection.problem.filter(|_| outcome.slices.is_empty()) {
+                return Err(read.corruption_error(position, problem));
             }
-            if taken.is_full || taken.problem.is_some() || position >= segment.size {
+            if selection.is_full || selection.problem.is_some() || position >= segment.size {
                 break;
             }
             if outcome.slices.is_empty() {
-                chunk = read.next_chunk(&chunk, position).await?;
-            } else if has_taken && let Some(next) = read.chunk_in_memory(position) {
-                chunk = next;
+                buffer = read.next_buffer(&buffer, position).await?;
+            } else if has_batches && let Some(next) = read.cached_buffer(position) {
+                buffer = next;
             } else {
                 break;
             }
@@ -231,12 +234,12 @@ impl<D: Disk> PartitionLog<D> {
     /// segment. Otherwise 0, also after an error, which the read will report. A reader that takes at least
     /// one batch reserves this much memory first.
     pub async fn oversized_batch_bytes(&self, from: Offset, max_bytes: usize) -> usize {
-        let (log, from) = (&*self.inner, self.past_gap(from));
+        let (log, from) = (&*self.inner, self.skip_remote_gap(from));
         if self.is_in_memory(from) || self.is_remote(from) {
             return 0;
         }
         let probe = async {
-            log.swap_over().await;
+            log.wait_for_swap().await;
             let (segment, is_active, swaps) = {
                 let state = log.state.borrow();
                 state.check_read(from).ok()?;
@@ -270,7 +273,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
             swaps,
             key: log.segment_key(segment),
             file,
-            read_bytes: max_bytes.clamp(STRANGER_BYTES_MIN, STRANGER_BYTES_MAX),
+            read_bytes: max_bytes.clamp(RANDOM_READ_BYTES_MIN, RANDOM_READ_BYTES_MAX),
             now_ms: log.shared.now_ms.get(),
         })
     }
@@ -278,7 +281,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
     /// Whether the log's files were swapped or truncated since the read was planned. An outdated read runs to
     /// completion, but must not add to the read-ahead cache, which the change has invalidated.
     fn is_outdated(&self) -> bool {
-        self.log.was_disturbed(self.swaps)
+        self.log.files_changed_since(self.swaps)
     }
 
     /// The size of the batch with offset `from`, if it is a large one that exceeds `max_bytes`. Uses
@@ -286,19 +289,19 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
     /// across all its partitions.
     async fn oversized_batch_bytes(
         &self,
-        known: Option<u64>,
+        known_position: Option<u64>,
         from: Offset,
         max_bytes: usize,
     ) -> Result<Option<usize>, ReadError> {
         let (segment, small_bytes) = (self.segment, max_bytes.max(PIECE_BYTES_MAX) as u64);
-        let positions = match known {
-            Some(_) => [known, None],
+        let positions = match known_position {
+            Some(_) => [known_position, None],
             None => {
-                let near = self
+                let lookup = self
                     .log
-                    .with_index(segment, self.is_active, |i| i.near(segment.base_offset, from))
+                    .with_index(segment, self.is_active, |i| i.lookup(segment.base_offset, from))
                     .await?;
-                [near.likely.map(|(position, _)| position), Some(near.position)]
+                [lookup.likely_target.map(|(position, _)| position), Some(lookup.position)]
             }
         };
         for position in positions.into_iter().flatten() {
@@ -310,12 +313,12 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
             if end.await?.is_some_and(|end| end - position <= small_bytes) {
                 continue;
             }
-            let bytes = self.begin(position, position + HEADER_SEARCH_BYTES).await?;
+            let bytes = self.read_range(position, position + HEADER_SEARCH_BYTES).await?;
             let earlier = iter_batches(&bytes)
                 .map_while(Result::ok)
                 .take_while(|batch| batch.base_offset() < from.0 && !holds_offset(batch.bytes(), from));
             let header = &bytes[earlier.map(|batch| batch.size()).sum()..];
-            if known.is_some() || holds_offset(header, from) {
+            if known_position.is_some() || holds_offset(header, from) {
                 return Ok(batch_size_at(header).filter(|size| *size > max_bytes));
             }
         }
@@ -326,8 +329,8 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
     /// size.
     fn read_ahead(&self, position: u64, window: usize, max_bytes: usize) -> usize {
         let shared = &self.log.shared;
-        let ahead = &mut *shared.read_ahead.borrow_mut();
-        let window_max = ahead.window_bytes_max(self.now_ms);
+        let cache = &mut *shared.read_ahead.borrow_mut();
+        let window_max = cache.window_bytes_max(self.now_ms);
         if window_max < 2 * PIECE_BYTES_MIN || self.is_outdated() {
             return 0;
         }
@@ -336,25 +339,25 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         let piece_bytes =
             max_bytes.saturating_mul(4).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX).min(window_max / 2);
         let end = self.segment.size.min(position + (piece_bytes + window) as u64);
-        let mut at = position;
-        while at < end {
-            if let Some(piece) = ahead.find(self.key, at, self.now_ms) {
-                at = piece.end;
+        let mut piece_start = position;
+        while piece_start < end {
+            if let Some(piece) = cache.find(self.key, piece_start, self.now_ms) {
+                piece_start = piece.end;
                 continue;
             }
-            let Some(piece_end) = self.piece_end(at, piece_bytes) else { break };
-            if !ahead.make_room((piece_end - at) as usize, self.now_ms) {
+            let Some(piece_end) = self.piece_end(piece_start, piece_bytes) else { break };
+            if !cache.evict_to_fit((piece_end - piece_start) as usize, self.now_ms) {
                 break;
             }
-            let _read_by_the_loop = self.begin_piece(ahead, (at, piece_end), at != position);
-            at = piece_end;
+            let _background_read = self.start_piece(cache, (piece_start, piece_end), piece_start != position);
+            piece_start = piece_end;
         }
         window
     }
 
     /// Returns a buffer that contains `position`, from the read-ahead cache or a new read, and whether the
     /// call had to wait for it.
-    async fn chunk_at(&self, position: u64) -> Result<(Chunk, bool), ReadError> {
+    async fn buffer_at(&self, position: u64) -> Result<(ReadBuffer, bool), ReadError> {
         let shared = &self.log.shared;
         let (mut found, mut len) = (self.find(position), self.read_bytes);
         if found.is_none() {
@@ -367,17 +370,18 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
             len = end.map_or(len, |end| len.max(end.saturating_sub(position) as usize));
             // Another reader may have started this piece during the await.
             found = self.find(position).or_else(|| {
-                let (end, ahead) = (end?, &mut *shared.read_ahead.borrow_mut());
-                let is_kept = !self.is_outdated() && ahead.make_room((end - position) as usize, self.now_ms);
-                is_kept.then(|| {
-                    let read = self.begin_piece(ahead, (position, end), false);
+                let (end, cache) = (end?, &mut *shared.read_ahead.borrow_mut());
+                let is_cached =
+                    !self.is_outdated() && cache.evict_to_fit((end - position) as usize, self.now_ms);
+                is_cached.then(|| {
+                    let read = self.start_piece(cache, (position, end), false);
                     FoundPiece { start: position, end, read }
                 })
             });
         }
         let Some(FoundPiece { start, end, read }) = found else {
-            let rest = usize::try_from(self.segment.size - position).unwrap_or(usize::MAX);
-            return Ok((self.read_now(position, len.min(rest)).await?, true));
+            let remaining = usize::try_from(self.segment.size - position).unwrap_or(usize::MAX);
+            return Ok((self.read_uncached(position, len.min(remaining)).await?, true));
         };
         let has_waited = read.peek().is_none();
         if !has_waited {
@@ -385,12 +389,12 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         }
         match read.await {
             Ok(PieceContent { bytes, verified }) if bytes.len() as u64 == end - start => {
-                Ok((Chunk { start, bytes, verified }, has_waited))
+                Ok((ReadBuffer { start, bytes, verified }, has_waited))
             }
             failed => {
                 shared.read_ahead.borrow_mut().discard(self.key, start);
                 failed?;
-                Err(self.damaged(position, "the file is truncated"))
+                Err(self.corruption_error(position, "the file is truncated"))
             }
         }
     }
@@ -400,33 +404,33 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
     }
 
     /// The cached buffer that contains `position`, if its read has completed.
-    fn chunk_in_memory(&self, position: u64) -> Option<Chunk> {
+    fn cached_buffer(&self, position: u64) -> Option<ReadBuffer> {
         let found = self.find(position)?;
         match found.read.peek()? {
             Ok(PieceContent { bytes, verified }) if bytes.len() as u64 == found.end - found.start => {
-                Some(Chunk { start: found.start, bytes: bytes.clone(), verified: *verified })
+                Some(ReadBuffer { start: found.start, bytes: bytes.clone(), verified: *verified })
             }
             _ => None,
         }
     }
 
     /// Reads more data at `position`, where `buffer` does not hold a whole batch.
-    async fn next_chunk(&self, chunk: &Chunk, position: u64) -> Result<Chunk, ReadError> {
-        let have = chunk.at(position);
-        if have.is_empty() {
-            return Ok(self.chunk_at(position).await?.0);
+    async fn next_buffer(&self, buffer: &ReadBuffer, position: u64) -> Result<ReadBuffer, ReadError> {
+        let buffered = buffer.bytes_from(position);
+        if buffered.is_empty() {
+            return Ok(self.buffer_at(position).await?.0);
         }
-        let rest = usize::try_from(self.segment.size - position).unwrap_or(usize::MAX);
-        let needed = batch_size_at(have).unwrap_or(0);
-        let len = self.read_bytes.max(needed).min(rest);
-        if have.len() >= len || needed > rest || !may_allocate(&self.file, position, needed).await? {
-            return Err(self.damaged(position, "incomplete record batch"));
+        let remaining = usize::try_from(self.segment.size - position).unwrap_or(usize::MAX);
+        let needed = batch_size_at(buffered).unwrap_or(0);
+        let len = self.read_bytes.max(needed).min(remaining);
+        if buffered.len() >= len || needed > remaining || !may_allocate(&self.file, position, needed).await? {
+            return Err(self.corruption_error(position, "incomplete record batch"));
         }
-        let chunk = self.read_now(position, len).await?;
-        if BatchView::parse(&chunk.bytes).is_err() && batch_size_at(&chunk.bytes).is_none() {
-            return Err(self.damaged(position, "not a record batch"));
+        let buffer = self.read_uncached(position, len).await?;
+        if BatchView::parse(&buffer.bytes).is_err() && batch_size_at(&buffer.bytes).is_none() {
+            return Err(self.corruption_error(position, "not a record batch"));
         }
-        Ok(chunk)
+        Ok(buffer)
     }
 
     /// The batch boundary that ends a piece of about `bytes` from `position`. Uses the index only if it is in
@@ -443,11 +447,11 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
     }
 
     /// Returns a future that reads `start..end` of the segment when polled.
-    fn begin(&self, start: u64, end: u64) -> LocalBoxFuture<'static, DiskResult<Bytes>> {
+    fn read_range(&self, start: u64, end: u64) -> LocalBoxFuture<'static, DiskResult<Bytes>> {
         let (file, gate, len) = (self.file.clone(), self.log.shared.gates.clone(), (end - start) as usize);
         add(&self.log.shared.counters.cold_read_bytes, len as u64);
         async move {
-            let _pass = gate.read(len).await;
+            let _permit = gate.read(len).await;
             file.read_at(start, len).await
         }
         .boxed_local()
@@ -455,46 +459,46 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
 
     /// Starts reading a piece that other readers can share. The read-ahead loop drives it to completion even
     /// if this reader is dropped; otherwise it would hold its I/O permit indefinitely.
-    fn begin_piece(&self, ahead: &mut ReadAhead, (start, end): (u64, u64), is_ahead: bool) -> PieceRead {
+    fn start_piece(&self, cache: &mut ReadAhead, (start, end): (u64, u64), is_ahead: bool) -> PieceRead {
         assert!(!self.is_outdated(), "an outdated read must not cache a piece");
         let shared = &self.log.shared;
-        let read = self.begin(start, end).map(|read| read.map(PieceContent::verify)).boxed_local();
-        let read = ahead.insert(self.key, (start, end), is_ahead, read, self.now_ms);
-        shared.pieces_wanted.borrow_mut().push(read.clone());
-        shared.piece_wanted.notify_all();
+        let read = self.read_range(start, end).map(|read| read.map(PieceContent::verify)).boxed_local();
+        let read = cache.insert(self.key, (start, end), is_ahead, read, self.now_ms);
+        shared.read_ahead_queue.borrow_mut().push(read.clone());
+        shared.read_ahead_wakeup.notify_all();
         read
     }
 
     /// Reads part of the segment without caching it.
-    async fn read_now(&self, position: u64, len: usize) -> Result<Chunk, ReadError> {
-        let bytes = self.begin(position, position + len as u64).await?;
+    async fn read_uncached(&self, position: u64, len: usize) -> Result<ReadBuffer, ReadError> {
+        let bytes = self.read_range(position, position + len as u64).await?;
         if bytes.len() < len {
-            return Err(self.damaged(position, "the file is truncated"));
+            return Err(self.corruption_error(position, "the file is truncated"));
         }
-        Ok(Chunk { start: position, bytes, verified: 0 })
+        Ok(ReadBuffer { start: position, bytes, verified: 0 })
     }
 
-    fn damaged(&self, position: u64, what: &str) -> ReadError {
-        self.log.damaged(self.segment, position, what).into()
+    fn corruption_error(&self, position: u64, reason: &str) -> ReadError {
+        self.log.corruption_error(self.segment, position, reason).into()
     }
 }
 
 /// Drives read-ahead I/O in the background until the store is closed.
 pub(crate) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageError> {
-    let mut reading: FuturesUnordered<PieceRead> = FuturesUnordered::new();
+    let mut in_flight: FuturesUnordered<PieceRead> = FuturesUnordered::new();
     loop {
         // Errors are returned to the readers of the piece.
-        reading.extend(shared.pieces_wanted.take());
-        if shared.is_over() {
+        in_flight.extend(shared.read_ahead_queue.take());
+        if shared.is_stopping() {
             shared.read_ahead.borrow_mut().clear();
             return shared.check_healthy();
         }
-        let is_wanted = || shared.is_over() || !shared.pieces_wanted.borrow().is_empty();
-        let wanted = pin!(shared.piece_wanted.wait_until(is_wanted));
-        if reading.is_empty() {
-            wanted.await;
+        let has_work = || shared.is_stopping() || !shared.read_ahead_queue.borrow().is_empty();
+        let work = pin!(shared.read_ahead_wakeup.wait_until(has_work));
+        if in_flight.is_empty() {
+            work.await;
         } else {
-            select(wanted, reading.next()).await;
+            select(work, in_flight.next()).await;
         }
     }
 }

@@ -6,9 +6,9 @@ use std::task::{Poll, ready};
 use protocol::records::iter_batches;
 
 use super::log::PartitionLog;
-use super::lookup::{TimestampedOffset, record_in};
-use super::read::Wanted;
-use crate::aborted::Aborted;
+use super::lookup::{TimestampedOffset, find_in_batch};
+use super::read::ReadParams;
+use crate::aborted::AbortedTxnEntry;
 use crate::disk::Disk;
 use crate::remote::codec::FormatError;
 use crate::remote::{Extent, Reader, RemoteError};
@@ -18,12 +18,12 @@ impl<D: Disk> PartitionLog<D> {
     /// Whether the record at `offset` is read from the bucket.
     pub fn is_remote(&self, offset: Offset) -> bool {
         let state = self.inner.state.borrow();
-        offset < state.log_start && offset >= state.visible_start() && self.past_gap(offset) == offset
+        offset < state.log_start && offset >= state.visible_start() && self.skip_remote_gap(offset) == offset
     }
 
     /// Maps an offset between the last chunk and the local start to the local start. `log repair` leaves such
     /// a gap, and so does a restore if uploads were disabled.
-    pub(super) fn past_gap(&self, offset: Offset) -> Offset {
+    pub(super) fn skip_remote_gap(&self, offset: Offset) -> Offset {
         let state = self.inner.state.borrow();
         let is_in_gap = offset < state.log_start
             && state.manifest().is_some_and(|manifest| {
@@ -39,7 +39,7 @@ impl<D: Disk> PartitionLog<D> {
         self.check_readable()?;
         let downloads = self.inner.shared.downloads.borrow().clone().ok_or(RemoteError::NoBucket)?;
         let mut state = self.inner.state.borrow_mut();
-        state.tier().is_wanted = true;
+        state.tier_mut().is_manifest_needed = true;
         let Some(manifest) = state.manifest().filter(|manifest| manifest.end >= end) else {
             return Poll::Pending;
         };
@@ -50,7 +50,7 @@ impl<D: Disk> PartitionLog<D> {
     fn download(&self, offset: Offset) -> Poll<Result<Reader, ReadError>> {
         let reader = ready!(self.reader(offset.next()))?;
         let arrived = reader.demand(offset)?;
-        let window = self.inner.state.borrow_mut().tier().cursors.window(offset, arrived.is_pending());
+        let window = self.inner.state.borrow_mut().tier_mut().cursors.window(offset, arrived.is_pending());
         reader.read_ahead(offset..reader.manifest.end.min(self.local_start_offset()), window);
         arrived.map(|()| Ok(reader))
     }
@@ -61,7 +61,7 @@ impl<D: Disk> PartitionLog<D> {
     }
 
     /// Waits while [`is_downloading`](Self::is_downloading).
-    pub async fn downloaded(&self, offset: Offset) {
+    pub async fn wait_for_download(&self, offset: Offset) {
         while self.is_downloading(offset) {
             let signal = WakeSignal::new();
             self.subscribe(&signal);
@@ -69,15 +69,15 @@ impl<D: Disk> PartitionLog<D> {
         }
     }
 
-    pub(super) fn read_remote(&self, wanted: Wanted) -> Result<ReadOutcome, ReadError> {
-        let Wanted { from, upper, max_bytes, at_least_one, .. } = wanted;
+    pub(super) fn read_remote(&self, params: ReadParams) -> Result<ReadOutcome, ReadError> {
+        let ReadParams { from, upper, max_bytes, at_least_one, .. } = params;
         let Poll::Ready(reader) = self.download(from)? else {
             return Ok(ReadOutcome { next_offset: from, ..ReadOutcome::default() });
         };
         let outcome = reader.peek(from..upper, max_bytes, at_least_one);
         if outcome.bytes > 0 {
             reader.consume(from..outcome.next_offset);
-            self.inner.state.borrow_mut().tier().cursors.advance(from..outcome.next_offset);
+            self.inner.state.borrow_mut().tier_mut().cursors.advance(from..outcome.next_offset);
         }
         Ok(outcome)
     }
@@ -93,11 +93,11 @@ impl<D: Disk> PartitionLog<D> {
     }
 
     /// Fails, retriably, if the records were read from a segment that has been deleted since.
-    pub(super) fn aborted_remote(
+    pub(super) fn remote_aborted_between(
         &self,
         from: Offset,
         next_offset: Offset,
-    ) -> Result<Vec<Aborted>, ReadError> {
+    ) -> Result<Vec<AbortedTxnEntry>, ReadError> {
         let Poll::Ready(reader) = self.reader(next_offset)? else {
             return Err(RemoteError::NoManifest.into());
         };
@@ -106,7 +106,7 @@ impl<D: Disk> PartitionLog<D> {
 
     /// The first record that is only in the bucket and has at least this timestamp. Later records may be
     /// found, too.
-    pub(super) async fn remote_record_at(
+    pub(super) async fn remote_offset_for_timestamp(
         &self,
         timestamp: i64,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
@@ -117,12 +117,12 @@ impl<D: Disk> PartitionLog<D> {
         let Poll::Ready(Reader { downloads, id, manifest }) = self.reader(offsets.end)? else {
             return Err(RemoteError::NoManifest.into());
         };
-        let may_have = |extent: &&Extent| {
+        let may_match = |extent: &&Extent| {
             extent.max_timestamp >= timestamp && extent.end > offsets.start && extent.start < offsets.end
         };
-        for extent in manifest.extents.iter().filter(may_have) {
+        for extent in manifest.extents.iter().filter(may_match) {
             let _permit = downloads.lookups.acquire().await;
-            for chunk in downloads.chunks(id, extent).await?.iter().filter(may_have) {
+            for chunk in downloads.chunks(id, extent).await?.iter().filter(may_match) {
                 let footer = downloads.footer(id, chunk).await?;
                 for block in
                     footer.blocks_from(offsets.start).iter().filter(|block| block.max_timestamp >= timestamp)
@@ -133,7 +133,8 @@ impl<D: Disk> PartitionLog<D> {
                         .filter(|batch| batch.max_timestamp() >= timestamp);
                     if let Some(found) = batches
                         .filter_map(|batch| {
-                            record_in(&batch, offsets.start, |own| own >= timestamp).transpose()
+                            find_in_batch(&batch, offsets.start, |candidate| candidate >= timestamp)
+                                .transpose()
                         })
                         .next()
                     {

@@ -2,30 +2,32 @@
 //! an earlier run.
 
 use crate::{
-    disk::{Disk, DiskFile, OpenMode, remove_slowly},
+    disk::{Disk, DiskFile, OpenMode, schedule_removal},
     error::StorageError,
     partition::{
         aborted,
-        cleaner::swap::is_of_swap,
-        damaged_files::{DAMAGED_ENDING, is_salvaged},
+        cleaner::swap::is_swap_file,
+        damaged_files::{DAMAGED_SUFFIX, is_salvaged},
         directory::write_file,
         log::LogInner,
-        recover::LogFault,
+        recover::RecoveryError,
         scan::{ScanEnd, scan_batches},
         segment::{SegmentMeta, parse_file_name},
         state::LogState,
     },
-    retained::Place,
+    retained::SegmentPosition,
     store::checkpoint::PartitionCheckpoint,
     types::{LeaderEpoch, Offset},
 };
 use protocol::records::iter_batches;
 use std::{collections::BTreeSet, ops::ControlFlow};
 
+const LOGGER: &str = "storage::partition::recover_damage";
+
 impl<D: Disk> LogInner<D> {
     /// Reconciles `segments`, the files found on disk, with the checkpoint. A segment that is missing or has
     /// the wrong size is marked as corrupt.
-    pub(super) async fn compare_segments(
+    pub(super) async fn reconcile_segments(
         &self,
         segments: &mut Vec<SegmentMeta>,
         checkpoint: &PartitionCheckpoint,
@@ -35,8 +37,8 @@ impl<D: Disk> LogInner<D> {
             segments.split_off(segments.partition_point(|found| found.base_offset < active.base_offset));
         if let Some(integrity) = &checkpoint.integrity {
             let found = std::mem::take(segments);
-            let find = |among: &[SegmentMeta], base| {
-                among.binary_search_by_key(&base, |s| s.base_offset).ok().map(|at| among[at])
+            let find = |list: &[SegmentMeta], base| {
+                list.binary_search_by_key(&base, |s| s.base_offset).ok().map(|at| list[at])
             };
             let size = |listed: &SegmentMeta| find(&found, listed.base_offset).map_or(0, |file| file.size);
             let is_swapped = integrity
@@ -58,7 +60,7 @@ impl<D: Disk> LogInner<D> {
                 }
                 let file = self.file_or_empty(file, listed).await?;
                 let is_corrupt = is_corrupt || file.size != listed.size;
-                self.note_size(&file, listed, listed.is_corrupt || !is_corrupt);
+                self.log_size_mismatch(&file, listed, listed.is_corrupt || !is_corrupt);
                 segments.push(SegmentMeta {
                     // A larger file may be the original, which an operator has put back after a repair.
                     size: listed.size.max(file.size),
@@ -71,14 +73,14 @@ impl<D: Disk> LogInner<D> {
             }
             // Retention was deleting these segments.
             for unlisted in found.iter().filter(|file| find(&integrity.closed, file.base_offset).is_none()) {
-                self.note_stray(unlisted.base_offset);
+                self.record_stray(unlisted.base_offset);
             }
         }
         let mut later = later.into_iter().peekable();
         let file =
             self.file_or_empty(later.next_if(|file| file.base_offset == active.base_offset), &active).await?;
         let was_corrupt = checkpoint.integrity.as_ref().is_some_and(|integrity| integrity.is_active_corrupt);
-        self.note_size(&file, &active, was_corrupt || file.size >= active.size);
+        self.log_size_mismatch(&file, &active, was_corrupt || file.size >= active.size);
         segments.push(SegmentMeta {
             size: file.size.max(active.size),
             is_corrupt: was_corrupt || file.size < active.size,
@@ -90,7 +92,7 @@ impl<D: Disk> LogInner<D> {
 
     /// Format version 1 does not record which segments have a transaction index. Those that have lost their
     /// other indexes may have lost it, too: each gets an empty one, which is rebuilt when it is needed.
-    pub(super) async fn suspect_transaction_indexes(
+    pub(super) async fn mark_txn_indexes_for_rebuild(
         &self,
         closed: &mut [SegmentMeta],
         indexed: &BTreeSet<Offset>,
@@ -114,7 +116,7 @@ impl<D: Disk> LogInner<D> {
             return Ok(file);
         }
         self.restore_file(listed.base_offset).await?;
-        let now_ms = self.shared.config.opened.0;
+        let now_ms = self.shared.config.opened_ms.0;
         Ok(SegmentMeta {
             max_timestamp: None,
             created_ms: now_ms,
@@ -123,26 +125,26 @@ impl<D: Disk> LogInner<D> {
         })
     }
 
-    fn note_size(&self, file: &SegmentMeta, listed: &SegmentMeta, is_as_expected: bool) {
+    fn log_size_mismatch(&self, file: &SegmentMeta, listed: &SegmentMeta, is_as_expected: bool) {
         if !is_as_expected {
             let path = self.segment_file(listed.base_offset, "log");
-            tracing::error!(path = %path.display(), bytes = file.size, expected_bytes = listed.size, "a segment is missing or has the wrong size");
+            tracing::error!(target: LOGGER, path = %path.display(), bytes = file.size, expected_bytes = listed.size, "a segment is missing or has the wrong size");
         }
     }
 
     /// Appends the batches that an earlier recovery could not replay, as far as they continue the log.
     /// Returns the reason if some do not.
-    pub(super) async fn replay_salvaged(&self) -> Result<Option<String>, LogFault> {
+    pub(super) async fn replay_salvaged(&self) -> Result<Option<String>, RecoveryError> {
         for (path, bytes) in self.read_salvaged().await? {
             if !self.state.borrow().records_integrity && self.contradicts_end(&bytes).await? {
-                self.set_aside_salvaged(|name| path.ends_with(name)).await?;
+                self.quarantine_salvaged(|name| path.ends_with(name)).await?;
                 continue;
             }
             let (mut end, mut epoch, is_compacted) = {
                 let state = self.state.borrow();
                 (state.log_end, state.leader_epochs.latest(), state.config.cleanup_compact)
             };
-            let (mut continuing, mut problem) = (Vec::new(), None);
+            let (mut contiguous, mut problem) = (Vec::new(), None);
             for batch in iter_batches(&bytes) {
                 let Ok(batch) = batch.and_then(|batch| batch.checked()) else {
                     problem = Some(format!("{} is corrupt", path.display()));
@@ -161,12 +163,12 @@ impl<D: Disk> LogInner<D> {
                     ));
                     break;
                 }
-                continuing.extend_from_slice(batch.bytes());
+                contiguous.extend_from_slice(batch.bytes());
                 (end, epoch) = (Offset(batch.next_offset()), batch_epoch);
             }
-            if !continuing.is_empty() {
-                self.append_as_segment(&continuing).await?;
-                tracing::warn!(path = %path.display(), log_end_offset = end.0, "restored records that were salvaged from the journal");
+            if !contiguous.is_empty() {
+                self.append_as_segment(&contiguous).await?;
+                tracing::warn!(target: LOGGER, path = %path.display(), log_end_offset = end.0, "restored records that were salvaged from the journal");
             }
             if problem.is_some() {
                 return Ok(problem);
@@ -196,15 +198,15 @@ impl<D: Disk> LogInner<D> {
         Ok(file.read_at(position, batch.bytes().len()).await? != batch.bytes())
     }
 
-    async fn append_as_segment(&self, batches: &[u8]) -> Result<(), LogFault> {
-        self.trim_findings().await?;
+    async fn append_as_segment(&self, batches: &[u8]) -> Result<(), RecoveryError> {
+        self.trim_after_recovery().await?;
         let end = self.state.borrow().written_end;
         if !self.state.borrow().is_active(end) {
             self.roll().await?;
         }
         write_file(&self.shared.disk, &self.segment_file(end, "log"), batches).await?;
         self.shared.files.remove_log(self.index);
-        self.extend_from(batches.len() as u64, None, false).await.map(drop)
+        self.recover_active_tail(batches.len() as u64, None, false).await.map(drop)
     }
 
     /// Removes the salvaged files once all their batches are in the log. The log's checkpoint must be
@@ -213,35 +215,35 @@ impl<D: Disk> LogInner<D> {
         if !self.state.borrow().is_online() || self.state.borrow().damage.is_incomplete {
             return Ok(());
         }
-        for path in self.files_named(is_salvaged).await? {
-            remove_slowly(&self.shared.disk, &path).await?;
+        for path in self.files_matching(is_salvaged).await? {
+            schedule_removal(&self.shared.disk, &path).await?;
         }
         Ok(self.shared.disk.sync_dir(&self.directory()).await?)
     }
 
     /// Quarantines all segments of a replica that cannot be opened, and resets it to an empty, incomplete
     /// log.
-    pub(crate) async fn start_over(&self, why: &str) -> Result<(), StorageError> {
+    pub(crate) async fn quarantine_and_reset(&self, reason: &str) -> Result<(), StorageError> {
         self.findings.take();
-        self.preserve_spans_at_start(Place::MIN..Place::MAX).await?;
+        self.preserve_spans_in_recovery(SegmentPosition::MIN..SegmentPosition::MAX).await?;
         self.shared.files.remove_log(self.index);
         let fresh = {
             let state = self.state.borrow();
             let mut fresh = LogState::new(state.config.clone(), state.high_watermark_mode);
-            fresh.format_changed(true);
+            fresh.set_records_integrity(true);
             // The journal's entries belong to the discarded log.
-            fresh.recreated_after(u64::MAX);
+            fresh.skip_journal_through(u64::MAX);
             fresh
         };
         self.state.replace(fresh);
 
         // Include swap files, or the next startup would complete the swap over the segments of the new log.
-        let is_of_segment = |name: &str| {
-            is_of_swap(name) || parse_file_name(name).is_some_and(|(_, suffix)| !suffix.contains('.'))
+        let is_segment_file = |name: &str| {
+            is_swap_file(name) || parse_file_name(name).is_some_and(|(_, suffix)| !suffix.contains('.'))
         };
-        self.add_ending(is_of_segment, DAMAGED_ENDING).await?;
+        self.rename_with_suffix(is_segment_file, DAMAGED_SUFFIX).await?;
         self.restore_directory().await?;
-        self.mark_incomplete(why);
+        self.mark_incomplete(reason);
         Ok(())
     }
 
@@ -257,7 +259,7 @@ impl<D: Disk> LogInner<D> {
         let is_suspect = {
             let state = self.state.borrow();
             state.is_online()
-                && state.can_start_over()
+                && state.can_reset()
                 && state.leader_epochs.epoch_for_offset(checkpoint.flushed_end) > Some(last.epoch)
         };
         if !is_suspect {
@@ -273,12 +275,13 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Records that acknowledged records may have been lost after the end of the log.
-    pub(crate) fn mark_incomplete(&self, why: &str) {
+    pub(crate) fn mark_incomplete(&self, reason: &str) {
         let mut state = self.state.borrow_mut();
         tracing::error!(
+            target: LOGGER,
             partition = %format_args!("{}-{}", self.topic, self.id.partition),
-            log_end_offset = state.log_end.0, "the end of the log is lost: {why}"
+            log_end_offset = state.log_end.0, "the end of the log is lost: {reason}"
         );
-        state.damage_changed(|damage| damage.is_incomplete = true);
+        state.update_damage(|damage| damage.is_incomplete = true);
     }
 }

@@ -11,8 +11,8 @@
 //! the journal itself.
 
 use crate::{
-    disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, OpenMode},
-    partition::{directory::or_gone, log::LogInner, segment::SegmentMeta},
+    disk::{DELETED_FILE_SUFFIX, Disk, DiskFile, DiskResult, OpenMode},
+    partition::{directory::ignore_not_found, log::LogInner, segment::SegmentMeta},
     store::{
         shared::{Shared, add},
         spares::Spare,
@@ -22,7 +22,7 @@ use crate::{
 use std::path::PathBuf;
 
 /// An empty file in the directory of a partition whose last segment may have stale bytes after its end.
-pub(crate) const MARK_FILE: &str = "recycled";
+pub(crate) const RECYCLED_MARKER_FILE: &str = "recycled";
 /// Spare files are kept only while the free space is at least this multiple of `low_space_bytes`.
 const FREE_SPACE_FACTOR: u64 = 4;
 
@@ -30,8 +30,8 @@ impl<D: Disk> LogInner<D> {
     /// Whether the log will soon need a file like that of this deleted segment, and the volume has space for
     /// it.
     pub(crate) fn wants_spare(&self, segment: &SegmentMeta) -> bool {
-        self.suits_recycling(segment)
-            && self.shared.spares.borrow().is_wanted(self.index)
+        self.is_recyclable(segment)
+            && self.shared.spares.borrow().needs_spare(self.index)
             && self.shared.reservations.admits_spare(segment.size)
     }
 
@@ -42,7 +42,7 @@ impl<D: Disk> LogInner<D> {
         let Some(_claim) = reservations.claim_spare(bytes) else { return Ok(()) };
         match disk.rename(&self.segment_file(base_offset, "log"), &self.spare_file(base_offset)).await {
             Err(error) if error.is_not_found() => Ok(()),
-            renamed => renamed.map(|()| spares.borrow_mut().kept(self.index, Spare { base_offset, bytes })),
+            renamed => renamed.map(|()| spares.borrow_mut().insert(self.index, Spare { base_offset, bytes })),
         }
     }
 
@@ -50,48 +50,48 @@ impl<D: Disk> LogInner<D> {
     /// The caller must sync the directory.
     pub(super) async fn recycle(&self, closed: &SegmentMeta, base_offset: Offset) -> DiskResult<bool> {
         let Shared { disk, spares, now_ms, .. } = &*self.shared;
-        if !self.suits_recycling(closed) {
+        if !self.is_recyclable(closed) {
             return Ok(false);
         }
-        let spare = spares.borrow_mut().filled(self.index, now_ms.get());
+        let spare = spares.borrow_mut().on_segment_filled(self.index, now_ms.get());
         let Some(spare) = spare.map(|spare| self.spare_file(spare.base_offset)) else { return Ok(false) };
         let renamed: DiskResult<bool> = async {
             // A hard-link backup must not be overwritten.
-            if disk.open(&spare, OpenMode::READ).await?.is_shared().await? {
+            if disk.open(&spare, OpenMode::READ).await?.is_hard_linked().await? {
                 return Ok(false);
             }
-            disk.open(&self.directory().join(MARK_FILE), OpenMode::CREATE).await?.close().await?;
+            disk.open(&self.directory().join(RECYCLED_MARKER_FILE), OpenMode::CREATE).await?.close().await?;
             disk.sync_dir(&self.directory()).await?;
             disk.rename(&spare, &self.segment_file(base_offset, "log")).await.map(|()| true)
         }
         .await;
         match renamed {
             Ok(true) => {
-                self.state.borrow_mut().file_recycled();
+                self.state.borrow_mut().on_file_recycled();
                 add(&self.shared.counters.recycled_segments, 1);
                 Ok(true)
             }
             // A spare file is named like a deleted one, so it may have been removed.
             Err(error) if error.is_not_found() => Ok(false),
             unused => {
-                let given_back = disk.give_back(&spare).await;
-                unused.and(given_back).map(|()| false)
+                let removed = disk.remove_in_background(&spare).await;
+                unused.and(removed).map(|()| false)
             }
         }
     }
 
     /// Whether a segment is about as large as the log's next one will be, and large enough to be worth
     /// recycling.
-    fn suits_recycling(&self, segment: &SegmentMeta) -> bool {
+    fn is_recyclable(&self, segment: &SegmentMeta) -> bool {
         let config = &self.state.borrow().config;
-        let least = self.shared.config.recycle_from_bytes.max(config.segment_bytes / 2);
+        let min_bytes = self.shared.config.recycle_min_bytes.max(config.segment_bytes / 2);
         self.shared.recycle_ms() > 0
             && !config.cleanup_compact
-            && (least..=config.segment_bytes).contains(&segment.size)
+            && (min_bytes..=config.segment_bytes).contains(&segment.size)
     }
 
     pub(crate) fn spare_file(&self, base_offset: Offset) -> PathBuf {
-        self.segment_file(base_offset, &format!("spare{DELETED_ENDING}"))
+        self.segment_file(base_offset, &format!("spare{DELETED_FILE_SUFFIX}"))
     }
 }
 
@@ -103,7 +103,7 @@ impl<D: Disk> Shared<D> {
 
     pub(crate) fn has_plenty_of_space(&self) -> bool {
         self.free_bytes.get() / FREE_SPACE_FACTOR >= self.config.low_space_bytes
-            && self.switches.low_space.get().is_none()
+            && self.flags.low_space.get().is_none()
     }
 
     /// Removes all spare files at a clean shutdown, including those being deleted in the background, because
@@ -116,9 +116,9 @@ impl<D: Disk> Shared<D> {
                 Err(error) if error.is_not_found() => continue,
                 entries => entries?,
             };
-            let ending = format!(".spare{DELETED_ENDING}");
-            for entry in entries.iter().filter(|entry| entry.name.ends_with(&ending)) {
-                or_gone(self.disk.remove(&directory.join(&entry.name)).await)?;
+            let suffix = format!(".spare{DELETED_FILE_SUFFIX}");
+            for entry in entries.iter().filter(|entry| entry.name.ends_with(&suffix)) {
+                ignore_not_found(self.disk.remove(&directory.join(&entry.name)).await)?;
             }
         }
         Ok(())
@@ -133,8 +133,8 @@ impl<D: Disk> Shared<D> {
             let Some(log) = self.log(index) else { continue };
             let path = log.spare_file(file.base_offset);
             // Background deletion takes seconds, during which producers could run out of space.
-            or_gone(match self.has_plenty_of_space() {
-                true => self.disk.give_back(&path).await,
+            ignore_not_found(match self.has_plenty_of_space() {
+                true => self.disk.remove_in_background(&path).await,
                 false => self.disk.remove(&path).await,
             })?;
         }

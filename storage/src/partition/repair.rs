@@ -6,13 +6,13 @@
 
 use crate::{
     data_dir::FormatVersion,
-    disk::{DELETED_ENDING, Disk},
+    disk::{DELETED_FILE_SUFFIX, Disk},
     error::StorageError,
     partition::{
-        cleaner::{Output, swap::NewSegment},
-        damaged_files::DAMAGED_ENDING,
+        cleaner::{SegmentWriter, swap::NewSegment},
+        damaged_files::DAMAGED_SUFFIX,
         error::ReadError,
-        intact::{IntactBatches, Stretch},
+        intact_batches::{IntactBatches, ScanItem},
         log::{LogInner, PartitionLog},
         producer_state::{BatchKind, ProducerBatch},
         segment::SegmentMeta,
@@ -25,11 +25,13 @@ use bytes::Bytes;
 use protocol::records::{BatchView, iter_batches};
 use std::{ops::Range, rc::Rc};
 
+const LOGGER: &str = "storage::partition::repair";
+
 const WRITE_BYTES: usize = 256 << 10;
 
 /// The result of fetching records from other replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fetched {
+pub enum RepairFetch {
     /// All batches from the requested offset up to `next_offset`. Empty if compaction or retention has
     /// removed them.
     Records {
@@ -49,11 +51,11 @@ pub enum Fetched {
 #[allow(async_fn_in_trait, reason = "sources belong to one executor; no caller wants a Send bound")]
 pub trait RecordSource {
     /// Fetches the first records of `offsets` from any replica.
-    async fn fetch(&self, offsets: Range<Offset>) -> Fetched;
+    async fn fetch(&self, offsets: Range<Offset>) -> RepairFetch;
 
     /// Fetches the first records of `offsets` from an undamaged leader. Returns `None` if its log ends before
     /// `offsets`.
-    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<Fetched>;
+    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<RepairFetch>;
 }
 
 impl<D: Disk> ShardStore<D> {
@@ -77,11 +79,15 @@ impl<D: Disk> ShardStore<D> {
                 self.rewrite(log, segment.base_offset, source, false).await?;
             }
         }
-        self.align(log, source).await
+        self.align_with_leader(log, source).await
     }
 
     /// Replaces the segments of a mixed log with the leader's records, in order, once it has no other damage.
-    async fn align(&self, log: &Rc<LogInner<D>>, source: &impl RecordSource) -> Result<(), ReadError> {
+    async fn align_with_leader(
+        &self,
+        log: &Rc<LogInner<D>>,
+        source: &impl RecordSource,
+    ) -> Result<(), ReadError> {
         let mixed_below = log.state.borrow().damage.mixed_below;
         if mixed_below == Offset::ZERO || log.next_damaged(Offset::ZERO).is_some() {
             return Ok(());
@@ -97,8 +103,8 @@ impl<D: Disk> ShardStore<D> {
             from = offsets.end;
             let is_available = match source.fetch_from_leader(offsets.clone()).await {
                 None => break,
-                Some(Fetched::Records { .. }) => true,
-                Some(Fetched::Unavailable { until }) => log.is_deleted(offsets.start..until),
+                Some(RepairFetch::Records { .. }) => true,
+                Some(RepairFetch::Unavailable { until }) => log.is_deleted(offsets.start..until),
             };
             if !is_available || !self.rewrite(log, segment.base_offset, source, true).await? {
                 return Ok(());
@@ -125,7 +131,7 @@ impl<D: Disk> ShardStore<D> {
         self.flush().await?;
         self.checkpoint_log(&log.inner, |state| {
             let end = state.written_end;
-            state.damage_changed(|damage| damage.mixed_below = end);
+            state.update_damage(|damage| damage.mixed_below = end);
         })
         .await
     }
@@ -136,7 +142,7 @@ impl<D: Disk> ShardStore<D> {
     /// The checkpoint cannot be written.
     pub async fn keep_mixed(&self, log: &PartitionLog<D>) -> Result<(), ReadError> {
         self.checkpoint_log(&log.inner, |state| {
-            state.damage_changed(|damage| damage.mixed_below = Offset::ZERO)
+            state.update_damage(|damage| damage.mixed_below = Offset::ZERO)
         })
         .await
     }
@@ -148,9 +154,9 @@ impl<D: Disk> ShardStore<D> {
         log: &Rc<LogInner<D>>,
         base_offset: Offset,
         source: &impl RecordSource,
-        is_replaced: bool,
+        from_leader: bool,
     ) -> Result<bool, ReadError> {
-        let path = log.segment_file(base_offset, &format!("log.repair{DELETED_ENDING}"));
+        let path = log.segment_file(base_offset, &format!("log.repair{DELETED_FILE_SUFFIX}"));
         let (mut rewrite, segment, offsets, truncations) = {
             let _lock = self.shared.maintenance.lock().await;
             log.close_if_active(base_offset).await?;
@@ -161,18 +167,19 @@ impl<D: Disk> ShardStore<D> {
             };
             let Some((segment, offsets)) = found else { return Ok(false) };
             self.shared.check_space_for_copy(segment.size)?;
-            let output = Output::create(&self.shared.disk, &path, base_offset, interval, WRITE_BYTES).await?;
-            (Rewrite::new(log, output, offsets.clone()), segment, offsets, truncations)
+            let output =
+                SegmentWriter::create(&self.shared.disk, &path, base_offset, interval, WRITE_BYTES).await?;
+            (SegmentRewrite::new(log, output, offsets.clone()), segment, offsets, truncations)
         };
         let swapped = async {
-            let is_complete = match is_replaced {
+            let is_complete = match from_leader {
                 true => rewrite.copy_leader(&segment, source).await?,
                 false => rewrite.merge(&segment, source).await?,
             };
             if !is_complete {
                 return Ok(false);
             }
-            let Rewrite { output, outcome, has_abort_marker, .. } = rewrite;
+            let SegmentRewrite { output, outcome, has_abort_marker, .. } = rewrite;
             let (new, index) = output.finish(&self.shared.gates).await?;
             let mut new =
                 SegmentMeta { created_ms: segment.created_ms, modified_ms: segment.modified_ms, ..new };
@@ -180,8 +187,8 @@ impl<D: Disk> ShardStore<D> {
                 self.shared.disk.set_modified(&path, new.modified_ms).await?;
             }
             // An omitted transaction index is rebuilt on demand.
-            let keeps_index = segment.has_aborted && !is_replaced && !outcome.is_mixed;
-            let aborted = if keeps_index { log.read_aborted(&segment, offsets.end).await? } else { None };
+            let keeps_index = segment.has_aborted && !from_leader && !outcome.is_mixed;
+            let aborted = if keeps_index { log.read_txn_index(&segment, offsets.end).await? } else { None };
             new.has_aborted = has_abort_marker || segment.has_aborted && !outcome.missing.is_empty();
             let content = NewSegment {
                 path: path.clone(),
@@ -201,13 +208,20 @@ impl<D: Disk> ShardStore<D> {
             return swapped;
         }
         add(&self.shared.counters.repaired_segments, 1);
-        let missing: Vec<_> =
-            log.state.borrow().damage.within(offsets).map(|range| range.start.0..=range.end.0 - 1).collect();
+        let missing: Vec<_> = log
+            .state
+            .borrow()
+            .damage
+            .missing_within(offsets)
+            .map(|range| range.start.0..=range.end.0 - 1)
+            .collect();
         let partition = format!("{}-{}", log.topic, log.id.partition);
         match missing.is_empty() {
-            true => tracing::info!(partition, base_offset = base_offset.0, "segment repaired"),
+            true => {
+                tracing::info!(target: LOGGER, partition, base_offset = base_offset.0, "segment repaired")
+            }
             false => {
-                tracing::error!(partition, offsets = ?missing, "records are missing, and no reachable replica has them; see 'brokerctl log repair'")
+                tracing::error!(target: LOGGER, partition, offsets = ?missing, "records are missing, and no reachable replica has them; see 'brokerctl log repair'")
             }
         }
         self.checkpoint_log(log, |_| {}).await.map(|()| true)
@@ -220,7 +234,7 @@ impl<D: Disk> LogInner<D> {
         let state = self.state.borrow();
         let mut later = state.segment_ranges().filter(|(segment, _)| segment.base_offset >= from);
         later.find(|(segment, offsets)| {
-            segment.is_corrupt || state.damage.within(offsets.clone()).next().is_some()
+            segment.is_corrupt || state.damage.missing_within(offsets.clone()).next().is_some()
         })
     }
 
@@ -232,7 +246,7 @@ impl<D: Disk> LogInner<D> {
 
     /// Whether `source` has any of the records that are missing within `offsets`.
     async fn has_source_for(&self, offsets: Range<Offset>, source: &impl RecordSource) -> bool {
-        let missing: Vec<_> = self.state.borrow().damage.within(offsets).collect();
+        let missing: Vec<_> = self.state.borrow().damage.missing_within(offsets).collect();
         for mut range in missing {
             range.start = range.start.max(self.state.borrow().log_start);
             if range.is_empty() {
@@ -240,8 +254,8 @@ impl<D: Disk> LogInner<D> {
             }
             while !range.is_empty() {
                 match source.fetch(range.clone()).await {
-                    Fetched::Records { .. } => return true,
-                    Fetched::Unavailable { until } => range.start = until.max(range.start.next()),
+                    RepairFetch::Records { .. } => return true,
+                    RepairFetch::Unavailable { until } => range.start = until.max(range.start.next()),
                 }
             }
         }
@@ -250,12 +264,12 @@ impl<D: Disk> LogInner<D> {
 
     /// Closes the segment if it is the active one. The caller holds the maintenance lock.
     async fn close_if_active(&self, base_offset: Offset) -> Result<(), ReadError> {
-        let _writing = self.writing().await;
+        let _write_guard = self.lock_writes().await;
         self.shared.check_writable(true)?;
         self.state.borrow().check_available()?;
         self.restore_file(base_offset).await?;
         if self.state.borrow().is_active(base_offset) && self.state.borrow().written_end > base_offset {
-            self.roll().await.inspect_err(|error| self.shared.note_flush_error(error))?;
+            self.roll().await.inspect_err(|error| self.shared.on_flush_error(error))?;
         }
         Ok(())
     }
@@ -265,7 +279,7 @@ impl<D: Disk> LogInner<D> {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RepairOutcome {
     /// The offsets missing from the old file.
-    pub lacked: Vec<Range<Offset>>,
+    pub previously_missing: Vec<Range<Offset>>,
     /// The offsets missing from the new file.
     pub missing: Vec<Range<Offset>>,
     /// The end of the last gap that is not damage.
@@ -275,45 +289,51 @@ pub(crate) struct RepairOutcome {
 }
 
 /// A segment that is being rewritten.
-struct Rewrite<'a, D: Disk> {
+struct SegmentRewrite<'a, D: Disk> {
     log: &'a LogInner<D>,
-    output: Output<D>,
+    output: SegmentWriter<D>,
     /// The offsets of the segment that are not processed yet.
-    rest: Range<Offset>,
+    remaining: Range<Offset>,
     outcome: RepairOutcome,
     has_abort_marker: bool,
 }
 
-impl<'a, D: Disk> Rewrite<'a, D> {
-    fn new(log: &'a LogInner<D>, output: Output<D>, offsets: Range<Offset>) -> Self {
-        Rewrite { log, output, rest: offsets, outcome: RepairOutcome::default(), has_abort_marker: false }
+impl<'a, D: Disk> SegmentRewrite<'a, D> {
+    fn new(log: &'a LogInner<D>, output: SegmentWriter<D>, offsets: Range<Offset>) -> Self {
+        SegmentRewrite {
+            log,
+            output,
+            remaining: offsets,
+            outcome: RepairOutcome::default(),
+            has_abort_marker: false,
+        }
     }
 
     /// Copies the intact batches and fetches the records between them. Returns false if the segment was
     /// replaced or the store is closing.
     async fn merge(&mut self, segment: &SegmentMeta, source: &impl RecordSource) -> Result<bool, ReadError> {
         let log = self.log;
-        let mut local = IntactBatches::open(log, segment, self.rest.clone()).await?;
+        let mut local = IntactBatches::open(log, segment, self.remaining.clone()).await?;
         let (mut follows_damage, mut has_damage) = (false, false);
         loop {
-            if !log.has_segment(segment) || log.shared.switches.closing.get() {
+            if !log.has_segment(segment) || log.shared.flags.closing.get() {
                 return Ok(false);
             }
             match local.next().await? {
-                Stretch::Batches(bytes) => {
+                ScanItem::Batches(bytes) => {
                     for batch in iter_batches(&bytes).flatten() {
                         self.fill(Offset(batch.base_offset()), std::mem::take(&mut follows_damage), source)
                             .await?;
                         self.add(&batch).await?;
                     }
                 }
-                Stretch::Damage(..) => (follows_damage, has_damage) = (true, true),
-                Stretch::End => break,
+                ScanItem::Damage(..) => (follows_damage, has_damage) = (true, true),
+                ScanItem::End => break,
             }
         }
-        self.fill(self.rest.end, follows_damage, source).await?;
+        self.fill(self.remaining.end, follows_damage, source).await?;
         if (has_damage || segment.is_corrupt) && local.has_content().await? {
-            log.keep_as(segment.base_offset, DAMAGED_ENDING).await?;
+            log.quarantine_segment(segment.base_offset, DAMAGED_SUFFIX).await?;
         }
         Ok(true)
     }
@@ -326,18 +346,21 @@ impl<'a, D: Disk> Rewrite<'a, D> {
         follows_damage: bool,
         source: &impl RecordSource,
     ) -> Result<(), ReadError> {
-        let gap = self.rest.start..end;
+        let gap = self.remaining.start..end;
         if gap.is_empty() {
             return Ok(());
         }
-        let (wanted, log_start, is_compacted) = {
+        let (to_fetch, log_start, is_compacted) = {
             let state = self.log.state.borrow();
-            let wanted: Vec<_> =
-                if follows_damage { vec![gap.clone()] } else { state.damage.within(gap.clone()).collect() };
-            (wanted, state.log_start, state.config.cleanup_compact)
+            let to_fetch: Vec<_> = if follows_damage {
+                vec![gap.clone()]
+            } else {
+                state.damage.missing_within(gap.clone()).collect()
+            };
+            (to_fetch, state.log_start, state.config.cleanup_compact)
         };
-        for range in wanted {
-            self.outcome.lacked.push(range.clone());
+        for range in to_fetch {
+            self.outcome.previously_missing.push(range.clone());
             // Deleted records need no repair, and other replicas may not have them any more.
             let mut from = range.start.max(log_start).min(range.end);
             self.skip_to(range.start);
@@ -346,19 +369,19 @@ impl<'a, D: Disk> Rewrite<'a, D> {
                 let until = match self.add_fetched(&fetched, from..range.end).await? {
                     true => {
                         self.outcome.is_mixed |= is_compacted;
-                        from = self.rest.start;
+                        from = self.remaining.start;
                         continue;
                     }
                     false => match fetched {
-                        Fetched::Unavailable { until } => until.clamp(from.next(), range.end),
-                        Fetched::Records { .. } => range.end,
+                        RepairFetch::Unavailable { until } => until.clamp(from.next(), range.end),
+                        RepairFetch::Records { .. } => range.end,
                     },
                 };
                 match self.log.state.borrow().config.planted.has(PlantedBug::UnavailableTakenForGap) {
                     true => self.outcome.gaps_below = until,
-                    false => self.outcome.missing.push(self.rest.start..until),
+                    false => self.outcome.missing.push(self.remaining.start..until),
                 }
-                (self.rest.start, from) = (until, until);
+                (self.remaining.start, from) = (until, until);
             }
         }
         self.skip_to(end);
@@ -371,15 +394,15 @@ impl<'a, D: Disk> Rewrite<'a, D> {
         segment: &SegmentMeta,
         source: &impl RecordSource,
     ) -> Result<bool, ReadError> {
-        while !self.rest.is_empty() {
-            let Some(fetched) = source.fetch_from_leader(self.rest.clone()).await else {
-                return self.keep_rest(segment).await;
+        while !self.remaining.is_empty() {
+            let Some(fetched) = source.fetch_from_leader(self.remaining.clone()).await else {
+                return self.copy_local_remainder(segment).await;
             };
             match fetched {
-                Fetched::Unavailable { until } if self.log.is_deleted(self.rest.start..until) => {
-                    self.skip_to(until.min(self.rest.end))
+                RepairFetch::Unavailable { until } if self.log.is_deleted(self.remaining.start..until) => {
+                    self.skip_to(until.min(self.remaining.end))
                 }
-                _ if self.add_fetched(&fetched, self.rest.clone()).await? => {}
+                _ if self.add_fetched(&fetched, self.remaining.clone()).await? => {}
                 _ => return Ok(false),
             }
         }
@@ -388,35 +411,40 @@ impl<'a, D: Disk> Rewrite<'a, D> {
 
     /// Copies the local batches beyond the leader's end. Only replication may remove them, because a later
     /// leader may have them. Returns false if they are damaged.
-    async fn keep_rest(&mut self, segment: &SegmentMeta) -> Result<bool, ReadError> {
-        let mut local = IntactBatches::open(self.log, segment, segment.base_offset..self.rest.end).await?;
+    async fn copy_local_remainder(&mut self, segment: &SegmentMeta) -> Result<bool, ReadError> {
+        let mut local =
+            IntactBatches::open(self.log, segment, segment.base_offset..self.remaining.end).await?;
         loop {
             match local.next().await? {
-                Stretch::Batches(bytes) => {
-                    let from = self.rest.start.0;
+                ScanItem::Batches(bytes) => {
+                    let from = self.remaining.start.0;
                     for batch in iter_batches(&bytes).flatten().filter(|batch| batch.base_offset() >= from) {
                         self.add(&batch).await?;
                     }
                 }
-                Stretch::Damage(..) => return Ok(false),
-                Stretch::End => break,
+                ScanItem::Damage(..) => return Ok(false),
+                ScanItem::End => break,
             }
         }
-        self.skip_to(self.rest.end);
+        self.skip_to(self.remaining.end);
         Ok(true)
     }
 
     /// Appends the batches fetched for `requested`. Returns false if they are unavailable or invalid.
-    async fn add_fetched(&mut self, fetched: &Fetched, asked: Range<Offset>) -> Result<bool, ReadError> {
-        let Fetched::Records { batches, next_offset } = fetched else { return Ok(false) };
+    async fn add_fetched(
+        &mut self,
+        fetched: &RepairFetch,
+        requested: Range<Offset>,
+    ) -> Result<bool, ReadError> {
+        let RepairFetch::Records { batches, next_offset } = fetched else { return Ok(false) };
         let Ok(batches) = iter_batches(batches).collect::<Result<Vec<_>, _>>() else { return Ok(false) };
-        let mut end = self.rest.start;
-        let fit = batches.iter().all(|batch| {
+        let mut end = self.remaining.start;
+        let are_valid = batches.iter().all(|batch| {
             let follows = Offset(batch.base_offset()) >= end && batch.last_offset_delta() >= 0;
             end = Offset(batch.next_offset());
             follows && batch.check_crc().is_ok()
         });
-        if !fit || *next_offset <= asked.start || !(end..=asked.end).contains(next_offset) {
+        if !are_valid || *next_offset <= requested.start || !(end..=requested.end).contains(next_offset) {
             return Ok(false);
         }
         for batch in &batches {
@@ -428,22 +456,22 @@ impl<'a, D: Disk> Rewrite<'a, D> {
 
     /// Leaves a gap that is not damage.
     fn skip_to(&mut self, offset: Offset) {
-        if offset > self.rest.start {
-            (self.rest.start, self.outcome.gaps_below) = (offset, offset);
+        if offset > self.remaining.start {
+            (self.remaining.start, self.outcome.gaps_below) = (offset, offset);
         }
     }
 
     async fn add(&mut self, batch: &BatchView<'_>) -> Result<(), ReadError> {
         if self.output.size() + batch.size() as u64 > i32::MAX as u64 {
             let path = self.log.directory();
-            let what = "the repaired segment would exceed 2 GiB".to_owned();
+            let reason = "the repaired segment would exceed 2 GiB".to_owned();
             return Err(
-                StorageError::Corrupt { path, position: 0, what, partitions: vec![self.log.id] }.into()
+                StorageError::Corrupt { path, position: 0, reason, partitions: vec![self.log.id] }.into()
             );
         }
         self.skip_to(Offset(batch.base_offset()));
-        self.rest.start = Offset(batch.next_offset());
-        self.has_abort_marker |= ProducerBatch::of(batch)
+        self.remaining.start = Offset(batch.next_offset());
+        self.has_abort_marker |= ProducerBatch::from_batch(batch)
             .is_some_and(|batch| matches!(batch.kind, BatchKind::Marker(marker) if !marker.committed));
         Ok(self.output.add_batch(batch, &self.log.shared.gates).await?)
     }

@@ -47,10 +47,10 @@ impl<D: Disk> PartitionLog<D> {
         let base_offset = Offset(batch.base_offset());
         let (last_offset, leader_epoch) = (Offset(batch.last_offset()), LeaderEpoch(batch.leader_epoch()));
         if base_offset < state.log_end || last_offset < base_offset {
-            return Err(AppendError::Unfit("its offsets are not contiguous with the log"));
+            return Err(AppendError::InvalidReplicaBatch("its offsets are not contiguous with the log"));
         }
         if leader_epoch.0 < 0 || state.leader_epochs.latest().is_some_and(|latest| leader_epoch < latest) {
-            return Err(AppendError::Unfit("its leader epoch is older than the log's"));
+            return Err(AppendError::InvalidReplicaBatch("its leader epoch is older than the log's"));
         }
         // The caller has called `check_writable` for the whole message. If space has run low since, waiting
         // here would stall all partitions of the link.
@@ -72,9 +72,9 @@ impl<D: Disk> PartitionLog<D> {
             bytes: batch.bytes(),
             record_count: batch.record_count().into(),
             max_timestamp: batch.max_record_timestamp(),
-            producer: ProducerBatch::of(batch),
+            producer: ProducerBatch::from_batch(batch),
         };
-        let commit = self.inner.place(&mut state, &entry, content, now_ms, |_| {})?;
+        let commit = self.inner.append_entry(&mut state, &entry, content, now_ms, |_| {})?;
         drop(state);
         shared.evict_after_append();
         Ok(ReplicaAppend { base_offset, end_offset: last_offset.next(), commit })
@@ -85,7 +85,7 @@ impl<D: Disk> PartitionLog<D> {
     ///
     /// # Errors
     /// The store is not writable.
-    pub fn writable(&self, batches: &[CheckedBatch<'_>]) -> Result<(), StorageError> {
+    pub fn check_writable(&self, batches: &[CheckedBatch<'_>]) -> Result<(), StorageError> {
         let uses_reserve = self.inner.state.borrow().config.uses_reserve;
         self.inner.shared.check_writable(uses_reserve || batches.iter().all(|batch| batch.is_control()))
     }
@@ -105,7 +105,7 @@ impl<D: Disk> PartitionLog<D> {
         }
         // Batches that bypass the journal are readable already, so followers write them concurrently with the
         // leader.
-        let bypassing = state.tail.from(end).take_while(|batch| batch.has_own_buffer());
+        let bypassing = state.tail.iter_from(end).take_while(|batch| batch.has_own_buffer());
         bypassing.last().map_or(end, |batch| batch.end_offset())
     }
 
@@ -120,12 +120,12 @@ impl<D: Disk> PartitionLog<D> {
     }
 
     /// Takes the log offline because it contradicts the leader's.
-    pub fn take_offline(&self, why: &str) {
-        self.inner.take_offline(why);
+    pub fn take_offline(&self, reason: &str) {
+        self.inner.take_offline(reason);
     }
 
     pub fn set_high_watermark_mode(&self, mode: HighWatermarkMode) {
-        self.inner.state.borrow_mut().high_watermark_mode_changed(mode);
+        self.inner.state.borrow_mut().set_high_watermark_mode(mode);
     }
 
     /// Advances the log start offset to the leader's, but not beyond the log end. Does not wait for
@@ -139,7 +139,7 @@ impl<D: Disk> PartitionLog<D> {
         let to = to.min(state.log_end);
         if to > state.log_start {
             self.inner.advance_log_start(&mut state, to)?;
-            state.leaders_log_start_taken_over();
+            state.raise_high_watermark_to_log_start();
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ pub enum RetentionDecision {
 
 /// The state of a log that retention depends on.
 #[derive(Debug, Clone, Copy)]
-pub struct RetentionFacts<'a> {
+pub struct RetentionInput<'a> {
     /// The oldest segment.
     pub first: &'a SegmentMeta,
     /// The end offset of `first`: the base offset of the next segment, or the log end offset.
@@ -47,21 +47,21 @@ pub struct RetentionFacts<'a> {
 }
 
 /// Decides whether to delete the oldest segment.
-pub fn decide(facts: RetentionFacts<'_>, config: &LogConfig) -> RetentionDecision {
-    match decide_by_rules(facts, config) {
-        RetentionDecision::DeleteFirst(_) if facts.first_end > facts.written_end => {
+pub fn decide(input: RetentionInput<'_>, config: &LogConfig) -> RetentionDecision {
+    match decide_by_rules(input, config) {
+        RetentionDecision::DeleteFirst(_) if input.first_end > input.written_end => {
             RetentionDecision::NeedFlush
         }
         decision => decision,
     }
 }
 
-fn decide_by_rules(facts: RetentionFacts<'_>, config: &LogConfig) -> RetentionDecision {
-    let RetentionFacts { first, .. } = facts;
-    if (first.size == 0 && facts.first_is_active) || facts.first_end > facts.high_watermark {
+fn decide_by_rules(input: RetentionInput<'_>, config: &LogConfig) -> RetentionDecision {
+    let RetentionInput { first, .. } = input;
+    if (first.size == 0 && input.first_is_active) || input.first_end > input.high_watermark {
         return RetentionDecision::Keep;
     }
-    if facts.first_end <= facts.log_start_offset && !facts.first_is_active {
+    if input.first_end <= input.log_start_offset && !input.first_is_active {
         return RetentionDecision::DeleteFirst(RetentionReason::LogStartOffset);
     }
     if !config.cleanup_delete {
@@ -72,8 +72,8 @@ fn decide_by_rules(facts: RetentionFacts<'_>, config: &LogConfig) -> RetentionDe
         return RetentionDecision::DeleteFirst(RetentionReason::Time);
     }
     if config.retention_bytes >= 0
-        && facts.total_bytes.saturating_sub(first.size) >= config.retention_bytes as u64
-        && (!facts.first_is_active || config.retention_bytes == 0)
+        && input.total_bytes.saturating_sub(first.size) >= config.retention_bytes as u64
+        && (!input.first_is_active || config.retention_bytes == 0)
     {
         return RetentionDecision::DeleteFirst(RetentionReason::Size);
     }
@@ -81,7 +81,7 @@ fn decide_by_rules(facts: RetentionFacts<'_>, config: &LogConfig) -> RetentionDe
         let Some(newest_ms) = first.newest_ms() else {
             return RetentionDecision::NeedTimestamp;
         };
-        if facts.now_ms.saturating_sub(newest_ms) > config.retention_ms {
+        if input.now_ms.saturating_sub(newest_ms) > config.retention_ms {
             return RetentionDecision::DeleteFirst(RetentionReason::Time);
         }
     }
@@ -92,8 +92,8 @@ fn decide_by_rules(facts: RetentionFacts<'_>, config: &LogConfig) -> RetentionDe
 mod tests {
     use super::*;
 
-    fn facts(first: &SegmentMeta) -> RetentionFacts<'_> {
-        RetentionFacts {
+    fn input(first: &SegmentMeta) -> RetentionInput<'_> {
+        RetentionInput {
             first,
             first_end: Offset(100),
             written_end: Offset(300),
@@ -119,69 +119,69 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_goes_when_its_newest_record_is_too_old() {
+    fn a_segment_is_deleted_when_its_newest_record_expires() {
         let s = segment();
         let config = LogConfig { retention_ms: 4999, ..keep_all() };
-        assert_eq!(decide(facts(&s), &config), RetentionDecision::DeleteFirst(RetentionReason::Time));
+        assert_eq!(decide(input(&s), &config), RetentionDecision::DeleteFirst(RetentionReason::Time));
         let config = LogConfig { retention_ms: 5000, ..keep_all() };
-        assert_eq!(decide(facts(&s), &config), RetentionDecision::Keep);
+        assert_eq!(decide(input(&s), &config), RetentionDecision::Keep);
         let unknown = SegmentMeta { max_timestamp: None, ..s };
-        assert_eq!(decide(facts(&unknown), &config), RetentionDecision::NeedTimestamp);
+        assert_eq!(decide(input(&unknown), &config), RetentionDecision::NeedTimestamp);
     }
 
     #[test]
-    fn a_segment_without_timestamps_goes_when_its_last_append_is_too_long_ago() {
+    fn a_segment_without_timestamps_expires_by_its_last_append_time() {
         let s = SegmentMeta { max_timestamp: Some(-1), modified_ms: 7000, ..segment() };
         let config = LogConfig { retention_ms: 2999, ..keep_all() };
-        assert_eq!(decide(facts(&s), &config), RetentionDecision::DeleteFirst(RetentionReason::Time));
+        assert_eq!(decide(input(&s), &config), RetentionDecision::DeleteFirst(RetentionReason::Time));
         let config = LogConfig { retention_ms: 3000, ..keep_all() };
-        assert_eq!(decide(facts(&s), &config), RetentionDecision::Keep);
+        assert_eq!(decide(input(&s), &config), RetentionDecision::Keep);
     }
 
     #[test]
-    fn what_would_go_is_brought_into_its_segment_first() {
+    fn an_expired_segment_is_flushed_before_deletion() {
         let (s, config) = (segment(), LogConfig { retention_ms: 1, ..keep_all() });
-        let f = RetentionFacts { written_end: Offset(99), ..facts(&s) };
+        let f = RetentionInput { written_end: Offset(99), ..input(&s) };
         assert_eq!(decide(f, &config), RetentionDecision::NeedFlush);
         assert_eq!(decide(f, &keep_all()), RetentionDecision::Keep, "no flush unless it has expired");
     }
 
     #[test]
-    fn a_segment_goes_when_the_rest_is_still_large_enough() {
+    fn a_segment_is_deleted_if_the_rest_still_reaches_retention_bytes() {
         let s = segment();
         let config = LogConfig { retention_bytes: 2000, ..keep_all() };
-        assert_eq!(decide(facts(&s), &config), RetentionDecision::DeleteFirst(RetentionReason::Size));
+        assert_eq!(decide(input(&s), &config), RetentionDecision::DeleteFirst(RetentionReason::Size));
         let config = LogConfig { retention_bytes: 2001, ..keep_all() };
-        assert_eq!(decide(facts(&s), &config), RetentionDecision::Keep);
+        assert_eq!(decide(input(&s), &config), RetentionDecision::Keep);
     }
 
     #[test]
-    fn a_segment_below_the_log_start_offset_goes_whatever_the_policy() {
+    fn a_segment_below_the_log_start_offset_is_deleted_under_any_policy() {
         let s = segment();
         let config = LogConfig { cleanup_delete: false, ..keep_all() };
-        let f = RetentionFacts { log_start_offset: Offset(100), ..facts(&s) };
+        let f = RetentionInput { log_start_offset: Offset(100), ..input(&s) };
         assert_eq!(decide(f, &config), RetentionDecision::DeleteFirst(RetentionReason::LogStartOffset));
-        let f = RetentionFacts { log_start_offset: Offset(99), ..facts(&s) };
+        let f = RetentionInput { log_start_offset: Offset(99), ..input(&s) };
         assert_eq!(decide(f, &config), RetentionDecision::Keep);
     }
 
     #[test]
-    fn a_segment_that_compaction_has_emptied_goes_at_once() {
+    fn a_segment_emptied_by_compaction_is_deleted_immediately() {
         let s = SegmentMeta { size: 0, max_timestamp: Some(-1), ..segment() };
-        assert_eq!(decide(facts(&s), &keep_all()), RetentionDecision::DeleteFirst(RetentionReason::Time));
-        let active = RetentionFacts { first_is_active: true, ..facts(&s) };
+        assert_eq!(decide(input(&s), &keep_all()), RetentionDecision::DeleteFirst(RetentionReason::Time));
+        let active = RetentionInput { first_is_active: true, ..input(&s) };
         assert_eq!(decide(active, &keep_all()), RetentionDecision::Keep);
         let compact = LogConfig { cleanup_delete: false, cleanup_compact: true, ..keep_all() };
-        assert_eq!(decide(facts(&s), &compact), RetentionDecision::Keep);
+        assert_eq!(decide(input(&s), &compact), RetentionDecision::Keep);
     }
 
     #[test]
-    fn nothing_above_the_high_watermark_goes_and_compacted_logs_stay() {
+    fn uncommitted_records_and_compact_only_logs_are_not_deleted() {
         let s = segment();
         let config = LogConfig { retention_ms: 1, retention_bytes: 0, ..keep_all() };
-        let f = RetentionFacts { high_watermark: Offset(99), ..facts(&s) };
+        let f = RetentionInput { high_watermark: Offset(99), ..input(&s) };
         assert_eq!(decide(f, &config), RetentionDecision::Keep);
         let config = LogConfig { cleanup_delete: false, cleanup_compact: true, ..config };
-        assert_eq!(decide(facts(&s), &config), RetentionDecision::Keep);
+        assert_eq!(decide(input(&s), &config), RetentionDecision::Keep);
     }
 }

@@ -25,7 +25,7 @@ pub(crate) enum ScanEnd {
 
 /// Where a scan ended, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Scanned {
+pub(crate) struct ScanResult {
     /// The byte position after the last batch that the visitor accepted.
     pub position: u64,
     pub end: ScanEnd,
@@ -37,11 +37,11 @@ pub(crate) async fn scan_batches<D: Disk>(
     from: u64,
     to: u64,
     mut visit: impl FnMut(u64, &BatchView<'_>) -> ControlFlow<()>,
-) -> DiskResult<Scanned> {
+) -> DiskResult<ScanResult> {
     let mut position = from;
-    let mut want = CHUNK_BYTES;
+    let mut read_bytes = CHUNK_BYTES;
     while position < to {
-        let len = want.min((to - position) as usize);
+        let len = read_bytes.min((to - position) as usize);
         // Held as long as the chunk, so that concurrent scans do not each keep a large batch in memory.
         let _permit = if len > CHUNK_BYTES { Some(file.gates().read(len).await) } else { None };
         let chunk = file.read_at(position, len).await?;
@@ -51,7 +51,7 @@ pub(crate) async fn scan_batches<D: Disk>(
             match BatchView::parse(&chunk[at..]) {
                 Ok(batch) => {
                     if visit(position + at as u64, &batch).is_break() {
-                        return Ok(Scanned { position: position + at as u64, end: ScanEnd::Stopped });
+                        return Ok(ScanResult { position: position + at as u64, end: ScanEnd::Stopped });
                     }
                     at += batch.size();
                 }
@@ -60,20 +60,20 @@ pub(crate) async fn scan_batches<D: Disk>(
                     break;
                 }
                 Err(error) => {
-                    return Ok(Scanned { position: position + at as u64, end: ScanEnd::NotABatch(error) });
+                    return Ok(ScanResult { position: position + at as u64, end: ScanEnd::NotABatch(error) });
                 }
             }
         }
         let is_short = chunk.len() < len;
         position += at as u64;
-        let is_cut_off = at == 0 && is_short || position + needed_bytes as u64 > to;
-        if is_cut_off || !may_allocate(file, position, needed_bytes).await? {
+        let is_truncated = at == 0 && is_short || position + needed_bytes as u64 > to;
+        if is_truncated || !may_allocate(file, position, needed_bytes).await? {
             let error = BatchError::Truncated { needed: needed_bytes, available: chunk.len() };
-            return Ok(Scanned { position, end: ScanEnd::NotABatch(error) });
+            return Ok(ScanResult { position, end: ScanEnd::NotABatch(error) });
         }
-        want = CHUNK_BYTES.max(needed_bytes);
+        read_bytes = CHUNK_BYTES.max(needed_bytes);
     }
-    Ok(Scanned { position, end: ScanEnd::Complete })
+    Ok(ScanResult { position, end: ScanEnd::Complete })
 }
 
 /// Whether memory may be allocated for the batch at `position`, whose header gives this `size`. One corrupt

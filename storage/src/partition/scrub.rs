@@ -4,7 +4,7 @@ use crate::{
     disk::Disk,
     partition::{
         error::ReadError,
-        intact::{IntactBatches, Stretch},
+        intact_batches::{IntactBatches, ScanItem},
         log::PartitionLog,
     },
     store::shared::add,
@@ -22,45 +22,48 @@ impl<D: Disk> PartitionLog<D> {
     pub async fn verify_segment(
         &self,
         from: Offset,
-        pace: impl AsyncFn(usize),
+        throttle: impl AsyncFn(usize),
     ) -> Result<Option<Offset>, ReadError> {
         let log = &*self.inner;
         loop {
-            log.swap_over().await;
+            log.wait_for_swap().await;
             let (found, swaps) = {
                 let state = log.state.borrow();
                 state.check_available()?;
                 (state.segment_ranges().find(|(segment, _)| segment.base_offset >= from), state.swaps)
             };
             let Some((segment, offsets)) = found else { return Ok(None) };
-            let is_current =
-                || !log.was_disturbed(swaps) && log.has_segment(&segment) && log.state.borrow().is_online();
+            let is_current = || {
+                !log.files_changed_since(swaps) && log.has_segment(&segment) && log.state.borrow().is_online()
+            };
             let mut batches = IntactBatches::open(log, &segment, offsets.clone()).await?;
             let mut max_timestamp = -1;
             let problem = loop {
-                match batches.next_paced(&pace).await? {
-                    Stretch::Batches(bytes) if log.has_segment(&segment) && !segment.is_corrupt => {
+                match batches.next_throttled(&throttle).await? {
+                    ScanItem::Batches(bytes) if log.has_segment(&segment) && !segment.is_corrupt => {
                         add(&log.shared.counters.scrubbed_bytes, bytes.len() as u64);
                         max_timestamp = iter_batches(&bytes)
                             .flatten()
                             .map(|batch| batch.max_record_timestamp())
                             .fold(max_timestamp, i64::max);
                     }
-                    Stretch::Damage(position, what) => break Some(log.damaged(&segment, position, what)),
+                    ScanItem::Damage(position, reason) => {
+                        break Some(log.corruption_error(&segment, position, reason));
+                    }
                     _ => break None,
                 }
             };
             // Apparent damage may be due to a concurrent truncation, swap or recycling.
-            if problem.is_some() && log.was_disturbed(swaps) {
+            if problem.is_some() && log.files_changed_since(swaps) {
                 continue;
             }
             let is_closed = !log.state.borrow().is_active(segment.base_offset);
             if problem.is_none() && is_current() && is_closed && !segment.is_corrupt {
                 // Refresh the largest timestamp: retention depends on it, and it may come from the time
                 // index, which has no checksum.
-                log.state.borrow_mut().segment_looked_into(&segment, |known| {
-                    if known.size == segment.size {
-                        known.max_timestamp = Some(max_timestamp);
+                log.state.borrow_mut().update_segment_timestamps(&segment, |meta| {
+                    if meta.size == segment.size {
+                        meta.max_timestamp = Some(max_timestamp);
                     }
                 });
             }
@@ -69,7 +72,7 @@ impl<D: Disk> PartitionLog<D> {
                 // A damaged index is rebuilt. If that needs a damaged segment, readers try again after its
                 // repair.
                 None if is_current() && is_closed && segment.has_aborted => {
-                    drop(log.load_aborted(&segment, offsets.end).await)
+                    drop(log.load_txn_index(&segment, offsets.end).await)
                 }
                 None => {}
             }

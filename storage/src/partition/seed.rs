@@ -5,7 +5,7 @@
 //! the tiered end have committed markers.
 
 use crate::partition::leader_epoch::EpochEntry;
-use crate::partition::producer_state::{ProducerEntry, ProducerStates, RememberedBatch};
+use crate::partition::producer_state::{BatchMetadata, ProducerEntry, ProducerStates};
 use crate::remote::codec::{Document, Wire};
 use crate::{Offset, wire_struct};
 
@@ -20,7 +20,7 @@ pub struct Seed {
 wire_struct!(Seed: epochs, producers);
 wire_struct!(EpochEntry: epoch, start_offset);
 wire_struct!(ProducerEntry: producer_id, producer_epoch, batches, last_offset, last_timestamp_ms, coordinator_epoch, transaction_start);
-wire_struct!(RememberedBatch: last_sequence, offset_delta, last_offset, timestamp_ms);
+wire_struct!(BatchMetadata: last_sequence, offset_delta, last_offset, timestamp_ms);
 
 impl Document for Seed {
     const MAGIC: [u8; 4] = *b"SEED";

@@ -73,7 +73,7 @@ impl SegmentMeta {
     }
 
     /// Records a batch of `size` bytes that was appended at `appended_ms`.
-    pub fn note(&mut self, size: u32, max_timestamp: i64, appended_ms: i64) {
+    pub fn add_batch(&mut self, size: u32, max_timestamp: i64, appended_ms: i64) {
         if self.size == 0 {
             self.created_ms = appended_ms;
             self.first_timestamp = (max_timestamp >= 0).then_some(max_timestamp);
@@ -189,7 +189,7 @@ mod tests {
         let next = NextBatch { last_offset: Offset(10), size: 100, max_timestamp: 50, appended_ms: 0 };
         let mut active = SegmentMeta::new(Offset(0));
         assert!(!should_roll(&active, 0, NextBatch { size: 5000, ..next }, &config, 0));
-        active.note(900, 0, 0);
+        active.add_batch(900, 0, 0);
         assert!(!should_roll(&active, 0, next, &config, 0));
         assert!(should_roll(&active, 0, NextBatch { size: 101, ..next }, &config, 0));
         assert!(should_roll(&active, 0, NextBatch { max_timestamp: 101, ..next }, &config, 0));
@@ -197,9 +197,9 @@ mod tests {
         assert!(should_roll(&active, 0, NextBatch { last_offset: Offset(1 << 31), ..next }, &config, 0));
         let jittered = LogConfig { segment_jitter_ms: 60, ..config.clone() };
         assert!(should_roll(&active, 0, next, &jittered, 59));
-        let in_a_hurry = LogConfig { cleanup_compact: true, max_compaction_lag_ms: 49, ..config };
-        assert!(should_roll(&active, 0, next, &in_a_hurry, 0));
-        assert!(!should_roll(&active, 0, next, &LogConfig { cleanup_compact: false, ..in_a_hurry }, 0));
+        let short_lag = LogConfig { cleanup_compact: true, max_compaction_lag_ms: 49, ..config };
+        assert!(should_roll(&active, 0, next, &short_lag, 0));
+        assert!(!should_roll(&active, 0, next, &LogConfig { cleanup_compact: false, ..short_lag }, 0));
     }
 
     #[test]
@@ -212,15 +212,15 @@ mod tests {
             appended_ms,
         };
         let mut active = SegmentMeta::new(Offset(0));
-        active.note(900, -1, 5000);
-        active.note(900, 7, 5050);
+        active.add_batch(900, -1, 5000);
+        active.add_batch(900, 7, 5050);
         assert_eq!((active.created_ms, active.modified_ms, active.newest_ms()), (5000, 5050, Some(7)));
         for max_timestamp in [-1, 1_000_000] {
             assert!(!should_roll(&active, 0, next(max_timestamp, 5100), &config, 0));
             assert!(should_roll(&active, 0, next(max_timestamp, 5101), &config, 0));
         }
-        let mut dated = SegmentMeta::new(Offset(0));
-        dated.note(900, 50, 5000);
-        assert!(!should_roll(&dated, 0, next(150, 9000), &config, 0), "the wall clock is ignored");
+        let mut timestamped = SegmentMeta::new(Offset(0));
+        timestamped.add_batch(900, 50, 5000);
+        assert!(!should_roll(&timestamped, 0, next(150, 9000), &config, 0), "the wall clock is ignored");
     }
 }

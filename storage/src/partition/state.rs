@@ -4,8 +4,8 @@
 //! the simulator, `check_invariants` validates the state after each transition.
 
 mod damage;
-mod ending;
-mod opening;
+mod lifecycle;
+mod recovery;
 #[cfg(test)]
 mod tests;
 
@@ -14,23 +14,23 @@ use std::{
     rc::Rc,
 };
 
-use crate::aborted::Aborted;
+use crate::aborted::AbortedTxnEntry;
 use crate::clock::{MonotonicMs, WallClockMs};
 use crate::config::LogConfig;
 use crate::journal::Durability;
-use crate::partition::aside::Aside;
 use crate::partition::backlog::Backlog;
 use crate::partition::damage::Damage;
+use crate::partition::flush_policy::UnsyncedRecords;
 use crate::partition::index::{IndexedBatch, SegmentIndex};
 use crate::partition::large_batch::{Bypass, LargeBatchEnd, LargeBatches};
 use crate::partition::leader_epoch::LeaderEpochCache;
 use crate::partition::producer_state::{
-    BatchKind, EarlierProducers, ProducerBatch, ProducerEntry, ProducerStates,
+    BatchKind, ProducerBatch, ProducerEntry, ProducerSnapshot, ProducerStates,
 };
 use crate::partition::segment::SegmentMeta;
+use crate::partition::stash::Stash;
 use crate::partition::tail::{Tail, TailBatch};
 use crate::partition::transactions::Transactions;
-use crate::partition::unsynced::Unsynced;
 use crate::planted::PlantedBug;
 use crate::store::checkpoint::PartitionCheckpoint;
 use crate::store::config::HighWatermarkMode;
@@ -65,7 +65,7 @@ pub(crate) enum Availability {
 
 /// A batch with its assigned offsets and location.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct PlacedBatch {
+pub(crate) struct AppendedBatch {
     pub tail: TailBatch,
     pub leader_epoch: LeaderEpoch,
     pub producer: Option<ProducerBatch>,
@@ -73,7 +73,7 @@ pub(crate) struct PlacedBatch {
 
 /// Indicates which of the shard's lists a changed log must be added to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Changed {
+pub(crate) struct ChangeFlags {
     /// Whether this is the log's first change in the commit.
     pub is_first_in_commit: bool,
     /// Whether this is the log's first change since its last flush.
@@ -88,7 +88,7 @@ pub(crate) struct LogFields {
     /// The local start. Consumers of a tiered log can read from `visible_start` on.
     pub log_start: Offset,
     /// The leader epoch, if this broker leads the partition according to the metadata.
-    pub led_in: Option<LeaderEpoch>,
+    pub leadership_epoch: Option<LeaderEpoch>,
     pub tier: Option<Box<super::tier::Tier>>,
     pub log_end: Offset,
     pub durable_end: Offset,
@@ -104,7 +104,7 @@ pub(crate) struct LogFields {
     /// Producers as of the log end.
     pub producers: ProducerStates,
     /// The producer state as of `written_end`, for the checkpoint.
-    pub written_producers: EarlierProducers,
+    pub written_producers: ProducerSnapshot,
     /// None in a log without transactions.
     pub transactions: Option<Box<Transactions>>,
     pub tail: Tail,
@@ -131,7 +131,7 @@ pub(crate) struct LogFields {
     /// The reason why compaction skips this log until the next restart, if it does.
     pub uncleanable: Option<Rc<str>>,
     /// The records that may be written but not synced.
-    pub unsynced: Unsynced,
+    pub unsynced: UnsyncedRecords,
     /// The commit that last touched this log.
     pub last_commit: u64,
     /// Recovery ignores the log's journal entries up to this commit. 0 if the log was never truncated or
@@ -167,7 +167,7 @@ pub(crate) struct LogFields {
     /// Whether checkpoints list the log's segments and damage, as in format version 2.
     pub records_integrity: bool,
     /// The stashed copy, kept while the log is replicated again.
-    pub aside: Option<Aside>,
+    pub stash: Option<Stash>,
     /// The checkpoint to preserve while the log is offline or being truncated.
     pub last_checkpoint: Option<Box<PartitionCheckpoint>>,
 }
@@ -222,7 +222,7 @@ impl LogFields {
 
     /// Producers as of `written_end`.
     pub fn producers_as_written(&self) -> Vec<ProducerEntry> {
-        self.written_producers.all(&self.producers)
+        self.written_producers.entries(&self.producers)
     }
 
     /// The size of all batches, including those not yet in segments.
@@ -231,20 +231,20 @@ impl LogFields {
     }
 
     /// The aborted transactions that are not in the index of a closed segment.
-    pub fn aborted(&self) -> &[Aborted] {
+    pub fn aborted(&self) -> &[AbortedTxnEntry] {
         self.transactions.as_ref().map_or(&[], |transactions| transactions.aborted())
     }
 
     /// The entries of `aborted` whose markers are below `end`.
-    pub fn aborted_below(&self, end: Offset) -> Vec<Aborted> {
-        self.aborted().iter().take_while(|aborted| aborted.marker < end).copied().collect()
+    pub fn aborted_below(&self, end: Offset) -> Vec<AbortedTxnEntry> {
+        self.aborted().iter().take_while(|aborted| aborted.marker_offset < end).copied().collect()
     }
 
     /// The first closed segment with aborted transactions that ends after `offset`, and its end offset.
     pub fn next_with_aborted(&self, offset: Offset) -> Option<(SegmentMeta, Offset)> {
         let first = self.segments.partition_point(|s| s.base_offset <= offset).saturating_sub(1);
-        let neighbours = self.segments[first.min(self.segments.len())..].windows(2);
-        let ends = neighbours.map(|pair| (pair[0], pair[1].base_offset));
+        let pairs = self.segments[first.min(self.segments.len())..].windows(2);
+        let ends = pairs.map(|pair| (pair[0], pair[1].base_offset));
         ends.into_iter().find(|(segment, end)| segment.has_aborted && *end > offset)
     }
 
@@ -252,9 +252,9 @@ impl LogFields {
     pub fn segment_for(&self, offset: Offset) -> Option<(SegmentMeta, Offset)> {
         let next = self.segments.partition_point(|s| s.base_offset <= offset);
         // An offset below the first segment belongs to it: the log may start in a gap.
-        let at = next.saturating_sub(1);
-        let end = self.segments.get(at + 1).map_or(self.written_end, |s| s.base_offset);
-        Some((*self.segments.get(at)?, end))
+        let index = next.saturating_sub(1);
+        let end = self.segments.get(index + 1).map_or(self.written_end, |s| s.base_offset);
+        Some((*self.segments.get(index)?, end))
     }
 
     /// Whether the segment with this base offset is the active one.
@@ -274,7 +274,7 @@ impl LogFields {
     }
 
     /// Asserts the invariants of an online log, in debug builds.
-    fn check(&self) {
+    fn check_invariants(&self) {
         if !cfg!(debug_assertions) || !self.is_online() {
             return;
         }
@@ -285,10 +285,7 @@ impl LogFields {
         assert!(self.clean_end <= self.written_end, "clean records are in segments: {self:?}");
 
         let bases = || self.segments.iter().map(|segment| segment.base_offset);
-        assert!(
-            bases().is_sorted_by(|a, b| a < b),
-            "segment base offsets are increasing: {self:?}"
-        );
+        assert!(bases().is_sorted_by(|a, b| a < b), "segment base offsets are increasing: {self:?}");
         assert!(
             bases().next().is_none_or(|first| first <= self.log_start),
             "no segment is missing: {self:?}"
@@ -297,26 +294,29 @@ impl LogFields {
 
         let is_written = self.written_end == self.log_end;
         assert_eq!(is_written, self.unwritten_bytes == 0, "unwritten bytes match the offsets: {self:?}");
-        assert!(!is_written || self.written_producers.is_empty(), "the producer snapshot is current: {self:?}");
+        assert!(
+            !is_written || self.written_producers.is_empty(),
+            "the producer snapshot is current: {self:?}"
+        );
         let end_in_memory = self.tail.last().map(TailBatch::end_offset);
         assert!(end_in_memory.is_none_or(|end| end == self.log_end), "the log's end is in memory: {self:?}");
         assert!(is_written || end_in_memory.is_some(), "unwritten batches are in memory: {self:?}");
         let latest = self.leader_epochs.entries().last();
         assert!(latest.is_none_or(|epoch| epoch.start_offset <= self.log_end), "{self:?}");
         if let Some(transactions) = &self.transactions {
-            transactions.check(&self.producers, self.high_watermark);
+            transactions.check_invariants(&self.producers, self.high_watermark);
         }
     }
 
     /// Updates the producer and transaction state for a batch that was appended at `now_ms`, or recovered.
-    fn producer_appended(&mut self, batch: &ProducerBatch, now_ms: i64) {
+    fn apply_producer_batch(&mut self, batch: &ProducerBatch, now_ms: i64) {
         if batch.kind == BatchKind::Plain {
             return self.producers.apply(batch);
         }
         let before = self.producers.get(batch.producer_id).cloned();
         self.producers.apply(batch);
         let transactions = self.transactions.get_or_insert_default();
-        transactions.appended(batch, before, self.high_watermark, now_ms);
+        transactions.on_appended(batch, before, self.high_watermark, now_ms);
         if self.config.planted.has(PlantedBug::UnreplicatedMarkerCounts) {
             transactions.forget_ended();
         }
@@ -327,13 +327,16 @@ impl LogFields {
         let (before, stable_before) = (self.high_watermark, self.last_stable_offset());
         self.high_watermark = to;
         if let Some(transactions) = &mut self.transactions {
-            transactions.committed(to);
+            transactions.on_high_watermark(to);
             if transactions.is_empty() {
                 self.transactions = None;
             }
         }
-        let is_back = self.last_stable_offset() < stable_before;
-        assert!(to < before || !is_back, "the last stable offset moves back from {stable_before}: {self:?}");
+        let has_regressed = self.last_stable_offset() < stable_before;
+        assert!(
+            to < before || !has_regressed,
+            "the last stable offset moves back from {stable_before}: {self:?}"
+        );
     }
 }
 
@@ -346,18 +349,18 @@ impl LogState {
 
     /// Counts records that are about to be appended, and returns their required durability; see
     /// [`UnsyncedRecords::durability`].
-    pub fn appending(
+    pub fn prepare_append(
         &mut self,
         records: i64,
-        at_least: Durability,
+        min_durability: Durability,
         synced: u64,
         now: (WallClockMs, MonotonicMs),
     ) -> Durability {
-        self.log.unsynced.durability(&self.log.config, at_least, synced, records, now)
+        self.log.unsynced.durability(&self.log.config, min_durability, synced, records, now)
     }
 
     /// Adds a batch at the log end, for an append or during journal replay.
-    pub fn appended(&mut self, batch: &PlacedBatch) {
+    pub fn on_appended(&mut self, batch: &AppendedBatch) {
         let log = &mut self.log;
         assert!(batch.tail.base_offset >= log.log_end, "batches are appended in order");
         if batch.tail.base_offset > log.log_end {
@@ -365,44 +368,44 @@ impl LogState {
         }
         log.leader_epochs.assign(batch.leader_epoch, batch.tail.base_offset);
         if let Some(producer) = &batch.producer {
-            log.written_producers.keep(producer.producer_id, &log.producers);
-            log.producer_appended(producer, batch.tail.appended_ms());
+            log.written_producers.save(producer.producer_id, &log.producers);
+            log.apply_producer_batch(producer, batch.tail.appended_ms());
         }
         log.tail.push(batch.tail);
         log.log_end = batch.tail.end_offset();
         log.unwritten_bytes += u64::from(batch.tail.size);
         log.backlog.bytes += u64::from(batch.tail.size);
-        log.unsynced.note(batch.tail.commit);
-        log.check();
+        log.unsynced.record_commit(batch.tail.commit);
+        log.check_invariants();
     }
 
     /// Records that an entry of `commit` changed the log.
-    pub fn changed_in(&mut self, commit: u64) -> Changed {
-        Changed {
+    pub fn mark_changed(&mut self, commit: u64) -> ChangeFlags {
+        ChangeFlags {
             is_first_in_commit: std::mem::replace(&mut self.log.last_commit, commit) != commit,
             is_first_since_flush: !std::mem::replace(&mut self.log.is_dirty, true),
         }
     }
 
     /// Advances the durable end to `end`, and the high watermark as far as that allows.
-    pub fn made_durable(&mut self, end: Offset) {
+    pub fn advance_durable_end(&mut self, end: Offset) {
         let log = &mut self.log;
         log.durable_end = log.durable_end.max(end);
         assert!(log.durable_end <= log.log_end, "nothing is durable that was not appended");
         log.backlog.bytes = match log.durable_end == log.log_end {
             true => 0,
-            false => log.tail.from(log.durable_end).map(|batch| u64::from(batch.size)).sum(),
+            false => log.tail.iter_from(log.durable_end).map(|batch| u64::from(batch.size)).sum(),
         };
         let committed_end = match log.high_watermark_mode {
             HighWatermarkMode::FollowsDurableEnd => log.durable_end,
             HighWatermarkMode::Replicated => log.committed_end,
         };
-        self.committed(committed_end);
+        self.advance_high_watermark(committed_end);
     }
 
     /// Records that all offsets below `end` are committed. The high watermark never moves back or beyond the
     /// durable end; it catches up when the rest is durable. Returns whether it advanced.
-    pub fn committed(&mut self, end: Offset) -> bool {
+    pub fn advance_high_watermark(&mut self, end: Offset) -> bool {
         let log = &mut self.log;
         log.committed_end = log.committed_end.max(end);
         let high_watermark = end.min(log.durable_end);
@@ -411,68 +414,69 @@ impl LogState {
             log.set_high_watermark(high_watermark);
             log.waiters.wake_all();
         }
-        log.check();
+        log.check_invariants();
         has_moved
     }
 
-    pub fn high_watermark_mode_changed(&mut self, mode: HighWatermarkMode) {
+    pub fn set_high_watermark_mode(&mut self, mode: HighWatermarkMode) {
         self.log.high_watermark_mode = mode;
         if mode == HighWatermarkMode::FollowsDurableEnd {
-            self.committed(self.log.durable_end);
+            self.advance_high_watermark(self.log.durable_end);
         }
     }
 
     /// Advances the log start to `to`, which must be within the log.
-    pub fn log_start_moved(&mut self, to: Offset) {
+    pub fn advance_log_start(&mut self, to: Offset) {
         let log = &mut self.log;
         let stable_before = log.last_stable_offset();
         log.log_start = log.log_start.max(to);
         if log.last_stable_offset() > stable_before {
             log.waiters.wake_all();
         }
-        log.check();
+        log.check_invariants();
     }
 
     /// Raises the high watermark to a log start offset adopted from the leader, which deletes only committed
     /// records.
-    pub fn leaders_log_start_taken_over(&mut self) {
+    pub fn raise_high_watermark_to_log_start(&mut self) {
         let log = &mut self.log;
         log.set_high_watermark(log.high_watermark.max(log.log_start.min(log.durable_end)));
-        log.check();
+        log.check_invariants();
     }
 
     /// Removes the producers that have been idle for `expiration_ms`.
-    pub fn producers_expired(&mut self, now_ms: MonotonicMs, expiration_ms: i64) {
+    pub fn expire_producers(&mut self, now_ms: MonotonicMs, expiration_ms: i64) {
         self.log.producers.expire(now_ms, expiration_ms);
-        self.log.check();
+        self.log.check_invariants();
     }
 
     /// Evicts up to `count` of the least recently active producers, and returns their number.
-    pub fn producers_evicted(&mut self, count: usize) -> usize {
+    pub fn evict_producers(&mut self, count: usize) -> usize {
         let evicted = self.log.producers.evict_oldest(count);
-        self.log.check();
+        self.log.check_invariants();
         evicted
     }
 
     /// Returns the tiering state, creating it if necessary.
-    pub fn tier(&mut self) -> &mut super::tier::Tier {
+    pub fn tier_mut(&mut self) -> &mut super::tier::Tier {
         self.log.tier.get_or_insert_default()
     }
 
     /// Records that compaction or a repair uses or changes the records below `end`.
-    pub fn rewriting(&mut self, end: Offset) {
+    pub fn mark_rewritten(&mut self, end: Offset) {
         self.log.tier.iter_mut().for_each(|tier| tier.rewritten_below = tier.rewritten_below.max(end));
     }
 
     /// Returns whether the leadership changed. If so, discards the tiering state, because another leader may
     /// have changed the remote log.
-    pub fn leadership_changed(&mut self, led_in: Option<LeaderEpoch>) -> bool {
-        let is_news = std::mem::replace(&mut self.log.led_in, led_in) != led_in;
-        self.log.tier.take_if(|_| is_news);
-        is_news
+    pub fn set_leadership(&mut self, leadership_epoch: Option<LeaderEpoch>) -> bool {
+        let has_changed =
+            std::mem::replace(&mut self.log.leadership_epoch, leadership_epoch) != leadership_epoch;
+        self.log.tier.take_if(|_| has_changed);
+        has_changed
     }
 
-    pub fn configured(&mut self, config: Rc<LogConfig>) {
+    pub fn set_config(&mut self, config: Rc<LogConfig>) {
         if let Some(tier) = self.log.tier.as_mut().filter(|_| config.tiering.is_none()) {
             tier.manifest = None;
         }
@@ -480,7 +484,7 @@ impl LogState {
     }
 
     /// Registers a signal that fires when the high watermark advances, or the log is deleted or goes offline.
-    pub fn subscribed(&mut self, signal: &Rc<WakeSignal>) {
+    pub fn subscribe(&mut self, signal: &Rc<WakeSignal>) {
         match self.log.is_online() {
             true => self.log.waiters.subscribe(signal),
             false => signal.wake(),
@@ -492,16 +496,16 @@ impl LogState {
     }
 
     /// Drops the tail entries of the commits that were evicted from the cache.
-    pub fn evicted(&mut self, up_to_commit: u64) {
+    pub fn evict_through(&mut self, up_to_commit: u64) {
         self.log.tail.evict_through(up_to_commit);
-        self.log.check();
+        self.log.check_invariants();
     }
 }
 
 /// The journal bypass.
 impl LogState {
     /// Returns the bypass state, creating it if necessary.
-    pub fn large_batches(&mut self) -> &mut LargeBatches {
+    pub fn large_batches_mut(&mut self) -> &mut LargeBatches {
         self.log.large_batches.get_or_insert_default()
     }
 
@@ -511,51 +515,51 @@ impl LogState {
     }
 
     /// Records that the last appended batch bypasses the journal. `end` is its end in the segment, if known.
-    pub fn large_batch_appended(&mut self, batch: &TailBatch, bypass: Bypass, end: Option<LargeBatchEnd>) {
+    pub fn on_large_batch_appended(&mut self, batch: &TailBatch, bypass: Bypass, end: Option<LargeBatchEnd>) {
         assert_eq!(batch.end_offset(), self.log.log_end, "the batch is the last in the log");
-        self.large_batches().appended(batch, bypass, end);
+        self.large_batches_mut().on_appended(batch, bypass, end);
     }
 }
 
 /// Segments.
 impl LogState {
     /// Records that the directory and its metadata file exist.
-    pub fn directory_created(&mut self) {
+    pub fn on_directory_created(&mut self) {
         self.log.has_directory = true;
     }
 
     /// Adds an empty active segment at `written_end`.
-    pub fn segment_opened(&mut self) {
+    pub fn on_segment_opened(&mut self) {
         let log = &mut self.log;
         let is_indexed = log.segments.last().is_some_and(|closed| closed.has_aborted);
         if let Some(transactions) = log.transactions.as_mut().filter(|_| is_indexed) {
-            transactions.aborted_written(log.written_end);
+            transactions.on_txn_index_written(log.written_end);
         }
         log.segments.push(SegmentMeta::new(log.written_end));
         log.active_index = SegmentIndex::default();
         log.preallocated = 0;
-        log.check();
+        log.check_invariants();
     }
 
     /// Records the checksum of the active segment's transaction index before a roll. `None` if it has no
     /// index.
-    pub fn aborted_indexed(&mut self, crc: Option<u32>) {
+    pub fn on_txn_index_written(&mut self, crc: Option<u32>) {
         let active = self.log.segments.last_mut().expect("there is an active segment");
         (active.has_aborted, active.aborted_crc) = (crc.is_some(), crc);
     }
 
     /// Records that the active segment's file is at least `to` bytes long.
-    pub fn file_extended(&mut self, to: u64) {
+    pub fn on_file_extended(&mut self, to: u64) {
         self.log.preallocated = self.log.preallocated.max(to);
     }
 
     /// Records that the active segment's file is about to be truncated to `to` bytes.
-    pub fn reservation_released(&mut self, to: u64) {
+    pub fn on_reservation_released(&mut self, to: u64) {
         self.log.preallocated = self.log.preallocated.min(to);
     }
 
     /// Records that the oldest unwritten batch was written to the active segment.
-    pub fn written_to_segment(&mut self, batch: &TailBatch, producer: Option<&ProducerBatch>) {
+    pub fn on_batch_written(&mut self, batch: &TailBatch, producer: Option<&ProducerBatch>) {
         let log = &mut self.log;
         assert!(batch.base_offset >= log.written_end, "batches are written in order");
         let active = log.segments.last_mut().expect("a segment was opened before the write");
@@ -565,82 +569,86 @@ impl LogState {
             size: batch.size,
             max_timestamp: batch.max_timestamp,
         };
-        log.active_index.note(active.base_offset, indexed, log.config.index_interval_bytes);
-        active.note(batch.size, batch.max_timestamp, batch.appended_ms());
+        log.active_index.add_batch(active.base_offset, indexed, log.config.index_interval_bytes);
+        active.add_batch(batch.size, batch.max_timestamp, batch.appended_ms());
         log.written_end = batch.end_offset();
         log.unwritten_bytes -= u64::from(batch.size);
         if let Some(producer) = producer {
             log.written_producers.apply(producer);
         }
         if log.written_end == log.log_end {
-            log.written_producers = EarlierProducers::default();
+            log.written_producers = ProducerSnapshot::default();
         }
-        log.check();
+        log.check_invariants();
     }
 
     /// Records that all changes are in synced segments and in the checkpoint.
-    pub fn flushed(&mut self) {
+    pub fn on_flushed(&mut self) {
         self.log.is_dirty = false;
         self.log.large_batches.take_if(|large| large.is_idle());
     }
 
     /// Records that the active segment's file is no longer shared with a backup.
-    pub fn parted_from_backup(&mut self) {
+    pub fn on_active_unshared(&mut self) {
         let active = self.log.segments.last_mut().expect("there is an active segment");
         active.is_shared = false;
         self.log.preallocated = active.size;
     }
 
     /// Lets `update` store lazily loaded timestamps, unless the segment was deleted or replaced.
-    pub fn segment_looked_into(&mut self, segment: &SegmentMeta, learn: impl FnOnce(&mut SegmentMeta)) {
-        let is_it =
+    pub fn update_segment_timestamps(
+        &mut self,
+        segment: &SegmentMeta,
+        update: impl FnOnce(&mut SegmentMeta),
+    ) {
+        let is_same =
             |s: &&mut SegmentMeta| (s.base_offset, s.revision) == (segment.base_offset, segment.revision);
-        if let Some(known) = self.log.segments.iter_mut().find(is_it) {
-            let before = *known;
-            learn(known);
+        if let Some(meta) = self.log.segments.iter_mut().find(is_same) {
+            let before = *meta;
+            update(meta);
             assert_eq!(
                 (before.base_offset, before.size),
-                (known.base_offset, known.size),
+                (meta.base_offset, meta.size),
                 "only timestamps may change"
             );
         }
     }
 
     /// Prepends the part of the active segment's index that was not in memory.
-    pub fn active_index_completed(&mut self, front: SegmentIndex) {
+    pub fn prepend_active_index(&mut self, front: SegmentIndex) {
         self.log.active_index.prepend(front);
     }
 
     /// Takes the active segment's index. The new one covers only later batches.
-    pub fn active_index_dropped(&mut self) -> SegmentIndex {
+    pub fn take_active_index(&mut self) -> SegmentIndex {
         let size = self.log.segments.last().map_or(0, |active| active.size);
         std::mem::replace(&mut self.log.active_index, SegmentIndex::starting_at(size))
     }
 
     /// Removes the oldest segment, which must be entirely below the log start.
-    pub fn first_segment_deleted(&mut self) -> SegmentMeta {
+    pub fn remove_first_segment(&mut self) -> SegmentMeta {
         let segment = self.log.segments.remove(0);
         self.log.deleted_segments += 1;
-        self.segments_changed();
+        self.on_segments_changed();
         let first = self.first_batch_offset().min(self.visible_start());
         self.log.leader_epochs.truncate_front(first);
-        self.log.check();
+        self.log.check_invariants();
         segment
     }
 
     /// Blocks segment reads while files are swapped.
-    pub fn swap_began(&mut self) {
+    pub fn begin_swap(&mut self) {
         self.log.is_swapping = true;
     }
 
     /// Unblocks segment reads after a failed swap.
-    pub fn swap_ended(&mut self) {
+    pub fn abort_swap(&mut self) {
         self.log.is_swapping = false;
     }
 
     /// Replaces the closed segments `old`, which ended at `end`, with `new`, or just removes them unless
     /// `is_kept`. Returns `new` with its revision.
-    pub fn swapped(
+    pub fn complete_swap(
         &mut self,
         old: Range<usize>,
         new: SegmentMeta,
@@ -654,20 +662,20 @@ impl LogState {
         let new = SegmentMeta { revision: log.swaps, ..new };
         log.segments.splice(old, is_kept.then_some(new));
         // Cached batches for these offsets predate the swap.
-        log.tail.forget_below(end);
-        log.check();
-        self.segments_changed();
+        log.tail.evict_below(end);
+        log.check_invariants();
+        self.on_segments_changed();
         new
     }
 
     /// Records that the log is clean below `end`, capped at `written_end`.
-    pub fn compacted(&mut self, end: Offset) {
+    pub fn set_clean_end(&mut self, end: Offset) {
         self.log.clean_end = end.min(self.log.written_end);
-        self.log.check();
+        self.log.check_invariants();
     }
 
     /// Excludes the log from compaction.
-    pub fn compaction_given_up(&mut self, why: Rc<str>) {
-        self.log.uncleanable = Some(why);
+    pub fn mark_uncleanable(&mut self, reason: Rc<str>) {
+        self.log.uncleanable = Some(reason);
     }
 }

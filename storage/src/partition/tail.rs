@@ -16,7 +16,7 @@ pub struct TailBatch {
     /// Offset of its last record minus `base_offset`.
     pub last_offset_delta: u32,
     /// The byte position in the commit buffer, or a value from [`own_buffer_location`].
-    pub at: u32,
+    pub location: u32,
     /// The size in bytes.
     pub size: u32,
     /// The broker's time at the append, in seconds since the epoch, rounded up. Used for segments whose
@@ -33,19 +33,19 @@ pub(crate) fn whole_seconds(time: WallClockMs) -> u32 {
 const OWN_BUFFER: u32 = 1 << 31;
 
 /// Encodes the location of a batch in the `number`-th large batch buffer of its commit.
-pub(crate) fn own_buffer(number: usize) -> u32 {
+pub(crate) fn own_buffer_location(number: usize) -> u32 {
     OWN_BUFFER | number as u32
 }
 
 /// The inverse of [`own_buffer_location`]. `None` for a position in the commit buffer.
-pub(crate) fn own_buffer_number(at: u32) -> Option<usize> {
-    (at & OWN_BUFFER != 0).then_some((at & !OWN_BUFFER) as usize)
+pub(crate) fn own_buffer_number(location: u32) -> Option<usize> {
+    (location & OWN_BUFFER != 0).then_some((location & !OWN_BUFFER) as usize)
 }
 
 impl TailBatch {
     /// Whether the batch bypassed the journal, and therefore has its own buffer.
     pub(crate) fn has_own_buffer(&self) -> bool {
-        own_buffer_number(self.at).is_some()
+        own_buffer_number(self.location).is_some()
     }
 
     /// The append time, in milliseconds since the epoch.
@@ -83,12 +83,12 @@ impl Tail {
     }
 
     /// The batches whose last offset is at or after `offset`, oldest first.
-    pub fn from(&self, offset: Offset) -> impl ExactSizeIterator<Item = &TailBatch> + '_ {
+    pub fn iter_from(&self, offset: Offset) -> impl ExactSizeIterator<Item = &TailBatch> + '_ {
         self.batches.range(self.count_earlier(|batch| batch.last_offset() < offset)..)
     }
 
     /// The batches entirely below `offset`, newest first.
-    pub fn before(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> + '_ {
+    pub fn iter_before(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> + '_ {
         self.batches.range(..self.count_earlier(|batch| batch.last_offset() < offset)).rev()
     }
 
@@ -110,7 +110,7 @@ impl Tail {
 
     /// The number of batches whose last offset is at or after `offset`.
     pub fn len_from(&self, offset: Offset) -> usize {
-        self.from(offset).len()
+        self.iter_from(offset).len()
     }
 
     /// Offset after the last batch that `commit` or an older one holds.
@@ -132,7 +132,7 @@ impl Tail {
     }
 
     /// Drops the batches entirely below `offset`, which must be in segments.
-    pub fn forget_below(&mut self, offset: Offset) {
+    pub fn evict_below(&mut self, offset: Offset) {
         while self.batches.front().is_some_and(|b| b.last_offset() < offset) {
             self.batches.pop_front();
         }
@@ -156,7 +156,7 @@ mod tests {
                 commit: i as u64 + 1,
                 max_timestamp: 0,
                 last_offset_delta: delta,
-                at: 0,
+                location: 0,
                 size: 100,
                 appended_s: 0,
             });
@@ -165,20 +165,20 @@ mod tests {
     }
 
     fn first_from(t: &Tail, offset: i64) -> Option<i64> {
-        t.from(Offset(offset)).next().map(|b| b.base_offset.0)
+        t.iter_from(Offset(offset)).next().map(|b| b.base_offset.0)
     }
 
     #[test]
     fn a_search_finds_the_batch_that_holds_the_offset_or_the_next_after_a_gap() {
         let t = tail();
-        for (wanted, found) in [(0, 10), (10, 10), (14, 10), (15, 15), (16, 20), (19, 20), (29, 20)] {
-            assert_eq!(first_from(&t, wanted), Some(found), "{wanted}");
+        for (offset, expected) in [(0, 10), (10, 10), (14, 10), (15, 15), (16, 20), (19, 20), (29, 20)] {
+            assert_eq!(first_from(&t, offset), Some(expected), "{offset}");
         }
         assert_eq!(first_from(&t, 30), None);
     }
 
     #[test]
-    fn eviction_takes_the_batches_of_old_commits() {
+    fn eviction_drops_the_batches_of_old_commits() {
         let mut t = tail();
         t.evict_through(2);
         assert_eq!(t.first_offset(), Some(Offset(20)));

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::log::{LogInner, PartitionLog};
-use super::retention::{RetentionDecision, RetentionFacts, decide};
+use super::retention::{RetentionDecision, RetentionInput, decide};
 use super::segment::SegmentMeta;
 use super::state::LogFields;
 use crate::disk::Disk;
@@ -24,7 +24,7 @@ use crate::{LeaderEpoch, LogConfig, Offset, ProvenWallClockMs, ReadError, ShardS
 pub(crate) struct Tier {
     pub manifest: Option<Rc<Manifest>>,
     /// Whether the manifest was needed since the last `take_manifest_demand`.
-    pub is_wanted: bool,
+    pub is_manifest_needed: bool,
     /// Local retention waits for the records below this offset to be uploaded.
     pub needed_end: Offset,
     /// The end of the segment that local retention waits to evict.
@@ -72,47 +72,47 @@ impl<D: Disk> LogInner<D> {
     pub(super) fn decide_retention(
         &self,
         state: &LogFields,
-        facts: RetentionFacts<'_>,
+        input: RetentionInput<'_>,
         config: &LogConfig,
         due_end: &mut Option<Offset>,
     ) -> RetentionDecision {
-        let Some(tiering) = &config.tiering else { return decide(facts, config) };
-        let (leads, is_low) = (state.led_in.is_some(), self.is_low_on_space());
-        let is_deleted = facts.first_end <= state.log_start;
+        let Some(tiering) = &config.tiering else { return decide(input, config) };
+        let (is_leader, is_low) = (state.leadership_epoch.is_some(), self.is_low_on_space());
+        let is_deleted = input.first_end <= state.log_start;
         // The segment has values that compaction has erased from the bucket. That does not justify an early
         // upload of the active segment.
         let has_erased = config.cleanup_compact
-            && facts.first.base_offset < state.log_start
-            && (!facts.first_is_active
-                || state.manifest().is_some_and(|manifest| facts.first_end <= manifest.end));
-        let retention_ms = if facts.first.is_corrupt { -1 } else { tiering.local_retention_ms };
+            && input.first.base_offset < state.log_start
+            && (!input.first_is_active
+                || state.manifest().is_some_and(|manifest| input.first_end <= manifest.end));
+        let retention_ms = if input.first.is_corrupt { -1 } else { tiering.local_retention_ms };
         let retention_bytes =
             if is_low || is_deleted || has_erased { 0 } else { tiering.local_retention_bytes };
         let decision = decide(
-            facts,
+            input,
             &LogConfig { cleanup_delete: true, retention_ms, retention_bytes, ..config.clone() },
         );
         if is_deleted
-            || state.tier.as_ref().is_some_and(|tier| facts.first_end <= tier.verified_end)
+            || state.tier.as_ref().is_some_and(|tier| input.first_end <= tier.verified_end)
             || config.planted.has(PlantedBug::EvictedBeforeUpload)
             || matches!(decision, RetentionDecision::Keep | RetentionDecision::NeedTimestamp)
         {
             return decision;
         }
         // Followers wait for the leader's local start.
-        *due_end = (leads || is_low).then_some(facts.first_end);
+        *due_end = (is_leader || is_low).then_some(input.first_end);
         RetentionDecision::Keep
     }
 
     /// Marks the segment that ends at `end` as due for eviction.
-    pub(super) fn eviction_due(&self, end: Offset) {
+    pub(super) fn mark_eviction_due(&self, end: Offset) {
         let mut state = self.state.borrow_mut();
-        let tier = state.tier();
+        let tier = state.tier_mut();
         // Otherwise each eviction would cause the next upload immediately, however small.
         if tier.verified_end == Offset::ZERO {
             tier.needed_end = tier.needed_end.max(end);
         }
-        tier.is_wanted = true;
+        tier.is_manifest_needed = true;
         if std::mem::replace(&mut tier.due_end, end) != end {
             self.shared.tiering_changed.wake();
         }
@@ -142,45 +142,45 @@ impl<D: Disk> PartitionLog<D> {
 
     /// Installs a manifest that the catalog has committed, or clears it.
     pub fn set_manifest(&self, manifest: Option<Rc<Manifest>>) {
-        self.inner.state.borrow_mut().tier().manifest = manifest;
+        self.inner.state.borrow_mut().tier_mut().manifest = manifest;
         self.wake_readers();
     }
 
     /// Whether the manifest was needed since the last call.
     pub fn take_manifest_demand(&self) -> bool {
-        std::mem::take(&mut self.inner.state.borrow_mut().tier().is_wanted)
+        std::mem::take(&mut self.inner.state.borrow_mut().tier_mut().is_manifest_needed)
     }
 
     /// The leader epoch, if this broker leads the partition according to the metadata.
-    pub fn led_in(&self) -> Option<LeaderEpoch> {
-        self.inner.state.borrow().led_in
+    pub fn leadership_epoch(&self) -> Option<LeaderEpoch> {
+        self.inner.state.borrow().leadership_epoch
     }
 
     /// Applies the leadership from the metadata. After an unclean election, a tiered leader becomes
     /// unverified.
-    pub fn set_leadership(&self, led_in: Option<LeaderEpoch>, last_unclean_epoch: LeaderEpoch) {
+    pub fn set_leadership(&self, leadership_epoch: Option<LeaderEpoch>, last_unclean_epoch: LeaderEpoch) {
         let mut state = self.inner.state.borrow_mut();
-        if state.leadership_changed(led_in) && state.config.tiering.is_some() {
+        if state.set_leadership(leadership_epoch) && state.config.tiering.is_some() {
             let has_no_later_record =
                 last_unclean_epoch > state.leader_epochs.latest().unwrap_or(LeaderEpoch::UNKNOWN);
-            state.tier().is_unverified = led_in.is_some()
+            state.tier_mut().is_unverified = leadership_epoch.is_some()
                 && has_no_later_record
                 && !state.config.planted.has(PlantedBug::UncleanLeaderSkipsOpen);
         }
-        self.inner.shared.note_tiering(&state.config);
+        self.inner.shared.notify_tiering(&state.config);
     }
 
     /// Sets whether the log awaits a restore, according to the metadata.
     pub fn set_restoring(&self, is_restoring: bool) {
         let mut state = self.inner.state.borrow_mut();
         if is_restoring || state.tier.is_some() {
-            state.tier().is_restoring = is_restoring;
+            state.tier_mut().is_restoring = is_restoring;
         }
     }
 
     /// Requests an immediate upload of the records below `end`.
     pub fn require_tiered(&self, end: Offset) {
-        self.inner.state.borrow_mut().tier().needed_end = self.needed_tiered_end().max(end);
+        self.inner.state.borrow_mut().tier_mut().needed_end = self.needed_tiered_end().max(end);
         self.wake_tiering();
     }
 
@@ -196,11 +196,11 @@ impl<D: Disk> PartitionLog<D> {
 
     /// Records that the log is consistent with the bucket.
     pub fn set_verified(&self) {
-        self.inner.state.borrow_mut().tier().is_unverified = false;
+        self.inner.state.borrow_mut().tier_mut().is_unverified = false;
     }
 
     /// Whether the log has the same history as chunks that end at `end` with a record of `last_epoch`.
-    pub fn continues(&self, end: Offset, last_epoch: Option<LeaderEpoch>) -> bool {
+    pub fn matches_remote_history(&self, end: Offset, last_epoch: Option<LeaderEpoch>) -> bool {
         let state = self.inner.state.borrow();
         let epoch = state.leader_epochs.epoch_for_offset(Offset(end.0 - 1));
         end <= state.log_start || end <= state.log_end && (last_epoch.is_none() || last_epoch == epoch)
@@ -245,22 +245,24 @@ impl<D: Disk> PartitionLog<D> {
 
     /// Clears the [due eviction](Self::due_eviction) until the next retention check.
     pub fn postpone_eviction(&self) {
-        self.inner.state.borrow_mut().tier().due_end = Offset::ZERO;
+        self.inner.state.borrow_mut().tier_mut().due_end = Offset::ZERO;
     }
 
     /// The end of the local segments that `retention.ms` and `retention.bytes` would delete if the log had no
     /// others.
     pub async fn expired_end(&self, now_ms: i64) -> Result<Offset, ReadError> {
-        let mut dated = None;
+        let mut last_loaded = None;
         loop {
-            let (end, undated) = self.expired_prefix(now_ms);
+            let (end, needs_timestamp) = self.expired_prefix(now_ms);
             let Some((segment, is_active)) =
-                undated.filter(|(segment, _)| dated != Some(segment.base_offset))
+                needs_timestamp.filter(|(segment, _)| last_loaded != Some(segment.base_offset))
             else {
                 return Ok(end);
             };
-            self.inner.undisturbed(async || self.inner.largest_timestamp(&segment, is_active).await).await?;
-            dated = Some(segment.base_offset);
+            self.inner
+                .retry_on_file_change(async || self.inner.largest_timestamp(&segment, is_active).await)
+                .await?;
+            last_loaded = Some(segment.base_offset);
         }
     }
 
@@ -268,12 +270,12 @@ impl<D: Disk> PartitionLog<D> {
     /// returns that segment and whether it is active.
     fn expired_prefix(&self, now_ms: i64) -> (Offset, Option<(SegmentMeta, bool)>) {
         let state = self.inner.state.borrow();
-        let ahead = state.segments_ahead(self.inner.index.into());
-        let segments = ahead.as_ref().unwrap_or(&state.segments);
+        let projected = state.projected_segments(self.inner.index.into());
+        let segments = projected.as_ref().unwrap_or(&state.segments);
         let (mut end, mut total_bytes) = (state.log_start, state.size_bytes());
         for (index, segment) in segments.iter().enumerate() {
             let next = segments.get(index + 1);
-            let facts = RetentionFacts {
+            let input = RetentionInput {
                 first: segment,
                 first_end: next.map_or(state.log_end, |next| next.base_offset),
                 written_end: state.log_end,
@@ -284,11 +286,11 @@ impl<D: Disk> PartitionLog<D> {
                 now_ms,
             };
             // The age of a damaged segment is unknown.
-            if segment.is_corrupt || state.check_not_missing(segment.base_offset..facts.first_end).is_err() {
+            if segment.is_corrupt || state.check_not_missing(segment.base_offset..input.first_end).is_err() {
                 break;
             }
-            match decide(facts, &state.config) {
-                RetentionDecision::DeleteFirst(_) => end = end.max(facts.first_end),
+            match decide(input, &state.config) {
+                RetentionDecision::DeleteFirst(_) => end = end.max(input.first_end),
                 RetentionDecision::NeedTimestamp => {
                     let is_active = index + 1 == state.segments.len();
                     return (end, state.segments.get(index).map(|stored| (*stored, is_active)));
@@ -333,7 +335,8 @@ impl<D: Disk> PartitionLog<D> {
     /// regardless of the `durability` setting.
     pub async fn finish_chunk(&self, chunk: ChunkBuilder) -> Result<(Extent, Bytes), ReadError> {
         let Extent { start, end, .. } = *chunk.extent();
-        let aborted = self.inner.undisturbed(async || self.inner.aborted_between(start, end).await).await?;
+        let aborted =
+            self.inner.retry_on_file_change(async || self.inner.aborted_between(start, end).await).await?;
         self.inner.shared.journal.sync_now().await.map_err(StorageError::from)?;
         Ok(chunk.finish(aborted))
     }
@@ -353,13 +356,13 @@ impl<D: Disk> ShardStore<D> {
         now_ms: ProvenWallClockMs,
     ) -> Result<(), StorageError> {
         let due = log.due_eviction();
-        log.inner.state.borrow_mut().tier().verified_end = verified_end;
+        log.inner.state.borrow_mut().tier_mut().verified_end = verified_end;
         let is_sealed = log.inner.state.borrow().is_sealed;
-        let retained = match is_sealed || self.shared.switches.migrating.get() {
+        let retained = match is_sealed || self.shared.flags.migrating.get() {
             true => Ok(()),
-            false => self.retain(&log.inner, now_ms.0, &mut Default::default()).await,
+            false => self.enforce_log_retention(&log.inner, now_ms.0, &mut Default::default()).await,
         };
-        log.inner.state.borrow_mut().tier().verified_end = Offset::ZERO;
+        log.inner.state.borrow_mut().tier_mut().verified_end = Offset::ZERO;
         if log.due_eviction() == due {
             log.postpone_eviction();
         }
@@ -369,7 +372,7 @@ impl<D: Disk> ShardStore<D> {
     /// Records that a restore has left a gap for records whose pack is damaged. Consumers stop there until
     /// `log repair`.
     pub async fn mark_missing(&self, log: &PartitionLog<D>, offsets: Range<Offset>) -> Result<(), ReadError> {
-        self.checkpoint_log(&log.inner, |state| state.records_lost(offsets)).await
+        self.checkpoint_log(&log.inner, |state| state.mark_missing(offsets)).await
     }
 
     /// The logs that are tiered, or whose remote data awaits deletion.
@@ -377,7 +380,7 @@ impl<D: Disk> ShardStore<D> {
         let logs = self.shared.logs.borrow();
         logs.iter()
             .flatten()
-            .filter(|log| log.state.borrow().config.concerns_tiering())
+            .filter(|log| log.state.borrow().config.was_ever_tiered())
             .map(|log| PartitionLog { inner: Rc::clone(log) })
             .collect()
     }

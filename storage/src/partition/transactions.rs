@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use protocol::records::EndTxnMarker;
 
-use crate::aborted::Aborted;
+use crate::aborted::AbortedTxnEntry;
 use crate::partition::producer_state::{BatchKind, ProducerBatch, ProducerEntry, ProducerStates};
 use crate::types::{Offset, ProducerId};
 
@@ -34,7 +34,7 @@ pub(crate) enum MarkerCheck {
     /// Append the marker, even without an open transaction: it fences late batches.
     Append,
     /// The marker is already in the log, and the producer has appended nothing since.
-    Repeated { offset: Offset, timestamp_ms: i64 },
+    Duplicate { offset: Offset, timestamp_ms: i64 },
     /// The marker's producer epoch is too old to end a transaction.
     StaleProducerEpoch { current: i16 },
     /// The marker's coordinator epoch is stale.
@@ -58,7 +58,7 @@ pub(crate) fn check_marker(
         std::cmp::Ordering::Greater => MarkerCheck::Append,
         std::cmp::Ordering::Equal if !has_own_epoch => MarkerCheck::Append,
         std::cmp::Ordering::Equal if entry.transaction_start.is_none() => {
-            MarkerCheck::Repeated { offset: entry.last_offset, timestamp_ms: entry.last_timestamp_ms }
+            MarkerCheck::Duplicate { offset: entry.last_offset, timestamp_ms: entry.last_timestamp_ms }
         }
         _ => MarkerCheck::StaleProducerEpoch { current },
     }
@@ -66,17 +66,17 @@ pub(crate) fn check_marker(
 
 /// A producer's state before a transaction began or ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Undo {
+pub(crate) struct UndoEntry {
     /// Offset of the transaction's first batch, or of its marker.
-    pub at: Offset,
+    pub offset: Offset,
     pub producer_id: ProducerId,
     /// `None` if the producer was unknown.
     pub before: Option<ProducerEntry>,
 }
 
-impl Undo {
+impl UndoEntry {
     /// The first offset of the transaction that this entry's marker ended, if any.
-    fn ended_start(&self) -> Option<Offset> {
+    fn ended_transaction_start(&self) -> Option<Offset> {
         self.before.as_ref()?.transaction_start
     }
 }
@@ -85,15 +85,15 @@ impl Undo {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Transactions {
     /// The transactions without a marker below the high watermark, by first offset.
-    unstable: BTreeMap<Offset, Unstable>,
+    unstable: BTreeMap<Offset, UnstableTransaction>,
     /// In order of offset; none is below the high watermark.
-    undo: VecDeque<Undo>,
+    undo: VecDeque<UndoEntry>,
     /// The aborted transactions whose markers are in the active segment or not yet flushed, in marker order.
-    aborted: Vec<Aborted>,
+    aborted: Vec<AbortedTxnEntry>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Unstable {
+enum UnstableTransaction {
     Open {
         producer_id: ProducerId,
         /// The wall-clock time of the first append. After a restart, the timestamp of the transaction's last
@@ -105,16 +105,18 @@ enum Unstable {
 
 impl Transactions {
     /// Rebuilds the state from the producers and the saved entries. Returns `None` if it would be empty.
-    pub fn restored(
+    pub fn restore(
         producers: &ProducerStates,
-        undo: VecDeque<Undo>,
-        aborted: Vec<Aborted>,
+        undo: VecDeque<UndoEntry>,
+        aborted: Vec<AbortedTxnEntry>,
     ) -> Option<Box<Self>> {
         let open = producers.entries().filter_map(|entry| {
             let (producer_id, since_ms) = (entry.producer_id, entry.last_timestamp_ms);
-            Some((entry.transaction_start?, Unstable::Open { producer_id, since_ms }))
+            Some((entry.transaction_start?, UnstableTransaction::Open { producer_id, since_ms }))
         });
-        let ended = undo.iter().filter_map(|undo| Some((undo.ended_start()?, Unstable::Ended)));
+        let ended = undo
+            .iter()
+            .filter_map(|undo| Some((undo.ended_transaction_start()?, UnstableTransaction::Ended)));
         let transactions = Self { unstable: ended.chain(open).collect(), undo, aborted };
         (!transactions.is_empty()).then(|| Box::new(transactions))
     }
@@ -125,7 +127,7 @@ impl Transactions {
 
     /// Records a transactional batch or marker that was appended at `now_ms`. `before` is the producer's
     /// previous state.
-    pub fn appended(
+    pub fn on_appended(
         &mut self,
         batch: &ProducerBatch,
         before: Option<ProducerEntry>,
@@ -137,14 +139,14 @@ impl Transactions {
         match (batch.kind, start) {
             (BatchKind::Plain, _) | (BatchKind::Transactional, Some(_)) => return,
             (BatchKind::Transactional, None) => {
-                let open = Unstable::Open { producer_id: batch.producer_id, since_ms: now_ms };
+                let open = UnstableTransaction::Open { producer_id: batch.producer_id, since_ms: now_ms };
                 self.unstable.insert(batch.base_offset, open);
             }
             (BatchKind::Marker(_), Some(start)) if is_committed => {
                 self.unstable.remove(&start);
             }
             (BatchKind::Marker(_), Some(start)) => {
-                self.unstable.insert(start, Unstable::Ended);
+                self.unstable.insert(start, UnstableTransaction::Ended);
             }
             (BatchKind::Marker(_), None) => {}
         }
@@ -153,17 +155,26 @@ impl Transactions {
         {
             let (producer_id, marker) = (batch.producer_id, batch.base_offset);
             let last_stable_offset = self.first_open().unwrap_or(marker.next());
-            self.aborted.push(Aborted { producer_id, first_offset, marker, last_stable_offset });
+            self.aborted.push(AbortedTxnEntry {
+                producer_id,
+                first_offset,
+                marker_offset: marker,
+                last_stable_offset,
+            });
         }
         if !is_committed {
-            self.undo.push_back(Undo { at: batch.base_offset, producer_id: batch.producer_id, before });
+            self.undo.push_back(UndoEntry {
+                offset: batch.base_offset,
+                producer_id: batch.producer_id,
+                before,
+            });
         }
     }
 
     /// Drops the undo entries below `high_watermark`. The transactions that ended there become stable.
-    pub fn committed(&mut self, high_watermark: Offset) {
-        while let Some(undo) = self.undo.pop_front_if(|undo| undo.at < high_watermark) {
-            if let Some(start) = undo.ended_start() {
+    pub fn on_high_watermark(&mut self, high_watermark: Offset) {
+        while let Some(undo) = self.undo.pop_front_if(|undo| undo.offset < high_watermark) {
+            if let Some(start) = undo.ended_transaction_start() {
                 self.unstable.remove(&start);
             }
         }
@@ -172,33 +183,35 @@ impl Transactions {
     /// Implements [`PlantedBug::UnreplicatedMarkerCounts`](crate::planted::PlantedBug): treats every marker
     /// as replicated.
     pub fn forget_ended(&mut self) {
-        self.unstable.retain(|_, unstable| matches!(unstable, Unstable::Open { .. }));
+        self.unstable.retain(|_, unstable| matches!(unstable, UnstableTransaction::Open { .. }));
     }
 
     /// First offset of the oldest transaction that has no marker at all.
     pub fn first_open(&self) -> Option<Offset> {
-        let is_open = |(_, unstable): &(&Offset, &Unstable)| matches!(unstable, Unstable::Open { .. });
+        let is_open = |(_, unstable): &(&Offset, &UnstableTransaction)| {
+            matches!(unstable, UnstableTransaction::Open { .. })
+        };
         self.unstable.iter().find(is_open).map(|(start, _)| *start)
     }
 
     /// The start time of the oldest transaction without a marker, in milliseconds since the epoch.
     pub fn open_since_ms(&self) -> Option<i64> {
         let since = self.unstable.values().find_map(|unstable| match unstable {
-            Unstable::Open { since_ms, .. } => Some(*since_ms),
-            Unstable::Ended => None,
+            UnstableTransaction::Open { since_ms, .. } => Some(*since_ms),
+            UnstableTransaction::Ended => None,
         });
         // Records may have no timestamps.
         since.filter(|since_ms| *since_ms > 0)
     }
 
     /// The aborted transactions that are not in the index of a closed segment.
-    pub fn aborted(&self) -> &[Aborted] {
+    pub fn aborted(&self) -> &[AbortedTxnEntry] {
         &self.aborted
     }
 
     /// Drops the aborted transactions below `end`, which are now in the indexes of closed segments.
-    pub fn aborted_written(&mut self, end: Offset) {
-        self.aborted.drain(..self.aborted.partition_point(|aborted| aborted.marker < end));
+    pub fn on_txn_index_written(&mut self, end: Offset) {
+        self.aborted.drain(..self.aborted.partition_point(|aborted| aborted.marker_offset < end));
     }
 
     /// First offset of the oldest transaction whose end is not below the high watermark.
@@ -207,15 +220,15 @@ impl Transactions {
     }
 
     /// Returns the undo entries below `end`.
-    pub fn undo_in(transactions: &Option<Box<Self>>, end: Offset) -> Vec<Undo> {
+    pub fn undo_below(transactions: &Option<Box<Self>>, end: Offset) -> Vec<UndoEntry> {
         let undo = transactions.iter().flat_map(|transactions| &transactions.undo);
-        undo.take_while(|undo| undo.at < end).cloned().collect()
+        undo.take_while(|undo| undo.offset < end).cloned().collect()
     }
 
     /// Restores the producers to their state before any transaction began or ended at or after `end`. Only
     /// changes at or above the high watermark can be undone.
-    pub fn take_back(&mut self, end: Offset, producers: &mut ProducerStates) {
-        while let Some(undo) = self.undo.pop_back_if(|undo| undo.at >= end) {
+    pub fn roll_back(&mut self, end: Offset, producers: &mut ProducerStates) {
+        while let Some(undo) = self.undo.pop_back_if(|undo| undo.offset >= end) {
             match undo.before {
                 Some(entry) => producers.put(entry),
                 None => producers.remove(undo.producer_id),
@@ -223,34 +236,34 @@ impl Transactions {
         }
     }
 
-    pub fn into_undo(self) -> VecDeque<Undo> {
+    pub fn into_undo(self) -> VecDeque<UndoEntry> {
         self.undo
     }
 
     /// The approximate heap usage.
     pub fn heap_bytes(&self) -> usize {
         size_of::<Self>()
-            + self.undo.capacity() * size_of::<Undo>()
-            + self.aborted.capacity() * size_of::<Aborted>()
-            + self.unstable.len() * size_of::<(Offset, Unstable)>()
+            + self.undo.capacity() * size_of::<UndoEntry>()
+            + self.aborted.capacity() * size_of::<AbortedTxnEntry>()
+            + self.unstable.len() * size_of::<(Offset, UnstableTransaction)>()
     }
 
     /// Asserts the invariants that hold after each change.
-    pub fn check(&self, producers: &ProducerStates, high_watermark: Offset) {
+    pub fn check_invariants(&self, producers: &ProducerStates, high_watermark: Offset) {
         let started =
             producers.entries().filter_map(|entry| Some((entry.transaction_start?, entry.producer_id)));
         let mut started: Vec<_> = started.collect();
         started.sort_unstable();
         let open = self.unstable.iter().filter_map(|(start, unstable)| match unstable {
-            Unstable::Open { producer_id, .. } => Some((*start, *producer_id)),
-            Unstable::Ended => None,
+            UnstableTransaction::Open { producer_id, .. } => Some((*start, *producer_id)),
+            UnstableTransaction::Ended => None,
         });
         assert!(
             open.eq(started.iter().copied()),
             "open transactions match the producer state: {self:?}, {started:?}"
         );
-        assert!(self.undo.front().is_none_or(|undo| undo.at >= high_watermark), "{self:?}");
-        assert!(self.undo.iter().is_sorted_by(|a, b| a.at < b.at), "{self:?}");
-        assert!(self.aborted.iter().is_sorted_by(|a, b| a.marker < b.marker), "{self:?}");
+        assert!(self.undo.front().is_none_or(|undo| undo.offset >= high_watermark), "{self:?}");
+        assert!(self.undo.iter().is_sorted_by(|a, b| a.offset < b.offset), "{self:?}");
+        assert!(self.aborted.iter().is_sorted_by(|a, b| a.marker_offset < b.marker_offset), "{self:?}");
     }
 }

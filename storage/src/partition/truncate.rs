@@ -11,25 +11,27 @@ use std::{collections::VecDeque, ops::ControlFlow, rc::Rc};
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::partition::Seed;
-use crate::partition::aside::FormerLog;
 use crate::partition::directory::{remove_index, remove_segment};
 use crate::partition::error::ReadError;
 use crate::partition::leader_epoch::LeaderEpochCache;
 use crate::partition::log::LogInner;
 use crate::partition::producer_state::{ProducerBatch, ProducerStates};
-use crate::partition::recover::LogFault;
+use crate::partition::recover::RecoveryError;
 use crate::partition::scan::{ScanEnd, scan_batches};
 use crate::partition::segment::SegmentMeta;
-use crate::partition::transactions::{Transactions, Undo};
+use crate::partition::stash::StashContents;
+use crate::partition::transactions::{Transactions, UndoEntry};
 use crate::planted::PlantedBug;
-use crate::retained::Place;
+use crate::retained::SegmentPosition;
 use crate::store::ShardStore;
 use crate::store::checkpoint::{Integrity, PartitionCheckpoint, RecordBuilder};
 use crate::types::{Offset, ProducerId, TopicIdPartition};
 
+const LOGGER: &str = "storage::partition::truncate";
+
 /// The new end of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum NewEnd<'a> {
+enum TruncationTarget<'a> {
     /// Removes the records from this offset on.
     At(Offset),
     /// The log ends with its last batch below `limit`, but not before `floor`.
@@ -37,7 +39,7 @@ enum NewEnd<'a> {
     /// Removes all records, and restarts the log at this offset.
     RestartAt(Offset, &'a Seed),
     /// Replaces the whole log with the stash.
-    Aside,
+    Stash,
 }
 
 /// The state of a log after a truncation.
@@ -55,10 +57,10 @@ pub(crate) struct Truncation {
 
 impl Truncation {
     /// An empty log that starts at `offset`.
-    fn empty(at: Offset) -> Self {
+    fn empty(offset: Offset) -> Self {
         Truncation {
-            end: at,
-            log_start: at,
+            end: offset,
+            log_start: offset,
             segments: Vec::new(),
             is_last_shorter: false,
             epochs: LeaderEpochCache::default(),
@@ -69,19 +71,19 @@ impl Truncation {
 }
 
 /// Blocks appends until it is dropped. Dropping it also unblocks segment reads.
-struct Truncating<'a, D: Disk>(&'a LogInner<D>);
+struct TruncationGuard<'a, D: Disk>(&'a LogInner<D>);
 
-impl<'a, D: Disk> Truncating<'a, D> {
+impl<'a, D: Disk> TruncationGuard<'a, D> {
     fn begin(log: &'a LogInner<D>) -> Self {
-        log.state.borrow_mut().truncation_began();
+        log.state.borrow_mut().begin_truncation();
         Self(log)
     }
 }
 
-impl<D: Disk> Drop for Truncating<'_, D> {
+impl<D: Disk> Drop for TruncationGuard<'_, D> {
     fn drop(&mut self) {
-        self.0.state.borrow_mut().truncation_ended();
-        self.0.shared.swapped.notify_all();
+        self.0.state.borrow_mut().end_truncation();
+        self.0.shared.swap_completed.notify_all();
     }
 }
 
@@ -93,7 +95,7 @@ impl<D: Disk> ShardStore<D> {
     /// # Errors
     /// The partition is unknown or offline, `to` is outside the log or inside a batch, or the disk fails.
     pub async fn truncate_to(&self, id: &TopicIdPartition, to: Offset) -> Result<(), ReadError> {
-        self.truncate(id, NewEnd::At(to)).await.map(drop)
+        self.truncate(id, TruncationTarget::At(to)).await.map(drop)
     }
 
     /// Like [`truncate_to`](Self::truncate_to) `limit`, but if compaction has left a gap there, truncates to
@@ -108,25 +110,25 @@ impl<D: Disk> ShardStore<D> {
         floor: Offset,
         limit: Offset,
     ) -> Result<Offset, ReadError> {
-        self.truncate(id, NewEnd::LastBatch { floor, limit }).await
+        self.truncate(id, TruncationTarget::LastBatch { floor, limit }).await
     }
 
     /// Durably removes all records and restarts the log at `offset`, because the leader has nothing older.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
-    pub async fn restart_at(&self, id: &TopicIdPartition, at: Offset) -> Result<(), ReadError> {
-        self.restart_with(id, at, &Seed::default()).await
+    pub async fn restart_at(&self, id: &TopicIdPartition, offset: Offset) -> Result<(), ReadError> {
+        self.restart_with(id, offset, &Seed::default()).await
     }
 
     /// Like [`restart_at`](Self::restart_at), for a log whose earlier records are in the bucket.
     pub async fn restart_with(
         &self,
         id: &TopicIdPartition,
-        at: Offset,
+        offset: Offset,
         seed: &Seed,
     ) -> Result<(), ReadError> {
-        self.truncate(id, NewEnd::RestartAt(at, seed)).await.map(drop)
+        self.truncate(id, TruncationTarget::RestartAt(offset, seed)).await.map(drop)
     }
 
     /// Replaces a log with its [stash](crate::PartitionLog::create_stash), if it has one. A crash during the
@@ -134,26 +136,30 @@ impl<D: Disk> ShardStore<D> {
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to), or the stash is incomplete, in which case nothing changes.
-    pub async fn restore_aside(&self, id: &TopicIdPartition) -> Result<(), ReadError> {
-        self.truncate(id, NewEnd::Aside).await.map(drop)
+    pub async fn restore_stash(&self, id: &TopicIdPartition) -> Result<(), ReadError> {
+        self.truncate(id, TruncationTarget::Stash).await.map(drop)
     }
 
-    async fn truncate(&self, id: &TopicIdPartition, new_end: NewEnd<'_>) -> Result<Offset, ReadError> {
+    async fn truncate(
+        &self,
+        id: &TopicIdPartition,
+        target: TruncationTarget<'_>,
+    ) -> Result<Offset, ReadError> {
         let shared = &self.shared;
         let log = shared.log_by_id(id).ok_or(ReadError::Deleted)?;
         {
             let state = log.state.borrow();
             state.check_available()?;
-            if let NewEnd::At(to) = new_end {
-                state.check_held(to)?;
+            if let TruncationTarget::At(to) = target {
+                state.check_stored(to)?;
                 if to == state.log_end {
                     return Ok(to);
                 }
             }
         }
-        let truncating = Truncating::begin(&log);
+        let guard = TruncationGuard::begin(&log);
         let _lock = log.lock_flushed().await?;
-        let _writing = log.writing().await;
+        let _write_guard = log.lock_writes().await;
         log.state.borrow().check_available()?;
         // The log is moving to another directory, and the copy may already be complete.
         if log.state.borrow().is_sealed {
@@ -163,126 +169,130 @@ impl<D: Disk> ShardStore<D> {
             !log.state.borrow().has_pending_large_batch(),
             "large batches are written before their commits"
         );
-        let (mut former, note) = (None, |error: &ReadError| log.note_read_error(error));
-        let truncation = match new_end {
-            NewEnd::At(to) => log.plan_truncation(to).await.inspect_err(note)?,
+        let (mut stash, on_error) = (None, |error: &ReadError| log.on_read_error(error));
+        let truncation = match target {
+            TruncationTarget::At(to) => log.plan_truncation(to).await.inspect_err(on_error)?,
             // Under the lock, so that the cleaner cannot remove the batch that was found.
-            NewEnd::LastBatch { floor, limit } => {
-                match log.last_batch_end(limit).await.inspect_err(note)?.max(floor) {
+            TruncationTarget::LastBatch { floor, limit } => {
+                match log.last_batch_end(limit).await.inspect_err(on_error)?.max(floor) {
                     to if to > limit => return Ok(log.state.borrow().log_end),
-                    to => log.plan_truncation(to).await.inspect_err(note)?,
+                    to => log.plan_truncation(to).await.inspect_err(on_error)?,
                 }
             }
-            NewEnd::RestartAt(at, seed) => Truncation {
+            TruncationTarget::RestartAt(offset, seed) => Truncation {
                 epochs: LeaderEpochCache::from_entries(seed.epochs.iter().copied()),
                 producers: ProducerStates::from_entries(seed.producers.iter().cloned()),
-                ..Truncation::empty(at)
+                ..Truncation::empty(offset)
             },
-            NewEnd::Aside => match log.load_aside().await? {
-                Some(found) => Truncation::empty(former.insert(found).segments[0].base_offset),
+            TruncationTarget::Stash => match log.load_stash().await? {
+                Some(found) => Truncation::empty(stash.insert(found).segments[0].base_offset),
                 None => return Ok(log.state.borrow().log_end),
             },
         };
-        let done = match self.announce(&log, &truncation).await {
-            Ok(checkpoint) => self.carry_out(&log, truncation, checkpoint, former).await,
+        let result = match self.commit_truncation(&log, &truncation).await {
+            Ok(checkpoint) => self.apply_truncation(&log, truncation, checkpoint, stash).await,
             // The truncation was not committed, so the log is unchanged.
             Err(error) if error.is_out_of_space() => return Err(error.into()),
             Err(error) => Err(error),
         };
-        if let Err(error) = &done {
+        if let Err(error) = &result {
             // Disk and memory now disagree, and only recovery can reconcile them.
             log.take_offline(format!("log truncation failed: {error}"));
             shared.fail(error);
         }
-        drop(truncating);
-        Ok(done.map(|()| log.state.borrow().log_end)?)
+        drop(guard);
+        Ok(result.map(|()| log.state.borrow().log_end)?)
     }
 
     /// Writes the checkpoint that commits the truncation. From then on, the log ends there regardless of its
     /// files.
-    async fn announce(
+    async fn commit_truncation(
         &self,
         log: &Rc<LogInner<D>>,
-        left: &Truncation,
+        plan: &Truncation,
     ) -> Result<PartitionCheckpoint, StorageError> {
         let checkpoint = {
             let mut state = log.state.borrow_mut();
             let checkpoint = PartitionCheckpoint {
-                log_start: left.log_start,
-                flushed_end: left.end,
-                high_watermark: state.high_watermark.clamp(left.log_start, left.end),
-                clean_end: state.clean_end.min(left.end),
-                active: left.segments.last().copied(),
-                epochs: left.epochs.entries().to_vec(),
-                producers: left.producers.entries().cloned().collect(),
-                undo: Transactions::undo_in(&left.transactions, left.end),
-                aborted: left.transactions.as_ref().map_or(Vec::new(), |known| known.aborted().to_vec()),
+                log_start: plan.log_start,
+                flushed_end: plan.end,
+                high_watermark: state.high_watermark.clamp(plan.log_start, plan.end),
+                clean_end: state.clean_end.min(plan.end),
+                active: plan.segments.last().copied(),
+                epochs: plan.epochs.entries().to_vec(),
+                producers: plan.producers.entries().cloned().collect(),
+                undo: Transactions::undo_below(&plan.transactions, plan.end),
+                aborted: plan
+                    .transactions
+                    .as_ref()
+                    .map_or(Vec::new(), |transactions| transactions.aborted().to_vec()),
                 journal_from: self.shared.durable.get(),
                 is_truncated: true,
                 integrity: state.records_integrity.then(|| {
-                    let start = left.segments.first().map_or(left.end, |first| first.base_offset);
+                    let start = plan.segments.first().map_or(plan.end, |first| first.base_offset);
                     Integrity::new(
-                        &left.segments,
-                        state.gaps_below.min(left.end),
-                        state.damage.keeping(start..left.end),
+                        &plan.segments,
+                        state.gaps_below.min(plan.end),
+                        state.damage.restricted_to(start..plan.end),
                     )
                 }),
             };
-            state.truncation_announced(checkpoint.clone());
+            state.prepare_truncation(checkpoint.clone());
             checkpoint
         };
-        let announced = self.write_checkpoint(log, &checkpoint).await;
-        if announced.as_ref().is_err_and(StorageError::is_out_of_space) {
-            log.state.borrow_mut().last_known(None);
+        let result = self.write_checkpoint(log, &checkpoint).await;
+        if result.as_ref().is_err_and(StorageError::is_out_of_space) {
+            log.state.borrow_mut().set_last_checkpoint(None);
         }
-        announced.map(|()| checkpoint)
+        result.map(|()| checkpoint)
     }
 
-    async fn carry_out(
+    async fn apply_truncation(
         &self,
         log: &Rc<LogInner<D>>,
-        mut left: Truncation,
+        mut plan: Truncation,
         mut checkpoint: PartitionCheckpoint,
-        former: Option<FormerLog>,
+        stash: Option<StashContents>,
     ) -> Result<(), StorageError> {
-        assert!(checkpoint.is_truncated && checkpoint.flushed_end == left.end, "{}: not committed", log.id);
+        assert!(checkpoint.is_truncated && checkpoint.flushed_end == plan.end, "{}: not committed", log.id);
         let shared = &self.shared;
-        let before = log.state.borrow().segments.clone();
+        let old_segments = log.state.borrow().segments.clone();
         shared.files.remove_log(log.index);
-        shared.read_ahead.borrow_mut().forget(log.index);
-        let kept = left.segments.len();
-        shared.retained.discard(log.id, Place::end_of(&left.segments)..Place::MAX);
+        shared.read_ahead.borrow_mut().remove_log(log.index);
+        let kept = plan.segments.len();
+        shared.retained.discard(log.id, SegmentPosition::end_of(&plan.segments)..SegmentPosition::MAX);
         shared.retained.sync_tombstones().await?;
-        for segment in before[kept..].iter().rev() {
-            assert!(kept == 0 || segment.base_offset >= left.end, "{}: the segment is in the log", log.id);
+        for segment in old_segments[kept..].iter().rev() {
+            assert!(kept == 0 || segment.base_offset >= plan.end, "{}: the segment is in the log", log.id);
             remove_segment(&shared.disk, &log.directory(), segment.base_offset).await?;
         }
-        if let Some(active) = left.segments.last_mut().filter(|_| left.is_last_shorter) {
-            log.shorten(active).await?;
+        if let Some(active) = plan.segments.last_mut().filter(|_| plan.is_last_shorter) {
+            log.truncate_segment(active).await?;
             active.is_shared = false;
         }
         if log.state.borrow().has_directory {
             shared.disk.sync_dir(&log.directory()).await?;
         }
-        if let Some(former) = &former {
-            log.link_back(former).await?;
+        if let Some(stash) = &stash {
+            log.link_from_stash(stash).await?;
         }
         tracing::info!(
+            target: LOGGER,
             partition = %format_args!("{}-{}", log.topic, log.id.partition),
-            from = log.state.borrow().log_end.0, to = left.end.0, log_start = left.log_start.0, "log truncated"
+            from = log.state.borrow().log_end.0, to = plan.end.0, log_start = plan.log_start.0, "log truncated"
         );
         // The files are unlinked now, so also drop any handles that were cached during the awaits.
         shared.files.remove_log(log.index);
         if log.state.borrow().is_damaged() {
             shared.damage_changed();
         }
-        log.state.borrow_mut().truncated(left);
-        if let Some(former) = former {
-            log.state.borrow_mut().restored_from(former);
-            checkpoint = PartitionCheckpoint::of(&log.state.borrow());
+        log.state.borrow_mut().apply_truncation(plan);
+        if let Some(stash) = stash {
+            log.state.borrow_mut().restore_from_stash(stash);
+            checkpoint = PartitionCheckpoint::from_state(&log.state.borrow());
         }
         self.write_checkpoint(log, &PartitionCheckpoint { is_truncated: false, ..checkpoint }).await?;
-        log.state.borrow_mut().last_known(None);
+        log.state.borrow_mut().set_last_checkpoint(None);
         Ok(())
     }
 
@@ -293,7 +303,7 @@ impl<D: Disk> ShardStore<D> {
     ) -> Result<(), StorageError> {
         let mut record = RecordBuilder::new();
         record.put(&log.id, checkpoint);
-        self.checkpoints.write_only(record).await
+        self.checkpoints.append(record).await
     }
 }
 
@@ -303,10 +313,10 @@ impl<D: Disk> LogInner<D> {
         let segments = self.state.borrow().segments.clone();
         for segment in segments.iter().rev().filter(|segment| segment.base_offset < limit) {
             let (base, is_active) = (segment.base_offset, self.state.borrow().is_active(segment.base_offset));
-            let near =
+            let floor =
                 self.with_index(segment, is_active, |i| i.position_floor(base, Offset(limit.0 - 1))).await?;
             let file = self.open_segment(segment).await?;
-            for from in [near, 0] {
+            for from in [floor, 0] {
                 let mut found = None;
                 let scanned = scan_batches(&file, from, segment.size, |_, batch| {
                     if batch.last_offset() >= limit.0 {
@@ -318,7 +328,9 @@ impl<D: Disk> LogInner<D> {
                 .await?;
                 match (scanned.end, found) {
                     (ScanEnd::NotABatch(_), _) if from == 0 => {
-                        return Err(self.damaged(segment, scanned.position, "not a record batch").into());
+                        return Err(self
+                            .corruption_error(segment, scanned.position, "not a record batch")
+                            .into());
                     }
                     (ScanEnd::NotABatch(_), _) | (_, None) => {}
                     (_, Some(end)) => return Ok(end),
@@ -337,7 +349,7 @@ impl<D: Disk> LogInner<D> {
                 .segment_ranges()
                 .find(|(s, offsets)| s.is_corrupt && offsets.start < to && to < offsets.end)
             {
-                return Err(self.damaged(&segment, 0, "the segment awaits repair").into());
+                return Err(self.corruption_error(&segment, 0, "the segment awaits repair").into());
             }
             (state.segments.clone(), state.log_start, state.leader_epochs.clone())
         };
@@ -345,7 +357,7 @@ impl<D: Disk> LogInner<D> {
         while segments.last().is_some_and(|segment| segment.base_offset >= to) {
             segments.pop();
         }
-        let aborted = self.aborted_at(to, &segments).await?;
+        let aborted = self.aborted_after_truncation(to, &segments).await?;
         let mut is_last_shorter = false;
         if let Some(&last) = segments.last() {
             let size = self.position_of(&last, active == Some(last.base_offset), to).await?;
@@ -356,7 +368,7 @@ impl<D: Disk> LogInner<D> {
         }
         epochs.truncate_back(to);
         let (producers, undo) = self.producers_at(to, &segments).await?;
-        let transactions = Transactions::restored(&producers, undo, aborted);
+        let transactions = Transactions::restore(&producers, undo, aborted);
         let log_start = log_start.min(to);
         Ok(Truncation { end: to, log_start, segments, is_last_shorter, epochs, producers, transactions })
     }
@@ -367,15 +379,15 @@ impl<D: Disk> LogInner<D> {
         &self,
         to: Offset,
         segments: &[SegmentMeta],
-    ) -> Result<(ProducerStates, VecDeque<Undo>), ReadError> {
+    ) -> Result<(ProducerStates, VecDeque<UndoEntry>), ReadError> {
         let (mut producers, transactions, is_committed) = {
             let state = self.state.borrow();
             (state.producers.clone(), state.transactions.clone(), to < state.high_watermark)
         };
-        let mut transactions = transactions.map_or_else(Transactions::default, |known| *known);
+        let mut transactions = transactions.map_or_else(Transactions::default, |boxed| *boxed);
         match self.state.borrow().config.planted.has(PlantedBug::TruncationForgetsTransactions) {
-            true => transactions.take_back(to, &mut producers.clone()),
-            false => transactions.take_back(to, &mut producers),
+            true => transactions.roll_back(to, &mut producers.clone()),
+            false => transactions.roll_back(to, &mut producers),
         }
         let has_markers = producers.entries().any(|entry| entry.coordinator_epoch.is_some());
         if is_committed && (has_markers || !transactions.is_empty()) {
@@ -404,7 +416,7 @@ impl<D: Disk> LogInner<D> {
             self.with_index(segment, is_active, |i| i.position_floor(segment.base_offset, to)).await?;
         let file = self.open_segment(segment).await?;
         for from in [floor, 0] {
-            let (mut found, mut is_amid, mut is_corrupt) = (None, false, false);
+            let (mut found, mut is_inside_batch, mut is_corrupt) = (None, false, false);
             let scanned = scan_batches(&file, from, segment.size, |position, batch| {
                 if found.is_some() {
                     // No checksum covers a base offset, but the next batch contradicts one that is too high.
@@ -412,22 +424,22 @@ impl<D: Disk> LogInner<D> {
                     return ControlFlow::Break(());
                 }
                 if batch.last_offset() >= to.0 {
-                    (found, is_amid) = (Some(position), batch.base_offset() < to.0);
-                    is_corrupt = is_amid && batch.check_crc().is_err();
+                    (found, is_inside_batch) = (Some(position), batch.base_offset() < to.0);
+                    is_corrupt = is_inside_batch && batch.check_crc().is_err();
                 }
                 ControlFlow::Continue(())
             })
             .await?;
             match (found, scanned.end) {
                 (Some(position), _) if is_corrupt => {
-                    return Err(self.damaged(segment, position, "a batch has wrong offsets").into());
+                    return Err(self.corruption_error(segment, position, "a batch has wrong offsets").into());
                 }
-                (Some(position), _) if is_amid => {
-                    let what = format!("cannot truncate to offset {to}, which is inside a batch");
+                (Some(position), _) if is_inside_batch => {
+                    let reason = format!("cannot truncate to offset {to}, which is inside a batch");
                     // Report the directory, so that the segment is not marked as corrupt.
                     let path = self.directory();
                     return Err(
-                        StorageError::Corrupt { path, position, what, partitions: vec![self.id] }.into()
+                        StorageError::Corrupt { path, position, reason, partitions: vec![self.id] }.into()
                     );
                 }
                 // The index is wrong, so retry from the start of the segment.
@@ -435,21 +447,21 @@ impl<D: Disk> LogInner<D> {
                 _ => return Ok(found.unwrap_or(scanned.position)),
             }
         }
-        Err(self.damaged(segment, 0, "not a record batch").into())
+        Err(self.corruption_error(segment, 0, "not a record batch").into())
     }
 
     /// Rebuilds the state of the selected producers by scanning `segments`.
     async fn replay_producers(
         &self,
         producers: &mut ProducerStates,
-        is_wanted: impl Fn(ProducerId) -> bool,
+        is_selected: impl Fn(ProducerId) -> bool,
         segments: &[SegmentMeta],
     ) -> Result<(), ReadError> {
         for segment in segments {
             let file = self.open_segment(segment).await?;
             scan_batches(&file, 0, segment.size, |_, batch| {
-                if is_wanted(ProducerId(batch.producer_id()))
-                    && let Some(batch) = ProducerBatch::of(batch)
+                if is_selected(ProducerId(batch.producer_id()))
+                    && let Some(batch) = ProducerBatch::from_batch(batch)
                 {
                     producers.apply(&batch);
                 }
@@ -461,11 +473,11 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Truncates the file of the segment that becomes active, and removes its outdated indexes.
-    async fn shorten(&self, active: &SegmentMeta) -> Result<(), StorageError> {
+    async fn truncate_segment(&self, active: &SegmentMeta) -> Result<(), StorageError> {
         let (disk, directory) = (&self.shared.disk, self.directory());
         remove_index(disk, &directory, active.base_offset).await?;
         let file = self.segment_for_writing(active.base_offset).await?;
-        if file.is_shared().await? {
+        if file.is_hard_linked().await? {
             self.copy_segment(active.base_offset, active.size).await?;
             self.shared.files.remove_log(self.index);
             return Ok(());
@@ -479,8 +491,10 @@ impl<D: Disk> LogInner<D> {
         &self,
         segments: &mut Vec<SegmentMeta>,
         active: Option<&SegmentMeta>,
-    ) -> Result<(), LogFault> {
-        self.shared.retained.discard(self.id, Place::end_of(active.copied().as_slice())..Place::MAX);
+    ) -> Result<(), RecoveryError> {
+        self.shared
+            .retained
+            .discard(self.id, SegmentPosition::end_of(active.copied().as_slice())..SegmentPosition::MAX);
         if segments.is_empty() {
             return Ok(());
         }
@@ -491,7 +505,7 @@ impl<D: Disk> LogInner<D> {
             && found.base_offset == active.base_offset
             && found.size > active.size
         {
-            self.shorten(&SegmentMeta { modified_ms: found.modified_ms, ..*active }).await?;
+            self.truncate_segment(&SegmentMeta { modified_ms: found.modified_ms, ..*active }).await?;
             (found.size, found.is_shared) = (active.size, false);
         }
         Ok(self.shared.disk.sync_dir(&self.directory()).await?)

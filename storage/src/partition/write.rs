@@ -10,7 +10,7 @@ use crate::{
         segment::{self, SegmentMeta},
         tail::TailBatch,
     },
-    retained::Place,
+    retained::SegmentPosition,
     store::{cache::LargeBatchBuffer, disk_gates::IoPermit, reservations::Purpose, shared::add},
     types::Offset,
 };
@@ -26,15 +26,15 @@ pub(super) const WRITE_BYTES: usize = 512 << 10;
 const DURABLE_WRITE_BYTES: usize = 2 << 20;
 
 /// The next step of writing a partition.
-pub(crate) enum Step {
+pub(crate) enum WriteStep {
     /// There is currently nothing to write.
-    Nothing,
+    Idle,
     /// The active segment must be rolled, or does not exist.
     Roll,
     /// Append these batches to the active segment.
     Write(Vec<(TailBatch, Bytes)>),
     /// Append this large batch, whose buffer is already aligned for its position.
-    Whole(TailBatch, LargeBatchBuffer),
+    WriteAligned(TailBatch, LargeBatchBuffer),
 }
 
 /// The kind of segment writer.
@@ -47,12 +47,12 @@ pub(crate) enum WriteMode {
 }
 
 /// Exclusive write access to a log's segments.
-pub(crate) struct WritingGuard<'a, D: Disk>(&'a LogInner<D>);
+pub(crate) struct WriteGuard<'a, D: Disk>(&'a LogInner<D>);
 
-impl<D: Disk> Drop for WritingGuard<'_, D> {
+impl<D: Disk> Drop for WriteGuard<'_, D> {
     fn drop(&mut self) {
         self.0.writer.set(None);
-        self.0.shared.written.notify_all();
+        self.0.shared.write_lock_released.notify_all();
     }
 }
 
@@ -63,7 +63,7 @@ impl<D: Disk> Drop for WaitingWriter<'_, D> {
     fn drop(&mut self) {
         self.0.waiting_writers.update(|count| count - 1);
         if self.0.writer.get().is_none() {
-            self.0.shared.written.notify_all();
+            self.0.shared.write_lock_released.notify_all();
         }
     }
 }
@@ -72,14 +72,14 @@ impl<D: Disk> LogInner<D> {
     /// Writes all batches of commits up to `up_to` to segment files and syncs them. The caller holds the
     /// maintenance lock.
     pub(crate) async fn flush(&self, up_to: u64) -> Result<(), StorageError> {
-        let _writing = self.writing().await;
+        let _write_guard = self.lock_writes().await;
         let mut unsynced = None;
-        let written = self.write_pending(up_to, async || self.roll().await, &mut unsynced).await;
+        let result = self.write_pending(up_to, async || self.roll().await, &mut unsynced).await;
         if let Some(file) = unsynced {
             file.sync_data().await?;
             add(&self.shared.counters.segment_syncs, 1);
         }
-        written
+        result
     }
 
     /// Takes the maintenance lock and flushes the whole log to synced segments. The caller must prevent
@@ -91,10 +91,10 @@ impl<D: Disk> LogInner<D> {
             shared.journal.durable(last_commit).await?;
             let lock = shared.maintenance.lock().await;
             shared.check_healthy()?;
-            self.flush(u64::MAX).await.inspect_err(|error| shared.note_flush_error(error))?;
+            self.flush(u64::MAX).await.inspect_err(|error| shared.on_flush_error(error))?;
             // A concurrent change of the log start may have added a commit.
             if self.state.borrow().last_commit <= shared.durable.get() {
-                return if shared.switches.closing.get() { Err(StorageError::Closing) } else { Ok(lock) };
+                return if shared.flags.closing.get() { Err(StorageError::Closing) } else { Ok(lock) };
             }
         }
     }
@@ -102,15 +102,18 @@ impl<D: Disk> LogInner<D> {
     /// Like `lock_flushed`, but also drains the log's data from retained files.
     pub(crate) async fn lock_drained(&self) -> Result<MutexGuard<'_, ()>, StorageError> {
         // Drain most of the data before taking the lock, which blocks the flusher.
-        self.drain(Place::MIN..Place::MAX).await?;
+        self.drain(SegmentPosition::MIN..SegmentPosition::MAX).await?;
         let lock = self.lock_flushed().await?;
-        self.drain(Place::MIN..Place::MAX).await?;
+        self.drain(SegmentPosition::MIN..SegmentPosition::MAX).await?;
         self.shared.retained.sync_tombstones().await.map(|()| lock)
     }
 
     /// Whether some of the active segment from `position` on is in retained files.
     pub(super) fn has_spans_from(&self, active: &SegmentMeta, position: u64) -> bool {
-        self.shared.retained.table().has_spans(self.id, Place::new(active.base_offset, position)..Place::MAX)
+        self.shared
+            .retained
+            .table()
+            .has_spans(self.id, SegmentPosition::new(active.base_offset, position)..SegmentPosition::MAX)
     }
 
     /// Writes all batches of commits up to `up_to` to segment files, using `roll` to open new ones. The
@@ -122,72 +125,74 @@ impl<D: Disk> LogInner<D> {
         roll: impl AsyncFn() -> Result<(), StorageError>,
         unsynced: &mut Option<Rc<D::File>>,
     ) -> Result<(), StorageError> {
-        self.trim_findings().await?;
+        self.trim_after_recovery().await?;
         let mut last_block: Option<Bytes> = None;
         loop {
             let step = self.next_step(WriteMode::Flush, up_to);
-            if matches!(step, Step::Write(_) | Step::Whole(..)) {
+            if matches!(step, WriteStep::Write(_) | WriteStep::WriteAligned(..)) {
                 let active = self.state.borrow().segments.last().expect("a roll has opened it").base_offset;
                 *unsynced = Some(self.segment_for_writing(active).await?);
             }
             last_block = match step {
-                Step::Nothing => return Ok(()),
-                Step::Roll => {
+                WriteStep::Idle => return Ok(()),
+                WriteStep::Roll => {
                     roll().await?;
                     *unsynced = None;
                     None
                 }
-                Step::Write(batches) => Some(self.write(WriteMode::Flush, &batches, last_block).await?),
-                Step::Whole(batch, buffer) => {
-                    Some(self.write_whole(WriteMode::Flush, &batch, &buffer).await?)
+                WriteStep::Write(batches) => Some(self.write(WriteMode::Flush, &batches, last_block).await?),
+                WriteStep::WriteAligned(batch, buffer) => {
+                    Some(self.write_aligned(WriteMode::Flush, &batch, &buffer).await?)
                 }
             };
         }
     }
 
     /// Acquires the write lock on the log's segments.
-    pub(crate) async fn writing(&self) -> WritingGuard<'_, D> {
+    pub(crate) async fn lock_writes(&self) -> WriteGuard<'_, D> {
         self.waiting_writers.update(|count| count + 1);
         let _waiting = WaitingWriter(self);
-        self.shared.written.wait_until(|| self.writer.get().is_none()).await;
-        self.try_writing().expect("the write lock is free")
+        self.shared.write_lock_released.wait_until(|| self.writer.get().is_none()).await;
+        self.try_lock_writes().expect("the write lock is free")
     }
 
     /// Acquires the write lock for [`WriteMode::Durable`], giving priority to the waiters in
     /// [`lock_writes`](Self::lock_writes).
-    pub(super) async fn writing_after_others(&self) -> WritingGuard<'_, D> {
+    pub(super) async fn lock_writes_for_bypass(&self) -> WriteGuard<'_, D> {
         let is_free = || self.writer.get().is_none() && self.waiting_writers.get() == 0;
-        self.shared.written.wait_until(is_free).await;
+        self.shared.write_lock_released.wait_until(is_free).await;
         self.writer.set(Some(WriteMode::Durable));
-        WritingGuard(self)
+        WriteGuard(self)
     }
 
     /// Acquires the write lock if it is free.
-    pub(crate) fn try_writing(&self) -> Option<WritingGuard<'_, D>> {
+    pub(crate) fn try_lock_writes(&self) -> Option<WriteGuard<'_, D>> {
         if self.writer.get().is_some() {
             return None;
         }
         self.writer.set(Some(WriteMode::Flush));
-        Some(WritingGuard(self))
+        Some(WriteGuard(self))
     }
 
     /// Plans the next write, for commits up to `up_to`.
-    pub(crate) fn next_step(&self, mode: WriteMode, up_to: u64) -> Step {
+    pub(crate) fn next_step(&self, mode: WriteMode, up_to: u64) -> WriteStep {
         let state = self.state.borrow();
         // Large batches are written even if the log is being deleted, because their commits would otherwise
         // wait forever.
         if mode == WriteMode::Flush && !state.is_online() {
-            return Step::Nothing;
+            return WriteStep::Idle;
         }
         let write_bytes = match mode {
-            WriteMode::Flush => WRITE_BYTES.min(self.shared.gates.limit_writes(self.shared.is_pressed())),
+            WriteMode::Flush => {
+                WRITE_BYTES.min(self.shared.gates.limit_writes(self.shared.is_under_pressure()))
+            }
             WriteMode::Durable => DURABLE_WRITE_BYTES,
         };
         let cache = self.shared.cache.borrow();
         let mut batches = Vec::new();
         let mut bytes = 0;
         let mut active = state.segments.last().copied();
-        for batch in state.tail.from(state.written_end) {
+        for batch in state.tail.iter_from(state.written_end) {
             if batch.commit > up_to || (bytes > 0 && bytes + batch.size as usize > write_bytes) {
                 break;
             }
@@ -198,29 +203,30 @@ impl<D: Disk> LogInner<D> {
             });
             if is_roll_due {
                 if batches.is_empty() {
-                    return Step::Roll;
+                    return WriteStep::Roll;
                 }
                 break;
             }
             let position = active.map(|a| a.size);
-            if let Some(whole) = cache.large_batch(batch.commit, batch.at).filter(|d| d.position == position)
+            if let Some(aligned) =
+                cache.large_batch(batch.commit, batch.location).filter(|d| d.position == position)
             {
                 if batches.is_empty() {
-                    return Step::Whole(*batch, whole.clone());
+                    return WriteStep::WriteAligned(*batch, aligned.clone());
                 }
                 break;
             }
             if let Some(active) = &mut active {
-                active.note(batch.size, batch.max_timestamp, batch.appended_ms());
+                active.add_batch(batch.size, batch.max_timestamp, batch.appended_ms());
             }
-            let Some(slice) = cache.slice(batch.commit, batch.at, batch.size) else {
+            let Some(slice) = cache.slice(batch.commit, batch.location, batch.size) else {
                 assert!(mode == WriteMode::Durable, "a batch that is not in a segment is pinned in memory");
                 break;
             };
             batches.push((*batch, slice));
             bytes += batch.size as usize;
         }
-        if batches.is_empty() { Step::Nothing } else { Step::Write(batches) }
+        if batches.is_empty() { WriteStep::Idle } else { WriteStep::Write(batches) }
     }
 
     /// Appends batches to the active segment. `last_block` is the segment's last, partial block, if the
@@ -241,47 +247,47 @@ impl<D: Disk> LogInner<D> {
             None => self.reader(Rc::clone(&file), active.base_offset).read_at(start, partial).await?,
         };
         if last_block.len() != partial {
-            return Err(self.damaged(&active, start, "the last block is shorter than the segment"));
+            return Err(self.corruption_error(&active, start, "the last block is shorter than the segment"));
         }
         self.preallocate(&file, active.size + bytes as u64).await?;
 
         let len = block_align(partial + bytes);
-        let _pass = self.pass(mode, len).await;
+        let _permit = self.acquire_io_permit(mode, len).await;
         let mut buffer = self.shared.disk.alloc(len);
         buffer[..partial].copy_from_slice(&last_block);
-        let mut at = partial;
+        let mut filled = partial;
         for (_, slice) in batches {
-            buffer[at..at + slice.len()].copy_from_slice(slice);
-            at += slice.len();
+            buffer[filled..filled + slice.len()].copy_from_slice(slice);
+            filled += slice.len();
         }
-        buffer[at..len].fill(0);
+        buffer[filled..len].fill(0);
         let buffer = buffer.freeze();
         file.write_at(start, &buffer, len).await?;
 
-        self.written(batches, start + len as u64, len);
+        self.on_written(batches, start + len as u64, len);
         // Copy, because a slice would keep the whole buffer from returning to its pool.
-        Ok(Bytes::copy_from_slice(&buffer.slice(at - at % BLOCK..at)))
+        Ok(Bytes::copy_from_slice(&buffer.slice(filled - filled % BLOCK..filled)))
     }
 
     /// The last `len` bytes of the active segment, if the cache still has them.
     fn cached_end(&self, active: &SegmentMeta, len: usize) -> Option<Bytes> {
         let (state, cache) = (self.state.borrow(), self.shared.cache.borrow());
-        let mut batches = state.tail.before(state.written_end);
+        let mut batches = state.tail.iter_before(state.written_end);
         let (mut bytes, mut missing, mut end) = (vec![0; len], len, state.written_end);
         while missing > 0 {
             let batch =
                 batches.next().filter(|batch| batch.end_offset() == end && end > active.base_offset)?;
-            let cached = cache.slice(batch.commit, batch.at, batch.size)?;
-            let taken = missing.min(cached.len());
-            bytes[missing - taken..missing].copy_from_slice(&cached[cached.len() - taken..]);
-            (missing, end) = (missing - taken, batch.base_offset);
+            let cached = cache.slice(batch.commit, batch.location, batch.size)?;
+            let count = missing.min(cached.len());
+            bytes[missing - count..missing].copy_from_slice(&cached[cached.len() - count..]);
+            (missing, end) = (missing - count, batch.base_offset);
         }
         Some(bytes.into())
     }
 
     /// Appends a large batch to the active segment directly from its cached buffer. Returns the new last
     /// block.
-    pub(crate) async fn write_whole(
+    pub(crate) async fn write_aligned(
         &self,
         mode: WriteMode,
         batch: &TailBatch,
@@ -293,36 +299,32 @@ impl<D: Disk> LogInner<D> {
         let end = buffer.lead + buffer.bytes;
         self.preallocate(&file, active.size + buffer.bytes as u64).await?;
         let len = block_align(end);
-        let _pass = self.pass(mode, len).await;
+        let _permit = self.acquire_io_permit(mode, len).await;
         let start = active.size - buffer.lead as u64;
         file.write_at(start, &buffer.data, len).await?;
-        self.written(&[(*batch, buffer.batch())], start + len as u64, len);
+        self.on_written(&[(*batch, buffer.batch())], start + len as u64, len);
         Ok(Bytes::copy_from_slice(&buffer.data.slice(end - end % BLOCK..end)))
     }
 
     /// Records that `batches` are in the active segment, whose file is now at least `file_end` bytes long.
-    pub(crate) fn written(&self, batches: &[(TailBatch, Bytes)], file_end: u64, written_bytes: usize) {
+    pub(crate) fn on_written(&self, batches: &[(TailBatch, Bytes)], file_end: u64, written_bytes: usize) {
         let mut state = self.state.borrow_mut();
         for (batch, slice) in batches {
             let view = BatchView::parse(slice).expect("appended batches are valid");
-            assert_eq!(
-                view.base_offset(),
-                batch.base_offset.0,
-                "the cached batch has the expected offset"
-            );
-            state.written_to_segment(batch, ProducerBatch::of(&view).as_ref());
+            assert_eq!(view.base_offset(), batch.base_offset.0, "the cached batch has the expected offset");
+            state.on_batch_written(batch, ProducerBatch::from_batch(&view).as_ref());
         }
-        state.file_extended(file_end);
+        state.on_file_extended(file_end);
         drop(state);
-        self.shared.note_flushed(batches.iter().map(|(b, _)| b.size as usize).sum(), written_bytes);
+        self.shared.on_segment_write(batches.iter().map(|(b, _)| b.size as usize).sum(), written_bytes);
     }
 
     /// Acquires an I/O permit for a write of `bytes`.
-    async fn pass(&self, mode: WriteMode, bytes: usize) -> IoPermit<'_> {
+    async fn acquire_io_permit(&self, mode: WriteMode, bytes: usize) -> IoPermit<'_> {
         let shared = &self.shared;
         match mode {
             WriteMode::Flush => shared.gates.write(bytes).await,
-            WriteMode::Durable => shared.large_batches.gate.enter(bytes).await.into(),
+            WriteMode::Durable => shared.large_batches.gate.acquire(bytes).await.into(),
         }
     }
 
@@ -332,7 +334,7 @@ impl<D: Disk> LogInner<D> {
         }
         let shared = &self.shared;
         let path = || self.segment_file(base_offset, "log");
-        Ok(shared.files.open_through(&shared.disk, (self.index, base_offset, 0), path).await?)
+        Ok(shared.files.open_dsync(&shared.disk, (self.index, base_offset, 0), path).await?)
     }
 
     /// Closes the active segment, if any, and opens a new one at `written_end`. Both are durable on return.
@@ -344,7 +346,7 @@ impl<D: Disk> LogInner<D> {
         if let Some(active) = active {
             if active.is_shared && active.size == 0 {
                 // An empty segment cannot be rolled, because the next one would have the same name.
-                return self.part_from_backup(&active).await;
+                return self.unshare_active_segment(&active).await;
             }
             if !active.is_corrupt && self.has_spans_from(&active, active.size - active.size % BLOCK as u64) {
                 self.write(WriteMode::Flush, &[], None).await?;
@@ -353,7 +355,7 @@ impl<D: Disk> LogInner<D> {
             self.trim(&file, &active).await?;
             file.sync_data().await?;
             add(&shared.counters.segment_syncs, 1);
-            self.index_aborted(&active).await?;
+            self.write_active_txn_index(&active).await?;
             // Clone the index, because readers use the original until the next segment exists.
             let index = self.state.borrow().active_index.clone();
             if index.indexed_from() == 0 {
@@ -375,9 +377,9 @@ impl<D: Disk> LogInner<D> {
         shared.disk.sync_dir(&self.directory()).await?;
         shared.files.put_file(self.segment_key(&SegmentMeta::new(base_offset)), Rc::new(file));
         let mut state = self.state.borrow_mut();
-        state.segment_opened();
+        state.on_segment_opened();
         if is_recycled {
-            state.file_extended(old_bytes);
+            state.on_file_extended(old_bytes);
             shared.reservations.renew(
                 self.index,
                 state.reserved_bytes(),
@@ -411,10 +413,10 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Replaces an active segment's file that is shared with a backup by a private copy.
-    async fn part_from_backup(&self, active: &SegmentMeta) -> Result<(), StorageError> {
+    async fn unshare_active_segment(&self, active: &SegmentMeta) -> Result<(), StorageError> {
         self.copy_segment(active.base_offset, active.size).await?;
         self.shared.files.remove(self.segment_key(active));
-        self.state.borrow_mut().parted_from_backup();
+        self.state.borrow_mut().on_active_unshared();
         Ok(())
     }
 
@@ -427,7 +429,7 @@ impl<D: Disk> LogInner<D> {
         let directory = self.directory();
         disk.create_dir_all(&directory).await?;
         super::directory::write_metadata(disk, &directory, self.id.topic_id).await?;
-        self.state.borrow_mut().directory_created();
+        self.state.borrow_mut().on_directory_created();
         Ok(())
     }
 
@@ -440,12 +442,12 @@ impl<D: Disk> LogInner<D> {
 
     /// Writes the active segment's index and trims its file at a clean shutdown, so that recovery finds it in
     /// the same state as after a roll.
-    pub(crate) async fn settle(&self) -> Result<(), StorageError> {
-        let _writing = self.writing().await;
+    pub(crate) async fn close_active_segment(&self) -> Result<(), StorageError> {
+        let _write_guard = self.lock_writes().await;
         let (active, index, surplus_bytes) = {
             let mut state = self.state.borrow_mut();
             let Some(active) = state.segments.last().copied() else { return Ok(()) };
-            (active, state.active_index_dropped(), state.preallocated.saturating_sub(active.size))
+            (active, state.take_active_index(), state.preallocated.saturating_sub(active.size))
         };
         if surplus_bytes > 0 {
             let file = self.segment_for_writing(active.base_offset).await?;

@@ -34,20 +34,20 @@ async fn workload(
     disk: SimDisk,
     groups: usize,
     rewrite_after: usize,
-    acknowledged: &mut Vec<Vec<Vec<u8>>>,
+    states: &mut Vec<Vec<Vec<u8>>>,
 ) -> Result<(), StorageError> {
     let (mut log, records) = RecordLog::open(disk, path()).await?;
     assert!(records.is_empty());
     let mut state: Vec<Vec<u8>> = Vec::new();
-    acknowledged.push(state.clone());
+    states.push(state.clone());
     for g in 0..groups {
         let group: Vec<_> = (g * 3..g * 3 + 1 + g % 3).map(record).collect();
         state.extend(group.iter().cloned());
-        acknowledged.push(state.clone());
+        states.push(state.clone());
         log.append(&group).await?;
         if g == rewrite_after {
             state = state.into_iter().step_by(2).collect();
-            acknowledged.push(state.clone());
+            states.push(state.clone());
             log.rewrite(&state).await?;
         }
     }
@@ -55,7 +55,7 @@ async fn workload(
 }
 
 #[test]
-fn records_come_back_in_order_after_a_clean_restart_and_appends_go_on() {
+fn records_are_replayed_in_order_after_a_clean_restart_and_appends_continue() {
     let disk = disk(1);
     let mut states = Vec::new();
     run(workload(disk.clone(), 20, 9, &mut states)).expect("a healthy disk");
@@ -87,17 +87,17 @@ fn a_crash_at_any_operation_leaves_the_last_acknowledged_state_or_the_one_that_w
             let after = disk.crash(survival, crash_at * 100 + seed as u64);
             let records = reopen(&after).expect("a crash does not corrupt the log");
             // The last state was being written; the previous one was acknowledged.
-            let begun = states.last().cloned().unwrap_or_default();
+            let in_flight = states.last().cloned().unwrap_or_default();
             let acknowledged = states.iter().rev().nth(1).cloned().unwrap_or_default();
-            let is_right = records == begun || (outcome.is_err() && records == acknowledged);
-            assert!(is_right, "crash at {crash_at}, {survival:?}: {} records", records.len());
+            let is_expected = records == in_flight || (outcome.is_err() && records == acknowledged);
+            assert!(is_expected, "crash at {crash_at}, {survival:?}: {} records", records.len());
             assert_eq!(reopen(&after).expect("opens"), records, "opening changes nothing");
         }
     }
 }
 
 #[test]
-fn a_lying_sync_is_noticed_by_these_tests() {
+fn these_tests_detect_a_sync_that_does_not_persist() {
     let disk = disk(3);
     let (mut log, _) = run(RecordLog::open(disk.clone(), path())).expect("opens");
     disk.lie_about_syncs();
@@ -106,7 +106,7 @@ fn a_lying_sync_is_noticed_by_these_tests() {
 }
 
 #[test]
-fn damage_in_the_middle_is_reported_and_damage_at_the_end_ends_the_log() {
+fn corruption_in_the_middle_is_reported_and_at_the_end_truncates_the_log() {
     let mut states = Vec::new();
     let disk = disk(5);
     run(workload(disk.clone(), 8, usize::MAX, &mut states)).expect("a healthy disk");
@@ -122,7 +122,7 @@ fn damage_in_the_middle_is_reported_and_damage_at_the_end_ends_the_log() {
 }
 
 #[test]
-fn after_a_disk_error_the_log_takes_no_more_appends() {
+fn the_log_rejects_appends_after_a_disk_error() {
     let disk = disk(6);
     let (mut log, _) = run(RecordLog::open(disk.clone(), path())).expect("opens");
     run(log.append(&[b"first"])).expect("appends");
@@ -132,7 +132,7 @@ fn after_a_disk_error_the_log_takes_no_more_appends() {
 }
 
 #[test]
-fn a_log_that_finds_no_space_keeps_what_it_has_and_goes_on_when_there_is_some() {
+fn a_log_on_a_full_disk_keeps_its_records_and_resumes_when_space_is_freed() {
     let disk = disk(8);
     let (mut log, _) = run(RecordLog::open(disk.clone(), path())).expect("opens");
     let record = Bytes::from_static(&[7; 3 * BLOCK / 2]);
@@ -145,7 +145,7 @@ fn a_log_that_finds_no_space_keeps_what_it_has_and_goes_on_when_there_is_some() 
     run(log.rewrite(&[b"short"])).expect_err("there is no space for another file");
     run(log.append(&[&record])).expect_err("there is no space to grow the file");
     assert_eq!(reopen(&disk).expect("opens"), records);
-    disk.make_room();
+    disk.clear_disk_full();
     run(log.append(&[&record])).expect("space was freed");
     records.push(record);
     assert_eq!(reopen(&disk).expect("opens"), records);
@@ -154,7 +154,7 @@ fn a_log_that_finds_no_space_keeps_what_it_has_and_goes_on_when_there_is_some() 
 }
 
 #[test]
-fn what_a_backup_holds_by_a_hard_link_stays_as_it_was() {
+fn appends_do_not_modify_a_hard_linked_backup() {
     let disk = disk(7);
     run(workload(disk.clone(), 5, 9, &mut Vec::new())).expect("a healthy disk");
     let backup = Path::new("/backup/metadata.log");

@@ -6,13 +6,15 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 
 use super::codec::{Document, FormatError};
-use super::{Bucket, PackId, PackIndex, Piece, Point, PointId, Points, RemoteError, SavedLog, rereading};
+use super::{
+    Bucket, PackId, PackIndex, Piece, Point, PointId, Points, RemoteError, SavedLog, retry_on_damage,
+};
 use crate::TopicIdPartition;
 
 /// Nearly all of a point is the metadata snapshot, with about 100 bytes for each partition.
 const POINT_BYTES_MAX: usize = 128 << 20;
 
-const REQUESTS_AT_ONCE: usize = 8;
+const CONCURRENT_REQUESTS: usize = 8;
 
 /// A handle to one backup in a bucket.
 #[derive(Clone, Copy)]
@@ -79,7 +81,7 @@ impl Archive<'_> {
 
     /// Reads a whole object. An object larger than `max_bytes` counts as corrupt and is not downloaded.
     pub(super) async fn document<T: Document>(&self, name: &str, max_bytes: usize) -> Result<T, RemoteError> {
-        rereading(async || {
+        retry_on_damage(async || {
             let bytes = self.bucket.get(name, max_bytes).await?.ok_or(FormatError::Content);
             bytes
                 .and_then(|bytes| T::from_bytes(&bytes))
@@ -106,7 +108,7 @@ impl Archive<'_> {
     async fn packs(&self, point: &Point) -> Result<BTreeSet<PackId>, RemoteError> {
         let mut packs: BTreeSet<_> = point.packs.iter().copied().collect();
         if !point.id.is_complete {
-            let Points { expired, kept } = self.points().await?.of(point.id.owner);
+            let Points { expired, kept } = self.points().await?.for_owner(point.id.owner);
             for id in expired.into_iter().chain(kept).rev().filter(|id| *id < point.id) {
                 match self.point(id).await {
                     // Skip a damaged point: earlier points list most of the same packs.
@@ -150,7 +152,7 @@ impl Archive<'_> {
     /// Reads the index of a pack, falling back to the second copy if the first is damaged.
     async fn index(&self, sizes: &PackSizes, pack: PackId) -> Result<PackIndex, RemoteError> {
         let (name, length) = (&self.pack_name(&pack), u64::from(pack.index_bytes));
-        let is_sound = |index: &PackIndex| {
+        let is_valid = |index: &PackIndex| {
             let mut pieces = index.entries.iter().flat_map(|entry| &entry.pieces);
             let end = pieces.try_fold(0, |end, piece| {
                 piece.position.checked_add(piece.bytes.into()).filter(|_| piece.position >= end)
@@ -161,11 +163,11 @@ impl Archive<'_> {
             self.check_pack(sizes, &pack, position.saturating_add(length))?;
             let read = self.bucket.read(name, position, vec![length as usize]).await?;
             PackIndex::from_bytes(&read[0].bytes)
-                .and_then(|index| Some(index).filter(is_sound).ok_or(FormatError::Content))
+                .and_then(|index| Some(index).filter(is_valid).ok_or(FormatError::Content))
                 .map_err(|error| RemoteError::Corrupt(name.clone(), error))
         };
-        match rereading(|| read_at(pack.index_position)).await {
-            Err(first) if first.is_damage() => rereading(|| read_at(pack.bytes()))
+        match retry_on_damage(|| read_at(pack.index_position)).await {
+            Err(first) if first.is_damage() => retry_on_damage(|| read_at(pack.bytes()))
                 .await
                 .map_err(|error| if error.is_damage() { first } else { error }),
             read => read,
@@ -182,7 +184,7 @@ impl Archive<'_> {
         let (mut logs, mut lost_packs, mut last_lost) = (BTreeMap::new(), Vec::new(), None);
         let mut indexes = stream::iter(packs)
             .map(async |pack| (pack, self.index(&sizes, pack).await))
-            .buffered(REQUESTS_AT_ONCE);
+            .buffered(CONCURRENT_REQUESTS);
         while let Some((pack, index)) = indexes.next().await {
             match index {
                 Err(error) if error.is_damage() => {
@@ -215,14 +217,15 @@ impl Archive<'_> {
         pack: PackId,
         pieces: &[Piece],
     ) -> Result<Vec<Result<Bytes, RemoteError>>, RemoteError> {
-        match self.read_together(sizes, pack, pieces).await {
+        match self.read_coalesced(sizes, pack, pieces).await {
             Err(error) if error.is_damage() => {}
             read => return Ok(read?.into_iter().map(Ok).collect()),
         }
         let mut results = Vec::new();
         for piece in pieces {
             results.push(
-                match rereading(|| self.read_together(sizes, pack, std::slice::from_ref(piece))).await {
+                match retry_on_damage(|| self.read_coalesced(sizes, pack, std::slice::from_ref(piece))).await
+                {
                     Err(error) if error.is_damage() => Err(error),
                     read => Ok(read?.remove(0)),
                 },
@@ -231,7 +234,7 @@ impl Archive<'_> {
         Ok(results)
     }
 
-    async fn read_together(
+    async fn read_coalesced(
         &self,
         sizes: &PackSizes,
         pack: PackId,

@@ -166,11 +166,11 @@ pub fn directory_of(id: TopicIdPartition, generation: u64) -> String {
 }
 
 /// Retries a read a few times while it reports damage, because bits also flip in transit.
-pub async fn rereading<T, F: Future<Output = Result<T, RemoteError>>>(
+pub async fn retry_on_damage<T, F: Future<Output = Result<T, RemoteError>>>(
     read: impl Fn() -> F,
 ) -> Result<T, RemoteError> {
-    const REPEATS: usize = 4;
-    for _ in 0..REPEATS {
+    const MAX_RETRIES: usize = 4;
+    for _ in 0..MAX_RETRIES {
         match read().await {
             Err(error) if error.is_damage() => {}
             result => return result,

@@ -29,7 +29,7 @@ pub(super) struct Cache<K, V> {
     unpinned: BTreeMap<u64, K>,
     /// Failures that may be retried, with their age in ticks. Readers get the error until a retry succeeds,
     /// so that a persistent failure does not look like a slow bucket.
-    retried: BTreeMap<K, (RemoteError, u32)>,
+    retryable: BTreeMap<K, (RemoteError, u32)>,
     uses: u64,
     pub limit: usize,
     pub used: usize,
@@ -41,7 +41,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         Cache {
             slots: BTreeMap::new(),
             unpinned: BTreeMap::new(),
-            retried: BTreeMap::new(),
+            retryable: BTreeMap::new(),
             uses: 0,
             limit,
             used: 0,
@@ -52,7 +52,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     pub fn get(&self, key: &K) -> Option<Loaded<V>> {
         let slot = self.slots.get(key)?;
         Some(
-            self.retried
+            self.retryable
                 .get(key)
                 .map_or_else(|| slot.value.clone(), |(error, _)| Poll::Ready(Err(error.clone()))),
         )
@@ -78,8 +78,8 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         true
     }
 
-    pub fn arrived(&mut self, key: &K, value: Result<V, RemoteError>) {
-        self.retried.remove(key);
+    pub fn complete(&mut self, key: &K, value: Result<V, RemoteError>) {
+        self.retryable.remove(key);
         self.slots.get_mut(key).expect("a pending slot is pinned").value = Poll::Ready(value);
     }
 
@@ -102,18 +102,18 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
 
     /// Expires failures and unpins abandoned values. If `is_starved` (readers are waiting for memory), unpins
     /// all downloaded values.
-    pub fn tick(&mut self, is_short: bool) {
-        self.retried.values_mut().for_each(|(_, ticks)| *ticks += 1);
-        self.retried.retain(|key, (_, ticks)| *ticks < PINNED_TICKS || self.slots.contains_key(key));
+    pub fn tick(&mut self, is_starved: bool) {
+        self.retryable.values_mut().for_each(|(_, ticks)| *ticks += 1);
+        self.retryable.retain(|key, (_, ticks)| *ticks < PINNED_TICKS || self.slots.contains_key(key));
         let (mut failed, mut abandoned) = (Vec::new(), Vec::new());
         for (key, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.value.is_ready()) {
             slot.ticks = slot.ticks.saturating_add(1);
             if let Poll::Ready(Err(error)) = &slot.value
                 && slot.ticks >= FAILURE_TICKS
             {
-                self.retried.insert(*key, (error.clone(), 0));
+                self.retryable.insert(*key, (error.clone(), 0));
                 failed.push(*key);
-            } else if slot.last_use.is_none() && (is_short || slot.ticks >= PINNED_TICKS) {
+            } else if slot.last_use.is_none() && (is_starved || slot.ticks >= PINNED_TICKS) {
                 abandoned.push(*key);
             }
         }
@@ -130,13 +130,13 @@ mod tests {
     fn a_failure_is_reported_until_its_retry_succeeds() {
         let mut cache = Cache::new(10);
         cache.reserve(1, 1);
-        cache.arrived(&1, Err(RemoteError::NoBucket));
+        cache.complete(&1, Err(RemoteError::NoBucket));
         (0..FAILURE_TICKS).for_each(|_| cache.tick(false));
         assert_eq!(cache.get(&1), None);
         cache.reserve(1, 1);
         (0..2 * PINNED_TICKS).for_each(|_| cache.tick(false));
         assert_eq!(cache.get(&1), Some(Poll::Ready(Err(RemoteError::NoBucket))));
-        cache.arrived(&1, Ok('a'));
+        cache.complete(&1, Ok('a'));
         assert_eq!(cache.get(&1), Some(Poll::Ready(Ok('a'))));
     }
 }

@@ -9,7 +9,7 @@ use protocol::records::{BatchError, iter_batches};
 
 use super::codec::Document;
 use super::{Extent, ObjectId};
-use crate::aborted::Aborted;
+use crate::aborted::AbortedTxnEntry;
 use crate::{LeaderEpoch, Offset, wire_struct};
 
 /// Limits the size of a footer.
@@ -26,14 +26,14 @@ pub(crate) struct Block {
     pub max_timestamp: i64,
 }
 wire_struct!(Block: position, bytes, crc, end, max_timestamp);
-wire_struct!(Aborted: producer_id, first_offset, marker, last_stable_offset);
+wire_struct!(AbortedTxnEntry: producer_id, first_offset, marker_offset, last_stable_offset);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Footer {
     pub object: ObjectId,
     pub blocks: Vec<Block>,
     /// The aborted transactions that overlap the chunk, in the order of their markers.
-    pub aborted: Vec<Aborted>,
+    pub aborted: Vec<AbortedTxnEntry>,
 }
 wire_struct!(Footer: object, blocks, aborted);
 
@@ -120,7 +120,7 @@ impl ChunkBuilder {
     }
 
     /// The chunk's entry for the manifest, and its footer.
-    pub(crate) fn finish(self, aborted: Vec<Aborted>) -> (Extent, Bytes) {
+    pub(crate) fn finish(self, aborted: Vec<AbortedTxnEntry>) -> (Extent, Bytes) {
         let footer = Footer { object: self.extent.object, blocks: self.blocks, aborted }.to_bytes();
         (Extent { index_bytes: footer.len() as u32, ..self.extent }, footer)
     }

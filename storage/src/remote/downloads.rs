@@ -17,9 +17,9 @@ use protocol::records::iter_batches;
 use super::cache::{Cache, Loaded};
 use super::chunk::{Block, Footer};
 use super::codec::{Document, FormatError};
-use super::manifest::from;
+use super::manifest::extents_from;
 use super::{Bucket, Extent, Manifest, ObjectId, Page, RemoteError};
-use crate::aborted::Aborted;
+use crate::aborted::AbortedTxnEntry;
 use crate::{Offset, ReadOutcome, TopicIdPartition};
 
 const REQUEST_BYTES_MIN: usize = 1 << 20;
@@ -44,7 +44,7 @@ pub trait DownloadHost {
     /// Wakes the fetches that wait for a partition.
     fn wake(&self, id: TopicIdPartition);
     /// Reports a failed download.
-    fn failed(&self, id: TopicIdPartition, error: &RemoteError);
+    fn on_failure(&self, id: TopicIdPartition, error: &RemoteError);
 }
 
 /// A footer or a page.
@@ -89,9 +89,9 @@ impl Downloads {
 
     /// Ages the cache entries. Call it about once per second.
     pub fn tick(&self) {
-        let is_short = !self.starved.borrow().is_empty();
-        self.blocks.borrow_mut().tick(is_short);
-        self.indexes.borrow_mut().tick(is_short);
+        let is_starved = !self.starved.borrow().is_empty();
+        self.blocks.borrow_mut().tick(is_starved);
+        self.indexes.borrow_mut().tick(is_starved);
         self.wake_starved();
     }
 
@@ -104,7 +104,7 @@ impl Downloads {
         if extent.is_page
             && let Index::Page(page) = self.load_index(id, extent).await?
         {
-            return Ok(from(&page.chunks, extent.start).to_vec());
+            return Ok(extents_from(&page.chunks, extent.start).to_vec());
         }
         Ok(vec![*extent])
     }
@@ -133,7 +133,7 @@ impl Downloads {
         let index = read.and_then(|pieces| {
             decode_index(extent, &pieces[0].bytes).map_err(|error| RemoteError::Corrupt(name, error))
         });
-        index.inspect_err(|error| self.host.failed(id, error))
+        index.inspect_err(|error| self.host.on_failure(id, error))
     }
 
     /// Reads consecutive blocks. A corrupt block does not fail the others.
@@ -158,7 +158,7 @@ impl Downloads {
                 .collect(),
         };
         if let Some(Err(error)) = results.iter().find(|result| result.is_err()) {
-            self.host.failed(id, error);
+            self.host.on_failure(id, error);
         }
         results
     }
@@ -241,8 +241,8 @@ impl Reader {
             return Poll::Ready(Err(RemoteError::Lost(extent.start, extent.end)));
         }
         let mut indexes = self.downloads.indexes.borrow_mut();
-        if let Some(known) = indexes.get(&extent.object) {
-            return known.map_ok(|index| {
+        if let Some(cached) = indexes.get(&extent.object) {
+            return cached.map_ok(|index| {
                 indexes.unpin(&extent.object);
                 index
             });
@@ -254,18 +254,18 @@ impl Reader {
         }
         self.downloads.host.spawn(Box::pin(async move {
             let index = downloads.load_index(id, &extent).await;
-            downloads.indexes.borrow_mut().arrived(&extent.object, index);
+            downloads.indexes.borrow_mut().complete(&extent.object, index);
             downloads.host.wake(id);
         }));
         indexes.get(&extent.object).unwrap_or(Poll::Pending)
     }
 
     fn chunk(&self, offset: Offset) -> Loaded<Extent> {
-        let extent = *from(&self.manifest.extents, offset).first().ok_or(RemoteError::NoManifest)?;
+        let extent = *extents_from(&self.manifest.extents, offset).first().ok_or(RemoteError::NoManifest)?;
         if extent.is_page
             && let Index::Page(page) = ready!(self.index(extent))?
         {
-            return Poll::Ready(Ok(from(&page.chunks, offset)[0]));
+            return Poll::Ready(Ok(extents_from(&page.chunks, offset)[0]));
         }
         Poll::Ready(Ok(extent))
     }
@@ -296,7 +296,7 @@ impl Reader {
         let (downloads, id) = (Rc::clone(&self.downloads), self.id);
         self.downloads.host.spawn(Box::pin(async move {
             for (block, result) in blocks.iter().zip(downloads.load_blocks(id, object, &blocks).await) {
-                downloads.blocks.borrow_mut().arrived(&(object, block.position), result);
+                downloads.blocks.borrow_mut().complete(&(object, block.position), result);
             }
             downloads.host.wake(id);
         }));
@@ -307,21 +307,21 @@ impl Reader {
     pub fn demand(&self, offset: Offset) -> Loaded<()> {
         let footer = ready!(self.footer(offset))?;
         let blocks = footer.blocks_from(offset);
-        let known = || self.downloads.blocks.borrow().get(&(footer.object, blocks[0].position));
-        if known().is_none() && !self.request(footer.object, blocks, REQUEST_BYTES_MIN) {
+        let cached = || self.downloads.blocks.borrow().get(&(footer.object, blocks[0].position));
+        if cached().is_none() && !self.request(footer.object, blocks, REQUEST_BYTES_MIN) {
             self.downloads.starved.borrow_mut().insert(self.id);
         }
-        known().unwrap_or(Poll::Pending).map_ok(drop)
+        cached().unwrap_or(Poll::Pending).map_ok(drop)
     }
 
     /// Requests the first `window` bytes of `offsets`. A quarter of the memory is left to readers that are
     /// waiting.
     pub fn read_ahead(&self, mut offsets: Range<Offset>, window: usize) {
         let limit = self.downloads.blocks.borrow().limit / 4 * 3;
-        let mut left = window.min(limit);
-        let request_bytes = REQUEST_BYTES_MIN.max(left / WINDOW_REQUESTS).min(limit / 2);
+        let mut remaining = window.min(limit);
+        let request_bytes = REQUEST_BYTES_MIN.max(remaining / WINDOW_REQUESTS).min(limit / 2);
         for _ in 0..WINDOW_REQUESTS {
-            if left == 0 || offsets.is_empty() {
+            if remaining == 0 || offsets.is_empty() {
                 return;
             }
             let Poll::Ready(Ok(chunk)) = self.chunk(offsets.start) else { return };
@@ -331,18 +331,18 @@ impl Reader {
                 let _ = self.footer(offsets.start);
             }
             let Poll::Ready(Ok(footer)) = self.footer(start) else {
-                left = left.saturating_sub(chunk.bytes as usize);
+                remaining = remaining.saturating_sub(chunk.bytes as usize);
                 continue;
             };
             let blocks = footer.blocks_from(start);
             let blocks =
                 &blocks[..blocks.len().min(blocks.partition_point(|block| block.end < offsets.end) + 1)];
             for (at, block) in blocks.iter().enumerate() {
-                if left == 0 || self.downloads.blocks.borrow().pinned + request_bytes > limit {
+                if remaining == 0 || self.downloads.blocks.borrow().pinned + request_bytes > limit {
                     return;
                 }
                 self.request(footer.object, &blocks[at..], request_bytes);
-                left = left.saturating_sub(block.bytes as usize);
+                remaining = remaining.saturating_sub(block.bytes as usize);
             }
         }
     }
@@ -391,10 +391,10 @@ impl Reader {
 
     /// The aborted transactions in the `offsets` that were just read. `None` if no cached footer covers the
     /// range.
-    pub fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<Aborted>> {
+    pub fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTxnEntry>> {
         let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return None };
         let mut found = Vec::new();
-        crate::aborted::gather(&footer.aborted, offsets.start, offsets.end, &mut found);
+        crate::aborted::collect_overlapping(&footer.aborted, offsets.start, offsets.end, &mut found);
         (offsets.end <= footer.blocks.last()?.end).then_some(found)
     }
 }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::chunk::{Block, Footer};
 use super::codec::FormatError;
 use super::downloads::{Index, decode_index};
-use super::manifest::from;
-use super::{Bucket, ChunkBuilder, Extent, Manifest, ObjectId, RemoteError, directory_of, rereading};
+use super::manifest::extents_from;
+use super::{Bucket, ChunkBuilder, Extent, Manifest, ObjectId, RemoteError, directory_of, retry_on_damage};
 use crate::{Offset, TopicIdPartition};
 
 /// Blocks per read request: 4 MiB with the usual block size.
@@ -64,32 +64,32 @@ impl Objects<'_> {
 
     /// Lists the manifest's generations, and reads its pages.
     pub async fn inventory(&self, manifest: &Manifest) -> Result<Inventory, RemoteError> {
-        let mut found =
+        let mut inventory =
             Inventory { unlisted: self.list(&manifest.generations()).await?, ..Inventory::default() };
-        let mut note = |extent: Extent, checked: Result<(), RemoteError>| {
-            found.chunks.push(extent);
+        let mut record = |extent: Extent, checked: Result<(), RemoteError>| {
+            inventory.chunks.push(extent);
             let offsets = extent.start.max(manifest.log_start)..extent.end;
             let damage = checked.err().filter(|_| !offsets.is_empty());
-            found.damage.extend(damage.map(|cause| RemoteDamage { extent, offsets, cause }));
+            inventory.damage.extend(damage.map(|cause| RemoteDamage { extent, offsets, cause }));
         };
         for extent in &manifest.extents {
-            let checked = self.check_size(extent, found.unlisted.remove(&extent.object));
+            let checked = self.check_size(extent, inventory.unlisted.remove(&extent.object));
             if !extent.is_page || checked.is_err() {
-                note(*extent, checked);
+                record(*extent, checked);
                 continue;
             }
             match self.index(extent).await {
                 Ok(Index::Page(page)) => {
-                    for chunk in from(&page.chunks, extent.start) {
-                        note(*chunk, self.check_size(chunk, found.unlisted.remove(&chunk.object)));
+                    for chunk in extents_from(&page.chunks, extent.start) {
+                        record(*chunk, self.check_size(chunk, inventory.unlisted.remove(&chunk.object)));
                     }
                 }
                 Ok(Index::Footer(_)) => unreachable!("the index of a page is a page"),
-                Err(error) if error.is_damage() => note(*extent, Err(error)),
+                Err(error) if error.is_damage() => record(*extent, Err(error)),
                 Err(error) => return Err(error),
             }
         }
-        Ok(found)
+        Ok(inventory)
     }
 
     fn check_size(&self, extent: &Extent, size: Option<u64>) -> Result<(), RemoteError> {
@@ -110,7 +110,7 @@ impl Objects<'_> {
             return Err(RemoteError::Lost(extent.start, extent.end));
         }
         let (name, length) = (extent.object.name(self.id), extent.index_bytes as usize);
-        rereading(async || {
+        retry_on_damage(async || {
             let read = self.bucket.read(&name, extent.object_bytes() - length as u64, vec![length]).await?;
             decode_index(extent, &read[0].bytes).map_err(|error| self.corrupt(extent, error))
         })
@@ -146,7 +146,7 @@ impl Objects<'_> {
         for request in blocks.unwrap_or_default().chunks(REQUEST_BLOCKS) {
             for (block, read) in request.iter().zip(self.read_blocks(chunk, request).await?) {
                 let read = match read {
-                    None => rereading(|| self.read_block(chunk, block)).await,
+                    None => retry_on_damage(|| self.read_block(chunk, block)).await,
                     Some(bytes) => Ok(bytes),
                 };
                 match (read, damage.last_mut()) {
@@ -193,7 +193,7 @@ impl Objects<'_> {
         Ok(footer
             .aborted
             .iter()
-            .filter(|entry| entry.marker >= chunk.end)
+            .filter(|entry| entry.marker_offset >= chunk.end)
             .map(|entry| entry.producer_id)
             .collect())
     }

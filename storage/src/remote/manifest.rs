@@ -125,7 +125,7 @@ impl Document for Manifest {
 }
 
 /// Returns the extent that contains `offset` and all later extents.
-pub(super) fn from(extents: &[Extent], offset: Offset) -> &[Extent] {
+pub(super) fn extents_from(extents: &[Extent], offset: Offset) -> &[Extent] {
     &extents[extents.partition_point(|extent| extent.end <= offset)..]
 }
 
@@ -158,7 +158,7 @@ impl Manifest {
     }
 
     /// Whether `generation` may belong to `tiering_epoch`.
-    pub fn is_of_epoch(generation: u64, tiering_epoch: u64) -> bool {
+    pub fn matches_epoch(generation: u64, tiering_epoch: u64) -> bool {
         tiering_epoch == 0 || generation >> 32 == epoch_tag(tiering_epoch)
     }
 
@@ -244,16 +244,16 @@ impl Manifest {
         untiered_bytes: u64,
         now_ms: i64,
     ) -> Vec<ObjectId> {
-        let (mut garbage, mut left) = (Vec::new(), self.bytes() + untiered_bytes);
+        let (mut garbage, mut remaining_bytes) = (Vec::new(), self.bytes() + untiered_bytes);
         for chunk in oldest {
             let Some(first) =
                 self.extents.first_mut().filter(|first| (first.start..first.end).contains(&chunk.start))
             else {
                 break;
             };
-            left -= chunk.bytes;
+            remaining_bytes -= chunk.bytes;
             let is_expired = (0..chunk.age_ms(now_ms)).contains(&config.retention_ms)
-                || u64::try_from(config.retention_bytes).is_ok_and(|limit| left >= limit);
+                || u64::try_from(config.retention_bytes).is_ok_and(|limit| remaining_bytes >= limit);
             if chunk.end > self.log_start && !(config.cleanup_delete && is_expired) {
                 break;
             }

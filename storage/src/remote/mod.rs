@@ -35,7 +35,7 @@ mod transactions;
 pub use archive::{Archive, PackSizes, SavedLogs};
 pub use bucket::{
     Bucket, Checksummed, ObjectId, Pending, RemoteError, Upload, directory_of, family_of,
-    generations_directory, rereading,
+    generations_directory, retry_on_damage,
 };
 pub use chunk::ChunkBuilder;
 pub(crate) use chunk::{Block, Footer};
@@ -47,5 +47,5 @@ pub use markers::{Marker, MarkerKind};
 pub use owners::{ClusterInfo, backups};
 pub use pack::{PackEntry, PackId, PackIndex, Piece, SavedLog};
 pub use point::{Discarded, Point, PointId, Points};
-pub use rebuild::{FoundChunk, Identified, cover};
+pub use rebuild::{FoundChunk, IdentifiedChunks, cover};
 pub use transactions::{OpenTransaction, Transactions};

@@ -63,7 +63,7 @@ impl Piece {
     }
 
     /// Computes the size and checksum.
-    pub fn of(stored: &[u8], position: u64, is_encrypted: bool, end: Offset) -> Self {
+    pub fn new(stored: &[u8], position: u64, is_encrypted: bool, end: Offset) -> Self {
         Piece { position, bytes: stored.len() as u32, crc: crc32c::crc32c(stored), is_encrypted, end }
     }
 }

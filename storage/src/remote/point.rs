@@ -135,7 +135,7 @@ impl Points {
     }
 
     /// Returns only the points of `owner`.
-    pub fn of(&self, owner: u64) -> Points {
+    pub fn for_owner(&self, owner: u64) -> Points {
         let own = |ids: &[PointId]| ids.iter().copied().filter(|id| id.owner == owner).collect();
         Points { expired: own(&self.expired), kept: own(&self.kept) }
     }
@@ -149,7 +149,7 @@ impl Points {
     /// An earlier owner that continued to write points after `owner` took over at `since_ms`, as after a
     /// drill on a copy of the bucket.
     pub fn rival_of(&self, owner: u64, since_ms: i64) -> Option<u64> {
-        let since_ms = self.of(owner).kept.iter().map(|id| id.time_ms).fold(since_ms, i64::min);
+        let since_ms = self.for_owner(owner).kept.iter().map(|id| id.time_ms).fold(since_ms, i64::min);
         self.kept.iter().rfind(|id| id.owner < owner && id.time_ms > since_ms).map(|id| id.owner)
     }
 

@@ -9,13 +9,13 @@ use protocol::records::iter_batches;
 use super::chunk::Footer;
 use super::codec::{Document, FormatError, Wire};
 use super::downloads::decode_index;
-use super::{Extent, ObjectId, Objects, RemoteError, rereading};
+use super::{Extent, ObjectId, Objects, RemoteError, retry_on_damage};
 use crate::{LeaderEpoch, Offset};
 
 /// The lengths of the object tails that are searched for a footer, in order. The first suffices for most
 /// chunks.
 const FOOTER_SEARCH_BYTES: [u64; 2] = [64 << 10, 16 << 20];
-const REQUESTS_AT_ONCE: usize = 4;
+const CONCURRENT_REQUESTS: usize = 4;
 
 /// A chunk as described by its own footer and batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl FoundChunk {
 
 /// The result of identifying unlisted objects. Pages are omitted.
 #[derive(Debug, Default)]
-pub struct Identified {
+pub struct IdentifiedChunks {
     /// The chunks whose footer, first block and last block are intact.
     pub chunks: Vec<FoundChunk>,
     /// Whether any object was unreadable. Such an object may hold any offsets.
@@ -55,11 +55,11 @@ impl Objects<'_> {
         &self,
         objects: &BTreeMap<ObjectId, u64>,
         now_ms: i64,
-    ) -> Result<Identified, RemoteError> {
+    ) -> Result<IdentifiedChunks, RemoteError> {
         let mut results = stream::iter(objects)
-            .map(|(object, size)| rereading(move || self.identify_one(*object, *size, now_ms)))
-            .buffered(REQUESTS_AT_ONCE);
-        let mut found = Identified::default();
+            .map(|(object, size)| retry_on_damage(move || self.identify_one(*object, *size, now_ms)))
+            .buffered(CONCURRENT_REQUESTS);
+        let mut found = IdentifiedChunks::default();
         while let Some(result) = results.next().await {
             match result {
                 Err(error) if error.is_damage() => found.has_unreadable = true,
@@ -139,20 +139,21 @@ pub(super) fn find_footer(
 /// the gaps. The last chunk may end later. Among overlapping chunks the latest writer wins, because an
 /// earlier writer's upload may never have been committed.
 pub fn cover(found: &[FoundChunk], offsets: Range<Offset>, generation: u64, now_ms: i64) -> Vec<FoundChunk> {
-    let mut waiting: Vec<_> = found.iter().collect();
-    waiting.sort_by_key(|chunk| std::cmp::Reverse(chunk.extent.start));
-    let (mut next, mut begun, mut entries) = (offsets.start, Vec::new(), Vec::new());
+    let mut upcoming: Vec<_> = found.iter().collect();
+    upcoming.sort_by_key(|chunk| std::cmp::Reverse(chunk.extent.start));
+    let (mut next, mut candidates, mut entries) = (offsets.start, Vec::new(), Vec::new());
     while next < offsets.end {
-        begun.extend(std::iter::from_fn(|| waiting.pop_if(|chunk| chunk.extent.start <= next)));
-        begun.retain(|chunk: &&FoundChunk| chunk.extent.end > next);
-        let entry = match begun.iter().max_by_key(|chunk| (chunk.extent.object.writer, chunk.extent.end)) {
+        candidates.extend(std::iter::from_fn(|| upcoming.pop_if(|chunk| chunk.extent.start <= next)));
+        candidates.retain(|chunk: &&FoundChunk| chunk.extent.end > next);
+        let entry = match candidates.iter().max_by_key(|chunk| (chunk.extent.object.writer, chunk.extent.end))
+        {
             Some(best) => FoundChunk {
                 extent: Extent { start: next, ..best.extent },
                 is_clipped: best.extent.start < next,
                 ..**best
             },
             None => {
-                let end = waiting.last().map_or(offsets.end, |chunk| chunk.extent.start.min(offsets.end));
+                let end = upcoming.last().map_or(offsets.end, |chunk| chunk.extent.start.min(offsets.end));
                 FoundChunk::lost(generation, next..end, now_ms)
             }
         };

@@ -57,7 +57,7 @@ fn retention_removes_whole_chunks_and_a_page_with_its_last_one() {
 }
 
 #[test]
-fn damage_and_newer_versions_are_told_apart() {
+fn corruption_is_distinguished_from_a_newer_version() {
     let bytes = paged().0.to_bytes();
     assert_eq!(
         (Manifest::from_bytes(&bytes), Page::from_bytes(&bytes)),
@@ -75,22 +75,22 @@ fn damage_and_newer_versions_are_told_apart() {
 }
 
 #[test]
-fn only_values_that_were_read_or_abandoned_make_room() {
+fn only_read_or_abandoned_values_are_evicted() {
     let mut cache = Cache::new(20);
     assert_eq!([1, 2, 3].map(|key| cache.reserve(key, 10)), [true, true, false]);
-    [1, 2].iter().for_each(|key| cache.arrived(key, Ok(())));
+    [1, 2].iter().for_each(|key| cache.complete(key, Ok(())));
     cache.unpin(&2);
     assert_eq!([3, 4].map(|key| cache.reserve(key, 10)), [true, false]);
     (0..10).for_each(|_| cache.tick(false));
     assert!(cache.reserve(4, 10));
     assert_eq!(([1, 2, 3, 4].map(|key| cache.contains(&key)), cache.used), ([false, false, true, true], 20));
-    cache.arrived(&3, Ok(()));
+    cache.complete(&3, Ok(()));
     cache.tick(true);
     assert_eq!([5, 6].map(|key| cache.reserve(key, 10)), [true, false]);
 }
 
 #[test]
-fn points_expire_only_behind_a_complete_one_of_their_own_owner() {
+fn points_expire_only_before_a_complete_point_of_the_same_owner() {
     let point = |owner, sequence, oldest_kept, is_complete| PointId {
         owner,
         sequence,
@@ -129,27 +129,28 @@ fn points_expire_only_behind_a_complete_one_of_their_own_owner() {
     assert_eq!([later.rival_of(2, i64::MAX), later.rival_of(2, 9)], [None, Some(1)]);
 }
 
-fn found(writer: u64, start: i64, end: i64) -> FoundChunk {
+fn found_chunk(writer: u64, start: i64, end: i64) -> FoundChunk {
     let object = ObjectId { generation: 7, writer, nonce: start as u64 };
     let extent = Extent { object, start: Offset(start), end: Offset(end), ..paged().1[0] };
     FoundChunk::new(extent, LeaderEpoch(0))
 }
 
 #[test]
-fn a_cover_prefers_the_latest_writer_and_marks_what_no_chunk_has() {
-    let chunks = [found(1, 0, 15), found(2, 0, 10), found(2, 10, 20), found(2, 30, 45)];
+fn a_cover_prefers_the_latest_writer_and_marks_gaps_as_lost() {
+    let chunks =
+        [found_chunk(1, 0, 15), found_chunk(2, 0, 10), found_chunk(2, 10, 20), found_chunk(2, 30, 45)];
     let entries = cover(&chunks, Offset(5)..Offset(40), 7, 0);
-    let shown = entries.iter().map(|FoundChunk { extent, .. }| {
+    let actual = entries.iter().map(|FoundChunk { extent, .. }| {
         (extent.start.0, extent.end.0, extent.object.writer, extent.is_lost())
     });
     assert_eq!(
-        Vec::from_iter(shown),
+        Vec::from_iter(actual),
         [(5, 10, 2, false), (10, 20, 2, false), (20, 30, 0, true), (30, 45, 2, false)]
     );
 }
 
 #[test]
-fn a_footer_is_found_behind_records_that_imitate_one() {
+fn a_footer_is_found_after_records_that_imitate_one() {
     let object = paged().0.object(1);
     let forged = Footer { object, blocks: Vec::new(), aborted: Vec::new() }.to_bytes();
     let mut batch = protocol::records::BatchBuilder::new(Default::default());
@@ -193,10 +194,10 @@ fn transactions_without_a_commit_marker_count_as_aborted() {
         chunk.add(&batch).unwrap();
     }
     let aborted = Footer::from_bytes(&transactions.finish(chunk).1).unwrap().aborted;
-    let shown = aborted
-        .iter()
-        .map(|entry| (entry.producer_id.0, entry.first_offset.0, entry.marker.0, entry.last_stable_offset.0));
-    assert_eq!(Vec::from_iter(shown), [(2, 1, 3, 0), (1, 5, 6, 2), (3, 2, 6, 7)]);
+    let actual = aborted.iter().map(|entry| {
+        (entry.producer_id.0, entry.first_offset.0, entry.marker_offset.0, entry.last_stable_offset.0)
+    });
+    assert_eq!(Vec::from_iter(actual), [(2, 1, 3, 0), (1, 5, 6, 2), (3, 2, 6, 7)]);
 }
 
 fn reencodes<T: Wire>(bytes: &[u8]) -> bool {
@@ -228,7 +229,7 @@ proptest! {
 
     #[test]
     fn a_cover_has_each_offset_once(chunks in prop::collection::vec((0..3u64, 0..50i64, 1..20i64), 0..8), start in 0..30i64, length in 1..40i64) {
-        let chunks: Vec<_> = chunks.into_iter().map(|(writer, start, length)| found(writer, start, start + length)).collect();
+        let chunks: Vec<_> = chunks.into_iter().map(|(writer, start, length)| found_chunk(writer, start, start + length)).collect();
         let mut next = Offset(start);
         for FoundChunk { extent, .. } in cover(&chunks, next..Offset(start + length), 7, 0) {
             let is_held = chunks.iter().any(|chunk| chunk.extent.start < extent.end && extent.start < chunk.extent.end);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::records::{BatchView, EndTxnMarker};
 
 use super::{ChunkBuilder, Extent};
-use crate::aborted::Aborted;
+use crate::aborted::AbortedTxnEntry;
 use crate::{Offset, ProducerId};
 
 /// A transaction without a marker so far.
@@ -22,7 +22,7 @@ pub struct OpenTransaction {
 #[derive(Debug, Default)]
 pub struct Transactions {
     open: BTreeMap<ProducerId, OpenTransaction>,
-    aborted: Vec<Aborted>,
+    aborted: Vec<AbortedTxnEntry>,
 }
 
 impl Transactions {
@@ -33,12 +33,12 @@ impl Transactions {
             Some(marker) if marker.committed => drop(self.open.remove(&producer_id)),
             Some(_) => self.abort(producer_id, offset),
             None if batch.is_transactional() => {
-                let begun = OpenTransaction {
+                let transaction = OpenTransaction {
                     producer_id,
                     producer_epoch: batch.producer_epoch(),
                     first_offset: offset,
                 };
-                self.open.entry(producer_id).or_insert(begun);
+                self.open.entry(producer_id).or_insert(transaction);
             }
             None => {}
         }
@@ -48,7 +48,12 @@ impl Transactions {
         let Some(OpenTransaction { first_offset, .. }) = self.open.remove(&producer_id) else { return };
         let last_stable_offset =
             self.open.values().map(|open| open.first_offset).fold(marker.next(), Offset::min);
-        self.aborted.push(Aborted { producer_id, first_offset, marker, last_stable_offset });
+        self.aborted.push(AbortedTxnEntry {
+            producer_id,
+            first_offset,
+            marker_offset: marker,
+            last_stable_offset,
+        });
     }
 
     /// The open transactions, sorted by producer id.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::future::{LocalBoxFuture, Shared};
 
 use super::format::FileKind;
-use super::table::{FileNumber, FileUse, Span};
+use super::table::{FileNumber, FileUsage, Span};
 use crate::clock::MonotonicMs;
 use crate::types::TopicIdPartition;
 
@@ -51,22 +51,22 @@ impl BlockCache {
     }
 
     /// Whether the whole file stays cached while its spans are copied.
-    pub fn can_hold(&self, file: &FileUse) -> bool {
+    pub fn can_hold(&self, file: &FileUsage) -> bool {
         self.capacity_bytes >= BLOCK_BYTES.max(2 * file.initial_bytes)
     }
 
     /// The largest read of `span`'s partition whose blocks stay in memory until the other partitions have
     /// been read too.
-    pub fn read_bytes_max(&self, span: &Span, file: &FileUse) -> u64 {
+    pub fn read_bytes_max(&self, span: &Span, file: &FileUsage) -> u64 {
         self.capacity_bytes / 2 * u64::from(span.bytes) / file.initial_bytes
     }
 
     /// Records a read of `bytes` from a partition. Returns whether it should use blocks.
-    pub fn note_read(
+    pub fn record_read(
         &mut self,
         id: TopicIdPartition,
         span: &Span,
-        file: &FileUse,
+        file: &FileUsage,
         bytes: u64,
         now_ms: MonotonicMs,
     ) -> bool {

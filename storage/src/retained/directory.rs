@@ -11,22 +11,24 @@ use futures::lock::Mutex;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::blocks::BlockCache;
-use super::format::{self, FileKind, LOST_ENDING, NewSpan, TOMBSTONE_FILES, Tombstone, UNVERIFIED_FILE};
-use super::table::{FileNumber, Place, Span, SpanTable};
+use super::format::{self, FileKind, LOST_SUFFIX, NewSpan, TOMBSTONE_FILES, Tombstone, UNVERIFIED_FILE};
+use super::table::{FileNumber, SegmentPosition, Span, SpanTable};
 use crate::clock::MonotonicMs;
-use crate::disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, OpenMode};
+use crate::disk::{DELETED_FILE_SUFFIX, Disk, DiskFile, DiskResult, OpenMode};
 use crate::error::StorageError;
 use crate::journal::FullFile;
-use crate::partition::directory::{or_gone, write_file};
+use crate::partition::directory::{ignore_not_found, write_file};
 use crate::record_log::{self, RecordLog};
 use crate::store::disk_gates::DiskGates;
 use crate::types::TopicIdPartition;
 use crate::wake::Notify;
 
+const LOGGER: &str = "storage::retained::directory";
+
 /// The number of indexes that are read concurrently at startup.
-const INDEXES_AT_ONCE: usize = 16;
+const CONCURRENT_INDEX_READS: usize = 16;
 /// The size of the first read of an index, which covers about 370 spans.
-const INDEX_HEAD_BYTES: usize = 16 << 10;
+const INDEX_PREFIX_BYTES: usize = 16 << 10;
 /// The maximum number of data and index files that stay open.
 const OPEN_FILES_MAX: usize = 16;
 /// The log of tombstones is rewritten when it has this many obsolete records.
@@ -56,7 +58,7 @@ pub(crate) struct Retained<D: Disk> {
     /// Whether [`UNVERIFIED_FILE`] exists.
     is_unverified: Cell<bool>,
     /// The spans that were copied with damage before their logs were open.
-    pub failed_copies: RefCell<Vec<(TopicIdPartition, Place)>>,
+    pub failed_copies: RefCell<Vec<(TopicIdPartition, SegmentPosition)>>,
     /// Least recently used first.
     open_files: RefCell<Vec<OpenFile<D>>>,
     pub(super) blocks: RefCell<BlockCache>,
@@ -105,19 +107,20 @@ impl<D: Disk> Retained<D> {
         self.is_unverified.set(markers.iter().any(|name| name == UNVERIFIED_FILE));
         let lost: Vec<_> = markers
             .iter()
-            .filter_map(|name| FileKind::Index.parse(name.strip_suffix(LOST_ENDING)?))
+            .filter_map(|name| FileKind::Index.parse(name.strip_suffix(LOST_SUFFIX)?))
             .collect();
         self.last_file.set(numbers.chain(lost.last().copied()).max().unwrap_or(0));
         let mut indexes = stream::iter(files)
             .map(async |file| self.read_spans(file).await.map(|spans| (file, spans)))
-            .buffered(INDEXES_AT_ONCE);
+            .buffered(CONCURRENT_INDEX_READS);
         while let Some((file, spans)) = indexes.try_next().await? {
-            let has_returned = lost.contains(&file);
-            let spans = spans.filter(|_| has_tombstones && !has_returned).unwrap_or_else(|| {
+            let has_reappeared = lost.contains(&file);
+            let spans = spans.filter(|_| has_tombstones && !has_reappeared).unwrap_or_else(|| {
                 tracing::error!(
+                    target: LOGGER,
                     path = %self.path(file, FileKind::Data).display(),
                     "a retained journal file {}; segments that need it are damaged; see docs/retained-files.md",
-                    match (has_returned, has_tombstones) {
+                    match (has_reappeared, has_tombstones) {
                         (true, _) => "was missing or unusable at an earlier start",
                         (false, true) => "has lost its index, or belongs to another shard or an earlier number of cores",
                         (false, false) => "has lost its tombstones",
@@ -129,7 +132,7 @@ impl<D: Disk> Retained<D> {
             self.table.borrow_mut().add(file, spans, self.now_ms.get());
         }
         for tombstone in &tombstones {
-            self.table.borrow_mut().end(tombstone, self.now_ms.get());
+            self.table.borrow_mut().apply_tombstone(tombstone, self.now_ms.get());
         }
         self.tombstones.replace(tombstones);
         Ok(())
@@ -139,7 +142,7 @@ impl<D: Disk> Retained<D> {
     pub async fn orphaned_indexes(&self) -> DiskResult<Vec<FileNumber>> {
         let (names, indexes) = (self.names(FileKind::Data).await?, self.names(FileKind::Index).await?);
         let has_data = |file| {
-            ["", DELETED_ENDING]
+            ["", DELETED_FILE_SUFFIX]
                 .iter()
                 .any(|end| names.binary_search(&(FileKind::Data.name(file) + end)).is_ok())
         };
@@ -148,7 +151,7 @@ impl<D: Disk> Retained<D> {
     }
 
     /// The start of each segment's first span that may be lost.
-    pub async fn suspects(&self) -> DiskResult<Vec<(TopicIdPartition, Place)>> {
+    pub async fn suspects(&self) -> DiskResult<Vec<(TopicIdPartition, SegmentPosition)>> {
         let mut suspects = self.failed_copies.borrow().clone();
         for file in self.orphaned_indexes().await? {
             suspects
@@ -170,7 +173,7 @@ impl<D: Disk> Retained<D> {
     /// Durably marks a file as lost, so that it is ignored if it reappears. A repair moves batches within
     /// their segments, so the file's spans would then cover other batches.
     pub async fn mark_lost(&self, file: FileNumber) -> Result<(), StorageError> {
-        self.write_marker(&(FileKind::Index.name(file) + LOST_ENDING)).await
+        self.write_marker(&(FileKind::Index.name(file) + LOST_SUFFIX)).await
     }
 
     /// Whether segments may have holes that no index describes.
@@ -187,7 +190,9 @@ impl<D: Disk> Retained<D> {
 
     pub async fn mark_verified(&self) -> DiskResult<()> {
         self.is_unverified.set(false);
-        or_gone(self.disk.remove(&FileKind::Index.directory(&self.shard_dir).join(UNVERIFIED_FILE)).await)
+        ignore_not_found(
+            self.disk.remove(&FileKind::Index.directory(&self.shard_dir).join(UNVERIFIED_FILE)).await,
+        )
     }
 
     async fn write_marker(&self, name: &str) -> Result<(), StorageError> {
@@ -197,8 +202,8 @@ impl<D: Disk> Retained<D> {
     }
 
     async fn remove_index(&self, file: FileNumber) -> DiskResult<()> {
-        or_gone(self.disk.remove(&self.path(file, FileKind::Index)).await)?;
-        or_gone(self.disk.sync_dir(&FileKind::Index.directory(&self.shard_dir)).await)
+        ignore_not_found(self.disk.remove(&self.path(file, FileKind::Index)).await)?;
+        ignore_not_found(self.disk.sync_dir(&FileKind::Index.directory(&self.shard_dir)).await)
     }
 
     async fn names(&self, kind: FileKind) -> DiskResult<Vec<String>> {
@@ -229,10 +234,10 @@ impl<D: Disk> Retained<D> {
     async fn read_spans(&self, file: FileNumber) -> DiskResult<Option<Vec<(TopicIdPartition, Span)>>> {
         let read = async {
             let index = self.disk.open(&self.path(file, FileKind::Index), OpenMode::READ).await?;
-            let head = index.read_at(0, INDEX_HEAD_BYTES).await?;
-            match format::spans_end(&head).filter(|end| *end > head.len()) {
+            let prefix = index.read_at(0, INDEX_PREFIX_BYTES).await?;
+            match format::spans_end(&prefix).filter(|end| *end > prefix.len()) {
                 Some(end) => index.read_at(0, end.min(index.len().await? as usize)).await,
-                None => Ok(head),
+                None => Ok(prefix),
             }
         };
         match read.await {
@@ -243,7 +248,7 @@ impl<D: Disk> Retained<D> {
 
     /// Marks damaged files as lost, and removes the remains of files whose creation or deletion a crash
     /// interrupted. The directory entries that were loaded are durable afterward.
-    pub async fn tidy(&self) -> Result<(), StorageError> {
+    pub async fn clean_up(&self) -> Result<(), StorageError> {
         // This must precede any new tombstone. It also keeps a restored index from reviving spans that have
         // ended since.
         for file in self.damaged_files() {
@@ -255,13 +260,13 @@ impl<D: Disk> Retained<D> {
                 self.disk.sync_dir(&directory).await?;
             }
             for name in &names {
-                if let Some(former) = name.strip_suffix(DELETED_ENDING) {
+                if let Some(former) = name.strip_suffix(DELETED_FILE_SUFFIX) {
                     // A later file may have the same number.
                     let deleted = FileKind::Data.parse(former);
                     if let Some(file) = deleted.filter(|file| !self.table().files().contains_key(file)) {
                         self.remove_index(file).await?;
                     }
-                    self.disk.give_back(&directory.join(name)).await?;
+                    self.disk.remove_in_background(&directory.join(name)).await?;
                 } else if name.ends_with(".tmp") {
                     self.disk.remove(&directory.join(name)).await?;
                 }
@@ -339,29 +344,37 @@ impl<D: Disk> Retained<D> {
     }
 
     /// Ends the spans of a log within `positions`, whose bytes are no longer part of the log.
-    pub fn discard(&self, id: TopicIdPartition, places: Range<Place>) {
-        let last = self.table().spans(id, places.clone()).next_back();
+    pub fn discard(&self, id: TopicIdPartition, positions: Range<SegmentPosition>) {
+        let last = self.table().spans(id, positions.clone()).next_back();
         if let Some(last) = last {
-            self.end(Tombstone { files: 0..=last.file, partition: Some(id), places });
+            self.add_tombstone(Tombstone { files: 0..=last.file, partition: Some(id), positions });
         }
     }
 
     /// Ends spans of a log that have been copied and synced.
-    pub fn drained_spans(&self, id: TopicIdPartition, spans: &[Span]) {
+    pub fn mark_spans_drained(&self, id: TopicIdPartition, spans: &[Span]) {
         // No tombstone may cover a file between two runs: that file may be lost, and be restored later.
         for run in spans.chunk_by(|a, b| a.file + 1 == b.file) {
             let files = run[0].file..=run[run.len() - 1].file;
-            self.end(Tombstone { files, partition: Some(id), places: Place::MIN..Place::MAX });
+            self.add_tombstone(Tombstone {
+                files,
+                partition: Some(id),
+                positions: SegmentPosition::MIN..SegmentPosition::MAX,
+            });
         }
     }
 
     /// Ends all spans of a file, which have been copied and synced.
-    pub fn drained_file(&self, file: FileNumber) {
-        self.end(Tombstone { files: file..=file, partition: None, places: Place::MIN..Place::MAX });
+    pub fn mark_file_drained(&self, file: FileNumber) {
+        self.add_tombstone(Tombstone {
+            files: file..=file,
+            partition: None,
+            positions: SegmentPosition::MIN..SegmentPosition::MAX,
+        });
     }
 
-    fn end(&self, tombstone: Tombstone) {
-        if self.table.borrow_mut().end(&tombstone, self.now_ms.get()) {
+    fn add_tombstone(&self, tombstone: Tombstone) {
+        if self.table.borrow_mut().apply_tombstone(&tombstone, self.now_ms.get()) {
             self.tombstones.borrow_mut().push(tombstone);
             self.unsynced.update(|count| count + 1);
             self.changed.notify_all();
@@ -421,8 +434,8 @@ impl<D: Disk> Retained<D> {
     pub async fn delete(&self, file: FileNumber, is_urgent: bool) -> DiskResult<()> {
         // The journal may still have a link to the file, and reuses the file once that is the only link. So
         // rename it durably before unlinking it.
-        let deleted = self.directory.join(FileKind::Data.name(file) + DELETED_ENDING);
-        or_gone(self.disk.rename(&self.path(file, FileKind::Data), &deleted).await)?;
+        let deleted = self.directory.join(FileKind::Data.name(file) + DELETED_FILE_SUFFIX);
+        ignore_not_found(self.disk.rename(&self.path(file, FileKind::Data), &deleted).await)?;
         self.disk.sync_dir(&self.directory).await?;
         self.table.borrow_mut().remove_file(file);
         self.open_files.borrow_mut().retain(|((open, _), _)| *open != file);
@@ -432,10 +445,10 @@ impl<D: Disk> Retained<D> {
         if !self.damaged.borrow().contains(&file) {
             self.remove_index(file).await?;
         }
-        or_gone(if is_urgent {
+        ignore_not_found(if is_urgent {
             self.disk.remove(&deleted).await
         } else {
-            self.disk.give_back(&deleted).await
+            self.disk.remove_in_background(&deleted).await
         })?;
 
         let _log = self.log.lock().await;
@@ -451,12 +464,12 @@ impl<D: Disk> Retained<D> {
     }
 
     /// Durably hard-links a file and its index into `directory`, so that they outlive their spans.
-    pub async fn keep(&self, file: FileNumber, directory: &Path) -> DiskResult<()> {
+    pub async fn link_into(&self, file: FileNumber, directory: &Path) -> DiskResult<()> {
         self.disk.create_dir_all(directory).await?;
         for kind in [FileKind::Index, FileKind::Data] {
             match self.disk.hard_link(&self.path(file, kind), &directory.join(kind.name(file))).await {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
-                linked => or_gone(linked)?,
+                linked => ignore_not_found(linked)?,
             }
         }
         self.disk.sync_dir(directory).await
@@ -466,10 +479,11 @@ impl<D: Disk> Retained<D> {
     /// [preserved](Self::link_into) files.
     pub async fn list_kept_spans(&self, id: TopicIdPartition, directory: &Path) -> Result<(), StorageError> {
         let line = |span| format!("{}{}\n", format::kept_span_prefix(&self.name(), &span), span.bytes);
-        let lines: String = self.table().spans(id, Place::MIN..Place::MAX).map(line).collect();
+        let lines: String =
+            self.table().spans(id, SegmentPosition::MIN..SegmentPosition::MAX).map(line).collect();
         match write_file(&self.disk, &directory.join(format::KEPT_SPANS_FILE), lines.as_bytes()).await {
             Err(StorageError::Disk(error)) if error.is_out_of_space() || error.is_not_found() => {
-                tracing::warn!(%error, "cannot list the retained batches of a partition that is set aside");
+                tracing::warn!(target: LOGGER, %error, "cannot list the retained batches of a partition that is set aside");
                 Ok(())
             }
             written => written,

@@ -52,13 +52,13 @@ use uuid::Uuid;
 use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::table::{FileNumber, Place, Span};
+use super::table::{FileNumber, SegmentPosition, Span};
 use crate::types::{Offset, PartitionId, TopicIdPartition};
 
 pub(super) const DIRECTORY: &str = "retained";
 /// Two copies, because the loss of a tombstone would bring back a span over other records.
 pub(super) const TOMBSTONE_FILES: [&str; 2] = ["tombstones", "tombstones.copy"];
-pub(super) const LOST_ENDING: &str = ".lost";
+pub(super) const LOST_SUFFIX: &str = ".lost";
 pub(super) const UNVERIFIED_FILE: &str = "unverified";
 pub(super) const KEPT_SPANS_FILE: &str = "kept-spans";
 const MAGIC: [u8; 8] = *b"RETAINED";
@@ -132,18 +132,18 @@ impl RawPartition {
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
-struct RawPlace {
+struct RawSegmentPosition {
     segment: I64,
     position: U32,
 }
 
-impl RawPlace {
-    fn new(place: Place) -> Self {
-        RawPlace { segment: place.segment.0.into(), position: place.position.into() }
+impl RawSegmentPosition {
+    fn new(position: SegmentPosition) -> Self {
+        RawSegmentPosition { segment: position.segment.0.into(), position: position.position.into() }
     }
 
-    fn get(&self) -> Place {
-        Place { segment: Offset(self.segment.get()), position: self.position.get() }
+    fn get(&self) -> SegmentPosition {
+        SegmentPosition { segment: Offset(self.segment.get()), position: self.position.get() }
     }
 }
 
@@ -151,7 +151,7 @@ impl RawPlace {
 #[repr(C)]
 struct RawSpan {
     partition: RawPartition,
-    start: RawPlace,
+    start: RawSegmentPosition,
     bytes: U32,
     extent_count: U32,
     extents_checksum: U32,
@@ -199,7 +199,7 @@ impl ExtentList {
 #[derive(Debug)]
 pub(crate) struct NewSpan {
     pub partition: TopicIdPartition,
-    pub start: Place,
+    pub start: SegmentPosition,
     pub extents: Vec<Extent>,
 }
 
@@ -222,7 +222,7 @@ fn spans_checksum(owner: &str, spans: &[RawSpan]) -> u32 {
 pub(super) fn encode_index(owner: &str, spans: &[NewSpan]) -> Vec<u8> {
     let encode = |span: &NewSpan| RawSpan {
         partition: RawPartition::new(span.partition),
-        start: RawPlace::new(span.start),
+        start: RawSegmentPosition::new(span.start),
         bytes: span.extents.iter().map(|extent| extent.bytes.get()).sum::<u32>().into(),
         extent_count: (span.extents.len() as u32).into(),
         extents_checksum: crc32c::crc32c(span.extents.as_bytes()).into(),
@@ -277,7 +277,7 @@ pub(super) struct Tombstone {
     pub files: RangeInclusive<FileNumber>,
     /// `None` matches all partitions.
     pub partition: Option<TopicIdPartition>,
-    pub places: Range<Place>,
+    pub positions: Range<SegmentPosition>,
 }
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -285,7 +285,7 @@ pub(super) struct Tombstone {
 struct RawTombstone {
     files: [U64; 2],
     partition: RawPartition,
-    places: [RawPlace; 2],
+    positions: [RawSegmentPosition; 2],
 }
 
 impl Tombstone {
@@ -294,17 +294,17 @@ impl Tombstone {
         let raw = RawTombstone {
             files: [*self.files.start(), *self.files.end()].map(U64::new),
             partition: RawPartition::new(self.partition.unwrap_or(all)),
-            places: [self.places.start, self.places.end].map(RawPlace::new),
+            positions: [self.positions.start, self.positions.end].map(RawSegmentPosition::new),
         };
         raw.as_bytes().to_vec()
     }
 
     pub fn parse(record: &[u8]) -> Option<Tombstone> {
-        let RawTombstone { files, partition, places } = RawTombstone::ref_from_bytes(record).ok()?;
+        let RawTombstone { files, partition, positions } = RawTombstone::ref_from_bytes(record).ok()?;
         Some(Tombstone {
             files: files[0].get()..=files[1].get(),
             partition: Some(partition.get()).filter(|id| !id.topic_id.is_nil()),
-            places: places[0].get()..places[1].get(),
+            positions: positions[0].get()..positions[1].get(),
         })
     }
 }
@@ -321,13 +321,13 @@ mod tests {
         (1..u128::MAX, 0..i32::MAX, 0..i64::MAX, 0..1u32 << 31, extents).prop_map(
             |(topic_id, partition, segment, position, extents)| NewSpan {
                 partition: TopicIdPartition::new(Uuid::from_u128(topic_id), PartitionId(partition)),
-                start: Place { segment: Offset(segment), position },
+                start: SegmentPosition { segment: Offset(segment), position },
                 extents: extents.into_iter().map(|(position, bytes)| Extent::new(position, bytes)).collect(),
             },
         )
     }
 
-    type ReadSpan = (TopicIdPartition, Place, Vec<Range<u64>>);
+    type ReadSpan = (TopicIdPartition, SegmentPosition, Vec<Range<u64>>);
 
     /// All extents of an index, if none is damaged.
     fn read(index: &[u8]) -> Option<Vec<ReadSpan>> {
@@ -370,7 +370,7 @@ mod tests {
         #[test]
         fn a_tombstone_round_trips(span in new_span(), files: (u64, u64), is_for_all: bool) {
             let partition = Some(span.partition).filter(|_| !is_for_all);
-            let tombstone = Tombstone { files: files.0..=files.1, partition, places: span.start..Place::MAX };
+            let tombstone = Tombstone { files: files.0..=files.1, partition, positions: span.start..SegmentPosition::MAX };
             prop_assert_eq!(Tombstone::parse(&tombstone.encode()), Some(tombstone));
         }
     }

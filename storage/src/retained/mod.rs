@@ -39,4 +39,4 @@ pub(crate) use fill::fill;
 pub(crate) use format::{Extent, NewSpan};
 pub use offline::SegmentFile;
 pub(crate) use reader::{Access, SegmentReader};
-pub(crate) use table::{FileNumber, FileUse, Place, Span};
+pub(crate) use table::{FileNumber, FileUsage, SegmentPosition, Span};

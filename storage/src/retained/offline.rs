@@ -7,9 +7,9 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::format::{self, DIRECTORY, FileKind, KEPT_SPANS_FILE, LOST_ENDING, TOMBSTONE_FILES, Tombstone};
+use super::format::{self, DIRECTORY, FileKind, KEPT_SPANS_FILE, LOST_SUFFIX, TOMBSTONE_FILES, Tombstone};
 use super::reader::parts_of;
-use super::table::{FileNumber, Place, Span, SpanTable};
+use super::table::{FileNumber, SegmentPosition, Span, SpanTable};
 use crate::clock::MonotonicMs;
 use crate::partition::directory::{METADATA_FILE, parse_metadata};
 use crate::partition::segment::parse_file_name;
@@ -70,10 +70,11 @@ impl SegmentFile {
             let kept = fs::read_to_string(path.with_file_name(KEPT_SPANS_FILE)).unwrap_or_default();
             for source in sources {
                 let table = load(&source, id)?;
-                let live = table.spans(id, Place::segment(segment)).filter_map(|span| match source {
-                    Source::Shard(_) => Some(span),
-                    Source::Strays(_) => kept_part(&kept, &source, span),
-                });
+                let live =
+                    table.spans(id, SegmentPosition::segment(segment)).filter_map(|span| match source {
+                        Source::Shard(_) => Some(span),
+                        Source::Strays(_) => kept_part(&kept, &source, span),
+                    });
                 spans.extend(live.map(|span| (span, source.clone())));
             }
         }
@@ -197,7 +198,7 @@ fn load(source: &Source, id: TopicIdPartition) -> io::Result<SpanTable> {
     for file in
         children(directory).iter().filter_map(|path| FileKind::Data.parse(path.file_name()?.to_str()?))
     {
-        if source.directory(FileKind::Index).join(FileKind::Index.name(file) + LOST_ENDING).exists() {
+        if source.directory(FileKind::Index).join(FileKind::Index.name(file) + LOST_SUFFIX).exists() {
             continue;
         }
         let index = match source.open(FileKind::Index, file) {
@@ -213,7 +214,7 @@ fn load(source: &Source, id: TopicIdPartition) -> io::Result<SpanTable> {
     let read = |path: PathBuf| decode_file(&path, &fs::read(&path).ok()?.into()).ok();
     let records = TOMBSTONE_FILES.into_iter().filter_map(|name| read(directory.join(name))).flatten();
     for tombstone in records.filter_map(|record| Tombstone::parse(&record)) {
-        table.end(&tombstone, now_ms);
+        table.apply_tombstone(&tombstone, now_ms);
     }
     Ok(table)
 }

@@ -12,15 +12,17 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use super::blocks::BLOCK_BYTES;
 use super::directory::Retained;
 use super::format::{Extent, FileKind};
-use super::table::{FileNumber, Place, Span};
+use super::table::{FileNumber, SegmentPosition, Span};
 use crate::disk::{Disk, DiskFile, DiskResult};
 use crate::store::disk_gates::DiskGates;
 use crate::types::{Offset, TopicIdPartition};
 
+const LOGGER: &str = "storage::retained::reader";
+
 /// Extents that are at most this far apart are read together.
 const GAP_BYTES_MAX: u64 = 16 << 10;
 /// Concurrent reads for one call. While commits are frequent, blocks are read one at a time.
-const READS_AT_ONCE: usize = 16;
+const CONCURRENT_READS: usize = 16;
 
 /// How the extents of a span are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,15 +72,17 @@ impl<D: Disk> SegmentReader<D> {
     /// The largest read that lets partitions share blocks, if the segment has spans.
     pub fn read_bytes_max(&self) -> Option<u64> {
         let table = self.retained.table();
-        let span =
-            table.spans(self.id, Place::segment(self.segment)).take(4).max_by_key(|span| span.bytes)?;
+        let span = table
+            .spans(self.id, SegmentPosition::segment(self.segment))
+            .take(4)
+            .max_by_key(|span| span.bytes)?;
         Some(self.retained.blocks.borrow().read_bytes_max(&span, &table.files()[&span.file]))
     }
 
     /// Reads up to `len` bytes at `position`; fewer only at the end of the segment.
     pub async fn read_at(&self, position: u64, len: usize) -> DiskResult<Bytes> {
         let range = position..position.saturating_add(len as u64);
-        if !self.retained.table().has_spans(self.id, self.places(&range)) {
+        if !self.retained.table().has_spans(self.id, self.positions(&range)) {
             return self.file.read_at(position, len).await;
         }
         loop {
@@ -88,14 +92,14 @@ impl<D: Disk> SegmentReader<D> {
         }
     }
 
-    fn places(&self, range: &Range<u64>) -> Range<Place> {
-        Place::new(self.segment, range.start)..Place::new(self.segment, range.end)
+    fn positions(&self, range: &Range<u64>) -> Range<SegmentPosition> {
+        SegmentPosition::new(self.segment, range.start)..SegmentPosition::new(self.segment, range.end)
     }
 
     /// Returns `None` if a retained file was deleted during the read, in which case the bytes may be garbage.
     async fn read_with_spans(&self, range: Range<u64>) -> DiskResult<Option<Bytes>> {
         let (start, end) = (range.start, range.end.min(self.len().await?).max(range.start));
-        let spans: Vec<_> = self.retained.table().spans(self.id, self.places(&(start..end))).collect();
+        let spans: Vec<_> = self.retained.table().spans(self.id, self.positions(&(start..end))).collect();
         let mut buffer = self.retained.disk.alloc((end - start) as usize);
         let in_buffer = |range: Range<u64>| (range.start - start) as usize..(range.end - start) as usize;
         let mut position = start;
@@ -121,7 +125,7 @@ impl<D: Disk> SegmentReader<D> {
     fn access(&self, span: &Span, bytes: u64) -> Option<Access> {
         let (file, now_ms) = (*self.retained.table().files().get(&span.file)?, self.retained.now_ms.get());
         let is_shared = !self.is_background
-            && self.retained.blocks.borrow_mut().note_read(self.id, span, &file, bytes, now_ms);
+            && self.retained.blocks.borrow_mut().record_read(self.id, span, &file, bytes, now_ms);
         Some(if is_shared { Access::Blocks } else { Access::Extents })
     }
 }
@@ -164,7 +168,7 @@ impl<D: Disk> Retained<D> {
     ) -> DiskResult<Option<bool>> {
         let is_intact = self.overlay(span, position, target, access).await?;
         if !is_intact && self.table().files().contains_key(&span.file) {
-            tracing::error!(path = %self.path(span.file, FileKind::Data).display(), "a retained journal file or its index is missing or corrupt");
+            tracing::error!(target: LOGGER, path = %self.path(span.file, FileKind::Data).display(), "a retained journal file or its index is missing or corrupt");
             read_or_zeros(segment, position, target).await?;
             self.overlay(span, position, target, Access::Extents).await?;
         }
@@ -202,13 +206,14 @@ impl<D: Disk> Retained<D> {
                 && a.end <= b.start
                 && (access == Access::Blocks || b.start - a.end <= GAP_BYTES_MAX)
         };
-        let at_once = if access == Access::Blocks && self.gates.expects_commit() { 1 } else { READS_AT_ONCE };
+        let concurrency =
+            if access == Access::Blocks && self.gates.expects_commit() { 1 } else { CONCURRENT_READS };
         let read = async |group: &[Part]| {
             self.read_range(file, group[0].0.start..group[group.len() - 1].0.end, access).await
         };
         let groups: Vec<_> = parts.chunk_by(is_near).collect();
         let (mut reads, mut is_intact) =
-            (stream::iter(&groups).map(|group| read(group)).buffered(at_once), true);
+            (stream::iter(&groups).map(|group| read(group)).buffered(concurrency), true);
         for group in &groups {
             let Some(bytes) = reads.try_next().await?.expect("each group is read") else {
                 is_intact = false;

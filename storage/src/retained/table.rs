@@ -21,36 +21,38 @@ pub(crate) type FileNumber = u64;
 
 /// A byte position in a log: a segment and a position within it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct SegmentPosition {
     /// The segment's base offset.
     pub segment: Offset,
     pub position: u32,
 }
 
-impl Place {
-    pub const MIN: Place = Place { segment: Offset(i64::MIN), position: 0 };
-    pub const MAX: Place = Place { segment: Offset(i64::MAX), position: u32::MAX };
+impl SegmentPosition {
+    pub const MIN: SegmentPosition = SegmentPosition { segment: Offset(i64::MIN), position: 0 };
+    pub const MAX: SegmentPosition = SegmentPosition { segment: Offset(i64::MAX), position: u32::MAX };
 
     /// Saturates `position` at `u32::MAX`, which no span reaches.
-    pub fn new(segment: Offset, position: u64) -> Place {
-        Place { segment, position: position.try_into().unwrap_or(u32::MAX) }
+    pub fn new(segment: Offset, position: u64) -> SegmentPosition {
+        SegmentPosition { segment, position: position.try_into().unwrap_or(u32::MAX) }
     }
 
     /// The end position of a log with these segments.
-    pub fn end_of(segments: &[SegmentMeta]) -> Place {
-        segments.last().map_or(Place::MIN, |active| Place::new(active.base_offset, active.size))
+    pub fn end_of(segments: &[SegmentMeta]) -> SegmentPosition {
+        segments
+            .last()
+            .map_or(SegmentPosition::MIN, |active| SegmentPosition::new(active.base_offset, active.size))
     }
 
     /// The range of all positions in a segment.
-    pub fn segment(segment: Offset) -> Range<Place> {
-        Place::new(segment, 0)..Place::new(segment, u64::MAX)
+    pub fn segment(segment: Offset) -> Range<SegmentPosition> {
+        SegmentPosition::new(segment, 0)..SegmentPosition::new(segment, u64::MAX)
     }
 }
 
 /// The batches of one log in one retained file. They are consecutive in one segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Span {
-    pub start: Place,
+    pub start: SegmentPosition,
     /// The length. After a truncation it is less than the sum of the extents.
     pub bytes: u32,
     pub file: FileNumber,
@@ -58,8 +60,8 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    pub fn end(&self) -> Place {
-        Place { position: self.start.position + self.bytes, ..self.start }
+    pub fn end(&self) -> SegmentPosition {
+        SegmentPosition { position: self.start.position + self.bytes, ..self.start }
     }
 
     /// The byte range in the segment.
@@ -70,7 +72,7 @@ impl Span {
 
 /// Space accounting for a retained file.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FileUse {
+pub(crate) struct FileUsage {
     /// The total size of the spans when the file was retained.
     pub initial_bytes: u64,
     pub live_bytes: u64,
@@ -78,7 +80,7 @@ pub(crate) struct FileUse {
     drain_by_ms: MonotonicMs,
 }
 
-impl FileUse {
+impl FileUsage {
     pub fn is_mostly_dead(&self) -> bool {
         self.live_bytes < self.initial_bytes / 2
     }
@@ -93,7 +95,7 @@ impl FileUse {
 pub(crate) struct SpanTable {
     /// The spans of each log in position order, which is also file order. No queue is empty.
     logs: BTreeMap<TopicIdPartition, VecDeque<Span>>,
-    files: BTreeMap<FileNumber, FileUse>,
+    files: BTreeMap<FileNumber, FileUsage>,
 }
 
 impl SpanTable {
@@ -110,11 +112,15 @@ impl SpanTable {
         let drain_by_ms = now_ms + AGE_MAX_MS;
         self.files.insert(
             file,
-            FileUse { initial_bytes: bytes, live_bytes: bytes, spans: spans.len(), drain_by_ms },
+            FileUsage { initial_bytes: bytes, live_bytes: bytes, spans: spans.len(), drain_by_ms },
         );
         for (id, span) in spans {
-            self.end(
-                &Tombstone { files: 0..=file, partition: Some(id), places: span.start..Place::MAX },
+            self.apply_tombstone(
+                &Tombstone {
+                    files: 0..=file,
+                    partition: Some(id),
+                    positions: span.start..SegmentPosition::MAX,
+                },
                 now_ms,
             );
             self.logs.entry(id).or_default().push_back(span);
@@ -122,17 +128,20 @@ impl SpanTable {
     }
 
     /// Ends the spans that match `tombstone`. Returns whether any span was affected.
-    pub(super) fn end(&mut self, tombstone: &Tombstone, now_ms: MonotonicMs) -> bool {
+    pub(super) fn apply_tombstone(&mut self, tombstone: &Tombstone, now_ms: MonotonicMs) -> bool {
         let mut has_changed = false;
         for id in tombstone.partition.map_or_else(|| self.partitions(), |id| vec![id]) {
             let Some(spans) = self.logs.get_mut(&id) else { continue };
-            let Tombstone { files, places, .. } = tombstone;
+            let Tombstone { files, positions, .. } = tombstone;
             let mut first =
-                spans.partition_point(|span| span.end() <= places.start || span.file < *files.start());
-            let end = spans.partition_point(|span| span.start < places.end && span.file <= *files.end());
+                spans.partition_point(|span| span.end() <= positions.start || span.file < *files.start());
+            let end = spans.partition_point(|span| span.start < positions.end && span.file <= *files.end());
             for span in spans.range_mut(first..end.max(first)) {
-                let kept =
-                    if span.start < places.start { places.start.position - span.start.position } else { 0 };
+                let kept = if span.start < positions.start {
+                    positions.start.position - span.start.position
+                } else {
+                    0
+                };
                 let file = self.files.get_mut(&span.file).expect("a file outlives its spans");
                 file.live_bytes -= u64::from(std::mem::replace(&mut span.bytes, kept) - kept);
                 file.spans -= usize::from(kept == 0);
@@ -155,21 +164,25 @@ impl SpanTable {
     }
 
     /// The spans of a log that overlap `positions`, in order.
-    pub fn spans(&self, id: TopicIdPartition, places: Range<Place>) -> impl DoubleEndedIterator<Item = Span> {
+    pub fn spans(
+        &self,
+        id: TopicIdPartition,
+        positions: Range<SegmentPosition>,
+    ) -> impl DoubleEndedIterator<Item = Span> {
         self.logs.get(&id).into_iter().flat_map(move |spans| {
-            let first = spans.partition_point(|span| span.end() <= places.start);
-            spans.range(first..spans.partition_point(|span| span.start < places.end).max(first)).copied()
+            let first = spans.partition_point(|span| span.end() <= positions.start);
+            spans.range(first..spans.partition_point(|span| span.start < positions.end).max(first)).copied()
         })
     }
 
     /// Whether a log has spans that overlap `positions`.
-    pub fn has_spans(&self, id: TopicIdPartition, places: Range<Place>) -> bool {
-        self.spans(id, places).next().is_some()
+    pub fn has_spans(&self, id: TopicIdPartition, positions: Range<SegmentPosition>) -> bool {
+        self.spans(id, positions).next().is_some()
     }
 
     /// The end of the last span of a segment, or 0.
     pub fn segment_end(&self, id: TopicIdPartition, segment: Offset) -> u64 {
-        self.spans(id, Place::segment(segment)).next_back().map_or(0, |span| span.range().end)
+        self.spans(id, SegmentPosition::segment(segment)).next_back().map_or(0, |span| span.range().end)
     }
 
     pub fn spans_in(&self, file: FileNumber) -> Vec<(TopicIdPartition, Span)> {
@@ -188,7 +201,7 @@ impl SpanTable {
         self.files.values().map(|file| file.live_bytes).sum()
     }
 
-    pub fn files(&self) -> &BTreeMap<FileNumber, FileUse> {
+    pub fn files(&self) -> &BTreeMap<FileNumber, FileUsage> {
         &self.files
     }
 }
@@ -208,7 +221,7 @@ mod tests {
         TopicIdPartition::new(Uuid::from_u128(1), PartitionId(partition))
     }
 
-    fn span(file: FileNumber, start: Place, bytes: u32) -> Span {
+    fn span(file: FileNumber, start: SegmentPosition, bytes: u32) -> Span {
         Span { start, bytes, file, extents: ExtentList::default() }
     }
 
@@ -217,7 +230,9 @@ mod tests {
         let mut table = SpanTable::default();
         table.add(
             1,
-            (0..3).map(|partition| (id(partition), span(1, Place::new(Offset(0), 0), 10))).collect(),
+            (0..3)
+                .map(|partition| (id(partition), span(1, SegmentPosition::new(Offset(0), 0), 10)))
+                .collect(),
             NOW,
         );
         let is_overdue = |table: &SpanTable| {
@@ -225,8 +240,12 @@ mod tests {
         };
         assert_eq!(is_overdue(&table), [false, false, true]);
         for (partition, expected) in [(0, [false, true, true]), (1, [true; 3])] {
-            table.end(
-                &Tombstone { files: 0..=1, partition: Some(id(partition)), places: Place::MIN..Place::MAX },
+            table.apply_tombstone(
+                &Tombstone {
+                    files: 0..=1,
+                    partition: Some(id(partition)),
+                    positions: SegmentPosition::MIN..SegmentPosition::MAX,
+                },
                 NOW,
             );
             assert_eq!(is_overdue(&table), expected);
@@ -237,34 +256,34 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(62), ..ProptestConfig::default() })]
 
         #[test]
-        fn each_byte_is_in_the_file_that_a_model_has_it_in(
+        fn the_table_maps_each_byte_to_the_same_file_as_a_model(
             steps in prop::collection::vec((0..5, 0..2, 0..3i64, 0..20u64, 1..8u32), 1..40),
         ) {
             let (mut table, mut model) = (SpanTable::default(), BTreeMap::new());
             for (file, (kind, partition, segment, position, bytes)) in (1..).zip(steps) {
-                let (id, start) = (id(partition), Place::new(Offset(segment), position));
+                let (id, start) = (id(partition), SegmentPosition::new(Offset(segment), position));
                 let tombstone = match kind {
-                    0 => Tombstone { files: position..=position, partition: None, places: Place::MIN..Place::MAX },
-                    1 => Tombstone { files: 0..=file, partition: Some(id), places: Place::segment(start.segment) },
-                    _ => Tombstone { files: 0..=file, partition: Some(id), places: start..Place::MAX },
+                    0 => Tombstone { files: position..=position, partition: None, positions: SegmentPosition::MIN..SegmentPosition::MAX },
+                    1 => Tombstone { files: 0..=file, partition: Some(id), positions: SegmentPosition::segment(start.segment) },
+                    _ => Tombstone { files: 0..=file, partition: Some(id), positions: start..SegmentPosition::MAX },
                 };
                 let before = model.len();
-                model.retain(|(id, place), file| {
-                    let Tombstone { files, partition, places } = &tombstone;
-                    !(files.contains(file) && partition.is_none_or(|it| it == *id) && places.contains(place))
+                model.retain(|(id, byte), file| {
+                    let Tombstone { files, partition, positions } = &tombstone;
+                    !(files.contains(file) && partition.is_none_or(|it| it == *id) && positions.contains(byte))
                 });
                 if kind < 3 {
-                    prop_assert_eq!(table.end(&tombstone, NOW), model.len() < before);
+                    prop_assert_eq!(table.apply_tombstone(&tombstone, NOW), model.len() < before);
                 } else {
                     let span = span(file, start, bytes);
-                    model.extend(span.range().map(|at| ((id, Place::new(start.segment, at)), file)));
+                    model.extend(span.range().map(|at| ((id, SegmentPosition::new(start.segment, at)), file)));
                     table.add(file, vec![(id, span)], NOW);
                 }
                 let spans = table.files.keys().flat_map(|file| table.spans_in(*file));
-                let bytes = spans.flat_map(|(id, it)| it.range().map(move |at| ((id, Place::new(it.start.segment, at)), it.file)));
+                let bytes = spans.flat_map(|(id, it)| it.range().map(move |at| ((id, SegmentPosition::new(it.start.segment, at)), it.file)));
                 prop_assert_eq!(&bytes.collect::<BTreeMap<_, _>>(), &model);
                 prop_assert_eq!(table.live_bytes(), model.len() as u64);
-                prop_assert_eq!(table.has_spans(id, start..Place::MAX), model.range((id, start)..(id, Place::MAX)).count() > 0);
+                prop_assert_eq!(table.has_spans(id, start..SegmentPosition::MAX), model.range((id, start)..(id, SegmentPosition::MAX)).count() > 0);
             }
         }
     }

@@ -19,7 +19,7 @@ struct CachedCommit {
     /// `None` until the journal has frozen the buffer.
     data: Option<Bytes>,
     /// The commit's file and position in the journal. `None` for a replayed commit.
-    place: Option<(FileSeq, u32)>,
+    location: Option<(FileSeq, u32)>,
     /// Batches that bypassed the journal. The commit holds only references to them.
     large_batches: Vec<BypassedBatch>,
     /// The memory charged for `data` and `large_batches`: the full capacity of their buffers.
@@ -53,7 +53,7 @@ impl LargeBatchBuffer {
 #[derive(Debug)]
 pub enum BypassedBatch {
     /// In a buffer of its own.
-    LaidOut(LargeBatchBuffer),
+    Aligned(LargeBatchBuffer),
     /// In a buffer that it shares with the batches appended before and after it.
     Packed {
         batch: Bytes,
@@ -65,14 +65,14 @@ pub enum BypassedBatch {
 impl BypassedBatch {
     pub fn batch(&self) -> Bytes {
         match self {
-            Self::LaidOut(buffer) => buffer.batch(),
+            Self::Aligned(buffer) => buffer.batch(),
             Self::Packed { batch, .. } => batch.clone(),
         }
     }
 
     fn retained_bytes(&self) -> usize {
         match self {
-            Self::LaidOut(buffer) => buffer.data.capacity(),
+            Self::Aligned(buffer) => buffer.data.capacity(),
             Self::Packed { batch, skipped_bytes } => batch.len() + skipped_bytes,
         }
     }
@@ -80,7 +80,7 @@ impl BypassedBatch {
 
 /// Reports that a log's batches in all commits up to `up_to` have been evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Evicted {
+pub struct Eviction {
     pub log: LogIndex,
     /// The newest evicted commit.
     pub up_to: u64,
@@ -106,7 +106,7 @@ impl CommitCache {
                 self.commits.push_back(CachedCommit {
                     seq,
                     data: None,
-                    place: None,
+                    location: None,
                     large_batches: Vec::new(),
                     retained_bytes: 0,
                     touched: vec![log],
@@ -129,19 +129,22 @@ impl CommitCache {
     }
 
     /// Records that commit `seq` is written at `position` of a journal file.
-    pub fn place(&mut self, seq: u64, file: FileSeq, position: u32) {
+    pub fn set_location(&mut self, seq: u64, file: FileSeq, position: u32) {
         if let Some(i) = self.find(seq) {
-            self.commits[i].place = Some((file, position));
+            self.commits[i].location = Some((file, position));
         }
     }
 
     /// The position of commit `seq` in `file`, if it is known to be in that file.
     pub fn position_in(&self, seq: u64, file: FileSeq) -> Option<u32> {
-        self.commits[self.find(seq)?].place.filter(|(found, _)| *found == file).map(|(_, position)| position)
+        self.commits[self.find(seq)?]
+            .location
+            .filter(|(found, _)| *found == file)
+            .map(|(_, position)| position)
     }
 
     /// The number of bypassed batches that commit `seq` references.
-    pub fn large_batches_of(&self, seq: u64) -> usize {
+    pub fn large_batch_count(&self, seq: u64) -> usize {
         self.find(seq).map_or(0, |i| self.commits[i].large_batches.len())
     }
 
@@ -163,7 +166,7 @@ impl CommitCache {
     /// The batch at location `at` of commit `seq`, if it has a buffer of its own.
     pub fn large_batch(&self, seq: u64, at: u32) -> Option<&LargeBatchBuffer> {
         match self.bypassed_batch(seq, at)? {
-            BypassedBatch::LaidOut(buffer) => Some(buffer),
+            BypassedBatch::Aligned(buffer) => Some(buffer),
             BypassedBatch::Packed { .. } => None,
         }
     }
@@ -203,13 +206,14 @@ impl CommitCache {
 
     /// Unpins all commits up to `up_to`, whose batches are now in synced segments.
     pub fn release(&mut self, up_to: u64) {
-        let newly = self.commits.iter().skip_while(|c| c.seq <= self.released).take_while(|c| c.seq <= up_to);
-        self.pinned_bytes -= newly.map(|c| c.retained_bytes).sum::<usize>();
+        let newly_released =
+            self.commits.iter().skip_while(|c| c.seq <= self.released).take_while(|c| c.seq <= up_to);
+        self.pinned_bytes -= newly_released.map(|c| c.retained_bytes).sum::<usize>();
         self.released = self.released.max(up_to);
     }
 
     /// Evicts released commits, oldest first, until at most `limit_bytes` remain. Returns the affected logs.
-    pub fn evict(&mut self, limit_bytes: usize) -> Vec<Evicted> {
+    pub fn evict(&mut self, limit_bytes: usize) -> Vec<Eviction> {
         let mut evicted = Vec::new();
         while self.retained_bytes > limit_bytes
             && let Some(front) = self.commits.front()
@@ -217,7 +221,7 @@ impl CommitCache {
         {
             let commit = self.commits.pop_front().expect("front exists");
             self.retained_bytes -= commit.retained_bytes;
-            evicted.extend(commit.touched.into_iter().map(|log| Evicted { log, up_to: commit.seq }));
+            evicted.extend(commit.touched.into_iter().map(|log| Eviction { log, up_to: commit.seq }));
         }
         evicted
     }
@@ -285,8 +289,8 @@ mod tests {
         c.release(2);
         assert_eq!(c.pinned_prefix(128), Some(4));
         assert_eq!(c.pinned_bytes(), 256);
-        assert_eq!(c.evict(400), [Evicted { log: 1, up_to: 1 }, Evicted { log: 9, up_to: 1 }]);
-        assert_eq!(c.evict(0), [Evicted { log: 2, up_to: 2 }, Evicted { log: 9, up_to: 2 }]);
+        assert_eq!(c.evict(400), [Eviction { log: 1, up_to: 1 }, Eviction { log: 9, up_to: 1 }]);
+        assert_eq!(c.evict(0), [Eviction { log: 2, up_to: 2 }, Eviction { log: 9, up_to: 2 }]);
         assert_eq!((c.retained_bytes(), c.len()), (256, 2));
         c.release(5);
         assert_eq!(c.pinned_bytes(), 0);

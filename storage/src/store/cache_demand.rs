@@ -19,7 +19,7 @@ pub(crate) struct CacheDemand {
 
 impl CacheDemand {
     /// Records a read of a batch after which the shard has appended `lag_bytes`.
-    pub fn note_read(&mut self, lag_bytes: usize) {
+    pub fn record_read(&mut self, lag_bytes: usize) {
         self.lag_bytes[0] = self.lag_bytes[0].max(lag_bytes);
     }
 
@@ -42,9 +42,9 @@ mod tests {
     #[test]
     fn the_demand_follows_the_slowest_recent_reader() {
         let mut demand = CacheDemand::default();
-        demand.note_read(1 << 20);
+        demand.record_read(1 << 20);
         assert_eq!(demand.bytes(), BYTES_MIN);
-        [1 << 30, 0].into_iter().for_each(|lag_bytes| demand.note_read(lag_bytes));
+        [1 << 30, 0].into_iter().for_each(|lag_bytes| demand.record_read(lag_bytes));
         for (now_ms, expected) in [(0, 2 << 30), (PERIOD_MS - 1, 2 << 30), (PERIOD_MS, BYTES_MIN)] {
             demand.tick(MonotonicMs(now_ms));
             assert_eq!(demand.bytes(), expected);

@@ -30,12 +30,12 @@ use std::collections::VecDeque;
 use ahash::AHashMap;
 use uuid::Uuid;
 
-use crate::aborted::Aborted;
+use crate::aborted::AbortedTxnEntry;
 use crate::partition::leader_epoch::EpochEntry;
-use crate::partition::producer_state::{BATCHES_REMEMBERED, ProducerEntry, RememberedBatch};
+use crate::partition::producer_state::{BATCHES_TO_RETAIN, BatchMetadata, ProducerEntry};
 use crate::partition::segment::SegmentMeta;
 use crate::partition::state::LogFields;
-use crate::partition::transactions::{Transactions, Undo};
+use crate::partition::transactions::{Transactions, UndoEntry};
 use crate::planted::PlantedBug;
 use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition};
 
@@ -68,9 +68,9 @@ pub(crate) struct PartitionCheckpoint {
     pub epochs: Vec<EpochEntry>,
     pub producers: Vec<ProducerEntry>,
     /// The undo records with which a truncation rolls back transaction state.
-    pub undo: Vec<Undo>,
+    pub undo: Vec<UndoEntry>,
     /// The aborted transactions that are not in the index of a closed segment.
-    pub aborted: Vec<Aborted>,
+    pub aborted: Vec<AbortedTxnEntry>,
     /// Replay skips the log's journal entries up to this commit, so that truncated or deleted records do not
     /// reappear. 0 if none are skipped.
     pub journal_from: u64,
@@ -83,7 +83,7 @@ pub(crate) struct PartitionCheckpoint {
 
 impl PartitionCheckpoint {
     /// Captures the current contents of the log's segments, which the caller must have synced.
-    pub fn of(state: &LogFields) -> Self {
+    pub fn from_state(state: &LogFields) -> Self {
         let epochs = state.leader_epochs.entries().iter();
         let mut producers: Vec<ProducerEntry> = state.producers_as_written();
         if state.config.planted.has(PlantedBug::CheckpointForgetsTransactions) {
@@ -98,7 +98,7 @@ impl PartitionCheckpoint {
             active: state.segments.last().copied(),
             epochs: epochs.filter(|e| e.start_offset < state.written_end).copied().collect(),
             producers,
-            undo: Transactions::undo_in(&state.transactions, state.written_end),
+            undo: Transactions::undo_below(&state.transactions, state.written_end),
             aborted: state.aborted_below(state.written_end),
             journal_from: state.journal_from,
             is_truncated: false,
@@ -126,7 +126,7 @@ pub(crate) struct Checkpoints {
 
 /// The error for a checkpoint record that is truncated or has an unknown format.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Unreadable;
+pub(crate) struct MalformedRecord;
 
 /// Builds a record of changed partitions.
 #[derive(Debug)]
@@ -148,28 +148,35 @@ impl RecordBuilder {
         self.bytes.len()
     }
 
-    pub fn put(&mut self, id: &TopicIdPartition, c: &PartitionCheckpoint) {
-        // Recovery relies on these invariants: see `LogState::restored`.
-        assert!(c.log_start <= c.flushed_end && c.high_watermark <= c.flushed_end, "{id}: {c:?}");
-        assert!(c.active.is_none_or(|active| active.base_offset <= c.flushed_end), "{id}: {c:?}");
-        let is_compacted = c.clean_end > Offset::ZERO;
+    pub fn put(&mut self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) {
+        // Recovery relies on these invariants: see `LogState::restore_checkpoint`.
+        assert!(
+            checkpoint.log_start <= checkpoint.flushed_end
+                && checkpoint.high_watermark <= checkpoint.flushed_end,
+            "{id}: {checkpoint:?}"
+        );
+        assert!(
+            checkpoint.active.is_none_or(|active| active.base_offset <= checkpoint.flushed_end),
+            "{id}: {checkpoint:?}"
+        );
+        let is_compacted = checkpoint.clean_end > Offset::ZERO;
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let flags = flag(is_compacted, FLAG_CLEAN_END)
-            | flag(c.journal_from > 0, FLAG_JOURNAL_FROM)
-            | flag(c.is_truncated, FLAG_TRUNCATED)
-            | flag(c.has_transactions(), FLAG_TRANSACTIONS)
-            | flag(c.integrity.is_some(), FLAG_INTEGRITY);
+            | flag(checkpoint.journal_from > 0, FLAG_JOURNAL_FROM)
+            | flag(checkpoint.is_truncated, FLAG_TRUNCATED)
+            | flag(checkpoint.has_transactions(), FLAG_TRANSACTIONS)
+            | flag(checkpoint.integrity.is_some(), FLAG_INTEGRITY);
         self.begin(id, flags);
         let out = &mut self.bytes;
         let mut i64s = |values: &[i64]| values.iter().for_each(|v| out.extend_from_slice(&v.to_le_bytes()));
-        i64s(&[c.log_start.0, c.flushed_end.0, c.high_watermark.0]);
+        i64s(&[checkpoint.log_start.0, checkpoint.flushed_end.0, checkpoint.high_watermark.0]);
         if is_compacted {
-            i64s(&[c.clean_end.0]);
+            i64s(&[checkpoint.clean_end.0]);
         }
-        if c.journal_from > 0 {
-            i64s(&[c.journal_from as i64]);
+        if checkpoint.journal_from > 0 {
+            i64s(&[checkpoint.journal_from as i64]);
         }
-        match &c.active {
+        match &checkpoint.active {
             None => i64s(&[-1, 0, UNKNOWN_TIME, UNKNOWN_TIME]),
             Some(s) => i64s(&[
                 s.base_offset.0,
@@ -178,19 +185,19 @@ impl RecordBuilder {
                 s.max_timestamp.unwrap_or(UNKNOWN_TIME),
             ]),
         }
-        out.extend_from_slice(&(c.epochs.len() as u32).to_le_bytes());
-        for e in &c.epochs {
+        out.extend_from_slice(&(checkpoint.epochs.len() as u32).to_le_bytes());
+        for e in &checkpoint.epochs {
             out.extend_from_slice(&e.epoch.0.to_le_bytes());
             out.extend_from_slice(&e.start_offset.0.to_le_bytes());
         }
-        out.extend_from_slice(&(c.producers.len() as u32).to_le_bytes());
-        for p in &c.producers {
+        out.extend_from_slice(&(checkpoint.producers.len() as u32).to_le_bytes());
+        for p in &checkpoint.producers {
             put_producer(out, p);
         }
-        if c.has_transactions() {
-            c.put_transactions(out);
+        if checkpoint.has_transactions() {
+            checkpoint.put_transactions(out);
         }
-        if let Some(integrity) = &c.integrity {
+        if let Some(integrity) = &checkpoint.integrity {
             integrity.put(out);
         }
     }
@@ -219,15 +226,15 @@ impl RecordBuilder {
 }
 
 /// Encodes a producer's id, epoch and recent batches.
-fn put_producer(out: &mut Vec<u8>, p: &ProducerEntry) {
-    out.extend_from_slice(&p.producer_id.0.to_le_bytes());
-    out.extend_from_slice(&p.producer_epoch.to_le_bytes());
-    out.push(p.batches.len() as u8);
-    for b in &p.batches {
-        out.extend_from_slice(&b.last_sequence.to_le_bytes());
-        out.extend_from_slice(&b.offset_delta.to_le_bytes());
-        out.extend_from_slice(&b.last_offset.0.to_le_bytes());
-        out.extend_from_slice(&b.timestamp_ms.to_le_bytes());
+fn put_producer(out: &mut Vec<u8>, producer: &ProducerEntry) {
+    out.extend_from_slice(&producer.producer_id.0.to_le_bytes());
+    out.extend_from_slice(&producer.producer_epoch.to_le_bytes());
+    out.push(producer.batches.len() as u8);
+    for batch in &producer.batches {
+        out.extend_from_slice(&batch.last_sequence.to_le_bytes());
+        out.extend_from_slice(&batch.offset_delta.to_le_bytes());
+        out.extend_from_slice(&batch.last_offset.0.to_le_bytes());
+        out.extend_from_slice(&batch.timestamp_ms.to_le_bytes());
     }
 }
 
@@ -249,7 +256,7 @@ pub(crate) fn covers_record(commit: u64) -> Vec<u8> {
 
 impl Checkpoints {
     /// Applies one record. Records must be applied in the order in which they were written.
-    pub fn apply(&mut self, record: &[u8]) -> Result<(), Unreadable> {
+    pub fn apply(&mut self, record: &[u8]) -> Result<(), MalformedRecord> {
         let mut r = Reader(record);
         match r.u8()? {
             KIND_CLEAN => self.is_clean = true,
@@ -261,17 +268,17 @@ impl Checkpoints {
                     self.apply_entry(&mut r)?;
                 }
             }
-            _ => return Err(Unreadable),
+            _ => return Err(MalformedRecord),
         }
-        if r.0.is_empty() { Ok(()) } else { Err(Unreadable) }
+        if r.0.is_empty() { Ok(()) } else { Err(MalformedRecord) }
     }
 
-    fn apply_entry(&mut self, r: &mut Reader<'_>) -> Result<(), Unreadable> {
+    fn apply_entry(&mut self, r: &mut Reader<'_>) -> Result<(), MalformedRecord> {
         let topic_id = Uuid::from_bytes(r.array()?);
         let id = TopicIdPartition::new(topic_id, PartitionId(r.i32()?));
         let flags = r.u8()?;
         if flags & !KNOWN_FLAGS != 0 {
-            return Err(Unreadable);
+            return Err(MalformedRecord);
         }
         if flags & FLAG_DELETED != 0 {
             self.has_guard |= flags & FLAG_TRANSACTIONS != 0;
@@ -327,45 +334,45 @@ impl Checkpoints {
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Unreadable> {
-        let (head, rest) = self.0.split_first_chunk::<N>().ok_or(Unreadable)?;
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], MalformedRecord> {
+        let (head, rest) = self.0.split_first_chunk::<N>().ok_or(MalformedRecord)?;
         self.0 = rest;
         Ok(*head)
     }
 
-    fn u8(&mut self) -> Result<u8, Unreadable> {
+    fn u8(&mut self) -> Result<u8, MalformedRecord> {
         Ok(self.array::<1>()?[0])
     }
 
-    fn u32(&mut self) -> Result<u32, Unreadable> {
+    fn u32(&mut self) -> Result<u32, MalformedRecord> {
         self.array().map(u32::from_le_bytes)
     }
 
-    fn i32(&mut self) -> Result<i32, Unreadable> {
+    fn i32(&mut self) -> Result<i32, MalformedRecord> {
         self.array().map(i32::from_le_bytes)
     }
 
-    fn i64(&mut self) -> Result<i64, Unreadable> {
+    fn i64(&mut self) -> Result<i64, MalformedRecord> {
         self.array().map(i64::from_le_bytes)
     }
 
-    fn producer(&mut self) -> Result<ProducerEntry, Unreadable> {
+    fn producer(&mut self) -> Result<ProducerEntry, MalformedRecord> {
         let producer_id = ProducerId(self.i64()?);
         let producer_epoch = self.array().map(i16::from_le_bytes)?;
         let count = self.u8()? as usize;
-        if count > BATCHES_REMEMBERED {
-            return Err(Unreadable);
+        if count > BATCHES_TO_RETAIN {
+            return Err(MalformedRecord);
         }
         let mut batches = VecDeque::with_capacity(count);
         for _ in 0..count {
-            batches.push_back(RememberedBatch {
+            batches.push_back(BatchMetadata {
                 last_sequence: self.i32()?,
                 offset_delta: self.i32()?,
                 last_offset: Offset(self.i64()?),
                 timestamp_ms: self.i64()?,
             });
         }
-        Ok(ProducerEntry::of_batches(producer_id, producer_epoch, batches))
+        Ok(ProducerEntry::from_batches(producer_id, producer_epoch, batches))
     }
 }
 
@@ -378,7 +385,7 @@ mod tests {
     }
 
     fn checkpoint(end: i64) -> PartitionCheckpoint {
-        let batch = RememberedBatch {
+        let batch = BatchMetadata {
             last_sequence: 4,
             offset_delta: 4,
             last_offset: Offset(end - 1),
@@ -396,7 +403,7 @@ mod tests {
             }),
             clean_end: Offset(2),
             epochs: vec![EpochEntry { epoch: LeaderEpoch(2), start_offset: Offset(0) }],
-            producers: vec![ProducerEntry::of_batches(ProducerId(9), 1, VecDeque::from([batch; 2]))],
+            producers: vec![ProducerEntry::from_batches(ProducerId(9), 1, VecDeque::from([batch; 2]))],
             undo: Vec::new(),
             aborted: Vec::new(),
             journal_from: 0,
@@ -419,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_entry_of_a_partition_counts() {
+    fn the_last_entry_of_a_partition_wins() {
         let mut first = RecordBuilder::new();
         first.put(&id(1), &checkpoint(10));
         first.put(&id(2), &PartitionCheckpoint { active: None, clean_end: Offset(0), ..checkpoint(5) });
@@ -427,21 +434,24 @@ mod tests {
         let truncated = PartitionCheckpoint { journal_from: 77, is_truncated: true, ..checkpoint(20) };
         second.put(&id(1), &truncated);
         second.put_deleted(&id(2));
-        let mut all = Checkpoints::default();
-        all.apply(&first.finish()).unwrap();
-        assert_eq!((all.partitions[&id(2)].active, all.partitions[&id(2)].clean_end), (None, Offset(0)));
-        all.apply(&second.finish()).unwrap();
-        assert_eq!(all.partitions.len(), 1);
-        assert_eq!(all.partitions[&id(1)], truncated);
+        let mut checkpoints = Checkpoints::default();
+        checkpoints.apply(&first.finish()).unwrap();
+        assert_eq!(
+            (checkpoints.partitions[&id(2)].active, checkpoints.partitions[&id(2)].clean_end),
+            (None, Offset(0))
+        );
+        checkpoints.apply(&second.finish()).unwrap();
+        assert_eq!(checkpoints.partitions.len(), 1);
+        assert_eq!(checkpoints.partitions[&id(1)], truncated);
     }
 
     #[test]
     fn only_a_clean_record_at_the_end_means_clean() {
-        let mut all = Checkpoints::default();
-        all.apply(&clean_record()).unwrap();
-        assert!(all.is_clean);
-        all.apply(&in_use_record()).unwrap();
-        assert!(!all.is_clean);
+        let mut checkpoints = Checkpoints::default();
+        checkpoints.apply(&clean_record()).unwrap();
+        assert!(checkpoints.is_clean);
+        checkpoints.apply(&in_use_record()).unwrap();
+        assert!(!checkpoints.is_clean);
     }
 
     /// A log with an open transaction, one that was aborted just now, and a producer of which only the marker
@@ -464,20 +474,20 @@ mod tests {
         };
         let before = ProducerEntry { producer_id: ProducerId(10), ..open.clone() };
         let undo = vec![
-            Undo { at: Offset(4), producer_id: ProducerId(9), before: None },
-            Undo { at: Offset(end - 1), producer_id: ProducerId(10), before: Some(before) },
+            UndoEntry { offset: Offset(4), producer_id: ProducerId(9), before: None },
+            UndoEntry { offset: Offset(end - 1), producer_id: ProducerId(10), before: Some(before) },
         ];
-        let aborted = Aborted {
+        let aborted = AbortedTxnEntry {
             producer_id: ProducerId(10),
             first_offset: Offset(5),
-            marker: Offset(end - 1),
+            marker_offset: Offset(end - 1),
             last_stable_offset: Offset(4),
         };
         PartitionCheckpoint { producers: vec![open, ended], undo, aborted: vec![aborted; 2], ..plain }
     }
 
     #[test]
-    fn transactions_are_written_where_there_are_some_and_nowhere_else() {
+    fn transaction_state_is_encoded_only_for_logs_that_have_it() {
         let mut b = RecordBuilder::new();
         b.put(&id(1), &checkpoint(10));
         let i64s = |values: &[i64]| values.iter().flat_map(|value| value.to_le_bytes()).collect::<Vec<_>>();
@@ -498,21 +508,21 @@ mod tests {
         let mut b = RecordBuilder::new();
         b.put(&id(1), &with_transactions(10));
         b.put(&id(2), &checkpoint(5));
-        let mut all = Checkpoints::default();
-        all.apply(&b.finish()).unwrap();
-        assert_eq!(all.partitions[&id(1)], with_transactions(10));
-        assert_eq!(all.partitions[&id(2)], checkpoint(5));
+        let mut checkpoints = Checkpoints::default();
+        checkpoints.apply(&b.finish()).unwrap();
+        assert_eq!(checkpoints.partitions[&id(1)], with_transactions(10));
+        assert_eq!(checkpoints.partitions[&id(2)], checkpoint(5));
     }
 
     #[test]
-    fn records_that_are_cut_or_unknown_are_refused() {
+    fn truncated_or_unknown_records_are_rejected() {
         let mut b = RecordBuilder::new();
         b.put(&id(1), &checkpoint(10));
         b.put(&id(2), &with_transactions(10));
         let whole = b.finish();
         for len in 0..whole.len() {
-            assert_eq!(Checkpoints::default().apply(&whole[..len]), Err(Unreadable), "{len}");
+            assert_eq!(Checkpoints::default().apply(&whole[..len]), Err(MalformedRecord), "{len}");
         }
-        assert_eq!(Checkpoints::default().apply(&[9]), Err(Unreadable));
+        assert_eq!(Checkpoints::default().apply(&[9]), Err(MalformedRecord));
     }
 }

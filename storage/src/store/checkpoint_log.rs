@@ -20,8 +20,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+const LOGGER: &str = "storage::store::checkpoint_log";
+
 /// Smaller logs are not worth rewriting.
-const REWRITE_FROM_BYTES: u64 = 1 << 20;
+const REWRITE_BYTES_MIN: u64 = 1 << 20;
 /// A rewrite groups partitions into records of about this size.
 const REWRITE_RECORD_BYTES: usize = 256 << 10;
 
@@ -48,7 +50,7 @@ impl<D: Disk> CheckpointLog<D> {
         let path = dir.join(FILE_NAME);
         let (log, records) = match RecordLog::open(disk.clone(), &path).await {
             Err(error @ StorageError::Corrupt { .. }) if format >= FormatVersion::V2 => {
-                tracing::error!(%error, "setting aside a corrupt checkpoints file");
+                tracing::error!(target: LOGGER, %error, "setting aside a corrupt checkpoints file");
                 disk.rename(&path, &path.with_extension("damaged")).await?;
                 RecordLog::open(disk.clone(), &path).await?
             }
@@ -68,7 +70,7 @@ impl<D: Disk> CheckpointLog<D> {
     }
 
     /// Makes the next rewrite record that the journal may be released up to `commit`.
-    pub fn cover(&self, commit: u64) {
+    pub fn set_covered(&self, commit: u64) {
         self.covered.set(commit);
     }
 
@@ -90,7 +92,7 @@ impl<D: Disk> CheckpointLog<D> {
         let records: Vec<_> = [record.finish()].into_iter().chain(covers.map(covers_record)).collect();
         log.append(&records).await?;
         self.covered.set(covers.unwrap_or(self.covered.get()));
-        if log.size_bytes() > REWRITE_FROM_BYTES.max(self.live_bytes.get() * 4) {
+        if log.size_bytes() > REWRITE_BYTES_MIN.max(self.live_bytes.get() * 4) {
             let records = snapshot(shared, self.has_guard.get(), self.covered.get(), in_use_record());
             log.rewrite(&records).await?;
             self.live_bytes.set(log.size_bytes());
@@ -100,7 +102,7 @@ impl<D: Disk> CheckpointLog<D> {
 
     /// Durably appends a record without ever rewriting the log, which is left to the next
     /// [`write`](Self::write).
-    pub async fn write_only(&self, record: RecordBuilder) -> Result<(), StorageError> {
+    pub async fn append(&self, record: RecordBuilder) -> Result<(), StorageError> {
         self.log.lock().await.append(&[record.finish()]).await
     }
 
@@ -147,7 +149,7 @@ pub(crate) async fn read<D: Disk>(disk: &D, dir: &Path) -> Result<Checkpoints, S
 fn decode(path: &Path, records: &[Bytes]) -> Result<Checkpoints, StorageError> {
     let mut checkpoints = Checkpoints { were_found: !records.is_empty(), ..Checkpoints::default() };
     for record in records {
-        checkpoints.apply(record).map_err(|_| unreadable(path))?;
+        checkpoints.apply(record).map_err(|_| malformed_record_error(path))?;
     }
     Ok(checkpoints)
 }
@@ -164,10 +166,10 @@ fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, covered: u64, last: Ve
     for log in shared.logs.borrow().iter().flatten() {
         let state = log.state.borrow();
         let checkpoint = match &state.availability {
-            Availability::Online => PartitionCheckpoint::of(&state),
+            Availability::Online => PartitionCheckpoint::from_state(&state),
             // Preserve the last checkpoint from before the log went offline, as evidence.
             Availability::Offline(_) => match &state.last_checkpoint {
-                Some(known) => (**known).clone(),
+                Some(previous) => (**previous).clone(),
                 None => continue,
             },
             Availability::Deleted => continue,
@@ -186,11 +188,11 @@ fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, covered: u64, last: Ve
     records
 }
 
-fn unreadable(path: &Path) -> StorageError {
+fn malformed_record_error(path: &Path) -> StorageError {
     StorageError::Corrupt {
         path: PathBuf::from(path),
         position: 0,
-        what: "unknown checkpoint record format".to_owned(),
+        reason: "unknown checkpoint record format".to_owned(),
         partitions: Vec::new(),
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     disk::Disk,
     error::StorageError,
     partition::{
-        cleaner::{CleanReport, CleanerConfig, CleanerHost, clean, is_of_this_log},
+        cleaner::{CleanReport, CleanerConfig, CleanerHost, clean, is_log_specific},
         error::ReadError,
         log::LogInner,
     },
@@ -30,10 +30,10 @@ impl<D: Disk> ShardStore<D> {
         config: &CleanerConfig,
         now_ms: ProvenWallClockMs,
     ) -> Result<Option<CleanReport>, StorageError> {
-        self.shared.cleaner_looked_ms.set(self.shared.now_ms.get());
+        self.shared.cleaner_checked_ms.set(self.shared.now_ms.get());
         // An interrupted migration restarts from checkpoints that list the current segments, so these must
         // not change.
-        if self.shared.switches.migrating.get() {
+        if self.shared.flags.migrating.get() {
             return Ok(None);
         }
         let now_ms = now_ms.0;
@@ -52,22 +52,22 @@ impl<D: Disk> ShardStore<D> {
                 yield_now().await;
             }
             let Some(log) = self.shared.log(index) else { continue };
-            if !log.state.borrow().may_begin_pass() || self.shared.switches.closing.get() {
+            if !log.state.borrow().may_begin_pass() || self.shared.flags.closing.get() {
                 continue;
             }
-            let found = match log.cleanable(now_ms).await {
-                Ok(found) => found,
-                Err(ReadError::Storage(error)) if !is_of_this_log(&error) => return Err(error),
+            let cleanable = match log.prepare_cleaning(now_ms).await {
+                Ok(cleanable) => cleanable,
+                Err(ReadError::Storage(error)) if !is_log_specific(&error) => return Err(error),
                 Err(ReadError::Storage(StorageError::Disk(error))) if error.is_not_found() => continue,
                 Err(ReadError::Storage(error)) => {
-                    log.give_up(error.to_string());
+                    log.mark_uncleanable(error.to_string());
                     continue;
                 }
                 Err(_) => continue,
             };
-            let ratio = found.dirty_ratio();
-            let is_due = found.is_due(&log.state.borrow().config);
-            if is_due && best.as_ref().is_none_or(|(most, _)| ratio > *most) {
+            let ratio = cleanable.dirty_ratio();
+            let is_due = cleanable.is_due(&log.state.borrow().config);
+            if is_due && best.as_ref().is_none_or(|(best_ratio, _)| ratio > *best_ratio) {
                 best = Some((ratio, log));
             }
         }

@@ -20,7 +20,7 @@ pub enum TopicStatus {
     /// The partition is tiered, and assigned to other brokers only. Its data waits in `reassigned/`.
     Tiered,
     /// The deletion of the topic is recorded, so the data may be deleted.
-    Gone,
+    Deleted,
     /// The metadata does not account for it. Its data is moved to `strays/`, and never deleted.
     Unknown,
 }
@@ -95,12 +95,12 @@ pub struct StoreConfig {
     /// A log keeps one deleted segment file for recycling per segment that it filled within this time.
     pub recycle_ms: i64,
     /// Smaller files are not recycled.
-    pub recycle_from_bytes: u64,
+    pub recycle_min_bytes: u64,
     /// A flush round with at least this many logs syncs the whole file system, where supported, instead of
     /// each segment.
-    pub sync_together_from: usize,
+    pub group_sync_min_logs: usize,
     /// The maximum number of logs in a flush round.
-    pub round_logs: usize,
+    pub max_round_logs: usize,
     /// The maximum number of cached open segment files. Writers and recovery may briefly open up to as many
     /// again.
     pub max_open_files: usize,
@@ -124,7 +124,7 @@ pub struct StoreConfig {
     pub max_producers: usize,
     /// The time at which the store is opened. Replayed batches count as appended at this time, for the
     /// retention of segments whose records have no timestamps. With the default value such segments are kept.
-    pub opened: WallClockMs,
+    pub opened_ms: WallClockMs,
     /// Looks up the status of a partition in the cluster metadata.
     pub topic_status: Rc<dyn Fn(TopicIdPartition) -> TopicStatus>,
 }
@@ -147,9 +147,9 @@ impl StoreConfig {
             journal_bypass: JournalBypass::Auto,
             retains_eagerly: false,
             recycle_ms: 300_000,
-            recycle_from_bytes: 16 << 20,
-            sync_together_from: 64,
-            round_logs: 512,
+            recycle_min_bytes: 16 << 20,
+            group_sync_min_logs: 64,
+            max_round_logs: 512,
             max_open_files: 512,
             index_cache_bytes: 32 << 20,
             read_ahead_bytes: 16 << 20,
@@ -159,7 +159,7 @@ impl StoreConfig {
             strays: None,
             was_opened: false,
             format_version: FormatVersion::NEWEST,
-            opened: WallClockMs(i64::MAX),
+            opened_ms: WallClockMs(i64::MAX),
             topic_status: Rc::new(|_| TopicStatus::Unknown),
         }
     }
@@ -169,12 +169,12 @@ impl StoreConfig {
     /// The number of logs that may be written or opened concurrently, given that up to `useful_max` would
     /// help. Each needs up to three files, and a log that holds one must not wait for another that the other
     /// logs hold.
-    pub(crate) fn logs_at_once(&self, most: usize) -> usize {
-        most.min(self.max_open_files / 4).max(LOGS_AT_ONCE_MIN)
+    pub(crate) fn log_concurrency(&self, useful_max: usize) -> usize {
+        useful_max.min(self.max_open_files / 4).max(LOG_CONCURRENCY_MIN)
     }
 }
 
-const LOGS_AT_ONCE_MIN: usize = 4;
+const LOG_CONCURRENCY_MIN: usize = 4;
 
 /// A partition that is assigned to the store.
 #[derive(Debug, Clone)]
@@ -239,7 +239,7 @@ pub struct StoreStats {
     /// The limit on `producers`.
     pub max_producers: usize,
     /// Batches rejected because of `max_producers`.
-    pub refused_producer_batches: u64,
+    pub rejected_producer_batches: u64,
     /// Open segment files.
     pub open_files: usize,
     pub appended_batches: u64,
@@ -294,7 +294,7 @@ pub struct StoreStats {
     /// The highest dirty ratio of any compacted log, from 0 to 1.
     pub max_dirty_ratio: f64,
     /// The time since compaction last checked for work, or since the store was opened.
-    pub ms_since_cleaner_look: i64,
+    pub ms_since_cleaner_check: i64,
     /// Logs that compaction skips because they are damaged.
     pub uncleanable_partitions: usize,
     /// Whether appends are rejected because the file system is low on space.

@@ -22,8 +22,8 @@ pub(crate) struct DirtyLogs(VecDeque<DirtyLog>);
 impl DirtyLogs {
     /// Adds a log that is not in the list.
     pub fn insert(&mut self, log: DirtyLog) {
-        let place = self.0.partition_point(|other| other.from_commit <= log.from_commit);
-        self.0.insert(place, log);
+        let position = self.0.partition_point(|other| other.from_commit <= log.from_commit);
+        self.0.insert(position, log);
     }
 
     /// Adds logs that are not in the list.
@@ -47,13 +47,13 @@ impl DirtyLogs {
         self.0.iter().filter(|log| log.is_new).map(|log| log.index).collect()
     }
 
-    pub fn files_created(&mut self, mut logs: Vec<LogIndex>) {
+    pub fn mark_files_created(&mut self, mut logs: Vec<LogIndex>) {
         logs.sort_unstable();
         self.0.iter_mut().for_each(|log| log.is_new &= logs.binary_search(&log.index).is_err());
     }
 
     /// The newest commit, at most `up_to`, that no dirty log needs.
-    pub fn unneeded_up_to(&self, up_to: u64) -> u64 {
+    pub fn releasable_up_to(&self, up_to: u64) -> u64 {
         self.oldest().map_or(up_to, |log| up_to.min(log.from_commit.saturating_sub(1)))
     }
 
@@ -79,11 +79,11 @@ mod tests {
         let mut dirty = DirtyLogs::default();
         [log(0, 5), log(1, 5), log(2, 9)].into_iter().for_each(|log| dirty.insert(log));
         assert_eq!(dirty.take_oldest(1), [log(0, 5)]);
-        assert_eq!(dirty.unneeded_up_to(20), 4);
+        assert_eq!(dirty.releasable_up_to(20), 4);
         dirty.insert_all([log(0, 7)]);
         assert_eq!(dirty.take_oldest(1), [log(1, 5)]);
-        assert_eq!((dirty.unneeded_up_to(20), dirty.unneeded_up_to(3)), (6, 3));
+        assert_eq!((dirty.releasable_up_to(20), dirty.releasable_up_to(3)), (6, 3));
         assert_eq!(dirty.take_oldest(usize::MAX), [log(0, 7), log(2, 9)]);
-        assert_eq!(dirty.unneeded_up_to(20), 20);
+        assert_eq!(dirty.releasable_up_to(20), 20);
     }
 }

@@ -21,9 +21,9 @@ use std::{
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The limit on segment writes in flight.
-const WRITE_BYTES: usize = 3 << 20;
+const WRITE_BYTES_MAX: usize = 3 << 20;
 /// Commits count as frequent from this many per tick (about one second).
-const MANY_COMMITS: u32 = 20;
+const FREQUENT_COMMITS_MIN: u32 = 20;
 /// After waiting this many ticks for a permit of the [`Device`], an operation proceeds without one.
 const DEVICE_TIMEOUT_TICKS: u64 = 2;
 
@@ -34,11 +34,11 @@ pub(crate) struct DiskGates {
     writes: ByteGate,
     /// Determines the limits of `reads` and `writes` while commits are frequent.
     window: RefCell<Sampler>,
-    commits_lately: CommitsLately,
+    commit_rate: CommitRate,
     device: Arc<Device>,
     /// Whether the device counts this shard as committing.
     is_counted: Cell<bool>,
-    is_pressed: Cell<bool>,
+    is_under_pressure: Cell<bool>,
     is_closed: Cell<bool>,
     ticks: Cell<u64>,
     /// Wakes the operations that wait for the device.
@@ -63,12 +63,12 @@ impl DiskGates {
         let device = device.unwrap_or_else(|| Arc::new(Device::new(1, None)));
         Self {
             reads: ByteGate::new(WINDOW_BYTES_MAX),
-            writes: ByteGate::new(WRITE_BYTES),
+            writes: ByteGate::new(WRITE_BYTES_MAX),
             window: RefCell::new(Sampler::new(Arc::clone(&device.window))),
-            commits_lately: CommitsLately::default(),
+            commit_rate: CommitRate::default(),
             device,
             is_counted: Cell::default(),
-            is_pressed: Cell::default(),
+            is_under_pressure: Cell::default(),
             is_closed: Cell::default(),
             ticks: Cell::default(),
             changed: Notify::default(),
@@ -90,16 +90,17 @@ impl DiskGates {
             self.reads.set_limit(self.window_bytes());
         }
         let _waiting = Arc::clone(&self.device.waiters);
-        let shard = self.reads.enter(bytes).await;
+        let shard = self.reads.acquire(bytes).await;
         IoPermit { _shard: shard, _device: self.device_permit(|device| &device.reads, bytes, || false).await }
     }
 
     /// Waits until the flusher, compaction or repair may write `bytes` to a segment.
     pub async fn write(&self, bytes: usize) -> IoPermit<'_> {
         // Under pressure, writes ignore the window, and would make a high latency its baseline.
-        let _waiting = (!self.is_pressed.get()).then(|| Arc::clone(&self.device.waiters));
-        let shard = self.writes.enter(bytes).await;
-        let device = self.device_permit(|device| &device.writes, bytes, || self.is_pressed.get()).await;
+        let _waiting = (!self.is_under_pressure.get()).then(|| Arc::clone(&self.device.waiters));
+        let shard = self.writes.acquire(bytes).await;
+        let device =
+            self.device_permit(|device| &device.writes, bytes, || self.is_under_pressure.get()).await;
         IoPermit { _shard: shard, _device: device }
     }
 
@@ -135,29 +136,29 @@ impl DiskGates {
     }
 
     fn report_commits(&self) {
-        let is_committing = self.commits_lately.are_many() && !self.is_closed.get();
+        let is_committing = self.commit_rate.is_high() && !self.is_closed.get();
         if self.is_counted.replace(is_committing) != is_committing {
             self.device.committing_changed(is_committing);
         }
     }
 
     /// Records the start of a commit, and narrows the read limit.
-    pub fn commit_began(&self) {
-        self.commits_lately.note();
+    pub fn on_commit_started(&self) {
+        self.commit_rate.record();
         self.report_commits();
         self.reads.set_limit(self.window_bytes());
     }
 
     /// Records the latency of a completed commit.
-    pub fn commit_ended(&self, latency: Duration) {
-        let has_queue = !self.is_pressed.get() && Arc::strong_count(&self.device.waiters) > 1;
-        self.window.borrow_mut().note_commit(latency, has_queue);
+    pub fn on_commit_completed(&self, latency: Duration) {
+        let has_queue = !self.is_under_pressure.get() && Arc::strong_count(&self.device.waiters) > 1;
+        self.window.borrow_mut().record_commit(latency, has_queue);
         self.widen_reads();
     }
 
     /// Whether any shard on the disk commits frequently.
     pub fn expects_commit(&self) -> bool {
-        self.commits_lately.are_many() || self.busy_device().is_some()
+        self.commit_rate.is_high() || self.busy_device().is_some()
     }
 
     /// Restores the full read limit, unless another commit is expected soon.
@@ -168,21 +169,21 @@ impl DiskGates {
     }
 
     /// Updates the commit rate, the timeouts and the limits. Call it about once per second.
-    pub fn tick(&self, is_pressed: bool) {
-        self.commits_lately.tick();
+    pub fn tick(&self, is_under_pressure: bool) {
+        self.commit_rate.tick();
         self.report_commits();
         self.ticks.update(|ticks| ticks + 1);
         self.changed.notify_all();
         self.widen_reads();
-        self.limit_writes(is_pressed);
+        self.limit_writes(is_under_pressure);
     }
 
     /// Updates and returns the limit on segment write bytes in flight. `is_under_pressure` means that appends
     /// will soon have to wait for the flusher.
-    pub fn limit_writes(&self, is_pressed: bool) -> usize {
-        self.is_pressed.set(is_pressed);
-        let is_gentle = self.expects_commit() && !is_pressed;
-        let limit = if is_gentle { self.window_bytes().min(WRITE_BYTES) } else { WRITE_BYTES };
+    pub fn limit_writes(&self, is_under_pressure: bool) -> usize {
+        self.is_under_pressure.set(is_under_pressure);
+        let is_throttled = self.expects_commit() && !is_under_pressure;
+        let limit = if is_throttled { self.window_bytes().min(WRITE_BYTES_MAX) } else { WRITE_BYTES_MAX };
         self.writes.set_limit(limit);
         limit
     }
@@ -201,13 +202,13 @@ async fn acquire_unless(
 
 /// The number of commits in the current and the previous tick.
 #[derive(Debug, Default)]
-struct CommitsLately {
+struct CommitRate {
     this_tick: Cell<u32>,
     last_tick: Cell<u32>,
 }
 
-impl CommitsLately {
-    fn note(&self) {
+impl CommitRate {
+    fn record(&self) {
         self.this_tick.set(self.this_tick.get().saturating_add(1));
     }
 
@@ -217,8 +218,8 @@ impl CommitsLately {
     }
 
     /// Whether commits are frequent enough to expect another one soon.
-    fn are_many(&self) -> bool {
-        self.this_tick.get().max(self.last_tick.get()) >= MANY_COMMITS
+    fn is_high(&self) -> bool {
+        self.this_tick.get().max(self.last_tick.get()) >= FREQUENT_COMMITS_MIN
     }
 }
 
@@ -231,21 +232,21 @@ mod tests {
     fn shards() -> [DiskGates; 3] {
         let device = Arc::new(Device::new(3, None));
         let shards = [(); 3].map(|()| DiskGates::new(Some(device.clone())));
-        (0..MANY_COMMITS).for_each(|_| shards[0].commit_began());
+        (0..FREQUENT_COMMITS_MIN).for_each(|_| shards[0].on_commit_started());
         shards
     }
 
     #[test]
     fn the_commits_of_one_shard_limit_the_reads_of_all_until_they_stop() {
-        let [committing, one, other] = shards();
-        let first = one.read(4 << 20).now_or_never().expect("a read above the limit runs alone");
+        let [committing, reader, other] = shards();
+        let first = reader.read(4 << 20).now_or_never().expect("a read above the limit runs alone");
         let mut second = pin!(other.read(WINDOW_BYTES_MIN));
         assert!(second.as_mut().now_or_never().is_none());
         drop(first);
         let _second = second.now_or_never().expect("the first read released its permit");
-        assert!(one.read(1).now_or_never().is_none());
+        assert!(reader.read(1).now_or_never().is_none());
         (0..2).for_each(|_| committing.tick(false));
-        assert!(one.read(1).now_or_never().is_some());
+        assert!(reader.read(1).now_or_never().is_some());
     }
 
     #[test]
@@ -254,15 +255,15 @@ mod tests {
             let device = Arc::new(Device::new(2, limit_bytes));
             let [gates, reading] = [(); 2].map(|()| DiskGates::new(Some(device.clone())));
             let commit = |_| {
-                gates.commit_began();
-                gates.commit_ended(Duration::from_millis(1));
+                gates.on_commit_started();
+                gates.on_commit_completed(Duration::from_millis(1));
             };
             let read = || reading.read(WINDOW_BYTES_MIN);
-            (0..MANY_COMMITS).for_each(commit);
+            (0..FREQUENT_COMMITS_MIN).for_each(commit);
             let mut reads = [read(), read()].map(Box::pin);
             let permits = reads.each_mut().map(FutureExt::now_or_never);
             assert_eq!(permits.each_ref().map(Option::is_some), [true, false]);
-            (0..2 * MANY_COMMITS).for_each(commit);
+            (0..2 * FREQUENT_COMMITS_MIN).for_each(commit);
             drop((permits, reads));
             let permits = [read(), read()].map(FutureExt::now_or_never);
             assert_eq!(permits.each_ref().map(Option::is_some), [true, limit_bytes.is_none()]);
@@ -288,7 +289,7 @@ mod tests {
         ];
         for escape in escapes {
             let [_committing, stalled, other] = shards();
-            let _kept = stalled.write(WINDOW_BYTES_MIN).now_or_never().expect("the disk is idle");
+            let _held = stalled.write(WINDOW_BYTES_MIN).now_or_never().expect("the disk is idle");
             let mut waiting = pin!(other.write(1));
             assert!(waiting.as_mut().now_or_never().is_none());
             escape(&other);
@@ -297,27 +298,27 @@ mod tests {
     }
 
     #[test]
-    fn commits_follow_each_other_closely_until_a_whole_second_had_few() {
-        let lately = CommitsLately::default();
-        (1..MANY_COMMITS).for_each(|_| lately.note());
-        assert!(!lately.are_many());
-        lately.note();
-        assert!(lately.are_many(), "immediately, not at the next tick");
-        lately.tick();
-        lately.note();
-        assert!(lately.are_many(), "the previous tick had many commits");
-        lately.tick();
-        assert!(!lately.are_many());
+    fn the_commit_rate_stays_high_until_a_whole_tick_has_few_commits() {
+        let rate = CommitRate::default();
+        (1..FREQUENT_COMMITS_MIN).for_each(|_| rate.record());
+        assert!(!rate.is_high());
+        rate.record();
+        assert!(rate.is_high(), "immediately, not at the next tick");
+        rate.tick();
+        rate.record();
+        assert!(rate.is_high(), "the previous tick had many commits");
+        rate.tick();
+        assert!(!rate.is_high());
     }
 
     #[test]
-    fn segments_are_written_gently_beside_many_commits_as_long_as_there_is_room() {
+    fn segment_writes_are_throttled_during_frequent_commits_unless_under_pressure() {
         let gates = DiskGates::new(None);
-        assert_eq!(gates.limit_writes(false), WRITE_BYTES);
-        (0..MANY_COMMITS).for_each(|_| gates.commit_began());
+        assert_eq!(gates.limit_writes(false), WRITE_BYTES_MAX);
+        (0..FREQUENT_COMMITS_MIN).for_each(|_| gates.on_commit_started());
         assert_eq!(gates.limit_writes(false), WINDOW_BYTES_MIN);
-        assert_eq!(gates.limit_writes(true), WRITE_BYTES);
+        assert_eq!(gates.limit_writes(true), WRITE_BYTES_MAX);
         (0..2).for_each(|_| gates.tick(false));
-        assert_eq!(gates.limit_writes(false), WRITE_BYTES);
+        assert_eq!(gates.limit_writes(false), WRITE_BYTES_MAX);
     }
 }

@@ -17,10 +17,12 @@ use crate::error::{DiskError, StorageError};
 use crate::partition::directory::read_metadata;
 use crate::partition::log::LogInner;
 use crate::partition::segment::file_name;
-use crate::retained::{Access, FileNumber, FileUse, Place, Retained, Span, fill};
+use crate::retained::{Access, FileNumber, FileUsage, Retained, SegmentPosition, Span, fill};
 use crate::store::shared::{Shared, add};
 use crate::store::{ShardStore, strays};
 use crate::types::TopicIdPartition;
+
+const LOGGER: &str = "storage::store::drain";
 
 /// The size of one write. Pieces begin at multiples of it, so only the ends of a span are partial blocks.
 const PIECE_BYTES: u64 = 256 << 10;
@@ -28,12 +30,12 @@ const PIECE_BYTES: u64 = 256 << 10;
 /// Drains and deletes files until the store is closed.
 pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageError> {
     let retained = &shared.retained;
-    let drain = repeat(
+    let drain = process_files(
         &shared,
         || shared.file_to_drain(),
         async |file| shared.drain_file(file, || shared.may_drain(file)).await,
     );
-    let delete = repeat(
+    let delete = process_files(
         &shared,
         || retained.unused_file(),
         async |file| Ok(retained.delete(file, !shared.has_plenty_of_space()).await?),
@@ -42,7 +44,7 @@ pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageErr
 }
 
 /// Runs `work` on each file that `next` returns. On a full disk, waits for the next tick.
-async fn repeat<D: Disk>(
+async fn process_files<D: Disk>(
     shared: &Shared<D>,
     next: impl Fn() -> Option<FileNumber>,
     work: impl AsyncFn(FileNumber) -> Result<(), StorageError>,
@@ -50,8 +52,8 @@ async fn repeat<D: Disk>(
     let mut failed_ms = None;
     loop {
         let is_due = || failed_ms != Some(shared.now_ms.get()) && next().is_some();
-        shared.retained.changed.wait_until(|| shared.is_over() || is_due()).await;
-        let Some(file) = next().filter(|_| !shared.is_over()) else { return shared.check_healthy() };
+        shared.retained.changed.wait_until(|| shared.is_stopping() || is_due()).await;
+        let Some(file) = next().filter(|_| !shared.is_stopping()) else { return shared.check_healthy() };
         match work(file).await {
             Ok(()) | Err(StorageError::Closing) => {}
             Err(error) if error.is_out_of_space() => failed_ms = Some(shared.now_ms.get()),
@@ -77,19 +79,19 @@ impl<D: Disk> ShardStore<D> {
 
 /// Verifies the batches of a span, piece by piece.
 #[derive(Default)]
-struct Checksums {
+struct SpanVerifier {
     partial_batch: Vec<u8>,
-    have_failed: bool,
+    has_failed: bool,
 }
 
-impl Checksums {
+impl SpanVerifier {
     fn update(&mut self, piece: &[u8], remaining_bytes: u64) {
-        if self.have_failed {
+        if self.has_failed {
             return;
         }
         self.partial_batch.extend_from_slice(piece);
         let mut position = 0;
-        while !self.have_failed && position < self.partial_batch.len() {
+        while !self.has_failed && position < self.partial_batch.len() {
             match BatchView::parse(&self.partial_batch[position..]) {
                 Ok(batch) if batch.check_crc().is_ok() => position += batch.size(),
                 Err(BatchError::Truncated { needed, available })
@@ -97,7 +99,7 @@ impl Checksums {
                 {
                     break;
                 }
-                _ => self.have_failed = true,
+                _ => self.has_failed = true,
             }
         }
         self.partial_batch.drain(..position);
@@ -105,20 +107,20 @@ impl Checksums {
 }
 
 /// The destination of a span copy.
-pub(super) enum Target<'a, D: Disk> {
+pub(super) enum CopyTarget<'a, D: Disk> {
     /// A log of the store, which may be written to concurrently.
     Log(&'a LogInner<D>),
     /// A partition directory that is not in use.
     Directory(&'a Path),
 }
 
-impl<D: Disk> Clone for Target<'_, D> {
+impl<D: Disk> Clone for CopyTarget<'_, D> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<D: Disk> Copy for Target<'_, D> {}
+impl<D: Disk> Copy for CopyTarget<'_, D> {}
 
 impl<D: Disk> Shared<D> {
     fn file_to_drain(&self) -> Option<FileNumber> {
@@ -134,11 +136,11 @@ impl<D: Disk> Shared<D> {
 
     /// A copy takes extra space until its retained file is deleted. It may use the reserve, and so cause
     /// producers to be rejected, only if it frees much space, is overdue, or producers are already rejected.
-    fn has_space_to_drain(&self, file: &FileUse) -> bool {
+    fn has_space_to_drain(&self, file: &FileUsage) -> bool {
         let reserve = self.config.low_space_bytes;
         let may_use_reserve = file.is_mostly_dead()
             || file.is_overdue(self.now_ms.get())
-            || self.switches.low_space.get().is_some();
+            || self.flags.low_space.get().is_some();
         let kept_free = if may_use_reserve { reserve / 16 } else { reserve + reserve / 4 };
         self.free_bytes.get() >= file.live_bytes + kept_free
     }
@@ -183,12 +185,12 @@ impl<D: Disk> Shared<D> {
         for (id, span) in spans {
             // The flusher has priority: if it fell behind, it would retain more than this frees.
             let may_write =
-                || self.is_over() || !self.needs_flush() || !may_continue() || self.is_overdue(file);
+                || self.is_stopping() || !self.needs_flush() || !may_continue() || self.is_overdue(file);
             self.retained.changed.wait_until(may_write).await;
             let Some(log) = self.log_by_id(&id).filter(|_| may_continue()) else { return Ok(()) };
-            self.copy_span(&self.retained, id, span, Target::Log(&log), access).await?;
+            self.copy_span(&self.retained, id, span, CopyTarget::Log(&log), access).await?;
         }
-        self.retained.drained_file(file);
+        self.retained.mark_file_drained(file);
         Ok(())
     }
 
@@ -199,12 +201,12 @@ impl<D: Disk> Shared<D> {
         retained: &Retained<D>,
         id: TopicIdPartition,
         span: Span,
-        target: Target<'_, D>,
+        target: CopyTarget<'_, D>,
         access: Access,
     ) -> Result<(), StorageError> {
         let (log, directory): (_, Option<PathBuf>) = match target {
-            Target::Log(log) => (Some(log), log.state.borrow().has_directory.then(|| log.directory())),
-            Target::Directory(directory) => (None, Some(directory.to_owned())),
+            CopyTarget::Log(log) => (Some(log), log.state.borrow().has_directory.then(|| log.directory())),
+            CopyTarget::Directory(directory) => (None, Some(directory.to_owned())),
         };
         // A concurrent truncation may shorten the span.
         let current = || retained.table().spans(id, span.start..span.end()).find(|it| it.file == span.file);
@@ -216,10 +218,14 @@ impl<D: Disk> Shared<D> {
         };
         let Some(file) = opened.filter(|opened| !opened.as_ref().is_err_and(|error| error.is_not_found()))
         else {
-            return if current().is_some() { self.keep_retained(retained, span.file).await } else { Ok(()) };
+            return if current().is_some() {
+                self.quarantine_retained(retained, span.file).await
+            } else {
+                Ok(())
+            };
         };
         let (file, mut position, mut is_intact) = (file?, span.range().start, true);
-        let mut checksums = Checksums::default();
+        let mut verifier = SpanVerifier::default();
         while let Some(end) = current().map(|span| span.range().end).filter(|end| position < *end) {
             let end = end.min((position + 1).next_multiple_of(PIECE_BYTES));
             let len = (end - position) as usize;
@@ -231,8 +237,8 @@ impl<D: Disk> Shared<D> {
                 break;
             };
             drop(permit);
-            let _writing = match log {
-                Some(log) => Some(log.writing().await),
+            let _write_guard = match log {
+                Some(log) => Some(log.lock_writes().await),
                 None => None,
             };
             self.check_open()?;
@@ -242,16 +248,16 @@ impl<D: Disk> Shared<D> {
                     Ok(()) => true,
                     // The bad sector is in the segment, which a repair replaces.
                     Err(error) if error.is_unreadable() => false,
-                    Err(error) => return Err(error.into()).inspect_err(|error| self.note_flush_error(error)),
+                    Err(error) => return Err(error.into()).inspect_err(|error| self.on_flush_error(error)),
                 };
                 add(&self.counters.segment_written_bytes, len as u64);
-                self.space.note_used(len as u64);
-                checksums.update(&piece[..len], span.range().end - end);
+                self.space.record_used(len as u64);
+                verifier.update(&piece[..len], span.range().end - end);
                 (position, is_intact) = (end, is_intact && is_whole && is_filled);
             }
         }
         file.sync_data().await.map_err(StorageError::from).inspect_err(|error| self.fail(error))?;
-        if is_intact && !checksums.have_failed {
+        if is_intact && !verifier.has_failed {
             return Ok(());
         }
         retained.failed_copies.borrow_mut().extend(log.is_none().then_some((id, span.start)));
@@ -261,36 +267,41 @@ impl<D: Disk> Shared<D> {
                 &"some of its batches in a retained journal file are corrupt, or could not be copied",
             );
         }
-        self.keep_retained(retained, span.file).await
+        self.quarantine_retained(retained, span.file).await
     }
 
     fn check_open(&self) -> Result<(), StorageError> {
         self.check_healthy()?;
-        if self.switches.closing.get() { Err(StorageError::Closing) } else { Ok(()) }
+        if self.flags.closing.get() { Err(StorageError::Closing) } else { Ok(()) }
     }
 
     /// Links a retained file into `strays/`, because it has records that cannot be copied to their segment.
-    pub(super) async fn keep_retained(
+    pub(super) async fn quarantine_retained(
         &self,
         retained: &Retained<D>,
         file: FileNumber,
     ) -> Result<(), StorageError> {
-        let directory = strays::latest_strays(&self.disk, &self.config.data_dir).await?.join(retained.name());
-        tracing::warn!(path = %directory.display(), file, "keeping a retained journal file whose records cannot be copied to their segment");
-        Ok(retained.keep(file, &directory).await?)
+        let directory =
+            strays::latest_strays_directory(&self.disk, &self.config.data_dir).await?.join(retained.name());
+        tracing::warn!(target: LOGGER, path = %directory.display(), file, "keeping a retained journal file whose records cannot be copied to their segment");
+        Ok(retained.link_into(file, &directory).await?)
     }
 }
 
 impl<D: Disk> LogInner<D> {
     /// Copies the log's spans that overlap `positions` to their segments. The caller must not hold the log's
     /// write lock.
-    pub(crate) async fn drain(&self, places: Range<Place>) -> Result<(), StorageError> {
-        self.drain_to(places, Target::Log(self)).await
+    pub(crate) async fn drain(&self, positions: Range<SegmentPosition>) -> Result<(), StorageError> {
+        self.drain_to(positions, CopyTarget::Log(self)).await
     }
 
-    async fn drain_to(&self, places: Range<Place>, target: Target<'_, D>) -> Result<(), StorageError> {
+    async fn drain_to(
+        &self,
+        positions: Range<SegmentPosition>,
+        target: CopyTarget<'_, D>,
+    ) -> Result<(), StorageError> {
         let retained = &self.shared.retained;
-        let spans: Vec<_> = retained.table().spans(self.id, places).collect();
+        let spans: Vec<_> = retained.table().spans(self.id, positions).collect();
         if spans.is_empty() {
             return Ok(());
         }
@@ -298,17 +309,17 @@ impl<D: Disk> LogInner<D> {
         for span in &spans {
             Box::pin(self.shared.copy_span(retained, self.id, *span, target, Access::Extents)).await?;
         }
-        retained.drained_spans(self.id, &spans);
+        retained.mark_spans_drained(self.id, &spans);
         Ok(())
     }
 
     /// Like [`drain`](Self::drain), for a log that is about to be set aside. On a full disk, it keeps the
     /// retained files in `strays/` instead.
     pub(crate) async fn preserve_spans(&self) -> Result<(), StorageError> {
-        match self.drain(Place::MIN..Place::MAX).await {
+        match self.drain(SegmentPosition::MIN..SegmentPosition::MAX).await {
             Err(error) if error.is_out_of_space() => {
                 self.shared.retained.list_kept_spans(self.id, &self.directory()).await?;
-                self.keep_spans(Place::MIN..Place::MAX).await
+                self.quarantine_spans(SegmentPosition::MIN..SegmentPosition::MAX).await
             }
             drained => drained,
         }
@@ -316,27 +327,30 @@ impl<D: Disk> LogInner<D> {
 
     /// Like `preserve_spans`, during recovery, when nothing else writes to the log and its state may not
     /// record its directory yet.
-    pub(crate) async fn preserve_spans_at_start(&self, places: Range<Place>) -> Result<(), StorageError> {
+    pub(crate) async fn preserve_spans_in_recovery(
+        &self,
+        positions: Range<SegmentPosition>,
+    ) -> Result<(), StorageError> {
         let (shared, directory) = (&self.shared, self.directory());
-        if !shared.retained.table().has_spans(self.id, places.clone()) {
+        if !shared.retained.table().has_spans(self.id, positions.clone()) {
             return Ok(());
         }
         if read_metadata(&shared.disk, &directory).await?.is_none_or(|owner| owner == self.id.topic_id) {
-            match self.drain_to(places.clone(), Target::Directory(&directory)).await {
+            match self.drain_to(positions.clone(), CopyTarget::Directory(&directory)).await {
                 Err(error) if error.is_out_of_space() => {}
                 drained => return drained,
             }
         }
-        self.keep_spans(places).await
+        self.quarantine_spans(positions).await
     }
 
-    async fn keep_spans(&self, places: Range<Place>) -> Result<(), StorageError> {
+    async fn quarantine_spans(&self, positions: Range<SegmentPosition>) -> Result<(), StorageError> {
         let retained = &self.shared.retained;
-        let spans: Vec<_> = retained.table().spans(self.id, places.clone()).collect();
+        let spans: Vec<_> = retained.table().spans(self.id, positions.clone()).collect();
         for span in spans {
-            self.shared.keep_retained(retained, span.file).await?;
+            self.shared.quarantine_retained(retained, span.file).await?;
         }
-        retained.discard(self.id, places);
+        retained.discard(self.id, positions);
         Ok(())
     }
 }

@@ -21,8 +21,8 @@ use crate::{
         checkpoint::{PartitionCheckpoint, RecordBuilder},
         checkpoint_log::CheckpointLog,
         dirty::DirtyLog,
+        group_sync,
         shared::{Shared, add},
-        together,
     },
 };
 use futures::{StreamExt, stream};
@@ -31,14 +31,14 @@ use std::rc::Rc;
 /// A round covers at least this many bytes per log that it has to sync.
 const ROUND_BYTES_PER_LOG: usize = 256 << 10;
 /// The utilization at which rounds start if more logs are dirty than fit in one round.
-pub(super) const MANY_LOGS_FROM: f64 = 1.0 / 3.0;
+pub(super) const MANY_LOGS_THRESHOLD: f64 = 1.0 / 3.0;
 /// Replaces `MANY_LOGS_THRESHOLD` for logs that have no files yet: creating the files takes longer than a
 /// flush.
-const NEW_LOGS_FROM: f64 = 0.05;
+const NEW_LOGS_THRESHOLD: f64 = 0.05;
 /// A log without files counts as this many in a round: a commit waits behind the sync of all its new inodes.
 const NEW_LOG_WEIGHT: usize = 4;
 /// The number of partitions that are written and synced concurrently.
-pub(super) const PARTITIONS_AT_ONCE: usize = 32;
+pub(super) const FLUSH_CONCURRENCY: usize = 32;
 
 /// Runs flush rounds as needed until the store is closed. An error is fatal: pending data cannot be made
 /// durable in segments.
@@ -48,34 +48,38 @@ pub(crate) async fn run<D: Disk>(
 ) -> Result<(), StorageError> {
     loop {
         if !shared.needs_flush() {
-            shared.saturation.borrow_mut().flusher_is_idle();
+            shared.saturation.borrow_mut().on_flusher_idle();
         }
-        shared.flush_wanted.wait_until(|| shared.is_over() || shared.needs_flush()).await;
+        shared.flusher_wakeup.wait_until(|| shared.is_stopping() || shared.needs_flush()).await;
         shared.create_new_logs().await?;
-        if !shared.is_over() && !shared.needs_flush() {
+        if !shared.is_stopping() && !shared.needs_flush() {
             continue;
         }
         // Only one shard at a time flushes many logs: a commit would otherwise wait behind the new inodes and
         // the syncs of all shards.
-        let has_many =
-            shared.dirty.borrow().len() >= shared.config.sync_together_from && !shared.is_retaining();
-        let urgent = shared.flush_wanted.wait_until(|| shared.is_over() || shared.is_pressed());
-        let _turn = if has_many { shared.gates.round(urgent).await } else { None };
+        let has_many_logs =
+            shared.dirty.borrow().len() >= shared.config.group_sync_min_logs && !shared.is_retaining();
+        let urgent = shared.flusher_wakeup.wait_until(|| shared.is_stopping() || shared.is_under_pressure());
+        let _permit = if has_many_logs { shared.gates.round(urgent).await } else { None };
         shared.check_healthy()?;
-        if shared.switches.closing.get() {
+        if shared.flags.closing.get() {
             return Ok(());
         }
         let used_files = shared.journal.pressure().used_files;
-        shared.saturation.borrow_mut().round_begins(used_files, shared.is_pressed(), shared.now_ms.get());
+        shared.saturation.borrow_mut().on_round_started(
+            used_files,
+            shared.is_under_pressure(),
+            shared.now_ms.get(),
+        );
         shared.journal.set_zero_fills(!shared.is_retaining());
         let round = match shared.file_to_retain() {
             Some(_) => Round::Retain,
             None => Round::Copy { up_to: shared.next_round_end(), logs_max: shared.next_round_logs() },
         };
         match flush_round(&shared, &checkpoints, round).await {
-            Ok(()) => shared.switches.is_out_of_space.set(false),
+            Ok(()) => shared.flags.is_out_of_space.set(false),
             Err(StorageError::Disk(error)) if error.is_out_of_space() => {
-                shared.note_out_of_space(&error.into());
+                shared.on_out_of_space(&error.into());
             }
             Err(error) => return Err(error),
         }
@@ -85,31 +89,31 @@ pub(crate) async fn run<D: Disk>(
 impl<D: Disk> Shared<D> {
     /// Whether a flush round is due, which it normally is before any append has to wait.
     pub fn needs_flush(&self) -> bool {
-        if self.durable.get() <= self.released.get() || self.switches.flush_blocked.get() {
+        if self.durable.get() <= self.released.get() || self.flags.flush_blocked.get() {
             return false;
         }
         let is_old = self
             .dirty_since_ms
             .get()
             .is_some_and(|since| self.now_ms.get() - since >= self.config.idle_flush_ms);
-        is_old || self.switches.is_out_of_space.get() || self.is_filling_up()
+        is_old || self.flags.is_out_of_space.get() || self.is_filling_up()
     }
 
     fn is_filling_up(&self) -> bool {
         if self.is_retaining() {
-            return self.file_to_retain().is_some() || self.is_pressed();
+            return self.file_to_retain().is_some() || self.is_under_pressure();
         }
         let dirty = self.dirty.borrow();
-        let Some(oldest) = dirty.oldest().filter(|_| dirty.len() > self.config.round_logs) else {
-            return self.journal.pressure().fullness() > 0.5
+        let Some(oldest) = dirty.oldest().filter(|_| dirty.len() > self.config.max_round_logs) else {
+            return self.journal.pressure().utilization() > 0.5
                 || self.cache.borrow().pinned_bytes() > self.config.cache_bytes / 4;
         };
         // Letting the ring grow costs less than writing to all these files more often.
-        self.room_used() >= if oldest.is_new { NEW_LOGS_FROM } else { MANY_LOGS_FROM }
+        self.utilization() >= if oldest.is_new { NEW_LOGS_THRESHOLD } else { MANY_LOGS_THRESHOLD }
     }
 
     fn next_round_logs(&self) -> usize {
-        let (dirty, round_logs) = (self.dirty.borrow(), self.config.round_logs);
+        let (dirty, round_logs) = (self.dirty.borrow(), self.config.max_round_logs);
         let creates_many = dirty.len() > round_logs && dirty.oldest().is_some_and(|log| log.is_new);
         if creates_many { round_logs.div_ceil(NEW_LOG_WEIGHT) } else { round_logs }
     }
@@ -117,8 +121,8 @@ impl<D: Disk> Shared<D> {
     /// The last commit of the next round. A round covers about one journal file, so that space is released
     /// gradually, but more if many logs are dirty, because each needs a sync.
     fn next_round_end(&self) -> u64 {
-        let for_syncs = self.dirty.borrow().len() * ROUND_BYTES_PER_LOG;
-        let bytes = (self.config.journal.file_bytes as usize).max(for_syncs);
+        let min_bytes = self.dirty.borrow().len() * ROUND_BYTES_PER_LOG;
+        let bytes = (self.config.journal.file_bytes as usize).max(min_bytes);
         self.cache.borrow().pinned_prefix(bytes).unwrap_or(u64::MAX)
     }
 }
@@ -148,27 +152,27 @@ pub(crate) async fn flush_round<D: Disk>(
         Round::Copy { up_to, logs_max } => (up_to.min(shared.durable.get()), logs_max, None),
         Round::Retain => {
             let Some(file) = shared.file_to_retain() else { return Ok(()) };
-            (file.last.0, usize::MAX, Some(file))
+            (file.last_commit.0, usize::MAX, Some(file))
         }
     };
-    let taken = shared.dirty.borrow_mut().take_oldest(logs_max);
-    let unneeded = shared.dirty.borrow().unneeded_up_to(up_to);
-    let releases = Some(unneeded).filter(|unneeded| *unneeded > shared.released.get());
-    let began_ms = shared.now_ms.get();
+    let selected = shared.dirty.borrow_mut().take_oldest(logs_max);
+    let releasable = shared.dirty.borrow().releasable_up_to(up_to);
+    let release_up_to = Some(releasable).filter(|releasable| *releasable > shared.released.get());
+    let started_ms = shared.now_ms.get();
     shared.dirty_since_ms.set(None);
     let flushed = async {
-        let logs: Vec<LogIndex> = taken.iter().map(|log| log.index).collect();
+        let logs: Vec<LogIndex> = selected.iter().map(|log| log.index).collect();
         if let Some(file) = &retained {
             shared.retain(file, &logs).await?;
         }
         flush_log_set(shared, &logs, up_to).await?;
-        checkpoints.write(shared, checkpoint_of(shared, &logs), releases).await
+        checkpoints.write(shared, build_checkpoint(shared, &logs), release_up_to).await
     };
-    let flushed = flushed.await.inspect_err(|error| shared.note_flush_error(error));
-    keep_dirty(shared, taken, flushed.is_ok().then_some(up_to), began_ms);
+    let flushed = flushed.await.inspect_err(|error| shared.on_flush_error(error));
+    requeue_dirty(shared, selected, flushed.is_ok().then_some(up_to), started_ms);
     flushed?;
 
-    if let Some(released) = releases {
+    if let Some(released) = release_up_to {
         shared.journal.release(CommitSeq(released));
         shared.released.set(released);
         shared.cache.borrow_mut().release(released);
@@ -177,7 +181,7 @@ pub(crate) async fn flush_round<D: Disk>(
     add(&shared.counters.flush_rounds, 1);
     shared.throttle.refill();
     shared.retained.changed.notify_all();
-    shared.room.notify_all();
+    shared.capacity_available.notify_all();
     Ok(())
 }
 
@@ -188,13 +192,13 @@ impl<D: Disk> LogInner<D> {
         let shared = &self.shared;
         let _lock = shared.maintenance.lock().await;
         shared.check_healthy()?;
-        if shared.switches.closing.get() {
+        if shared.flags.closing.get() {
             // Shutdown flushes all logs, and nothing may be written to the segments after that.
             return Ok(());
         }
         match self.flush(shared.durable.get()).await {
             Err(error) if error.is_out_of_space() => Ok(()),
-            flushed => flushed.inspect_err(|error| shared.note_flush_error(error)),
+            flushed => flushed.inspect_err(|error| shared.on_flush_error(error)),
         }
     }
 }
@@ -206,22 +210,23 @@ pub(crate) async fn flush_log_set<D: Disk>(
     up_to: u64,
 ) -> Result<(), StorageError> {
     let logs: Vec<_> = logs.iter().filter_map(|&index| shared.log(index)).collect();
-    let alone = together::flush(shared, logs, up_to).await?;
-    for_each(&alone, shared.config.logs_at_once(PARTITIONS_AT_ONCE), async |log| log.flush(up_to).await).await
+    let remaining = group_sync::flush(shared, logs, up_to).await?;
+    for_each(&remaining, shared.config.log_concurrency(FLUSH_CONCURRENCY), async |log| log.flush(up_to).await)
+        .await
 }
 
 /// Runs `work` on all `logs`, `concurrency` at a time. All calls complete before an error is returned, so
 /// that no write outlives this function. A fatal error takes precedence over a full disk.
 pub(super) async fn for_each<D: Disk>(
     logs: &[Rc<LogInner<D>>],
-    at_once: usize,
+    concurrency: usize,
     work: impl AsyncFn(&LogInner<D>) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
-    let mut working = stream::iter(logs).map(|log| work(log)).buffer_unordered(at_once);
+    let mut results = stream::iter(logs).map(|log| work(log)).buffer_unordered(concurrency);
     let mut outcome = Ok(());
-    while let Some(done) = working.next().await {
-        if outcome.is_ok() || done.is_err() && outcome.as_ref().is_err_and(StorageError::is_out_of_space) {
-            outcome = done;
+    while let Some(result) = results.next().await {
+        if outcome.is_ok() || result.is_err() && outcome.as_ref().is_err_and(StorageError::is_out_of_space) {
+            outcome = result;
         }
     }
     outcome
@@ -233,16 +238,16 @@ pub(crate) async fn checkpoint_logs<D: Disk>(
     checkpoints: &CheckpointLog<D>,
     logs: &[LogIndex],
 ) -> Result<(), StorageError> {
-    checkpoints.write(shared, checkpoint_of(shared, logs), None).await
+    checkpoints.write(shared, build_checkpoint(shared, logs), None).await
 }
 
-fn checkpoint_of<D: Disk>(shared: &Shared<D>, logs: &[LogIndex]) -> RecordBuilder {
+fn build_checkpoint<D: Disk>(shared: &Shared<D>, logs: &[LogIndex]) -> RecordBuilder {
     let mut record = RecordBuilder::new();
     for &index in logs {
         if let Some(log) = shared.log(index) {
             let state = log.state.borrow();
             if state.is_online() {
-                record.put(&log.id, &PartitionCheckpoint::of(&state));
+                record.put(&log.id, &PartitionCheckpoint::from_state(&state));
             }
         }
     }
@@ -252,25 +257,25 @@ fn checkpoint_of<D: Disk>(shared: &Shared<D>, logs: &[LogIndex]) -> RecordBuilde
 /// Requeues the logs that changed after commit `flushed_up_to`, or all of them if the round failed. The
 /// checkpoint lacks those changes, even if they only move the log start offset, or another task has written
 /// the batches to the segment.
-fn keep_dirty<D: Disk>(
+fn requeue_dirty<D: Disk>(
     shared: &Shared<D>,
-    taken: Vec<DirtyLog>,
-    finished: Option<u64>,
-    began_ms: MonotonicMs,
+    selected: Vec<DirtyLog>,
+    flushed_up_to: Option<u64>,
+    started_ms: MonotonicMs,
 ) {
-    let kept = taken.into_iter().filter_map(|dirty| {
+    let still_dirty = selected.into_iter().filter_map(|dirty| {
         let log = shared.log(dirty.index)?;
         let mut state = log.state.borrow_mut();
-        let Some(up_to) = finished else { return Some(dirty) };
+        let Some(up_to) = flushed_up_to else { return Some(dirty) };
         if state.last_commit <= up_to {
-            state.flushed();
+            state.on_flushed();
             return None;
         }
         let from_commit = dirty.from_commit.max(up_to + 1);
-        Some(DirtyLog { from_commit, since_ms: began_ms, is_new: !state.has_directory, ..dirty })
+        Some(DirtyLog { from_commit, since_ms: started_ms, is_new: !state.has_directory, ..dirty })
     });
     let mut dirty = shared.dirty.borrow_mut();
-    dirty.insert_all(kept);
+    dirty.insert_all(still_dirty);
     let since_ms =
         dirty.oldest().map(|log| log.since_ms).into_iter().chain(shared.dirty_since_ms.get()).min();
     shared.dirty_since_ms.set(since_ms);

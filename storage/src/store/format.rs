@@ -24,10 +24,10 @@ impl<D: Disk> ShardStore<D> {
         self.shared.format_version.set(version);
         for log in self.shared.logs.borrow().iter().flatten() {
             let mut state = log.state.borrow_mut();
-            state.format_changed(version >= FormatVersion::V2);
+            state.set_records_integrity(version >= FormatVersion::V2);
             if state.is_online() && state.has_directory {
                 let commit = CommitSeq(state.last_commit);
-                self.shared.note_changed(log.index, &mut state, commit);
+                self.shared.mark_dirty(log.index, &mut state, commit);
             }
         }
         drop(lock);

@@ -31,12 +31,14 @@ pub(crate) struct Deletion {
 }
 
 impl JournalSummary {
-    pub fn of<'a, D: Disk>(scans: impl Iterator<Item = &'a Scan<D>>) -> Self {
+    pub fn from_scans<'a, D: Disk>(scans: impl Iterator<Item = &'a Scan<D>>) -> Self {
         let mut summary = Self::default();
         for scan in scans {
-            summary.large_batches.extend(scan.named_batches().map(|(commit, id, end)| (id, (commit, end))));
+            summary
+                .large_batches
+                .extend(scan.referenced_batches().map(|(commit, id, end)| (id, (commit, end))));
             summary.deletions.extend(scan.deletions().map(|(commit, id)| (id, commit)));
-            summary.beginnings.extend(scan.beginnings());
+            summary.beginnings.extend(scan.partitions_starting_at_zero());
             for (id, end) in scan.end_offsets() {
                 summary.end_offsets.insert(*id, summary.end_offset(id).max(*end));
             }
@@ -48,8 +50,8 @@ impl JournalSummary {
     /// The offset up to which a log is known to be in its segments; the journal holds the rest. `None` if
     /// commits are lost.
     pub fn proven_end(&self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) -> Option<Offset> {
-        let named = self.large_batches.get(id).filter(|(commit, _)| commit.0 > checkpoint.journal_from);
-        (!self.is_damaged).then(|| named.map_or(checkpoint.flushed_end, |(_, end)| *end))
+        let reference = self.large_batches.get(id).filter(|(commit, _)| commit.0 > checkpoint.journal_from);
+        (!self.is_damaged).then(|| reference.map_or(checkpoint.flushed_end, |(_, end)| *end))
     }
 
     /// An upper bound of the offset that the replay can extend a log to.
@@ -74,7 +76,7 @@ impl JournalSummary {
     ) -> Option<Deletion> {
         let journal_from = checkpoint.map_or(0, |checkpoint| checkpoint.journal_from);
         let commit = *self.deletions.get(id).filter(|commit| commit.0 > journal_from)?;
-        let keeps_files = self.large_batches.get(id).is_some_and(|(named, _)| *named > commit);
+        let keeps_files = self.large_batches.get(id).is_some_and(|(reference, _)| *reference > commit);
         Some(Deletion { commit, keeps_files })
     }
 }

@@ -66,7 +66,7 @@ const PACKS_PER_CACHE_MIN: usize = 32;
 #[derive(Debug)]
 pub(crate) struct LargeBatchQueue {
     logs: RefCell<Vec<LogIndex>>,
-    wanted: Notify,
+    wakeup: Notify,
     /// The number of logs whose large batches are waiting for disk space, and so are blocking commits.
     pub awaiting_space: Cell<usize>,
     /// Limits the bytes in flight.
@@ -80,10 +80,10 @@ impl LargeBatchQueue {
     pub fn new(config: &StoreConfig) -> Self {
         Self {
             logs: RefCell::default(),
-            wanted: Notify::default(),
+            wakeup: Notify::default(),
             awaiting_space: Cell::default(),
             gate: ByteGate::new(DURABLE_BYTES_IN_FLIGHT),
-            writers: ByteGate::new(config.logs_at_once(WRITERS_MAX)),
+            writers: ByteGate::new(config.log_concurrency(WRITERS_MAX)),
             packer: RefCell::new(Packer::new(PACK_BYTES.min(config.cache_bytes / PACKS_PER_CACHE_MIN))),
         }
     }
@@ -102,7 +102,7 @@ impl LargeBatchQueue {
 
     /// Wakes [`run`] to check for work or shutdown.
     pub fn wake(&self) {
-        self.wanted.notify_all();
+        self.wakeup.notify_all();
     }
 
     /// Whether commits wait for space on the disk.
@@ -122,16 +122,16 @@ pub(crate) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageErr
             }
         }
         shared.check_healthy()?;
-        if running.is_empty() && shared.switches.closing.get() {
+        if running.is_empty() && shared.flags.closing.get() {
             return Ok(());
         }
         let is_idle = running.is_empty();
         let is_woken = || {
             !shared.large_batches.logs.borrow().is_empty()
-                || shared.switches.failed.borrow().is_some()
-                || (is_idle && shared.switches.closing.get())
+                || shared.flags.failed.borrow().is_some()
+                || (is_idle && shared.flags.closing.get())
         };
-        let mut woken = pin!(shared.large_batches.wanted.wait_until(is_woken));
+        let mut woken = pin!(shared.large_batches.wakeup.wait_until(is_woken));
         let finished = poll_fn(|cx| match running.poll_next_unpin(cx) {
             Poll::Ready(Some(outcome)) => Poll::Ready(Some(outcome)),
             _ => woken.as_mut().poll(cx).map(|()| None),

@@ -7,10 +7,10 @@
 //! restart repeats the migration, and after it the old generation is removed.
 
 use crate::{
-    disk::{BLOCK, DELETED_ENDING, Disk, DiskFile, OpenMode},
+    disk::{BLOCK, DELETED_FILE_SUFFIX, Disk, DiskFile, OpenMode},
     error::StorageError,
     journal::{CommitSeq, FILE_HEADER_BYTES, FILE_SUFFIX, Scan},
-    partition::directory::{or_gone, write_file},
+    partition::directory::{ignore_not_found, write_file},
 };
 use std::{
     fs, io,
@@ -18,6 +18,8 @@ use std::{
     path::{Path, PathBuf},
     str::FromStr,
 };
+
+const LOGGER: &str = "storage::store::layout";
 
 const FILE_NAME: &str = "layout";
 
@@ -43,7 +45,7 @@ impl Layout {
             None => Err(StorageError::Corrupt {
                 path,
                 position: 0,
-                what: "invalid layout file".to_owned(),
+                reason: "invalid layout file".to_owned(),
                 partitions: Vec::new(),
             }),
         }
@@ -72,8 +74,8 @@ impl Layout {
     pub async fn remove_previous<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
         assert_eq!(Self::read(disk, data_dir).await?, Some(*self), "another generation is still in use");
         let (shards, previous) = (data_dir.join("shards"), self.generation - 1);
-        let renamed = shards.join(format!("{previous}{DELETED_ENDING}"));
-        or_gone(disk.rename(&shards.join(previous.to_string()), &renamed).await)?;
+        let renamed = shards.join(format!("{previous}{DELETED_FILE_SUFFIX}"));
+        ignore_not_found(disk.rename(&shards.join(previous.to_string()), &renamed).await)?;
         disk.sync_dir(&shards).await?;
         Self::finish_removal(disk, data_dir).await
     }
@@ -82,7 +84,7 @@ impl Layout {
     pub async fn finish_removal<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StorageError> {
         let shards = data_dir.join("shards");
         for entry in disk.list(&shards).await? {
-            if entry.is_dir && entry.name.ends_with(DELETED_ENDING) {
+            if entry.is_dir && entry.name.ends_with(DELETED_FILE_SUFFIX) {
                 remove_tree(disk, &shards.join(entry.name)).await?;
             }
         }
@@ -103,7 +105,7 @@ impl Layout {
                 return Ok(());
             }
         }
-        tracing::info!(path = %directory.display(), "removing the journals of an unfinished change of the number of shards");
+        tracing::info!(target: LOGGER, path = %directory.display(), "removing the journals of an unfinished change of the number of shards");
         remove_tree(disk, &directory).await
     }
 
@@ -173,10 +175,10 @@ pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, S
     let found = Layout { generation, shards: last.map_or(1, |last| u32::from(last) + 1) };
     // Older releases leave the shards of an interrupted migration in place. Those have no commits.
     let is_in_use = |shard| has_commits(&found.shard_dir(data_dir, shard).join("journal"));
-    let is_right = stored.is_some_and(|stored| {
+    let is_consistent = stored.is_some_and(|stored| {
         stored.generation == generation && stored.shards > 0 && !(stored.shards..found.shards).any(is_in_use)
     });
-    Ok((!is_right).then(|| (FILE_NAME, found.text())))
+    Ok((!is_consistent).then(|| (FILE_NAME, found.text())))
 }
 
 /// The size of the journal files that a start with `shards` shards reuses; `None` if it has to create them.
@@ -245,8 +247,8 @@ mod tests {
                 disk.create_dir_all(&data.join(other)).await.unwrap();
             }
             new.remove_previous(&disk, data).await.unwrap();
-            let left = disk.list(&data.join("shards")).await.unwrap();
-            assert_eq!(left.iter().map(|e| e.name.as_str()).collect::<Vec<_>>(), ["2", "3.saved", "4"]);
+            let remaining = disk.list(&data.join("shards")).await.unwrap();
+            assert_eq!(remaining.iter().map(|e| e.name.as_str()).collect::<Vec<_>>(), ["2", "3.saved", "4"]);
         });
     }
 }

@@ -43,6 +43,7 @@ pub(crate) mod disk_gates;
 mod drain;
 pub(crate) mod flusher;
 mod format;
+mod group_sync;
 mod journal_summary;
 pub(crate) mod large_batches;
 pub(crate) mod layout;
@@ -66,7 +67,6 @@ pub(crate) mod shared;
 mod space;
 pub(crate) mod spares;
 pub(crate) mod strays;
-mod together;
 mod unstable;
 
 pub use config::{
@@ -82,6 +82,7 @@ pub use reassigned::ReassignedReplica;
 pub use retention::RetentionReport;
 pub use shard_store::ShardStore;
 pub use strays::{
-    StrayReport, has_partitions, next_strays, remove_gone_partitions, set_aside_strays, strays_directory,
+    StrayReport, has_partitions, next_strays_number, remove_deleted_partitions, set_aside_strays,
+    strays_directory,
 };
 pub use unstable::UnstablePartition;

@@ -8,12 +8,12 @@ use crate::{
     disk::{Disk, DiskFile, OpenMode},
     error::StorageError,
     partition::{
-        directory::{or_gone, remove_directory},
+        directory::{ignore_not_found, remove_directory},
         log::{LogInner, PartitionLog},
-        recover::{Closure, Evidence, LogFault},
+        recover::{RecoveryError, RecoveryHints, ShutdownKind},
     },
     record_log::decode_file,
-    retained::Place,
+    retained::SegmentPosition,
     store::{
         ShardStore,
         checkpoint::{Checkpoints, PartitionCheckpoint, RecordBuilder},
@@ -30,7 +30,7 @@ use std::{
 use uuid::Uuid;
 
 const MOVES: &str = "moves";
-const PARTIAL_ENDING: &str = ".partial";
+const PARTIAL_SUFFIX: &str = ".partial";
 /// A record log with the checkpoint entry of the copied log.
 pub(super) const HANDOVER_FILE: &str = "checkpoint";
 
@@ -45,12 +45,12 @@ pub struct StagedLog {
 
 impl StagedLog {
     pub(super) fn path(&self, data_dir: &Path) -> PathBuf {
-        let ending = if self.is_complete { "" } else { PARTIAL_ENDING };
-        data_dir.join(MOVES).join(format!("{}-{}{ending}", self.id.topic_id.simple(), self.id.partition))
+        let suffix = if self.is_complete { "" } else { PARTIAL_SUFFIX };
+        data_dir.join(MOVES).join(format!("{}-{}{suffix}", self.id.topic_id.simple(), self.id.partition))
     }
 
     fn parse(name: &str) -> Option<Self> {
-        let partial = name.strip_suffix(PARTIAL_ENDING);
+        let partial = name.strip_suffix(PARTIAL_SUFFIX);
         let (topic_id, partition) = partial.unwrap_or(name).split_once('-')?;
         let id = TopicIdPartition::new(Uuid::try_parse(topic_id).ok()?, PartitionId(partition.parse().ok()?));
         Some(StagedLog { id, is_complete: partial.is_none() })
@@ -106,7 +106,7 @@ impl<D: Disk> ShardStore<D> {
         let (disk, config) = (&self.shared.disk, &self.shared.config);
         match (config.topic_status)(staged.id) {
             TopicStatus::Unknown => set_aside(disk, &config.data_dir, &staged.path(&config.data_dir)).await,
-            TopicStatus::Live | TopicStatus::Tiered | TopicStatus::Gone => {
+            TopicStatus::Live | TopicStatus::Tiered | TopicStatus::Deleted => {
                 remove_staged(disk, &config.data_dir, staged.id).await
             }
         }
@@ -125,7 +125,7 @@ impl<D: Disk> ShardStore<D> {
             Err(error) if error.is_not_found() => return Ok(None),
             listed => drop(listed?),
         }
-        assert!(self.partition(&id).is_none() && !shared.switches.migrating.get(), "{id} cannot be adopted");
+        assert!(self.partition(&id).is_none() && !shared.flags.migrating.get(), "{id} cannot be adopted");
         self.all_durable().await?;
         // No checkpoint may be rewritten until the log is in the table.
         let _lock = shared.maintenance.lock().await;
@@ -135,35 +135,35 @@ impl<D: Disk> ShardStore<D> {
         let journal_from = shared.durable.get();
         let checkpoint = read_handover(&shared.disk, &staged, &id).await?;
         let checkpoint = checkpoint.map(|checkpoint| PartitionCheckpoint { journal_from, ..checkpoint });
-        shared.free_name(&log.directory(), id).await?;
+        shared.claim_directory_name(&log.directory(), id).await?;
         remove_directory(&shared.disk, &log.directory(), id.topic_id).await?;
-        shared.retained.discard(id, Place::MIN..Place::MAX);
+        shared.retained.discard(id, SegmentPosition::MIN..SegmentPosition::MAX);
         shared.retained.sync_tombstones().await?;
         if let Some(checkpoint) = &checkpoint {
             let mut record = RecordBuilder::new();
             record.put(&id, checkpoint);
-            self.checkpoints.write_only(record).await?;
+            self.checkpoints.append(record).await?;
         }
         shared.disk.rename(&staged, &log.directory()).await?;
         shared.disk.sync_dir(&shared.topics_dir()).await?;
         shared.disk.sync_dir(&shared.config.data_dir.join(MOVES)).await?;
-        or_gone(shared.disk.remove(&log.directory().join(HANDOVER_FILE)).await)?;
+        ignore_not_found(shared.disk.remove(&log.directory().join(HANDOVER_FILE)).await)?;
 
-        let evidence = Evidence { closure: Closure::Handover, ..Evidence::default() };
-        match log.recover(checkpoint.as_ref(), Some(log.survey().await?), evidence).await {
+        let evidence = RecoveryHints { shutdown: ShutdownKind::Handover, ..RecoveryHints::default() };
+        match log.recover(checkpoint.as_ref(), Some(log.list_directory().await?), evidence).await {
             Ok(_) => {
-                log.sync_findings().await?;
-                log.trim_findings().await?;
+                log.sync_recovered().await?;
+                log.trim_after_recovery().await?;
             }
-            Err(LogFault::Storage(error)) => return Err(error),
-            Err(LogFault::Damaged(why)) => {
-                log.state.borrow_mut().last_known(checkpoint.clone());
-                log.take_offline(why);
+            Err(RecoveryError::Storage(error)) => return Err(error),
+            Err(RecoveryError::Damaged(reason)) => {
+                log.state.borrow_mut().set_last_checkpoint(checkpoint.clone());
+                log.take_offline(reason);
             }
         }
         log.findings.take();
-        log.state.borrow_mut().recreated_after(journal_from);
-        log.state.borrow_mut().opened(journal_from);
+        log.state.borrow_mut().skip_journal_through(journal_from);
+        log.state.borrow_mut().finish_recovery(journal_from);
         shared.publish_log(&log);
         if checkpoint.is_none() && log.state.borrow().is_online() {
             log.mark_incomplete("the checkpoint of the moved log is corrupt");

@@ -9,8 +9,8 @@ use crate::{
     error::StorageError,
     partition::{
         aborted,
-        damaged_files::DAMAGED_ENDING,
-        directory::{or_gone, write_file, write_metadata},
+        damaged_files::DAMAGED_SUFFIX,
+        directory::{ignore_not_found, write_file, write_metadata},
         log::PartitionLog,
         segment::{file_name, parse_file_name},
     },
@@ -74,12 +74,12 @@ impl<D: Disk> PartitionLog<D> {
     /// Whether the log is in a state in which it can be [moved](LogMove).
     pub fn is_movable(&self) -> bool {
         let state = self.inner.state.borrow();
-        state.is_online() && !state.is_damaged() && state.aside.is_none()
+        state.is_online() && !state.is_damaged() && state.stash.is_none()
     }
 
     /// A sealed log rejects appends, truncations and DeleteRecords like a deleted one.
     pub fn set_sealed(&self, is_sealed: bool) {
-        self.inner.state.borrow_mut().seal_changed(is_sealed);
+        self.inner.state.borrow_mut().set_sealed(is_sealed);
     }
 }
 
@@ -130,11 +130,11 @@ impl<D: Disk> LogMove<D> {
         let log = self.log.inner.clone();
         let checkpoint = {
             let _lock = log.lock_flushed().await?;
-            let _writing = log.writing().await;
+            let _write_guard = log.lock_writes().await;
             if !log.state.borrow().is_sealed {
                 return Err(MoveError::Cancelled);
             }
-            let mut checkpoint = PartitionCheckpoint::of(&log.state.borrow());
+            let mut checkpoint = PartitionCheckpoint::from_state(&log.state.borrow());
             if self.log.config().planted.has(PlantedBug::MoveForgetsProducers) {
                 checkpoint.producers.clear();
             }
@@ -157,13 +157,13 @@ impl<D: Disk> LogMove<D> {
         is_last: bool,
     ) -> Result<u64, MoveError> {
         let files = self.files().await?;
-        let gone: Vec<String> =
+        let deleted: Vec<String> =
             self.copied.keys().filter(|name| !files.contains_key(*name)).cloned().collect();
-        for name in gone {
-            or_gone(self.disk().remove(&self.path(false).join(&name)).await)?;
+        for name in deleted {
+            ignore_not_found(self.disk().remove(&self.path(false).join(&name)).await)?;
             self.copied.remove(&name);
         }
-        let kept = |name: &String, file: &FileState| match self.copied.get(name) {
+        let resume_position = |name: &String, file: &FileState| match self.copied.get(name) {
             Some(copy) if copy == file => None,
             Some(copy)
                 if file.is_segment && copy.generation == file.generation && copy.bytes <= file.bytes =>
@@ -172,11 +172,13 @@ impl<D: Disk> LogMove<D> {
             }
             _ => Some(0),
         };
-        let changed: Vec<_> =
-            files.iter().filter_map(|(name, file)| Some((name, *file, kept(name, file)?))).collect();
+        let changed: Vec<_> = files
+            .iter()
+            .filter_map(|(name, file)| Some((name, *file, resume_position(name, file)?)))
+            .collect();
         let total = changed.iter().map(|(_, file, from)| file.bytes - from).sum();
         let segment_bytes = |file: &FileState, bytes: u64| if file.is_segment { bytes } else { 0 };
-        let mut done = files.values().map(|file| segment_bytes(file, file.bytes)).sum::<u64>()
+        let mut copied_bytes = files.values().map(|file| segment_bytes(file, file.bytes)).sum::<u64>()
             - changed.iter().map(|(_, file, from)| segment_bytes(file, file.bytes - from)).sum::<u64>();
         let mut remaining: u64 = total;
         for (name, file, from) in changed {
@@ -184,14 +186,14 @@ impl<D: Disk> LogMove<D> {
             // Mark the copy as outdated until it completes. If the file changes meanwhile, the next pass
             // detects it.
             self.copied.insert(name.clone(), FileState { bytes: 0, modified_ms: i64::MIN, ..file });
-            let paced = async |piece, end| pace(piece, done + segment_bytes(&file, end - from)).await;
+            let paced = async |piece, end| pace(piece, copied_bytes + segment_bytes(&file, end - from)).await;
             match self.copy_file(name, file, from, paced).await {
                 Ok(true) => drop(self.copied.insert(name.clone(), file)),
                 Ok(false) if is_last => return Err(MoveError::Unsuitable),
                 Ok(false) => {}
                 Err(error) => return Err(error),
             }
-            done += segment_bytes(&file, file.bytes - from);
+            copied_bytes += segment_bytes(&file, file.bytes - from);
             remaining -= file.bytes - from;
         }
         Ok(total)
@@ -213,7 +215,7 @@ impl<D: Disk> LogMove<D> {
             let state = FileState { generation, bytes: segment.size, modified_ms, is_segment: true };
             files.insert(file_name(segment.base_offset, "log"), state);
         }
-        let found = if has_directory { log.survey().await?.files } else { Vec::new() };
+        let found = if has_directory { log.list_directory().await?.files } else { Vec::new() };
         for file in found {
             let index = parse_file_name(&file.name)
                 .filter(|(_, suffix)| ["index", "timeindex", aborted::SUFFIX].contains(suffix))
@@ -221,7 +223,7 @@ impl<D: Disk> LogMove<D> {
                     segments.binary_search_by_key(&base, |segment| segment.base_offset).ok()
                 });
             let revision = index.map(|index| segments[index].revision);
-            if revision.is_some() || file.name.ends_with(DAMAGED_ENDING) {
+            if revision.is_some() || file.name.ends_with(DAMAGED_SUFFIX) {
                 let (generation, modified_ms) = ((truncations, revision.unwrap_or(0)), file.modified_ms);
                 files.insert(
                     file.name,
@@ -252,20 +254,20 @@ impl<D: Disk> LogMove<D> {
         let copy = disk.open(&path, OpenMode::CREATE).await?;
         let mut position = from;
         while position < file.bytes {
-            let wanted = PIECE_BYTES.min(file.bytes - position) as usize;
-            let permit = self.log.inner.shared.gates.read(wanted).await;
-            let piece = source.read_at(position, wanted).await?;
+            let len = PIECE_BYTES.min(file.bytes - position) as usize;
+            let permit = self.log.inner.shared.gates.read(len).await;
+            let piece = source.read_at(position, len).await?;
             drop(permit);
-            if piece.len() < wanted {
+            if piece.len() < len {
                 return Ok(false);
             }
-            let aligned = block_align(wanted);
+            let aligned = block_align(len);
             let mut buffer = disk.alloc(aligned);
-            buffer[..wanted].copy_from_slice(&piece);
-            buffer[wanted..aligned].fill(0);
+            buffer[..len].copy_from_slice(&piece);
+            buffer[len..aligned].fill(0);
             copy.write_at(position, &buffer.freeze(), aligned).await?;
-            position += wanted as u64;
-            if !pace(wanted as u64, position).await {
+            position += len as u64;
+            if !pace(len as u64, position).await {
                 return Err(MoveError::Cancelled);
             }
         }

@@ -8,12 +8,14 @@
 use crate::{
     disk::Disk,
     error::StorageError,
-    partition::directory::{is_doomed_name, read_metadata, remove_directory},
-    retained::Place,
+    partition::directory::{is_deleted_dir_name, read_metadata, remove_directory},
+    retained::SegmentPosition,
     store::{ShardStore, TopicStatus},
     types::{LeaderEpoch, Offset, PartitionId, TopicIdPartition},
 };
 use std::{collections::BTreeMap, path::PathBuf};
+
+const LOGGER: &str = "storage::store::moved";
 
 impl<D: Disk> ShardStore<D> {
     /// Removes and returns the partitions that still exist but are no longer assigned to this broker. Call it
@@ -25,14 +27,14 @@ impl<D: Disk> ShardStore<D> {
     /// [`StorageError::Disk`], [`StorageError::Journal`]. No partition may be created after an error.
     pub async fn remove_moved(
         &self,
-        is_held: impl Fn(&str) -> bool,
-        is_of_this_shard: impl Fn(&TopicIdPartition) -> bool,
+        is_assigned: impl Fn(&str) -> bool,
+        is_owned_by_shard: impl Fn(&TopicIdPartition) -> bool,
     ) -> Result<Vec<TopicIdPartition>, StorageError> {
-        let of_journal = self.shared.moved.take();
+        let journaled = self.shared.moved.take();
         let mut moved: BTreeMap<TopicIdPartition, Option<PathBuf>> =
-            of_journal.into_iter().map(|id| (id, None)).collect();
+            journaled.into_iter().map(|id| (id, None)).collect();
         for entry in self.shared.disk.list(&self.shared.topics_dir()).await? {
-            if !entry.is_dir || is_held(&entry.name) || is_doomed_name(&entry.name) {
+            if !entry.is_dir || is_assigned(&entry.name) || is_deleted_dir_name(&entry.name) {
                 continue;
             }
             let directory = self.shared.topics_dir().join(&entry.name);
@@ -40,7 +42,7 @@ impl<D: Disk> ShardStore<D> {
             let partition = entry.name.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
             let Some(partition) = partition.map(PartitionId) else { continue };
             let id = TopicIdPartition::new(topic_id, partition);
-            if self.partition(&id).is_some() || !moved.contains_key(&id) && !is_of_this_shard(&id) {
+            if self.partition(&id).is_some() || !moved.contains_key(&id) && !is_owned_by_shard(&id) {
                 continue;
             }
             match (self.shared.config.topic_status)(id) {
@@ -48,10 +50,10 @@ impl<D: Disk> ShardStore<D> {
                 TopicStatus::Tiered => {
                     // Move the directory first, because a recorded deletion would discard it if the partition
                     // were assigned here again.
-                    self.shared.keep_reassigned(id, &directory).await?;
+                    self.shared.move_to_reassigned(id, &directory).await?;
                     moved.insert(id, None);
                 }
-                TopicStatus::Gone | TopicStatus::Unknown => {}
+                TopicStatus::Deleted | TopicStatus::Unknown => {}
             }
         }
         let mut last = None;
@@ -59,17 +61,19 @@ impl<D: Disk> ShardStore<D> {
             assert!((self.shared.config.topic_status)(*id).is_live(), "{id} was not reassigned");
             // The journals of a migration are new. A commit in one would show that the migration has
             // finished.
-            if !self.shared.switches.migrating.get() {
-                last = Some(self.tell_deleted(id, Offset::ZERO, LeaderEpoch::default()).await?);
+            if !self.shared.flags.migrating.get() {
+                last = Some(self.journal_deletion(id, Offset::ZERO, LeaderEpoch::default()).await?);
             }
         }
         if let Some(commit) = last {
             self.durable(commit).await?;
         }
-        moved.keys().for_each(|id| self.shared.retained.discard(*id, Place::MIN..Place::MAX));
+        moved
+            .keys()
+            .for_each(|id| self.shared.retained.discard(*id, SegmentPosition::MIN..SegmentPosition::MAX));
         self.shared.retained.try_sync_tombstones().await?;
         for (id, directory) in &moved {
-            tracing::info!(partition = %id, "removed partition that was reassigned to other brokers");
+            tracing::info!(target: LOGGER, partition = %id, "removed partition that was reassigned to other brokers");
             if let Some(directory) = directory {
                 remove_directory(&self.shared.disk, directory, id.topic_id).await?;
             }

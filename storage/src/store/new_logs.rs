@@ -5,7 +5,7 @@
 //! [`MANY_LOGS_THRESHOLD`] first, the pauses shrink, and then the round creates the logs [in
 //! groups](super::group_sync).
 
-use super::flusher::MANY_LOGS_FROM;
+use super::flusher::MANY_LOGS_THRESHOLD;
 use super::shared::Shared;
 use crate::disk::Disk;
 use crate::error::StorageError;
@@ -19,10 +19,10 @@ impl<D: Disk> Shared<D> {
     /// Whether the flusher should create files slowly, because commits are frequent and nothing waits for it.
     pub(super) fn creates_files_slowly(&self) -> bool {
         self.gates.expects_commit()
-            && self.room_used() < MANY_LOGS_FROM
-            && !self.is_over()
+            && self.utilization() < MANY_LOGS_THRESHOLD
+            && !self.is_stopping()
             && !self.is_retaining()
-            && !self.switches.is_out_of_space.get()
+            && !self.flags.is_out_of_space.get()
     }
 
     /// Flushes as many of the dirty logs without files as time permits. They stay dirty.
@@ -31,33 +31,33 @@ impl<D: Disk> Shared<D> {
             return Ok(());
         }
         let (new, mut created) = (self.dirty.borrow().new_logs(), Vec::new());
-        if new.len() < self.config.sync_together_from {
+        if new.len() < self.config.group_sync_min_logs {
             return Ok(());
         }
-        let used_at_start = self.room_used();
-        let room_per_log = (MANY_LOGS_FROM - used_at_start) / new.len() as f64;
+        let used_at_start = self.utilization();
+        let budget_per_log = (MANY_LOGS_THRESHOLD - used_at_start) / new.len() as f64;
         let has_time_for = |logs: usize| {
-            self.creates_files_slowly() && self.room_used() < used_at_start + room_per_log * logs as f64
+            self.creates_files_slowly() && self.utilization() < used_at_start + budget_per_log * logs as f64
         };
         for index in new {
-            let began = self.disk.elapsed();
+            let started_at = self.disk.elapsed();
             if let Some(log) = self.log(index) {
                 log.flush_early().await?;
             }
             created.push(index);
             if has_time_for(created.len()) {
-                let ended = self.disk.elapsed();
-                let resumes = ended + (ended - began) * PAUSE_FACTOR;
-                self.saturation.borrow_mut().flusher_is_idle();
+                let ended_at = self.disk.elapsed();
+                let resume_at = ended_at + (ended_at - started_at) * PAUSE_FACTOR;
+                self.saturation.borrow_mut().on_flusher_idle();
                 // There is no timer: commits and ticks wake the flusher.
-                let is_due = || self.disk.elapsed() >= resumes || !has_time_for(created.len());
-                self.flush_wanted.wait_until(is_due).await;
+                let is_due = || self.disk.elapsed() >= resume_at || !has_time_for(created.len());
+                self.flusher_wakeup.wait_until(is_due).await;
             }
             if !has_time_for(created.len() + LAG_LOGS_MAX) {
                 break;
             }
         }
-        self.dirty.borrow_mut().files_created(created);
+        self.dirty.borrow_mut().mark_files_created(created);
         Ok(())
     }
 }

@@ -28,6 +28,8 @@ use ahash::AHashMap;
 use protocol::records::ValidatedBatch;
 use std::cell::{Cell, RefCell};
 
+const LOGGER: &str = "storage::store::producers";
+
 /// The memory budgeted for one producer entry, including its copies while a checkpoint is written.
 pub const PRODUCER_STATE_BYTES: usize = 512;
 
@@ -39,7 +41,7 @@ const CHECK_INTERVAL_MS_MAX: i64 = 60_000;
 /// The maximum time between two checks near the limit.
 const CHECK_INTERVAL_NEAR_LIMIT_MS: i64 = 5_000;
 /// The maximum number of entries in one generation of [`RejectedProducers`].
-const REFUSALS_MAX: usize = 16_384;
+const REJECTIONS_MAX: usize = 16_384;
 
 /// A shard's count of producer entries, and its recently rejected producers.
 #[derive(Debug)]
@@ -47,18 +49,18 @@ pub(crate) struct ProducerLimit {
     /// Exact after each check. In between, truncations and deleted partitions are not accounted for.
     count: Cell<usize>,
     /// The count after the last eviction. Open transactions can keep it above the target.
-    left_by_eviction: Cell<usize>,
+    count_after_eviction: Cell<usize>,
     checked_ms: Cell<MonotonicMs>,
-    refusals: RefCell<Refusals>,
+    rejections: RefCell<RejectedProducers>,
 }
 
 impl ProducerLimit {
     pub fn new(now_ms: MonotonicMs) -> Self {
         Self {
             count: Cell::new(0),
-            left_by_eviction: Cell::new(0),
+            count_after_eviction: Cell::new(0),
             checked_ms: Cell::new(now_ms),
-            refusals: RefCell::new(Refusals {
+            rejections: RefCell::new(RejectedProducers {
                 recent: AHashMap::new(),
                 older: AHashMap::new(),
                 rotated_ms: now_ms,
@@ -66,7 +68,7 @@ impl ProducerLimit {
         }
     }
 
-    pub fn note_added(&self, entries: usize) {
+    pub fn record_added(&self, entries: usize) {
         self.count.set(self.count.get() + entries);
     }
 
@@ -80,13 +82,13 @@ impl ProducerLimit {
 /// sequence number, so without this a pipelined later batch could overtake the rejected one, whose retry
 /// would then be out of order. The older of two generations is dropped when the recent one is full or old.
 #[derive(Debug)]
-struct Refusals {
+struct RejectedProducers {
     recent: AHashMap<(LogIndex, ProducerId), (i16, i32)>,
     older: AHashMap<(LogIndex, ProducerId), (i16, i32)>,
     rotated_ms: MonotonicMs,
 }
 
-impl Refusals {
+impl RejectedProducers {
     /// Whether `batch` follows a rejected batch of its producer. Sequence numbers wrap at 2^31.
     fn would_overtake(&self, key: (LogIndex, ProducerId), batch: &ValidatedBatch) -> bool {
         self.recent.get(&key).or_else(|| self.older.get(&key)).is_some_and(|(epoch, sequence)| {
@@ -100,11 +102,11 @@ impl Refusals {
         self.older.remove(&key);
     }
 
-    fn put(&mut self, key: (LogIndex, ProducerId), first_refused: (i16, i32), now_ms: MonotonicMs) {
-        if self.recent.len() >= REFUSALS_MAX {
+    fn put(&mut self, key: (LogIndex, ProducerId), first_rejected: (i16, i32), now_ms: MonotonicMs) {
+        if self.recent.len() >= REJECTIONS_MAX {
             self.rotate(now_ms);
         }
-        self.recent.insert(key, first_refused);
+        self.recent.insert(key, first_rejected);
     }
 
     fn rotate(&mut self, now_ms: MonotonicMs) {
@@ -119,13 +121,15 @@ impl<D: Disk> ShardStore<D> {
     /// [`tick`](Self::tick).
     pub fn check_producers(&self, check_interval_ms: i64) {
         let shared = &self.shared;
-        let most_ms = if shared.is_near_producer_limit() {
+        let max_interval_ms = if shared.is_near_producer_limit() {
             CHECK_INTERVAL_NEAR_LIMIT_MS
         } else {
             CHECK_INTERVAL_MS_MAX
         };
         // One check notices that a producer is idle, and a later one expires it.
-        if shared.now_ms.get() - shared.producers.checked_ms.get() >= most_ms.min(check_interval_ms / 2) {
+        if shared.now_ms.get() - shared.producers.checked_ms.get()
+            >= max_interval_ms.min(check_interval_ms / 2)
+        {
             shared.expire_producers();
         }
     }
@@ -144,17 +148,17 @@ impl<D: Disk> Shared<D> {
             return Ok(());
         }
         let (limit, key) = (self.config.max_producers, (log, producer_id));
-        let refusals = &mut *self.producers.refusals.borrow_mut();
-        if !refusals.would_overtake(key, batch) {
-            refusals.remove(key);
+        let rejections = &mut *self.producers.rejections.borrow_mut();
+        if !rejections.would_overtake(key, batch) {
+            rejections.remove(key);
             // The guaranteed shares add up to a quarter of the limit.
             let guaranteed = (limit / 4 / self.by_id.borrow().len().max(1)).max(1);
             if self.producers.count.get() < limit || producers.len() < guaranteed {
                 return Ok(());
             }
-            refusals.put(key, (batch.producer_epoch, batch.base_sequence), self.now_ms.get());
+            rejections.put(key, (batch.producer_epoch, batch.base_sequence), self.now_ms.get());
         }
-        add(&self.counters.refused_producer_batches, 1);
+        add(&self.counters.rejected_producer_batches, 1);
         Err(AppendError::TooManyProducers { producer_id, limit })
     }
 
@@ -172,23 +176,24 @@ impl<D: Disk> Shared<D> {
             expiration_ms = expiration_ms.min(RETRY_WINDOW_MS);
         }
         for log in self.logs.borrow().iter().flatten() {
-            log.state.borrow_mut().producers_expired(now_ms, expiration_ms);
+            log.state.borrow_mut().expire_producers(now_ms, expiration_ms);
         }
         self.count_producers();
         self.producers.checked_ms.set(now_ms);
-        self.producers.left_by_eviction.update(|left| left.min(self.producers.count.get()));
+        self.producers.count_after_eviction.update(|count| count.min(self.producers.count.get()));
         self.evict_excess_producers();
 
-        let refusals = &mut *self.producers.refusals.borrow_mut();
-        if now_ms - refusals.rotated_ms >= CHECK_INTERVAL_MS_MAX {
-            if !refusals.recent.is_empty() {
+        let rejections = &mut *self.producers.rejections.borrow_mut();
+        if now_ms - rejections.rotated_ms >= CHECK_INTERVAL_MS_MAX {
+            if !rejections.recent.is_empty() {
                 tracing::warn!(
+                    target: LOGGER,
                     shard = self.config.shard,
                     limit = self.config.max_producers,
                     "too many active producers: rejecting new ones; reuse producers in applications, or raise `memory`"
                 );
             }
-            refusals.rotate(now_ms);
+            rejections.rotate(now_ms);
         }
     }
 
@@ -202,7 +207,8 @@ impl<D: Disk> Shared<D> {
     pub(crate) fn evict_excess_producers(&self) {
         let limit = self.config.max_producers;
         let target = limit.saturating_add(limit / 2);
-        let threshold = target.max(self.producers.left_by_eviction.get()).saturating_add(limit.div_ceil(2));
+        let threshold =
+            target.max(self.producers.count_after_eviction.get()).saturating_add(limit.div_ceil(2));
         if self.producers.count.get() < threshold {
             return;
         }
@@ -211,12 +217,13 @@ impl<D: Disk> Shared<D> {
         let cap = largest_cap(sizes.clone(), target);
         let mut evicted = 0;
         for (log, size) in logs.iter().flatten().zip(sizes).filter(|(_, size)| *size > cap) {
-            evicted += log.state.borrow_mut().producers_evicted(size - cap);
+            evicted += log.state.borrow_mut().evict_producers(size - cap);
         }
         self.count_producers();
-        self.producers.left_by_eviction.set(self.producers.count.get());
+        self.producers.count_after_eviction.set(self.producers.count.get());
         if evicted > 0 {
             tracing::warn!(
+                target: LOGGER,
                 shard = self.config.shard,
                 evicted,
                 limit,

@@ -77,9 +77,9 @@ struct Piece {
     /// The end position in the segment.
     end: u64,
     /// The position up to which readers have consumed the piece.
-    read_to: u64,
+    consumed_to: u64,
     /// Whether the piece was read ahead rather than on demand.
-    is_ahead: bool,
+    is_prefetched: bool,
     used_ms: MonotonicMs,
     read: PieceRead,
 }
@@ -116,8 +116,8 @@ pub(crate) struct ReadAhead {
 }
 
 impl Piece {
-    fn is_spent(&self, now_ms: MonotonicMs) -> bool {
-        self.read_to >= self.end || now_ms - self.used_ms >= IDLE_MS
+    fn is_evictable(&self, now_ms: MonotonicMs) -> bool {
+        self.consumed_to >= self.end || now_ms - self.used_ms >= IDLE_MS
     }
 }
 
@@ -149,18 +149,18 @@ impl ReadAhead {
     /// Returns the piece that contains `position` of a segment, and marks it as used.
     pub fn find(&mut self, segment: SegmentKey, position: u64, now_ms: MonotonicMs) -> Option<FoundPiece> {
         let (&(found, start), piece) = self.pieces.range_mut(..=(segment, position)).next_back()?;
-        let is_it = found == segment && position < piece.end;
-        is_it.then(|| {
+        let is_hit = found == segment && position < piece.end;
+        is_hit.then(|| {
             piece.used_ms = now_ms;
             FoundPiece { start, end: piece.end, read: piece.read.clone() }
         })
     }
 
     /// Evicts pieces until `bytes` more fit. Returns false if the remaining pieces are still needed.
-    pub fn make_room(&mut self, bytes: usize, now_ms: MonotonicMs) -> bool {
+    pub fn evict_to_fit(&mut self, bytes: usize, now_ms: MonotonicMs) -> bool {
         while self.bytes + bytes > self.bytes_max {
-            let spent = self.pieces.iter().filter(|(_, piece)| piece.is_spent(now_ms));
-            let Some((&key, _)) = spent.min_by_key(|(_, piece)| piece.used_ms) else { return false };
+            let evictable = self.pieces.iter().filter(|(_, piece)| piece.is_evictable(now_ms));
+            let Some((&key, _)) = evictable.min_by_key(|(_, piece)| piece.used_ms) else { return false };
             self.remove(key);
         }
         true
@@ -171,22 +171,22 @@ impl ReadAhead {
         &mut self,
         segment: SegmentKey,
         (start, end): (u64, u64),
-        is_ahead: bool,
+        is_prefetched: bool,
         read: LocalBoxFuture<'static, DiskResult<PieceContent>>,
         now_ms: MonotonicMs,
     ) -> PieceRead {
         self.remove((segment, start));
         let read = read.shared();
         self.bytes += (end - start) as usize;
-        let piece = Piece { end, read_to: start, is_ahead, used_ms: now_ms, read: read.clone() };
+        let piece = Piece { end, consumed_to: start, is_prefetched, used_ms: now_ms, read: read.clone() };
         self.pieces.insert((segment, start), piece);
         read
     }
 
     /// Records that the piece at `start` has been consumed up to `position`.
-    pub fn note_read(&mut self, segment: SegmentKey, start: u64, position: u64, now_ms: MonotonicMs) {
+    pub fn record_read(&mut self, segment: SegmentKey, start: u64, position: u64, now_ms: MonotonicMs) {
         if let Some(piece) = self.pieces.get_mut(&(segment, start)) {
-            piece.read_to = piece.read_to.max(position);
+            piece.consumed_to = piece.consumed_to.max(position);
             piece.used_ms = now_ms;
         }
     }
@@ -199,8 +199,8 @@ impl ReadAhead {
     fn remove(&mut self, key: (SegmentKey, u64)) {
         if let Some(piece) = self.pieces.remove(&key) {
             self.bytes -= (piece.end - key.1) as usize;
-            if piece.is_ahead {
-                self.wasted_bytes += piece.end - piece.read_to;
+            if piece.is_prefetched {
+                self.wasted_bytes += piece.end - piece.consumed_to;
             }
         }
     }
@@ -214,10 +214,10 @@ impl ReadAhead {
     }
 
     /// Drops all readers and pieces of a log.
-    pub fn forget(&mut self, log: LogIndex) {
+    pub fn remove_log(&mut self, log: LogIndex) {
         self.readers.retain(|(reader, _)| reader.segment.0 != log);
-        let its = ((log, Offset(i64::MIN), 0), 0)..=((log, Offset(i64::MAX), u64::MAX), u64::MAX);
-        for key in self.pieces.range(its).map(|(&key, _)| key).collect::<Vec<_>>() {
+        let log_range = ((log, Offset(i64::MIN), 0), 0)..=((log, Offset(i64::MAX), u64::MAX), u64::MAX);
+        for key in self.pieces.range(log_range).map(|(&key, _)| key).collect::<Vec<_>>() {
             self.remove(key);
         }
     }
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_is_known_by_the_offset_that_it_asks_for_next() {
+    fn a_reader_is_identified_by_its_next_offset() {
         let mut r = ReadAhead::new(100);
         r.put_reader(reader(1, 10), MonotonicMs(0));
         r.put_reader(reader(2, 10), MonotonicMs(0));
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_is_shared_out_among_those_who_read_at_present() {
+    fn the_limit_is_divided_among_active_readers() {
         let mut r = ReadAhead::new(8 << 20);
         assert_eq!(r.window_bytes_max(MonotonicMs(0)), WINDOW_BYTES_MAX);
         for n in 0..7 {
@@ -290,32 +290,32 @@ mod tests {
     }
 
     #[test]
-    fn room_is_made_of_what_was_read_and_of_what_nobody_came_for_only() {
+    fn only_consumed_or_idle_pieces_are_evicted() {
         let mut r = ReadAhead::new(300);
         insert(&mut r, SEGMENT, 0, 100, 0);
         insert(&mut r, SEGMENT, 100, 200, 1);
         insert(&mut r, SEGMENT, 200, 300, 2);
-        assert!(!r.make_room(100, MonotonicMs(2)), "all pieces are still needed");
-        r.note_read(SEGMENT, 100, 150, MonotonicMs(3));
-        assert!(!r.make_room(100, MonotonicMs(3)), "half of the piece is unread");
-        r.note_read(SEGMENT, 100, 200, MonotonicMs(4));
-        assert!(r.make_room(100, MonotonicMs(4)));
+        assert!(!r.evict_to_fit(100, MonotonicMs(2)), "all pieces are still needed");
+        r.record_read(SEGMENT, 100, 150, MonotonicMs(3));
+        assert!(!r.evict_to_fit(100, MonotonicMs(3)), "half of the piece is unread");
+        r.record_read(SEGMENT, 100, 200, MonotonicMs(4));
+        assert!(r.evict_to_fit(100, MonotonicMs(4)));
         assert!(
             r.find(SEGMENT, 100, MonotonicMs(0)).is_none() && r.find(SEGMENT, 0, MonotonicMs(0)).is_some()
         );
         assert_eq!(r.stats(), ReadAheadStats { bytes: 200, wasted_bytes: 0 });
-        assert!(r.make_room(300, MonotonicMs(IDLE_MS + 2)), "the pieces are idle");
+        assert!(r.evict_to_fit(300, MonotonicMs(IDLE_MS + 2)), "the pieces are idle");
         assert_eq!(r.stats(), ReadAheadStats { bytes: 0, wasted_bytes: 200 });
     }
 
     #[test]
-    fn a_log_is_forgotten_with_its_readers_and_pieces() {
+    fn removing_a_log_drops_its_readers_and_pieces() {
         let mut r = ReadAhead::new(1000);
         for log in 1..=3 {
             r.put_reader(reader(log, 0), MonotonicMs(0));
             insert(&mut r, (log, Offset(5), 7), 0, 10, 0);
         }
-        r.forget(2);
+        r.remove_log(2);
         assert_eq!((r.stats().bytes, r.readers.len()), (20, 2));
         assert!(r.find((2, Offset(5), 7), 0, MonotonicMs(0)).is_none());
         r.expire(MonotonicMs(IDLE_MS));

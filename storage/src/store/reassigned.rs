@@ -5,9 +5,9 @@
 //! Each shard picks numbers that are congruent to its index, and handles only those.
 
 use crate::{
-    disk::{Disk, SurveyedFile},
+    disk::{Disk, ScannedFile},
     error::StorageError,
-    partition::directory::{METADATA_FILE, is_doomed_name, remove_directory},
+    partition::directory::{METADATA_FILE, is_deleted_dir_name, remove_directory},
     partition::log::directory_name,
     partition::segment::parse_file_name,
     remote::Manifest,
@@ -57,7 +57,7 @@ fn parse_name(name: &str) -> Option<(TopicIdPartition, u32)> {
     Some((TopicIdPartition::new(topic_id, partition), number.parse().ok()?))
 }
 
-fn with_records(file: &SurveyedFile) -> Option<(Offset, u64)> {
+fn with_records(file: &ScannedFile) -> Option<(Offset, u64)> {
     parse_file_name(&file.name).filter(|_| file.bytes > 0).map(|(base, _)| (base, file.bytes))
 }
 
@@ -75,7 +75,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Moves a partition's directory to `reassigned/`, if it exists. Durable when it returns.
-    pub(super) async fn keep_reassigned(
+    pub(super) async fn move_to_reassigned(
         &self,
         id: TopicIdPartition,
         directory: &Path,
@@ -117,7 +117,7 @@ impl<D: Disk> ShardStore<D> {
         if paths.is_empty() {
             return Ok(Vec::new());
         }
-        let surveyed = disk.survey(paths.clone(), METADATA_FILE).await?;
+        let surveyed = disk.scan_dirs(paths.clone(), METADATA_FILE).await?;
         let files = surveyed.iter().map(|found| found.files.iter().filter_map(with_records).collect());
         Ok(ids
             .into_iter()
@@ -162,8 +162,8 @@ pub(super) async fn resume_deletions<D: Disk>(disk: &D, data_dir: &Path) -> Resu
         Err(error) if error.is_not_found() => return Ok(()),
         listed => listed?,
     };
-    for entry in entries.iter().filter(|entry| is_doomed_name(&entry.name)) {
-        disk.give_back(&parent.join(&entry.name)).await?;
+    for entry in entries.iter().filter(|entry| is_deleted_dir_name(&entry.name)) {
+        disk.remove_in_background(&parent.join(&entry.name)).await?;
     }
     Ok(())
 }
@@ -175,7 +175,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn a_name_is_parsed_back(topic_id in 1u128.., partition in 0..i32::MAX, number: u32, text in "\\PC*") {
+        fn a_name_round_trips(topic_id in 1u128.., partition in 0..i32::MAX, number: u32, text in "\\PC*") {
             let id = TopicIdPartition::new(uuid::Uuid::from_u128(topic_id), PartitionId(partition));
             assert_eq!(parse_name(&format!("{}.{number}", strays::name_by_id(id))), Some((id, number)));
             assert_eq!(parse_name(&format!("{text}.{number}x")), None);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn only_chunks_that_its_files_can_reach_are_verified() {
+    fn only_chunks_that_may_overlap_the_replica_are_verified() {
         let mut manifest = Manifest::new(1, LeaderEpoch::default(), Offset(10));
         let chunk = |start| Extent { bytes: 100, ..Extent::lost(1, Offset(start)..Offset(start + 10), 0) };
         manifest.extents = (10..100).step_by(10).map(chunk).collect();

@@ -17,7 +17,7 @@
 
 use crate::{
     data_dir::FormatVersion,
-    disk::{Disk, Surveyed},
+    disk::{DirScan, Disk},
     error::StorageError,
     journal::{CommitSeq, EntryKind, Scan, ScannedEntry},
     partition::{
@@ -25,20 +25,20 @@ use crate::{
         directory::{METADATA_FILE, parse_metadata, remove_directory, write_file},
         log::{LogInner, directory_name},
         producer_state::ProducerBatch,
-        recover::{Closure, Evidence, LogFault},
+        recover::{RecoveryError, RecoveryHints, ShutdownKind},
         segment::parse_file_name,
-        state::{Availability, PlacedBatch},
+        state::{AppendedBatch, Availability},
         tail::{TailBatch, whole_seconds},
     },
-    retained::Place,
+    retained::SegmentPosition,
     store::{
         cache::{CommitCache, LogIndex},
         checkpoint::Checkpoints,
         config::{RecoveryReport, TopicStatus},
         flusher::flush_log_set,
+        group_sync,
         journal_summary::JournalSummary,
         shared::Shared,
-        together,
     },
     types::{Offset, TopicIdPartition},
 };
@@ -48,10 +48,12 @@ use futures::{StreamExt, stream};
 use protocol::records::BatchView;
 use std::{collections::BTreeMap, rc::Rc};
 
+const LOGGER: &str = "storage::store::recovery";
+
 /// The number of partitions that are opened concurrently.
-const PARTITIONS_AT_ONCE: usize = 64;
+const RECOVERY_CONCURRENCY: usize = 64;
 /// The number of directories that are scanned in one batch.
-const DIRECTORIES_AT_ONCE: usize = 512;
+const DIRECTORIES_PER_SCAN: usize = 512;
 const LOST_TRUNCATION: &str = "the checkpoints have lost a truncation of the log";
 
 /// A marker file in a journal's directory. It exists from the detection of a lost journal until the
@@ -97,7 +99,7 @@ pub(crate) async fn recover_logs<D: Disk>(
     scans: &mut [&mut Scan<D>],
     report: &mut RecoveryReport,
 ) -> Result<Vec<Rc<LogInner<D>>>, StorageError> {
-    let journal = &JournalSummary::of(scans.iter().map(|scan| &**scan));
+    let journal = &JournalSummary::from_scans(scans.iter().map(|scan| &**scan));
     let mut with_salvaged = Vec::new();
     let names = match shared.disk.list(&shared.topics_dir()).await {
         Ok(entries) => entries.into_iter().filter(|e| e.is_dir).map(|e| e.name).collect(),
@@ -105,12 +107,12 @@ pub(crate) async fn recover_logs<D: Disk>(
         Err(error) => return Err(error.into()),
     };
     let logs: Vec<_> = shared.logs.borrow().iter().flatten().cloned().collect();
-    for logs in logs.chunks(DIRECTORIES_AT_ONCE) {
-        let mut surveyed = survey(shared, logs, &names).await?;
+    for logs in logs.chunks(DIRECTORIES_PER_SCAN) {
+        let mut scanned = scan_directories(shared, logs, &names).await?;
         if shared.format_version.get() < FormatVersion::V2 {
-            set_aside_superseded(&mut surveyed, scans).await?;
+            set_aside_superseded(&mut scanned, scans).await?;
         }
-        with_salvaged.extend(recover_some(shared, surveyed, &names, checkpoints, journal, report).await?);
+        with_salvaged.extend(recover_scanned(shared, scanned, &names, checkpoints, journal, report).await?);
     }
     if journal.has_deletions() {
         // A killed process may have renamed a deleted log's directory without syncing. The next checkpoint
@@ -130,7 +132,7 @@ pub(crate) async fn recover_without_journal<D: Disk>(
     for log in logs {
         match checkpoints.partitions.get(&log.id) {
             Some(checkpoint) if log.was_truncated_after(checkpoint).await? => {
-                log.start_over(LOST_TRUNCATION).await?
+                log.quarantine_and_reset(LOST_TRUNCATION).await?
             }
             _ => log.mark_incomplete("the shard's journal is missing"),
         }
@@ -139,56 +141,56 @@ pub(crate) async fn recover_without_journal<D: Disk>(
 }
 
 /// A log and the files of its directory, if it has one.
-type SurveyedLog<D> = (Rc<LogInner<D>>, Option<Surveyed>);
+type ScannedLog<D> = (Rc<LogInner<D>>, Option<DirScan>);
 
-async fn survey<D: Disk>(
+async fn scan_directories<D: Disk>(
     shared: &Shared<D>,
     logs: &[Rc<LogInner<D>>],
     names: &AHashSet<String>,
-) -> Result<Vec<SurveyedLog<D>>, StorageError> {
+) -> Result<Vec<ScannedLog<D>>, StorageError> {
     let has_directory = |log: &LogInner<D>| names.contains(&directory_name(&log.topic, log.id.partition));
     let directories = logs.iter().filter(|log| has_directory(log)).map(|log| log.directory()).collect();
-    let mut found = shared.disk.survey(directories, METADATA_FILE).await?.into_iter();
+    let mut found = shared.disk.scan_dirs(directories, METADATA_FILE).await?.into_iter();
     Ok(logs.iter().map(|log| (log.clone(), if has_directory(log) { found.next() } else { None })).collect())
 }
 
-fn has_salvaged(found: &Option<Surveyed>) -> bool {
+fn has_salvaged(found: &Option<DirScan>) -> bool {
     found.iter().flat_map(|found| &found.files).any(|file| is_salvaged(&file.name))
 }
 
 /// Sets aside the salvaged batches of logs that have batches in the journal. Either the journal still holds
 /// the salvaged ones too, or an older release, which ignores these files, has reused their offsets.
 async fn set_aside_superseded<D: Disk>(
-    surveyed: &mut [SurveyedLog<D>],
+    scanned: &mut [ScannedLog<D>],
     scans: &mut [&mut Scan<D>],
 ) -> Result<(), StorageError> {
-    if !surveyed.iter().any(|(_, found)| has_salvaged(found)) {
+    if !scanned.iter().any(|(_, found)| has_salvaged(found)) {
         return Ok(());
     }
     for scan in scans {
         let journaled = scan.partitions_with_batches().await?;
         for (log, found) in
-            surveyed.iter_mut().filter(|(log, found)| has_salvaged(found) && journaled.contains(&log.id))
+            scanned.iter_mut().filter(|(log, found)| has_salvaged(found) && journaled.contains(&log.id))
         {
-            log.set_aside_salvaged(is_salvaged).await?;
+            log.quarantine_salvaged(is_salvaged).await?;
             found.iter_mut().for_each(|found| found.files.retain(|file| !is_salvaged(&file.name)));
         }
     }
     Ok(())
 }
 
-async fn recover_some<D: Disk>(
+async fn recover_scanned<D: Disk>(
     shared: &Rc<Shared<D>>,
-    surveyed: Vec<SurveyedLog<D>>,
+    scanned: Vec<ScannedLog<D>>,
     names: &AHashSet<String>,
     checkpoints: &Checkpoints,
     journal: &JournalSummary,
     report: &mut RecoveryReport,
 ) -> Result<Vec<Rc<LogInner<D>>>, StorageError> {
     let mut with_salvaged: Vec<_> =
-        surveyed.iter().filter(|(_, found)| has_salvaged(found)).map(|(log, _)| log.clone()).collect();
-    let closure = if checkpoints.is_clean { Closure::Clean } else { Closure::Crash };
-    let mut opening = stream::iter(surveyed)
+        scanned.iter().filter(|(_, found)| has_salvaged(found)).map(|(log, _)| log.clone()).collect();
+    let last_shutdown = if checkpoints.is_clean { ShutdownKind::Clean } else { ShutdownKind::Crash };
+    let mut results = stream::iter(scanned)
         .map(|(log, directory)| async move {
             let checkpoint = checkpoints.partitions.get(&log.id);
             let deletion = journal.deletion(&log.id, checkpoint);
@@ -200,65 +202,70 @@ async fn recover_some<D: Disk>(
                 && (checkpoints.are_lost || files.any(|file| parse_file_name(&file.name).is_some()));
             let recovered = async {
                 // Without a checkpoint, the log's segments and its start and end offsets are unknown.
-                let why = "the shard's checkpoints are missing or corrupt";
-                if is_orphan && log.state.borrow().can_start_over() {
-                    return Err(LogFault::Damaged(why.to_owned()));
+                let reason = "the shard's checkpoints are missing or corrupt";
+                if is_orphan && log.state.borrow().can_reset() {
+                    return Err(RecoveryError::Damaged(reason.to_owned()));
                 }
                 let directory = if is_discarded { discard(&log, directory).await? } else { directory };
                 let proven_end = checkpoint.and_then(|checkpoint| journal.proven_end(&log.id, checkpoint));
                 let is_journaled = checkpoints.were_found && journal.has_whole_log(&log.id);
-                let evidence =
-                    Evidence { proven_end, journal_end: journal.end_offset(&log.id), is_journaled, closure };
+                let evidence = RecoveryHints {
+                    proven_end,
+                    journal_end: journal.end_offset(&log.id),
+                    is_journaled,
+                    shutdown: last_shutdown,
+                };
                 let scanned_bytes = log.recover(checkpoint, directory, evidence).await?;
                 if is_orphan {
-                    log.mark_incomplete(why);
+                    log.mark_incomplete(reason);
                 }
                 Ok(scanned_bytes)
             };
             let outcome = recovered.await;
             if let Some(deletion) = deletion {
-                log.state.borrow_mut().recreated_after(deletion.commit.0);
+                log.state.borrow_mut().skip_journal_through(deletion.commit.0);
             }
             shared.files.remove_log(log.index);
             (log, checkpoint, outcome)
         })
-        .buffer_unordered(shared.config.logs_at_once(PARTITIONS_AT_ONCE));
+        .buffer_unordered(shared.config.log_concurrency(RECOVERY_CONCURRENCY));
     let mut unsynced = Vec::new();
-    while let Some((log, checkpoint, outcome)) = opening.next().await {
+    while let Some((log, checkpoint, outcome)) = results.next().await {
         match outcome {
             Ok(bytes) => {
                 report.scanned_bytes += bytes;
-                if log.has_unsynced_findings() {
+                if log.has_unsynced_recovered() {
                     unsynced.push(log);
                 }
             }
-            Err(LogFault::Storage(error)) => return Err(error),
+            Err(RecoveryError::Storage(error)) => return Err(error),
             // Another replica may have the whole log.
-            Err(LogFault::Damaged(why)) if log.state.borrow().can_start_over() => {
-                log.start_over(&why).await?
+            Err(RecoveryError::Damaged(reason)) if log.state.borrow().can_reset() => {
+                log.quarantine_and_reset(&reason).await?
             }
-            Err(LogFault::Damaged(why)) => {
+            Err(RecoveryError::Damaged(reason)) => {
                 // Even if the journal has no batches of this log, the next start must scan beyond its
                 // checkpoint.
-                if closure == Closure::Crash && names.contains(&directory_name(&log.topic, log.id.partition))
+                if last_shutdown == ShutdownKind::Crash
+                    && names.contains(&directory_name(&log.topic, log.id.partition))
                 {
                     write_salvage_file(&log, Offset(i64::MAX), &[]).await?;
                 }
-                log.state.borrow_mut().last_known(checkpoint.cloned());
-                log.take_offline(why);
+                log.state.borrow_mut().set_last_checkpoint(checkpoint.cloned());
+                log.take_offline(reason);
             }
         }
     }
     with_salvaged.retain(|log| log.state.borrow().has_directory);
-    together::sync_recovered(shared, &unsynced).await.map(|()| with_salvaged)
+    group_sync::sync_recovered(shared, &unsynced).await.map(|()| with_salvaged)
 }
 
 /// Removes the directory of a deleted log. Returns it instead if it does not belong to that log.
 async fn discard<D: Disk>(
     log: &LogInner<D>,
-    found: Option<Surveyed>,
-) -> Result<Option<Surveyed>, StorageError> {
-    log.shared.retained.discard(log.id, Place::MIN..Place::MAX);
+    found: Option<DirScan>,
+) -> Result<Option<DirScan>, StorageError> {
+    log.shared.retained.discard(log.id, SegmentPosition::MIN..SegmentPosition::MAX);
     let directory = log.directory();
     let metadata = found.as_ref().and_then(|found| found.content.as_deref());
     if metadata.and_then(parse_metadata) != Some(log.id.topic_id) {
@@ -317,7 +324,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             for entry in commit.entries {
                 if let Some(log) = self.contradicted_by(&entry) {
                     // The log's other entries are skipped from now on.
-                    log.start_over(LOST_TRUNCATION).await?;
+                    log.quarantine_and_reset(LOST_TRUNCATION).await?;
                     self.shared.dirty.borrow_mut().remove(log.index);
                     self.salvage.remove(&log.index);
                 }
@@ -336,16 +343,16 @@ impl<'a, D: Disk> Replay<'a, D> {
         }
         self.is_damaged |= !scan.damage().is_empty();
         for damage in scan.damage() {
-            let why = format!("commits {:?} of {} are corrupt", damage.commits, damage.path.display());
+            let reason = format!("commits {:?} of {} are corrupt", damage.commits, damage.path.display());
             if damage.partitions.is_empty() || !damage.is_complete {
-                tracing::error!("{why}; partitions other than {:?} may be affected", damage.partitions);
+                tracing::error!(target: LOGGER, "{reason}; partitions other than {:?} may be affected", damage.partitions);
             }
             if !damage.is_complete {
-                self.unattributed_damage = Some(why.clone());
+                self.unattributed_damage = Some(reason.clone());
             }
             for id in &damage.partitions {
                 if let Some(log) = self.shared.log_by_id(id) {
-                    self.faults.entry(log.index).or_insert_with(|| why.clone());
+                    self.faults.entry(log.index).or_insert_with(|| reason.clone());
                 }
             }
         }
@@ -356,7 +363,7 @@ impl<'a, D: Disk> Replay<'a, D> {
     /// that can be deferred. Returns the last flushed commit, or `None` if all are flushed. `last` is the
     /// last commit of the shard's own journal.
     pub async fn finish(mut self, last: CommitSeq) -> Result<Option<CommitSeq>, StorageError> {
-        let waits = self.may_wait();
+        let defers_flush = self.can_defer_flush();
         for (id, batches) in &self.strays {
             let (disk, config) = (&self.shared.disk, &self.shared.config);
             let directory = match &config.strays {
@@ -364,25 +371,25 @@ impl<'a, D: Disk> Replay<'a, D> {
                 None if (config.topic_status)(*id) == TopicStatus::Tiered => {
                     self.shared.reassigned_path(*id).await?
                 }
-                None => super::strays::latest_strays(disk, &config.data_dir)
+                None => super::strays::latest_strays_directory(disk, &config.data_dir)
                     .await?
                     .join(super::strays::name_by_id(*id)),
             };
             super::strays::write_stray_batches(disk, &directory, batches).await?;
         }
         if self.shared.format_version.get() >= FormatVersion::V2 {
-            if let Some(why) = &self.unattributed_damage {
+            if let Some(reason) = &self.unattributed_damage {
                 for log in self.shared.logs.borrow().iter().flatten() {
-                    self.faults.entry(log.index).or_insert_with(|| why.clone());
+                    self.faults.entry(log.index).or_insert_with(|| reason.clone());
                 }
             }
-            for (index, why) in std::mem::take(&mut self.faults) {
+            for (index, reason) in std::mem::take(&mut self.faults) {
                 if let Some(log) = self.shared.log(index).filter(|log| log.state.borrow().is_online()) {
-                    log.mark_incomplete(&why);
+                    log.mark_incomplete(&reason);
                 }
             }
         }
-        if !waits {
+        if !defers_flush {
             self.flush().await?;
         }
         for (index, batches) in std::mem::take(&mut self.salvage) {
@@ -390,27 +397,27 @@ impl<'a, D: Disk> Replay<'a, D> {
                 write_salvage(&log, batches).await?;
             }
         }
-        for (index, why) in std::mem::take(&mut self.faults) {
+        for (index, reason) in std::mem::take(&mut self.faults) {
             if let Some(log) = self.shared.log(index) {
-                log.take_offline(why);
+                log.take_offline(reason);
             }
         }
         let logs: Vec<_> = self.shared.logs.borrow().iter().flatten().cloned().collect();
         for log in logs {
             // The files of an offline log are left untouched.
             if log.state.borrow().is_online() {
-                log.trim_findings().await?;
+                log.trim_after_recovery().await?;
             }
             log.findings.take();
         }
         for log in self.shared.logs.borrow().iter().flatten() {
             let mut state = log.state.borrow_mut();
-            if !waits {
-                state.brought_into_segments();
+            if !defers_flush {
+                state.on_replay_flushed();
             }
-            state.opened(last.0);
+            state.finish_recovery(last.0);
         }
-        if waits {
+        if defers_flush {
             self.shared.dirty_since_ms.set(Some(self.shared.now_ms.get()));
             return Ok(Some(CommitSeq(self.flushed.unwrap_or(0))));
         }
@@ -420,14 +427,14 @@ impl<'a, D: Disk> Replay<'a, D> {
     }
 
     /// Whether the replayed batches may stay in memory and in the journal.
-    fn may_wait(&self) -> bool {
+    fn can_defer_flush(&self) -> bool {
         let journal = &self.shared.config.journal;
         // Every start uses a new journal file, so a broker in a crash loop would otherwise grow the ring
         // without bound.
         let is_short = self.shared.journal.pressure().used_files <= journal.max_files / 2;
-        let is_sound =
+        let is_intact =
             !self.is_damaged && self.faults.is_empty() && self.salvage.is_empty() && self.strays.is_empty();
-        is_short && is_sound && !self.report.is_migrating && self.shared.dirty.borrow().oldest().is_some()
+        is_short && is_intact && !self.report.is_migrating && self.shared.dirty.borrow().oldest().is_some()
     }
 
     async fn flush(&mut self) -> Result<(), StorageError> {
@@ -436,8 +443,8 @@ impl<'a, D: Disk> Replay<'a, D> {
         flush_log_set(self.shared, &dirty, self.sequence).await?;
         for log in dirty.iter().filter_map(|index| self.shared.log(*index)) {
             let mut state = log.state.borrow_mut();
-            state.flushed();
-            state.evicted(self.sequence);
+            state.on_flushed();
+            state.evict_through(self.sequence);
         }
         let mut cache = self.shared.cache.borrow_mut();
         cache.release(self.sequence);
@@ -457,7 +464,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             self.commit > state.journal_from
                 && header.base_offset < state.log_end
                 && state.is_online()
-                && state.can_start_over()
+                && state.can_reset()
                 && state
                     .leader_epochs
                     .epoch_for_offset(header.base_offset)
@@ -476,9 +483,12 @@ impl<'a, D: Disk> Replay<'a, D> {
 
     fn apply_entry(&mut self, entry: ScannedEntry) {
         let header = entry.header;
-        assert!(header.base_offset <= header.last_offset, "invalid offset range in a journal entry: {header:?}");
+        assert!(
+            header.base_offset <= header.last_offset,
+            "invalid offset range in a journal entry: {header:?}"
+        );
         let Some(log) = self.shared.log_by_id(&header.partition) else {
-            self.apply_unwanted(entry);
+            self.apply_unassigned(entry);
             return;
         };
         if self.commit <= log.state.borrow().journal_from {
@@ -497,20 +507,20 @@ impl<'a, D: Disk> Replay<'a, D> {
             EntryKind::LogStartOffset => {
                 let mut state = log.state.borrow_mut();
                 let log_start = header.base_offset.min(state.log_end);
-                state.log_start_moved(log_start);
-                self.shared.note_changed(log.index, &mut state, CommitSeq(self.sequence));
+                state.advance_log_start(log_start);
+                self.shared.mark_dirty(log.index, &mut state, CommitSeq(self.sequence));
             }
             EntryKind::HighWatermark => {
-                log.state.borrow_mut().high_watermark_found(header.base_offset);
+                log.state.borrow_mut().replay_high_watermark(header.base_offset);
             }
             // Applied before the log was opened, and skipped above.
             EntryKind::PartitionDeleted => {}
             EntryKind::Truncate => {
-                let why = format!(
+                let reason = format!(
                     "the journal contains a truncation to offset {}, which this version does not support",
                     header.base_offset
                 );
-                self.faults.entry(log.index).or_insert(why);
+                self.faults.entry(log.index).or_insert(reason);
             }
         }
     }
@@ -523,11 +533,11 @@ impl<'a, D: Disk> Replay<'a, D> {
         }
         let may_jump = header.kind == EntryKind::BatchAfterGap;
         if header.base_offset < state.log_end || header.base_offset > state.log_end && !may_jump {
-            let why = format!(
+            let reason = format!(
                 "the journal continues at offset {}, but the log ends at {}",
                 header.base_offset, state.log_end
             );
-            self.faults.insert(log.index, why);
+            self.faults.insert(log.index, reason);
             self.salvage.entry(log.index).or_default().push((header.base_offset, entry.payload));
             return;
         }
@@ -538,22 +548,22 @@ impl<'a, D: Disk> Replay<'a, D> {
             );
             return;
         };
-        let placed = PlacedBatch {
+        let placed = AppendedBatch {
             tail: TailBatch {
                 base_offset: header.base_offset,
                 commit: self.sequence,
                 max_timestamp: batch.max_record_timestamp(),
                 last_offset_delta: (header.last_offset - header.base_offset) as u32,
-                at: entry.location.start,
+                location: entry.location.start,
                 size: entry.location.len,
-                appended_s: whole_seconds(self.shared.config.opened),
+                appended_s: whole_seconds(self.shared.config.opened_ms),
             },
             leader_epoch: header.leader_epoch,
-            producer: ProducerBatch::of(&batch),
+            producer: ProducerBatch::from_batch(&batch),
         };
-        state.appended(&placed);
-        state.made_durable(placed.tail.end_offset());
-        self.shared.note_changed(log.index, &mut state, CommitSeq(self.sequence));
+        state.on_appended(&placed);
+        state.advance_durable_end(placed.tail.end_offset());
+        self.shared.mark_dirty(log.index, &mut state, CommitSeq(self.sequence));
         self.report.replayed_batches += 1;
         self.report.replayed_bytes += entry.payload.len() as u64;
     }
@@ -562,12 +572,12 @@ impl<'a, D: Disk> Replay<'a, D> {
     /// written, so its absence is damage.
     fn check_in_segment(&mut self, log: &Rc<LogInner<D>>, entry: &ScannedEntry) {
         let (header, state) = (&entry.header, log.state.borrow());
-        let is_there = match log.found_large_batch(header.base_offset) {
+        let is_present = match log.recovered_batch_summary(header.base_offset) {
             Some(summary) => entry.payload == summary.as_slice(),
             // Segments were scanned only from the checkpoint on. Earlier batches need no check.
             None => header.last_offset < state.log_end,
         };
-        if !is_there {
+        if !is_present {
             self.faults.entry(log.index).or_insert_with(|| {
                 format!(
                     "the acknowledged batch with offsets {} to {} is missing from its segment, whose valid data ends at {}",
@@ -578,10 +588,10 @@ impl<'a, D: Disk> Replay<'a, D> {
     }
 
     /// Handles an entry of a partition that is not assigned to this store.
-    fn apply_unwanted(&mut self, entry: ScannedEntry) {
+    fn apply_unassigned(&mut self, entry: ScannedEntry) {
         let (header, config) = (entry.header, &self.shared.config);
         let is_kept = match (config.topic_status)(header.partition) {
-            TopicStatus::Gone => false,
+            TopicStatus::Deleted => false,
             // After a change of the number of shards every shard reads all journals.
             TopicStatus::Live if self.report.is_migrating => return,
             TopicStatus::Tiered | TopicStatus::Unknown if self.report.is_migrating && config.shard > 0 => {

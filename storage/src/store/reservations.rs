@@ -9,7 +9,7 @@
 //! it [measures](super::space) the free space.
 
 use super::{StoreConfig, cache::LogIndex, shared::Shared};
-use crate::{clock::MonotonicMs, disk::Disk, error::StorageError, partition::directory::or_gone};
+use crate::{clock::MonotonicMs, disk::Disk, error::StorageError, partition::directory::ignore_not_found};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -20,6 +20,8 @@ use std::{
     },
 };
 use tokio::sync::watch;
+
+const LOGGER: &str = "storage::store::shard_store";
 
 /// Reservations are granted up to this fraction of the unused space.
 const LIMIT_FRACTION: u64 = 4;
@@ -87,7 +89,7 @@ pub(crate) struct Reservations {
     /// The volume's unused space at the last measurement. Zero during recovery.
     unused_bytes: Cell<u64>,
     /// Whether producers would be rejected by the last measurement.
-    is_short: Cell<bool>,
+    is_short_of_space: Cell<bool>,
     /// Set by a measurement, so that waking the loop is cheap.
     is_release_requested: Cell<bool>,
     /// The tick in which idle space was last released.
@@ -121,7 +123,7 @@ impl Reservations {
             own_bytes: Cell::new(0),
             in_flight_bytes: Cell::new(0),
             unused_bytes: Cell::new(0),
-            is_short: Cell::new(false),
+            is_short_of_space: Cell::new(false),
             is_release_requested: Cell::new(false),
             idle_released_ms: Cell::new(None),
         }
@@ -205,14 +207,14 @@ impl Reservations {
     }
 
     fn is_releasable(&self, reservation: &Reservation) -> bool {
-        reservation.bytes > 0 && (reservation.purpose == Purpose::Speed || self.is_short.get())
+        reservation.bytes > 0 && (reservation.purpose == Purpose::Speed || self.is_short_of_space.get())
     }
 
     /// The logs whose reservations match `predicate`, those with the oldest progress first.
-    fn stalest(&self, wanted: impl Fn(&Reservation) -> bool) -> Vec<LogIndex> {
+    fn stalest(&self, predicate: impl Fn(&Reservation) -> bool) -> Vec<LogIndex> {
         let by_log = self.by_log.borrow();
         let mut logs: Vec<_> =
-            by_log.iter().filter(|(_, r)| wanted(r)).map(|(log, r)| (r.renewed_ms, *log)).collect();
+            by_log.iter().filter(|(_, r)| predicate(r)).map(|(log, r)| (r.renewed_ms, *log)).collect();
         logs.sort_unstable();
         logs.into_iter().map(|(_, log)| log).collect()
     }
@@ -223,10 +225,10 @@ pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageErr
     loop {
         shared
             .space
-            .wanted
-            .wait_until(|| shared.is_over() || shared.reservations.is_release_requested.take())
+            .wakeup
+            .wait_until(|| shared.is_stopping() || shared.reservations.is_release_requested.take())
             .await;
-        if shared.is_over() {
+        if shared.is_stopping() {
             return shared.check_healthy();
         }
         if shared.has_excess() {
@@ -259,12 +261,12 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Applies a measurement of the unused space, and starts a release if one is due.
-    pub(super) fn limit_reservations(&self, unused_bytes: u64, is_short: bool) {
+    pub(super) fn limit_reservations(&self, unused_bytes: u64, is_short_of_space: bool) {
         self.reservations.unused_bytes.set(unused_bytes);
-        self.reservations.is_short.set(is_short);
+        self.reservations.is_short_of_space.set(is_short_of_space);
         if self.has_excess() || self.has_idle() {
             self.reservations.is_release_requested.set(true);
-            self.space.wanted.notify_all();
+            self.space.wakeup.notify_all();
         }
     }
 
@@ -296,9 +298,10 @@ impl<D: Disk> Shared<D> {
             excess = excess.saturating_sub(spare.bytes);
             // The spare files of a deleted log are removed with its directory.
             if let Some(log) = self.log(index)
-                && let Err(error) = or_gone(self.disk.remove(&log.spare_file(spare.base_offset)).await)
+                && let Err(error) =
+                    ignore_not_found(self.disk.remove(&log.spare_file(spare.base_offset)).await)
             {
-                tracing::warn!(target: "storage::store::shard_store", %error, "cannot remove a spare segment file");
+                tracing::warn!(target: LOGGER, %error, "cannot remove a spare segment file");
             }
         }
         for index in reservations.stalest(|reservation| reservations.is_releasable(reservation)) {
@@ -323,8 +326,8 @@ impl<D: Disk> Shared<D> {
     /// be released is no longer counted.
     async fn release(&self, index: LogIndex, bytes_max: u64) -> u64 {
         let Some(log) = self.log(index) else { return 0 };
-        let writing = log.writing().await;
-        let released = log.release_reserved(&writing, bytes_max).await;
+        let write_guard = log.lock_writes().await;
+        let released = log.release_reserved(&write_guard, bytes_max).await;
         let mut by_log = self.reservations.by_log.borrow_mut();
         match released {
             Ok(bytes) => {
@@ -333,7 +336,7 @@ impl<D: Disk> Shared<D> {
                 bytes
             }
             Err(error) => {
-                tracing::warn!(target: "storage::store::shard_store", %error, "cannot release preallocated space");
+                tracing::warn!(target: LOGGER, %error, "cannot release preallocated space");
                 by_log.remove(&index);
                 0
             }

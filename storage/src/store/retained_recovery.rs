@@ -10,13 +10,15 @@ use crate::partition::directory::read_metadata;
 use crate::partition::error::ReadError;
 use crate::partition::log::PartitionLog;
 use crate::partition::segment::SegmentMeta;
-use crate::retained::{FileNumber, Place, Retained};
+use crate::retained::{FileNumber, Retained, SegmentPosition};
 use crate::store::ShardStore;
 use crate::store::config::TopicStatus;
-use crate::store::drain::Target;
+use crate::store::drain::CopyTarget;
 use crate::store::shared::Shared;
 use crate::store::strays::{STRAYS, directories};
 use crate::types::{PartitionId, TopicIdPartition};
+
+const LOGGER: &str = "storage::store::retained_recovery";
 
 type Directories = BTreeMap<TopicIdPartition, PathBuf>;
 
@@ -44,7 +46,7 @@ impl<D: Disk> ShardStore<D> {
 impl<D: Disk> Shared<D> {
     /// Copies an old shard's spans into this shard's logs, before they are recovered. All new shards read the
     /// old shard's files, so none modifies them.
-    pub(super) async fn take_over_spans(&self, old: &Retained<D>) -> Result<(), StorageError> {
+    pub(super) async fn migrate_spans(&self, old: &Retained<D>) -> Result<(), StorageError> {
         let (mut targets, partitions) = (Directories::new(), old.table().partitions());
         let logs: Vec<_> = partitions.iter().filter_map(|id| self.log_by_id(id)).collect();
         for log in &logs {
@@ -58,12 +60,13 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Fails unless the spans of all old shards fit. Their files stay until the last one is copied.
-    pub(super) async fn check_space_to_take_over(&self, bytes: u64) -> Result<(), StorageError> {
+    pub(super) async fn check_space_to_migrate(&self, bytes: u64) -> Result<(), StorageError> {
         if bytes == 0 {
             return Ok(());
         }
         self.check_space_to_drain(bytes).await.inspect_err(|_| {
             tracing::error!(
+                target: LOGGER,
                 "start with the former number of cores, and wait until broker_journal_retained_files is 0"
             );
         })
@@ -90,11 +93,12 @@ impl<D: Disk> Shared<D> {
         let lost = if is_damaged { retained.orphaned_indexes().await? } else { Vec::new() };
         for &file in &lost {
             tracing::error!(
+                target: LOGGER,
                 directory = retained.name(),
                 file,
                 "a retained journal file is lost; see docs/retained-files.md"
             );
-            if !self.switches.migrating.get() {
+            if !self.flags.migrating.get() {
                 retained.mark_lost(file).await?;
             }
         }
@@ -112,18 +116,18 @@ impl<D: Disk> Shared<D> {
     /// Moves the files whose spans are unknown to `strays/`, and links the indexes of `lost` ones there,
     /// because an operator may find the files again. On a full disk, this needs the space that trimming the
     /// segments frees.
-    pub(super) async fn keep_unusable_files(
+    pub(super) async fn quarantine_unusable_files(
         &self,
         retained: &Retained<D>,
         lost: &[FileNumber],
     ) -> Result<(), StorageError> {
-        let is_migrating = self.switches.migrating.get();
+        let is_migrating = self.flags.migrating.get();
         for &file in lost {
-            self.keep_retained(retained, file).await?;
+            self.quarantine_retained(retained, file).await?;
         }
         // All new shards read the files of an old one.
         for file in retained.damaged_files().into_iter().filter(|_| !is_migrating || self.config.shard == 0) {
-            self.keep_retained(retained, file).await?;
+            self.quarantine_retained(retained, file).await?;
             if !is_migrating {
                 retained.delete(file, true).await?;
             }
@@ -133,11 +137,11 @@ impl<D: Disk> Shared<D> {
 
     /// Copies the spans of preserved unassigned partitions into their directories, and discards those of
     /// deleted ones. Call it after recovering the logs, which may set some aside.
-    pub(super) async fn settle_unwanted_spans(&self, retained: &Retained<D>) -> Result<(), StorageError> {
-        let (config, is_migrating) = (&self.config, self.switches.migrating.get());
-        let mut unwanted = retained.table().partitions();
-        unwanted.retain(|id| self.log_by_id(id).is_none());
-        if unwanted.is_empty() || is_migrating && config.shard > 0 {
+    pub(super) async fn resolve_unassigned_spans(&self, retained: &Retained<D>) -> Result<(), StorageError> {
+        let (config, is_migrating) = (&self.config, self.flags.migrating.get());
+        let mut unassigned = retained.table().partitions();
+        unassigned.retain(|id| self.log_by_id(id).is_none());
+        if unassigned.is_empty() || is_migrating && config.shard > 0 {
             return Ok(());
         }
         let (mut set_aside, strays) = (Directories::new(), config.data_dir.join(STRAYS));
@@ -148,10 +152,10 @@ impl<D: Disk> Shared<D> {
             set_aside.extend(self.find_partitions(&strays.join(number.to_string())).await?);
         }
         let present = self.find_partitions(&self.topics_dir()).await?;
-        let (mut kept, mut ended) = (Vec::new(), Vec::new());
-        for id in unwanted {
+        let (mut kept, mut deleted) = (Vec::new(), Vec::new());
+        for id in unassigned {
             match (config.topic_status)(id) {
-                TopicStatus::Gone => ended.push(id),
+                TopicStatus::Deleted => deleted.push(id),
                 // The partition belongs to another shard, or is removed once the store is open.
                 TopicStatus::Live if present.contains_key(&id) || config.strays.is_none() => {
                     self.moved.borrow_mut().extend((!is_migrating).then_some(id));
@@ -169,7 +173,10 @@ impl<D: Disk> Shared<D> {
             }
             copied => copied?,
         }
-        ended.into_iter().chain(kept).for_each(|id| retained.discard(id, Place::MIN..Place::MAX));
+        deleted
+            .into_iter()
+            .chain(kept)
+            .for_each(|id| retained.discard(id, SegmentPosition::MIN..SegmentPosition::MAX));
         // Other shards are reading the files of an old one.
         if is_migrating { Ok(()) } else { retained.try_sync_tombstones().await }
     }
@@ -200,12 +207,13 @@ impl<D: Disk> Shared<D> {
             let bytes = |id: &TopicIdPartition| {
                 retained
                     .table()
-                    .spans(*id, Place::MIN..Place::MAX)
+                    .spans(*id, SegmentPosition::MIN..SegmentPosition::MAX)
                     .map(|span| u64::from(span.bytes))
                     .sum::<u64>()
             };
             self.check_space_to_drain(partitions.iter().map(bytes).sum()).await?;
             tracing::info!(
+                target: LOGGER,
                 partitions = partitions.len(),
                 files = files.len(),
                 "copying records from retained journal files to their segments"
@@ -216,9 +224,9 @@ impl<D: Disk> Shared<D> {
             for (id, span) in spans.into_iter().filter(|(id, _)| partitions.binary_search(id).is_ok()) {
                 match targets.get(&id) {
                     Some(directory) => {
-                        self.copy_span(retained, id, span, Target::Directory(directory), access).await?
+                        self.copy_span(retained, id, span, CopyTarget::Directory(directory), access).await?
                     }
-                    None => self.keep_retained(retained, file).await?,
+                    None => self.quarantine_retained(retained, file).await?,
                 }
             }
             retained.release_caches();

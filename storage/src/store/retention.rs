@@ -11,11 +11,13 @@ use crate::{
         retention::{RetentionDecision, RetentionReason},
         segment::SegmentMeta,
     },
-    retained::Place,
+    retained::SegmentPosition,
     store::{ShardStore, flusher::checkpoint_logs},
     wake::yield_now,
 };
 use std::rc::Rc;
+
+const LOGGER: &str = "storage::store::retention";
 
 /// The result of a retention run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -39,7 +41,7 @@ impl<D: Disk> ShardStore<D> {
         let mut report = RetentionReport::default();
         // An interrupted migration restarts from checkpoints that list the current segments, so these must
         // not change.
-        if self.shared.switches.migrating.get() {
+        if self.shared.flags.migrating.get() {
             return Ok(report);
         }
         self.shared.expire_producers();
@@ -47,7 +49,7 @@ impl<D: Disk> ShardStore<D> {
         for index in 0..count as u32 {
             let Some(log) = self.shared.log(index) else { continue };
             report.partitions += 1;
-            self.retain(&log, now_ms.0, &mut report).await?;
+            self.enforce_log_retention(&log, now_ms.0, &mut report).await?;
             if index % 256 == 255 {
                 yield_now().await;
             }
@@ -55,18 +57,18 @@ impl<D: Disk> ShardStore<D> {
         Ok(report)
     }
 
-    pub(crate) async fn retain(
+    pub(crate) async fn enforce_log_retention(
         &self,
         log: &Rc<LogInner<D>>,
         now_ms: i64,
         report: &mut RetentionReport,
     ) -> Result<(), StorageError> {
-        let (mut doomed, mut has_flushed) = (Vec::new(), false);
+        let (mut detached, mut has_flushed) = (Vec::new(), false);
         loop {
-            match log.retention(now_ms) {
+            match log.retention_decision(now_ms) {
                 RetentionDecision::Keep => break,
                 RetentionDecision::NeedTimestamp => {
-                    let found = log.undisturbed(async || {
+                    let found = log.retry_on_file_change(async || {
                         let (segment, is_active) = {
                             let state = log.state.borrow();
                             (state.segments[0], state.segments.len() == 1)
@@ -91,36 +93,36 @@ impl<D: Disk> ShardStore<D> {
                 RetentionDecision::DeleteFirst(reason) => {
                     let _lock = self.shared.maintenance.lock().await;
                     // A flush may have extended the segment during the wait for the lock.
-                    if log.retention(now_ms) != RetentionDecision::DeleteFirst(reason) {
+                    if log.retention_decision(now_ms) != RetentionDecision::DeleteFirst(reason) {
                         continue;
                     }
-                    if !self.let_go(log, reason, now_ms, &mut doomed).await? {
+                    if !self.detach_first_segment(log, reason, now_ms, &mut detached).await? {
                         break;
                     }
                 }
             }
         }
-        if doomed.is_empty() {
+        if detached.is_empty() {
             return Ok(());
         }
         let _lock = self.shared.maintenance.lock().await;
         // A checkpoint that names a segment must not outlive it.
         checkpoint_logs(&self.shared, &self.checkpoints, &[log.index]).await?;
-        for segment in doomed {
-            self.shared.retained.discard(log.id, Place::segment(segment.base_offset));
-            let kept = async {
+        for segment in detached {
+            self.shared.retained.discard(log.id, SegmentPosition::segment(segment.base_offset));
+            let recycled = async {
                 if log.wants_spare(&segment) {
                     self.exclude_first_release().await?;
                     log.keep_as_spare(&segment).await?;
                 }
                 Ok::<(), StorageError>(())
             };
-            let kept = kept.await;
+            let recycled = recycled.await;
             let removed = remove_segment(&self.shared.disk, &log.directory(), segment.base_offset).await;
             // Evict the file only after its removal, because a reader may have opened it meanwhile.
             self.shared.files.remove(log.segment_key(&segment));
             removed?;
-            kept?;
+            recycled?;
             report.deleted_segments += 1;
             report.deleted_bytes += segment.size;
         }
@@ -129,18 +131,18 @@ impl<D: Disk> ShardStore<D> {
 
     /// Removes the oldest segment from the log and adds it to `detached`. Returns false if that is not
     /// possible now.
-    async fn let_go(
+    async fn detach_first_segment(
         &self,
         log: &Rc<LogInner<D>>,
         reason: RetentionReason,
         now_ms: i64,
-        doomed: &mut Vec<SegmentMeta>,
+        detached: &mut Vec<SegmentMeta>,
     ) -> Result<bool, StorageError> {
         let is_active = log.state.borrow().segments.len() == 1;
         if is_active {
-            let _writing = log.writing().await;
+            let _write_guard = log.lock_writes().await;
             // Large batches are written to segments without the maintenance lock.
-            if log.retention(now_ms) != RetentionDecision::DeleteFirst(reason) {
+            if log.retention_decision(now_ms) != RetentionDecision::DeleteFirst(reason) {
                 return Ok(false);
             }
             // Their writer may also have closed the segment meanwhile.
@@ -172,13 +174,14 @@ impl<D: Disk> ShardStore<D> {
                 "{}: the segment is in the log",
                 log.id
             );
-            state.first_segment_deleted()
+            state.remove_first_segment()
         };
         tracing::info!(
+            target: LOGGER,
             partition = %format_args!("{}-{}", log.topic, log.id.partition),
             base_offset = segment.base_offset.0, bytes = segment.size, ?reason, "segment deleted"
         );
-        doomed.push(segment);
+        detached.push(segment);
         Ok(true)
     }
 }

@@ -11,7 +11,7 @@ use crate::clock::MonotonicMs;
 const FILES_BEHIND: usize = 2;
 const HOLD_MS: RangeInclusive<i64> = 30_000..=480_000;
 /// Ticks for which the load must stay below half of its peak.
-const CALM_TICKS: u32 = 3;
+const LOW_LOAD_TICKS: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct Saturation {
@@ -28,7 +28,7 @@ struct Period {
     until_ms: MonotonicMs,
     hold_ms: i64,
     peak_bytes_per_ms: u64,
-    calm_ticks: u32,
+    low_load_ticks: u32,
 }
 
 impl Saturation {
@@ -36,20 +36,20 @@ impl Saturation {
         self.period.is_some()
     }
 
-    pub fn flusher_is_idle(&mut self) {
+    pub fn on_flusher_idle(&mut self) {
         self.fewest_files = None;
     }
 
     /// Records the start of a flush round. `is_under_pressure` means that appends will soon have to wait for
     /// the flusher.
-    pub fn round_begins(&mut self, used_files: usize, is_pressed: bool, now_ms: MonotonicMs) {
+    pub fn on_round_started(&mut self, used_files: usize, is_under_pressure: bool, now_ms: MonotonicMs) {
         let fewest = self.fewest_files.map_or(used_files, |fewest| fewest.min(used_files));
         self.fewest_files = Some(fewest);
-        if self.period.is_none() && (is_pressed || used_files >= fewest + FILES_BEHIND) {
+        if self.period.is_none() && (is_under_pressure || used_files >= fewest + FILES_BEHIND) {
             let recent = self.expired.take().filter(|(end_ms, _)| now_ms - *end_ms < *HOLD_MS.start());
             let hold_ms = recent.map_or(*HOLD_MS.start(), |(_, hold_ms)| (2 * hold_ms).min(*HOLD_MS.end()));
             self.period =
-                Some(Period { until_ms: now_ms + hold_ms, hold_ms, peak_bytes_per_ms: 0, calm_ticks: 0 });
+                Some(Period { until_ms: now_ms + hold_ms, hold_ms, peak_bytes_per_ms: 0, low_load_ticks: 0 });
         }
     }
 
@@ -60,11 +60,12 @@ impl Saturation {
         let Some(period) = &mut self.period else { return };
         let rate = (appended_bytes - last_bytes) / (now_ms - last_ms).max(1).unsigned_abs();
         period.peak_bytes_per_ms = period.peak_bytes_per_ms.max(rate);
-        period.calm_ticks = if 2 * rate <= period.peak_bytes_per_ms { period.calm_ticks + 1 } else { 0 };
+        period.low_load_ticks =
+            if 2 * rate <= period.peak_bytes_per_ms { period.low_load_ticks + 1 } else { 0 };
         if now_ms >= period.until_ms {
             self.expired = Some((now_ms, period.hold_ms));
             self.period = None;
-        } else if period.calm_ticks >= CALM_TICKS {
+        } else if period.low_load_ticks >= LOW_LOAD_TICKS {
             self.period = None;
         }
     }
@@ -92,10 +93,10 @@ mod tests {
                 (self.seconds, self.appended_mb) = (self.seconds + 1, self.appended_mb + rate_mb);
                 let now_ms = MonotonicMs(self.seconds * 1000);
                 self.backlog_mb = (self.backlog_mb + rate_mb).saturating_sub(130 - rate_mb);
-                self.saturation.round_begins((self.backlog_mb / FILE_MB) as usize, false, now_ms);
+                self.saturation.on_round_started((self.backlog_mb / FILE_MB) as usize, false, now_ms);
                 if self.saturation.is_saturated() || self.backlog_mb == 0 {
                     self.backlog_mb = 0;
-                    self.saturation.flusher_is_idle();
+                    self.saturation.on_flusher_idle();
                 }
                 self.saturation.tick(now_ms, self.appended_mb << 20);
                 u32::from(self.saturation.is_saturated())
@@ -109,13 +110,13 @@ mod tests {
         let mut shard = Shard::default();
         assert_eq!(shard.run(100, 60), 0);
         assert!(shard.run(1000, 125) > 980);
-        assert!(shard.run(100, 60) < CALM_TICKS);
+        assert!(shard.run(100, 60) < LOW_LOAD_TICKS);
     }
 
     #[test]
-    fn a_stall_of_the_flusher_does_not_count_for_long() {
+    fn saturation_from_a_single_flusher_stall_expires() {
         let mut shard = Shard::default();
-        shard.saturation.round_begins(1, true, MonotonicMs(0));
+        shard.saturation.on_round_started(1, true, MonotonicMs(0));
         assert!((1..=30).contains(&shard.run(1000, 60)));
     }
 }

@@ -8,7 +8,7 @@ use std::{cell::RefCell, collections::BTreeMap, path::Path, rc::Rc};
 
 use ahash::AHashMap;
 
-use crate::aborted::Aborted;
+use crate::aborted::AbortedTxnEntry;
 use crate::disk::{Disk, DiskResult, OpenMode};
 use crate::partition::index::SegmentIndex;
 use crate::store::cache::LogIndex;
@@ -22,9 +22,9 @@ struct Entry<F> {
     used_at: u64,
     file: Option<Rc<F>>,
     /// The file opened with O_DSYNC.
-    through: Option<Rc<F>>,
+    dsync_file: Option<Rc<F>>,
     index: Option<Rc<SegmentIndex>>,
-    aborted: Option<Rc<[Aborted]>>,
+    aborted: Option<Rc<[AbortedTxnEntry]>>,
 }
 
 impl<F> Entry<F> {
@@ -41,7 +41,7 @@ struct Lru<F> {
     index_bytes: usize,
     open_files: usize,
     /// The opens in progress, each with a unique number. Removing a segment also removes its entries here.
-    opening: Vec<(u64, SegmentKey)>,
+    pending_opens: Vec<(u64, SegmentKey)>,
 }
 
 /// The bounded set of open files and loaded indexes.
@@ -52,29 +52,29 @@ pub(crate) struct FileCache<F> {
 }
 
 /// A guard that registers an open in progress.
-struct Opening<'a, F> {
+struct PendingOpen<'a, F> {
     cache: &'a FileCache<F>,
     number: u64,
 }
 
-impl<'a, F> Opening<'a, F> {
+impl<'a, F> PendingOpen<'a, F> {
     fn begin(cache: &'a FileCache<F>, key: SegmentKey) -> Self {
         let lru = &mut *cache.lru.borrow_mut();
         lru.clock += 1;
-        lru.opening.push((lru.clock, key));
+        lru.pending_opens.push((lru.clock, key));
         Self { cache, number: lru.clock }
     }
 
     /// Whether the opened file may be cached. False if the segment was removed during the open, because its
     /// name may now belong to another file.
     fn is_current(&self) -> bool {
-        self.cache.lru.borrow().opening.iter().any(|(number, _)| *number == self.number)
+        self.cache.lru.borrow().pending_opens.iter().any(|(number, _)| *number == self.number)
     }
 }
 
-impl<F> Drop for Opening<'_, F> {
+impl<F> Drop for PendingOpen<'_, F> {
     fn drop(&mut self) {
-        self.cache.lru.borrow_mut().opening.retain(|(number, _)| *number != self.number);
+        self.cache.lru.borrow_mut().pending_opens.retain(|(number, _)| *number != self.number);
     }
 }
 
@@ -82,7 +82,7 @@ impl<F> Lru<F> {
     fn entry(&mut self, key: SegmentKey) -> &mut Entry<F> {
         self.clock += 1;
         let now = self.clock;
-        let new = Entry { used_at: 0, file: None, through: None, index: None, aborted: None };
+        let new = Entry { used_at: 0, file: None, dsync_file: None, index: None, aborted: None };
         let entry = self.entries.entry(key).or_insert(new);
         self.by_use.remove(&entry.used_at);
         entry.used_at = now;
@@ -98,7 +98,7 @@ impl<F> Lru<F> {
         if let Some(entry) = self.entries.remove(&key) {
             self.by_use.remove(&entry.used_at);
             self.index_bytes -= entry.index_bytes();
-            self.open_files -= usize::from(entry.file.is_some()) + usize::from(entry.through.is_some());
+            self.open_files -= usize::from(entry.file.is_some()) + usize::from(entry.dsync_file.is_some());
         }
     }
 
@@ -124,7 +124,7 @@ impl<F> FileCache<F> {
             clock: 0,
             index_bytes: 0,
             open_files: 0,
-            opening: Vec::new(),
+            pending_opens: Vec::new(),
         };
         Self { lru: RefCell::new(lru), max_files: max_files.max(1), max_index_bytes }
     }
@@ -140,7 +140,7 @@ impl<F> FileCache<F> {
         if let Some(file) = self.lru.borrow_mut().touch(key).and_then(|e| e.file.clone()) {
             return Ok(file);
         }
-        let opening = Opening::begin(self, key);
+        let opening = PendingOpen::begin(self, key);
         let file = Rc::new(disk.open(Path::new(&path()), OpenMode::WRITE).await?);
         if opening.is_current() {
             self.put_file(key, file.clone());
@@ -149,20 +149,20 @@ impl<F> FileCache<F> {
     }
 
     /// Like `open`, with O_DSYNC.
-    pub async fn open_through<D: Disk<File = F>>(
+    pub async fn open_dsync<D: Disk<File = F>>(
         &self,
         disk: &D,
         key: SegmentKey,
         path: impl FnOnce() -> std::path::PathBuf,
     ) -> DiskResult<Rc<F>> {
-        if let Some(file) = self.lru.borrow_mut().touch(key).and_then(|e| e.through.clone()) {
+        if let Some(file) = self.lru.borrow_mut().touch(key).and_then(|e| e.dsync_file.clone()) {
             return Ok(file);
         }
-        let opening = Opening::begin(self, key);
+        let opening = PendingOpen::begin(self, key);
         let file = Rc::new(disk.open(Path::new(&path()), OpenMode::WRITE_DSYNC).await?);
         if opening.is_current() {
             let lru = &mut *self.lru.borrow_mut();
-            let old = lru.entry(key).through.replace(file.clone());
+            let old = lru.entry(key).dsync_file.replace(file.clone());
             lru.open_files += usize::from(old.is_none());
             lru.trim(self.max_files, self.max_index_bytes);
         }
@@ -188,12 +188,12 @@ impl<F> FileCache<F> {
     }
 
     /// The aborted transactions of a closed segment, if they are loaded.
-    pub fn aborted(&self, key: SegmentKey) -> Option<Rc<[Aborted]>> {
+    pub fn aborted(&self, key: SegmentKey) -> Option<Rc<[AbortedTxnEntry]>> {
         self.lru.borrow_mut().touch(key)?.aborted.clone()
     }
 
     /// Caches the aborted transactions of a closed segment.
-    pub fn put_aborted(&self, key: SegmentKey, aborted: Rc<[Aborted]>) {
+    pub fn put_aborted(&self, key: SegmentKey, aborted: Rc<[AbortedTxnEntry]>) {
         self.put(key, |entry| entry.aborted = Some(aborted));
     }
 
@@ -211,7 +211,7 @@ impl<F> FileCache<F> {
     /// stale handle would hide a new file of the same name.
     pub fn remove(&self, key: SegmentKey) {
         let lru = &mut *self.lru.borrow_mut();
-        lru.opening.retain(|(_, opening)| *opening != key);
+        lru.pending_opens.retain(|(_, opening)| *opening != key);
         lru.remove(key);
     }
 
@@ -219,7 +219,7 @@ impl<F> FileCache<F> {
     #[expect(clippy::disallowed_methods, reason = "the order does not matter")]
     pub fn remove_log(&self, log: LogIndex) {
         let mut lru = self.lru.borrow_mut();
-        lru.opening.retain(|(_, key)| key.0 != log);
+        lru.pending_opens.retain(|(_, key)| key.0 != log);
         let keys: Vec<_> = lru.entries.keys().filter(|key| key.0 == log).copied().collect();
         keys.into_iter().for_each(|key| lru.remove(key));
     }
@@ -227,7 +227,7 @@ impl<F> FileCache<F> {
     #[expect(clippy::disallowed_methods, reason = "the order does not matter")]
     pub fn clear(&self) {
         let mut lru = self.lru.borrow_mut();
-        lru.opening.clear();
+        lru.pending_opens.clear();
         let keys: Vec<_> = lru.entries.keys().copied().collect();
         keys.into_iter().for_each(|key| lru.remove(key));
     }
@@ -262,14 +262,14 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_is_open_in_both_ways_counts_twice() {
+    fn a_segment_open_with_and_without_dsync_counts_twice() {
         let (disk, cache) = (SimDisk::new(1), FileCache::<SimFile>::new(4, 1000));
         let path = || PathBuf::from("/segment");
         drop(block_on(disk.open(&path(), OpenMode::CREATE)).unwrap());
         for log in 0..10 {
             let key = (log, Offset(0), 0);
             block_on(cache.open(&disk, key, path)).unwrap();
-            block_on(cache.open_through(&disk, key, path)).unwrap();
+            block_on(cache.open_dsync(&disk, key, path)).unwrap();
             assert!(cache.open_files() <= 4, "{}", cache.open_files());
         }
         assert_eq!(cache.open_files(), 4);
@@ -278,40 +278,40 @@ mod tests {
     }
 
     #[test]
-    fn a_file_whose_segment_is_removed_while_it_is_opened_is_not_kept() {
+    fn a_file_is_not_cached_if_its_segment_is_removed_during_the_open() {
         let key = (1, Offset(0), 0);
         let removals: [fn(&FileCache<SimFile>); 3] =
             [|cache| cache.remove((1, Offset(0), 0)), |cache| cache.remove_log(1), |cache| cache.clear()];
-        let mut overtaken = 0;
+        let mut races = 0;
         for (seed, remove) in (0..30).zip(removals.into_iter().cycle()) {
             let (disk, cache) = (SimDisk::new(seed), FileCache::new(10, 1000));
             let path = || PathBuf::from("/segment");
             drop(block_on(disk.open(&path(), OpenMode::CREATE)).unwrap());
             let mut opening = Box::pin(cache.open(&disk, key, path));
-            let mut through = Box::pin(cache.open_through(&disk, key, path));
-            if opening.as_mut().now_or_never().is_some() || through.as_mut().now_or_never().is_some() {
+            let mut dsync_file = Box::pin(cache.open_dsync(&disk, key, path));
+            if opening.as_mut().now_or_never().is_some() || dsync_file.as_mut().now_or_never().is_some() {
                 continue;
             }
-            overtaken += 1;
+            races += 1;
             let other = block_on(cache.open(&disk, (2, Offset(0), 0), path)).unwrap();
             remove(&cache);
             cache.put_file(key, other.clone());
             block_on(opening).unwrap();
-            block_on(through).unwrap();
-            let kept = cache.lru.borrow_mut().touch(key).map(|e| (e.file.clone(), e.through.clone()));
-            let (file, through) = kept.expect("the newer file is cached");
-            assert!(file.is_some_and(|file| Rc::ptr_eq(&file, &other)) && through.is_none());
-            assert!(cache.lru.borrow().opening.is_empty());
+            block_on(dsync_file).unwrap();
+            let cached = cache.lru.borrow_mut().touch(key).map(|e| (e.file.clone(), e.dsync_file.clone()));
+            let (file, dsync_file) = cached.expect("the newer file is cached");
+            assert!(file.is_some_and(|file| Rc::ptr_eq(&file, &other)) && dsync_file.is_none());
+            assert!(cache.lru.borrow().pending_opens.is_empty());
         }
-        assert!(overtaken > 5, "{overtaken}");
+        assert!(races > 5, "{races}");
     }
 
     #[test]
-    fn an_opening_that_nobody_waits_for_any_more_is_forgotten() {
+    fn a_cancelled_open_is_unregistered() {
         let (disk, cache) = (SimDisk::new(1), FileCache::<SimFile>::new(10, 1000));
         for _ in 0..20 {
             let _ = cache.open(&disk, (1, Offset(0), 0), || PathBuf::from("/none")).now_or_never();
         }
-        assert!(cache.lru.borrow().opening.is_empty());
+        assert!(cache.lru.borrow().pending_opens.is_empty());
     }
 }

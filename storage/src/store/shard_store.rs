@@ -17,9 +17,9 @@ use crate::journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, Sca
 use crate::partition::directory::{remove_directory, write_file};
 use crate::partition::log::{LogInner, PartitionLog, directory_name};
 use crate::partition::read_cold;
-use crate::partition::recover::{Evidence, LogFault};
+use crate::partition::recover::{RecoveryError, RecoveryHints};
 use crate::partition::state::Availability;
-use crate::retained::{Place, Retained};
+use crate::retained::{Retained, SegmentPosition};
 use crate::store::checkpoint::Checkpoints;
 use crate::store::checkpoint_log::{self, CheckpointLog};
 use crate::store::config::{
@@ -35,6 +35,8 @@ use crate::store::recovery::{
 use crate::store::shared::Shared;
 use crate::store::{drain, flusher, large_batches};
 use crate::types::{LeaderEpoch, Offset, TopicIdPartition};
+
+const LOGGER: &str = "storage::store::shard_store";
 
 /// The maximum size of the block cache for retained files.
 const RETAINED_BLOCK_BYTES_MAX: usize = 512 << 20;
@@ -54,7 +56,7 @@ impl<D: Disk> Drop for ShardStore<D> {
         self.shared.logs.borrow_mut().clear();
         self.shared.by_id.borrow_mut().clear();
         self.shared.read_ahead.borrow_mut().clear();
-        self.shared.pieces_wanted.borrow_mut().clear();
+        self.shared.read_ahead_queue.borrow_mut().clear();
         self.shared.commit_observer.borrow_mut().take();
     }
 }
@@ -72,7 +74,7 @@ impl<D: Disk> ShardStore<D> {
     pub async fn open(
         disk: D,
         config: StoreConfig,
-        wanted: Vec<PartitionSpec>,
+        assigned: Vec<PartitionSpec>,
         now_ms: MonotonicMs,
     ) -> Result<(Self, RecoveryReport), StorageError> {
         let data_dir = config.data_dir.clone();
@@ -104,10 +106,10 @@ impl<D: Disk> ShardStore<D> {
         let (checkpoint_log, mut checkpoints) =
             CheckpointLog::open(&disk, &dir, config.format_version).await?;
         let mut has_lost_journal = is_journal_lost(&disk, &dir, &checkpoints).await?;
-        let lost_mark = dir.join("journal").join(JOURNAL_LOST_FILE);
+        let lost_marker = dir.join("journal").join(JOURNAL_LOST_FILE);
         if has_lost_journal {
             disk.create_dir_all(&dir.join("journal")).await?;
-            write_file(&disk, &lost_mark, &[]).await?;
+            write_file(&disk, &lost_marker, &[]).await?;
         }
         let (journal, mut scan) =
             Journal::open(disk.clone(), &dir.join("journal"), config.journal.clone()).await?;
@@ -123,10 +125,10 @@ impl<D: Disk> ShardStore<D> {
         let retained = load_retained(&dir).await?;
         let shared = Shared::new(disk.clone(), config, journal, retained, now_ms);
         shared.require_scrub_if_damaged(&shared.retained).await?;
-        shared.retained.tidy().await?;
-        shared.switches.migrating.set(is_migrating);
-        shared.switches.can_sync_all.set(shared.disk.can_sync_all(&shared.topics_dir()).await?);
-        for spec in &wanted {
+        shared.retained.clean_up().await?;
+        shared.flags.migrating.set(is_migrating);
+        shared.flags.can_sync_all.set(shared.disk.can_sync_all(&shared.topics_dir()).await?);
+        for spec in &assigned {
             insert_log(&shared, spec);
         }
 
@@ -138,17 +140,17 @@ impl<D: Disk> ShardStore<D> {
                 let retained = load_retained(&old.shard_dir(&data_dir, old_shard)).await?;
                 retained_bytes += retained.table().live_bytes();
             }
-            shared.check_space_to_take_over(retained_bytes).await?;
+            shared.check_space_to_migrate(retained_bytes).await?;
             let mut clean_shards = 0;
             for old_shard in 0..old.shards {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
                 let retained = load_retained(&old_dir).await?;
-                shared.take_over_spans(&retained).await?;
+                shared.migrate_spans(&retained).await?;
                 // Shard 0 resolves the spans of partitions that are assigned to no shard.
                 if shard == 0 || !retained.suspects().await?.is_empty() {
                     old_retained.push(retained);
                 }
-                let Some(found) = read_old(&disk, &old_dir, format_version).await? else {
+                let Some(found) = read_old_checkpoints(&disk, &old_dir, format_version).await? else {
                     has_lost_checkpoints |= was_opened;
                     continue;
                 };
@@ -173,7 +175,7 @@ impl<D: Disk> ShardStore<D> {
         let with_salvaged = recover_logs(&shared, &checkpoints, &mut scans, &mut report).await?;
         let mut verified = Vec::new();
         for retained in old_retained.into_iter().chain([Rc::clone(&shared.retained)]) {
-            shared.settle_unwanted_spans(&retained).await?;
+            shared.resolve_unassigned_spans(&retained).await?;
             verified.push((Box::pin(shared.verify_suspects(&retained)).await?, retained));
         }
         if has_lost_journal && shared.format_version.get() >= FormatVersion::V2 {
@@ -187,16 +189,16 @@ impl<D: Disk> ShardStore<D> {
         let flushed = replay.finish(last).await?.map_or(last, |flushed| flushed.max(scan.released()));
         shared.expire_producers();
         for (lost, retained) in verified {
-            shared.keep_unusable_files(&retained, &lost).await?;
+            shared.quarantine_unusable_files(&retained, &lost).await?;
         }
 
-        checkpoint_log.cover(flushed.0);
+        checkpoint_log.set_covered(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
         shared.retained.remove_orphaned_indexes().await?;
         // The marker of a failed start also survives a loss of the checkpoints, and a run of an older
         // release.
         if has_lost_journal || has_lost_checkpoints || format_version < FormatVersion::V2 {
-            match disk.remove(&lost_mark).await {
+            match disk.remove(&lost_marker).await {
                 Ok(()) => disk.sync_dir(&dir.join("journal")).await?,
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error.into()),
@@ -211,7 +213,7 @@ impl<D: Disk> ShardStore<D> {
             let state = log.state.borrow();
             match &state.availability {
                 Availability::Online => report.partitions += 1,
-                Availability::Offline(why) => report.offline.push((log.id, why.to_string())),
+                Availability::Offline(reason) => report.offline.push((log.id, reason.to_string())),
                 Availability::Deleted => {}
             }
         }
@@ -222,6 +224,7 @@ impl<D: Disk> ShardStore<D> {
             }
         });
         tracing::info!(
+            target: LOGGER,
             shard,
             partitions = report.partitions,
             offline = report.offline.len(),
@@ -251,7 +254,7 @@ impl<D: Disk> ShardStore<D> {
         let space = space.map(|outcome| outcome.map(drop)).boxed_local();
         let segments = async move {
             // Commits may be waiting for a large batch that will never be written.
-            segments.await.map(|_| ()).inspect_err(|error| shared.journal.abandon(error))
+            segments.await.map(|_| ()).inspect_err(|error| shared.journal.abort(error))
         };
         vec![async move { journal.run().await }.boxed_local(), segments.boxed_local(), cold, space]
     }
@@ -266,7 +269,7 @@ impl<D: Disk> ShardStore<D> {
             return Ok(log);
         }
         let directory = self.shared.topics_dir().join(directory_name(&spec.topic, spec.partition));
-        let has_directory = self.shared.free_name(&directory, spec.id()).await?;
+        let has_directory = self.shared.claim_directory_name(&directory, spec.id()).await?;
         // Another task may have created the partition meanwhile.
         if let Some(log) = self.partition(&spec.id()) {
             return Ok(log);
@@ -275,7 +278,7 @@ impl<D: Disk> ShardStore<D> {
         if has_directory {
             adopt(&log).await?;
         } else {
-            self.shared.retained.discard(log.id, Place::MIN..Place::MAX);
+            self.shared.retained.discard(log.id, SegmentPosition::MIN..SegmentPosition::MAX);
         }
         Ok(PartitionLog { inner: log })
     }
@@ -289,7 +292,7 @@ impl<D: Disk> ShardStore<D> {
         let Some(log) = self.shared.log_by_id(id) else { return Ok(()) };
         let status = (self.shared.config.topic_status)(*id);
         assert_ne!(status, TopicStatus::Unknown, "{id} was neither deleted nor reassigned");
-        log.state.borrow_mut().deleted();
+        log.state.borrow_mut().mark_deleted();
         self.remove_log(&log).await
     }
 
@@ -306,12 +309,12 @@ impl<D: Disk> ShardStore<D> {
             let _lock = log.lock_flushed().await?;
             log.preserve_spans().await?;
             self.shared.retained.try_sync_tombstones().await?;
-            let _writing = log.writing().await;
-            log.state.borrow_mut().deleted();
+            let _write_guard = log.lock_writes().await;
+            log.state.borrow_mut().mark_deleted();
             let (disk, directory) = (&self.shared.disk, log.directory());
             match disk.list(&directory).await {
                 Ok(_) if (self.shared.config.topic_status)(*id) == TopicStatus::Tiered => {
-                    self.shared.keep_reassigned(*id, &directory).await?;
+                    self.shared.move_to_reassigned(*id, &directory).await?;
                 }
                 Ok(_) => super::strays::set_aside(disk, &self.shared.config.data_dir, &directory).await?,
                 Err(error) if error.is_not_found() => {}
@@ -330,26 +333,26 @@ impl<D: Disk> ShardStore<D> {
             (state.leader_epochs.latest().unwrap_or_default(), state.log_end)
         };
         self.shared.by_id.borrow_mut().remove(id);
-        let told = self.tell_deleted(id, log_end, leader_epoch).await?;
-        self.durable(told).await?;
+        let commit = self.journal_deletion(id, log_end, leader_epoch).await?;
+        self.durable(commit).await?;
 
         let _lock = self.shared.maintenance.lock().await;
-        let _writing = log.writing().await;
-        self.shared.retained.discard(*id, Place::MIN..Place::MAX);
+        let _write_guard = log.lock_writes().await;
+        self.shared.retained.discard(*id, SegmentPosition::MIN..SegmentPosition::MAX);
         // The partition may return on another shard, which would not sync this one's tombstones.
         self.shared.retained.try_sync_tombstones().await?;
         self.checkpoints.write_deleted(id).await?;
         remove_directory(&self.shared.disk, &log.directory(), id.topic_id).await?;
         self.shared.files.remove_log(log.index);
-        self.shared.read_ahead.borrow_mut().forget(log.index);
+        self.shared.read_ahead.borrow_mut().remove_log(log.index);
         self.shared.logs.borrow_mut()[log.index as usize] = None;
-        log.state.borrow_mut().files_deleted();
+        log.state.borrow_mut().on_files_deleted();
         Ok(())
     }
 
     /// Appends a partition's deletion to the journal. Waits while the journal is full, because the caller,
     /// unlike a producer, would not retry.
-    pub(super) async fn tell_deleted(
+    pub(super) async fn journal_deletion(
         &self,
         id: &TopicIdPartition,
         log_end: Offset,
@@ -363,15 +366,15 @@ impl<D: Disk> ShardStore<D> {
             leader_epoch,
         };
         let shared = &self.shared;
-        let mut told = Err(JournalError::Full);
-        let is_told = || {
+        let mut result = Err(JournalError::Full);
+        let try_append = || {
             // Always synced: the directory is removed durably, so the log's earlier entries must never be
             // replayed.
-            told = shared.journal.add_entry(&entry, Durability::Sync, &[], |_| {});
-            !matches!(told, Err(JournalError::Full))
+            result = shared.journal.add_entry(&entry, Durability::Sync, &[], |_| {});
+            !matches!(result, Err(JournalError::Full))
         };
-        shared.room.wait_until(is_told).await;
-        Ok(told?.commit)
+        shared.capacity_available.wait_until(try_append).await;
+        Ok(result?.commit)
     }
 
     /// The log of a partition, if this shard has it.
@@ -389,9 +392,9 @@ impl<D: Disk> ShardStore<D> {
 
     /// Applies a new config to all logs of a topic.
     pub fn update_config(&self, topic_id: Uuid, config: &Rc<LogConfig>) {
-        self.shared.note_tiering(config);
+        self.shared.notify_tiering(config);
         for log in self.shared.logs.borrow().iter().flatten().filter(|log| log.id.topic_id == topic_id) {
-            log.state.borrow_mut().configured(config.clone());
+            log.state.borrow_mut().set_config(config.clone());
         }
     }
 
@@ -399,8 +402,8 @@ impl<D: Disk> ShardStore<D> {
     pub fn update_configs(&self, mut config_of: impl FnMut(Uuid) -> Option<Rc<LogConfig>>) {
         for log in self.shared.logs.borrow().iter().flatten() {
             if let Some(config) = config_of(log.id.topic_id) {
-                self.shared.note_tiering(&config);
-                log.state.borrow_mut().configured(config);
+                self.shared.notify_tiering(&config);
+                log.state.borrow_mut().set_config(config);
             }
         }
     }
@@ -437,17 +440,20 @@ impl<D: Disk> ShardStore<D> {
 
     /// Whether the store has capacity for more appends. While it does not, the broker stops reading from
     /// producers.
-    pub fn has_room(&self) -> bool {
-        self.shared.has_room()
+    pub fn has_capacity(&self) -> bool {
+        self.shared.has_capacity()
     }
 
     /// Waits until there is capacity, or until the store rejects all appends, in which case waiting would not
     /// help.
-    pub async fn wait_for_room(&self) {
+    pub async fn wait_for_capacity(&self) {
         let shared = self.shared.clone();
         // While some logs may still use the reserve, appends to the others wait too: the flusher frees
         // capacity soon.
-        shared.room.wait_until(|| shared.check_writable(true).is_err() || shared.has_room()).await;
+        shared
+            .capacity_available
+            .wait_until(|| shared.check_writable(true).is_err() || shared.has_capacity())
+            .await;
     }
 
     /// Advances the store's clock and the wall clock for compaction, measures the free space, syncs as
@@ -458,24 +464,24 @@ impl<D: Disk> ShardStore<D> {
     pub async fn tick(&self, now_ms: MonotonicMs, proven_ms: ProvenWallClockMs) -> Result<(), StorageError> {
         self.shared.now_ms.set(now_ms);
         self.shared.proven_ms.set(proven_ms);
-        self.shared.gates.tick(self.shared.is_pressed());
+        self.shared.gates.tick(self.shared.is_under_pressure());
         self.shared.saturation.borrow_mut().tick(now_ms, self.shared.counters.appended_bytes.get());
-        self.shared.count_spans();
+        self.shared.check_span_limit();
         self.shared.cache_demand.borrow_mut().tick(now_ms);
         self.shared.read_ahead.borrow_mut().expire(now_ms);
         self.shared.check_space().await?;
         self.shared.retained.tick(now_ms);
         self.shared.evict();
-        self.shared.journal.retry_upkeep();
+        self.shared.journal.retry_maintenance();
         if self.shared.sync_due_ms.get().is_some_and(|due_ms| now_ms >= due_ms) {
             self.shared.sync_due_ms.set(None);
             self.shared.journal.sync_now().await?;
         }
-        if self.shared.switches.flush_blocked.replace(false) {
-            self.shared.room.notify_all();
+        if self.shared.flags.flush_blocked.replace(false) {
+            self.shared.capacity_available.notify_all();
         }
         if self.shared.needs_flush() {
-            self.shared.flush_wanted.notify_all();
+            self.shared.flusher_wakeup.notify_all();
         }
         Ok(self.shared.expire_spares().await?)
     }
@@ -497,21 +503,24 @@ impl<D: Disk> ShardStore<D> {
     /// A disk error. Data that has not reached the segments is still in the journal.
     pub async fn shutdown(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
-        shared.switches.closing.set(true);
+        shared.flags.closing.set(true);
         shared.gates.close();
-        shared.room.notify_all();
+        shared.capacity_available.notify_all();
         self.durable(shared.journal.last_appended()).await?;
-        shared.flush_wanted.notify_all();
-        shared.piece_wanted.notify_all();
-        shared.space.wanted.notify_all();
-        shared.room.notify_all();
+        shared.flusher_wakeup.notify_all();
+        shared.read_ahead_wakeup.notify_all();
+        shared.space.wakeup.notify_all();
+        shared.capacity_available.notify_all();
         shared.large_batches.wake();
         shared.retained.changed.notify_all();
         self.flush().await?;
         {
             let _lock = shared.maintenance.lock().await;
             let logs: Vec<_> = shared.logs.borrow().iter().flatten().cloned().collect();
-            flusher::for_each(&logs, shared.config.logs_at_once(16), async |log| log.settle().await).await?;
+            flusher::for_each(&logs, shared.config.log_concurrency(16), async |log| {
+                log.close_active_segment().await
+            })
+            .await?;
         }
         shared.remove_spares().await?;
         shared.retained.try_sync_tombstones().await?;
@@ -529,7 +538,7 @@ impl<D: Disk> ShardStore<D> {
     /// [`StorageError::Disk`]: the next start repeats the migration.
     pub async fn finish_migration(&self) -> Result<(), StorageError> {
         let config = &self.shared.config;
-        if !self.shared.switches.migrating.get() {
+        if !self.shared.flags.migrating.get() {
             return Ok(());
         }
         if config.shard == 0 {
@@ -537,7 +546,7 @@ impl<D: Disk> ShardStore<D> {
             self.layout.write(&self.shared.disk, &config.data_dir).await?;
             self.layout.remove_previous(&self.shared.disk, &config.data_dir).await?;
         }
-        self.shared.switches.migrating.set(false);
+        self.shared.flags.migrating.set(false);
         Ok(())
     }
 
@@ -548,7 +557,7 @@ impl<D: Disk> ShardStore<D> {
 
     /// Waits until [`damage_changes`](Self::damage_changes) differs from `known`.
     pub async fn damage_changed(&self, known: u64) {
-        self.shared.damage_news.wait_until(|| self.damage_changes() != known).await;
+        self.shared.damage_notify.wait_until(|| self.damage_changes() != known).await;
     }
 
     /// The number of batches appended since the store was opened.
@@ -581,7 +590,7 @@ impl<D: Disk> ShardStore<D> {
             cache_bytes: shared.cache.borrow().retained_bytes(),
             pinned_bytes: shared.cache.borrow().pinned_bytes(),
             max_producers: shared.config.max_producers,
-            refused_producer_batches: counters.refused_producer_batches.get(),
+            rejected_producer_batches: counters.rejected_producer_batches.get(),
             open_files: shared.files.open_files(),
             appended_batches: counters.appended_batches.get(),
             appended_bytes: counters.appended_bytes.get(),
@@ -607,8 +616,8 @@ impl<D: Disk> ShardStore<D> {
             cleaner_runs: counters.cleaner_runs.get(),
             cleaner_read_bytes: counters.cleaner_read_bytes.get(),
             cleaner_written_bytes: counters.cleaner_written_bytes.get(),
-            ms_since_cleaner_look: shared.now_ms.get() - shared.cleaner_looked_ms.get(),
-            is_low_on_space: shared.switches.low_space.get().is_some(),
+            ms_since_cleaner_check: shared.now_ms.get() - shared.cleaner_checked_ms.get(),
+            is_low_on_space: shared.flags.low_space.get().is_some(),
             free_bytes: shared.free_bytes.get(),
             reserved_bytes: shared.reservations.own_bytes(),
             journal_used_ratio: pressure.used_bytes as f64 / pressure.capacity_bytes as f64,
@@ -633,16 +642,16 @@ impl<D: Disk> ShardStore<D> {
 
 /// Recovers a new log from its existing directory, for which this store has no checkpoint.
 async fn adopt<D: Disk>(log: &Rc<LogInner<D>>) -> Result<(), StorageError> {
-    let found = log.survey().await?;
-    match log.recover(None, Some(found), Evidence::default()).await {
+    let found = log.list_directory().await?;
+    match log.recover(None, Some(found), RecoveryHints::default()).await {
         Ok(_) => {
-            log.sync_findings().await?;
-            log.trim_findings().await?;
+            log.sync_recovered().await?;
+            log.trim_after_recovery().await?;
             log.findings.take();
-            log.state.borrow_mut().adopted();
+            log.state.borrow_mut().on_directory_adopted();
         }
-        Err(LogFault::Storage(error)) => return Err(error),
-        Err(LogFault::Damaged(why)) => log.take_offline(why),
+        Err(RecoveryError::Storage(error)) => return Err(error),
+        Err(RecoveryError::Damaged(reason)) => log.take_offline(reason),
     }
     Ok(())
 }
@@ -655,7 +664,7 @@ fn insert_log<D: Disk>(shared: &Rc<Shared<D>>, spec: &PartitionSpec) -> Rc<LogIn
 }
 
 /// Reads the checkpoints of a shard of the old generation; `None` if it never ran.
-async fn read_old<D: Disk>(
+async fn read_old_checkpoints<D: Disk>(
     disk: &D,
     dir: &Path,
     format: FormatVersion,

@@ -15,7 +15,7 @@ use crate::{
         dirty::{DirtyLog, DirtyLogs},
         disk_gates::DiskGates,
         large_batches::LargeBatchQueue,
-        pacing::{PRESSED_FROM, Throttle},
+        pacing::{PRESSURE_THRESHOLD, Throttle},
         producers::ProducerLimit,
         read_ahead::{PieceRead, ReadAhead},
         reservations::Reservations,
@@ -34,9 +34,11 @@ use std::{
     rc::Rc,
 };
 
+const LOGGER: &str = "storage::store::shared";
+
 /// The part of the `low_space_bytes` reserve that stays free for indexes, checkpoints and metadata, in
 /// addition to the unflushed journal data, if the reserve is large enough.
-const RESERVE_SPARE_BYTES: u64 = 64 << 20;
+const RESERVE_MARGIN_BYTES: u64 = 64 << 20;
 
 /// Counters since the store was opened.
 #[derive(Debug, Default)]
@@ -62,7 +64,7 @@ pub(crate) struct Counters {
     pub repaired_segments: Cell<u64>,
     pub cleaner_read_bytes: Cell<u64>,
     pub cleaner_written_bytes: Cell<u64>,
-    pub refused_producer_batches: Cell<u64>,
+    pub rejected_producer_batches: Cell<u64>,
 }
 
 pub(crate) fn add(counter: &Cell<u64>, n: u64) {
@@ -71,7 +73,7 @@ pub(crate) fn add(counter: &Cell<u64>, n: u64) {
 
 /// The status flags of a store, including the reasons for rejecting appends.
 #[derive(Debug, Default)]
-pub(crate) struct Switches {
+pub(crate) struct StoreFlags {
     pub low_space: Cell<Option<u64>>,
     /// The free space is needed for acknowledged data, so not even logs with
     /// [`LogConfig::uses_reserve`](crate::LogConfig) may grow.
@@ -104,14 +106,14 @@ pub(crate) struct Shared<D: Disk> {
     pub spares: RefCell<Spares>,
     pub read_ahead: RefCell<ReadAhead>,
     /// Read-ahead reads that have not been started.
-    pub pieces_wanted: RefCell<Vec<PieceRead>>,
+    pub read_ahead_queue: RefCell<Vec<PieceRead>>,
     /// Wakes the read-ahead loop.
-    pub piece_wanted: Notify,
+    pub read_ahead_wakeup: Notify,
     pub gates: Rc<DiskGates>,
-    pub switches: Switches,
+    pub flags: StoreFlags,
     /// Incremented whenever the damage of a log may have changed. `damage_notify` wakes the waiters.
     pub damage_changes: Cell<u64>,
-    pub damage_news: Notify,
+    pub damage_notify: Notify,
     /// The format version that the store may write.
     pub format_version: Cell<FormatVersion>,
     pub counters: Counters,
@@ -140,19 +142,19 @@ pub(crate) struct Shared<D: Disk> {
     /// The deadline for syncing data that has been written but not synced.
     pub sync_due_ms: Cell<Option<MonotonicMs>>,
     /// The time at which compaction last checked for work.
-    pub cleaner_looked_ms: Cell<MonotonicMs>,
+    pub cleaner_checked_ms: Cell<MonotonicMs>,
     /// The free space at the last measurement.
     pub free_bytes: Cell<u64>,
-    pub space: super::space::SpaceUse,
+    pub space: super::space::SpaceUsage,
     pub reservations: Reservations,
     /// The time since which data has been waiting for a flush.
     pub dirty_since_ms: Cell<Option<MonotonicMs>>,
     /// Wakes the flusher.
-    pub flush_wanted: Notify,
+    pub flusher_wakeup: Notify,
     /// Wakes the tasks that wait for cache or journal capacity.
-    pub room: Notify,
+    pub capacity_available: Notify,
     /// Wakes the tasks that wait for a swap of segment files to complete.
-    pub swapped: Notify,
+    pub swap_completed: Notify,
     /// Held while changing segment files: by the flusher, retention, deletion and compaction.
     pub maintenance: futures::lock::Mutex<()>,
     pub throttle: Throttle,
@@ -163,9 +165,9 @@ pub(crate) struct Shared<D: Disk> {
     pub retained: Rc<Retained<D>>,
     pub saturation: RefCell<Saturation>,
     /// Wakes the tasks that wait for a commit to be frozen, which makes its bytes readable.
-    pub frozen: Notify,
+    pub freeze_notify: Notify,
     /// Wakes the tasks that wait for a log's write lock.
-    pub written: Notify,
+    pub write_lock_released: Notify,
     /// Partitions that recovery has found in the journal, and that other brokers hold now.
     pub moved: RefCell<BTreeSet<TopicIdPartition>>,
     /// The directories in `strays/` when they were last counted.
@@ -193,8 +195,8 @@ impl<D: Disk> Shared<D> {
             large_batches: LargeBatchQueue::new(&config),
             spares: RefCell::default(),
             reservations: Reservations::new(&config),
-            pieces_wanted: RefCell::default(),
-            piece_wanted: Notify::default(),
+            read_ahead_queue: RefCell::default(),
+            read_ahead_wakeup: Notify::default(),
             gates: Rc::clone(&retained.gates),
             retained,
             producer_expiration_ms: Cell::new(config.producer_expiration_ms),
@@ -202,14 +204,14 @@ impl<D: Disk> Shared<D> {
             external_bytes: Cell::new(0),
             evicted_at_bytes: Cell::new(0),
             damage_changes: Cell::new(0),
-            damage_news: Notify::default(),
+            damage_notify: Notify::default(),
             format_version: Cell::new(config.format_version),
             disk,
             config,
             journal,
             cache: RefCell::default(),
             cache_demand: RefCell::default(),
-            switches: Switches::default(),
+            flags: StoreFlags::default(),
             counters: Counters::default(),
             logs: RefCell::default(),
             by_id: RefCell::default(),
@@ -220,18 +222,18 @@ impl<D: Disk> Shared<D> {
             now_ms: Cell::new(now_ms),
             proven_ms: Cell::default(),
             sync_due_ms: Cell::default(),
-            cleaner_looked_ms: Cell::new(now_ms),
+            cleaner_checked_ms: Cell::new(now_ms),
             free_bytes: Cell::default(),
             space: Default::default(),
             dirty_since_ms: Cell::new(None),
-            flush_wanted: Notify::default(),
-            room: Notify::default(),
-            swapped: Notify::default(),
+            flusher_wakeup: Notify::default(),
+            capacity_available: Notify::default(),
+            swap_completed: Notify::default(),
             maintenance: futures::lock::Mutex::new(()),
             throttle,
             commit_observer: RefCell::default(),
-            frozen: Notify::default(),
-            written: Notify::default(),
+            freeze_notify: Notify::default(),
+            write_lock_released: Notify::default(),
             moved: RefCell::default(),
             stray_partitions: Cell::new(0),
             downloads: RefCell::default(),
@@ -270,15 +272,15 @@ impl<D: Disk> Shared<D> {
     /// reserve.
     pub fn check_writable(&self, uses_reserve: bool) -> Result<(), StorageError> {
         self.check_healthy()?;
-        if let Some(free_bytes) = self.switches.low_space.get()
-            && (!uses_reserve || self.switches.is_reserve_needed.get())
+        if let Some(free_bytes) = self.flags.low_space.get()
+            && (!uses_reserve || self.flags.is_reserve_needed.get())
         {
             return Err(StorageError::LowSpace { free_bytes, low_space_bytes: self.config.low_space_bytes });
         }
-        if self.switches.migrating.get() {
+        if self.flags.migrating.get() {
             return Err(StorageError::Migrating);
         }
-        if self.switches.closing.get() {
+        if self.flags.closing.get() {
             return Err(StorageError::Closing);
         }
         Ok(())
@@ -287,7 +289,7 @@ impl<D: Disk> Shared<D> {
     /// Checks that a copy of a segment fits on the disk, and would not itself cause the low-space state.
     pub fn check_space_for_copy(&self, bytes: u64) -> Result<(), StorageError> {
         let (free_bytes, low_space_bytes) = (self.free_bytes.get(), self.config.low_space_bytes);
-        let is_low = self.switches.low_space.get().is_some();
+        let is_low = self.flags.low_space.get().is_some();
         let needed = if is_low { bytes } else { bytes + low_space_bytes };
         match free_bytes < needed {
             true => Err(StorageError::LowSpace { free_bytes, low_space_bytes }),
@@ -298,23 +300,23 @@ impl<D: Disk> Shared<D> {
     /// Signals that the damage of a log may have changed.
     pub fn damage_changed(&self) {
         add(&self.damage_changes, 1);
-        self.damage_news.notify_all();
+        self.damage_notify.notify_all();
     }
 
     /// Returns the store's fatal error, if it has failed.
     pub fn check_healthy(&self) -> Result<(), StorageError> {
-        self.switches.failed.borrow().clone().map_or(Ok(()), Err)
+        self.flags.failed.borrow().clone().map_or(Ok(()), Err)
     }
 
     /// Whether the store is closing or has failed, so that its loops must exit.
-    pub fn is_over(&self) -> bool {
-        self.switches.closing.get() || self.switches.failed.borrow().is_some()
+    pub fn is_stopping(&self) -> bool {
+        self.flags.closing.get() || self.flags.failed.borrow().is_some()
     }
 
     /// Fails the store after an error in writing or syncing segments, unless the disk is merely full. Data
     /// that counts as written may be unsynced, and no later sync would report that, so no more commits may be
     /// released or checkpoints written. Call it before releasing the maintenance lock.
-    pub fn note_flush_error(&self, error: &StorageError) {
+    pub fn on_flush_error(&self, error: &StorageError) {
         if !error.is_out_of_space() {
             self.fail(error);
         }
@@ -322,50 +324,50 @@ impl<D: Disk> Shared<D> {
 
     /// Records a fatal error, after which nothing may be acknowledged, and wakes the waiting tasks.
     pub fn fail(&self, error: &StorageError) {
-        self.switches.failed.borrow_mut().get_or_insert_with(|| error.clone());
+        self.flags.failed.borrow_mut().get_or_insert_with(|| error.clone());
         self.gates.close();
-        self.flush_wanted.notify_all();
-        self.piece_wanted.notify_all();
-        self.space.wanted.notify_all();
-        self.room.notify_all();
-        self.frozen.notify_all();
+        self.flusher_wakeup.notify_all();
+        self.read_ahead_wakeup.notify_all();
+        self.space.wakeup.notify_all();
+        self.capacity_available.notify_all();
+        self.freeze_notify.notify_all();
         self.large_batches.wake();
         self.retained.changed.notify_all();
     }
 
     /// Wakes tiered storage if `config` concerns it. Called when a log is created, or its config or leader
     /// changes.
-    pub fn note_tiering(&self, config: &crate::LogConfig) {
-        if config.concerns_tiering() {
+    pub fn notify_tiering(&self, config: &crate::LogConfig) {
+        if config.was_ever_tiered() {
             self.tiering_changed.wake();
         }
     }
 
     /// Handles a segment write that failed on a full file system. The condition is transient, so the write is
     /// retried at the next tick.
-    pub fn note_out_of_space(&self, error: &StorageError) {
-        tracing::error!(%error, "no space left for segments; produce requests are rejected until space is freed");
-        self.switches.low_space.set(Some(0));
-        self.switches.is_reserve_needed.set(true);
-        self.switches.is_out_of_space.set(true);
-        self.switches.flush_blocked.set(true);
-        self.room.notify_all();
+    pub fn on_out_of_space(&self, error: &StorageError) {
+        tracing::error!(target: LOGGER, %error, "no space left for segments; produce requests are rejected until space is freed");
+        self.flags.low_space.set(Some(0));
+        self.flags.is_reserve_needed.set(true);
+        self.flags.is_out_of_space.set(true);
+        self.flags.flush_blocked.set(true);
+        self.capacity_available.notify_all();
     }
 
     /// The free space needed to flush acknowledged data from the journals to segments. Assumes that the other
     /// shards' journals are as full as this one.
     pub fn needed_reserve_bytes(&self) -> u64 {
         let waiting = self.journal.pressure().used_bytes.saturating_mul(u64::from(self.config.shards));
-        waiting.saturating_add(RESERVE_SPARE_BYTES).min(self.config.low_space_bytes / 2)
+        waiting.saturating_add(RESERVE_MARGIN_BYTES).min(self.config.low_space_bytes / 2)
     }
 
     /// Whether the cache and the journal have capacity for more appends than those in flight.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         let pressure = self.journal.pressure();
         let waiting = pressure.waiting_bytes as usize;
-        let used = self.room_used_at(&pressure);
+        let used = self.utilization_at(&pressure);
         used < 1.0
-            && !self.space.holds_appends()
+            && !self.space.blocks_appends()
             && waiting <= self.config.cache_bytes / 4
             && (self.throttle.admits(used) || !self.needs_flush())
     }
@@ -373,29 +375,29 @@ impl<D: Disk> Shared<D> {
     /// The utilization of the append capacity, where 1 or more means full. It is the highest of three ratios:
     /// of the pinnable part of the cache, of the whole ring, and of the prepared ring files once they are
     /// nearly used up.
-    pub fn room_used(&self) -> f64 {
-        self.room_used_at(&self.journal.pressure())
+    pub fn utilization(&self) -> f64 {
+        self.utilization_at(&self.journal.pressure())
     }
 
-    fn room_used_at(&self, pressure: &Pressure) -> f64 {
+    fn utilization_at(&self, pressure: &Pressure) -> f64 {
         let journal = &self.config.journal;
         let waiting = pressure.waiting_bytes as f64;
-        let of_cache = (self.cache.borrow().pinned_bytes() as f64 + waiting)
+        let cache_ratio = (self.cache.borrow().pinned_bytes() as f64 + waiting)
             / (self.config.cache_bytes / 4 * 3).max(1) as f64;
-        let of_ring = (pressure.used_bytes as f64 + waiting) / pressure.capacity_bytes as f64;
+        let ring_ratio = (pressure.used_bytes as f64 + waiting) / pressure.capacity_bytes as f64;
         // Keep a margin of a few commits before the journal rejects appends.
         let reserve = (4 * journal.max_commit_bytes as u64).min(journal.file_bytes / 4);
         let ready = pressure.ready_bytes as f64 - waiting - reserve as f64;
-        let of_ready = 1.0 - ready / (journal.file_bytes / 4) as f64;
-        of_cache.max(of_ring).max(of_ready)
+        let ready_ratio = 1.0 - ready / (journal.file_bytes / 4) as f64;
+        cache_ratio.max(ring_ratio).max(ready_ratio)
     }
 
     /// Accounts for a segment write, and credits it to the throttle.
-    pub fn note_flushed(&self, bytes: usize, written_bytes: usize) {
+    pub fn on_segment_write(&self, bytes: usize, written_bytes: usize) {
         add(&self.counters.flushed_bytes, bytes as u64);
         add(&self.counters.segment_written_bytes, written_bytes as u64);
-        self.throttle.note_flushed(bytes, self.room_used());
-        self.room.notify_all();
+        self.throttle.on_flush(bytes, self.utilization());
+        self.capacity_available.notify_all();
     }
 
     /// Whether the small batches of busy logs are currently written directly to segments.
@@ -405,14 +407,14 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Whether appends will soon have to wait for the flusher.
-    pub fn is_pressed(&self) -> bool {
-        self.room_used() >= PRESSED_FROM
+    pub fn is_under_pressure(&self) -> bool {
+        self.utilization() >= PRESSURE_THRESHOLD
     }
 
     /// Schedules a sync of written data no later than `due_ms`, if given.
-    pub fn note_sync_due(&self, due_ms: Option<MonotonicMs>) {
+    pub fn schedule_sync(&self, due_ms: Option<MonotonicMs>) {
         if let Some(due_ms) = due_ms {
-            self.sync_due_ms.set(Some(self.sync_due_ms.get().map_or(due_ms, |known| known.min(due_ms))));
+            self.sync_due_ms.set(Some(self.sync_due_ms.get().map_or(due_ms, |current| current.min(due_ms))));
         }
     }
 
@@ -439,19 +441,19 @@ impl<D: Disk> Shared<D> {
         // slice.
         let others = self.disk.used_buffer_bytes().saturating_sub(cached + waiting + read_ahead);
         let others = others.min(self.config.cache_bytes / 2);
-        let taken = waiting + (state + others).min(self.config.cache_bytes / 4 * 3);
-        let limit = self.config.cache_bytes.saturating_sub(taken).min(self.cache_demand.borrow().bytes());
+        let charged = waiting + (state + others).min(self.config.cache_bytes / 4 * 3);
+        let limit = self.config.cache_bytes.saturating_sub(charged).min(self.cache_demand.borrow().bytes());
         let evicted = self.cache.borrow_mut().evict(limit);
         for e in evicted {
             if let Some(log) = self.log(e.log) {
-                log.state.borrow_mut().evicted(e.up_to);
+                log.state.borrow_mut().evict_through(e.up_to);
             }
         }
     }
 
     /// Records that an entry of `commit` has changed the log.
-    pub fn note_changed(&self, index: LogIndex, state: &mut LogState, commit: CommitSeq) {
-        let changed = state.changed_in(commit.0);
+    pub fn mark_dirty(&self, index: LogIndex, state: &mut LogState, commit: CommitSeq) {
+        let changed = state.mark_changed(commit.0);
         if changed.is_first_in_commit {
             self.cache.borrow_mut().touch(commit.0, index);
         }

@@ -9,6 +9,8 @@ use crate::{clock::MonotonicMs, disk::Disk, error::StorageError, wake::Notify};
 use futures::future::select;
 use std::{cell::Cell, pin::pin, rc::Rc};
 
+const LOGGER: &str = "storage::store::shard_store";
+
 /// Between two measurements, the shards of a disk together use at most twice this fraction of
 /// `low_space_bytes`.
 const RESERVE_FRACTION: u64 = 8;
@@ -20,7 +22,7 @@ const RELEASE_TIMEOUT_MS: i64 = 5_000;
 
 /// Tracks the space that a shard has used since it last measured the free space.
 #[derive(Default)]
-pub(crate) struct SpaceUse {
+pub(crate) struct SpaceUsage {
     /// Bytes appended or preallocated since the store was opened.
     used_bytes: Cell<u64>,
     /// `used_bytes` when the last measurement began.
@@ -34,10 +36,10 @@ pub(crate) struct SpaceUse {
     /// The time at which appends began to wait for the release of reservations.
     awaits_release_since_ms: Cell<Option<MonotonicMs>>,
     /// Wakes the loops that measure space and release reservations.
-    pub wanted: Notify,
+    pub wakeup: Notify,
 }
 
-impl SpaceUse {
+impl SpaceUsage {
     fn unmeasured_bytes(&self) -> u64 {
         self.used_bytes.get() - self.measured_at_bytes.get()
     }
@@ -47,15 +49,15 @@ impl SpaceUse {
     }
 
     /// Whether appends must wait for the next measurement, or for the release of reservations.
-    pub fn holds_appends(&self) -> bool {
+    pub fn blocks_appends(&self) -> bool {
         self.unmeasured_bytes() > 2 * self.interval_bytes.get()
             || self.awaits_release_since_ms.get().is_some()
     }
 
-    pub fn note_used(&self, bytes: u64) {
+    pub fn record_used(&self, bytes: u64) {
         self.used_bytes.update(|used| used + bytes);
         if self.is_due() {
-            self.wanted.notify_all();
+            self.wakeup.notify_all();
         }
     }
 
@@ -69,9 +71,9 @@ impl SpaceUse {
 pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageError> {
     let mut requests = shared.reservations.measurement_requests();
     loop {
-        let due = shared.space.wanted.wait_until(|| shared.is_over() || shared.space.is_due());
+        let due = shared.space.wakeup.wait_until(|| shared.is_stopping() || shared.space.is_due());
         select(pin!(due), pin!(requests.changed())).await;
-        if shared.is_over() {
+        if shared.is_stopping() {
             return shared.check_healthy();
         }
         // The next tick reports a persistent error.
@@ -86,8 +88,8 @@ impl<D: Disk> Shared<D> {
         let unflushed_bytes = self.publish_unflushed();
         let reserved_before = self.publish_reserved();
         let free = self.disk.free_space(&self.config.data_dir).await;
-        if space.holds_appends() {
-            self.room.notify_all();
+        if space.blocks_appends() {
+            self.capacity_available.notify_all();
         }
         space.measured_at_bytes.update(|bytes| bytes.max(used_bytes));
         let free = free?;
@@ -97,21 +99,22 @@ impl<D: Disk> Shared<D> {
         let interval = (limit / RESERVE_FRACTION).max(headroom / HEADROOM_FRACTION) / shards;
         space.interval_bytes.set(interval.max(INTERVAL_BYTES_MIN));
 
-        let was_low = self.switches.low_space.get().is_some();
-        let awaits_space = self.switches.is_out_of_space.get() && self.durable.get() > self.released.get()
+        let was_low = self.flags.low_space.get().is_some();
+        let awaits_space = self.flags.is_out_of_space.get() && self.durable.get() > self.released.get()
             || self.large_batches.awaits_space();
         // Apply hysteresis, so that the state does not flap.
-        let mark = if was_low { limit + limit / 16 } else { limit };
-        let is_short = awaits_space || available < mark;
+        let threshold = if was_low { limit + limit / 16 } else { limit };
+        let is_short = awaits_space || available < threshold;
         // Space may have been reserved or released during the measurement.
         let reserved = self.reservations.total_bytes().max(reserved_before);
-        let unused = if awaits_space { 0 } else { available.saturating_add(reserved).saturating_sub(mark) };
+        let unused =
+            if awaits_space { 0 } else { available.saturating_add(reserved).saturating_sub(threshold) };
         self.limit_reservations(unused, is_short);
         let awaits_release = self.await_release(is_short && !was_low && !awaits_space && reserved > 0);
         let is_low = is_short && !awaits_release;
         if is_low != was_low {
             tracing::warn!(
-                target: "storage::store::shard_store",
+                target: LOGGER,
                 free_bytes = free,
                 unflushed_bytes,
                 low_space_bytes = limit,
@@ -123,18 +126,18 @@ impl<D: Disk> Shared<D> {
             );
         }
         let is_reserve_needed = is_low && (awaits_space || free < self.needed_reserve_bytes());
-        if is_reserve_needed && !self.switches.is_reserve_needed.get() {
+        if is_reserve_needed && !self.flags.is_reserve_needed.get() {
             tracing::warn!(
-                target: "storage::store::shard_store",
+                target: LOGGER,
                 free_bytes = free,
                 "free disk space: the reserve is exhausted; writes for groups, transactions and znodes also fail until space is freed"
             );
         }
-        self.switches.low_space.set(is_low.then_some(available));
-        self.switches.is_reserve_needed.set(is_reserve_needed);
+        self.flags.low_space.set(is_low.then_some(available));
+        self.flags.is_reserve_needed.set(is_reserve_needed);
         self.free_bytes.set(free);
         if is_low {
-            self.room.notify_all();
+            self.capacity_available.notify_all();
         }
         Ok(())
     }

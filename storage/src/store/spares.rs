@@ -18,11 +18,11 @@ pub(crate) struct Spare {
 /// The spare files of a shard's logs.
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
-    by_log: BTreeMap<LogIndex, OfLog>,
+    by_log: BTreeMap<LogIndex, LogSpares>,
 }
 
 #[derive(Debug, Default)]
-struct OfLog {
+struct LogSpares {
     /// The times at which the log filled segments, oldest first.
     filled_ms: VecDeque<MonotonicMs>,
     files: VecDeque<Spare>,
@@ -30,38 +30,38 @@ struct OfLog {
 
 impl Spares {
     /// Records that a log has filled a segment. Returns a spare file for its next segment, if it has one.
-    pub fn filled(&mut self, log: LogIndex, now_ms: MonotonicMs) -> Option<Spare> {
-        let of_log = self.by_log.entry(log).or_default();
-        of_log.filled_ms.push_back(now_ms);
-        of_log.files.pop_front()
+    pub fn on_segment_filled(&mut self, log: LogIndex, now_ms: MonotonicMs) -> Option<Spare> {
+        let spares = self.by_log.entry(log).or_default();
+        spares.filled_ms.push_back(now_ms);
+        spares.files.pop_front()
     }
 
     /// Whether the log should keep another spare file.
-    pub fn is_wanted(&self, log: LogIndex) -> bool {
-        self.by_log.get(&log).is_some_and(|of_log| of_log.files.len() < of_log.filled_ms.len())
+    pub fn needs_spare(&self, log: LogIndex) -> bool {
+        self.by_log.get(&log).is_some_and(|spares| spares.files.len() < spares.filled_ms.len())
     }
 
-    pub fn kept(&mut self, log: LogIndex, file: Spare) {
+    pub fn insert(&mut self, log: LogIndex, file: Spare) {
         self.by_log.entry(log).or_default().files.push_back(file);
     }
 
     /// The size of all files.
     pub fn bytes(&self) -> u64 {
-        self.by_log.values().flat_map(|of_log| &of_log.files).map(|file| file.bytes).sum()
+        self.by_log.values().flat_map(|spares| &spares.files).map(|file| file.bytes).sum()
     }
 
     /// Takes a file of the log that has the most.
     pub fn take_any(&mut self) -> Option<(LogIndex, Spare)> {
-        let (log, of_log) = self.by_log.iter_mut().max_by_key(|(_, of_log)| of_log.files.len())?;
-        Some((*log, of_log.files.pop_front()?))
+        let (log, spares) = self.by_log.iter_mut().max_by_key(|(_, spares)| spares.files.len())?;
+        Some((*log, spares.files.pop_front()?))
     }
 
     /// Expires the segments that were filled at least `window_ms` ago. Removes and returns the files that
     /// become surplus.
-    pub fn expire(&mut self, now_ms: MonotonicMs, lately_ms: i64) -> Vec<(LogIndex, Spare)> {
+    pub fn expire(&mut self, now_ms: MonotonicMs, window_ms: i64) -> Vec<(LogIndex, Spare)> {
         let mut surplus = Vec::new();
-        self.by_log.retain(|log, OfLog { filled_ms, files }| {
-            while filled_ms.pop_front_if(|at_ms| now_ms - *at_ms >= lately_ms).is_some() {}
+        self.by_log.retain(|log, LogSpares { filled_ms, files }| {
+            while filled_ms.pop_front_if(|at_ms| now_ms - *at_ms >= window_ms).is_some() {}
             let count = files.len().saturating_sub(filled_ms.len());
             surplus.extend(files.drain(..count).map(|file| (*log, file)));
             !filled_ms.is_empty()

@@ -6,7 +6,7 @@
 use crate::{
     disk::Disk,
     error::StorageError,
-    partition::directory::{METADATA_FILE, is_doomed_name, read_metadata, remove_directory, write_file},
+    partition::directory::{METADATA_FILE, is_deleted_dir_name, read_metadata, remove_directory, write_file},
     partition::segment::file_name,
     store::{ShardStore, config::TopicStatus, shared::Shared},
     types::{Offset, TopicIdPartition},
@@ -14,6 +14,8 @@ use crate::{
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
+
+const LOGGER: &str = "storage::store::strays";
 
 /// The result of a scan of the partition directories.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,10 +33,10 @@ pub struct StrayReport {
 ///
 /// # Errors
 /// [`StorageError::Disk`].
-pub async fn remove_gone_partitions<D: Disk>(
+pub async fn remove_deleted_partitions<D: Disk>(
     disk: &D,
     data_dir: &Path,
-    is_wanted: impl Fn(&str) -> bool,
+    is_assigned: impl Fn(&str) -> bool,
     status: impl Fn(&str, Uuid) -> TopicStatus,
 ) -> Result<StrayReport, StorageError> {
     super::reassigned::resume_deletions(disk, data_dir).await?;
@@ -46,15 +48,15 @@ pub async fn remove_gone_partitions<D: Disk>(
     };
     for entry in entries.into_iter().filter(|e| e.is_dir) {
         let directory = topics.join(&entry.name);
-        if is_doomed_name(&entry.name) {
-            disk.give_back(&directory).await?;
+        if is_deleted_dir_name(&entry.name) {
+            disk.remove_in_background(&directory).await?;
             continue;
         }
-        if is_wanted(&entry.name) {
+        if is_assigned(&entry.name) {
             continue;
         }
         match read_metadata(disk, &directory).await?.map(|id| (id, status(&entry.name, id))) {
-            Some((id, TopicStatus::Gone)) => {
+            Some((id, TopicStatus::Deleted)) => {
                 remove_directory(disk, &directory, id).await?;
                 report.removed.push(entry.name);
             }
@@ -69,7 +71,7 @@ pub async fn remove_gone_partitions<D: Disk>(
 impl<D: Disk> Shared<D> {
     /// Frees the name of a directory for partition `id`, if another topic has it or its topic id cannot be
     /// read. Returns whether the directory exists and belongs to `id`.
-    pub(crate) async fn free_name(
+    pub(crate) async fn claim_directory_name(
         &self,
         directory: &Path,
         id: TopicIdPartition,
@@ -84,7 +86,7 @@ impl<D: Disk> Shared<D> {
         match owner {
             Some(owner) if owner == id.topic_id => return Ok(true),
             Some(other) => match status(other) {
-                TopicStatus::Gone => remove_directory(disk, directory, other).await?,
+                TopicStatus::Deleted => remove_directory(disk, directory, other).await?,
                 TopicStatus::Unknown => set_aside(disk, data_dir, directory).await?,
                 TopicStatus::Live | TopicStatus::Tiered => {
                     return Err(StorageError::ForeignDirectory {
@@ -137,14 +139,17 @@ pub fn strays_directory(data_dir: &Path, number: u64) -> Option<PathBuf> {
 ///
 /// # Errors
 /// [`StorageError::Disk`].
-pub async fn next_strays<D: Disk>(disk: &D, data_dir: &Path) -> Result<u64, StorageError> {
+pub async fn next_strays_number<D: Disk>(disk: &D, data_dir: &Path) -> Result<u64, StorageError> {
     let names = directories(disk, &data_dir.join(STRAYS)).await?;
     Ok(names.iter().filter_map(|name| name.parse::<u32>().ok()).max().map_or(1, |last| u64::from(last) + 1))
 }
 
 /// The newest [`strays_directory`], or the first one.
-pub(super) async fn latest_strays<D: Disk>(disk: &D, data_dir: &Path) -> Result<PathBuf, StorageError> {
-    let number = (next_strays(disk, data_dir).await? - 1).max(1);
+pub(super) async fn latest_strays_directory<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+) -> Result<PathBuf, StorageError> {
+    let number = (next_strays_number(disk, data_dir).await? - 1).max(1);
     Ok(data_dir.join(STRAYS).join(number.to_string()))
 }
 
@@ -166,14 +171,14 @@ pub(super) async fn set_aside_as<D: Disk>(
     directory: &Path,
     name: &str,
 ) -> Result<(), StorageError> {
-    let mut parent = latest_strays(disk, data_dir).await?;
+    let mut parent = latest_strays_directory(disk, data_dir).await?;
     if directories(disk, &parent).await?.iter().any(|taken| name == taken.as_str()) {
-        parent = data_dir.join(STRAYS).join(next_strays(disk, data_dir).await?.to_string());
+        parent = data_dir.join(STRAYS).join(next_strays_number(disk, data_dir).await?.to_string());
     }
     let target = parent.join(name);
     disk.create_dir_all(&parent).await?;
     disk.rename(directory, &target).await?;
-    tracing::warn!(path = %target.display(), "set aside a partition directory that is not assigned to this broker");
+    tracing::warn!(target: LOGGER, path = %target.display(), "set aside a partition directory that is not assigned to this broker");
     sync_moves(disk, data_dir, &parent).await?;
     Ok(disk.sync_dir(directory.parent().expect("it is in the data directory")).await?)
 }
@@ -201,7 +206,7 @@ pub(super) async fn directories<D: Disk>(disk: &D, parent: &Path) -> Result<Vec<
     };
     Ok(entries
         .into_iter()
-        .filter(|entry| entry.is_dir && !is_doomed_name(&entry.name))
+        .filter(|entry| entry.is_dir && !is_deleted_dir_name(&entry.name))
         .map(|entry| entry.name)
         .collect())
 }
@@ -215,7 +220,7 @@ pub async fn set_aside_strays<D: Disk>(
     disk: &D,
     data_dir: &Path,
     target: &Path,
-    is_held: impl Fn(&str, Uuid) -> bool,
+    is_assigned: impl Fn(&str, Uuid) -> bool,
 ) -> Result<Vec<PathBuf>, StorageError> {
     let topics = data_dir.join("topics");
     let mut moved = Vec::new();
@@ -223,7 +228,7 @@ pub async fn set_aside_strays<D: Disk>(
         let directory = topics.join(&name);
         // Nothing deletes a directory whose topic id cannot be read.
         let Ok(Some(id)) = read_metadata(disk, &directory).await else { continue };
-        if !is_held(&name, id) {
+        if !is_assigned(&name, id) {
             disk.create_dir_all(target).await?;
             disk.rename(&directory, &target.join(&name)).await?;
             moved.push(target.join(&name));
@@ -250,6 +255,6 @@ pub(super) async fn write_stray_batches<D: Disk>(
     disk.create_dir_all(directory).await?;
     let content: Vec<u8> = batches.iter().flat_map(|(_, batch)| batch.iter().copied()).collect();
     write_file(disk, &directory.join(file_name(*first, "log")), &content).await?;
-    tracing::info!(path = %directory.display(), "kept journal records of a partition that is not assigned to this broker");
+    tracing::info!(target: LOGGER, path = %directory.display(), "kept journal records of a partition that is not assigned to this broker");
     Ok(())
 }

@@ -11,7 +11,7 @@ pub struct UnstablePartition {
     /// by then. `None` if every transaction has a marker that is about to be committed.
     pub open_since_ms: Option<i64>,
     /// The high watermark minus the last stable offset.
-    pub held_back: i64,
+    pub last_stable_offset_lag: i64,
 }
 
 impl<D: Disk> ShardStore<D> {
@@ -21,9 +21,9 @@ impl<D: Disk> ShardStore<D> {
         let unstable = logs.iter().flatten().filter_map(|log| {
             let state = log.state.borrow();
             let open_since_ms = state.transactions.as_ref()?.open_since_ms();
-            let held_back = state.high_watermark.0 - state.last_stable_offset().0;
-            let is_unstable = state.is_online() && (open_since_ms.is_some() || held_back > 0);
-            is_unstable.then_some(UnstablePartition { id: log.id, open_since_ms, held_back })
+            let last_stable_offset_lag = state.high_watermark.0 - state.last_stable_offset().0;
+            let is_unstable = state.is_online() && (open_since_ms.is_some() || last_stable_offset_lag > 0);
+            is_unstable.then_some(UnstablePartition { id: log.id, open_since_ms, last_stable_offset_lag })
         });
         unstable.collect()
     }

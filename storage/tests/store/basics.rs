@@ -10,7 +10,7 @@ use storage::{
 };
 
 #[test]
-fn what_is_appended_is_read_back_from_memory_and_from_segments() {
+fn appended_batches_are_read_back_from_the_cache_and_from_segments() {
     let disk = SimDisk::new(1);
     let config = Rc::new(small_log_config());
     let spec = spec(0, &config);
@@ -42,23 +42,23 @@ fn what_is_appended_is_read_back_from_memory_and_from_segments() {
     assert_eq!(log.size_bytes(), expected.len() as u64);
     run.shutdown();
 
-    let mut again = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
-    assert!(again.report.was_clean, "{:?}", again.report);
-    assert_eq!(again.report.replayed_batches, 0);
-    let log = again.log(&spec);
-    assert_eq!(again.read_all(&log, Offset(0), 4096), expected);
-    let more = batch(BatchOptions::default(), 999, 1, 100, NOW);
-    let outcome = again.append_durably(&log, &more);
-    expected.extend_from_slice(&stored(&more, outcome.base_offset));
-    assert_eq!(again.read_all(&log, Offset(0), 1 << 20), expected);
+    let mut reopened = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
+    assert!(reopened.report.was_clean, "{:?}", reopened.report);
+    assert_eq!(reopened.report.replayed_batches, 0);
+    let log = reopened.log(&spec);
+    assert_eq!(reopened.read_all(&log, Offset(0), 4096), expected);
+    let next_batch = batch(BatchOptions::default(), 999, 1, 100, NOW);
+    let outcome = reopened.append_durably(&log, &next_batch);
+    expected.extend_from_slice(&stored(&next_batch, outcome.base_offset));
+    assert_eq!(reopened.read_all(&log, Offset(0), 1 << 20), expected);
 }
 
-fn directories(run: &mut Run, disk: &SimDisk) -> usize {
+fn directory_count(run: &mut Run, disk: &SimDisk) -> usize {
     run.pool.run_until(disk.list(Path::new("/data/topics"))).unwrap().len()
 }
 
 #[test]
-fn what_a_crash_left_in_the_journal_is_served_at_once_and_goes_into_segments_later() {
+fn replayed_batches_are_served_immediately_and_flushed_later() {
     let log_config = Rc::new(small_log_config());
     let specs: Vec<_> = (0..20).map(|p| spec(p, &log_config)).collect();
     let mut disk = SimDisk::new(2);
@@ -67,24 +67,24 @@ fn what_a_crash_left_in_the_journal_is_served_at_once_and_goes_into_segments_lat
     let mut config = small_store_config(0, 1);
     config.journal = JournalConfig { file_bytes: 1 << 20, initial_files: 8, max_files: 16, ..config.journal };
     config.cache_bytes = 4 << 20;
-    for life in 0..3 {
+    for restart in 0..3 {
         let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
-        assert_eq!(run.report.replayed_batches, life * specs.len() as u64);
-        assert_eq!(directories(&mut run, &disk), 0, "recovery writes no segments");
+        assert_eq!(run.report.replayed_batches, restart * specs.len() as u64);
+        assert_eq!(directory_count(&mut run, &disk), 0, "recovery writes no segments");
         for (spec, expected) in specs.iter().zip(&mut expected) {
             let log = run.log(spec);
             assert_eq!(run.read_all(&log, Offset(0), 4096), *expected);
-            let batch = batch(BatchOptions::default(), life, 2, 50, NOW);
+            let batch = batch(BatchOptions::default(), restart, 2, 50, NOW);
             let outcome = run.append_durably(&log, &batch);
             expected.extend_from_slice(&stored(&batch, outcome.base_offset));
             assert_eq!(run.read_all(&log, Offset(0), 4096), *expected);
         }
         drop(run);
-        disk = disk.crash(Survival::Nothing, life);
+        disk = disk.crash(Survival::Nothing, restart);
     }
     let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
     run.pool.run_until(run.store.flush()).unwrap();
-    assert_eq!(directories(&mut run, &disk), specs.len());
+    assert_eq!(directory_count(&mut run, &disk), specs.len());
     drop(run);
     let disk = disk.crash(Survival::Nothing, 9);
     let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
@@ -96,23 +96,26 @@ fn what_a_crash_left_in_the_journal_is_served_at_once_and_goes_into_segments_lat
 }
 
 #[test]
-fn a_broker_that_is_killed_again_and_again_does_not_let_its_journal_grow() {
+fn a_crash_loop_does_not_grow_the_journal() {
     let config = Rc::new(small_log_config());
     let spec = spec(0, &config);
     let mut disk = SimDisk::new(3);
     let journal = Path::new("/data/shards/0/0/journal");
-    for life in 0..30 {
+    for restart in 0..30 {
         let mut run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
         let log = run.log(&spec);
-        assert_eq!(log.offsets().log_end_offset, Offset(life as i64));
-        let batch = batch(BatchOptions::default(), life, 1, 50, NOW);
-        run.pool.run_until(run.store.wait_for_room());
+        assert_eq!(log.offsets().log_end_offset, Offset(restart as i64));
+        let batch = batch(BatchOptions::default(), restart, 1, 50, NOW);
+        run.pool.run_until(run.store.wait_for_capacity());
         let outcome = append(&log, &batch).unwrap();
         run.pool.run_until(run.store.durable(outcome.commit)).unwrap();
         let files = run.pool.run_until(disk.list(journal)).unwrap().len();
-        assert!(files <= small_store_config(0, 1).journal.max_files + 1, "{files} files after restart {life}");
+        assert!(
+            files <= small_store_config(0, 1).journal.max_files + 1,
+            "{files} files after restart {restart}"
+        );
         drop(run);
-        disk = disk.crash(Survival::Everything, life);
+        disk = disk.crash(Survival::Everything, restart);
     }
 }
 

@@ -54,7 +54,7 @@ impl Producer {
                 // as filling one.
                 run.settle();
             }
-            run.pool.run_until(run.store.wait_for_room());
+            run.pool.run_until(run.store.wait_for_capacity());
             let bytes = batch(BatchOptions::default(), request, 1, value_bytes, NOW);
             let outcomes: Vec<_> = specs.iter().map(|spec| append(&run.log(spec), &bytes).unwrap()).collect();
             for (expected, outcome) in expected.iter_mut().zip(&outcomes) {
@@ -174,7 +174,7 @@ fn followers_can_read_a_batch_while_it_is_written_to_its_segment() {
 }
 
 #[test]
-fn retention_of_the_only_segment_may_meet_its_roll_at_any_moment() {
+fn retention_of_the_only_segment_can_race_with_its_roll() {
     for delay in 0..60 {
         let disk = SimDisk::new(delay);
         let mut producer = Producer::new(&disk, config(JournalBypass::Always), 1);

@@ -48,7 +48,7 @@ fn read_bytes(run: &Run) -> u64 {
 }
 
 #[test]
-fn a_reader_that_goes_on_finds_most_of_it_in_memory_and_the_disk_is_read_once() {
+fn a_sequential_reader_mostly_hits_read_ahead_and_reads_the_disk_once() {
     let (mut run, log, expected) = cold_log(1 << 20);
     assert!(run.read_all(&log, Offset(0), 50_000) == expected);
     let stats = run.store.stats();
@@ -60,7 +60,7 @@ fn a_reader_that_goes_on_finds_most_of_it_in_memory_and_the_disk_is_read_once() 
 }
 
 #[test]
-fn readers_that_follow_each_other_share_what_is_read() {
+fn nearby_readers_share_disk_reads() {
     let (mut run, log, expected) = cold_log(1 << 20);
     let end = log.offsets().high_watermark;
     let mut readers = vec![(Offset(0), Vec::new()); 3];
@@ -78,7 +78,7 @@ fn readers_that_follow_each_other_share_what_is_read() {
 }
 
 #[test]
-fn a_scan_leaves_the_tail_in_memory() {
+fn a_full_scan_does_not_evict_the_tail_cache() {
     let (mut run, log, _) = cold_log(1 << 20);
     let tail = log.offsets().high_watermark;
     run.append_durably(&log, &batch(BatchOptions::default(), 1, 1, 1000, NOW));
@@ -93,9 +93,9 @@ fn a_scan_leaves_the_tail_in_memory() {
 }
 
 #[test]
-fn many_readers_at_different_places_stay_within_the_bound() {
-    let bound = 512 << 10;
-    let (mut run, log, expected) = cold_log(bound);
+fn many_readers_at_different_offsets_stay_within_the_memory_limit() {
+    let limit = 512 << 10;
+    let (mut run, log, expected) = cold_log(limit);
     let end = log.offsets().high_watermark;
     let mut readers: Vec<_> = (0..20).map(|n| Offset(end.0 * n / 20)).collect();
     let mut random = Random(3);
@@ -107,13 +107,13 @@ fn many_readers_at_different_places_stay_within_the_bound() {
             *reader = outcome.next_offset;
         }
         let stats = run.store.stats();
-        assert!(stats.read_ahead_bytes <= bound, "{stats:?}");
+        assert!(stats.read_ahead_bytes <= limit, "{stats:?}");
     }
     assert!(run.read_all(&log, Offset(0), 50_000) == expected);
 }
 
 #[test]
-fn what_was_read_ahead_of_a_reader_that_stopped_is_given_up_and_counted() {
+fn read_ahead_for_an_idle_reader_is_dropped_and_counted_as_wasted() {
     let (mut run, log, _) = cold_log(1 << 20);
     let end = log.offsets().high_watermark;
     let mut at = Offset(0);
@@ -129,22 +129,22 @@ fn what_was_read_ahead_of_a_reader_that_stopped_is_given_up_and_counted() {
 }
 
 #[test]
-fn a_read_that_is_given_up_half_way_does_not_hold_up_others() {
+fn a_cancelled_read_does_not_block_others() {
     let (mut run, log, expected) = cold_log(1 << 20);
     let end = log.offsets().high_watermark;
-    let mut given_up = 0;
+    let mut cancelled = 0;
     for n in 0..200 {
         // Polled once or twice, then dropped, as when a client disconnects.
         let mut read = Box::pin(log.read(Offset(n % end.0), end, 1 << 20, true));
         let is_done = (0..=n % 2).any(|_| run.pool.run_until(async { futures::poll!(&mut read).is_ready() }));
-        given_up += u32::from(!is_done);
+        cancelled += u32::from(!is_done);
     }
-    assert!(given_up > 0);
+    assert!(cancelled > 0);
     assert!(run.read_all(&log, Offset(0), 50_000) == expected);
 }
 
 /// Lets the other tasks run for several polls.
-async fn give_way() {
+async fn yield_repeatedly() {
     for _ in 0..20 {
         yield_now().await;
     }
@@ -163,33 +163,33 @@ const LARGE_READ_BYTES: usize = 200_000;
 const SMALL_READ_BYTES: usize = 80_000;
 
 /// A store with a cold log, on a disk that counts concurrent reads and can block writes.
-struct WatchedStore {
+struct InstrumentedStore {
     run: Run,
     log: PartitionLog<SimDisk>,
-    is_write_held: Rc<Cell<bool>>,
+    is_write_blocked: Rc<Cell<bool>>,
     /// The highest number of concurrent disk reads.
-    most_reading: Rc<Cell<i64>>,
+    peak_reads: Rc<Cell<i64>>,
     now_ms: i64,
 }
 
-impl WatchedStore {
+impl InstrumentedStore {
     fn open() -> Self {
         let disk = SimDisk::new(1);
         let (mut run, log, _) = cold_log_on(&disk, 8 << 20);
-        let (is_write_held, most_reading) = (Rc::new(Cell::new(false)), Rc::new(Cell::new(0)));
-        let reading = Rc::new(Cell::new(0));
-        disk.set_pace({
-            let (is_held, most) = (is_write_held.clone(), most_reading.clone());
+        let (is_write_blocked, peak_reads) = (Rc::new(Cell::new(false)), Rc::new(Cell::new(0)));
+        let in_flight = Rc::new(Cell::new(0));
+        disk.set_latency({
+            let (is_blocked, peak) = (is_write_blocked.clone(), peak_reads.clone());
             move |op| {
-                let (is_held, reading, most) = (is_held.clone(), reading.clone(), most.clone());
+                let (is_blocked, in_flight, peak) = (is_blocked.clone(), in_flight.clone(), peak.clone());
                 async move {
                     if op == SimOp::Read {
-                        reading.set(reading.get() + 1);
-                        most.set(most.get().max(reading.get()));
-                        give_way().await;
-                        reading.set(reading.get() - 1);
+                        in_flight.set(in_flight.get() + 1);
+                        peak.set(peak.get().max(in_flight.get()));
+                        yield_repeatedly().await;
+                        in_flight.set(in_flight.get() - 1);
                     }
-                    while op == SimOp::Write && is_held.get() {
+                    while op == SimOp::Write && is_blocked.get() {
                         yield_now().await;
                     }
                 }
@@ -198,7 +198,7 @@ impl WatchedStore {
         });
         // Load the indexes. The following tick drops everything else from memory.
         run.read_all(&log, Offset(0), 100_000);
-        let mut store = Self { run, log, is_write_held, most_reading, now_ms: NOW };
+        let mut store = Self { run, log, is_write_blocked, peak_reads, now_ms: NOW };
         store.tick();
         store
     }
@@ -221,76 +221,79 @@ impl WatchedStore {
     }
 
     /// Issues [`READS`] reads concurrently, and returns the peak number in flight at the disk.
-    fn most_reads_at_the_disk(&mut self, max_bytes: usize) -> i64 {
-        self.most_reading.set(0);
+    fn peak_concurrent_reads(&mut self, max_bytes: usize) -> i64 {
+        self.peak_reads.set(0);
         let end = self.log.offsets().high_watermark;
-        let place = |n: i64| Offset(n / 4 * SEGMENT_BATCHES + n % 4 * BATCHES_BETWEEN_READS);
-        let reads = (0..READS).map(|n| self.log.read(place(n), end, max_bytes, true));
+        let offset_of = |n: i64| Offset(n / 4 * SEGMENT_BATCHES + n % 4 * BATCHES_BETWEEN_READS);
+        let reads = (0..READS).map(|n| self.log.read(offset_of(n), end, max_bytes, true));
         for read in self.run.pool.run_until(futures::future::join_all(reads)) {
             assert!(read.unwrap().bytes > max_bytes - BATCH_VALUE_BYTES * 11 / 10);
         }
-        self.most_reading.get()
+        self.peak_reads.get()
     }
 
     /// Like `peak_concurrent_reads`, while a commit is in flight.
-    fn most_reads_beside_a_commit(&mut self, max_bytes: usize) -> i64 {
+    fn peak_reads_during_commit(&mut self, max_bytes: usize) -> i64 {
         // Ensure that the journal has an active file.
         self.commit();
-        self.is_write_held.set(true);
+        self.is_write_blocked.set(true);
         let appended = append(&self.log, &batch(BatchOptions::default(), 1, 1, 1000, NOW)).unwrap();
         // Let the commit start.
-        self.run.pool.run_until(give_way());
-        let most = self.most_reads_at_the_disk(max_bytes);
-        assert!(self.run.store.durable(appended.commit).now_or_never().is_none(), "the commit is still in flight");
-        self.is_write_held.set(false);
+        self.run.pool.run_until(yield_repeatedly());
+        let peak = self.peak_concurrent_reads(max_bytes);
+        assert!(
+            self.run.store.durable(appended.commit).now_or_never().is_none(),
+            "the commit is still in flight"
+        );
+        self.is_write_blocked.set(false);
         let durable = self.run.store.durable(appended.commit);
         self.run.pool.run_until(durable).unwrap();
-        most
+        peak
     }
 }
 
 #[test]
-fn reads_leave_the_disk_to_a_commit() {
-    assert_eq!(WatchedStore::open().most_reads_at_the_disk(LARGE_READ_BYTES), READS);
-    assert_eq!(WatchedStore::open().most_reads_beside_a_commit(LARGE_READ_BYTES), 1);
-    assert_eq!(WatchedStore::open().most_reads_beside_a_commit(SMALL_READ_BYTES), 3, "256 KiB in flight");
+fn reads_are_throttled_during_a_commit() {
+    assert_eq!(InstrumentedStore::open().peak_concurrent_reads(LARGE_READ_BYTES), READS);
+    assert_eq!(InstrumentedStore::open().peak_reads_during_commit(LARGE_READ_BYTES), 1);
+    assert_eq!(InstrumentedStore::open().peak_reads_during_commit(SMALL_READ_BYTES), 3, "256 KiB in flight");
 }
 
 #[test]
-fn reads_come_back_as_soon_as_a_lone_commit_is_over() {
-    let mut store = WatchedStore::open();
-    assert_eq!(store.most_reads_beside_a_commit(LARGE_READ_BYTES), 1);
+fn read_throttling_ends_as_soon_as_an_isolated_commit_completes() {
+    let mut store = InstrumentedStore::open();
+    assert_eq!(store.peak_reads_during_commit(LARGE_READ_BYTES), 1);
     store.tick();
     store.commit();
-    assert_eq!(store.most_reads_at_the_disk(LARGE_READ_BYTES), READS);
+    assert_eq!(store.peak_concurrent_reads(LARGE_READ_BYTES), READS);
 }
 
 #[test]
-fn reads_leave_the_disk_to_commits_that_follow_each_other_closely_until_these_have_stopped() {
+fn reads_are_throttled_while_commits_are_frequent() {
     // The same threshold as in `DiskGates`.
-    const MANY_COMMITS: usize = 20;
-    let mut store = WatchedStore::open();
-    (1..MANY_COMMITS).for_each(|_| store.commit());
-    assert_eq!(store.most_reads_at_the_disk(LARGE_READ_BYTES), READS, "below the threshold");
+    const FREQUENT_COMMITS_MIN: usize = 20;
+    let mut store = InstrumentedStore::open();
+    (1..FREQUENT_COMMITS_MIN).for_each(|_| store.commit());
+    assert_eq!(store.peak_concurrent_reads(LARGE_READ_BYTES), READS, "below the threshold");
     store.tick();
     store.tick();
 
-    (0..MANY_COMMITS).for_each(|_| store.commit());
+    (0..FREQUENT_COMMITS_MIN).for_each(|_| store.commit());
     assert_eq!(
-        store.most_reads_at_the_disk(LARGE_READ_BYTES),
+        store.peak_concurrent_reads(LARGE_READ_BYTES),
         1,
         "no commit is in flight, but one is expected soon"
     );
     store.tick();
     // Neither the tick nor the end of this commit lifts the limit.
     store.commit();
-    assert_eq!(store.most_reads_at_the_disk(LARGE_READ_BYTES), 1, "the previous tick had many commits");
+    assert_eq!(store.peak_concurrent_reads(LARGE_READ_BYTES), 1, "the previous tick had many commits");
     store.tick();
-    assert_eq!(store.most_reads_at_the_disk(LARGE_READ_BYTES), READS, "a whole tick had few commits");
+    assert_eq!(store.peak_concurrent_reads(LARGE_READ_BYTES), READS, "a whole tick had few commits");
 }
 
 #[test]
-fn what_is_read_while_the_log_is_cut_is_not_served_later() {
+fn data_read_during_a_truncation_is_not_served_later() {
     let config = Rc::new(LogConfig { segment_bytes: 1 << 20, ..small_log_config() });
     let specs = [spec(0, &config), spec(1, &config)];
     let settings = StoreConfig { read_ahead_bytes: 4 << 20, ..small_store_config(0, 1) };
@@ -304,8 +307,8 @@ fn what_is_read_while_the_log_is_cut_is_not_served_later() {
             let _ = log.read(Offset(10), Offset(20), 4000, true).await;
         };
         let id = specs[0].id();
-        let (_, cut) = run.pool.run_until(join(read, run.store.truncate_to(&id, Offset(20))));
-        cut.unwrap();
+        let (_, truncated) = run.pool.run_until(join(read, run.store.truncate_to(&id, Offset(20))));
+        truncated.unwrap();
         let mut expected = Vec::new();
         for value in 1000..1010 {
             let bytes = batch(BatchOptions::default(), value, 1, 2000, NOW);

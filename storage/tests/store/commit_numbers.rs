@@ -49,8 +49,8 @@ fn commits_that_replace_lost_unsynced_ones_are_replayed() {
 fn a_log_that_was_offline_while_the_shard_count_changed_replays_the_new_journal() {
     let disk = truncated(Durability::Sync);
     let directory = Path::new(DATA).join("topics/orders-0");
-    let (segment, aside) = (directory.join("00000000000000000000.log"), directory.join("aside"));
-    futures::executor::block_on(disk.rename(&segment, &aside)).unwrap();
+    let (segment, renamed) = (directory.join("00000000000000000000.log"), directory.join("aside"));
+    futures::executor::block_on(disk.rename(&segment, &renamed)).unwrap();
     let config = storage::StoreConfig {
         format_version: storage::data_dir::FormatVersion::V1,
         ..small_store_config(0, 2)
@@ -59,6 +59,6 @@ fn a_log_that_was_offline_while_the_shard_count_changed_replays_the_new_journal(
     assert_eq!(run.report.offline.len(), 1);
     run.pool.run_until(run.store.finish_migration()).unwrap();
     drop(run);
-    futures::executor::block_on(disk.rename(&aside, &segment)).unwrap();
+    futures::executor::block_on(disk.rename(&renamed, &segment)).unwrap();
     check_that_synced_appends_survive(&disk.crash(Survival::Everything, 3), 2);
 }

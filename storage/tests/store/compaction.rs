@@ -7,10 +7,10 @@ use storage::clock::{MonotonicMs, ProvenWallClockMs};
 use storage::{ActiveProducer, LogConfig, Offset, PartitionLog, cleaner::CleanerConfig, disk::SimDisk};
 
 /// Appends `count` random batches durably.
-fn fill(run: &mut Run, model: &mut Keyed, seed: u64, count: usize, keys: u64) {
+fn fill(run: &mut Run, model: &mut KeyedModel, seed: u64, count: usize, keys: u64) {
     let (log, mut random) = (only_log(run), Random(seed));
     for _ in 0..count {
-        run.pool.run_until(run.store.wait_for_room());
+        run.pool.run_until(run.store.wait_for_capacity());
         let outcome = model.append(&log, &mut random, keys).unwrap();
         run.pool.run_until(run.store.durable(outcome.commit)).unwrap();
     }
@@ -33,10 +33,10 @@ fn log_files(disk: &SimDisk) -> usize {
 }
 
 #[test]
-fn each_key_stays_once_and_small_segments_become_one_also_after_a_restart() {
+fn compaction_keeps_one_record_per_key_merges_segments_and_survives_a_restart() {
     let disk = SimDisk::new(1);
     let mut run = open_compacted(&disk, compacted());
-    let mut model = Keyed::default();
+    let mut model = KeyedModel::default();
     fill(&mut run, &mut model, 1, 200, 10);
     let report = run.clean(NOW).unwrap().unwrap();
     assert!(report.segments.0 > 10 && report.segments.1 < 4, "{report:?}");
@@ -70,10 +70,10 @@ fn each_key_stays_once_and_small_segments_become_one_also_after_a_restart() {
 }
 
 #[test]
-fn a_second_pass_cleans_what_came_after_the_first() {
+fn each_pass_continues_where_the_previous_one_ended() {
     let disk = SimDisk::new(2);
     let mut run = open_compacted(&disk, compacted());
-    let mut model = Keyed::default();
+    let mut model = KeyedModel::default();
     let mut clean_end = Offset(0);
     for round in 0..4 {
         fill(&mut run, &mut model, round, 60, 10);
@@ -87,14 +87,14 @@ fn a_second_pass_cleans_what_came_after_the_first() {
 }
 
 #[test]
-fn a_map_without_room_for_all_keys_cleans_in_several_passes() {
+fn an_offset_map_too_small_for_all_keys_needs_several_passes() {
     let disk = SimDisk::new(3);
     let mut run = open_compacted(&disk, compacted());
-    let mut model = Keyed::default();
+    let mut model = KeyedModel::default();
     fill(&mut run, &mut model, 3, 150, 40);
-    let little = CleanerConfig { dedupe_buffer_bytes: 24 * 20, ..cleaner_config() };
+    let small_map = CleanerConfig { dedupe_buffer_bytes: 24 * 20, ..cleaner_config() };
     let mut passes = 0;
-    while let Some(report) = run.clean_with(&little, NOW).unwrap() {
+    while let Some(report) = run.clean_with(&small_map, NOW).unwrap() {
         passes += 1;
         assert!(report.map_bytes <= 24 * 20 && report.clean_end > report.first_dirty, "{report:?}");
         let log = only_log(&run);
@@ -105,7 +105,7 @@ fn a_map_without_room_for_all_keys_cleans_in_several_passes() {
 }
 
 #[test]
-fn a_deleted_key_is_told_for_as_long_as_configured_and_then_forgotten() {
+fn a_tombstone_is_kept_for_delete_retention_ms_and_then_removed() {
     let disk = SimDisk::new(4);
     let mut run = open_compacted(&disk, compacted());
     put(&mut run, 1, Some(b"one"), NOW);
@@ -113,21 +113,21 @@ fn a_deleted_key_is_told_for_as_long_as_configured_and_then_forgotten() {
     close_segment(&mut run, NOW);
     run.clean(NOW).unwrap().unwrap();
     let log = only_log(&run);
-    let of_key = |rows: Vec<Row>| {
+    let key_offsets = |rows: Vec<Row>| {
         rows.into_iter().filter(|row| row.key == Some(1)).map(|row| row.offset).collect::<Vec<_>>()
     };
-    assert_eq!(of_key(run.rows(&log)), [tombstone]);
+    assert_eq!(key_offsets(run.rows(&log)), [tombstone]);
 
     // The first of these passes runs just before the delete horizon, and the second at it.
-    for (now, left) in [(NOW + 999, vec![tombstone]), (NOW + 1_000, vec![])] {
+    for (now, expected) in [(NOW + 999, vec![tombstone]), (NOW + 1_000, vec![])] {
         close_segment(&mut run, NOW);
         run.clean(now).unwrap().unwrap();
-        assert_eq!(of_key(run.rows(&log)), left, "at {}", now - NOW);
+        assert_eq!(key_offsets(run.rows(&log)), expected, "at {}", now - NOW);
     }
 }
 
 #[test]
-fn young_records_are_left_alone_and_old_ones_do_not_wait_for_ever() {
+fn min_and_max_compaction_lag_are_honored() {
     let config = LogConfig { min_compaction_lag_ms: 10_000, ..compacted() };
     let disk = SimDisk::new(5);
     let mut run = open_compacted(&disk, config);
@@ -207,7 +207,7 @@ fn compact_and_delete_does_both() {
 fn records_below_the_log_start_stay_deleted() {
     let disk = SimDisk::new(9);
     let mut run = open_compacted(&disk, compacted());
-    let mut model = Keyed::default();
+    let mut model = KeyedModel::default();
     fill(&mut run, &mut model, 9, 100, 10);
     let log = only_log(&run);
     run.pool.run_until(log.delete_records(Offset(57))).unwrap();
@@ -230,10 +230,10 @@ fn records_below_the_log_start_stay_deleted() {
 }
 
 #[test]
-fn timestamps_are_found_among_the_records_that_are_left() {
+fn timestamp_lookups_find_the_surviving_records() {
     let disk = SimDisk::new(10);
     let mut run = open_compacted(&disk, compacted());
-    let mut model = Keyed::default();
+    let mut model = KeyedModel::default();
     fill(&mut run, &mut model, 10, 150, 15);
     run.clean(NOW).unwrap().unwrap();
     for restart in [false, true] {
@@ -244,22 +244,22 @@ fn timestamps_are_found_among_the_records_that_are_left() {
         let log = only_log(&run);
         let found = run.rows(&log);
         let newest = found.iter().map(|row| row.timestamp).max().unwrap();
-        for wanted in NOW - 1..=newest + 1 {
+        for target in NOW - 1..=newest + 1 {
             let first =
-                found.iter().find(|row| row.timestamp >= wanted).map(|row| (row.offset, row.timestamp));
-            let answer = run.pool.run_until(log.offset_for_timestamp(wanted)).unwrap();
-            assert_eq!(answer.map(|found| (found.offset.0, found.timestamp)), first, "{}", wanted - NOW);
+                found.iter().find(|row| row.timestamp >= target).map(|row| (row.offset, row.timestamp));
+            let result = run.pool.run_until(log.offset_for_timestamp(target)).unwrap();
+            assert_eq!(result.map(|found| (found.offset.0, found.timestamp)), first, "{}", target - NOW);
         }
-        let answer = run.pool.run_until(log.max_timestamp()).unwrap().unwrap();
-        assert_eq!(answer.timestamp, newest);
+        let result = run.pool.run_until(log.max_timestamp()).unwrap().unwrap();
+        assert_eq!(result.timestamp, newest);
     }
 }
 
 #[test]
-fn producers_are_known_even_if_nothing_but_segments_is_left() {
+fn producer_state_is_recovered_from_compacted_segments_alone() {
     let disk = SimDisk::new(11);
     let mut run = open_compacted(&disk, compacted());
-    let mut model = Keyed::default();
+    let mut model = KeyedModel::default();
     fill(&mut run, &mut model, 11, 40, 3);
     // A producer goes idle, and others overwrite its key.
     let mut builder = BatchBuilder::new(BatchOptions {
@@ -270,30 +270,30 @@ fn producers_are_known_even_if_nothing_but_segments_is_left() {
     });
     builder.append(NOW, Some(&1u64.to_be_bytes()), Some(b"last words"), &[]);
     let log = only_log(&run);
-    let silent = run.append_durably(&log, &builder.build().unwrap()).base_offset;
+    let idle_offset = run.append_durably(&log, &builder.build().unwrap()).base_offset;
     for key in 0..3 {
         put(&mut run, key, Some(&[1; 3000]), NOW);
     }
     close_segment(&mut run, NOW);
     run.clean(NOW).unwrap().unwrap();
-    let known = log.producers();
-    let last_words = |p: &ActiveProducer| (p.producer_id.0, p.producer_epoch, p.last_sequence, p.last_offset);
-    assert!(known.iter().any(|producer| last_words(producer) == (77, 3, 0, silent)));
-    assert!(run.rows(&log).iter().all(|row| row.offset != silent.0), "its record is gone");
+    let producers = log.producers();
+    let summary = |p: &ActiveProducer| (p.producer_id.0, p.producer_epoch, p.last_sequence, p.last_offset);
+    assert!(producers.iter().any(|producer| summary(producer) == (77, 3, 0, idle_offset)));
+    assert!(run.rows(&log).iter().all(|row| row.offset != idle_offset.0), "its record is gone");
     run.shutdown();
     // Simulate a directory from another broker: segments, but no checkpoints.
     let spec = spec(0, &Rc::new(compacted()));
     let checkpoints = disk.files().into_iter().find(|file| file.ends_with("checkpoints")).unwrap();
     futures::executor::block_on(storage::disk::Disk::remove(&disk, &checkpoints)).unwrap();
     let run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
-    let again = run.log(&spec);
-    let facts = |log: &PartitionLog<SimDisk>| log.producers().iter().map(last_words).collect::<Vec<_>>();
-    assert_eq!(facts(&again), facts(&log));
-    assert_eq!(again.offsets(), log.offsets());
+    let reopened = run.log(&spec);
+    let summaries = |log: &PartitionLog<SimDisk>| log.producers().iter().map(summary).collect::<Vec<_>>();
+    assert_eq!(summaries(&reopened), summaries(&log));
+    assert_eq!(reopened.offsets(), log.offsets());
 }
 
 #[test]
-fn a_topic_that_was_not_compacted_becomes_so_and_records_without_key_go() {
+fn enabling_compaction_removes_records_without_a_key() {
     let disk = SimDisk::new(12);
     let mut run = open_compacted(&disk, small_log_config());
     let log = only_log(&run);
@@ -312,7 +312,7 @@ fn a_topic_that_was_not_compacted_becomes_so_and_records_without_key_go() {
 }
 
 #[test]
-fn a_damaged_log_is_left_as_it_is_and_others_are_cleaned() {
+fn a_damaged_log_is_skipped_and_the_others_are_compacted() {
     let disk = SimDisk::new(13);
     let config = Rc::new(compacted());
     let specs = [spec(0, &config), spec(1, &config)];
@@ -320,9 +320,9 @@ fn a_damaged_log_is_left_as_it_is_and_others_are_cleaned() {
     for spec in &specs {
         let log = run.log(spec);
         let mut random = Random(13);
-        let mut model = Keyed::default();
+        let mut model = KeyedModel::default();
         for _ in 0..60 {
-            run.pool.run_until(run.store.wait_for_room());
+            run.pool.run_until(run.store.wait_for_capacity());
             let outcome = model.append(&log, &mut random, 10).unwrap();
             run.pool.run_until(run.store.durable(outcome.commit)).unwrap();
         }
@@ -338,26 +338,26 @@ fn a_damaged_log_is_left_as_it_is_and_others_are_cleaned() {
         cleaned.extend(run.clean(NOW).unwrap().map(|report| report.partition.partition.0));
     }
     assert_eq!(cleaned, [0]);
-    let of_victim = |files: Vec<std::path::PathBuf>| {
+    let victim_files = |files: Vec<std::path::PathBuf>| {
         files.into_iter().filter(|f| f.starts_with(victim.parent().unwrap())).collect::<Vec<_>>()
     };
-    assert_eq!(of_victim(disk.files()), of_victim(before));
+    assert_eq!(victim_files(disk.files()), victim_files(before));
     assert_eq!(run.store.stats().uncleanable_partitions, 1);
 }
 
 #[test]
 fn a_partition_that_is_deleted_during_its_pass_leaves_nothing() {
-    let mut ends = std::collections::BTreeSet::new();
-    for turns in (0..600).step_by(7) {
+    let mut outcomes = std::collections::BTreeSet::new();
+    for yields in (0..600).step_by(7) {
         let disk = SimDisk::new(14);
         let mut run = open_compacted(&disk, compacted());
-        let mut model = Keyed::default();
+        let mut model = KeyedModel::default();
         fill(&mut run, &mut model, 14, 60, 10);
         run.pool.run_until(run.store.flush()).unwrap();
         let id = run.store.partitions()[0];
         let Run { pool, store, .. } = &mut run;
         let deletion = async {
-            for _ in 0..turns {
+            for _ in 0..yields {
                 yield_now().await;
             }
             store.delete_partition(&id).await
@@ -368,21 +368,21 @@ fn a_partition_that_is_deleted_during_its_pass_leaves_nothing() {
             deletion,
         ));
         deleted.unwrap();
-        ends.insert(cleaned.unwrap().is_some());
+        outcomes.insert(cleaned.unwrap().is_some());
         assert!(
             !disk.files().iter().any(|f| f.starts_with("/data/topics")),
-            "after {turns}: {:?}",
+            "after {yields}: {:?}",
             disk.files()
         );
     }
-    assert_eq!(ends.len(), 2, "deletions happen both during and after the pass");
+    assert_eq!(outcomes.len(), 2, "deletions happen both during and after the pass");
 }
 
 #[test]
-fn without_space_nothing_is_lost_and_cleaning_goes_on_later() {
+fn compaction_on_a_full_disk_loses_nothing_and_resumes_later() {
     let disk = SimDisk::new(15);
     let mut run = open_compacted(&disk, compacted());
-    let mut model = Keyed::default();
+    let mut model = KeyedModel::default();
     fill(&mut run, &mut model, 15, 100, 10);
     run.pool.run_until(run.store.flush()).unwrap();
     let (log, before) = (only_log(&run), log_files(&disk));

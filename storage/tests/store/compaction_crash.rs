@@ -8,7 +8,7 @@ use storage::{
 };
 
 /// Deterministically builds a log that has had `passes_before` passes and is ready for the next.
-fn prepare(disk: &SimDisk, model: &mut Keyed, passes_before: usize) -> Run {
+fn prepare(disk: &SimDisk, model: &mut KeyedModel, passes_before: usize) -> Run {
     // With many keys, the compacted records take more than one segment.
     let keys = if passes_before > 0 { 80 } else { 12 };
     let mut run = open_compacted(disk, compacted());
@@ -16,7 +16,7 @@ fn prepare(disk: &SimDisk, model: &mut Keyed, passes_before: usize) -> Run {
     for pass in 0..=passes_before {
         let log = only_log(&run);
         for _ in 0..45 {
-            run.pool.run_until(run.store.wait_for_room());
+            run.pool.run_until(run.store.wait_for_capacity());
             let outcome = model.append(&log, &mut random, keys).unwrap();
             run.pool.run_until(run.store.durable(outcome.commit)).unwrap();
         }
@@ -30,7 +30,13 @@ fn prepare(disk: &SimDisk, model: &mut Keyed, passes_before: usize) -> Run {
 
 /// Checks after a crash that the log is intact, that compaction then completes, and that the log is still
 /// intact.
-fn check_and_clean(disk: &SimDisk, model: &Keyed, offsets: storage::LogOffsets, now_ms: i64, context: &str) {
+fn check_and_clean(
+    disk: &SimDisk,
+    model: &KeyedModel,
+    offsets: storage::LogOffsets,
+    now_ms: i64,
+    context: &str,
+) {
     let mut run = open_compacted(disk, compacted());
     let log = only_log(&run);
     assert!(log.offline_reason().is_none(), "{context}: {:?}", log.offline_reason());
@@ -48,21 +54,21 @@ fn check_and_clean(disk: &SimDisk, model: &Keyed, offsets: storage::LogOffsets, 
     if let Some(clean_end) = clean_end {
         model.check_clean(&found, clean_end, context);
     }
-    let left: Vec<_> = disk
+    let leftovers: Vec<_> = disk
         .files()
         .into_iter()
         .filter(|f| f.extension().is_some_and(|e| e == "cleaned" || e == "swap"))
         .collect();
-    assert!(left.is_empty(), "{context}: {left:?}");
+    assert!(leftovers.is_empty(), "{context}: {leftovers:?}");
     let mut random = Random(1);
     let outcome = model.clone().append(&log, &mut random, 12).unwrap();
     assert_eq!(outcome.base_offset, offsets.log_end_offset, "{context}");
 }
 
-fn crash_everywhere(passes_before: usize, survival: Survival) {
+fn crash_at_every_operation(passes_before: usize, survival: Survival) {
     let now_ms = NOW + 10_000 * passes_before as i64;
     let (from, to, offsets) = {
-        let (disk, mut model) = (SimDisk::new(3), Keyed::default());
+        let (disk, mut model) = (SimDisk::new(3), KeyedModel::default());
         let mut run = prepare(&disk, &mut model, passes_before);
         let from = disk.operations();
         run.clean(now_ms).unwrap().unwrap();
@@ -70,7 +76,7 @@ fn crash_everywhere(passes_before: usize, survival: Survival) {
     };
     assert!(to - from > 20, "{from} to {to}");
     for at in from + 1..=to {
-        let (disk, mut model) = (SimDisk::new(3), Keyed::default());
+        let (disk, mut model) = (SimDisk::new(3), KeyedModel::default());
         let mut run = prepare(&disk, &mut model, passes_before);
         disk.crash_at(at);
         let cleaned = run.clean(now_ms);
@@ -89,59 +95,59 @@ fn crash_everywhere(passes_before: usize, survival: Survival) {
 
 #[test]
 fn a_first_pass_may_be_interrupted_anywhere() {
-    crash_everywhere(0, Survival::AnySubset);
-    crash_everywhere(0, Survival::Nothing);
+    crash_at_every_operation(0, Survival::AnySubset);
+    crash_at_every_operation(0, Survival::Nothing);
 }
 
 #[test]
 fn a_later_pass_that_removes_tombstones_may_be_interrupted_anywhere() {
-    crash_everywhere(2, Survival::AnySubset);
-    crash_everywhere(2, Survival::Everything);
+    crash_at_every_operation(2, Survival::AnySubset);
+    crash_at_every_operation(2, Survival::Everything);
 }
 
 #[test]
-fn recovery_of_an_interrupted_exchange_may_be_interrupted_too() {
+fn recovery_of_an_interrupted_swap_may_be_interrupted_too() {
     let now_ms = NOW;
-    let (disk, mut model) = (SimDisk::new(4), Keyed::default());
+    let (disk, mut model) = (SimDisk::new(4), KeyedModel::default());
     let mut run = prepare(&disk, &mut model, 0);
     let from = disk.operations();
     run.clean(now_ms).unwrap();
     let (to, offsets) = (disk.operations(), only_log(&run).offsets());
     for at in (from + 1..=to).step_by(3) {
-        for again in 1..25 {
-            let (disk, mut model) = (SimDisk::new(4), Keyed::default());
+        for second_crash in 1..25 {
+            let (disk, mut model) = (SimDisk::new(4), KeyedModel::default());
             let mut run = prepare(&disk, &mut model, 0);
             disk.crash_at(at);
             let _ = run.clean(now_ms);
             drop(run);
             let disk = disk.crash(Survival::AnySubset, at);
-            disk.crash_at(disk.operations() + again);
+            disk.crash_at(disk.operations() + second_crash);
             let spec = spec(0, &std::rc::Rc::new(compacted()));
             drop(Run::open(&disk, small_store_config(0, 1), vec![spec]));
-            let disk = disk.crash(Survival::AnySubset, at * again);
-            check_and_clean(&disk, &model, offsets, now_ms, &format!("operations {at} and {again}"));
+            let disk = disk.crash(Survival::AnySubset, at * second_crash);
+            check_and_clean(&disk, &model, offsets, now_ms, &format!("operations {at} and {second_crash}"));
         }
     }
 }
 
 /// Each run has a random workload and a random crash point.
 #[test]
-fn random_lives_of_compaction_lose_nothing() {
+fn random_crashes_during_compaction_lose_nothing() {
     for seed in storage::sweep::seeds(0..40) {
         let mut random = Random(seed);
-        let (mut disk, mut model) = (SimDisk::new(seed), Keyed::default());
+        let (mut disk, mut model) = (SimDisk::new(seed), KeyedModel::default());
         let (mut now_ms, mut acknowledged) = (NOW, Offset(0));
-        for life in 0..5 {
-            let context = format!("seed {seed}, restart{life}");
+        for restart in 0..5 {
+            let context = format!("seed {seed}, restart{restart}");
             disk.crash_at(disk.operations() + 60 + random.below(500));
             let spec = spec(0, &std::rc::Rc::new(compacted()));
             if let Ok(mut run) = Run::open(&disk, small_store_config(0, 1), vec![spec]) {
                 let log = only_log(&run);
                 assert!(log.offsets().log_end_offset >= acknowledged, "{context}");
-                model.cut(log.offsets().log_end_offset, &log);
+                model.truncate(log.offsets().log_end_offset, &log);
                 'work: for _ in 0..40 {
                     for _ in 0..random.below(12) {
-                        run.pool.run_until(run.store.wait_for_room());
+                        run.pool.run_until(run.store.wait_for_capacity());
                         let Ok(outcome) = model.append(&log, &mut random, 15) else { break 'work };
                         if random.below(2) == 0
                             && run.pool.run_until(run.store.durable(outcome.commit)).is_ok()
@@ -164,27 +170,27 @@ fn random_lives_of_compaction_lose_nothing() {
                         1 => drop(run.pool.run_until(run.store.flush())),
                         _ => run.settle(),
                     }
-                    if !run.ended.borrow().is_empty() {
+                    if !run.loop_results.borrow().is_empty() {
                         break;
                     }
                 }
             }
             let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
-            disk = disk.crash(survival, seed * 31 + life);
+            disk = disk.crash(survival, seed * 31 + restart);
         }
         let mut run = open_compacted(&disk, compacted());
         let log = only_log(&run);
         assert!(log.offsets().log_end_offset >= acknowledged, "seed {seed}");
-        model.cut(log.offsets().log_end_offset, &log);
+        model.truncate(log.offsets().log_end_offset, &log);
         let found = run.rows(&log);
         model.check(&found, &format!("seed {seed}, final check"));
     }
 }
 
 #[test]
-fn these_tests_notice_a_disk_that_lies_about_syncs() {
+fn these_tests_detect_a_disk_that_lies_about_syncs() {
     let is_lost = |seed: &u64| {
-        let (disk, mut model) = (SimDisk::new(3), Keyed::default());
+        let (disk, mut model) = (SimDisk::new(3), KeyedModel::default());
         let mut run = prepare(&disk, &mut model, 0);
         let offsets = only_log(&run).offsets();
         disk.lie_about_syncs();
@@ -198,10 +204,10 @@ fn these_tests_notice_a_disk_that_lies_about_syncs() {
 }
 
 #[test]
-fn the_loss_of_a_new_segment_during_an_interrupted_exchange_is_detected_or_harmless() {
+fn the_loss_of_a_new_segment_during_an_interrupted_swap_is_detected_or_harmless() {
     let mut detected = 0;
     for at in 1.. {
-        let (disk, mut model) = (SimDisk::new(3), Keyed::default());
+        let (disk, mut model) = (SimDisk::new(3), KeyedModel::default());
         let mut run = prepare(&disk, &mut model, 0);
         disk.crash_at(disk.operations() + at);
         let _ = run.clean(NOW);
@@ -210,7 +216,8 @@ fn the_loss_of_a_new_segment_during_an_interrupted_exchange_is_detected_or_harml
         }
         drop(run);
         let disk = disk.crash(Survival::Everything, at);
-        for path in disk.files().iter().filter(|path| path.extension().is_some_and(|ending| ending == "swap"))
+        for path in
+            disk.files().iter().filter(|path| path.extension().is_some_and(|extension| extension == "swap"))
         {
             futures::executor::block_on(storage::disk::Disk::remove(&disk, path)).unwrap();
         }

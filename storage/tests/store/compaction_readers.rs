@@ -10,9 +10,9 @@ use storage::{
 };
 
 /// Reads the log until it catches up with the high watermark, and checks the result against the model.
-async fn read_through(log: &PartitionLog<SimDisk>, model: &RefCell<Keyed>, random: &mut Random) {
+async fn read_through(log: &PartitionLog<SimDisk>, model: &RefCell<KeyedModel>, random: &mut Random) {
     let before = model.borrow().rows.clone();
-    let begun_at = log.offsets().high_watermark;
+    let initial_high_watermark = log.offsets().high_watermark;
     let (mut at, mut bytes) = (Offset(0), Vec::new());
     while at < log.offsets().high_watermark {
         let outcome = log
@@ -34,7 +34,7 @@ async fn read_through(log: &PartitionLog<SimDisk>, model: &RefCell<Keyed>, rando
     // For every key, the reader must have seen the record that was the latest when it started, or a later
     // one.
     let mut latest = std::collections::BTreeMap::new();
-    for row in before.iter().filter(|row| row.offset < begun_at.0) {
+    for row in before.iter().filter(|row| row.offset < initial_high_watermark.0) {
         latest.insert(row.key, row.offset);
     }
     for (key, offset) in latest {
@@ -46,7 +46,7 @@ async fn read_through(log: &PartitionLog<SimDisk>, model: &RefCell<Keyed>, rando
 }
 
 #[test]
-fn readers_see_every_latest_record_whatever_is_exchanged_under_them() {
+fn readers_see_every_latest_record_during_segment_swaps() {
     for seed in storage::sweep::seeds(0..12) {
         let disk = SimDisk::new(seed);
         let mut config = compacted();
@@ -54,74 +54,74 @@ fn readers_see_every_latest_record_whatever_is_exchanged_under_them() {
         config.delete_retention_ms = 1 << 40;
         let mut run = open_compacted(&disk, config);
         let log = only_log(&run);
-        let model = Rc::new(RefCell::new(Keyed::default()));
-        let is_over = Rc::new(std::cell::Cell::new(false));
+        let model = Rc::new(RefCell::new(KeyedModel::default()));
+        let should_stop = Rc::new(std::cell::Cell::new(false));
         let mut readers = Vec::new();
         for n in 0..3 {
-            let (log, model, is_over) = (log.clone(), model.clone(), is_over.clone());
-            let (done, ended) = oneshot::channel();
+            let (log, model, should_stop) = (log.clone(), model.clone(), should_stop.clone());
+            let (rounds_tx, rounds_rx) = oneshot::channel();
             let reader = async move {
                 let mut random = Random(seed * 100 + n);
                 let mut rounds = 0;
-                while !is_over.get() {
+                while !should_stop.get() {
                     read_through(&log, &model, &mut random).await;
                     rounds += 1;
                     for _ in 0..20 {
                         yield_now().await;
                     }
                 }
-                let _ = done.send(rounds);
+                let _ = rounds_tx.send(rounds);
             };
             run.pool.spawner().spawn_local(reader).unwrap();
-            readers.push(ended);
+            readers.push(rounds_rx);
         }
         let mut random = Random(seed);
-        let mut exchanged = 0;
+        let mut swapped = 0;
         for _ in 0..12 {
             for _ in 0..20 {
-                run.pool.run_until(run.store.wait_for_room());
+                run.pool.run_until(run.store.wait_for_capacity());
                 let outcome = model.borrow_mut().append(&log, &mut random, 20).unwrap();
                 run.pool.run_until(run.store.durable(outcome.commit)).unwrap();
             }
             if let Some(report) = run.clean(NOW).unwrap() {
-                exchanged += report.segments.0;
+                swapped += report.segments.0;
             }
         }
-        is_over.set(true);
-        for ended in readers {
-            assert!(run.pool.run_until(ended).unwrap() > 2, "seed {seed}");
+        should_stop.set(true);
+        for rounds_rx in readers {
+            assert!(run.pool.run_until(rounds_rx).unwrap() > 2, "seed {seed}");
         }
-        assert!(exchanged > 20, "{exchanged}");
+        assert!(swapped > 20, "{swapped}");
     }
 }
 
 #[test]
-fn look_ups_by_timestamp_agree_with_the_log_whatever_is_exchanged_under_them() {
+fn timestamp_lookups_are_correct_during_segment_swaps() {
     for seed in 0..6 {
         let disk = SimDisk::new(seed);
         let mut run = open_compacted(&disk, compacted());
         let log = only_log(&run);
-        let mut model = Keyed::default();
+        let mut model = KeyedModel::default();
         let mut random = Random(seed);
         for _ in 0..100 {
-            run.pool.run_until(run.store.wait_for_room());
+            run.pool.run_until(run.store.wait_for_capacity());
             let outcome = model.append(&log, &mut random, 20).unwrap();
             run.pool.run_until(run.store.durable(outcome.commit)).unwrap();
         }
         run.pool.run_until(run.store.flush()).unwrap();
         let Run { pool, store, .. } = &mut run;
         let newest = model.rows.iter().map(|row| row.timestamp).max().unwrap();
-        let looking = async {
-            for wanted in NOW..=newest {
-                let found = log.offset_for_timestamp(wanted).await.unwrap().unwrap();
+        let lookups = async {
+            for target in NOW..=newest {
+                let found = log.offset_for_timestamp(target).await.unwrap().unwrap();
                 let row = model.rows.iter().find(|row| row.offset == found.offset.0).unwrap();
-                assert!(row.timestamp == found.timestamp && row.timestamp >= wanted);
+                assert!(row.timestamp == found.timestamp && row.timestamp >= target);
             }
         };
         let (config, host) = (cleaner_config(), InlineHost);
         let (cleaned, ()) = pool.run_until(futures::future::join(
             store.clean_next(&host, &config, ProvenWallClockMs(NOW)),
-            looking,
+            lookups,
         ));
         cleaned.unwrap().unwrap();
     }
@@ -133,7 +133,7 @@ fn a_pass_that_retention_overtakes_does_not_make_the_log_uncleanable() {
     for polls in (1..).step_by(3) {
         let disk = SimDisk::new(1);
         let mut run = open_compacted(&disk, LogConfig { cleanup_delete: true, ..compacted() });
-        let (log, mut model, mut random) = (only_log(&run), Keyed::default(), Random(1));
+        let (log, mut model, mut random) = (only_log(&run), KeyedModel::default(), Random(1));
         while log.size_bytes() < 16 << 10 {
             model.append(&log, &mut random, 20).unwrap();
             run.settle();
@@ -152,11 +152,11 @@ fn a_pass_that_retention_overtakes_does_not_make_the_log_uncleanable() {
         let segments: Vec<_> =
             segments.map(|path| (pool.run_until(disk.open(&path, OpenMode::WRITE)).unwrap(), path)).collect();
         let mut retention = Box::pin(store.enforce_retention(ProvenWallClockMs(NOW)));
-        let is_retained = (0..1000).any(|_| {
+        let is_retention_done = (0..1000).any(|_| {
             pool.run_until_stalled();
             pool.run_until(async { futures::poll!(retention.as_mut()) }).is_ready()
         });
-        if !is_retained {
+        if !is_retention_done {
             // The pass holds the lock at this step.
             continue;
         }

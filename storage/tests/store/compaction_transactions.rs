@@ -16,7 +16,7 @@ const PRODUCERS: u64 = 4;
 
 /// A record, and the transaction that it belongs to.
 #[derive(Debug, Clone)]
-struct Written {
+struct ModelRecord {
     row: Row,
     transaction: Option<usize>,
 }
@@ -24,7 +24,7 @@ struct Written {
 /// All appended records, and the outcomes of their transactions.
 #[derive(Default)]
 struct Model {
-    written: Vec<Written>,
+    written: Vec<ModelRecord>,
     /// Whether each transaction committed; `None` while it is open.
     transactions: Vec<Option<bool>>,
     open: BTreeMap<i64, (usize, i32)>,
@@ -70,14 +70,16 @@ impl Model {
             let key = random.below(12);
             let value = (random.below(6) > 0).then(|| [offset.to_be_bytes().to_vec(), vec![7; 60]].concat());
             builder.append(NOW, Some(&key.to_be_bytes()), value.as_deref(), &[]);
-            self.written
-                .push(Written { row: Row { offset, key: Some(key), value, timestamp: NOW }, transaction });
+            self.written.push(ModelRecord {
+                row: Row { offset, key: Some(key), value, timestamp: NOW },
+                transaction,
+            });
         }
         self.put(run, log, &builder.build().unwrap(), Origin::Client);
     }
 
     fn put(&mut self, run: &mut Run, log: &PartitionLog<SimDisk>, bytes: &[u8], origin: Origin) {
-        run.pool.run_until(run.store.wait_for_room());
+        run.pool.run_until(run.store.wait_for_capacity());
         let limits = ValidationLimits { origin, ..ValidationLimits::default() };
         let outcome = log.append(bytes, &validate(bytes, &limits, NOW).unwrap(), context(origin, 2)).unwrap();
         run.pool.run_until(run.store.durable(outcome.commit)).unwrap();
@@ -86,12 +88,12 @@ impl Model {
 
     /// The committed and non-transactional records below `end`.
     fn committed(&self, end: Offset) -> Vec<Row> {
-        let counts = |written: &&Written| match written.transaction {
+        let is_committed = |written: &&ModelRecord| match written.transaction {
             Some(number) => self.transactions[number] == Some(true),
             None => true,
         };
         let below = self.written.iter().filter(|written| written.row.offset < end.0);
-        below.filter(counts).map(|written| written.row.clone()).collect()
+        below.filter(is_committed).map(|written| written.row.clone()).collect()
     }
 
     fn check(&self, run: &mut Run, log: &PartitionLog<SimDisk>, random: &mut Random, context: &str) {
@@ -120,8 +122,8 @@ fn read_committed(run: &mut Run, log: &PartitionLog<SimDisk>, from: Offset, max_
     let (mut at, mut delivered) = (from, Vec::new());
     while at < end {
         let read = run.pool.run_until(log.read(at, end, max_bytes, true)).unwrap();
-        let told = run.pool.run_until(log.aborted_transactions(at, read.next_offset)).unwrap();
-        deliver(&read.slices.concat(), told, at, &mut delivered);
+        let aborted_list = run.pool.run_until(log.aborted_transactions(at, read.next_offset)).unwrap();
+        deliver(&read.slices.concat(), aborted_list, at, &mut delivered);
         if read.next_offset == at {
             // The rest is a gap.
             break;
@@ -131,12 +133,12 @@ fn read_committed(run: &mut Run, log: &PartitionLog<SimDisk>, from: Offset, max_
     delivered
 }
 
-fn deliver(bytes: &[u8], mut told: Vec<AbortedTransaction>, from: Offset, delivered: &mut Vec<Row>) {
-    told.sort_by_key(|aborted| aborted.first_offset);
-    let (mut told, mut aborted) = (told.into_iter().peekable(), BTreeSet::new());
+fn deliver(bytes: &[u8], mut aborted_list: Vec<AbortedTransaction>, from: Offset, delivered: &mut Vec<Row>) {
+    aborted_list.sort_by_key(|aborted| aborted.first_offset);
+    let (mut aborted_list, mut aborted) = (aborted_list.into_iter().peekable(), BTreeSet::new());
     for batch in iter_batches(bytes) {
         let batch = batch.unwrap();
-        while let Some(next) = told.next_if(|aborted| aborted.first_offset.0 <= batch.last_offset()) {
+        while let Some(next) = aborted_list.next_if(|aborted| aborted.first_offset.0 <= batch.last_offset()) {
             aborted.insert(next.producer_id.0);
         }
         if let Some(marker) = EndTxnMarker::read(&batch) {
@@ -162,7 +164,7 @@ fn deliver(bytes: &[u8], mut told: Vec<AbortedTransaction>, from: Offset, delive
 }
 
 #[test]
-fn readers_of_committed_records_build_the_same_state_whatever_was_compacted() {
+fn compaction_does_not_change_the_state_of_read_committed_consumers() {
     let (mut passes, mut removed) = (0, 0);
     let seeds = storage::sweep::seeds(0..25).end;
     for seed in 0..seeds {
@@ -202,7 +204,7 @@ fn readers_of_committed_records_build_the_same_state_whatever_was_compacted() {
 }
 
 #[test]
-fn of_transactions_that_are_over_nothing_is_left_in_the_end() {
+fn aborted_batches_and_unneeded_markers_are_eventually_removed() {
     let disk = SimDisk::new(1);
     let mut run = open_compacted(&disk, compacted());
     run.store.set_producer_expiration(0);
@@ -231,21 +233,25 @@ fn of_transactions_that_are_over_nothing_is_left_in_the_end() {
         run.clean(NOW + 10_000 * pass).unwrap().unwrap();
     }
     let bytes = run.read_all(&log, Offset(0), 10_000);
-    let left: Vec<_> = iter_batches(&bytes).map(Result::unwrap).filter(|b| b.base_offset() < end.0).collect();
+    let remaining: Vec<_> =
+        iter_batches(&bytes).map(Result::unwrap).filter(|b| b.base_offset() < end.0).collect();
     assert!(
-        left.iter().all(|batch| !batch.is_control() || batch_is_needed(&left, batch.base_offset())),
-        "{left:?}"
+        remaining
+            .iter()
+            .all(|batch| !batch.is_control() || marker_is_needed(&remaining, batch.base_offset())),
+        "{remaining:?}"
     );
-    let aborted = left.iter().filter(|batch| batch.record_count() == 0);
+    let aborted = remaining.iter().filter(|batch| batch.record_count() == 0);
     assert_eq!(aborted.count(), 0, "no batch is empty");
     assert!(disk.files().iter().all(|file| file.extension().is_none_or(|e| e != "txnindex")));
 }
 
 /// Whether the marker at `offset` ends a transaction that still has a batch.
-fn batch_is_needed(left: &[protocol::records::BatchView<'_>], offset: i64) -> bool {
-    let at = left.iter().position(|batch| batch.base_offset() == offset).unwrap();
-    let of_producer = left[..at].iter().rev().find(|batch| batch.producer_id() == left[at].producer_id());
-    of_producer.is_some_and(|batch| !batch.is_control())
+fn marker_is_needed(remaining: &[protocol::records::BatchView<'_>], offset: i64) -> bool {
+    let at = remaining.iter().position(|batch| batch.base_offset() == offset).unwrap();
+    let previous =
+        remaining[..at].iter().rev().find(|batch| batch.producer_id() == remaining[at].producer_id());
+    previous.is_some_and(|batch| !batch.is_control())
 }
 
 /// A log whose first half is compacted, and whose second half has yet to be flushed and compacted.

@@ -42,12 +42,9 @@ impl Model {
             "{context}: {offsets:?} lost acknowledged data"
         );
         assert_eq!(offsets.high_watermark, offsets.log_end_offset, "{context}");
-        let (least, most) = self.log_start;
+        let (min, max) = self.log_start;
         let log_start = offsets.log_start_offset;
-        assert!(
-            log_start >= least && log_start <= most,
-            "{context}: {log_start} is not within {least}..={most}"
-        );
+        assert!(log_start >= min && log_start <= max, "{context}: {log_start} is not within {min}..={max}");
         let last = |b: &[u8]| Offset(BatchView::parse(b).unwrap().last_offset());
         let bytes = match run.try_read_all(log, log_start, 2000) {
             // The power failed during the check, which is repeated after the next restart.
@@ -71,25 +68,31 @@ impl Model {
 
     /// Checks that the log's producer state matches a scan of all appended batches.
     fn check_producers(&mut self, log: &PartitionLog<SimDisk>, context: &str) {
-        let mut naive = BTreeMap::new();
+        let mut expected = BTreeMap::new();
         for (_, bytes) in &self.appended {
             let b = BatchView::parse(bytes).unwrap();
             if b.has_producer_id() {
-                naive.insert(b.producer_id(), (b.producer_epoch(), b.last_sequence(), b.last_offset()));
+                expected.insert(b.producer_id(), (b.producer_epoch(), b.last_sequence(), b.last_offset()));
             }
         }
-        let known: BTreeMap<_, _> = log
+        let actual: BTreeMap<_, _> = log
             .producers()
             .iter()
             .map(|p| (p.producer_id.0, (p.producer_epoch, p.last_sequence, p.last_offset.0)))
             .collect();
-        assert_eq!(known, naive, "{context}");
-        self.next_sequence = naive.iter().map(|(id, (_, last, _))| (*id, last + 1)).collect();
+        assert_eq!(actual, expected, "{context}");
+        self.next_sequence = expected.iter().map(|(id, (_, last, _))| (*id, last + 1)).collect();
     }
 }
 
 /// Performs `steps` random operations, stopping early if the store fails.
-fn work(run: &mut Run, specs: &[PartitionSpec], models: &mut [Model], random: &mut Random, steps: usize) {
+fn run_workload(
+    run: &mut Run,
+    specs: &[PartitionSpec],
+    models: &mut [Model],
+    random: &mut Random,
+    steps: usize,
+) {
     for _ in 0..steps {
         let p = random.below(PARTITIONS as u64) as usize;
         let log = run.log(&specs[p]);
@@ -111,11 +114,11 @@ fn work(run: &mut Run, specs: &[PartitionSpec], models: &mut [Model], random: &m
             3 => run.settle_and_drain(),
             4 => {
                 // Retry the last batch, like a producer that got no response.
-                let of_producer = |b: &&(Offset, Vec<u8>)| BatchView::parse(&b.1).unwrap().has_producer_id();
-                if let Some((offset, stored)) = model.appended.iter().rev().find(of_producer).cloned() {
-                    let mut again = stored;
-                    again[..8].fill(0);
-                    let outcome = append(&log, &again);
+                let has_producer = |b: &&(Offset, Vec<u8>)| BatchView::parse(&b.1).unwrap().has_producer_id();
+                if let Some((offset, stored)) = model.appended.iter().rev().find(has_producer).cloned() {
+                    let mut retry = stored;
+                    retry[..8].fill(0);
+                    let outcome = append(&log, &retry);
                     if let Ok(outcome) = outcome {
                         assert!(outcome.duplicate && outcome.base_offset == offset);
                     }
@@ -123,7 +126,7 @@ fn work(run: &mut Run, specs: &[PartitionSpec], models: &mut [Model], random: &m
             }
             _ => append_some(run, &log, model, random),
         }
-        if !run.ended.borrow().is_empty() {
+        if !run.loop_results.borrow().is_empty() {
             break;
         }
     }
@@ -133,8 +136,8 @@ fn append_some(run: &mut Run, log: &PartitionLog<SimDisk>, model: &mut Model, ra
     let mut last = None;
     for _ in 0..1 + random.below(4) {
         let records = 1 + random.below(4) as usize;
-        let most = if random.below(8) == 0 { 3500 } else { 400 };
-        let size = 8 + random.below(most) as usize;
+        let max = if random.below(8) == 0 { 3500 } else { 400 };
+        let size = 8 + random.below(max) as usize;
         let producer = random.below(PRODUCERS as u64 + 1) as i64 - 1;
         let mut options = BatchOptions::default();
         if producer >= 0 {
@@ -174,11 +177,11 @@ fn specs() -> Vec<PartitionSpec> {
 
 /// Runs a seeded workload for `count` cycles of open, check, work and crash. `crash_at` gives the disk
 /// operation at which each cycle crashes. Returns the disk's operation count in the last cycle.
-fn lives(seed: u64, crash_at: impl Fn(u64) -> Option<u64>, count: u64, survival: Survival) -> u64 {
-    lives_with(|| small_store_config(0, 1), seed, crash_at, count, survival)
+fn crash_cycles(seed: u64, crash_at: impl Fn(u64) -> Option<u64>, count: u64, survival: Survival) -> u64 {
+    crash_cycles_with(|| small_store_config(0, 1), seed, crash_at, count, survival)
 }
 
-fn lives_with(
+fn crash_cycles_with(
     config: fn() -> StoreConfig,
     seed: u64,
     crash_at: impl Fn(u64) -> Option<u64>,
@@ -190,9 +193,9 @@ fn lives_with(
     let mut disk = SimDisk::new(seed);
     let mut random = Random(seed);
     let mut operations = 0;
-    for life in 0..count {
-        let context = format!("seed {seed}, cycle{life}, {survival:?}");
-        if let Some(at) = crash_at(life) {
+    for cycle in 0..count {
+        let context = format!("seed {seed}, cycle{cycle}, {survival:?}");
+        if let Some(at) = crash_at(cycle) {
             disk.crash_at(disk.operations() + at);
         }
         if let Ok(mut run) = Run::open(&disk, config(), specs.clone()) {
@@ -202,12 +205,12 @@ fn lives_with(
                     let context = format!("{context}, partition {p}, {:?}", run.report);
                     model.check(&mut run, &disk, &log, &context);
                 }
-                work(&mut run, &specs, &mut models, &mut random, 60);
+                run_workload(&mut run, &specs, &mut models, &mut random, 60);
             }
             operations = disk.operations();
             drop(run);
         }
-        disk = disk.crash(survival, seed * 31 + life);
+        disk = disk.crash(survival, seed * 31 + cycle);
     }
     let mut run = Run::open(&disk, config(), specs.clone()).unwrap();
     for (p, model) in models.iter_mut().enumerate() {
@@ -219,72 +222,78 @@ fn lives_with(
 
 #[test]
 fn nothing_acknowledged_is_lost_wherever_the_power_fails() {
-    let operations = lives(1, |_| None, 1, Survival::AnySubset);
+    let operations = crash_cycles(1, |_| None, 1, Survival::AnySubset);
     assert!(operations > 200, "{operations}");
     for at in 1..=operations {
-        lives(1, |life| (life == 0).then_some(at), 1, Survival::AnySubset);
+        crash_cycles(1, |cycle| (cycle == 0).then_some(at), 1, Survival::AnySubset);
     }
 }
 
 #[test]
 fn nothing_acknowledged_is_lost_when_recovery_itself_is_interrupted() {
     for at in (1..120).step_by(4) {
-        lives(5, |life| if life == 0 { Some(400) } else { Some(at) }, 3, Survival::AnySubset);
+        crash_cycles(5, |cycle| if cycle == 0 { Some(400) } else { Some(at) }, 3, Survival::AnySubset);
     }
 }
 
 /// All logs of a round are synced with one `syncfs`.
-fn together_config() -> StoreConfig {
-    StoreConfig { sync_together_from: 1, ..small_store_config(0, 1) }
+fn group_sync_config() -> StoreConfig {
+    StoreConfig { group_sync_min_logs: 1, ..small_store_config(0, 1) }
 }
 
 /// A round takes one log, and releases only the commits that the others do not need.
 fn partial_rounds_config() -> StoreConfig {
-    StoreConfig { round_logs: 1, ..together_config() }
+    StoreConfig { max_round_logs: 1, ..group_sync_config() }
 }
 
 #[test]
 fn nothing_is_lost_between_partial_rounds_wherever_the_power_fails() {
-    for at in 1..=lives_with(partial_rounds_config, 1, |_| None, 1, Survival::AnySubset) {
-        lives_with(partial_rounds_config, 1, |life| (life == 0).then_some(at), 1, Survival::AnySubset);
+    for at in 1..=crash_cycles_with(partial_rounds_config, 1, |_| None, 1, Survival::AnySubset) {
+        crash_cycles_with(
+            partial_rounds_config,
+            1,
+            |cycle| (cycle == 0).then_some(at),
+            1,
+            Survival::AnySubset,
+        );
     }
     for seed in storage::sweep::seeds(500..530) {
-        let crash_at = |life| Some(20 + (seed * 7919 + life * 104_729) % 700);
-        lives_with(partial_rounds_config, seed, crash_at, 6, Survival::AnySubset);
+        let crash_at = |cycle| Some(20 + (seed * 7919 + cycle * 104_729) % 700);
+        crash_cycles_with(partial_rounds_config, seed, crash_at, 6, Survival::AnySubset);
     }
 }
 
 #[test]
-fn nothing_that_is_synced_together_is_lost_wherever_the_power_fails() {
+fn group_sync_loses_nothing_wherever_the_power_fails() {
     for survival in [Survival::AnySubset, Survival::Nothing] {
-        let operations = lives_with(together_config, 1, |_| None, 1, survival);
+        let operations = crash_cycles_with(group_sync_config, 1, |_| None, 1, survival);
         assert!(operations > 200, "{operations}");
         for at in (1..=operations).step_by(2) {
-            lives_with(together_config, 1, |life| (life == 0).then_some(at), 1, survival);
+            crash_cycles_with(group_sync_config, 1, |cycle| (cycle == 0).then_some(at), 1, survival);
         }
     }
 }
 
 #[test]
-fn nothing_that_is_synced_together_is_lost_when_recovery_itself_is_interrupted() {
+fn group_sync_loses_nothing_when_recovery_itself_is_interrupted() {
     for at in (1..120).step_by(4) {
-        let crash_at = |life| if life == 0 { Some(400) } else { Some(at) };
-        lives_with(together_config, 5, crash_at, 3, Survival::AnySubset);
+        let crash_at = |cycle| if cycle == 0 { Some(400) } else { Some(at) };
+        crash_cycles_with(group_sync_config, 5, crash_at, 3, Survival::AnySubset);
     }
 }
 
 /// Most batches are written directly to their segment; logs without such batches use group sync.
 fn mixed_config() -> StoreConfig {
-    StoreConfig { sync_together_from: 1, large_batch_bytes: 1200, ..small_store_config(0, 1) }
+    StoreConfig { group_sync_min_logs: 1, large_batch_bytes: 1200, ..small_store_config(0, 1) }
 }
 
 #[test]
-fn random_lives_of_logs_that_are_synced_together_lose_nothing() {
+fn random_crashes_with_group_sync_lose_nothing() {
     for seed in storage::sweep::seeds(300..360) {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
-        let crash_at = |life| Some(40 + (seed * 7919 + life * 104_729) % 700);
-        let config = if seed % 2 == 0 { together_config } else { mixed_config };
-        lives_with(config, seed, crash_at, 6, survival);
+        let crash_at = |cycle| Some(40 + (seed * 7919 + cycle * 104_729) % 700);
+        let config = if seed % 2 == 0 { group_sync_config } else { mixed_config };
+        crash_cycles_with(config, seed, crash_at, 6, survival);
     }
 }
 
@@ -295,66 +304,66 @@ fn direct_config() -> StoreConfig {
 
 #[test]
 fn no_large_batch_is_lost_wherever_the_power_fails() {
-    let operations = lives_with(direct_config, 1, |_| None, 1, Survival::AnySubset);
+    let operations = crash_cycles_with(direct_config, 1, |_| None, 1, Survival::AnySubset);
     assert!(operations > 200, "{operations}");
     for at in 1..=operations {
-        lives_with(direct_config, 1, |life| (life == 0).then_some(at), 1, Survival::AnySubset);
+        crash_cycles_with(direct_config, 1, |cycle| (cycle == 0).then_some(at), 1, Survival::AnySubset);
     }
 }
 
 #[test]
 fn no_large_batch_is_lost_when_recovery_itself_is_interrupted() {
     for at in (1..120).step_by(4) {
-        let crash_at = |life| if life == 0 { Some(400) } else { Some(at) };
-        lives_with(direct_config, 5, crash_at, 3, Survival::AnySubset);
+        let crash_at = |cycle| if cycle == 0 { Some(400) } else { Some(at) };
+        crash_cycles_with(direct_config, 5, crash_at, 3, Survival::AnySubset);
     }
 }
 
 #[test]
-fn random_lives_lose_no_large_batch() {
+fn random_crashes_lose_no_large_batch() {
     // Regression seeds: a segment that follows one whose tail was not scanned, and a log start offset that
     // moves during a flush.
     for seed in storage::sweep::seeds(200..230).chain([232, 579]) {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
-        let crash_at = |life| Some(40 + (seed * 7919 + life * 104_729) % 700);
-        lives_with(direct_config, seed, crash_at, 6, survival);
+        let crash_at = |cycle| Some(40 + (seed * 7919 + cycle * 104_729) % 700);
+        crash_cycles_with(direct_config, seed, crash_at, 6, survival);
     }
 }
 
 /// Logs keep switching between busy and idle, and some batches are large.
 fn bypass_config() -> StoreConfig {
     let journal_bypass = JournalBypass::Always;
-    StoreConfig { journal_bypass, busy_log_bytes: 1300, large_batch_bytes: 6000, ..together_config() }
+    StoreConfig { journal_bypass, busy_log_bytes: 1300, large_batch_bytes: 6000, ..group_sync_config() }
 }
 
 #[test]
 fn no_batch_of_a_busy_log_is_lost_wherever_the_power_fails() {
     let specs = specs();
     let mut run = Run::open(&SimDisk::new(1), bypass_config(), specs.clone()).unwrap();
-    work(&mut run, &specs, &mut vec![Model::default(); specs.len()], &mut Random(1), 60);
+    run_workload(&mut run, &specs, &mut vec![Model::default(); specs.len()], &mut Random(1), 60);
     let stats = run.store.stats();
     assert!((15..85).contains(&(100 * stats.direct_bytes / stats.appended_bytes)), "both paths: {stats:?}");
 
-    for at in 1..=lives_with(bypass_config, 1, |_| None, 1, Survival::AnySubset) {
-        lives_with(bypass_config, 1, |life| (life == 0).then_some(at), 1, Survival::AnySubset);
+    for at in 1..=crash_cycles_with(bypass_config, 1, |_| None, 1, Survival::AnySubset) {
+        crash_cycles_with(bypass_config, 1, |cycle| (cycle == 0).then_some(at), 1, Survival::AnySubset);
     }
 }
 
 #[test]
-fn random_lives_lose_no_batch_of_a_busy_log() {
+fn random_crashes_lose_no_batch_of_a_busy_log() {
     for seed in storage::sweep::seeds(400..460) {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
-        let crash_at = |life| Some(20 + (seed * 7919 + life * 104_729) % 700);
-        lives_with(bypass_config, seed, crash_at, 6, survival);
+        let crash_at = |cycle| Some(20 + (seed * 7919 + cycle * 104_729) % 700);
+        crash_cycles_with(bypass_config, seed, crash_at, 6, survival);
     }
 }
 
 /// Some batches are written directly to their segment, between retained ones.
 fn retaining_mixed_config() -> StoreConfig {
     StoreConfig {
-        sync_together_from: 1,
+        group_sync_min_logs: 1,
         large_batch_bytes: 6000,
-        recycle_from_bytes: 0,
+        recycle_min_bytes: 0,
         ..retaining_config()
     }
 }
@@ -363,60 +372,66 @@ fn retaining_mixed_config() -> StoreConfig {
 fn nothing_in_retained_files_is_lost_wherever_the_power_fails() {
     let specs = specs();
     let mut run = Run::open(&SimDisk::new(1), retaining_config(), specs.clone()).unwrap();
-    work(&mut run, &specs, &mut vec![Model::default(); specs.len()], &mut Random(1), 60);
+    run_workload(&mut run, &specs, &mut vec![Model::default(); specs.len()], &mut Random(1), 60);
     let stats = run.store.stats();
     assert!(
         stats.retained_bytes > stats.undrained_bytes.max(stats.appended_bytes / 8),
         "retained and drained: {stats:?}"
     );
 
-    for at in 1..=lives_with(retaining_config, 1, |_| None, 1, Survival::AnySubset) {
-        lives_with(retaining_config, 1, |life| (life == 0).then_some(at), 1, Survival::AnySubset);
+    for at in 1..=crash_cycles_with(retaining_config, 1, |_| None, 1, Survival::AnySubset) {
+        crash_cycles_with(retaining_config, 1, |cycle| (cycle == 0).then_some(at), 1, Survival::AnySubset);
     }
 }
 
 #[test]
-fn random_lives_lose_nothing_in_retained_files() {
+fn random_crashes_lose_nothing_in_retained_files() {
     for seed in storage::sweep::seeds(600..690) {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
         let config = [retaining_config, retaining_mixed_config][seed as usize % 2];
-        lives_with(config, seed, |life| Some(20 + (seed * 7919 + life * 104_729) % 700), 6, survival);
+        crash_cycles_with(
+            config,
+            seed,
+            |cycle| Some(20 + (seed * 7919 + cycle * 104_729) % 700),
+            6,
+            survival,
+        );
     }
 }
 
 #[test]
-fn nothing_in_recycled_segments_is_lost_or_invented_wherever_the_power_fails() {
+fn recycled_segments_lose_no_data_and_expose_no_stale_data_wherever_the_power_fails() {
     let specs = specs();
     let mut recycled = 0;
     for seed in storage::sweep::seeds(0..60) {
-        let config = [direct_config, mixed_config, together_config, bypass_config, retaining_config]
+        let config = [direct_config, mixed_config, group_sync_config, bypass_config, retaining_config]
             [seed as usize % 5]();
-        let config = StoreConfig { recycle_from_bytes: 0, ..config };
+        let config = StoreConfig { recycle_min_bytes: 0, ..config };
         let (mut disk, mut random) = (SimDisk::new(seed), Random(seed));
         let mut models = vec![Model::default(); PARTITIONS as usize];
-        for life in 0..4 {
+        for cycle in 0..4 {
             let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
             for (spec, model) in specs.iter().zip(&mut models) {
                 let log = run.log(spec);
-                model.check(&mut run, &disk, &log, &format!("seed {seed}, cycle{life}"));
+                model.check(&mut run, &disk, &log, &format!("seed {seed}, cycle{cycle}"));
             }
             disk.crash_at(disk.operations() + 300 + random.below(1200));
-            work(&mut run, &specs, &mut models, &mut random, 200);
+            run_workload(&mut run, &specs, &mut models, &mut random, 200);
             recycled += run.store.stats().recycled_segments;
             drop(run);
             let survival =
                 [Survival::AnySubset, Survival::Nothing, Survival::Everything][random.below(3) as usize];
-            disk = disk.crash(survival, seed + life);
+            disk = disk.crash(survival, seed + cycle);
         }
     }
     assert!(recycled > 150, "{recycled}");
 }
 
 #[test]
-fn random_lives_lose_nothing() {
+fn random_crashes_lose_nothing() {
     for seed in storage::sweep::seeds(100..130) {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
-        lives(seed, |life| Some(40 + (seed * 7919 + life * 104_729) % 700), 6, survival);
+        crash_cycles(seed, |cycle| Some(40 + (seed * 7919 + cycle * 104_729) % 700), 6, survival);
     }
 }
 
@@ -428,7 +443,7 @@ fn the_checker_reports_loss_when_syncs_lie() {
         let disk = SimDisk::new(9);
         disk.lie_about_syncs();
         let mut run = Run::open(&disk, small_store_config(0, 1), specs.clone()).unwrap();
-        work(&mut run, &specs, &mut models, &mut Random(9), 100);
+        run_workload(&mut run, &specs, &mut models, &mut Random(9), 100);
         drop(run);
         let disk = disk.crash(Survival::Nothing, 1);
         let mut run = Run::open(&disk, small_store_config(0, 1), specs.clone()).unwrap();

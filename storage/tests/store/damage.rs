@@ -70,13 +70,17 @@ fn index_files_that_are_missing_or_wrong_are_rebuilt() {
     let log = run.log(&specs[0]);
     for from in (0..60).rev() {
         let outcome = run.pool.run_until(log.read(Offset(from), Offset(60), 100, true)).unwrap();
-        let each = bytes[0].len() / 60;
-        assert_eq!(outcome.slices.concat(), bytes[0][from as usize * each..][..each], "offset {from}");
+        let batch_bytes = bytes[0].len() / 60;
+        assert_eq!(
+            outcome.slices.concat(),
+            bytes[0][from as usize * batch_bytes..][..batch_bytes],
+            "offset {from}"
+        );
     }
 }
 
 #[test]
-fn a_failed_sync_stops_the_store_for_good() {
+fn a_failed_journal_write_stops_the_store_permanently() {
     let disk = SimDisk::new(3);
     let config = Rc::new(small_log_config());
     let spec = spec(0, &config);
@@ -87,6 +91,6 @@ fn a_failed_sync_stops_the_store_for_good() {
     assert!(run.pool.run_until(run.store.durable(outcome.commit)).is_err());
     run.settle();
     assert!(run.store.writable().is_err());
-    assert_eq!(run.ended.borrow().len(), 4, "the loops end");
-    assert!(run.ended.borrow().iter().all(Result::is_err));
+    assert_eq!(run.loop_results.borrow().len(), 4, "the loops end");
+    assert!(run.loop_results.borrow().iter().all(Result::is_err));
 }

@@ -54,7 +54,7 @@ async fn fill(
     for round in 0..rounds {
         let mut last = None;
         for (p, spec) in specs.iter().enumerate() {
-            store.wait_for_room().await;
+            store.wait_for_capacity().await;
             let batch = batch(BatchOptions::default(), round, 4, bytes / 4, NOW);
             let log = store.partition(&spec.id()).unwrap();
             let outcome = append(&log, &batch).unwrap();
@@ -87,7 +87,7 @@ fn check_restarts(
     partitions: i32,
     rounds: u64,
     bytes: usize,
-    look: impl AsyncFnOnce(&ShardStore<DirectDisk>, &Path) + 'static,
+    inspect: impl AsyncFnOnce(&ShardStore<DirectDisk>, &Path) + 'static,
 ) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().to_owned();
@@ -98,7 +98,7 @@ fn check_restarts(
             let store = open(&path, &specs).await;
             let expected = fill(&store, &specs, rounds, bytes).await;
             check(&store, &specs, &expected).await;
-            look(&store, &path).await;
+            inspect(&store, &path).await;
             // No shutdown: the executor ends with all its tasks, as a killed process does.
             expected
         })
@@ -122,7 +122,7 @@ fn data_survives_a_clean_and_an_unclean_restart_on_a_real_disk() {
 }
 
 #[test]
-fn logs_that_are_synced_together_survive_a_clean_and_an_unclean_restart_on_a_real_disk() {
+fn group_synced_logs_survive_a_clean_and_an_unclean_restart_on_a_real_disk() {
     check_restarts(200, 40, 4_000, async |store, path| {
         store.flush().await.unwrap();
         let stats = store.stats();
@@ -164,7 +164,7 @@ async fn rate_of_large_batches(dir: &Path, large_batch_bytes: usize) -> (f64, St
     let mut started = Instant::now();
     let mut is_warm = false;
     loop {
-        store.wait_for_room().await;
+        store.wait_for_capacity().await;
         let log = store.partition(&specs[i % specs.len()].id()).unwrap();
         let context = storage::AppendContext {
             leader_epoch: storage::LeaderEpoch(0),
@@ -191,7 +191,7 @@ async fn rate_of_large_batches(dir: &Path, large_batch_bytes: usize) -> (f64, St
 /// --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement"]
-fn figures_of_large_batches_with_and_without_the_journal() {
+fn bench_large_batches_with_and_without_the_journal() {
     for round in 0..3 {
         for from in [usize::MAX, 256 << 10] {
             let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -211,7 +211,7 @@ fn figures_of_large_batches_with_and_without_the_journal() {
 /// --nocapture`.
 #[test]
 #[ignore = "a measurement"]
-fn figures_of_the_flusher_and_of_many_partitions() {
+fn bench_flusher_and_many_partitions() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().to_owned();
     on_executor(async move {
@@ -235,8 +235,8 @@ fn figures_of_the_flusher_and_of_many_partitions() {
         let (total, started) = (4usize << 30, Instant::now());
         let mut last = None;
         for i in 0..total / batch.len() {
-            if !store.has_room() {
-                store.wait_for_room().await;
+            if !store.has_capacity() {
+                store.wait_for_capacity().await;
             }
             let log = store.partition(&specs[i % 16].id()).unwrap();
             let context = storage::AppendContext {

@@ -18,7 +18,7 @@ use std::{
 use storage::{
     LeaderEpoch, Offset, PartitionId, TopicIdPartition,
     disk::{
-        BLOCK, DirectDisk, Disk, DiskFile, DiskObserver, FileAccess, FileRing, IoBuf, NameStep, OpenMode,
+        BLOCK, DirectDisk, Disk, DiskFile, DiskObserver, FileAccess, FileRing, FsOperation, IoBuf, OpenMode,
         zero_fill,
     },
     journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, JournalConfig, JournalEvent},
@@ -61,30 +61,30 @@ fn header(offset: i64) -> EntryHeader {
 #[derive(Debug, Default)]
 struct Counter {
     in_progress: Cell<usize>,
-    ended: Cell<usize>,
+    completed: Cell<usize>,
 }
 
 impl DiskObserver for Counter {
-    fn begun(&self) {
+    fn on_start(&self) {
         self.in_progress.set(self.in_progress.get() + 1);
     }
 
-    fn ended(&self) {
+    fn on_finish(&self) {
         self.in_progress.set(self.in_progress.get() - 1);
-        self.ended.set(self.ended.get() + 1);
+        self.completed.set(self.completed.get() + 1);
     }
 }
 
 #[test]
-fn an_observer_is_told_of_the_beginning_and_end_of_every_operation() {
+fn an_observer_is_notified_of_the_start_and_end_of_every_operation() {
     on_glommio(|disk, dir| async move {
         let counter = Rc::new(Counter::default());
-        let disk = disk.observed_by(counter.clone());
+        let disk = disk.with_observer(counter.clone());
         let file = disk.open(&dir.join("file"), OpenMode::CREATE_NEW).await.expect("created");
         let buffer = disk.alloc(BLOCK).freeze();
         let mut write = Box::pin(file.write_at(0, &buffer, BLOCK));
         assert!(futures::poll!(&mut write).is_pending());
-        assert_eq!((counter.in_progress.get(), counter.ended.get()), (1, 1), "opened, and writing");
+        assert_eq!((counter.in_progress.get(), counter.completed.get()), (1, 1), "opened, and writing");
         write.await.expect("written");
         file.sync_data().await.expect("synced");
         file.read_at(0, BLOCK).await.expect("read");
@@ -93,12 +93,12 @@ fn an_observer_is_told_of_the_beginning_and_end_of_every_operation() {
         file.close().await.expect("closed");
         disk.list(&dir).await.expect("listed");
         disk.sync_dir(&dir).await.expect("synced");
-        assert_eq!((counter.in_progress.get(), counter.ended.get()), (0, 9));
+        assert_eq!((counter.in_progress.get(), counter.completed.get()), (0, 9));
     });
 }
 
 #[test]
-fn a_file_tells_when_it_was_modified_and_whether_it_has_another_name() {
+fn a_file_reports_its_modification_time_and_whether_it_is_hard_linked() {
     on_disk(|disk, dir| async move {
         let names = ["linked", "single"].map(|name| dir.join(name));
         let mut shared = Vec::new();
@@ -107,13 +107,14 @@ fn a_file_tells_when_it_was_modified_and_whether_it_has_another_name() {
             if path == &names[0] {
                 std::fs::hard_link(path, dir.join("second")).expect("linked");
             }
-            shared.push(file.is_shared().await.expect("stat"));
+            shared.push(file.is_hard_linked().await.expect("stat"));
             file.truncate(5).await.expect("truncated");
         }
         assert_eq!(shared, [true, false]);
         disk.set_modified(&names[1], 1_700_000_000_123).await.expect("set");
-        let found = disk.survey(vec![dir], "none").await.expect("scanned");
-        let files: Vec<_> = found[0].files.iter().map(|f| (f.name.as_str(), f.bytes, f.is_shared)).collect();
+        let found = disk.scan_dirs(vec![dir], "none").await.expect("scanned");
+        let files: Vec<_> =
+            found[0].files.iter().map(|f| (f.name.as_str(), f.bytes, f.is_hard_linked)).collect();
         assert_eq!(files, [("linked", 5, true), ("second", 5, true), ("single", 5, false)]);
         assert_eq!(found[0].files[2].modified_ms, 1_700_000_000_123);
         assert!(found[0].files[0].modified_ms > 1_700_000_000_123);
@@ -133,7 +134,7 @@ fn a_rename_onto_a_link_to_the_same_file_removes_the_old_name() {
 }
 
 #[test]
-fn what_is_written_is_read_back_at_any_position_and_length() {
+fn written_bytes_are_read_back_at_any_position_and_length() {
     on_disk(|disk, dir| async move {
         let file = disk.open(&dir.join("file"), OpenMode::CREATE_NEW).await.expect("created");
         let mut buffer = disk.alloc(3 * BLOCK);
@@ -160,14 +161,14 @@ fn what_is_written_is_read_back_at_any_position_and_length() {
                 .collect();
             assert_eq!(read, expected, "{len} bytes at {pos}");
         }
-        let again = disk.open(&dir.join("file"), OpenMode::CREATE_NEW).await.expect_err("exists");
-        assert_eq!(again.kind(), std::io::ErrorKind::AlreadyExists);
+        let error = disk.open(&dir.join("file"), OpenMode::CREATE_NEW).await.expect_err("exists");
+        assert_eq!(error.kind(), std::io::ErrorKind::AlreadyExists);
         assert!(disk.open(&dir.join("none"), OpenMode::READ).await.expect_err("none").is_not_found());
     });
 }
 
 #[test]
-fn files_keep_working_under_a_new_name_and_directories_tell_what_is_there() {
+fn open_files_survive_a_rename_and_listings_reflect_changes() {
     on_disk(|disk, dir| async move {
         let sub = dir.join("a/b/c");
         disk.create_dir_all(&sub).await.expect("created");
@@ -186,39 +187,40 @@ fn files_keep_working_under_a_new_name_and_directories_tell_what_is_there() {
         disk.remove(&sub.join("new")).await.expect("removed");
         disk.remove_dir(&sub).await.expect("removed");
         assert!(disk.free_space(&dir).await.expect("statvfs") > 0);
-        let left: Vec<_> = disk.list(&dir).await.expect("list").into_iter().map(|entry| entry.name).collect();
-        assert_eq!(left, ["a"], "the probe file is gone");
+        let remaining: Vec<_> =
+            disk.list(&dir).await.expect("list").into_iter().map(|entry| entry.name).collect();
+        assert_eq!(remaining, ["a"], "the probe file is gone");
     });
 }
 
 #[test]
-fn directories_and_files_that_are_created_together_are_there() {
+fn batched_directory_operations_run_in_order_and_stop_at_an_error() {
     on_disk(|disk, dir| async move {
         let (sub, file) = (dir.join("sub"), dir.join("sub/file"));
         let steps = vec![
-            NameStep::CreateDir(sub.clone()),
-            NameStep::CreateDir(sub.clone()),
-            NameStep::WriteFile(dir.join("sub/beside"), b"longer than that".to_vec()),
-            NameStep::WriteFile(dir.join("sub/beside"), b"content".to_vec()),
-            NameStep::Rename { from: dir.join("sub/beside"), to: file.clone() },
+            FsOperation::CreateDir(sub.clone()),
+            FsOperation::CreateDir(sub.clone()),
+            FsOperation::WriteFile(dir.join("sub/beside"), b"longer than that".to_vec()),
+            FsOperation::WriteFile(dir.join("sub/beside"), b"content".to_vec()),
+            FsOperation::Rename { from: dir.join("sub/beside"), to: file.clone() },
         ];
-        disk.carry_out(steps).await.expect("done");
+        disk.execute_batch(steps).await.expect("done");
         if disk.can_sync_all(&dir).await.expect("probed") {
             disk.sync_all(&dir).await.expect("synced");
         }
         let opened = disk.open(&file, OpenMode::READ).await.expect("the file exists");
         assert_eq!(opened.read_at(0, 100).await.expect("read"), "content");
-        let into_nowhere = vec![
-            NameStep::CreateDir(dir.join("not/there")),
-            NameStep::WriteFile(dir.join("not reached"), Vec::new()),
+        let without_parent = vec![
+            FsOperation::CreateDir(dir.join("not/there")),
+            FsOperation::WriteFile(dir.join("not reached"), Vec::new()),
         ];
-        assert!(disk.carry_out(into_nowhere).await.expect_err("no parent").is_not_found());
+        assert!(disk.execute_batch(without_parent).await.expect_err("no parent").is_not_found());
         assert!(!dir.join("not reached").exists());
     });
 }
 
 #[test]
-fn a_write_whose_future_is_dropped_leaves_its_buffer_alone() {
+fn dropping_a_write_future_does_not_corrupt_later_buffers() {
     on_disk(|disk, dir| async move {
         let file = disk.open(&dir.join("file"), OpenMode::CREATE).await.expect("created");
         for round in 0..50u8 {
@@ -246,7 +248,7 @@ fn batch(i: usize) -> Vec<u8> {
 }
 
 #[test]
-fn slices_of_a_commit_are_good_on_other_threads_and_come_home() {
+fn commit_slices_can_be_used_and_dropped_on_other_threads() {
     on_disk(|disk, dir| async move {
         let config = JournalConfig { file_bytes: 4 << 20, ..JournalConfig::new(Uuid::from_u128(9), 0) };
         let (journal, mut scan) =
@@ -264,7 +266,9 @@ fn slices_of_a_commit_are_good_on_other_threads_and_come_home() {
         for i in 0..40 {
             let durability = if i % 4 == 3 { Durability::Write } else { Durability::Sync };
             let payload = batch(i as usize);
-            let appended = journal.add_entry(&header(i), durability, &[&payload], |_| {}).expect("the journal has space");
+            let appended = journal
+                .add_entry(&header(i), durability, &[&payload], |_| {})
+                .expect("the journal has space");
             journal.durable(appended.commit).await.expect("durable");
         }
         journal.shutdown().await.expect("synced");
@@ -306,7 +310,7 @@ fn a_record_log_survives_restarts_and_rewrites() {
 }
 
 #[test]
-fn the_probe_runs_on_many_executors_at_once() {
+fn the_probe_runs_concurrently_on_many_executors() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_owned();
     let threads: Vec<_> = (0..4)
@@ -326,11 +330,11 @@ fn the_probe_runs_on_many_executors_at_once() {
 }
 
 #[test]
-fn what_was_read_may_be_dropped_on_any_thread_and_outlives_the_disk() {
+fn read_buffers_can_be_dropped_on_any_thread_and_outlive_the_disk() {
     let (sender, receiver) = std::sync::mpsc::channel::<bytes::Bytes>();
-    let elsewhere = std::thread::spawn(move || receiver.iter().map(|slice| slice.len()).sum::<usize>());
+    let other_thread = std::thread::spawn(move || receiver.iter().map(|slice| slice.len()).sum::<usize>());
     let kept = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
-    let keep = kept.clone();
+    let kept_handle = kept.clone();
     on_disk(|disk, dir| async move {
         let file = disk.open(&dir.join("file"), OpenMode::CREATE).await.expect("created");
         let mut buffer = disk.alloc(1 << 20);
@@ -345,11 +349,11 @@ fn what_was_read_may_be_dropped_on_any_thread_and_outlives_the_disk() {
             );
             sender.send(read.slice(..1000)).expect("the receiver is alive");
             if round == 49 {
-                keep.borrow_mut().push(read);
+                kept_handle.borrow_mut().push(read);
             }
         }
     });
-    assert_eq!(elsewhere.join().expect("no panic"), 50_000 * kept.borrow().len());
+    assert_eq!(other_thread.join().expect("no panic"), 50_000 * kept.borrow().len());
     assert_eq!(kept.borrow().len(), 3, "one for each backend");
     for read in kept.borrow().iter() {
         assert!(read.iter().enumerate().all(|(i, byte)| *byte == ((i + 4900) / 1000) as u8));
@@ -362,9 +366,9 @@ fn a_file_that_is_renamed_while_it_is_being_opened_is_either_opened_or_not_found
         let (path, other) = (dir.join("segment"), dir.join("segment.deleted"));
         std::fs::write(&path, b"content").expect("written");
         let is_done = Arc::new(AtomicBool::new(false));
-        let (from, is_over) = (path.clone(), is_done.clone());
+        let (from, should_stop) = (path.clone(), is_done.clone());
         let renaming = std::thread::spawn(move || {
-            while !is_over.load(Ordering::Relaxed) {
+            while !should_stop.load(Ordering::Relaxed) {
                 std::fs::rename(&from, &other)
                     .and_then(|()| std::fs::rename(&other, &from))
                     .expect("renamed");
@@ -392,7 +396,7 @@ fn a_file_that_is_renamed_while_it_is_being_opened_is_either_opened_or_not_found
 fn an_abandoned_open_leaks_no_descriptor() {
     on_disk(|disk, dir| async move {
         let counter = Rc::new(Counter::default());
-        let (disk, path) = (disk.observed_by(counter.clone()), dir.join("segment"));
+        let (disk, path) = (disk.with_observer(counter.clone()), dir.join("segment"));
         std::fs::write(&path, b"content").expect("written");
         for _ in 0..20 {
             let mut opening = Box::pin(disk.open(&path, OpenMode::READ));

@@ -49,7 +49,7 @@ pub fn small_store_config(shard: u32, shards: u32) -> StoreConfig {
     config.cache_bytes = 96 << 10;
     config.low_space_bytes = 1 << 20;
     config.max_open_files = 4;
-    config.opened = WallClockMs(NOW);
+    config.opened_ms = WallClockMs(NOW);
     config.topic_status = Rc::new(|_| TopicStatus::Live);
     config
 }
@@ -115,49 +115,49 @@ pub struct Run {
     pub store: ShardStore<SimDisk>,
     pub report: RecoveryReport,
     /// The results of the store's loops that have exited.
-    pub ended: Rc<RefCell<Vec<Result<(), StorageError>>>>,
+    pub loop_results: Rc<RefCell<Vec<Result<(), StorageError>>>>,
 }
 
 impl Run {
     pub fn open(
         disk: &SimDisk,
         config: StoreConfig,
-        wanted: Vec<PartitionSpec>,
+        specs: Vec<PartitionSpec>,
     ) -> Result<Self, StorageError> {
         let mut pool = LocalPool::new();
         let disk = disk.clone();
         let (store, report) = pool.run_until(async move {
             disk.create_dir_all(Path::new(DATA)).await?;
-            ShardStore::open(disk, config, wanted, MonotonicMs(NOW)).await
+            ShardStore::open(disk, config, specs, MonotonicMs(NOW)).await
         })?;
-        let ended = Rc::new(RefCell::new(Vec::new()));
+        let loop_results = Rc::new(RefCell::new(Vec::new()));
         for task in store.run() {
-            let ended = ended.clone();
+            let loop_results = loop_results.clone();
             let task = async move {
                 let outcome = task.await;
-                ended.borrow_mut().push(outcome);
+                loop_results.borrow_mut().push(outcome);
             };
             pool.spawner().spawn_local(task).unwrap();
         }
-        Ok(Self { pool, store, report, ended })
+        Ok(Self { pool, store, report, loop_results })
     }
 
     /// Opens a store whose first log has `batches` batches of 2,000 bytes in segments, and nothing cached.
     pub fn open_cold(
         disk: &SimDisk,
         config: &StoreConfig,
-        wanted: &[PartitionSpec],
+        specs: &[PartitionSpec],
         batches: u64,
     ) -> (Self, PartitionLog<SimDisk>) {
-        let mut run = Self::open(disk, config.clone(), wanted.to_vec()).unwrap();
-        let log = run.log(&wanted[0]);
+        let mut run = Self::open(disk, config.clone(), specs.to_vec()).unwrap();
+        let log = run.log(&specs[0]);
         for value in 0..batches {
             run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 2000, NOW));
         }
         drop(log);
         run.shutdown();
-        let run = Self::open(disk, config.clone(), wanted.to_vec()).unwrap();
-        let log = run.log(&wanted[0]);
+        let run = Self::open(disk, config.clone(), specs.to_vec()).unwrap();
+        let log = run.log(&specs[0]);
         (run, log)
     }
 
@@ -180,7 +180,7 @@ impl Run {
 
     /// Waits for capacity as a broker does, appends, and waits for the acknowledgement.
     pub fn append_durably(&mut self, log: &PartitionLog<SimDisk>, batch: &[u8]) -> AppendOutcome {
-        self.pool.run_until(self.store.wait_for_room());
+        self.pool.run_until(self.store.wait_for_capacity());
         let outcome = append(log, batch).unwrap();
         let durable = self.store.durable(outcome.commit);
         self.pool.run_until(durable).unwrap();
@@ -215,9 +215,9 @@ impl Run {
     pub fn shutdown(mut self) {
         self.pool.run_until(self.store.shutdown()).unwrap();
         self.settle();
-        let ended = self.ended.borrow();
-        assert_eq!(ended.len(), 4, "the loops end");
-        assert!(ended.iter().all(Result::is_ok), "{ended:?}");
+        let loop_results = self.loop_results.borrow();
+        assert_eq!(loop_results.len(), 4, "the loops end");
+        assert!(loop_results.iter().all(Result::is_ok), "{loop_results:?}");
     }
 }
 

@@ -13,7 +13,7 @@ use storage::{
 };
 
 /// The position, offsets and timestamp of a batch in a segment.
-struct Placed {
+struct BatchInfo {
     position: u64,
     first: i64,
     last: i64,
@@ -25,13 +25,13 @@ fn largest_timestamp(batch: &BatchView<'_>) -> i64 {
     RecordIter::new(batch, &payload).map(|record| record.unwrap().timestamp).max().unwrap_or(-1)
 }
 
-fn batches_of(disk: &SimDisk, segment: &Path) -> Vec<Placed> {
+fn batches_of(disk: &SimDisk, segment: &Path) -> Vec<BatchInfo> {
     let content = disk.content(segment).unwrap();
     let mut position = 0;
     let batches = iter_batches(&content).map(|batch| {
         let batch = batch.unwrap();
         position += batch.size() as u64;
-        Placed {
+        BatchInfo {
             position: position - batch.size() as u64,
             first: batch.base_offset(),
             last: batch.last_offset(),
@@ -86,8 +86,8 @@ fn verify(disk: &SimDisk) -> (usize, usize) {
         let mut previous = -1;
         for (timestamp, offset) in time_entries(disk, &segment) {
             let from = index.iter().rev().find(|entry| entry.0 <= offset).map_or(0, |entry| entry.1);
-            let mut behind = batches.iter().skip_while(|batch| batch.position < from);
-            let batch = behind.find(|batch| batch.last >= offset).expect("the offset is in the log");
+            let mut candidates = batches.iter().skip_while(|batch| batch.position < from);
+            let batch = candidates.find(|batch| batch.last >= offset).expect("the offset is in the log");
             assert_eq!(offset, batch.last, "{}: index offset, log offset", segment.display());
             assert_eq!(timestamp, batch.max_timestamp, "{}: index and log timestamp", segment.display());
             assert!(timestamp > previous, "{}: timestamps are in order", segment.display());
@@ -110,7 +110,7 @@ fn fill(run: &mut Run, log: &PartitionLog<SimDisk>, seed: u64, count: u64) {
 }
 
 #[test]
-fn kafka_dump_log_has_nothing_to_complain_of() {
+fn indexes_pass_the_checks_of_kafka_dump_log() {
     let disk = SimDisk::new(1);
     let spec = spec(0, &Rc::new(small_log_config()));
     let open = |disk: &SimDisk| Run::open(disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
@@ -133,17 +133,17 @@ fn kafka_dump_log_has_nothing_to_complain_of() {
     run.read_all(&log, Offset(0), 3000);
     fill(&mut run, &log, 3, 100);
     run.shutdown();
-    let more = verify(&disk).0;
-    assert!(more > offsets + 20, "{offsets} {more}");
+    let offsets_after = verify(&disk).0;
+    assert!(offsets_after > offsets + 20, "{offsets} {offsets_after}");
 }
 
 #[test]
-fn kafka_dump_log_has_nothing_to_complain_of_after_compaction() {
+fn indexes_pass_the_checks_of_kafka_dump_log_after_compaction() {
     let disk = SimDisk::new(2);
     let mut run = open_compacted(&disk, compacted());
-    let (log, mut model, mut random) = (only_log(&run), Keyed::default(), Random(2));
+    let (log, mut model, mut random) = (only_log(&run), KeyedModel::default(), Random(2));
     for _ in 0..300 {
-        run.pool.run_until(run.store.wait_for_room());
+        run.pool.run_until(run.store.wait_for_capacity());
         let outcome = model.append(&log, &mut random, 100).unwrap();
         run.pool.run_until(run.store.durable(outcome.commit)).unwrap();
     }
@@ -154,21 +154,21 @@ fn kafka_dump_log_has_nothing_to_complain_of_after_compaction() {
 }
 
 /// Rewrites every `every`-th entry of all indexes to hold its batch's first offset instead of the last.
-fn name_first_offsets(disk: &SimDisk, every: usize) {
+fn rewrite_with_first_offsets(disk: &SimDisk, every: usize) {
     for segment in files(disk, "log") {
         let (batches, base) = (batches_of(disk, &segment), base_offset(&segment));
-        let named = |i: usize, offset: i64| {
+        let relative_offset = |i: usize, offset: i64| {
             let batch = batches.iter().find(|batch| batch.last == offset).unwrap();
             ((if i.is_multiple_of(every) { batch.first } else { batch.last }) - base) as u32
         };
         let (mut index, mut times) = (Vec::new(), Vec::new());
         for (i, (offset, position)) in offset_entries(disk, &segment).into_iter().enumerate() {
-            index.extend(named(i, offset).to_be_bytes());
+            index.extend(relative_offset(i, offset).to_be_bytes());
             index.extend((position as u32).to_be_bytes());
         }
         for (i, (timestamp, offset)) in time_entries(disk, &segment).into_iter().enumerate() {
             times.extend(timestamp.to_be_bytes());
-            times.extend(named(i, offset).to_be_bytes());
+            times.extend(relative_offset(i, offset).to_be_bytes());
         }
         write(disk, &segment.with_extension("index"), &index);
         write(disk, &segment.with_extension("timeindex"), &times);
@@ -176,7 +176,7 @@ fn name_first_offsets(disk: &SimDisk, every: usize) {
 }
 
 #[test]
-fn look_ups_are_right_whichever_offset_of_a_batch_an_index_names() {
+fn lookups_are_correct_whether_an_index_holds_first_or_last_offsets() {
     for every in [usize::MAX, 1, 2, 3] {
         let disk = SimDisk::new(3);
         let spec = spec(0, &Rc::new(small_log_config()));
@@ -185,7 +185,7 @@ fn look_ups_are_right_whichever_offset_of_a_batch_an_index_names() {
         fill(&mut run, &log, 4, 100);
         run.shutdown();
         if every < usize::MAX {
-            name_first_offsets(&disk, every);
+            rewrite_with_first_offsets(&disk, every);
         }
         let indexes = |disk: &SimDisk| {
             let closed = files(disk, "index");

@@ -36,7 +36,7 @@ impl CleanerHost for InlineHost {
         work()
     }
 
-    async fn pace(&self, _bytes: usize) {
+    async fn throttle(&self, _bytes: usize) {
         yield_now().await;
     }
 
@@ -44,7 +44,7 @@ impl CleanerHost for InlineHost {
         true
     }
 
-    fn secret(&self) -> [u8; 16] {
+    fn random_hash_key(&self) -> [u8; 16] {
         [42; 16]
     }
 }
@@ -90,7 +90,7 @@ impl Run {
 
 /// Decodes the records of `bytes`, and checks that batches and records are intact and in order.
 pub fn rows(bytes: &[u8]) -> Vec<Row> {
-    let (mut all, mut end) = (Vec::<Row>::new(), i64::MIN);
+    let (mut records, mut end) = (Vec::<Row>::new(), i64::MIN);
     for batch in iter_batches(bytes) {
         let batch = batch.unwrap();
         batch.check_crc().unwrap();
@@ -100,8 +100,8 @@ pub fn rows(bytes: &[u8]) -> Vec<Row> {
         for record in RecordIter::new(&batch, &payload) {
             let record = record.unwrap();
             assert!((batch.base_offset()..end).contains(&record.offset));
-            assert!(all.last().is_none_or(|last| last.offset < record.offset), "records are in order");
-            all.push(Row {
+            assert!(records.last().is_none_or(|last| last.offset < record.offset), "records are in order");
+            records.push(Row {
                 offset: record.offset,
                 key: record.key.map(|key| u64::from_be_bytes(key.try_into().unwrap())),
                 value: record.value.map(<[u8]>::to_vec),
@@ -109,7 +109,7 @@ pub fn rows(bytes: &[u8]) -> Vec<Row> {
             });
         }
     }
-    all
+    records
 }
 
 /// The state that a reader builds: the latest value of each key.
@@ -127,13 +127,13 @@ pub fn fold<'a>(rows: impl IntoIterator<Item = &'a Row>) -> BTreeMap<u64, (i64, 
 
 /// A model of one log: every record ever appended, and the next sequence number of each producer.
 #[derive(Default, Clone)]
-pub struct Keyed {
+pub struct KeyedModel {
     pub rows: Vec<Row>,
     pub sequences: BTreeMap<i64, i32>,
     clock: i64,
 }
 
-impl Keyed {
+impl KeyedModel {
     pub fn end(&self) -> i64 {
         self.rows.last().map_or(0, |row| row.offset + 1)
     }
@@ -185,7 +185,7 @@ impl Keyed {
     }
 
     /// Drops the records that were lost in a crash, and takes the sequence numbers from the log.
-    pub fn cut(&mut self, end: Offset, log: &PartitionLog<SimDisk>) {
+    pub fn truncate(&mut self, end: Offset, log: &PartitionLog<SimDisk>) {
         self.rows.retain(|row| row.offset < end.0);
         self.sequences = log.producers().iter().map(|p| (p.producer_id.0, p.last_sequence + 1)).collect();
     }
@@ -208,9 +208,9 @@ impl Keyed {
         for row in found.iter().filter(|row| row.offset < clean_end.0) {
             assert!(seen.insert(row.key), "{context}: key {:?} occurs twice below {clean_end}", row.key);
         }
-        let behind =
+        let dirty_rows =
             |rows: &[Row]| rows.iter().filter(|row| row.offset >= clean_end.0).cloned().collect::<Vec<_>>();
-        assert_eq!(behind(found), behind(&self.rows), "{context}: the dirty part is complete");
+        assert_eq!(dirty_rows(found), dirty_rows(&self.rows), "{context}: the dirty part is complete");
     }
 }
 

@@ -90,7 +90,7 @@ fn large_and_small_batches_of_many_partitions_stay_in_order() {
     let mut expected = vec![Vec::new(); specs.len()];
     let mut last = None;
     for i in 0..400u64 {
-        run.pool.run_until(run.store.wait_for_room());
+        run.pool.run_until(run.store.wait_for_capacity());
         let p = (i % specs.len() as u64) as usize;
         let bytes = if i % 11 < 8 { large(i) } else { small(i) };
         let outcome = append(&run.log(&specs[p]), &bytes).unwrap();
@@ -146,7 +146,7 @@ fn a_damaged_large_batch_that_was_acknowledged_keeps_its_partition_from_serving(
 }
 
 #[test]
-fn a_partition_with_large_batches_under_way_can_be_deleted() {
+fn a_partition_with_large_batches_in_flight_can_be_deleted() {
     let disk = SimDisk::new(5);
     let specs = specs(2);
     let mut run = Run::open(&disk, config(), specs.clone()).unwrap();
@@ -166,10 +166,7 @@ fn a_partition_with_large_batches_under_way_can_be_deleted() {
 
 /// A store whose last large batch is blocked by a full disk. Also returns the log's expected content, and the
 /// commit that is not yet durable.
-fn with_a_batch_that_finds_no_space(
-    disk: &SimDisk,
-    specs: &[PartitionSpec],
-) -> (Run, Vec<u8>, journal::CommitSeq) {
+fn with_blocked_large_batch(disk: &SimDisk, specs: &[PartitionSpec]) -> (Run, Vec<u8>, journal::CommitSeq) {
     let mut run = Run::open(disk, config(), specs.to_vec()).unwrap();
     let log = run.log(&specs[0]);
     let mut expected = Vec::new();
@@ -180,23 +177,23 @@ fn with_a_batch_that_finds_no_space(
     expected.extend(stored(&large(20), outcome.base_offset));
     assert!(run.store.stats().direct_bytes > written, "it goes straight to its segment");
     run.settle();
-    assert!(run.ended.borrow().is_empty(), "{:?}", run.ended.borrow());
+    assert!(run.loop_results.borrow().is_empty(), "{:?}", run.loop_results.borrow());
     assert!(run.store.writable().is_err());
     (run, expected, outcome.commit)
 }
 
 #[test]
-fn a_large_batch_that_finds_no_space_waits_for_it_and_nothing_ends() {
+fn a_large_batch_on_a_full_disk_waits_for_space_without_failing_the_store() {
     let disk = SimDisk::new(7);
     let specs = specs(2);
-    let (mut run, expected, commit) = with_a_batch_that_finds_no_space(&disk, &specs);
+    let (mut run, expected, commit) = with_blocked_large_batch(&disk, &specs);
     let mut durable = Box::pin(run.store.durable(commit));
     for _ in 0..3 {
         run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
         run.settle();
         assert!(run.store.writable().is_err() && durable.as_mut().now_or_never().is_none());
     }
-    disk.make_room();
+    disk.clear_disk_full();
     for _ in 0..2 {
         run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
         run.settle();
@@ -211,18 +208,18 @@ fn a_large_batch_that_finds_no_space_waits_for_it_and_nothing_ends() {
 }
 
 #[test]
-fn a_store_that_is_closed_while_a_large_batch_waits_for_space_says_so() {
+fn closing_the_store_while_a_large_batch_waits_for_space_reports_the_full_disk() {
     let disk = SimDisk::new(8);
-    let (mut run, ..) = with_a_batch_that_finds_no_space(&disk, &specs(1));
+    let (mut run, ..) = with_blocked_large_batch(&disk, &specs(1));
     assert!(run.store.shutdown().now_or_never().is_none(), "shutdown waits for the pending append");
     run.settle();
-    let is_told =
+    let is_disk_full =
         |outcome: &Result<(), StorageError>| outcome.as_ref().is_err_and(StorageError::is_out_of_space);
-    assert!(run.ended.borrow().iter().any(is_told), "{:?}", run.ended.borrow());
+    assert!(run.loop_results.borrow().iter().any(is_disk_full), "{:?}", run.loop_results.borrow());
 }
 
 #[test]
-fn a_log_that_cannot_be_prepared_for_large_batches_on_a_full_disk_takes_them_through_the_journal() {
+fn large_batches_use_the_journal_if_preallocation_fails_on_a_full_disk() {
     let disk = SimDisk::new(9);
     let specs = [spec(0, &Rc::new(LogConfig { segment_bytes: 64 << 20, ..small_log_config() }))];
     let mut config = StoreConfig { cache_bytes: 64 << 20, ..config() };
@@ -234,16 +231,16 @@ fn a_log_that_cannot_be_prepared_for_large_batches_on_a_full_disk_takes_them_thr
     disk.fill_up();
     let mut expected = Vec::new();
     append_many(&mut run, &log, 1000, u64::MAX, &mut expected);
-    assert!(run.ended.borrow().is_empty(), "{:?}", run.ended.borrow());
+    assert!(run.loop_results.borrow().is_empty(), "{:?}", run.loop_results.borrow());
     assert_eq!(run.store.stats().direct_bytes, 0);
-    disk.make_room();
+    disk.clear_disk_full();
     run.pool.run_until(run.store.flush()).unwrap();
     assert!(run.read_all(&log, Offset(0), 1 << 20) == expected);
     run.shutdown();
 }
 
 #[test]
-fn a_batch_that_no_journal_file_can_hold_gets_a_new_segment_where_a_backup_shares_the_last() {
+fn an_oversized_batch_gets_a_new_segment_if_a_backup_shares_the_active_one() {
     let disk = SimDisk::new(12);
     let specs = specs(1);
     let mut run = Run::open(&disk, config(), specs.clone()).unwrap();
@@ -256,15 +253,15 @@ fn a_batch_that_no_journal_file_can_hold_gets_a_new_segment_where_a_backup_share
     let mut run = Run::open(&disk, config(), specs.clone()).unwrap();
     let log = run.log(&specs[0]);
     let bytes = batch(BatchOptions::default(), 2, 1, 100_000, NOW);
-    let taken = (0..50).find_map(|_| {
+    let accepted = (0..50).find_map(|_| {
         run.settle();
         append(&log, &bytes).ok()
     });
-    assert_eq!(taken.expect("the segment becomes ready").base_offset, Offset(1));
+    assert_eq!(accepted.expect("the segment becomes ready").base_offset, Offset(1));
 }
 
 #[test]
-fn a_batch_that_no_journal_file_can_hold_is_taken_as_soon_as_its_segment_is_ready() {
+fn an_oversized_batch_is_accepted_as_soon_as_its_segment_is_ready() {
     let huge = |value| batch(BatchOptions::default(), value, 1, 100_000, NOW);
     for (seed, durability) in [(10, Durability::Sync), (11, Durability::Write)] {
         let disk = SimDisk::new(seed);
@@ -272,22 +269,22 @@ fn a_batch_that_no_journal_file_can_hold_is_taken_as_soon_as_its_segment_is_read
         let config = StoreConfig { durability, ..config() };
         let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
         let log = run.log(&specs[0]);
-        let (mut expected, mut refusals) = (Vec::new(), 0);
+        let (mut expected, mut rejections) = (Vec::new(), 0);
         // More than one segment of batches that no journal file can hold, with small ones in between.
         for value in 0..25 {
             let bytes = huge(value);
-            while let Err(refusal) = append(&log, &bytes) {
-                assert!(matches!(refusal, AppendError::SegmentNotReady { .. }), "{refusal}");
-                assert!(refusal.code().is_retriable());
-                refusals += 1;
-                assert!(refusals < 50, "it never becomes ready");
+            while let Err(error) = append(&log, &bytes) {
+                assert!(matches!(error, AppendError::SegmentNotReady { .. }), "{error}");
+                assert!(error.code().is_retriable());
+                rejections += 1;
+                assert!(rejections < 50, "it never becomes ready");
                 run.settle();
             }
             expected.extend(stored(&bytes, Offset(value as i64 * 2)));
             let outcome = run.append_durably(&log, &small(value));
             expected.extend(stored(&small(value), outcome.base_offset));
         }
-        assert!(refusals > 0);
+        assert!(rejections > 0);
         assert!(run.read_all(&log, Offset(0), 1 << 20) == expected);
         drop((run, log));
         let mut run = Run::open(&disk.crash(Survival::Nothing, 1), config, specs.clone()).unwrap();
@@ -299,13 +296,13 @@ fn a_batch_that_no_journal_file_can_hold_is_taken_as_soon_as_its_segment_is_read
 }
 
 #[test]
-fn a_batch_that_neither_the_journal_nor_the_segment_takes_is_refused_for_good() {
+fn an_oversized_batch_of_a_compacted_topic_is_rejected_permanently() {
     let disk = SimDisk::new(12);
     let compacted = LogConfig { cleanup_compact: true, segment_bytes: 1 << 20, ..small_log_config() };
     let specs = [spec(0, &Rc::new(compacted))];
     let run = Run::open(&disk, config(), specs.to_vec()).unwrap();
     let huge = batch(BatchOptions::default(), 1, 1, 100_000, NOW);
-    let refusal = append(&run.log(&specs[0]), &huge).unwrap_err();
-    assert!(matches!(refusal, AppendError::LargerThanJournal { .. }), "{refusal}");
-    assert_eq!(refusal.code(), ErrorCode::MESSAGE_TOO_LARGE);
+    let error = append(&run.log(&specs[0]), &huge).unwrap_err();
+    assert!(matches!(error, AppendError::LargerThanJournal { .. }), "{error}");
+    assert_eq!(error.code(), ErrorCode::MESSAGE_TOO_LARGE);
 }

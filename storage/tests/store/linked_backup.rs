@@ -70,7 +70,7 @@ fn contents(run: &mut Run) -> Vec<(Offset, Offset, Vec<u8>)> {
 }
 
 #[test]
-fn whatever_the_store_does_a_backup_of_hard_links_stays_as_it_was_and_can_be_opened() {
+fn a_hard_linked_backup_stays_unchanged_and_can_be_opened() {
     for is_crashed in [false, true] {
         let mut disk = SimDisk::new(1);
         let mut run = open(&disk, DATA);
@@ -89,27 +89,27 @@ fn whatever_the_store_does_a_backup_of_hard_links_stays_as_it_was_and_can_be_ope
         let backup = back_up(&disk);
 
         // Two runs in which every kind of file is written, truncated, replaced and removed.
-        for life in 0..2 {
+        for round in 0..2 {
             let mut run = open(&disk, DATA);
             assert_eq!(run.report.offline, []);
             let logs = specs();
-            let cut_at = run.log(&logs[1]).offsets().log_end_offset;
-            run.pool.run_until(run.store.truncate_to(&logs[1].id(), Offset(cut_at.0 - 5))).unwrap();
-            fill(&mut run, 3 + life, 40);
+            let log_end = run.log(&logs[1]).offsets().log_end_offset;
+            run.pool.run_until(run.store.truncate_to(&logs[1].id(), Offset(log_end.0 - 5))).unwrap();
+            fill(&mut run, 3 + round, 40);
             run.clean(NOW).unwrap();
             run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 1))).unwrap();
             run.pool.run_until(run.store.delete_partition(&logs[4].id())).unwrap();
             run.pool.run_until(run.store.create_partition(logs[4].clone())).unwrap();
-            fill(&mut run, 5 + life, 5);
+            fill(&mut run, 5 + round, 5);
             run.shutdown();
         }
         for (file, content) in &backup {
-            let now = disk.content(file).unwrap();
+            let current = disk.content(file).unwrap();
             // Recovery may have trimmed the zeros that a crash left after a segment's batches.
-            let is_same = now == *content
+            let is_same = current == *content
                 || is_crashed
-                    && content.starts_with(&now)
-                    && content[now.len()..].iter().all(|byte| *byte == 0);
+                    && content.starts_with(&current)
+                    && content[current.len()..].iter().all(|byte| *byte == 0);
             assert!(is_same, "{} has changed, crashed: {is_crashed}", file.display());
         }
         let mut run = open(&disk, BACKUP);

@@ -1,5 +1,6 @@
 //! Black-box tests of a shard's store: acknowledged data survives crashes and disk faults.
 
+mod append_throttling;
 mod basics;
 mod bypass;
 mod cold;
@@ -9,13 +10,11 @@ mod compaction_crash;
 mod compaction_readers;
 mod compaction_transactions;
 mod crash;
-mod cut_readers;
 mod damage;
 #[allow(clippy::disallowed_methods, reason = "the benchmarks read the clock")]
 mod direct;
 mod direct_disk;
-mod failing;
-mod gentle;
+mod flush_throttling;
 mod harness;
 mod index_files;
 mod keyed;
@@ -32,8 +31,9 @@ mod replica;
 mod reservations;
 mod retained;
 mod shards;
-mod slowing;
 mod strays;
+mod sync_failures;
 mod time_rules;
 mod transactions;
 mod trim;
+mod truncation_readers;

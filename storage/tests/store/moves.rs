@@ -13,7 +13,7 @@ use storage::{
     store::{LogMove, MoveError, StagedLog, remove_staged, staged_logs},
 };
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type TestResult<T> = Result<T, Box<dyn Error>>;
 
 const DIRECTORIES: [&str; 2] = ["/data", "/second"];
 const PRODUCER: i64 = 5;
@@ -24,7 +24,7 @@ fn partition() -> PartitionSpec {
 
 /// The state that survives a crash outside the disk: the metadata, and the producer's acknowledged batches.
 #[derive(Default)]
-struct Known {
+struct ExternalState {
     directory: usize,
     acknowledged: Vec<u8>,
     batches: i32,
@@ -34,10 +34,10 @@ struct Known {
 struct Node(Vec<Run>);
 
 impl Node {
-    fn start(disk: &SimDisk, known: &Known) -> Outcome<Node> {
+    fn start(disk: &SimDisk, state: &ExternalState) -> TestResult<Node> {
         let id = partition().id();
-        let open = |(index, path): (usize, &str)| -> Outcome<Run> {
-            let (is_here, data_dir) = (index == known.directory, PathBuf::from(path));
+        let open = |(index, path): (usize, &str)| -> TestResult<Run> {
+            let (is_here, data_dir) = (index == state.directory, PathBuf::from(path));
             futures::executor::block_on(disk.create_dir_all(&data_dir))?;
             let staged = futures::executor::block_on(staged_logs(disk, &data_dir))?;
             let is_staged = staged.contains(&StagedLog { id, is_complete: true });
@@ -50,102 +50,102 @@ impl Node {
             run.pool.run_until(remove_staged(disk, Path::new(path), id))?;
             Ok(run)
         };
-        Ok(Node(DIRECTORIES.into_iter().enumerate().map(open).collect::<Outcome<_>>()?))
+        Ok(Node(DIRECTORIES.into_iter().enumerate().map(open).collect::<TestResult<_>>()?))
     }
 
-    fn log(&self, known: &Known) -> PartitionLog<SimDisk> {
-        self.0[known.directory].log(&partition())
+    fn log(&self, state: &ExternalState) -> PartitionLog<SimDisk> {
+        self.0[state.directory].log(&partition())
     }
 
-    fn produce(&mut self, known: &mut Known, batches: usize) -> Outcome<()> {
-        let log = self.log(known);
-        let run = &mut self.0[known.directory];
+    fn produce(&mut self, state: &mut ExternalState, batches: usize) -> TestResult<()> {
+        let log = self.log(state);
+        let run = &mut self.0[state.directory];
         for _ in 0..batches {
             let options = BatchOptions {
                 producer_id: PRODUCER,
                 producer_epoch: 0,
-                base_sequence: known.batches,
+                base_sequence: state.batches,
                 ..Default::default()
             };
-            let batch = batch(options, known.batches as u64, 1, 3000, NOW);
+            let batch = batch(options, state.batches as u64, 1, 3000, NOW);
             let outcome = append(&log, &batch)?;
             run.pool.run_until(run.store.durable(outcome.commit))?;
-            known.acknowledged.extend(stored(&batch, Offset(known.batches.into())));
-            known.batches += 1;
+            state.acknowledged.extend(stored(&batch, Offset(state.batches.into())));
+            state.batches += 1;
         }
         Ok(())
     }
 
-    fn begin_move(&mut self, known: &Known) -> Outcome<LogMove<SimDisk>> {
-        let (log, target) = (self.log(known), Path::new(DIRECTORIES[1 - known.directory]));
-        let pool = &mut self.0[known.directory].pool;
+    fn begin_move(&mut self, state: &ExternalState) -> TestResult<LogMove<SimDisk>> {
+        let (log, target) = (self.log(state), Path::new(DIRECTORIES[1 - state.directory]));
+        let pool = &mut self.0[state.directory].pool;
         let mut copy = pool.run_until(LogMove::begin(log, target))?;
         pool.run_until(copy.pass(async |_, _| true))?;
         Ok(copy)
     }
 
-    fn switch(&mut self, known: &mut Known, mut copy: LogMove<SimDisk>) -> Outcome<()> {
-        self.log(known).set_sealed(true);
-        let from = known.directory;
+    fn switch(&mut self, state: &mut ExternalState, mut copy: LogMove<SimDisk>) -> TestResult<()> {
+        self.log(state).set_sealed(true);
+        let from = state.directory;
         self.0[from].pool.run_until(copy.finish())?;
-        known.directory = 1 - from;
-        let target = &mut self.0[known.directory];
+        state.directory = 1 - from;
+        let target = &mut self.0[state.directory];
         target.pool.run_until(target.store.adopt_staged(&partition()))?.ok_or("nothing to adopt")?;
         let source = &mut self.0[from];
         Ok(source.pool.run_until(source.store.delete_partition(&partition().id()))?)
     }
 
-    fn check(&mut self, known: &Known, what: &str) {
-        let log = self.log(known);
-        assert!(log.is_movable(), "{what}: {:?}", log.offline_reason());
-        let read = self.0[known.directory].read_all(&log, Offset(0), 10_000);
+    fn check(&mut self, state: &ExternalState, context: &str) {
+        let log = self.log(state);
+        assert!(log.is_movable(), "{context}: {:?}", log.offline_reason());
+        let read = self.0[state.directory].read_all(&log, Offset(0), 10_000);
         assert!(
-            read.starts_with(&known.acknowledged),
-            "{what}: {:?} of {} batches",
+            read.starts_with(&state.acknowledged),
+            "{context}: {:?} of {} batches",
             log.offsets(),
-            known.batches
+            state.batches
         );
         let end = log.offsets().log_end_offset.0;
-        assert!(end <= i64::from(known.batches) + 1, "{what}");
+        assert!(end <= i64::from(state.batches) + 1, "{context}");
         let last_sequence = log
             .producers()
             .iter()
             .find(|it| it.producer_id == ProducerId(PRODUCER))
             .map(|it| it.last_sequence);
-        assert_eq!(last_sequence, (end > 0).then_some(end as i32 - 1), "{what}");
+        assert_eq!(last_sequence, (end > 0).then_some(end as i32 - 1), "{context}");
     }
 }
 
 /// Moves the log to the other directory and back, while the first journal still has its earlier batches.
-fn there_and_back(disk: &SimDisk, known: &mut Known) -> Outcome<()> {
-    let mut node = Node::start(disk, known)?;
+fn move_round_trip(disk: &SimDisk, state: &mut ExternalState) -> TestResult<()> {
+    let mut node = Node::start(disk, state)?;
     for _ in 0..2 {
-        node.produce(known, 6)?;
-        let copy = node.begin_move(known)?;
-        node.produce(known, 2)?;
-        node.switch(known, copy)?;
+        node.produce(state, 6)?;
+        let copy = node.begin_move(state)?;
+        node.produce(state, 2)?;
+        node.switch(state, copy)?;
     }
-    node.produce(known, 2)
+    node.produce(state, 2)
 }
 
 #[test]
 fn a_crash_at_any_write_of_a_move_loses_neither_records_nor_producer_state() {
-    let whole = SimDisk::new(1);
-    there_and_back(&whole, &mut Known::default()).unwrap();
-    for operation in (0..=whole.operations()).step_by(storage::sweep::stride()) {
+    let healthy = SimDisk::new(1);
+    move_round_trip(&healthy, &mut ExternalState::default()).unwrap();
+    for operation in (0..=healthy.operations()).step_by(storage::sweep::stride()) {
         for survival in [Survival::Nothing, Survival::Everything, Survival::AnySubset] {
-            let (disk, mut known) = (SimDisk::new(1), Known::default());
+            let (disk, mut state) = (SimDisk::new(1), ExternalState::default());
             disk.crash_at(operation);
-            assert!(there_and_back(&disk, &mut known).is_ok() || disk.has_stopped());
+            assert!(move_round_trip(&disk, &mut state).is_ok() || disk.has_stopped());
             let mut disk = disk;
             for start in 0..2 {
-                let what = format!("crash at {operation}, {survival:?}, start {start}");
+                let context = format!("crash at {operation}, {survival:?}, start {start}");
                 disk = disk.crash(survival, operation);
-                Node::start(&disk, &known)
-                    .unwrap_or_else(|error| panic!("{what}: {error}"))
-                    .check(&known, &what);
+                Node::start(&disk, &state)
+                    .unwrap_or_else(|error| panic!("{context}: {error}"))
+                    .check(&state, &context);
             }
-            let other = Path::new(DIRECTORIES[1 - known.directory]);
+            let other = Path::new(DIRECTORIES[1 - state.directory]);
             let is_copy = |path: &&PathBuf| {
                 path.starts_with(other.join("topics/orders-0")) || path.starts_with(other.join("moves"))
             };
@@ -155,12 +155,12 @@ fn a_crash_at_any_write_of_a_move_loses_neither_records_nor_producer_state() {
 }
 
 #[test]
-fn what_a_truncation_changes_during_a_move_is_copied_again() {
-    let (disk, mut known) = (SimDisk::new(1), Known::default());
-    let mut node = Node::start(&disk, &known).unwrap();
-    node.produce(&mut known, 12).unwrap();
-    let copy = node.begin_move(&known).unwrap();
-    let (log, run) = (node.log(&known), &mut node.0[0]);
+fn files_changed_by_a_truncation_during_a_move_are_copied_again() {
+    let (disk, mut state) = (SimDisk::new(1), ExternalState::default());
+    let mut node = Node::start(&disk, &state).unwrap();
+    node.produce(&mut state, 12).unwrap();
+    let copy = node.begin_move(&state).unwrap();
+    let (log, run) = (node.log(&state), &mut node.0[0]);
     run.pool.run_until(run.store.truncate_to(&log.id(), Offset(2))).unwrap();
     let mut expected = run.read_all(&log, Offset(0), 10_000);
     for offset in 2..9 {
@@ -168,19 +168,19 @@ fn what_a_truncation_changes_during_a_move_is_copied_again() {
         run.append_durably(&log, &other);
         expected.extend(stored(&other, Offset(offset)));
     }
-    node.switch(&mut known, copy).unwrap();
-    let moved = node.log(&known);
+    node.switch(&mut state, copy).unwrap();
+    let moved = node.log(&state);
     assert!(node.0[1].read_all(&moved, Offset(0), 10_000) == expected);
 }
 
 #[test]
-fn only_a_sealed_log_is_handed_over_and_only_to_a_disk_with_room() {
-    let (disk, mut known) = (SimDisk::new(1), Known::default());
-    let mut node = Node::start(&disk, &known).unwrap();
-    node.produce(&mut known, 3).unwrap();
-    let (mut copy, log) = (node.begin_move(&known).unwrap(), node.log(&known));
+fn a_move_finishes_only_for_a_sealed_log_and_with_enough_free_space() {
+    let (disk, mut state) = (SimDisk::new(1), ExternalState::default());
+    let mut node = Node::start(&disk, &state).unwrap();
+    node.produce(&mut state, 3).unwrap();
+    let (mut copy, log) = (node.begin_move(&state).unwrap(), node.log(&state));
     assert!(matches!(node.0[0].pool.run_until(copy.finish()), Err(MoveError::Cancelled)));
-    node.produce(&mut known, 3).unwrap();
+    node.produce(&mut state, 3).unwrap();
     log.set_sealed(true);
     assert!(matches!(
         append(&log, &batch(BatchOptions::default(), 0, 1, 10, NOW)),
@@ -196,6 +196,6 @@ fn only_a_sealed_log_is_handed_over_and_only_to_a_disk_with_room() {
     let target = &mut node.0[1];
     assert!(target.pool.run_until(target.store.adopt_staged(&partition())).unwrap().is_none());
     log.set_sealed(false);
-    node.produce(&mut known, 1).unwrap();
-    node.check(&known, "after the failed move");
+    node.produce(&mut state, 1).unwrap();
+    node.check(&state, "after the failed move");
 }

@@ -58,13 +58,13 @@ impl Shard {
         outcome
     }
 
-    fn is_refused(&mut self, partition: usize, producer: i64, sequence: i32) -> bool {
+    fn is_rejected(&mut self, partition: usize, producer: i64, sequence: i32) -> bool {
         let outcome = self.produce(partition, producer, sequence);
         matches!(&outcome, Err(error @ AppendError::TooManyProducers { .. }) if error.code().is_retriable())
     }
 
     /// Advances the clock as the broker does, in ticks of one second.
-    fn pass(&mut self, ms: i64, check_interval_ms: i64) {
+    fn advance(&mut self, ms: i64, check_interval_ms: i64) {
         for _ in 0..ms / 1000 {
             self.now_ms += 1000;
             let tick = self.run.store.tick(MonotonicMs(self.now_ms), ProvenWallClockMs(NOW));
@@ -79,11 +79,11 @@ impl Shard {
 }
 
 #[test]
-fn at_the_limit_new_producers_are_refused_and_known_ones_keep_their_idempotence() {
+fn at_the_limit_new_producers_are_rejected_and_known_ones_keep_their_idempotence() {
     let mut shard = Shard::at_limit();
-    assert!((1000..2000).all(|producer| shard.is_refused(0, producer, 0)));
+    assert!((1000..2000).all(|producer| shard.is_rejected(0, producer, 0)));
     let stats = shard.run.store.stats();
-    assert_eq!((stats.producers, stats.refused_producer_batches), (LIMIT, 1000));
+    assert_eq!((stats.producers, stats.rejected_producer_batches), (LIMIT, 1000));
     let retry = shard.produce(0, 1, 0).unwrap();
     assert_eq!((retry.duplicate, retry.base_offset), (true, Offset(1)));
     assert!(!shard.produce(0, 1, 1).unwrap().duplicate);
@@ -93,21 +93,21 @@ fn at_the_limit_new_producers_are_refused_and_known_ones_keep_their_idempotence(
 #[test]
 fn a_flood_of_one_partition_leaves_others_their_share() {
     let mut shard = Shard::at_limit();
-    let admitted = (1000..2000).filter(|producer| !shard.is_refused(1, *producer, 0)).count();
+    let admitted = (1000..2000).filter(|producer| !shard.is_rejected(1, *producer, 0)).count();
     assert_eq!(admitted, LIMIT / 4 / 2);
 }
 
 #[test]
-fn idle_producers_make_room_only_after_their_retries_are_over_and_a_refused_batch_is_not_overtaken() {
+fn idle_producers_expire_only_after_the_retry_window_and_a_rejected_batch_is_not_overtaken() {
     let mut shard = Shard::at_limit();
-    shard.pass(5 * MINUTE_MS - 1000, CHECK_INTERVAL_MS);
+    shard.advance(5 * MINUTE_MS - 1000, CHECK_INTERVAL_MS);
     assert_eq!(shard.producers(0).len(), LIMIT);
     shard.produce(0, 5, 1).unwrap();
-    assert!(shard.is_refused(0, 1000, 0));
-    shard.pass(11_000, CHECK_INTERVAL_MS);
+    assert!(shard.is_rejected(0, 1000, 0));
+    shard.advance(11_000, CHECK_INTERVAL_MS);
     assert_eq!(shard.producers(0), [0, 5], "the open transaction and the active producer");
 
-    assert!(shard.is_refused(0, 1000, 1), "sequence 0 has to come first");
+    assert!(shard.is_rejected(0, 1000, 1), "sequence 0 has to come first");
     shard.produce(0, 1000, 0).unwrap();
     shard.produce(0, 1000, 1).unwrap();
     shard.produce(0, 7, 1).expect("an expired producer can continue its sequence");
@@ -118,14 +118,14 @@ fn producers_expire_within_the_check_interval_without_retention_and_not_earlier(
     let mut shard = Shard::open(SimDisk::new(1), LIMIT);
     shard.run.store.set_producer_expiration(20 * MINUTE_MS);
     shard.produce(0, 1, 0).unwrap();
-    shard.pass(20 * MINUTE_MS, 10_000);
+    shard.advance(20 * MINUTE_MS, 10_000);
     assert_eq!(shard.producers(0), [1]);
-    shard.pass(10_000, 10_000);
+    shard.advance(10_000, 10_000);
     assert!(shard.producers(0).is_empty());
 }
 
 #[test]
-fn a_follower_refuses_nothing_and_evicts_the_oldest_producers_of_its_largest_partition() {
+fn a_follower_rejects_nothing_and_evicts_the_oldest_producers_of_its_largest_partition() {
     let mut shard = Shard::open(SimDisk::new(1), LIMIT);
     shard.produce(1, 5000, 0).unwrap();
     for offset in 0..1000 {

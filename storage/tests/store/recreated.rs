@@ -55,19 +55,19 @@ fn content(run: &mut Run, context: &str) -> Vec<u8> {
 
 #[test]
 fn a_deletion_and_its_recovery_may_both_be_interrupted_anywhere() {
-    for deleting in 1.. {
+    for deletion_step in 1.. {
         let mut is_deleted = false;
-        for recovering in 1.. {
-            let context = format!("operation {deleting} of the deletion, {recovering} of recovery");
+        for recovery_step in 1.. {
+            let context = format!("operation {deletion_step} of the deletion, {recovery_step} of recovery");
             let disk = SimDisk::new(1);
             let (mut run, old) = with_old_log(&disk);
-            disk.crash_at(disk.operations() + deleting);
+            disk.crash_at(disk.operations() + deletion_step);
             is_deleted = run.pool.run_until(run.store.delete_partition(&partition().id())).is_ok();
             drop(run);
-            let disk = disk.crash(Survival::AnySubset, deleting);
-            disk.crash_at(disk.operations() + recovering);
+            let disk = disk.crash(Survival::AnySubset, deletion_step);
+            disk.crash_at(disk.operations() + recovery_step);
             let is_recovered = Run::open(&disk, config(), vec![partition()]).is_ok();
-            let disk = disk.crash(Survival::AnySubset, recovering);
+            let disk = disk.crash(Survival::AnySubset, recovery_step);
             let found = content(&mut open(&disk), &context);
             assert!(found.is_empty() || !is_deleted && found == old, "{context}");
             if is_recovered {
@@ -75,7 +75,7 @@ fn a_deletion_and_its_recovery_may_both_be_interrupted_anywhere() {
             }
         }
         if is_deleted {
-            assert!(deleting > 3, "a deletion takes several disk operations");
+            assert!(deletion_step > 3, "a deletion takes several disk operations");
             break;
         }
     }

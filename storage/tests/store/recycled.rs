@@ -21,7 +21,7 @@ fn config() -> StoreConfig {
     let mut config = small_store_config(0, 1);
     // Large enough that checkpoints are written only when a test flushes.
     config.journal.file_bytes = 1 << 20;
-    StoreConfig { recycle_from_bytes: 0, large_batch_bytes: 4000, cache_bytes: 8 << 20, ..config }
+    StoreConfig { recycle_min_bytes: 0, large_batch_bytes: 4000, cache_bytes: 8 << 20, ..config }
 }
 
 fn partition() -> PartitionSpec {
@@ -89,7 +89,7 @@ impl Shard {
 }
 
 #[test]
-fn old_bytes_that_look_like_the_next_batches_are_not_taken_for_them() {
+fn stale_bytes_that_look_like_the_next_batches_are_not_recovered() {
     for (appended, shards) in (4..BATCHES_IN_SEGMENT).zip([1, 2].into_iter().cycle()) {
         let mut shard = Shard::after_retention(config());
         // A producer can send such bytes in its values.
@@ -112,7 +112,7 @@ fn old_bytes_that_look_like_the_next_batches_are_not_taken_for_them() {
 }
 
 #[test]
-fn spare_files_go_when_the_log_grows_no_more_or_space_is_short() {
+fn spare_files_are_deleted_when_the_log_stops_growing_or_space_is_low() {
     let mut shard = Shard::after_retention(config());
     shard.tick(config().recycle_ms - 1);
     assert_eq!(shard.spares().len(), 2);
@@ -128,7 +128,7 @@ fn spare_files_go_when_the_log_grows_no_more_or_space_is_short() {
 }
 
 #[test]
-fn a_log_keeps_no_more_files_than_it_has_filled_lately() {
+fn a_log_keeps_one_spare_per_recently_filled_segment() {
     let mut shard = Shard::open(SimDisk::new(1), config());
     shard.append(4 * BATCHES_IN_SEGMENT);
     shard.tick(config().recycle_ms);
@@ -138,7 +138,7 @@ fn a_log_keeps_no_more_files_than_it_has_filled_lately() {
 }
 
 #[test]
-fn a_file_that_a_backup_holds_or_somebody_has_removed_is_passed_over() {
+fn a_hard_linked_or_missing_spare_file_is_not_recycled() {
     let mut shard = Shard::after_retention(config());
     let (spares, backup) = (shard.spares(), Path::new("/data/backup"));
     shard.disk.link(&spares[0], backup);
@@ -150,14 +150,14 @@ fn a_file_that_a_backup_holds_or_somebody_has_removed_is_passed_over() {
 }
 
 #[test]
-fn a_slow_reader_of_a_deleted_segment_does_not_get_what_is_written_there_next() {
+fn a_slow_reader_of_a_deleted_segment_does_not_see_its_recycled_content() {
     for polls in 1.. {
         let mut shard = Shard::open(SimDisk::new(1), config());
         shard.append(2 * BATCHES_IN_SEGMENT);
         shard.run.shutdown();
         let mut shard = Shard::open(shard.disk, StoreConfig { read_ahead_bytes: 0, ..config() });
         shard.append(BATCHES_IN_SEGMENT);
-        shard.disk.set_pace(|_| yield_now().boxed_local());
+        shard.disk.set_latency(|_| yield_now().boxed_local());
         let log = shard.log.clone();
         let mut read = Box::pin(log.read(Offset(0), Offset(i64::MAX), BLOCK, true));
         let mut step = || shard.run.pool.run_until(async { poll!(read.as_mut()) });
@@ -186,7 +186,7 @@ fn overtaken_at_every_step<R>(
         shard.run.shutdown();
         let mut shard = Shard::open(shard.disk, StoreConfig { read_ahead_bytes: 0, ..config() });
         shard.append(BATCHES_IN_SEGMENT);
-        shard.disk.set_pace(|_| yield_now().boxed_local());
+        shard.disk.set_latency(|_| yield_now().boxed_local());
         let mut read = Box::pin(read(shard.log.clone()));
         if (0..polls).any(|_| shard.run.pool.run_until(async { poll!(read.as_mut()) }).is_ready()) {
             break;
@@ -213,7 +213,7 @@ fn a_lookup_by_timestamp_that_retention_or_recycling_overtakes_finds_a_record_th
 }
 
 #[test]
-fn a_deleted_segment_that_is_shortened_under_a_reader_is_not_reported_as_damaged() {
+fn a_deleted_segment_that_is_truncated_during_a_read_is_not_reported_as_damaged() {
     let overtake = |shard: &mut Shard| {
         shard.delete_segments(1);
         let spare = shard.spares().remove(0);

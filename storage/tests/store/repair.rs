@@ -11,7 +11,7 @@ use storage::{
         BLOCK, Disk, DiskFile, OpenMode, SimDisk,
         sim::{SimOp, Survival},
     },
-    partition::{Fetched, RecordSource},
+    partition::{RecordSource, RepairFetch},
     store::HighWatermarkMode,
 };
 
@@ -20,51 +20,54 @@ const BATCHES: i64 = 40;
 /// A mock replica that serves the batches in `content`, except the offsets in `missing`.
 pub struct Peer {
     pub content: Vec<u8>,
-    pub lacking: Range<i64>,
+    pub missing: Range<i64>,
 }
 
 impl RecordSource for Peer {
-    async fn fetch(&self, offsets: Range<Offset>) -> Fetched {
-        if self.lacking.contains(&offsets.start.0) {
-            return Fetched::Unavailable { until: Offset(self.lacking.end) };
+    async fn fetch(&self, offsets: Range<Offset>) -> RepairFetch {
+        if self.missing.contains(&offsets.start.0) {
+            return RepairFetch::Unavailable { until: Offset(self.missing.end) };
         }
         let batch = iter_batches(&self.content)
             .flatten()
             .find(|batch| batch.base_offset() == offsets.start.0)
             .unwrap();
-        Fetched::Records {
+        RepairFetch::Records {
             batches: Bytes::copy_from_slice(batch.bytes()),
             next_offset: Offset(batch.next_offset()),
         }
     }
 
-    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<Fetched> {
+    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<RepairFetch> {
         let end = iter_batches(&self.content).flatten().last().map_or(0, |batch| batch.next_offset());
         if offsets.start.0 >= end { None } else { Some(self.fetch(offsets).await) }
     }
 }
 
-fn wanted() -> Vec<PartitionSpec> {
+fn assigned() -> Vec<PartitionSpec> {
     vec![spec(0, &Rc::new(small_log_config()))]
 }
 
 fn open(disk: &SimDisk) -> (Run, PartitionLog<SimDisk>) {
-    let run = Run::open(disk, small_store_config(0, 1), wanted()).unwrap();
-    let log = run.log(&wanted()[0]);
+    let run = Run::open(disk, small_store_config(0, 1), assigned()).unwrap();
+    let log = run.log(&assigned()[0]);
     (run, log)
 }
 
 /// A stopped store with one record at each offset, and an intact peer.
-fn stopped() -> (SimDisk, Peer) {
+fn stopped_store() -> (SimDisk, Peer) {
     let disk = SimDisk::new(1);
-    let (mut run, log) = Run::open_cold(&disk, &small_store_config(0, 1), &wanted(), BATCHES as u64);
+    let (mut run, log) = Run::open_cold(&disk, &small_store_config(0, 1), &assigned(), BATCHES as u64);
     let content = run.read_all(&log, Offset::ZERO, 1 << 20);
     run.shutdown();
-    (disk, Peer { content, lacking: 0..0 })
+    (disk, Peer { content, missing: 0..0 })
 }
 
 pub fn segments(disk: &SimDisk) -> Vec<PathBuf> {
-    disk.files().into_iter().filter(|path| path.extension().is_some_and(|ending| ending == "log")).collect()
+    disk.files()
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
+        .collect()
 }
 
 pub fn remove(disk: &SimDisk, path: &std::path::Path) {
@@ -79,7 +82,7 @@ pub fn scrub(run: &mut Run, log: &PartitionLog<SimDisk>) {
 }
 
 /// Reads each offset, and checks that it is served unchanged or fails. Returns the offsets that fail.
-fn unreadable(run: &mut Run, log: &PartitionLog<SimDisk>, content: &[u8]) -> Vec<i64> {
+fn unreadable_offsets(run: &mut Run, log: &PartitionLog<SimDisk>, content: &[u8]) -> Vec<i64> {
     let mut failed = Vec::new();
     for batch in iter_batches(content).flatten() {
         match run.pool.run_until(log.read(Offset(batch.base_offset()), Offset(BATCHES), 1, true)) {
@@ -90,9 +93,9 @@ fn unreadable(run: &mut Run, log: &PartitionLog<SimDisk>, content: &[u8]) -> Vec
     failed
 }
 
-fn repairs_fully(disk: &SimDisk, peer: &Peer, context: &str) {
+fn assert_repairs_fully(disk: &SimDisk, peer: &Peer, context: &str) {
     let (mut run, log) = open(disk);
-    assert!(!unreadable(&mut run, &log, &peer.content).is_empty() && log.is_damaged(), "{context}");
+    assert!(!unreadable_offsets(&mut run, &log, &peer.content).is_empty() && log.is_damaged(), "{context}");
     run.append_durably(&log, &batch(BatchOptions::default(), 0, 1, 10, NOW));
     scrub(&mut run, &log);
     run.pool.run_until(run.store.repair(&log, peer)).unwrap();
@@ -100,13 +103,17 @@ fn repairs_fully(disk: &SimDisk, peer: &Peer, context: &str) {
     drop(run);
     let (mut run, log) = open(&disk.crash(Survival::AnySubset, 1));
     scrub(&mut run, &log);
-    assert_eq!((unreadable(&mut run, &log, &peer.content), log.is_damaged()), (vec![], false), "{context}");
+    assert_eq!(
+        (unreadable_offsets(&mut run, &log, &peer.content), log.is_damaged()),
+        (vec![], false),
+        "{context}"
+    );
     assert_eq!(log.offsets().log_end_offset, Offset(BATCHES + 1));
 }
 
 #[test]
 fn a_flipped_byte_is_never_served_and_costs_only_its_batch() {
-    let (intact, peer) = stopped();
+    let (intact, peer) = stopped_store();
     let size = peer.content.len() as u64 / BATCHES as u64;
     // Every byte of a header, and some of the records: in the first, a middle and the last batch of a
     // segment.
@@ -116,20 +123,20 @@ fn a_flipped_byte_is_never_served_and_costs_only_its_batch() {
         let disk = intact.crash(Survival::Everything, 1);
         disk.corrupt(&segments(&disk)[1], batch * size + byte, 1 << (byte % 8));
         let context = format!("batch {batch}, byte {byte}");
-        repairs_fully(&disk.crash(Survival::Everything, 1), &peer, &context);
+        assert_repairs_fully(&disk.crash(Survival::Everything, 1), &peer, &context);
 
         let (mut run, log) = open(&disk.crash(Survival::Everything, 1));
         scrub(&mut run, &log);
         run.pool
-            .run_until(run.store.repair(&log, &Peer { content: Vec::new(), lacking: 0..BATCHES }))
+            .run_until(run.store.repair(&log, &Peer { content: Vec::new(), missing: 0..BATCHES }))
             .unwrap();
-        assert_eq!(unreadable(&mut run, &log, &peer.content), [7 + batch as i64], "{context}");
+        assert_eq!(unreadable_offsets(&mut run, &log, &peer.content), [7 + batch as i64], "{context}");
     }
 }
 
 #[test]
-fn files_that_are_gone_or_truncated_are_found_at_the_start_and_repaired() {
-    let (intact, peer) = stopped();
+fn missing_or_truncated_files_are_detected_at_startup_and_repaired() {
+    let (intact, peer) = stopped_store();
     let size = peer.content.len() as u64 / BATCHES as u64;
     for path in segments(&intact) {
         for length in [None, Some(0), Some(size), Some(size + 100)] {
@@ -141,7 +148,7 @@ fn files_that_are_gone_or_truncated_are_found_at_the_start_and_repaired() {
                 }),
             }
             assert!(open(&disk.crash(Survival::Everything, 1)).1.is_damaged());
-            repairs_fully(
+            assert_repairs_fully(
                 &disk.crash(Survival::Everything, 1),
                 &peer,
                 &format!("{} {length:?}", path.display()),
@@ -154,19 +161,19 @@ fn files_that_are_gone_or_truncated_are_found_at_the_start_and_repaired() {
         .iter()
         .filter(|path| path.starts_with("/data/topics"))
         .for_each(|path| remove(&intact, path));
-    repairs_fully(&intact, &peer, "all files");
+    assert_repairs_fully(&intact, &peer, "all files");
 }
 
 #[test]
 fn records_that_no_replica_has_stay_missing_until_their_loss_is_accepted() {
-    let (disk, peer) = stopped();
+    let (disk, peer) = stopped_store();
     remove(&disk, &segments(&disk)[0]);
-    let peer = Peer { lacking: 2..4, ..peer };
+    let peer = Peer { missing: 2..4, ..peer };
     let (mut run, log) = open(&disk);
     run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
     run.shutdown();
     let (mut run, log) = open(&disk);
-    assert_eq!(unreadable(&mut run, &log, &peer.content), [2, 3]);
+    assert_eq!(unreadable_offsets(&mut run, &log, &peer.content), [2, 3]);
     let error = run.try_read_all(&log, Offset::ZERO, 1 << 20).unwrap_err();
     assert!(matches!(error, ReadError::Missing { first: Offset(2), last: Offset(3) }), "{error}");
     run.pool.run_until(run.store.accept_missing(&log, Offset(2)..Offset(4))).unwrap();
@@ -177,7 +184,7 @@ fn records_that_no_replica_has_stay_missing_until_their_loss_is_accepted() {
 
 #[test]
 fn a_power_failure_at_any_point_of_a_repair_hides_no_damage() {
-    let (damaged, peer) = stopped();
+    let (damaged, peer) = stopped_store();
     let paths = segments(&damaged);
     damaged.corrupt(&paths[1], 5000, 1);
     remove(&damaged, paths.last().unwrap());
@@ -189,7 +196,7 @@ fn a_power_failure_at_any_point_of_a_repair_hides_no_damage() {
         let was_interrupted = run.pool.run_until(run.store.repair(&log, &peer)).is_err();
         drop(run);
         let (mut run, log) = open(&disk.crash(Survival::AnySubset, operations));
-        unreadable(&mut run, &log, &peer.content);
+        unreadable_offsets(&mut run, &log, &peer.content);
         scrub(&mut run, &log);
         run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
         assert!(run.read_all(&log, Offset::ZERO, 3000) == peer.content && !log.is_damaged(), "{operations}");
@@ -200,9 +207,9 @@ fn a_power_failure_at_any_point_of_a_repair_hides_no_damage() {
 }
 
 /// A killed store with ten batches in segments and ten in the journal, and the bytes of all twenty.
-fn killed(config: &StoreConfig) -> (SimDisk, Vec<u8>) {
+fn killed_store(config: &StoreConfig) -> (SimDisk, Vec<u8>) {
     let disk = SimDisk::new(1);
-    let (mut run, log) = Run::open_cold(&disk, config, &wanted(), 10);
+    let (mut run, log) = Run::open_cold(&disk, config, &assigned(), 10);
     for value in 0..10 {
         run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 100, NOW));
     }
@@ -211,18 +218,18 @@ fn killed(config: &StoreConfig) -> (SimDisk, Vec<u8>) {
 }
 
 #[test]
-fn a_start_with_a_log_offline_discards_nothing_of_it() {
+fn starting_with_an_offline_log_discards_none_of_its_data() {
     let config = StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) };
-    let (disk, content) = killed(&config);
-    let (active, elsewhere) = (segments(&disk).pop().unwrap(), PathBuf::from("/data/elsewhere"));
-    futures::executor::block_on(disk.rename(&active, &elsewhere)).unwrap();
-    let run = Run::open(&disk, config.clone(), wanted()).unwrap();
+    let (disk, content) = killed_store(&config);
+    let (active, temp_path) = (segments(&disk).pop().unwrap(), PathBuf::from("/data/elsewhere"));
+    futures::executor::block_on(disk.rename(&active, &temp_path)).unwrap();
+    let run = Run::open(&disk, config.clone(), assigned()).unwrap();
     assert_eq!(run.report.offline.len(), 1);
     run.shutdown();
-    futures::executor::block_on(disk.rename(&elsewhere, &active)).unwrap();
+    futures::executor::block_on(disk.rename(&temp_path, &active)).unwrap();
     for _ in 0..2 {
-        let mut run = Run::open(&disk, config.clone(), wanted()).unwrap();
-        let log = run.log(&wanted()[0]);
+        let mut run = Run::open(&disk, config.clone(), assigned()).unwrap();
+        let log = run.log(&assigned()[0]);
         assert!(run.read_all(&log, Offset::ZERO, 3000) == content);
         run.shutdown();
     }
@@ -233,7 +240,7 @@ fn salvaged_batches_are_set_aside_if_an_older_release_has_reused_their_offsets()
     let config = StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) };
     for (is_killed, records) in [(true, 3), (false, 3), (false, 2)] {
         let disk = SimDisk::new(1);
-        let (mut run, log) = Run::open_cold(&disk, &config, &wanted(), BATCHES as u64);
+        let (mut run, log) = Run::open_cold(&disk, &config, &assigned(), BATCHES as u64);
         run.append_durably(&log, &batch(BatchOptions::default(), 0, records, 100, NOW));
         let content = run.read_all(&log, Offset::ZERO, 1 << 20);
         if !is_killed {
@@ -244,8 +251,8 @@ fn salvaged_batches_are_set_aside_if_an_older_release_has_reused_their_offsets()
         let salvaged = [BATCHES, BATCHES + 3].map(|base| stored(&former, Offset(base))).concat();
         let path = segments(&disk)[0].with_file_name(format!("{BATCHES:020}.salvaged"));
         write(&disk, &path, &salvaged);
-        let mut run = Run::open(&disk, config.clone(), wanted()).unwrap();
-        let log = run.log(&wanted()[0]);
+        let mut run = Run::open(&disk, config.clone(), assigned()).unwrap();
+        let log = run.log(&assigned()[0]);
         assert!(run.read_all(&log, Offset::ZERO, 3000) == content, "killed: {is_killed}, records: {records}");
         assert!(disk.files().contains(&path.with_extension("salvaged.lost")));
     }
@@ -253,7 +260,7 @@ fn salvaged_batches_are_set_aside_if_an_older_release_has_reused_their_offsets()
 
 #[test]
 fn a_lost_metadata_file_is_written_again() {
-    let (disk, content) = killed(&small_store_config(0, 1));
+    let (disk, content) = killed_store(&small_store_config(0, 1));
     remove(&disk, &segments(&disk)[0].with_file_name("partition.metadata"));
     let (mut run, log) = open(&disk);
     assert!(run.read_all(&log, Offset::ZERO, 3000) == content && !log.is_damaged());
@@ -263,9 +270,10 @@ fn a_lost_metadata_file_is_written_again() {
 fn a_log_with_a_corrupt_journal_commit_serves_nothing_until_the_rest_is_salvaged() {
     let mut config = StoreConfig { cache_bytes: 8 << 20, ..small_store_config(0, 1) };
     config.journal.file_bytes = 1 << 20;
-    let (disk, content) = killed(&config);
+    let (disk, content) = killed_store(&config);
     let lost = iter_batches(&content).flatten().nth(13).unwrap();
-    for path in disk.files().iter().filter(|path| path.extension().is_some_and(|ending| ending == "journal"))
+    for path in
+        disk.files().iter().filter(|path| path.extension().is_some_and(|extension| extension == "journal"))
     {
         if let Some(at) =
             disk.content(path).unwrap().windows(lost.size()).position(|bytes| bytes == lost.bytes())
@@ -310,20 +318,20 @@ fn a_journal_commit_that_is_lost_with_its_header_makes_every_log_incomplete() {
 
 #[test]
 fn segments_that_are_put_back_after_a_repair_without_source_are_used() {
-    let (disk, peer) = stopped();
-    let nobody = Peer { content: Vec::new(), lacking: 0..BATCHES };
+    let (disk, peer) = stopped_store();
+    let empty_peer = Peer { content: Vec::new(), missing: 0..BATCHES };
     let (paths, backup) = (segments(&disk), |path: &PathBuf| path.with_extension("backup"));
     for path in &paths {
         futures::executor::block_on(disk.rename(path, &backup(path))).unwrap();
     }
     let (mut run, log) = open(&disk);
-    run.pool.run_until(run.store.repair(&log, &nobody)).unwrap();
+    run.pool.run_until(run.store.repair(&log, &empty_peer)).unwrap();
     run.shutdown();
     for path in &paths {
         futures::executor::block_on(disk.rename(&backup(path), path)).unwrap();
     }
     let (mut run, log) = open(&disk);
-    run.pool.run_until(run.store.repair(&log, &nobody)).unwrap();
+    run.pool.run_until(run.store.repair(&log, &empty_peer)).unwrap();
     assert!(!log.is_damaged() && run.read_all(&log, Offset::ZERO, 3000) == peer.content);
 }
 
@@ -331,14 +339,14 @@ fn segments_that_are_put_back_after_a_repair_without_source_are_used() {
 fn a_segment_that_was_lost_in_format_1_is_repaired_in_format_2() {
     let (disk, config) =
         (SimDisk::new(1), StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) });
-    let (mut run, log) = Run::open_cold(&disk, &config, &wanted(), BATCHES as u64);
-    let peer = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), lacking: 0..0 };
+    let (mut run, log) = Run::open_cold(&disk, &config, &assigned(), BATCHES as u64);
+    let peer = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), missing: 0..0 };
     run.shutdown();
     remove(&disk, &segments(&disk)[1]);
-    let mut run = Run::open(&disk, config, wanted()).unwrap();
-    let log = run.log(&wanted()[0]);
+    let mut run = Run::open(&disk, config, assigned()).unwrap();
+    let log = run.log(&assigned()[0]);
     run.pool.run_until(run.store.set_format_version(FormatVersion::V2)).unwrap();
-    assert_eq!(unreadable(&mut run, &log, &peer.content), Vec::from_iter(7..14));
+    assert_eq!(unreadable_offsets(&mut run, &log, &peer.content), Vec::from_iter(7..14));
     run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
     assert!(run.read_all(&log, Offset::ZERO, 3000) == peer.content);
 }
@@ -348,8 +356,8 @@ fn a_shard_that_is_idle_when_the_format_is_raised_is_intact_after_a_restart() {
     for is_killed in [false, true] {
         let (disk, config) =
             (SimDisk::new(1), StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) });
-        let mut run = Run::open(&disk, config, wanted()).unwrap();
-        let log = run.log(&wanted()[0]);
+        let mut run = Run::open(&disk, config, assigned()).unwrap();
+        let log = run.log(&assigned()[0]);
         run.append_durably(&log, &batch(BatchOptions::default(), 0, 1, 2000, NOW));
         run.pool.run_until(run.store.flush()).unwrap();
         let content = run.read_all(&log, Offset::ZERO, 3000);
@@ -364,31 +372,31 @@ fn a_shard_that_is_idle_when_the_format_is_raised_is_intact_after_a_restart() {
 }
 
 #[test]
-fn an_idle_log_knows_its_segments_once_the_format_is_raised() {
+fn raising_the_format_version_checkpoints_the_segments_of_an_idle_log() {
     let (disk, config) =
         (SimDisk::new(1), StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) });
-    let (mut run, log) = Run::open_cold(&disk, &config, &wanted(), BATCHES as u64);
+    let (mut run, log) = Run::open_cold(&disk, &config, &assigned(), BATCHES as u64);
     let content = run.read_all(&log, Offset::ZERO, 1 << 20);
     run.pool.run_until(run.store.set_format_version(FormatVersion::V2)).unwrap();
     let disk = disk.crash(Survival::Everything, 1);
     remove(&disk, &segments(&disk)[0]);
-    repairs_fully(&disk, &Peer { content, lacking: 0..0 }, "the oldest segment");
+    assert_repairs_fully(&disk, &Peer { content, missing: 0..0 }, "the oldest segment");
 }
 
 #[test]
-fn the_mark_of_a_lost_journal_does_not_outlast_a_clean_stop_of_an_older_release() {
+fn the_lost_journal_marker_is_removed_after_a_clean_shutdown_of_an_older_release() {
     let (disk, config) =
         (SimDisk::new(1), StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) });
-    Run::open_cold(&disk, &config, &wanted(), 1).0.shutdown();
-    let mark = PathBuf::from("/data/shards/0/0/journal/lost");
-    futures::executor::block_on(disk.open(&mark, OpenMode::CREATE)).unwrap();
-    let _running = Run::open(&disk, config, wanted()).unwrap();
+    Run::open_cold(&disk, &config, &assigned(), 1).0.shutdown();
+    let marker = PathBuf::from("/data/shards/0/0/journal/lost");
+    futures::executor::block_on(disk.open(&marker, OpenMode::CREATE)).unwrap();
+    let _running = Run::open(&disk, config, assigned()).unwrap();
     assert!(!open(&disk.crash(Survival::Everything, 1)).1.is_damaged());
 }
 
 #[test]
 fn a_log_whose_checkpoints_or_journal_are_lost_is_incomplete() {
-    let (intact, _) = killed(&small_store_config(0, 1));
+    let (intact, _) = killed_store(&small_store_config(0, 1));
     for name in ["checkpoints", "journal"] {
         let disk = intact.crash(Survival::Everything, 1);
         disk.files()
@@ -401,7 +409,7 @@ fn a_log_whose_checkpoints_or_journal_are_lost_is_incomplete() {
 
 #[test]
 fn a_start_that_fails_at_any_point_does_not_hide_a_lost_journal() {
-    let (lost, _) = killed(&small_store_config(0, 1));
+    let (lost, _) = killed_store(&small_store_config(0, 1));
     let files = lost.files();
     files
         .iter()
@@ -410,7 +418,7 @@ fn a_start_that_fails_at_any_point_does_not_hide_a_lost_journal() {
     for operations in (0..).step_by(storage::sweep::stride()) {
         let disk = lost.crash(Survival::Everything, 1);
         disk.fail_after(SimOp::Meta, operations);
-        let has_started = Run::open(&disk, small_store_config(0, 1), wanted()).is_ok();
+        let has_started = Run::open(&disk, small_store_config(0, 1), assigned()).is_ok();
         assert!(open(&disk.crash(Survival::Everything, 1)).1.damage().is_incomplete, "{operations}");
         if has_started {
             break;
@@ -420,27 +428,27 @@ fn a_start_that_fails_at_any_point_does_not_hide_a_lost_journal() {
 
 #[test]
 fn a_log_that_has_lost_every_file_is_incomplete_if_the_store_was_opened_before() {
-    let (intact, _) = killed(&small_store_config(0, 1));
+    let (intact, _) = killed_store(&small_store_config(0, 1));
     for (was_opened, shards) in [(true, 1), (true, 2), (false, 1)] {
         let disk = intact.crash(Survival::Everything, 1);
         disk.files().iter().filter(|path| !path.ends_with("layout")).for_each(|path| remove(&disk, path));
-        let run = Run::open(&disk, StoreConfig { was_opened, ..small_store_config(0, shards) }, wanted());
-        assert_eq!(run.unwrap().log(&wanted()[0]).damage().is_incomplete, was_opened, "{shards} shards");
+        let run = Run::open(&disk, StoreConfig { was_opened, ..small_store_config(0, shards) }, assigned());
+        assert_eq!(run.unwrap().log(&assigned()[0]).damage().is_incomplete, was_opened, "{shards} shards");
     }
 }
 
 #[test]
 fn an_offset_that_falls_below_its_segment_is_damage_and_is_not_indexed() {
-    let (disk, peer) = stopped();
+    let (disk, peer) = stopped_store();
     let segment = &segments(&disk)[1];
     remove(&disk, &segment.with_extension("index"));
     disk.corrupt(segment, peer.content.len() as u64 / BATCHES as u64, 0x80);
-    repairs_fully(&disk, &peer, "a negative offset");
+    assert_repairs_fully(&disk, &peer, "a negative offset");
 }
 
 #[test]
-fn retention_does_not_believe_a_damaged_time_index() {
-    let (disk, _) = stopped();
+fn retention_does_not_trust_a_damaged_time_index() {
+    let (disk, _) = stopped_store();
     // Corrupt the most significant nonzero byte of each timestamp.
     let index = segments(&disk)[0].with_extension("timeindex");
     (0..disk.content(&index).unwrap().len() as u64)
@@ -474,28 +482,29 @@ fn checkpoints_that_lose_their_end_after_the_journal_was_released_are_detected()
 
 #[test]
 fn a_lost_journal_matters_only_after_a_crash_when_the_number_of_shards_changes() {
-    for (disk, was_killed) in [(killed(&small_store_config(0, 1)).0, true), (stopped().0, false)] {
+    for (disk, was_killed) in [(killed_store(&small_store_config(0, 1)).0, true), (stopped_store().0, false)]
+    {
         let mut files = disk.files();
         files.retain(|path| path.to_string_lossy().ends_with("journal"));
         files.iter().for_each(|path| remove(&disk, path));
         futures::executor::block_on(disk.remove_dir(files[0].parent().unwrap())).unwrap();
         let config = StoreConfig { was_opened: true, ..small_store_config(0, 2) };
-        let run = Run::open(&disk, config, wanted()).unwrap();
-        assert_eq!(run.log(&wanted()[0]).damage().is_incomplete, was_killed);
+        let run = Run::open(&disk, config, assigned()).unwrap();
+        assert_eq!(run.log(&assigned()[0]).damage().is_incomplete, was_killed);
     }
 }
 
 #[test]
 fn corrupt_checkpoints_are_noticed_when_the_number_of_shards_changes() {
-    let (disk, _) = killed(&small_store_config(0, 1));
+    let (disk, _) = killed_store(&small_store_config(0, 1));
     disk.corrupt(&disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap(), 0, 1);
-    let run = Run::open(&disk, small_store_config(0, 2), wanted()).unwrap();
-    assert!(run.log(&wanted()[0]).damage().is_incomplete);
+    let run = Run::open(&disk, small_store_config(0, 2), assigned()).unwrap();
+    assert!(run.log(&assigned()[0]).damage().is_incomplete);
 }
 
 #[test]
 fn a_stale_compacted_log_is_aligned_with_a_shorter_leader_and_keeps_its_own_end() {
-    let (disk, mut peer) = stopped();
+    let (disk, mut peer) = stopped_store();
     let all = peer.content.clone();
     peer.content.truncate(all.len() / BATCHES as usize * 30);
     let config = storage::LogConfig { cleanup_compact: true, ..small_log_config() };
@@ -508,7 +517,7 @@ fn a_stale_compacted_log_is_aligned_with_a_shorter_leader_and_keeps_its_own_end(
     // The leader has deleted some records, and the disk is full at first.
     log.advance_high_watermark(Offset(BATCHES));
     log.advance_log_start(Offset(4)).unwrap();
-    peer.lacking = 0..3;
+    peer.missing = 0..3;
     for free_bytes in [0, 1 << 40] {
         disk.set_free_space(free_bytes);
         run.pool
@@ -522,11 +531,11 @@ fn a_stale_compacted_log_is_aligned_with_a_shorter_leader_and_keeps_its_own_end(
         assert!(log.damage().is_mixed);
     }
     run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
-    assert_eq!((log.is_damaged(), unreadable(&mut run, &log, &all)), (false, vec![0, 1, 2, 3]));
+    assert_eq!((log.is_damaged(), unreadable_offsets(&mut run, &log, &all)), (false, vec![0, 1, 2, 3]));
 }
 
 #[test]
-fn a_deleted_key_that_a_less_compacted_leader_brings_back_goes_with_its_tombstone() {
+fn a_deleted_key_restored_by_a_less_compacted_leader_is_removed_with_its_tombstone() {
     let high_watermark = storage::store::HighWatermarkMode::Replicated;
     let spec = PartitionSpec { high_watermark, ..spec(0, &Rc::new(compacted())) };
     let mut run = Run::open(&SimDisk::new(1), small_store_config(0, 1), vec![spec.clone()]).unwrap();
@@ -540,7 +549,7 @@ fn a_deleted_key_that_a_less_compacted_leader_brings_back_goes_with_its_tombston
     put(&mut run, 1, Some(b"deleted"));
     put(&mut run, 1, None);
     put(&mut run, 2, Some(&[0; 4000]));
-    let leader = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), lacking: 0..0 };
+    let leader = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), missing: 0..0 };
     run.clean(NOW).unwrap().unwrap();
     run.pool.run_until(run.store.mark_stale(&log)).unwrap();
     run.pool.run_until(run.store.repair(&log, &leader)).unwrap();
@@ -553,8 +562,8 @@ fn a_deleted_key_that_a_less_compacted_leader_brings_back_goes_with_its_tombston
 
 #[test]
 fn a_log_that_starts_over_twice_keeps_the_segments_of_both_times() {
-    let (disk, _) = stopped();
-    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..wanted().remove(0) };
+    let (disk, _) = stopped_store();
+    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..assigned().remove(0) };
     let first = segments(&disk).remove(0);
     let versions = [98, 99].map(|value| {
         let content = disk.content(&first);
@@ -571,12 +580,12 @@ fn a_log_that_starts_over_twice_keeps_the_segments_of_both_times() {
 
 #[test]
 fn an_interrupted_swap_does_not_outlast_a_log_that_starts_over() {
-    let (disk, _) = stopped();
+    let (disk, _) = stopped_store();
     let old = segments(&disk);
     let end = old[1].file_stem().unwrap().to_str().unwrap();
     write(&disk, &old[0].with_extension(format!("{end}.swap")), &disk.content(&old[0]).unwrap());
     remove(&disk, &disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap());
-    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..wanted().remove(0) };
+    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..assigned().remove(0) };
     let start = || Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
 
     let mut run = start();
@@ -595,25 +604,28 @@ fn an_interrupted_swap_does_not_outlast_a_log_that_starts_over() {
 
 #[test]
 fn each_accepted_loss_keeps_its_own_file() {
-    let (disk, peer) = stopped();
-    let nobody = Peer { lacking: 0..BATCHES, ..peer };
+    let (disk, peer) = stopped_store();
+    let empty_peer = Peer { missing: 0..BATCHES, ..peer };
     for position in [100, 3000] {
         disk.corrupt(&segments(&disk)[0], position, 1);
         let (mut run, log) = open(&disk);
         scrub(&mut run, &log);
-        run.pool.run_until(run.store.repair(&log, &nobody)).unwrap();
+        run.pool.run_until(run.store.repair(&log, &empty_peer)).unwrap();
         run.pool.run_until(run.store.accept_missing(&log, Offset::ZERO..Offset(BATCHES))).unwrap();
         run.shutdown();
     }
     assert_eq!(
-        disk.files().iter().filter(|path| path.extension().is_some_and(|ending| ending == "lost")).count(),
+        disk.files()
+            .iter()
+            .filter(|path| path.extension().is_some_and(|extension| extension == "lost"))
+            .count(),
         2
     );
 }
 
 #[test]
 fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
-    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..wanted().remove(0) };
+    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..assigned().remove(0) };
     let open = |disk: &SimDisk| {
         let run = Run::open(disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
         let log = run.log(&spec);
@@ -647,7 +659,7 @@ fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
     for file in without_journal
         .files()
         .iter()
-        .filter(|file| file.extension().is_some_and(|ending| ending == "journal"))
+        .filter(|file| file.extension().is_some_and(|extension| extension == "journal"))
     {
         remove(&without_journal, file);
     }
@@ -675,7 +687,7 @@ fn a_segment_that_is_lost_before_the_first_checkpoint_never_leaves_a_silent_gap(
     for operations in 1.. {
         let disk = SimDisk::new(1);
         let mut run = Run::open(&disk, config.clone(), Vec::new()).unwrap();
-        let log = run.pool.run_until(run.store.create_partition(wanted().remove(0))).unwrap();
+        let log = run.pool.run_until(run.store.create_partition(assigned().remove(0))).unwrap();
         for value in 0..18 {
             run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 2000, NOW));
         }
@@ -705,7 +717,7 @@ fn a_truncation_is_not_misled_by_corrupt_offsets() {
         [spec(0, &Rc::new(storage::LogConfig { index_interval_bytes: 1 << 20, ..small_log_config() }))];
     let intact = SimDisk::new(1);
     let (mut run, log) = Run::open_cold(&intact, &small_store_config(0, 1), &sparse, BATCHES as u64);
-    let peer = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), lacking: 0..0 };
+    let peer = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), missing: 0..0 };
     run.shutdown();
     let size = peer.content.len() / BATCHES as usize;
     // The low bytes of the base offset and of the last offset delta, in the batch at offset 7.
@@ -726,24 +738,24 @@ fn a_truncation_is_not_misled_by_corrupt_offsets() {
 
 #[test]
 fn the_only_replica_salvages_a_damaged_segment_without_its_checkpoints() {
-    let (disk, peer) = stopped();
+    let (disk, peer) = stopped_store();
     let size = peer.content.len() as u64 / BATCHES as u64;
     disk.corrupt(&segments(&disk)[0], 2 * size + 100, 1);
     remove(&disk, &disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap());
     let (mut run, log) = open(&disk);
-    let nobody = Peer { content: Vec::new(), lacking: 0..BATCHES };
-    run.pool.run_until(run.store.repair(&log, &nobody)).unwrap();
+    let empty_peer = Peer { content: Vec::new(), missing: 0..BATCHES };
+    run.pool.run_until(run.store.repair(&log, &empty_peer)).unwrap();
     run.pool.run_until(run.store.accept_incomplete(&log, WallClockMs(NOW))).unwrap();
-    assert_eq!(unreadable(&mut run, &log, &peer.content), [2]);
+    assert_eq!(unreadable_offsets(&mut run, &log, &peer.content), [2]);
 }
 
 #[test]
-fn a_consumer_gets_past_records_that_were_given_up_at_the_end_of_the_log() {
-    let (disk, _) = stopped();
+fn a_consumer_skips_an_accepted_loss_at_the_end_of_the_log() {
+    let (disk, _) = stopped_store();
     remove(&disk, segments(&disk).last().unwrap());
     let (mut run, log) = open(&disk);
-    let nobody = Peer { content: Vec::new(), lacking: 0..BATCHES };
-    run.pool.run_until(run.store.repair(&log, &nobody)).unwrap();
+    let empty_peer = Peer { content: Vec::new(), missing: 0..BATCHES };
+    run.pool.run_until(run.store.repair(&log, &empty_peer)).unwrap();
     let lost = log.damage().missing.remove(0);
     run.pool.run_until(run.store.accept_missing(&log, lost.clone())).unwrap();
     let read = run.pool.run_until(log.read(lost.start, lost.end, 1000, true)).unwrap().slices.concat();

@@ -20,13 +20,7 @@ fn replicated(partition: i32) -> PartitionSpec {
 }
 
 /// A batch with its offsets and leader epoch already assigned.
-fn leaders_batch(
-    options: BatchOptions,
-    base: i64,
-    epoch: i32,
-    records: usize,
-    value_bytes: usize,
-) -> Vec<u8> {
+fn leader_batch(options: BatchOptions, base: i64, epoch: i32, records: usize, value_bytes: usize) -> Vec<u8> {
     let mut bytes = batch(options, base as u64 ^ (epoch as u64) << 32, records, value_bytes, NOW);
     let content = validated(&bytes);
     content.assign(&mut bytes, base, epoch, None);
@@ -34,7 +28,7 @@ fn leaders_batch(
 }
 
 fn plain(base: i64, epoch: i32, records: usize) -> Vec<u8> {
-    leaders_batch(BatchOptions::default(), base, epoch, records, 100)
+    leader_batch(BatchOptions::default(), base, epoch, records, 100)
 }
 
 fn checked(batch: &[u8]) -> CheckedBatch<'_> {
@@ -82,8 +76,11 @@ fn a_leaders_batches_are_stored_byte_for_byte_and_nothing_else_is() {
     for batch in &batches {
         store_durably(&mut run, &log, batch);
     }
-    for wrong in [plain(9, 4, 1), plain(10, 3, 1)] {
-        assert!(matches!(log.append_replica(&checked(&wrong), WallClockMs(NOW)), Err(AppendError::Unfit(_))));
+    for invalid in [plain(9, 4, 1), plain(10, 3, 1)] {
+        assert!(matches!(
+            log.append_replica(&checked(&invalid), WallClockMs(NOW)),
+            Err(AppendError::InvalidReplicaBatch(_))
+        ));
     }
     let damaged = {
         let mut bytes = plain(10, 4, 1);
@@ -91,8 +88,8 @@ fn a_leaders_batches_are_stored_byte_for_byte_and_nothing_else_is() {
         bytes
     };
     let two = [plain(10, 4, 1), plain(11, 4, 1)].concat();
-    for wrong in [damaged, two, vec![1, 2, 3]] {
-        assert!(CheckedBatch::parse(&wrong).is_err(), "nothing else can be appended");
+    for invalid in [damaged, two, vec![1, 2, 3]] {
+        assert!(CheckedBatch::parse(&invalid).is_err(), "nothing else can be appended");
     }
     assert_eq!(content(&mut run, &log).unwrap(), batches.concat());
     drop(run);
@@ -103,7 +100,7 @@ fn a_leaders_batches_are_stored_byte_for_byte_and_nothing_else_is() {
 }
 
 #[test]
-fn consumers_see_what_replication_has_committed_and_waiters_hear_of_it() {
+fn consumers_see_only_committed_records_and_waiters_are_notified() {
     let disk = SimDisk::new(1);
     let (mut run, log, _) = open(&disk);
     let events = Rc::new(RefCell::new(Vec::new()));
@@ -131,7 +128,7 @@ fn consumers_see_what_replication_has_committed_and_waiters_hear_of_it() {
 }
 
 #[test]
-fn a_truncation_takes_what_is_in_memory_and_in_segments_and_new_batches_take_the_place() {
+fn a_truncation_removes_cached_and_flushed_batches_and_their_offsets_are_reused() {
     for flushed in [0, 3, 8] {
         let disk = SimDisk::new(1);
         let (mut run, log, spec) = open(&disk);
@@ -164,7 +161,7 @@ fn a_truncation_takes_what_is_in_memory_and_in_segments_and_new_batches_take_the
 }
 
 #[test]
-fn a_truncation_amid_a_batch_or_below_the_start_is_refused_and_harmless() {
+fn a_truncation_inside_a_batch_or_out_of_range_is_rejected_and_harmless() {
     let disk = SimDisk::new(1);
     let (mut run, log, spec) = open(&disk);
     let batches = [plain(0, 0, 5), plain(5, 0, 5)];
@@ -183,7 +180,7 @@ fn a_truncation_amid_a_batch_or_below_the_start_is_refused_and_harmless() {
 }
 
 #[test]
-fn a_truncation_below_the_log_start_takes_the_start_along() {
+fn a_truncation_below_the_log_start_offset_lowers_it() {
     let disk = SimDisk::new(1);
     let (mut run, log, spec) = open(&disk);
     let batches = [plain(0, 0, 5), plain(5, 0, 5)];
@@ -196,7 +193,7 @@ fn a_truncation_below_the_log_start_takes_the_start_along() {
 }
 
 #[test]
-fn another_replica_is_given_what_consumers_may_not_read_any_more() {
+fn a_replica_can_read_below_the_log_start_offset() {
     for is_flushed in [false, true] {
         let disk = SimDisk::new(1);
         let (mut run, log, _) = open(&disk);
@@ -216,7 +213,7 @@ fn another_replica_is_given_what_consumers_may_not_read_any_more() {
 }
 
 #[test]
-fn another_replica_hears_the_epochs_of_what_consumers_may_not_read_any_more() {
+fn leader_epochs_below_the_log_start_offset_are_kept_for_replicas() {
     let disk = SimDisk::new(1);
     let (mut run, log, _) = open(&disk);
     let batches = [plain(0, 0, 5), plain(5, 3, 5), plain(10, 4, 5)];
@@ -244,11 +241,11 @@ fn another_replica_hears_the_epochs_of_what_consumers_may_not_read_any_more() {
 }
 
 #[test]
-fn producers_are_what_they_were_before_the_batches_that_went() {
+fn a_truncation_rolls_back_producer_state() {
     for is_flushed in [false, true] {
         let disk = SimDisk::new(1);
         let (mut run, log, spec) = open(&disk);
-        let of_producer = |producer_id, base_sequence| BatchOptions {
+        let producer_options = |producer_id, base_sequence| BatchOptions {
             producer_id,
             producer_epoch: 0,
             base_sequence,
@@ -257,20 +254,20 @@ fn producers_are_what_they_were_before_the_batches_that_went() {
         // Producer 1 has more batches after the truncation point than its state retains, and producer 2 has
         // none before it.
         for i in 0..8 {
-            store_durably(&mut run, &log, &leaders_batch(of_producer(1, i), i.into(), 0, 1, 10));
+            store_durably(&mut run, &log, &leader_batch(producer_options(1, i), i.into(), 0, 1, 10));
         }
-        store_durably(&mut run, &log, &leaders_batch(of_producer(2, 0), 8, 0, 1, 10));
+        store_durably(&mut run, &log, &leader_batch(producer_options(2, 0), 8, 0, 1, 10));
         if is_flushed {
             run.pool.run_until(run.store.flush()).unwrap();
         }
         run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(2))).unwrap();
-        let known: Vec<_> = log.producers().iter().map(|p| (p.producer_id.0, p.last_sequence)).collect();
-        assert_eq!(known, [(1, 1)]);
+        let actual: Vec<_> = log.producers().iter().map(|p| (p.producer_id.0, p.last_sequence)).collect();
+        assert_eq!(actual, [(1, 1)]);
     }
 }
 
 #[test]
-fn a_log_restarts_where_its_leader_begins() {
+fn a_log_restarts_at_the_leaders_log_start_offset() {
     let disk = SimDisk::new(1);
     let (mut run, log, spec) = open(&disk);
     store_durably(&mut run, &log, &plain(0, 0, 5));
@@ -290,7 +287,7 @@ fn a_log_restarts_where_its_leader_begins() {
 }
 
 #[test]
-fn what_was_cut_off_stays_away_also_when_the_number_of_shards_changes() {
+fn truncated_records_do_not_reappear_when_the_number_of_shards_changes() {
     let disk = SimDisk::new(3);
     let specs = vec![replicated(0)];
     let mut run = Run::open(&disk, small_store_config(0, 1), specs.clone()).unwrap();
@@ -345,8 +342,8 @@ impl State {
     /// Last sequence and offset of each producer.
     fn producers(&self) -> BTreeMap<i64, (i32, i64)> {
         let views = self.batches.iter().map(|bytes| BatchView::parse(bytes).unwrap());
-        let of_producers = views.filter(|batch| batch.has_producer_id());
-        of_producers.map(|b| (b.producer_id(), (b.last_sequence(), b.last_offset()))).collect()
+        let with_producer = views.filter(|batch| batch.has_producer_id());
+        with_producer.map(|b| (b.producer_id(), (b.last_sequence(), b.last_offset()))).collect()
     }
 }
 
@@ -356,7 +353,7 @@ struct Model {
 }
 
 impl Model {
-    fn now(&mut self) -> &mut State {
+    fn current(&mut self) -> &mut State {
         self.states.last_mut().unwrap()
     }
 
@@ -381,17 +378,17 @@ impl Model {
             panic!("{context}: {:?} holds {spans:?}, which matches no possible state", log.offsets());
         };
         assert_eq!(log.leader_epochs(), state.epochs(), "{context}");
-        let known = log.producers();
-        let known: BTreeMap<_, _> =
-            known.iter().map(|p| (p.producer_id.0, (p.last_sequence, p.last_offset.0))).collect();
-        assert_eq!(known, state.producers(), "{context}");
+        let actual = log.producers();
+        let actual: BTreeMap<_, _> =
+            actual.iter().map(|p| (p.producer_id.0, (p.last_sequence, p.last_offset.0))).collect();
+        assert_eq!(actual, state.producers(), "{context}");
         assert!(log.offsets().high_watermark <= state.end(), "{context}");
         self.states = vec![state];
         true
     }
 }
 
-fn work(run: &mut Run, spec: &PartitionSpec, model: &mut Model, random: &mut Random, steps: usize) {
+fn run_workload(run: &mut Run, spec: &PartitionSpec, model: &mut Model, random: &mut Random, steps: usize) {
     let log = run.log(spec);
     for _ in 0..steps {
         match random.below(16) {
@@ -400,7 +397,7 @@ fn work(run: &mut Run, spec: &PartitionSpec, model: &mut Model, random: &mut Ran
             }
             1 => run.settle_and_drain(),
             2 | 3 => {
-                let old = model.now().clone();
+                let old = model.current().clone();
                 let kept = old.batches.len() - random.below(old.batches.len() as u64 + 1).min(12) as usize;
                 let mut new = State { batches: old.batches[..kept].to_vec(), durable: kept, ..old };
                 let to = new.end();
@@ -413,16 +410,16 @@ fn work(run: &mut Run, spec: &PartitionSpec, model: &mut Model, random: &mut Ran
                 }
                 // A truncation to the log end syncs nothing, so take the durable end from the log.
                 let durable_end = log.offsets().durable_end_offset;
-                let state = model.now();
+                let state = model.current();
                 state.durable = state.batches.iter().take_while(|batch| end_of(batch) <= durable_end).count();
             }
             4 if random.below(4) == 0 => {
                 // A log that is copied again restarts at the leader's log start, which may even be below its
                 // own.
                 let at = match random.below(3) {
-                    0 => model.now().end().0 + random.below(30) as i64,
-                    1 => model.now().start,
-                    _ => random.below(model.now().end().0 as u64 + 1) as i64,
+                    0 => model.current().end().0 + random.below(30) as i64,
+                    1 => model.current().start,
+                    _ => random.below(model.current().end().0 as u64 + 1) as i64,
                 };
                 model.states.push(State { start: at, ..State::default() });
                 match run.pool.run_until(run.store.restart_at(&spec.id(), Offset(at))) {
@@ -430,9 +427,9 @@ fn work(run: &mut Run, spec: &PartitionSpec, model: &mut Model, random: &mut Ran
                     Err(_) => return,
                 }
             }
-            _ => append_some(run, &log, model.now(), random),
+            _ => append_some(run, &log, model.current(), random),
         }
-        if !run.ended.borrow().is_empty() {
+        if !run.loop_results.borrow().is_empty() {
             return;
         }
     }
@@ -445,7 +442,7 @@ fn append_some(run: &mut Run, log: &PartitionLog<SimDisk>, state: &mut State, ra
         let base = state.end().0 + gap;
         let epoch = state.epoch() + i32::from(random.below(8) == 0);
         let records = 1 + random.below(4) as usize;
-        let most = if random.below(8) == 0 { 3500 } else { 400 };
+        let max_bytes = if random.below(8) == 0 { 3500 } else { 400 };
         let mut options = BatchOptions::default();
         if random.below(2) == 0 {
             options.producer_id = random.below(3) as i64;
@@ -453,7 +450,7 @@ fn append_some(run: &mut Run, log: &PartitionLog<SimDisk>, state: &mut State, ra
             options.base_sequence =
                 state.producers().get(&options.producer_id).map_or(0, |(last, _)| last + 1);
         }
-        let bytes = leaders_batch(options, base, epoch, records, 8 + random.below(most) as usize);
+        let bytes = leader_batch(options, base, epoch, records, 8 + random.below(max_bytes) as usize);
         match log.append_replica(&checked(&bytes), WallClockMs(NOW)) {
             Ok(appended) => {
                 state.batches.push(bytes);
@@ -470,7 +467,7 @@ fn append_some(run: &mut Run, log: &PartitionLog<SimDisk>, state: &mut State, ra
     }
 }
 
-fn lives(
+fn crash_cycles(
     config: fn() -> StoreConfig,
     seed: u64,
     crash_at: impl Fn(u64) -> Option<u64>,
@@ -482,24 +479,24 @@ fn lives(
     let mut disk = SimDisk::new(seed);
     let mut random = Random(seed);
     let mut operations = 0;
-    for life in 0..=count {
-        let context = format!("seed {seed}, cycle{life} of {count}, {survival:?}");
-        if let Some(at) = crash_at(life).filter(|_| life < count) {
+    for cycle in 0..=count {
+        let context = format!("seed {seed}, cycle{cycle} of {count}, {survival:?}");
+        if let Some(at) = crash_at(cycle).filter(|_| cycle < count) {
             disk.crash_at(disk.operations() + at);
         }
         match Run::open(&disk, config(), vec![spec.clone()]) {
             Ok(mut run) if !disk.has_stopped() => {
                 let log = run.log(&spec);
                 let context = format!("{context}, {:?}", run.report);
-                if model.check(&mut run, &disk, &log, &context) && life < count {
-                    work(&mut run, &spec, &mut model, &mut random, 45);
+                if model.check(&mut run, &disk, &log, &context) && cycle < count {
+                    run_workload(&mut run, &spec, &mut model, &mut random, 45);
                     operations = disk.operations();
                 }
             }
             Ok(_) => {}
             Err(error) => assert!(disk.has_stopped(), "{context}: {error}"),
         }
-        disk = disk.crash(survival, seed * 31 + life);
+        disk = disk.crash(survival, seed * 31 + cycle);
     }
     operations
 }
@@ -527,32 +524,38 @@ fn retaining() -> StoreConfig {
 }
 
 #[test]
-fn no_cut_is_undone_and_nothing_durable_is_lost_wherever_the_power_fails() {
+fn no_truncation_is_undone_and_nothing_durable_is_lost_wherever_the_power_fails() {
     for config in [journal_only, direct, bypassing, retaining] {
-        let operations = lives(config, 2, |_| None, 1, Survival::AnySubset);
+        let operations = crash_cycles(config, 2, |_| None, 1, Survival::AnySubset);
         assert!(operations > 100, "{operations}");
         for at in 1..=operations {
-            lives(config, 2, |life| (life == 0).then_some(at), 1, Survival::AnySubset);
+            crash_cycles(config, 2, |cycle| (cycle == 0).then_some(at), 1, Survival::AnySubset);
         }
     }
 }
 
 #[test]
-fn no_cut_is_undone_when_recovery_itself_is_interrupted() {
+fn no_truncation_is_undone_when_recovery_itself_is_interrupted() {
     for config in [journal_only, direct, bypassing, retaining] {
         for at in (1..120).step_by(4) {
-            lives(config, 7, |life| if life == 0 { Some(500) } else { Some(at) }, 3, Survival::AnySubset);
+            crash_cycles(
+                config,
+                7,
+                |cycle| if cycle == 0 { Some(500) } else { Some(at) },
+                3,
+                Survival::AnySubset,
+            );
         }
     }
 }
 
 #[test]
-fn random_lives_of_a_follower_lose_nothing_and_bring_nothing_back() {
+fn random_crashes_of_a_follower_lose_nothing_and_undo_no_truncation() {
     for seed in storage::sweep::seeds(300..372) {
         let config = [journal_only, direct, bypassing, retaining][seed as usize / 3 % 4];
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
-        let crash_at = |life| Some(40 + (seed * 7919 + life * 104_729) % 900);
-        lives(config, seed, crash_at, 6, survival);
+        let crash_at = |cycle| Some(40 + (seed * 7919 + cycle * 104_729) % 900);
+        crash_cycles(config, seed, crash_at, 6, survival);
     }
 }
 
@@ -568,7 +571,7 @@ fn a_log_that_is_truncated_within_a_gap_ends_with_a_batch() {
                 store_durably(
                     &mut run,
                     &log,
-                    &leaders_batch(BatchOptions::default(), base, 0, 1, value_bytes),
+                    &leader_batch(BatchOptions::default(), base, 0, 1, value_bytes),
                 );
             }
             let id = spec.id();

@@ -68,8 +68,8 @@ impl Shard {
         self.run.settle();
     }
 
-    fn file_bytes(&self, wanted: impl Fn(&str) -> bool) -> u64 {
-        let files = self.disk.files().into_iter().filter(|file| wanted(file.to_str().unwrap()));
+    fn file_bytes(&self, predicate: impl Fn(&str) -> bool) -> u64 {
+        let files = self.disk.files().into_iter().filter(|file| predicate(file.to_str().unwrap()));
         files.map(|file| self.disk.content(&file).unwrap().len() as u64).sum()
     }
 
@@ -118,7 +118,7 @@ fn records_fill_the_volume_before_a_producer_is_rejected() {
     let mut shard = Shard::with_reservations(48 * MIB, config(), 10);
     assert!(shard.surplus_bytes() > 3 * MIB);
     loop {
-        shard.run.pool.run_until(shard.run.store.wait_for_room());
+        shard.run.pool.run_until(shard.run.store.wait_for_capacity());
         if shard.run.store.writable().is_err() {
             break;
         }
@@ -138,7 +138,7 @@ fn holding_and_waiting() -> (Shard, Shard) {
     holding.leave_free(LOW_SPACE_BYTES - MIB);
     waiting.leave_free(LOW_SPACE_BYTES - MIB);
     waiting.tick(1);
-    assert!(waiting.run.store.writable().is_ok() && !waiting.run.store.has_room());
+    assert!(waiting.run.store.writable().is_ok() && !waiting.run.store.has_capacity());
     (holding, waiting)
 }
 
@@ -151,13 +151,13 @@ fn a_shard_that_is_short_of_space_waits_until_another_has_released_it() {
     assert!(released > before / 2, "without a tick of its own");
     waiting.leave_free(LOW_SPACE_BYTES - MIB + released);
     waiting.run.settle();
-    assert!(waiting.run.store.wait_for_room().now_or_never().is_some());
+    assert!(waiting.run.store.wait_for_capacity().now_or_never().is_some());
     waiting.append(0, 10, NOW);
     holding.assert_has_all_records();
 }
 
 #[test]
-fn a_stalled_shard_does_not_make_the_others_wait_for_ever() {
+fn a_stalled_shard_does_not_block_the_others_indefinitely() {
     let (_holding, mut waiting) = holding_and_waiting();
     waiting.tick(10_000);
     assert!(waiting.run.store.writable().is_err());
@@ -208,7 +208,7 @@ fn a_batch_that_no_journal_file_can_hold_gets_its_space_beyond_the_limit() {
 
 #[test]
 fn spare_files_count_towards_the_limit_and_are_released_when_it_shrinks() {
-    let config = StoreConfig { recycle_from_bytes: 0, low_space_bytes: MIB / 4, ..config() };
+    let config = StoreConfig { recycle_min_bytes: 0, low_space_bytes: MIB / 4, ..config() };
     let mut shard = Shard::open(32 * MIB, config, 1, MIB);
     for _ in 0..120 {
         shard.append(0, 100_000, NOW);

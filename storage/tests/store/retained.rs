@@ -10,7 +10,7 @@ use storage::disk::sim::{SimOp, Survival};
 use storage::disk::{BLOCK, Disk, SimDisk};
 use storage::journal::Durability;
 use storage::retained::SegmentFile;
-use storage::store::{JournalBypass, TopicStatus, remove_gone_partitions};
+use storage::store::{JournalBypass, TopicStatus, remove_deleted_partitions};
 use storage::{LogConfig, Offset, PartitionSpec, StoreConfig};
 
 use crate::harness::*;
@@ -84,9 +84,9 @@ impl Topic {
 }
 
 fn files(disk: &SimDisk, parent: &str, extension: &str) -> Vec<PathBuf> {
-    let is_wanted =
+    let is_match =
         |path: &PathBuf| path.starts_with(parent) && path.extension().is_some_and(|it| it == extension);
-    disk.files().into_iter().filter(is_wanted).collect()
+    disk.files().into_iter().filter(is_match).collect()
 }
 
 fn data_files(disk: &SimDisk) -> Vec<PathBuf> {
@@ -161,7 +161,7 @@ fn files_are_retained_while_the_flusher_is_behind_and_drained_when_the_load_ends
     assert_eq!(topic.run.store.stats().retained_bytes, 0);
     let bytes = batch(BatchOptions::default(), 0, 1, 10_000, NOW);
     for spec in (0..PARTITIONS).cycle().take(1000) {
-        topic.run.pool.run_until(topic.run.store.wait_for_room());
+        topic.run.pool.run_until(topic.run.store.wait_for_capacity());
         let appended = append(&topic.run.log(&topic.specs[spec]), &bytes).unwrap();
         topic.expected[spec].extend(stored(&bytes, appended.base_offset));
     }
@@ -177,7 +177,7 @@ fn the_partitions_of_a_catch_up_read_share_their_disk_reads() {
     let mut topic = Topic::new(config()).restart(config(), |_| {});
     let reads = Rc::new(std::cell::Cell::new(0));
     let counter = Rc::clone(&reads);
-    topic.disk.set_pace(move |operation| {
+    topic.disk.set_latency(move |operation| {
         counter.update(|count| count + usize::from(operation == SimOp::Read));
         Box::pin(async {})
     });
@@ -194,7 +194,7 @@ fn the_partitions_of_a_catch_up_read_share_their_disk_reads() {
 }
 
 #[test]
-fn what_retention_deletes_is_never_copied() {
+fn records_deleted_by_retention_are_never_drained() {
     let mut topic = Topic::new(config());
     topic.run.pool.run_until(topic.run.store.flush()).unwrap();
     let before = topic.run.store.stats().segment_written_bytes;
@@ -210,7 +210,7 @@ fn what_retention_deletes_is_never_copied() {
 }
 
 #[test]
-fn deleted_records_leave_the_disk_under_load_and_never_come_back() {
+fn deleted_records_are_erased_under_load_and_never_reappear() {
     let mut topic = Topic::new(config());
     let (deleted, files) = (topic.specs[0].clone(), data_files(&topic.disk));
     topic.run.pool.run_until(topic.run.store.delete_partition(&deleted.id())).unwrap();
@@ -239,7 +239,7 @@ fn damage_to_a_retained_file_is_never_served_and_is_repaired_from_another_replic
         let mut topic = Topic::new(config()).restart(config(), |disk| damage(disk, &data_files(disk)[1]));
         let mut damaged = 0;
         for (spec, expected) in topic.specs.iter().zip(&topic.expected) {
-            let (log, peer) = (topic.run.log(spec), Peer { content: expected.clone(), lacking: 0..0 });
+            let (log, peer) = (topic.run.log(spec), Peer { content: expected.clone(), missing: 0..0 });
             let read = topic.run.try_read_all(&log, Offset(0), 70_000);
             assert!(read.map_or(log.is_damaged(), |bytes| bytes == *expected), "damage {number}: {log:?}");
             damaged += usize::from(log.is_damaged());
@@ -258,8 +258,8 @@ fn a_full_disk_postpones_the_drain() {
         let mut topic = Topic::new(config()).restart(idle, |_| {});
         topic.disk.fill_up_after(SimOp::Write, successes);
         topic.tick(1000);
-        assert!(topic.run.ended.borrow().is_empty() && topic.run.store.stats().undrained_bytes > 0);
-        topic.disk.make_room();
+        assert!(topic.run.loop_results.borrow().is_empty() && topic.run.store.stats().undrained_bytes > 0);
+        topic.disk.clear_disk_full();
         topic.tick(2000);
         assert_eq!(topic.run.store.stats().retained_files, 0);
         topic.crash().assert_readable();
@@ -290,8 +290,8 @@ fn a_stray_partition_has_all_its_records_in_its_directory() {
     let Topic { disk, mut run, specs, expected } = Topic::new(unknown());
     run.pool.run_until(run.store.set_aside_partition(&specs[0].id())).unwrap();
     run.shutdown();
-    let is_wanted = |name: &str| name != "orders-1";
-    futures::executor::block_on(remove_gone_partitions(&disk, Path::new(DATA), is_wanted, |_, _| {
+    let is_assigned = |name: &str| name != "orders-1";
+    futures::executor::block_on(remove_deleted_partitions(&disk, Path::new(DATA), is_assigned, |_, _| {
         TopicStatus::Unknown
     }))
     .unwrap();
@@ -361,7 +361,7 @@ fn a_start_that_fails_at_any_point_neither_deletes_nor_forgets_a_file_without_it
 }
 
 #[test]
-fn a_lost_index_calls_for_a_scrub_until_one_has_finished() {
+fn a_lost_index_requires_a_scrub_until_one_has_finished() {
     let topic = Topic::new(config()).restart(config(), |_| ());
     assert!(!topic.run.store.needs_scrub());
     let mut topic = topic.restart(config(), |disk| remove(disk, &index_of(&data_files(disk)[1]))).crash();
@@ -392,10 +392,10 @@ fn every_new_shard_inherits_the_need_for_a_scrub() {
 
 #[test]
 fn the_manuals_steps_restore_a_lost_file_after_its_segments_were_salvaged() {
-    fn repair_alone(topic: &mut Topic) {
+    fn repair_without_peers(topic: &mut Topic) {
         for spec in &topic.specs {
-            let (log, nobody) = (topic.run.log(spec), Peer { content: Vec::new(), lacking: 0..i64::MAX });
-            topic.run.pool.run_until(topic.run.store.repair(&log, &nobody)).unwrap();
+            let (log, empty_peer) = (topic.run.log(spec), Peer { content: Vec::new(), missing: 0..i64::MAX });
+            topic.run.pool.run_until(topic.run.store.repair(&log, &empty_peer)).unwrap();
         }
     }
     for number in 0..data_files(&Topic::new(config()).disk).len() {
@@ -403,7 +403,7 @@ fn the_manuals_steps_restore_a_lost_file_after_its_segments_were_salvaged() {
         let data = data_files(&topic.disk)[number].clone();
         let backup = [index_of(&data), data.clone()].map(|path| (topic.disk.content(&path).unwrap(), path));
         let mut topic = topic.restart(config(), |disk| remove(disk, &data));
-        repair_alone(&mut topic);
+        repair_without_peers(&mut topic);
         let mut topic = topic.restart(config(), |disk| {
             for damaged in files(disk, "/data/topics", "damaged") {
                 futures::executor::block_on(disk.rename(&damaged, &damaged.with_extension(""))).unwrap();
@@ -411,14 +411,14 @@ fn the_manuals_steps_restore_a_lost_file_after_its_segments_were_salvaged() {
             backup.iter().for_each(|(content, path)| write(disk, path, content));
             remove(disk, &index_of(&data).with_extension("index.lost"));
         });
-        repair_alone(&mut topic);
+        repair_without_peers(&mut topic);
         assert_eq!(topic.run.store.stats().damaged_partitions, 0, "file {number}");
         topic.assert_readable();
     }
 }
 
 #[test]
-fn the_loss_of_a_file_that_was_being_drained_spares_what_was_copied() {
+fn losing_a_file_during_its_drain_keeps_the_copied_batches() {
     let mut topic = Topic::new(config());
     topic.run.pool.run_until(topic.run.store.flush()).unwrap();
     topic.run.pool.run_until(topic.run.store.drain()).unwrap();
@@ -434,7 +434,7 @@ fn the_loss_of_a_file_that_was_being_drained_spares_what_was_copied() {
 }
 
 #[test]
-fn what_was_only_written_is_synced_before_it_is_retained() {
+fn unsynced_commits_are_synced_before_they_are_retained() {
     let topic = Topic::new(StoreConfig { durability: Durability::Write, ..config() });
     assert!(topic.run.store.stats().retained_files > 0);
     let mut topic = topic.crash();
@@ -508,7 +508,7 @@ fn tools_do_not_read_truncated_batches_into_a_complete_stray() {
 }
 
 #[test]
-fn a_segment_that_was_cut_short_before_a_span_can_be_closed() {
+fn a_segment_whose_file_was_truncated_before_a_span_can_be_closed() {
     for requests in 0..2 {
         let mut topic = Topic::new(config());
         topic.run.pool.run_until(topic.run.store.flush()).unwrap();
@@ -524,16 +524,16 @@ fn a_segment_that_was_cut_short_before_a_span_can_be_closed() {
         }
         append(&first, &tiny).unwrap();
         topic.specs.extend(others);
-        let cut =
+        let truncate =
             |disk: &SimDisk| write(disk, files(disk, "/data/topics/orders-0", "log").last().unwrap(), &[]);
-        let mut topic = topic.restart(config(), cut);
+        let mut topic = topic.restart(config(), truncate);
         topic.produce(1, 0);
         topic.run.shutdown();
     }
 }
 
 #[test]
-fn draining_spares_the_reserve_unless_it_frees_space() {
+fn draining_does_not_use_the_reserve_unless_it_frees_space() {
     let idle = StoreConfig { retains_eagerly: false, ..config() };
     let mut topic = Topic::new(config()).restart(idle, |disk| disk.set_free_space(5 << 18));
     let before = topic.run.store.stats().retained_files;

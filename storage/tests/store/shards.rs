@@ -31,27 +31,27 @@ fn open_all(disk: &SimDisk, shards: u32, specs: &[PartitionSpec], finish: bool) 
 }
 
 #[test]
-fn partitions_follow_the_number_of_shards_and_keep_everything() {
+fn partitions_keep_all_records_when_the_number_of_shards_changes() {
     let config = Rc::new(small_log_config());
     let specs: Vec<_> = (0..PARTITIONS as i32).map(|p| spec(p, &config)).collect();
     let mut disk = SimDisk::new(1);
     let mut expected = vec![Vec::new(); PARTITIONS];
-    for (life, shards) in [1, 2, 3, 1, 1, 2].into_iter().enumerate() {
-        if life % 2 == 1 {
+    for (round, shards) in [1, 2, 3, 1, 1, 2].into_iter().enumerate() {
+        if round % 2 == 1 {
             // The power fails after all shards are open but before the migration is committed, so the next
             // start repeats it.
             drop(open_all(&disk, shards, &specs, false));
-            disk = disk.crash(Survival::AnySubset, life as u64);
+            disk = disk.crash(Survival::AnySubset, round as u64);
         }
         let mut runs = open_all(&disk, shards, &specs, true);
         for (p, spec) in specs.iter().enumerate() {
             let run = &mut runs[p % shards as usize];
             let log = run.log(spec);
-            assert_eq!(run.read_all(&log, Offset(0), 3000), expected[p], "round{life}, partition {p}");
-            for i in 0..10 + life as u64 * 7 {
+            assert_eq!(run.read_all(&log, Offset(0), 3000), expected[p], "round{round}, partition {p}");
+            for i in 0..10 + round as u64 * 7 {
                 let options = BatchOptions {
                     producer_id: 5,
-                    producer_epoch: life as i16,
+                    producer_epoch: round as i16,
                     base_sequence: i as i32,
                     ..BatchOptions::default()
                 };
@@ -60,11 +60,11 @@ fn partitions_follow_the_number_of_shards_and_keep_everything() {
                 expected[p].extend_from_slice(&stored(&batch, outcome.base_offset));
             }
         }
-        match life {
+        match round {
             2 | 4 => runs.into_iter().for_each(Run::shutdown),
             _ => drop(runs),
         }
-        disk = disk.crash(Survival::AnySubset, 77 + life as u64);
+        disk = disk.crash(Survival::AnySubset, 77 + round as u64);
     }
     let generations: std::collections::BTreeSet<_> = disk
         .files()
@@ -75,7 +75,7 @@ fn partitions_follow_the_number_of_shards_and_keep_everything() {
 }
 
 #[test]
-fn no_produce_is_accepted_before_the_change_counts() {
+fn appends_are_rejected_until_the_migration_is_committed() {
     let config = Rc::new(small_log_config());
     let spec = spec(0, &config);
     let disk = SimDisk::new(2);
@@ -135,7 +135,7 @@ fn a_segment_that_was_never_checkpointed_survives_a_migration() {
     assert_eq!(run.store.stats().flush_rounds, 0);
     let content = run.read_all(&log, Offset(0), 3000);
     let disk = disk.crash(Survival::Everything, 1);
-    assert!(disk.files().iter().any(|path| path.extension().is_some_and(|ending| ending == "log")));
+    assert!(disk.files().iter().any(|path| path.extension().is_some_and(|extension| extension == "log")));
     let mut run = open_all(&disk, 2, std::slice::from_ref(&spec), true).remove(0);
     let log = run.log(&spec);
     assert!(!log.is_damaged() && run.read_all(&log, Offset(0), 3000) == content);

@@ -37,10 +37,10 @@ fn flushed(run: &Run) -> u64 {
 }
 
 #[test]
-fn a_record_in_the_journal_is_compacted_as_soon_as_its_lag_is_over_and_others_stay_there() {
+fn max_compaction_lag_flushes_and_compacts_only_the_overdue_log() {
     let due = LogConfig { min_cleanable_dirty_ratio: 1.0, max_compaction_lag_ms: 5_000, ..compacted() };
-    let patient = LogConfig { max_compaction_lag_ms: 60_000, ..due.clone() };
-    let specs = [spec(0, &Rc::new(due)), spec(1, &Rc::new(patient)), spec(2, &Rc::new(small_log_config()))];
+    let not_due = LogConfig { max_compaction_lag_ms: 60_000, ..due.clone() };
+    let specs = [spec(0, &Rc::new(due)), spec(1, &Rc::new(not_due)), spec(2, &Rc::new(small_log_config()))];
     let disk = SimDisk::new(1);
     let mut run = open(&disk, &specs);
     for spec in &specs {
@@ -67,7 +67,7 @@ fn a_record_in_the_journal_is_compacted_as_soon_as_its_lag_is_over_and_others_st
 }
 
 #[test]
-fn what_fills_a_segment_is_compacted_before_the_flusher_comes() {
+fn journaled_batches_that_fill_a_segment_are_compacted_before_a_flush_round() {
     let spec = spec(0, &Rc::new(compacted()));
     let mut run = open(&SimDisk::new(2), std::slice::from_ref(&spec));
     let log = run.log(&spec);
@@ -79,7 +79,7 @@ fn what_fills_a_segment_is_compacted_before_the_flusher_comes() {
 }
 
 #[test]
-fn retention_by_time_reaches_what_is_only_in_the_journal() {
+fn retention_by_time_applies_to_records_that_are_only_in_the_journal() {
     let config = |retention_ms| Rc::new(LogConfig { retention_ms, ..small_log_config() });
     let specs = [spec(0, &config(5_000)), spec(1, &config(60_000))];
     let disk = SimDisk::new(3);
@@ -100,7 +100,7 @@ fn retention_by_time_reaches_what_is_only_in_the_journal() {
 }
 
 /// Appends a record without a timestamp at the time `now_ms`.
-fn put_timeless(run: &mut Run, log: &PartitionLog<SimDisk>, now_ms: i64) {
+fn put_without_timestamp(run: &mut Run, log: &PartitionLog<SimDisk>, now_ms: i64) {
     let bytes = batch(BatchOptions::default(), 1, 1, 100, -1);
     let context = AppendContext {
         leader_epoch: LeaderEpoch(0),
@@ -115,35 +115,35 @@ fn put_timeless(run: &mut Run, log: &PartitionLog<SimDisk>, now_ms: i64) {
 
 /// The event between the appends and the retention check.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Meanwhile {
+enum Event {
     Nothing,
     Flush,
-    Stop,
+    Shutdown,
     PowerFailure,
 }
 
 #[test]
 fn records_without_timestamps_expire_by_the_time_of_the_last_append() {
     let specs = [spec(0, &Rc::new(LogConfig { retention_ms: 60_000, ..small_log_config() }))];
-    for meanwhile in [Meanwhile::Nothing, Meanwhile::Flush, Meanwhile::Stop, Meanwhile::PowerFailure] {
+    for event in [Event::Nothing, Event::Flush, Event::Shutdown, Event::PowerFailure] {
         let disk = SimDisk::new(4);
         disk.set_time(NOW);
         let mut run = open(&disk, &specs);
         let log = run.log(&specs[0]);
-        put_timeless(&mut run, &log, NOW - 50_000);
-        put_timeless(&mut run, &log, NOW);
-        if meanwhile != Meanwhile::Nothing {
+        put_without_timestamp(&mut run, &log, NOW - 50_000);
+        put_without_timestamp(&mut run, &log, NOW);
+        if event != Event::Nothing {
             run.pool.run_until(run.store.flush()).unwrap();
         }
         // File changes during shutdown or recovery must not count as appends.
         disk.set_time(NOW + 50_000);
-        match meanwhile {
-            Meanwhile::Nothing | Meanwhile::Flush => {}
-            Meanwhile::Stop => {
+        match event {
+            Event::Nothing | Event::Flush => {}
+            Event::Shutdown => {
                 run.shutdown();
                 run = open(&disk, &specs);
             }
-            Meanwhile::PowerFailure => {
+            Event::PowerFailure => {
                 drop(run);
                 run = open(&disk.crash(Survival::Nothing, 1), &specs);
             }
@@ -152,13 +152,13 @@ fn records_without_timestamps_expire_by_the_time_of_the_last_append() {
         for (now_ms, log_start) in [(NOW + 60_000, 0), (NOW + 60_001, 2)] {
             run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(now_ms))).unwrap();
             let found = log.offsets().log_start_offset;
-            assert_eq!(found, Offset(log_start), "{meanwhile:?}, after {} ms", now_ms - NOW);
+            assert_eq!(found, Offset(log_start), "{event:?}, after {} ms", now_ms - NOW);
         }
     }
 }
 
 #[test]
-fn a_segment_without_timestamps_is_closed_when_its_time_is_over() {
+fn a_segment_without_timestamps_rolls_after_segment_ms() {
     let specs = [spec(0, &Rc::new(LogConfig { segment_ms: 60_000, ..small_log_config() }))];
     let disk = SimDisk::new(5);
     let mut run = open(&disk, &specs);
@@ -167,7 +167,7 @@ fn a_segment_without_timestamps_is_closed_when_its_time_is_over() {
         disk.files().iter().filter(|file| file.extension().is_some_and(|e| e == "log")).count()
     };
     for (seconds, count) in [(0, 1), (60, 1), (61, 2), (121, 2), (122, 3)] {
-        put_timeless(&mut run, &log, NOW + 1000 * seconds);
+        put_without_timestamp(&mut run, &log, NOW + 1000 * seconds);
         if seconds != 60 {
             // The time of the flush is irrelevant: one flush may write batches of two segments.
             run.pool.run_until(run.store.flush()).unwrap();

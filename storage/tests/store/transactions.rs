@@ -11,7 +11,7 @@ use storage::{
     clock::{MonotonicMs, ProvenWallClockMs, WallClockMs},
     disk::{Disk, SimDisk, sim::Survival},
     journal::Durability,
-    partition::{Fetched, RecordSource},
+    partition::{RecordSource, RepairFetch},
     store::HighWatermarkMode,
 };
 
@@ -19,8 +19,8 @@ use storage::{
 
 /// Transaction versions: in version 1 all transactions of a producer share an epoch, and in version 2 each
 /// has its own.
-const ONE_EPOCH: i16 = 1;
-const OWN_EPOCHS: i16 = 2;
+const TXN_V1: i16 = 1;
+const TXN_V2: i16 = 2;
 
 fn data(producer_id: i64, producer_epoch: i16, base_sequence: i32, is_transactional: bool) -> BatchOptions {
     BatchOptions { producer_id, producer_epoch, base_sequence, is_transactional, ..BatchOptions::default() }
@@ -46,10 +46,10 @@ fn produce(
     options: BatchOptions,
     records: usize,
 ) -> Result<AppendOutcome, AppendError> {
-    append_as(log, &batch(options, 0, records, 60, NOW), Origin::Client, OWN_EPOCHS)
+    append_as(log, &batch(options, 0, records, 60, NOW), Origin::Client, TXN_V2)
 }
 
-fn end(
+fn end_txn(
     log: &PartitionLog<SimDisk>,
     (producer, epoch): (i64, i16),
     committed: bool,
@@ -79,12 +79,12 @@ fn all_durable(run: &mut Run) {
     run.settle();
 }
 
-fn stable(log: &PartitionLog<SimDisk>) -> i64 {
+fn last_stable_offset(log: &PartitionLog<SimDisk>) -> i64 {
     log.offsets().last_stable_offset.0
 }
 
 fn producer(log: &PartitionLog<SimDisk>, id: i64) -> Option<ActiveProducer> {
-    log.producers().into_iter().find(|known| known.producer_id.0 == id)
+    log.producers().into_iter().find(|state| state.producer_id.0 == id)
 }
 
 // ---- append validation
@@ -101,124 +101,132 @@ fn a_transaction_holds_the_last_stable_offset_until_its_marker_is_committed() {
     assert_eq!(log.open_transaction(ProducerId(8)), None);
     all_durable(&mut run);
     log.advance_high_watermark(Offset(6));
-    assert_eq!(stable(&log), 2);
+    assert_eq!(last_stable_offset(&log), 2);
     let unstable = |run: &Run| {
-        let told = run.store.unstable_partitions().into_iter();
-        told.map(|partition| (partition.open_since_ms, partition.held_back)).collect::<Vec<_>>()
+        let reported = run.store.unstable_partitions().into_iter();
+        reported
+            .map(|partition| (partition.open_since_ms, partition.last_stable_offset_lag))
+            .collect::<Vec<_>>()
     };
     assert_eq!(unstable(&run), [(Some(NOW), 4)]);
-    let marker = end(&log, (7, 1), true, 0, OWN_EPOCHS).unwrap();
+    let marker = end_txn(&log, (7, 1), true, 0, TXN_V2).unwrap();
     assert_eq!((marker.base_offset, marker.last_offset), (Offset(6), Offset(6)), "a marker takes one offset");
     produce(&log, BatchOptions::default(), 1).unwrap();
     all_durable(&mut run);
     assert_eq!(log.open_transaction(ProducerId(7)), None);
-    assert_eq!(stable(&log), 2, "the marker may still be truncated");
+    assert_eq!(last_stable_offset(&log), 2, "the marker may still be truncated");
     assert_eq!(unstable(&run), [(None, 4)]);
     log.advance_high_watermark(Offset(7));
-    assert_eq!((stable(&log), unstable(&run)), (7, vec![]));
-    let known = producer(&log, 7).unwrap();
-    let facts = (known.producer_epoch, known.last_sequence, known.last_offset.0, known.coordinator_epoch);
-    assert_eq!(facts, (1, -1, 6, Some(0)));
+    assert_eq!((last_stable_offset(&log), unstable(&run)), (7, vec![]));
+    let state = producer(&log, 7).unwrap();
+    let fields = (state.producer_epoch, state.last_sequence, state.last_offset.0, state.coordinator_epoch);
+    assert_eq!(fields, (1, -1, 6, Some(0)));
 }
 
 #[test]
-fn a_plain_batch_amid_a_transaction_is_refused_and_a_repeated_one_is_not() {
+fn a_non_transactional_batch_during_a_transaction_is_rejected_and_a_duplicate_is_not() {
     let disk = SimDisk::new(1);
     let (_run, log) = open(&disk, &spec(0, &Rc::new(small_log_config())));
     produce(&log, data(7, 0, 0, true), 2).unwrap();
-    let refused = produce(&log, data(7, 0, 2, false), 1).unwrap_err();
-    assert!(
-        matches!(refused, AppendError::InvalidTransactionState { producer_id: ProducerId(7) }),
-        "{refused}"
-    );
-    assert_eq!(refused.code(), protocol::ErrorCode::INVALID_TXN_STATE);
-    let again = produce(&log, data(7, 0, 0, true), 2).unwrap();
-    assert!(again.duplicate && again.base_offset == Offset(0));
+    let error = produce(&log, data(7, 0, 2, false), 1).unwrap_err();
+    assert!(matches!(error, AppendError::InvalidTransactionState { producer_id: ProducerId(7) }), "{error}");
+    assert_eq!(error.code(), protocol::ErrorCode::INVALID_TXN_STATE);
+    let retry = produce(&log, data(7, 0, 0, true), 2).unwrap();
+    assert!(retry.duplicate && retry.base_offset == Offset(0));
     produce(&log, data(8, 0, 0, false), 1).unwrap();
-    end(&log, (7, 0), false, 0, ONE_EPOCH).unwrap();
+    end_txn(&log, (7, 0), false, 0, TXN_V1).unwrap();
     produce(&log, data(7, 0, 2, false), 1).unwrap();
 }
 
 #[test]
-fn with_an_epoch_for_each_transaction_a_marker_ends_one_once_and_a_late_one_ends_none() {
+fn in_transaction_version_2_duplicate_markers_are_ignored_and_late_ones_rejected() {
     let disk = SimDisk::new(1);
     let (_run, log) = open(&disk, &spec(0, &Rc::new(small_log_config())));
     produce(&log, data(7, 3, 0, true), 2).unwrap();
-    let stale = end(&log, (7, 3), true, 5, OWN_EPOCHS).unwrap_err();
-    assert!(matches!(stale, AppendError::InvalidProducerEpoch { offered: 3, current: 3, .. }), "{stale}");
-    let first = end(&log, (7, 4), true, 5, OWN_EPOCHS).unwrap();
+    let stale = end_txn(&log, (7, 3), true, 5, TXN_V2).unwrap_err();
+    assert!(matches!(stale, AppendError::InvalidProducerEpoch { received: 3, current: 3, .. }), "{stale}");
+    let first = end_txn(&log, (7, 4), true, 5, TXN_V2).unwrap();
     let log_end = log.offsets().log_end_offset;
     for _ in 0..2 {
-        let repeated = end(&log, (7, 4), true, 5, OWN_EPOCHS).unwrap();
+        let repeated = end_txn(&log, (7, 4), true, 5, TXN_V2).unwrap();
         assert!(repeated.duplicate && repeated.last_offset == first.last_offset);
     }
     assert_eq!(log.offsets().log_end_offset, log_end, "nothing was appended");
     // The previous transaction's marker must not end the next transaction.
     produce(&log, data(7, 4, 0, true), 1).unwrap();
     for epoch in [3, 4] {
-        let late = end(&log, (7, epoch), false, 5, OWN_EPOCHS).unwrap_err();
+        let late = end_txn(&log, (7, epoch), false, 5, TXN_V2).unwrap_err();
         assert_eq!(late.code(), protocol::ErrorCode::INVALID_PRODUCER_EPOCH);
     }
     let late = produce(&log, data(7, 3, 2, true), 1).unwrap_err();
-    assert!(matches!(late, AppendError::InvalidProducerEpoch { offered: 3, current: 4, .. }), "{late}");
+    assert!(matches!(late, AppendError::InvalidProducerEpoch { received: 3, current: 4, .. }), "{late}");
 }
 
 #[test]
-fn with_one_epoch_for_all_transactions_markers_and_sequences_go_on_with_it() {
+fn in_transaction_version_1_markers_and_sequences_continue_in_the_same_epoch() {
     let disk = SimDisk::new(1);
     let (_run, log) = open(&disk, &spec(0, &Rc::new(small_log_config())));
     for round in 0..3 {
         produce(&log, data(7, 3, round * 2, true), 2).unwrap();
-        end(&log, (7, 3), round != 1, 5, ONE_EPOCH).unwrap();
+        end_txn(&log, (7, 3), round != 1, 5, TXN_V1).unwrap();
     }
-    let below = end(&log, (7, 2), true, 5, ONE_EPOCH).unwrap_err();
-    assert!(matches!(below, AppendError::InvalidProducerEpoch { offered: 2, current: 3, .. }), "{below}");
+    let old_epoch = end_txn(&log, (7, 2), true, 5, TXN_V1).unwrap_err();
+    assert!(
+        matches!(old_epoch, AppendError::InvalidProducerEpoch { received: 2, current: 3, .. }),
+        "{old_epoch}"
+    );
 }
 
 #[test]
-fn a_replaced_coordinator_ends_nothing() {
+fn a_marker_from_an_old_coordinator_epoch_is_fenced() {
     let disk = SimDisk::new(1);
     let (_run, log) = open(&disk, &spec(0, &Rc::new(small_log_config())));
     produce(&log, data(7, 0, 0, true), 1).unwrap();
-    end(&log, (7, 1), true, 5, OWN_EPOCHS).unwrap();
+    end_txn(&log, (7, 1), true, 5, TXN_V2).unwrap();
     produce(&log, data(7, 1, 0, true), 1).unwrap();
-    for version in [ONE_EPOCH, OWN_EPOCHS] {
-        let fenced = end(&log, (7, 2), false, 4, version).unwrap_err();
-        assert!(matches!(fenced, AppendError::CoordinatorFenced { offered: 4, current: 5, .. }), "{fenced}");
+    for version in [TXN_V1, TXN_V2] {
+        let fenced = end_txn(&log, (7, 2), false, 4, version).unwrap_err();
+        assert!(matches!(fenced, AppendError::CoordinatorFenced { received: 4, current: 5, .. }), "{fenced}");
         assert_eq!(fenced.code(), protocol::ErrorCode::TRANSACTION_COORDINATOR_FENCED);
     }
-    end(&log, (7, 2), false, 6, OWN_EPOCHS).unwrap();
+    end_txn(&log, (7, 2), false, 6, TXN_V2).unwrap();
 }
 
 #[test]
-fn a_marker_without_a_transaction_keeps_out_what_is_late() {
+fn a_marker_without_a_transaction_fences_late_batches() {
     let disk = SimDisk::new(1);
     let (_run, log) = open(&disk, &spec(0, &Rc::new(small_log_config())));
-    assert!(!end(&log, (7, 4), false, 0, OWN_EPOCHS).unwrap().duplicate);
+    assert!(!end_txn(&log, (7, 4), false, 0, TXN_V2).unwrap().duplicate);
     let late = produce(&log, data(7, 3, 0, true), 1).unwrap_err();
     assert_eq!(late.code(), protocol::ErrorCode::INVALID_PRODUCER_EPOCH);
-    let amid = produce(&log, data(7, 4, 2, true), 1).unwrap_err();
-    assert!(matches!(amid, AppendError::OutOfOrderSequence { got: 2, expected: 0, .. }), "{amid}");
+    let out_of_order = produce(&log, data(7, 4, 2, true), 1).unwrap_err();
+    assert!(
+        matches!(out_of_order, AppendError::OutOfOrderSequence { got: 2, expected: 0, .. }),
+        "{out_of_order}"
+    );
     produce(&log, data(7, 4, 0, true), 1).unwrap();
     // For an unknown producer, the first batch of a transaction must have sequence number 0, except in
     // transaction version 1.
-    let amid = produce(&log, data(8, 0, 2, true), 1).unwrap_err();
-    assert!(matches!(amid, AppendError::OutOfOrderSequence { got: 2, expected: 0, .. }), "{amid}");
-    append_as(&log, &batch(data(8, 0, 2, true), 0, 1, 60, NOW), Origin::Client, ONE_EPOCH).unwrap();
+    let out_of_order = produce(&log, data(8, 0, 2, true), 1).unwrap_err();
+    assert!(
+        matches!(out_of_order, AppendError::OutOfOrderSequence { got: 2, expected: 0, .. }),
+        "{out_of_order}"
+    );
+    append_as(&log, &batch(data(8, 0, 2, true), 0, 1, 60, NOW), Origin::Client, TXN_V1).unwrap();
 }
 
 #[test]
-fn a_coordinators_batches_have_no_sequence_and_belong_to_transactions_all_the_same() {
+fn coordinator_batches_without_a_sequence_belong_to_transactions() {
     let disk = SimDisk::new(1);
     let (_run, log) = open(&disk, &spec(0, &Rc::new(small_log_config())));
     let offsets = |epoch| batch(data(7, epoch, -1, true), 0, 1, 60, NOW);
     for _ in 0..2 {
-        append_as(&log, &offsets(1), Origin::Coordinator, OWN_EPOCHS).unwrap();
+        append_as(&log, &offsets(1), Origin::Coordinator, TXN_V2).unwrap();
     }
     assert_eq!(log.open_transaction(ProducerId(7)).unwrap().start, Offset(0));
-    end(&log, (7, 2), true, 0, OWN_EPOCHS).unwrap();
-    let late = append_as(&log, &offsets(1), Origin::Coordinator, OWN_EPOCHS).unwrap_err();
-    assert!(matches!(late, AppendError::InvalidProducerEpoch { offered: 1, current: 2, .. }), "{late}");
+    end_txn(&log, (7, 2), true, 0, TXN_V2).unwrap();
+    let late = append_as(&log, &offsets(1), Origin::Coordinator, TXN_V2).unwrap_err();
+    assert!(matches!(late, AppendError::InvalidProducerEpoch { received: 1, current: 2, .. }), "{late}");
 }
 
 #[test]
@@ -231,7 +239,7 @@ fn markers_survive_a_power_failure_whatever_the_durability() {
     let log = run.log(&spec);
     produce(&log, data(7, 0, 0, true), 1).unwrap();
     all_durable(&mut run);
-    end(&log, (7, 1), true, 0, OWN_EPOCHS).unwrap();
+    end_txn(&log, (7, 1), true, 0, TXN_V2).unwrap();
     all_durable(&mut run);
     produce(&log, BatchOptions::default(), 1).unwrap();
     all_durable(&mut run);
@@ -239,28 +247,28 @@ fn markers_survive_a_power_failure_whatever_the_durability() {
     let run = Run::open(&disk.crash(Survival::Nothing, 1), config, vec![spec.clone()]).unwrap();
     let log = run.log(&spec);
     assert_eq!(log.offsets().log_end_offset, Offset(2), "the batch after the marker was not synced");
-    assert_eq!((log.open_transaction(ProducerId(7)), stable(&log)), (None, 2));
+    assert_eq!((log.open_transaction(ProducerId(7)), last_stable_offset(&log)), (None, 2));
 }
 
 #[test]
-fn who_has_an_open_transaction_is_not_forgotten() {
+fn a_producer_with_an_open_transaction_does_not_expire() {
     let disk = SimDisk::new(1);
     let (mut run, log) = open(&disk, &spec(0, &Rc::new(small_log_config())));
     run.store.set_producer_expiration(100);
     produce(&log, data(7, 0, 0, true), 1).unwrap();
     produce(&log, data(8, 0, 0, false), 1).unwrap();
     all_durable(&mut run);
-    let mut known_at = |ms: i64| {
+    let mut producers_at = |ms: i64| {
         let proven = ProvenWallClockMs(NOW);
         run.pool.run_until(run.store.tick(MonotonicMs(NOW + ms), proven)).unwrap();
         run.pool.run_until(run.store.enforce_retention(proven)).unwrap();
-        log.producers().iter().map(|known| known.producer_id.0).collect::<Vec<_>>()
+        log.producers().iter().map(|state| state.producer_id.0).collect::<Vec<_>>()
     };
-    assert_eq!(known_at(0), [7, 8]);
-    assert_eq!(known_at(1_000), [7]);
-    end(&log, (7, 1), true, 0, OWN_EPOCHS).unwrap();
-    assert_eq!(known_at(1_001), [7], "its idle time begins with the marker");
-    assert_eq!(known_at(2_000), []);
+    assert_eq!(producers_at(0), [7, 8]);
+    assert_eq!(producers_at(1_000), [7]);
+    end_txn(&log, (7, 1), true, 0, TXN_V2).unwrap();
+    assert_eq!(producers_at(1_001), [7], "its idle time begins with the marker");
+    assert_eq!(producers_at(2_000), []);
 }
 
 #[test]
@@ -272,29 +280,29 @@ fn retention_may_pass_an_open_transaction() {
         produce(&log, BatchOptions::default(), 10).unwrap();
         all_durable(&mut run);
     }
-    assert_eq!(stable(&log), 0);
+    assert_eq!(last_stable_offset(&log), 0);
     run.pool.run_until(log.delete_records(Offset(60))).unwrap();
-    assert_eq!(stable(&log), 60);
+    assert_eq!(last_stable_offset(&log), 60);
     run.pool.run_until(run.store.flush()).unwrap();
     run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
     assert!(log.first_batch_offset() > Offset(0));
     drop(run);
     let (mut run, log) = open(&disk, &spec(0, &Rc::new(small_segments())));
     assert_eq!(log.open_transaction(ProducerId(7)).unwrap().start, Offset(60));
-    end(&log, (7, 1), false, 0, OWN_EPOCHS).unwrap();
+    end_txn(&log, (7, 1), false, 0, TXN_V2).unwrap();
     all_durable(&mut run);
-    assert_eq!(stable(&log), 92);
+    assert_eq!(last_stable_offset(&log), 92);
 }
 
 #[test]
-fn cutting_off_a_marker_opens_its_transaction_again() {
+fn truncating_a_marker_reopens_its_transaction() {
     for (is_flushed, high_watermark) in [(false, 0), (true, 0), (false, 5), (true, 5)] {
         let disk = SimDisk::new(1);
         let spec = replicated(small_log_config());
         let (mut run, log) = open(&disk, &spec);
         produce(&log, data(7, 0, 0, true), 3).unwrap();
-        let open_then = producer(&log, 7);
-        end(&log, (7, 1), true, 3, OWN_EPOCHS).unwrap();
+        let before_marker = producer(&log, 7);
+        end_txn(&log, (7, 1), true, 3, TXN_V2).unwrap();
         produce(&log, data(7, 1, 0, true), 1).unwrap();
         all_durable(&mut run);
         if is_flushed {
@@ -306,31 +314,31 @@ fn cutting_off_a_marker_opens_its_transaction_again() {
         run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(3))).unwrap();
         for _ in 0..2 {
             let log = run.log(&spec);
-            assert_eq!(producer(&log, 7), open_then, "{is_flushed} {high_watermark}");
+            assert_eq!(producer(&log, 7), before_marker, "{is_flushed} {high_watermark}");
             log.advance_high_watermark(Offset(3));
-            assert_eq!(stable(&log), 0);
+            assert_eq!(last_stable_offset(&log), 0);
             drop(run);
             run = open(&disk, &spec).0;
         }
         let log = run.log(&spec);
         run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(0))).unwrap();
-        assert_eq!((producer(&log, 7), stable(&log)), (None, 0));
+        assert_eq!((producer(&log, 7), last_stable_offset(&log)), (None, 0));
     }
 }
 
 /// Transactions of ten records each, every second one aborted, over several segments.
 fn fill_with_aborted(run: &mut Run, log: &PartitionLog<SimDisk>, count: i16) {
     for epoch in 0..count {
-        run.pool.run_until(run.store.wait_for_room());
+        run.pool.run_until(run.store.wait_for_capacity());
         produce(log, data(7, epoch, 0, true), 10).unwrap();
-        end(log, (7, epoch + 1), epoch % 2 == 0, 0, OWN_EPOCHS).unwrap();
+        end_txn(log, (7, epoch + 1), epoch % 2 == 0, 0, TXN_V2).unwrap();
         all_durable(run);
     }
 }
 
-fn told(run: &mut Run, log: &PartitionLog<SimDisk>, from: i64, next: i64) -> Vec<i64> {
-    let told = run.pool.run_until(log.aborted_transactions(Offset(from), Offset(next))).unwrap();
-    told.iter().map(|aborted| aborted.first_offset.0).collect()
+fn aborted_offsets(run: &mut Run, log: &PartitionLog<SimDisk>, from: i64, next: i64) -> Vec<i64> {
+    let reported = run.pool.run_until(log.aborted_transactions(Offset(from), Offset(next))).unwrap();
+    reported.iter().map(|aborted| aborted.first_offset.0).collect()
 }
 
 fn indexes(disk: &SimDisk) -> Vec<std::path::PathBuf> {
@@ -338,19 +346,22 @@ fn indexes(disk: &SimDisk) -> Vec<std::path::PathBuf> {
 }
 
 #[test]
-fn closed_segments_tell_which_transactions_were_aborted_and_damaged_ones_find_out_again() {
+fn closed_segments_index_aborted_transactions_and_damaged_indexes_are_rebuilt() {
     let disk = SimDisk::new(1);
     let spec = spec(0, &Rc::new(small_segments()));
     let (mut run, mut log) = open(&disk, &spec);
     fill_with_aborted(&mut run, &log, 20);
     let all: Vec<_> = (0..10).map(|n| 11 + 22 * n).collect();
-    assert_eq!(told(&mut run, &log, 0, 220), all);
+    assert_eq!(aborted_offsets(&mut run, &log, 0, 220), all);
     run.pool.run_until(run.store.flush()).unwrap();
     let files = indexes(&disk);
     assert!(files.len() > 2, "{files:?}");
     for damage in 0..4 {
-        assert_eq!(told(&mut run, &log, 0, 220), all, "{damage}");
-        assert_eq!((told(&mut run, &log, 22, 33), told(&mut run, &log, 22, 34)), (vec![], vec![33]));
+        assert_eq!(aborted_offsets(&mut run, &log, 0, 220), all, "{damage}");
+        assert_eq!(
+            (aborted_offsets(&mut run, &log, 22, 33), aborted_offsets(&mut run, &log, 22, 34)),
+            (vec![], vec![33])
+        );
         drop(log);
         match damage {
             0 => drop(run),
@@ -372,13 +383,13 @@ fn closed_segments_tell_which_transactions_were_aborted_and_damaged_ones_find_ou
 }
 
 #[test]
-fn a_truncation_does_not_need_the_missing_records_that_it_cuts_off() {
-    struct Nobody;
-    impl RecordSource for Nobody {
-        async fn fetch(&self, offsets: Range<Offset>) -> Fetched {
-            Fetched::Unavailable { until: offsets.end }
+fn a_truncation_does_not_need_the_missing_records_that_it_removes() {
+    struct EmptyPeer;
+    impl RecordSource for EmptyPeer {
+        async fn fetch(&self, offsets: Range<Offset>) -> RepairFetch {
+            RepairFetch::Unavailable { until: offsets.end }
         }
-        async fn fetch_from_leader(&self, _: Range<Offset>) -> Option<Fetched> {
+        async fn fetch_from_leader(&self, _: Range<Offset>) -> Option<RepairFetch> {
             None
         }
     }
@@ -394,10 +405,10 @@ fn a_truncation_does_not_need_the_missing_records_that_it_cuts_off() {
     futures::executor::block_on(disk.remove(&index)).unwrap();
     let (mut run, log) = open(&disk, &spec);
     run.pool.run_until(log.verify_segment(Offset::ZERO, async |_| ())).unwrap();
-    run.pool.run_until(run.store.repair(&log, &Nobody)).unwrap();
+    run.pool.run_until(run.store.repair(&log, &EmptyPeer)).unwrap();
     assert!(log.damage().missing[0].start > Offset(22));
     run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(22))).unwrap();
-    assert_eq!((told(&mut run, &log, 0, 22), log.is_damaged()), (vec![11], false));
+    assert_eq!((aborted_offsets(&mut run, &log, 0, 22), log.is_damaged()), (vec![11], false));
 }
 
 #[test]
@@ -406,7 +417,7 @@ fn a_log_without_aborted_transactions_has_no_index_of_them() {
     let (mut run, log) = open(&disk, &spec(0, &Rc::new(small_segments())));
     for epoch in 0..20 {
         produce(&log, data(7, epoch, 0, true), 10).unwrap();
-        end(&log, (7, epoch + 1), true, 0, OWN_EPOCHS).unwrap();
+        end_txn(&log, (7, epoch + 1), true, 0, TXN_V2).unwrap();
         all_durable(&mut run);
     }
     run.shutdown();
@@ -417,26 +428,26 @@ fn a_log_without_aborted_transactions_has_no_index_of_them() {
 
 /// A batch as the model sees it.
 #[derive(Debug, Clone, Copy)]
-struct Seen {
+struct ModelBatch {
     base: i64,
     end: i64,
     producer: i64,
     epoch: i16,
     last_sequence: i32,
-    what: What,
+    kind: BatchKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum What {
+enum BatchKind {
     Plain,
     Transactional,
-    End { committed: bool, coordinator_epoch: i32 },
+    Marker { committed: bool, coordinator_epoch: i32 },
 }
 
 /// All batches of the log.
 #[derive(Debug, Default)]
 struct Model {
-    batches: Vec<Seen>,
+    batches: Vec<ModelBatch>,
     coordinator_epoch: i32,
 }
 
@@ -447,60 +458,64 @@ impl Model {
 
     fn append(&mut self, bytes: &[u8], base: Offset) {
         let batch = BatchView::parse(bytes).unwrap();
-        let what = match EndTxnMarker::read(&batch) {
-            Some(EndTxnMarker { committed, coordinator_epoch }) => What::End { committed, coordinator_epoch },
-            None if batch.is_transactional() => What::Transactional,
-            None => What::Plain,
+        let kind = match EndTxnMarker::read(&batch) {
+            Some(EndTxnMarker { committed, coordinator_epoch }) => {
+                BatchKind::Marker { committed, coordinator_epoch }
+            }
+            None if batch.is_transactional() => BatchKind::Transactional,
+            None => BatchKind::Plain,
         };
         assert_eq!(base.0, self.end(), "offsets are contiguous");
-        self.batches.push(Seen {
+        self.batches.push(ModelBatch {
             base: base.0,
             end: base.0 + i64::from(batch.last_offset_delta()) + 1,
             producer: batch.producer_id(),
             epoch: batch.producer_epoch(),
             last_sequence: batch.last_sequence(),
-            what,
+            kind,
         });
     }
 
     fn producers(&self) -> BTreeMap<i64, ActiveProducer> {
-        let mut known = BTreeMap::<i64, ActiveProducer>::new();
-        for seen in self.batches.iter().filter(|seen| seen.producer >= 0) {
-            let producer = known.entry(seen.producer).or_insert(ActiveProducer {
-                producer_id: ProducerId(seen.producer),
-                producer_epoch: seen.epoch,
+        let mut states = BTreeMap::<i64, ActiveProducer>::new();
+        for entry in self.batches.iter().filter(|entry| entry.producer >= 0) {
+            let producer = states.entry(entry.producer).or_insert(ActiveProducer {
+                producer_id: ProducerId(entry.producer),
+                producer_epoch: entry.epoch,
                 last_sequence: -1,
                 last_offset: Offset(0),
                 last_timestamp_ms: 0,
                 coordinator_epoch: None,
                 transaction_start: None,
             });
-            if producer.producer_epoch != seen.epoch {
-                (producer.producer_epoch, producer.last_sequence) = (seen.epoch, -1);
+            if producer.producer_epoch != entry.epoch {
+                (producer.producer_epoch, producer.last_sequence) = (entry.epoch, -1);
             }
-            producer.last_offset = Offset(seen.end - 1);
-            match seen.what {
-                What::End { coordinator_epoch, .. } => {
+            producer.last_offset = Offset(entry.end - 1);
+            match entry.kind {
+                BatchKind::Marker { coordinator_epoch, .. } => {
                     (producer.coordinator_epoch, producer.transaction_start) =
                         (Some(coordinator_epoch), None);
                     continue;
                 }
-                What::Transactional => drop(producer.transaction_start.get_or_insert(Offset(seen.base))),
-                What::Plain => {}
+                BatchKind::Transactional => {
+                    drop(producer.transaction_start.get_or_insert(Offset(entry.base)))
+                }
+                BatchKind::Plain => {}
             }
-            producer.last_sequence = producer.last_sequence.max(seen.last_sequence);
+            producer.last_sequence = producer.last_sequence.max(entry.last_sequence);
         }
-        known
+        states
     }
 
     /// The last stable offset, computed from the batches below the high watermark.
-    fn stable(&self, high_watermark: i64, log_start: i64) -> i64 {
+    fn last_stable_offset(&self, high_watermark: i64, log_start: i64) -> i64 {
         let mut open = BTreeMap::new();
-        for seen in self.batches.iter().filter(|seen| seen.base < high_watermark) {
-            match seen.what {
-                What::End { .. } => drop(open.remove(&seen.producer)),
-                What::Transactional => drop(open.entry(seen.producer).or_insert(seen.base)),
-                What::Plain => {}
+        for entry in self.batches.iter().filter(|entry| entry.base < high_watermark) {
+            match entry.kind {
+                BatchKind::Marker { .. } => drop(open.remove(&entry.producer)),
+                BatchKind::Transactional => drop(open.entry(entry.producer).or_insert(entry.base)),
+                BatchKind::Plain => {}
             }
         }
         let first = open.values().min().copied().unwrap_or(high_watermark);
@@ -510,14 +525,14 @@ impl Model {
     /// The producer id, first offset and marker offset of each aborted transaction.
     fn aborted(&self) -> Vec<(i64, i64, i64)> {
         let (mut open, mut aborted) = (BTreeMap::new(), Vec::new());
-        for seen in &self.batches {
-            match seen.what {
-                What::End { committed, .. } => {
-                    let start = open.remove(&seen.producer).filter(|_| !committed);
-                    aborted.extend(start.map(|start| (seen.producer, start, seen.base)));
+        for entry in &self.batches {
+            match entry.kind {
+                BatchKind::Marker { committed, .. } => {
+                    let start = open.remove(&entry.producer).filter(|_| !committed);
+                    aborted.extend(start.map(|start| (entry.producer, start, entry.base)));
                 }
-                What::Transactional => drop(open.entry(seen.producer).or_insert(seen.base)),
-                What::Plain => {}
+                BatchKind::Transactional => drop(open.entry(entry.producer).or_insert(entry.base)),
+                BatchKind::Plain => {}
             }
         }
         aborted
@@ -525,17 +540,17 @@ impl Model {
 
     /// Checks the aborted transactions that the log reports for random offset ranges.
     fn check_aborted(&self, run: &mut Run, log: &PartitionLog<SimDisk>, random: &mut Random, context: &str) {
-        let (start, end) = (log.offsets().log_start_offset.0, stable(log));
+        let (start, end) = (log.offsets().log_start_offset.0, last_stable_offset(log));
         for _ in 0..3 {
             let from = start + random.below((end - start + 1) as u64) as i64;
             let next = from + random.below((end - from + 1) as u64) as i64;
-            let told = run.pool.run_until(log.aborted_transactions(Offset(from), Offset(next))).unwrap();
-            let told: Vec<_> = told.iter().map(|t| (t.producer_id.0, t.first_offset.0)).collect();
+            let reported = run.pool.run_until(log.aborted_transactions(Offset(from), Offset(next))).unwrap();
+            let reported: Vec<_> = reported.iter().map(|t| (t.producer_id.0, t.first_offset.0)).collect();
             let overlaps =
                 |(_, first, marker): &(i64, i64, i64)| *marker >= from && *first < next && from < next;
             let expected = self.aborted().into_iter().filter(overlaps);
             let expected: Vec<_> = expected.map(|(producer, first, _)| (producer, first)).collect();
-            assert_eq!(told, expected, "{context}: from {from} to {next}");
+            assert_eq!(reported, expected, "{context}: from {from} to {next}");
         }
     }
 
@@ -543,27 +558,32 @@ impl Model {
         let offsets = log.offsets();
         let (high_watermark, log_start) = (offsets.high_watermark.0, offsets.log_start_offset.0);
         assert_eq!(offsets.log_end_offset.0, self.end(), "{context}");
-        assert_eq!(stable(log), self.stable(high_watermark, log_start), "{context}: {offsets:?} {self:#?}");
+        assert_eq!(
+            last_stable_offset(log),
+            self.last_stable_offset(high_watermark, log_start),
+            "{context}: {offsets:?} {self:#?}"
+        );
         let mut expected = self.producers();
         for producer in expected.values_mut() {
             producer.transaction_start = producer.transaction_start.map(|start| start.max(Offset(log_start)));
         }
-        let known = log.producers().into_iter().map(|known| ActiveProducer { last_timestamp_ms: 0, ..known });
-        assert_eq!(known.collect::<Vec<_>>(), expected.into_values().collect::<Vec<_>>(), "{context}");
+        let actual =
+            log.producers().into_iter().map(|actual| ActiveProducer { last_timestamp_ms: 0, ..actual });
+        assert_eq!(actual.collect::<Vec<_>>(), expected.into_values().collect::<Vec<_>>(), "{context}");
     }
 
     /// Returns the next batch or marker for `producer`. Producers 0 and 1 use transaction version 2,
     /// producers 2 and 3 use version 1, 4 is a coordinator that commits offsets in transactions, and 5 is
     /// only idempotent.
     fn next(&mut self, producer: i64, random: &mut Random) -> (Vec<u8>, Origin, i16) {
-        let known = self.producers().remove(&producer);
-        let (epoch, last_sequence) = known.as_ref().map_or((0, -1), |p| (p.producer_epoch, p.last_sequence));
-        let is_open = known.as_ref().is_some_and(|known| known.transaction_start.is_some());
-        let version = if (2..4).contains(&producer) { ONE_EPOCH } else { OWN_EPOCHS };
+        let state = self.producers().remove(&producer);
+        let (epoch, last_sequence) = state.as_ref().map_or((0, -1), |p| (p.producer_epoch, p.last_sequence));
+        let is_open = state.as_ref().is_some_and(|state| state.transaction_start.is_some());
+        let version = if (2..4).contains(&producer) { TXN_V1 } else { TXN_V2 };
         let ends = producer < 5 && random.below(if is_open { 3 } else { 12 }) == 0;
         if ends {
             self.coordinator_epoch += i32::from(random.below(8) == 0);
-            let epoch = epoch + i16::from(version == OWN_EPOCHS);
+            let epoch = epoch + i16::from(version == TXN_V2);
             let bytes = marker(producer, epoch, random.below(2) == 0, self.coordinator_epoch);
             return (bytes, Origin::Coordinator, version);
         }
@@ -577,7 +597,7 @@ impl Model {
 }
 
 /// Appends as a leader or as a follower does.
-fn append_either_way(
+fn append_as_leader_or_follower(
     log: &PartitionLog<SimDisk>,
     (bytes, origin, version): &(Vec<u8>, Origin, i16),
     as_leader: bool,
@@ -593,7 +613,7 @@ fn append_either_way(
 }
 
 #[test]
-fn a_log_knows_of_transactions_what_a_walk_over_it_tells() {
+fn transaction_state_matches_a_scan_of_the_log() {
     let seeds = storage::sweep::seeds(0..60).end;
     for seed in 0..seeds {
         let (disk, mut random, mut model) = (SimDisk::new(seed), Random(seed), Model::default());
@@ -606,19 +626,19 @@ fn a_log_knows_of_transactions_what_a_walk_over_it_tells() {
                 0 | 1 => run.pool.run_until(run.store.flush()).unwrap(),
                 2..=8 => {
                     let to = random.below(log.offsets().log_end_offset.0 as u64 + 1) as i64;
-                    let to = model.batches.iter().map(|seen| seen.end).find(|end| *end >= to).unwrap_or(0);
+                    let to = model.batches.iter().map(|entry| entry.end).find(|end| *end >= to).unwrap_or(0);
                     log.advance_high_watermark(Offset(to));
                 }
                 9 | 10 => {
                     let committed = log.offsets().high_watermark.0;
                     let is_clean = random.below(4) > 0;
-                    let ends: Vec<_> = model.batches.iter().map(|seen| seen.end).collect();
+                    let ends: Vec<_> = model.batches.iter().map(|entry| entry.end).collect();
                     let ends: Vec<_> =
                         ends.into_iter().filter(|end| !is_clean || *end >= committed).collect();
                     if !ends.is_empty() {
                         let to = ends[random.below(ends.len() as u64) as usize];
                         run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(to))).unwrap();
-                        model.batches.retain(|seen| seen.end <= to);
+                        model.batches.retain(|entry| entry.end <= to);
                     }
                 }
                 11 => {
@@ -634,12 +654,12 @@ fn a_log_knows_of_transactions_what_a_walk_over_it_tells() {
                     (run, log) = open(&disk, &spec);
                 }
                 _ => {
-                    run.pool.run_until(run.store.wait_for_room());
+                    run.pool.run_until(run.store.wait_for_capacity());
                     let next = match random.below(8) {
                         7 => (batch(BatchOptions::default(), 0, 2, 60, NOW), Origin::Client, 0),
                         _ => model.next(random.below(6) as i64, &mut random),
                     };
-                    let base = append_either_way(&log, &next, random.below(2) == 0);
+                    let base = append_as_leader_or_follower(&log, &next, random.below(2) == 0);
                     model.append(&next.0, base);
                     if random.below(3) > 0 {
                         all_durable(&mut run);
@@ -661,12 +681,12 @@ fn a_marker_after_damage_ends_its_transaction_although_the_checkpoints_are_lost(
     let (mut run, log) = open(&disk, &spec);
     produce(&log, data(7, 0, 0, true), 1).unwrap();
     produce(&log, BatchOptions::default(), 10).unwrap();
-    end(&log, (7, 0), true, 0, ONE_EPOCH).unwrap();
+    end_txn(&log, (7, 0), true, 0, TXN_V1).unwrap();
     produce(&log, BatchOptions::default(), 25).unwrap();
     all_durable(&mut run);
     run.shutdown();
     disk.corrupt(&crate::repair::segments(&disk)[0], 400, 1);
     crate::repair::remove(&disk, "/data/shards/0/0/checkpoints".as_ref());
     let (_run, log) = open(&disk, &spec);
-    assert_eq!((log.damage().corrupt.pop(), stable(&log)), (Some(Offset(0)..Offset(12)), 37));
+    assert_eq!((log.damage().corrupt.pop(), last_stable_offset(&log)), (Some(Offset(0)..Offset(12)), 37));
 }

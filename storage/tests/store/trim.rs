@@ -8,7 +8,7 @@ use storage::{
     AppendError, JournalError, LeaderEpoch, LogConfig, Offset, PartitionSpec, ReadError, StorageError,
     WakeSignal,
     disk::{SimDisk, sim::Survival},
-    store::{StrayReport, TopicStatus, remove_gone_partitions},
+    store::{StrayReport, TopicStatus, remove_deleted_partitions},
 };
 
 /// A store whose partition has 100 batches of about 1 KiB with timestamps `NOW`, `NOW` + 10, …, all in
@@ -36,8 +36,8 @@ fn retention_by_size_deletes_whole_segments_from_the_front() {
     assert!(report.deleted_segments > 2, "{report:?}");
     let offsets = log.offsets();
     assert!((40_000..60_000).contains(&log.size_bytes()), "{}", log.size_bytes());
-    let gone = run.pool.run_until(log.read(Offset(0), offsets.high_watermark, 1000, true));
-    assert!(matches!(gone, Err(ReadError::OffsetOutOfRange { .. })));
+    let deleted_read = run.pool.run_until(log.read(Offset(0), offsets.high_watermark, 1000, true));
+    assert!(matches!(deleted_read, Err(ReadError::OffsetOutOfRange { .. })));
     let from = offsets.log_start_offset.0 as usize / 2;
     assert_eq!(run.read_all(&log, offsets.log_start_offset, 5000), all[from..].concat());
 
@@ -50,7 +50,7 @@ fn retention_by_size_deletes_whole_segments_from_the_front() {
 }
 
 #[test]
-fn retention_by_time_empties_a_log_and_its_offsets_go_on() {
+fn retention_by_time_empties_a_log_and_keeps_its_end_offset() {
     let disk = SimDisk::new(2);
     let (mut run, spec, _) = filled(&disk, LogConfig { retention_ms: 5_000, ..small_log_config() });
     let log = run.log(&spec);
@@ -108,7 +108,7 @@ fn records_are_found_by_timestamp_in_segments_and_in_memory() {
     }
     for round in 0..2 {
         let log = run.log(&spec);
-        for (wanted, offset, timestamp) in [
+        for (target, offset, timestamp) in [
             (0, 0, 0),
             (1, 1, 1),
             (2, 2, 10),
@@ -117,11 +117,11 @@ fn records_are_found_by_timestamp_in_segments_and_in_memory() {
             (1089, 218, 1090),
             (1091, 219, 1091),
         ] {
-            let found = run.pool.run_until(log.offset_for_timestamp(NOW + wanted)).unwrap().unwrap();
+            let found = run.pool.run_until(log.offset_for_timestamp(NOW + target)).unwrap().unwrap();
             assert_eq!(
                 (found.offset.0, found.timestamp - NOW),
                 (offset, timestamp),
-                "{wanted}, round {round}"
+                "{target}, round {round}"
             );
         }
         assert_eq!(run.pool.run_until(log.offset_for_timestamp(NOW + 1092)).unwrap(), None);
@@ -149,49 +149,51 @@ fn a_deleted_partition_is_gone_and_a_new_one_of_the_name_begins_at_zero() {
     assert!(matches!(run.pool.run_until(log.read(Offset(0), Offset(1), 1, true)), Err(ReadError::Deleted)));
     assert!(!disk.files().iter().any(|f| f.starts_with("/data/topics")), "{:?}", disk.files());
 
-    let again = PartitionSpec { topic_id: uuid::Uuid::from_u128(8), ..spec.clone() };
-    let log = run.pool.run_until(run.store.create_partition(again.clone())).unwrap();
+    let recreated = PartitionSpec { topic_id: uuid::Uuid::from_u128(8), ..spec.clone() };
+    let log = run.pool.run_until(run.store.create_partition(recreated.clone())).unwrap();
     assert_eq!(run.append_durably(&log, &bytes).base_offset, Offset(0));
     drop(run);
     let disk = disk.crash(Survival::Nothing, 5);
     let mut config = small_store_config(0, 1);
     config.topic_status =
-        Rc::new(|id| if id.topic_id.as_u128() == 7 { TopicStatus::Gone } else { TopicStatus::Live });
-    let mut run = Run::open(&disk, config, vec![again.clone()]).unwrap();
-    let log = run.log(&again);
+        Rc::new(|id| if id.topic_id.as_u128() == 7 { TopicStatus::Deleted } else { TopicStatus::Live });
+    let mut run = Run::open(&disk, config, vec![recreated.clone()]).unwrap();
+    let log = run.log(&recreated);
     assert_eq!(run.read_all(&log, Offset(0), 100), stored(&bytes, Offset(0)));
 }
 
 #[test]
-fn directories_of_gone_topics_are_removed_and_unknown_ones_set_aside() {
-    for (status, left) in [(TopicStatus::Gone, 0), (TopicStatus::Unknown, 0), (TopicStatus::Live, 1)] {
+fn directories_of_deleted_topics_are_removed_and_unknown_ones_set_aside() {
+    for (status, remaining) in [(TopicStatus::Deleted, 0), (TopicStatus::Unknown, 0), (TopicStatus::Live, 1)]
+    {
         let disk = SimDisk::new(6);
         let (run, _, _) = filled(&disk, small_log_config());
         run.shutdown();
-        let look = |is_wanted: bool| {
-            let looked = remove_gone_partitions(&disk, DATA.as_ref(), move |_| is_wanted, |_, _| status);
-            futures::executor::block_on(looked).unwrap()
+        let scan = |is_assigned: bool| {
+            let removal =
+                remove_deleted_partitions(&disk, DATA.as_ref(), move |_| is_assigned, |_, _| status);
+            futures::executor::block_on(removal).unwrap()
         };
-        assert_eq!(look(true), StrayReport::default());
-        let found = look(false);
-        assert_eq!(found.removed.len(), usize::from(status == TopicStatus::Gone));
+        assert_eq!(scan(true), StrayReport::default());
+        let found = scan(false);
+        assert_eq!(found.removed.len(), usize::from(status == TopicStatus::Deleted));
         let is_set_aside = disk.files().iter().any(|f| f.starts_with("/data/strays/1/orders-0"));
         assert_eq!(is_set_aside, status == TopicStatus::Unknown);
         let files = disk.files().iter().filter(|f| f.starts_with("/data/topics")).count();
-        assert_eq!(files > 0, left > 0, "{status:?}");
+        assert_eq!(files > 0, remaining > 0, "{status:?}");
     }
 }
 
 #[test]
-fn low_space_refuses_produce_while_reads_go_on() {
+fn low_space_rejects_appends_while_reads_continue() {
     let disk = SimDisk::new(7);
     let (mut run, spec, all) = filled(&disk, small_log_config());
     disk.set_free_space(1000);
     run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
     let log = run.log(&spec);
     let bytes = batch(BatchOptions::default(), 1, 1, 10, NOW);
-    let refused = append(&log, &bytes).unwrap_err();
-    assert_eq!(refused.code(), protocol::ErrorCode::KAFKA_STORAGE_ERROR);
+    let error = append(&log, &bytes).unwrap_err();
+    assert_eq!(error.code(), protocol::ErrorCode::KAFKA_STORAGE_ERROR);
     assert!(run.store.writable().is_err());
     assert_eq!(run.read_all(&log, Offset(0), 5000), all.concat());
     disk.set_free_space(1 << 30);
@@ -200,10 +202,10 @@ fn low_space_refuses_produce_while_reads_go_on() {
 }
 
 #[test]
-fn a_log_that_may_use_the_reserve_grows_until_the_rest_is_needed_for_what_was_acknowledged() {
+fn a_log_may_use_the_reserve_until_it_is_needed_for_acknowledged_data() {
     let disk = SimDisk::new(7);
-    let own = LogConfig { uses_reserve: true, ..small_log_config() };
-    let (mut run, spec, _) = filled(&disk, own);
+    let reserve_config = LogConfig { uses_reserve: true, ..small_log_config() };
+    let (mut run, spec, _) = filled(&disk, reserve_config);
     let log = run.log(&spec);
     let bytes = batch(BatchOptions::default(), 1, 1, 10, NOW);
     let mut with_free_space = |bytes: u64| {
@@ -215,39 +217,39 @@ fn a_log_that_may_use_the_reserve_grows_until_the_rest_is_needed_for_what_was_ac
     assert!(!with_free_space(700 << 10), "other logs are rejected");
     append(&log, &bytes).unwrap();
     assert!(!with_free_space(500 << 10));
-    let refused = append(&log, &bytes).unwrap_err();
-    assert_eq!(refused.code(), protocol::ErrorCode::KAFKA_STORAGE_ERROR);
+    let error = append(&log, &bytes).unwrap_err();
+    assert_eq!(error.code(), protocol::ErrorCode::KAFKA_STORAGE_ERROR);
     assert!(!with_free_space(700 << 10));
     append(&log, &bytes).unwrap();
 }
 
 #[test]
-fn a_producer_hears_of_want_of_space_and_not_of_the_gap_that_it_leaves() {
+fn low_space_is_reported_instead_of_the_sequence_gap_that_it_causes() {
     let disk = SimDisk::new(7);
     let (mut run, spec, _) = filled(&disk, small_log_config());
     let log = run.log(&spec);
-    let sent = |base_sequence| {
+    let batch_at = |base_sequence| {
         let producer =
             BatchOptions { producer_id: 1, producer_epoch: 0, base_sequence, ..Default::default() };
         batch(producer, 1, 1, 10, NOW)
     };
-    run.append_durably(&log, &sent(0));
+    run.append_durably(&log, &batch_at(0));
     disk.set_free_space(1000);
     run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
     for sequence in [1, 2] {
-        let refused = append(&log, &sent(sequence)).unwrap_err();
-        assert_eq!(refused.code(), protocol::ErrorCode::KAFKA_STORAGE_ERROR, "{sequence}");
+        let error = append(&log, &batch_at(sequence)).unwrap_err();
+        assert_eq!(error.code(), protocol::ErrorCode::KAFKA_STORAGE_ERROR, "{sequence}");
     }
-    assert!(append(&log, &sent(0)).unwrap().duplicate, "a duplicate needs no space");
+    assert!(append(&log, &batch_at(0)).unwrap().duplicate, "a duplicate needs no space");
     disk.set_free_space(1 << 30);
     run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
-    let refused = append(&log, &sent(2)).unwrap_err();
-    assert_eq!(refused.code(), protocol::ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
-    run.append_durably(&log, &sent(1));
+    let error = append(&log, &batch_at(2)).unwrap_err();
+    assert_eq!(error.code(), protocol::ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+    run.append_durably(&log, &batch_at(1));
 }
 
 #[test]
-fn a_disk_that_has_run_full_takes_nothing_before_a_flush_succeeds_whatever_it_says_is_free() {
+fn after_a_full_disk_appends_are_rejected_until_a_flush_succeeds_despite_reported_free_space() {
     let disk = SimDisk::new(7);
     let (mut run, spec, _) = filled(&disk, small_log_config());
     let log = run.log(&spec);
@@ -266,7 +268,7 @@ fn a_disk_that_has_run_full_takes_nothing_before_a_flush_succeeds_whatever_it_sa
         run.settle();
         assert!(run.store.writable().is_err());
     }
-    disk.make_room();
+    disk.clear_disk_full();
     for _ in 0..2 {
         run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
         run.settle();
@@ -275,18 +277,18 @@ fn a_disk_that_has_run_full_takes_nothing_before_a_flush_succeeds_whatever_it_sa
 }
 
 #[test]
-fn a_partition_is_deleted_when_the_journal_has_room_again() {
+fn deleting_a_partition_waits_for_journal_space() {
     let disk = SimDisk::new(5);
     let config = Rc::new(small_log_config());
     let specs = [spec(0, &config), spec(1, &config)];
     let mut run = Run::open(&disk, small_store_config(0, 1), specs.to_vec()).unwrap();
     let log = run.log(&specs[0]);
     // The flusher does not run during these appends, so the journal fills up.
-    let refused =
+    let error =
         (0..100).find_map(|value| append(&log, &batch(BatchOptions::default(), value, 1, 8000, NOW)).err());
     assert!(
-        matches!(refused, Some(AppendError::NotWritable(StorageError::Journal(JournalError::Full)))),
-        "{refused:?}"
+        matches!(error, Some(AppendError::NotWritable(StorageError::Journal(JournalError::Full)))),
+        "{error:?}"
     );
     run.pool.run_until(run.store.delete_partition(&specs[1].id())).unwrap();
     assert_eq!(run.store.partitions(), [specs[0].id()]);
@@ -296,12 +298,12 @@ fn a_partition_is_deleted_when_the_journal_has_room_again() {
 }
 
 #[test]
-fn what_a_flush_has_written_before_the_disk_was_full_is_synced_whatever_the_next_round_takes() {
+fn data_written_before_the_disk_filled_up_is_synced_even_if_the_next_round_is_smaller() {
     let disk = SimDisk::new(7);
     let config = Rc::new(LogConfig { segment_bytes: 64 << 20, ..small_log_config() });
     let specs: Vec<_> = (0..40).map(|p| spec(p, &config)).collect();
     let mut settings = small_store_config(0, 1);
-    settings.sync_together_from = 1_000_000;
+    settings.group_sync_min_logs = 1_000_000;
     settings.large_batch_bytes = 1 << 30;
     settings.cache_bytes = 256 << 20;
     settings.idle_flush_ms = 1000;
@@ -342,7 +344,7 @@ fn what_a_flush_has_written_before_the_disk_was_full_is_synced_whatever_the_next
     assert!(run.store.stats().flush_rounds > rounds, "commits that need no more space are released");
     drop((run, log));
     let disk = disk.crash(Survival::Nothing, 5);
-    disk.make_room();
+    disk.clear_disk_full();
     let mut run = Run::open(&disk, settings, specs[..1].to_vec()).unwrap();
     let log = run.log(&specs[0]);
     assert!(run.read_all(&log, Offset(0), 1 << 20) == expected, "acknowledged data is gone");

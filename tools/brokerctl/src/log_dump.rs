@@ -55,10 +55,7 @@ pub struct LogDumpArgs {
 pub enum LogDumpError {
     /// A path could not be read.
     #[error("cannot read {}: {source}", path.display())]
-    Read {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Read { path: PathBuf, source: io::Error },
     /// Output failed.
     #[error("cannot write the dump: {0}")]
     Write(#[from] io::Error),
@@ -90,16 +87,16 @@ pub fn dump(args: &LogDumpArgs, out: &mut impl Write) -> Result<(), LogDumpError
     let mut output = Output { args, out };
     let mut damaged = 0;
     for path in &args.paths {
-        for file in files_of(path)? {
-            let sound = match kind_of(&file) {
-                Some(Kind::Log) => segment::dump(&file, &mut output)?,
-                Some(Kind::Index) => index::dump_offsets(&file, &mut output)?,
-                Some(Kind::TimeIndex) => index::dump_times(&file, &mut output)?,
-                Some(Kind::AbortedIndex) => aborted::dump_aborted(&file, &mut output)?,
-                None if is_set_aside(&file) => segment::dump(&file, &mut output)?,
+        for file in find_files(path)? {
+            let is_valid = match kind_of(&file) {
+                Some(FileKind::Log) => segment::dump(&file, &mut output)?,
+                Some(FileKind::Index) => index::dump_offsets(&file, &mut output)?,
+                Some(FileKind::TimeIndex) => index::dump_times(&file, &mut output)?,
+                Some(FileKind::AbortedIndex) => aborted::dump_aborted(&file, &mut output)?,
+                None if is_quarantined(&file) => segment::dump(&file, &mut output)?,
                 None => return Err(LogDumpError::NoFiles(file)),
             };
-            damaged += usize::from(!sound);
+            damaged += usize::from(!is_valid);
         }
     }
     output.out.flush()?;
@@ -129,26 +126,26 @@ impl<W: Write> Output<'_, W> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum FileKind {
     Log,
     Index,
     TimeIndex,
     AbortedIndex,
 }
 
-fn kind_of(path: &Path) -> Option<Kind> {
+fn kind_of(path: &Path) -> Option<FileKind> {
     match path.extension()?.to_str()? {
-        "log" => Some(Kind::Log),
-        "index" => Some(Kind::Index),
-        "timeindex" => Some(Kind::TimeIndex),
-        "txnindex" => Some(Kind::AbortedIndex),
+        "log" => Some(FileKind::Log),
+        "index" => Some(FileKind::Index),
+        "timeindex" => Some(FileKind::TimeIndex),
+        "txnindex" => Some(FileKind::AbortedIndex),
         _ => None,
     }
 }
 
 /// Whether the file is a quarantined segment, such as `OFFSET.log.1.damaged` or `OFFSET.salvaged.lost`. Such
 /// files duplicate offsets of the log, so they are dumped only if named explicitly.
-fn is_set_aside(path: &Path) -> bool {
+fn is_quarantined(path: &Path) -> bool {
     let suffix = path.file_name().and_then(|name| name.to_str()?.split('.').nth(1));
     matches!(suffix, Some("log" | "salvaged"))
 }
@@ -160,7 +157,7 @@ fn base_offset_of(path: &Path) -> Option<i64> {
 }
 
 /// Returns `path` if it is a file, or else all segment and index files below it, sorted by name.
-fn files_of(path: &Path) -> Result<Vec<PathBuf>, LogDumpError> {
+fn find_files(path: &Path) -> Result<Vec<PathBuf>, LogDumpError> {
     let read_error = |source| LogDumpError::Read { path: path.to_owned(), source };
     if !fs::metadata(path).map_err(read_error)?.is_dir() {
         return Ok(vec![path.to_owned()]);

@@ -19,7 +19,7 @@ pub(crate) enum Socket {
 impl Socket {
     pub(crate) fn open(connector: &Connector, address: &str, timeout: Duration) -> io::Result<Socket> {
         let stream = connect_tcp(address, timeout)?;
-        let Some((config, name)) = connector.tls_with(address)? else {
+        let Some((config, name)) = connector.tls_for(address)? else {
             return Ok(Socket::Plain(stream));
         };
         let session = ClientConnection::new(config, name).map_err(io::Error::other)?;
@@ -80,14 +80,14 @@ impl Write for Socket {
 /// Replaces a rustls error with a description for operators.
 fn explain_tls_error(error: io::Error) -> io::Error {
     let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    match tls_error.map(tls::explained) {
+    match tls_error.map(tls::describe_error) {
         Some(reason) => io::Error::new(error.kind(), reason),
         None => error,
     }
 }
 
 fn connect_tcp(address: &str, timeout: Duration) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "host name resolves to no address");
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "host name resolves to no address");
     for target in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&target, timeout.min(CONNECT_TIMEOUT)) {
             Ok(stream) => {
@@ -96,8 +96,8 @@ fn connect_tcp(address: &str, timeout: Duration) -> io::Result<TcpStream> {
                 stream.set_write_timeout(Some(timeout))?;
                 return Ok(stream);
             }
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }

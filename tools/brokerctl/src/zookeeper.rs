@@ -19,34 +19,25 @@ use crate::socket::Socket;
 const FRAME_BYTES_MAX: usize = 256 << 20;
 /// A server closes new connections during a leader election.
 const CONNECT_RETRIES: u32 = 15;
-const CONNECT_PAUSE: Duration = Duration::from_millis(200);
+const CONNECT_BACKOFF: Duration = Duration::from_millis(200);
 
 /// An error of the ZooKeeper client.
 #[derive(Debug, thiserror::Error)]
 pub enum ZookeeperError {
     /// No server could be reached.
     #[error("cannot connect to a ZooKeeper server at {address}: {source}")]
-    Connect {
-        address: String,
-        source: io::Error,
-    },
+    Connect { address: String, source: io::Error },
     /// The connection was lost. A request in flight may have been applied.
     #[error("lost the connection to {address}: {source}")]
-    Connection {
-        address: String,
-        source: io::Error,
-    },
+    Connection { address: String, source: io::Error },
     /// The response cannot be decoded.
     #[error("invalid response from {address}: {source}")]
-    Protocol {
-        address: String,
-        source: JuteError,
-    },
+    Protocol { address: String, source: JuteError },
     /// The server returned an error code, or authentication failed.
-    #[error("{what}: {}", .code.name())]
-    Refused {
+    #[error("{context}: {}", .code.name())]
+    Rejected {
         /// The path or operation that failed.
-        what: String,
+        context: String,
         code: ErrorCode,
     },
 }
@@ -57,7 +48,7 @@ pub struct Zookeeper {
     stream: Socket,
     connector: Connector,
     address: String,
-    session: i64,
+    session_id: i64,
     password: Vec<u8>,
     timeout: Duration,
     next_xid: i32,
@@ -84,7 +75,7 @@ impl Zookeeper {
         address: &str,
         timeout: Duration,
     ) -> Result<Self, ZookeeperError> {
-        let nobody = ConnectRequest {
+        let request = ConnectRequest {
             last_zxid_seen: 0,
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
             session_id: 0,
@@ -93,16 +84,16 @@ impl Zookeeper {
         };
         let mut retries = 0..CONNECT_RETRIES;
         loop {
-            match Self::open(connector, address, &nobody, timeout) {
+            match Self::open(connector, address, &request, timeout) {
                 Err(ZookeeperError::Connection { source, .. })
                     if matches!(
                         source.kind(),
                         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
                     ) && retries.next().is_some() =>
                 {
-                    std::thread::sleep(CONNECT_PAUSE)
+                    std::thread::sleep(CONNECT_BACKOFF)
                 }
-                opened => return opened,
+                result => return result,
             }
         }
     }
@@ -112,14 +103,14 @@ impl Zookeeper {
     /// # Errors
     /// Fails if the server is unreachable, or with SESSION_EXPIRED if the session has ended.
     pub fn reconnect(&self, address: &str) -> Result<Self, ZookeeperError> {
-        let known = ConnectRequest {
+        let request = ConnectRequest {
             last_zxid_seen: self.last_zxid,
             timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX),
-            session_id: self.session,
+            session_id: self.session_id,
             password: &self.password,
             read_only: Some(false),
         };
-        Self::open(&self.connector, address, &known, self.timeout)
+        Self::open(&self.connector, address, &request, self.timeout)
     }
 
     fn open(
@@ -128,13 +119,13 @@ impl Zookeeper {
         request: &ConnectRequest<'_>,
         timeout: Duration,
     ) -> Result<Self, ZookeeperError> {
-        let failed = |source| ZookeeperError::Connect { address: address.to_owned(), source };
-        let stream = Socket::open(connector, address, timeout).map_err(failed)?;
+        let connect_error = |source| ZookeeperError::Connect { address: address.to_owned(), source };
+        let stream = Socket::open(connector, address, timeout).map_err(connect_error)?;
         let mut client = Zookeeper {
             stream,
             connector: connector.clone(),
             address: address.to_owned(),
-            session: 0,
+            session_id: 0,
             password: Vec::new(),
             timeout,
             next_xid: 1,
@@ -145,15 +136,15 @@ impl Zookeeper {
         request.write(&mut writer);
         client.send(writer)?;
         let frame = client.receive()?;
-        let response =
-            ConnectResponse::read(&mut Reader::new(&frame)).map_err(|source| client.unreadable(source))?;
+        let response = ConnectResponse::read(&mut Reader::new(&frame))
+            .map_err(|source| client.protocol_error(source))?;
         if response.session_id == 0 {
-            return Err(ZookeeperError::Refused {
-                what: "session".to_owned(),
+            return Err(ZookeeperError::Rejected {
+                context: "session".to_owned(),
                 code: ErrorCode::SESSION_EXPIRED,
             });
         }
-        client.session = response.session_id;
+        client.session_id = response.session_id;
         client.password = response.password.to_vec();
         client.timeout = Duration::from_millis(u64::try_from(response.timeout_ms).unwrap_or_default());
         if let Some(credentials) = &connector.security.credentials {
@@ -163,11 +154,11 @@ impl Zookeeper {
     }
 
     fn authenticate(&mut self, credentials: &Credentials) -> Result<(), ZookeeperError> {
-        let failed = |what: String| ZookeeperError::Refused { what, code: ErrorCode::AUTH_FAILED };
+        let auth_error = |context: String| ZookeeperError::Rejected { context, code: ErrorCode::AUTH_FAILED };
         if let Some(identity) = &credentials.kerberos {
             let (mut exchange, mut challenge) = (ClientExchange::new(identity, &self.address), Vec::new());
             loop {
-                let (token, is_last) = exchange.step(&challenge).map_err(failed)?;
+                let (token, is_last) = exchange.step(&challenge).map_err(auth_error)?;
                 challenge = self.sasl_step(&token)?;
                 if is_last {
                     return Ok(());
@@ -175,12 +166,12 @@ impl Zookeeper {
             }
         }
         let (challenge, nonce) = (self.sasl_step(&[])?, uuid::Uuid::new_v4().simple().to_string());
-        let response = Response::to(&challenge, &credentials.user, &credentials.password, &nonce)
-            .map_err(|error| failed(error.to_string()))?;
+        let response = Response::for_challenge(&challenge, &credentials.user, &credentials.password, &nonce)
+            .map_err(|error| auth_error(error.to_string()))?;
         let proof = self.sasl_step(response.message().as_bytes())?;
         match response.verify(&credentials.password) {
             Some(expected) if expected.as_bytes() == proof => Ok(()),
-            _ => Err(failed("the server's proof of the password".to_owned())),
+            _ => Err(auth_error("the server's proof of the password".to_owned())),
         }
     }
 
@@ -191,16 +182,18 @@ impl Zookeeper {
         self.send(writer)?;
         let frame = self.receive()?;
         let mut reader = Reader::new(&frame);
-        match ReplyHeader::read(&mut reader).map_err(|source| self.unreadable(source))?.error {
-            ErrorCode::OK => {
-                Ok(reader.buffer().map_err(|source| self.unreadable(source))?.unwrap_or_default().to_vec())
-            }
-            code => Err(ZookeeperError::Refused { what: "SASL authentication".to_owned(), code }),
+        match ReplyHeader::read(&mut reader).map_err(|source| self.protocol_error(source))?.error {
+            ErrorCode::OK => Ok(reader
+                .buffer()
+                .map_err(|source| self.protocol_error(source))?
+                .unwrap_or_default()
+                .to_vec()),
+            code => Err(ZookeeperError::Rejected { context: "SASL authentication".to_owned(), code }),
         }
     }
 
-    pub fn session(&self) -> i64 {
-        self.session
+    pub fn session_id(&self) -> i64 {
+        self.session_id
     }
 
     /// The negotiated session timeout.
@@ -208,11 +201,11 @@ impl Zookeeper {
         self.timeout
     }
 
-    fn broken(&self, source: io::Error) -> ZookeeperError {
+    fn connection_error(&self, source: io::Error) -> ZookeeperError {
         ZookeeperError::Connection { address: self.address.clone(), source }
     }
 
-    fn unreadable(&self, source: JuteError) -> ZookeeperError {
+    fn protocol_error(&self, source: JuteError) -> ZookeeperError {
         ZookeeperError::Protocol { address: self.address.clone(), source }
     }
 
@@ -220,27 +213,27 @@ impl Zookeeper {
         self.stream
             .write_all(&writer.into_frame())
             .and_then(|()| self.stream.flush())
-            .map_err(|source| self.broken(source))
+            .map_err(|source| self.connection_error(source))
     }
 
     fn receive(&mut self) -> Result<Vec<u8>, ZookeeperError> {
         let mut length = [0; LENGTH_BYTES];
-        self.stream.read_exact(&mut length).map_err(|source| self.broken(source))?;
+        self.stream.read_exact(&mut length).map_err(|source| self.connection_error(source))?;
         if let [0x15, 0x03, ..] = length {
-            return Err(self.broken(io::Error::other(
+            return Err(self.connection_error(io::Error::other(
                 "the port uses TLS; pass --zookeeper-config with security.protocol=SSL or SASL_SSL",
             )));
         }
         let length = u32::from_be_bytes(length) as usize;
         if length > FRAME_BYTES_MAX {
-            return Err(self.unreadable(JuteError::Length(length as i32)));
+            return Err(self.protocol_error(JuteError::Length(length as i32)));
         }
         let mut frame = Vec::new();
         let read = (&mut self.stream).take(length as u64).read_to_end(&mut frame);
         match read {
             Ok(read) if read == length => Ok(frame),
-            Ok(_) => Err(self.broken(io::ErrorKind::UnexpectedEof.into())),
-            Err(source) => Err(self.broken(source)),
+            Ok(_) => Err(self.connection_error(io::ErrorKind::UnexpectedEof.into())),
+            Err(source) => Err(self.connection_error(source)),
         }
     }
 
@@ -249,13 +242,13 @@ impl Zookeeper {
     ///
     /// # Errors
     /// Fails if the server rejects the request or the connection is lost.
-    pub fn ask<R>(
+    pub fn call<R>(
         &mut self,
         request: &Request<'_>,
-        look: impl FnOnce(Reply<'_>) -> R,
+        on_reply: impl FnOnce(Reply<'_>) -> R,
     ) -> Result<R, ZookeeperError> {
         let mut writer = Writer::frame();
-        let number = match request {
+        let request_xid = match request {
             Request::Ping => xid::PING,
             Request::Auth { .. } => xid::AUTH,
             Request::SetWatches { .. } => xid::SET_WATCHES,
@@ -264,28 +257,29 @@ impl Zookeeper {
                 self.next_xid
             }
         };
-        request.write(number, &mut writer);
+        request.write(request_xid, &mut writer);
         self.send(writer)?;
         loop {
             let frame = self.receive()?;
             let mut reader = Reader::new(&frame);
-            let header = ReplyHeader::read(&mut reader).map_err(|source| self.unreadable(source))?;
+            let header = ReplyHeader::read(&mut reader).map_err(|source| self.protocol_error(source))?;
             if header.xid == xid::EVENT {
-                self.note_event(&mut reader)?;
+                self.queue_event(&mut reader)?;
                 continue;
             }
             self.last_zxid = self.last_zxid.max(header.zxid);
             if header.error != ErrorCode::OK {
-                let what = what_of(request);
-                return Err(ZookeeperError::Refused { what, code: header.error });
+                let context = describe_request(request);
+                return Err(ZookeeperError::Rejected { context, code: header.error });
             }
-            let reply = Reply::read(request.kind(), &mut reader).map_err(|source| self.unreadable(source))?;
-            return Ok(look(reply));
+            let reply =
+                Reply::read(request.kind(), &mut reader).map_err(|source| self.protocol_error(source))?;
+            return Ok(on_reply(reply));
         }
     }
 
-    fn note_event(&mut self, reader: &mut Reader<'_>) -> Result<(), ZookeeperError> {
-        let event = Event::read(reader).map_err(|source| self.unreadable(source))?;
+    fn queue_event(&mut self, reader: &mut Reader<'_>) -> Result<(), ZookeeperError> {
+        let event = Event::read(reader).map_err(|source| self.protocol_error(source))?;
         self.events.push_back((event.kind, event.path.into_owned()));
         Ok(())
     }
@@ -294,35 +288,39 @@ impl Zookeeper {
     ///
     /// # Errors
     /// Fails if the connection is lost.
-    pub fn event(&mut self, patience: Duration) -> Result<Option<(EventKind, String)>, ZookeeperError> {
-        let began = Instant::now();
+    pub fn next_event(&mut self, timeout: Duration) -> Result<Option<(EventKind, String)>, ZookeeperError> {
+        let start = Instant::now();
         loop {
             if let Some(event) = self.events.pop_front() {
                 return Ok(Some(event));
             }
-            let left = patience.saturating_sub(began.elapsed());
-            if left.is_zero() {
+            let remaining = timeout.saturating_sub(start.elapsed());
+            if remaining.is_zero() {
                 return Ok(None);
             }
             // Only the peek uses the short timeout, so that it cannot expire in the middle of a frame.
-            let wait = left.min(self.timeout / 3).max(Duration::from_millis(1));
-            self.stream.tcp().set_read_timeout(Some(wait)).map_err(|source| self.broken(source))?;
-            let there = self.stream.wait_for_data();
-            self.stream.tcp().set_read_timeout(Some(self.timeout)).map_err(|source| self.broken(source))?;
-            match there {
-                Ok(false) => return Err(self.broken(io::ErrorKind::UnexpectedEof.into())),
+            let wait = remaining.min(self.timeout / 3).max(Duration::from_millis(1));
+            self.stream.tcp().set_read_timeout(Some(wait)).map_err(|source| self.connection_error(source))?;
+            let readable = self.stream.wait_for_data();
+            self.stream
+                .tcp()
+                .set_read_timeout(Some(self.timeout))
+                .map_err(|source| self.connection_error(source))?;
+            match readable {
+                Ok(false) => return Err(self.connection_error(io::ErrorKind::UnexpectedEof.into())),
                 Ok(_) => {
                     let frame = self.receive()?;
                     let mut reader = Reader::new(&frame);
-                    let header = ReplyHeader::read(&mut reader).map_err(|source| self.unreadable(source))?;
+                    let header =
+                        ReplyHeader::read(&mut reader).map_err(|source| self.protocol_error(source))?;
                     if header.xid == xid::EVENT {
-                        self.note_event(&mut reader)?;
+                        self.queue_event(&mut reader)?;
                     }
                 }
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
-                    self.ask(&Request::Ping, |_| ())?;
+                    self.call(&Request::Ping, |_| ())?;
                 }
-                Err(source) => return Err(self.broken(source)),
+                Err(source) => return Err(self.connection_error(source)),
             }
         }
     }
@@ -332,12 +330,12 @@ impl Zookeeper {
     /// # Errors
     /// Fails if the connection is lost. The session then expires after its timeout.
     pub fn close(mut self) -> Result<(), ZookeeperError> {
-        self.ask(&Request::Close, |_| ())
+        self.call(&Request::Close, |_| ())
     }
 }
 
 /// Describes a request for an error message.
-fn what_of(request: &Request<'_>) -> String {
+fn describe_request(request: &Request<'_>) -> String {
     match request {
         Request::Auth { scheme, .. } => format!("authentication with scheme {scheme}"),
         _ => request.path().unwrap_or("request").to_owned(),

@@ -6,7 +6,7 @@ use protocol::client::parse_address;
 use protocol::redact;
 
 use crate::connector::Connector;
-use crate::profiles::{FILE_VARIABLE, Profile, Profiles, Variables};
+use crate::profiles::{EnvLookup, FILE_VARIABLE, Profile, Profiles};
 use crate::settings::{Settings, SettingsError};
 
 /// The listener of a broker with default settings.
@@ -40,7 +40,7 @@ pub struct Cluster {
     pub connector: Connector,
     /// The name of the current profile, if it was applied because no option or environment variable selects a
     /// cluster.
-    pub profile_in_use: Option<String>,
+    pub current_profile: Option<String>,
 }
 
 impl ConnectArgs {
@@ -49,39 +49,39 @@ impl ConnectArgs {
     /// # Errors
     /// Fails if a file or an address is invalid.
     pub fn cluster(&self) -> Result<Cluster, SettingsError> {
-        self.cluster_with(&|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+        self.cluster_with_env(&|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
     }
 
-    fn cluster_with(&self, variable: Variables<'_>) -> Result<Cluster, SettingsError> {
-        let named = self.profile.clone().or_else(|| variable(PROFILE_VARIABLE));
-        let said = match &named {
-            Some(name) => Profiles::find(variable)?.get(name)?,
+    fn cluster_with_env(&self, env: EnvLookup<'_>) -> Result<Cluster, SettingsError> {
+        let profile_name = self.profile.clone().or_else(|| env(PROFILE_VARIABLE));
+        let profile = match &profile_name {
+            Some(name) => Profiles::load_with_env(env)?.get(name)?,
             None => Profile {
-                bootstrap: variable(BOOTSTRAP_VARIABLE),
-                command_config: variable(COMMAND_CONFIG_VARIABLE).map(PathBuf::from),
+                bootstrap: env(BOOTSTRAP_VARIABLE),
+                command_config: env(COMMAND_CONFIG_VARIABLE).map(PathBuf::from),
             },
         };
         let bootstrap = match &self.bootstrap {
             Some(bootstrap) => Some(bootstrap.clone()),
-            None => said.bootstrap.as_deref().map(addresses).transpose()?,
+            None => profile.bootstrap.as_deref().map(parse_bootstrap_list).transpose()?,
         };
-        let file = self.command_config.clone().or(said.command_config);
+        let file = self.command_config.clone().or(profile.command_config);
         // The current profile applies only if nothing else is specified, so that its password is never sent
         // to another cluster.
-        let mut in_use = (None, Profile::default());
-        if named.is_none() && bootstrap.is_none() && file.is_none() {
-            in_use = profile_in_use(variable)?;
+        let mut current = (None, Profile::default());
+        if profile_name.is_none() && bootstrap.is_none() && file.is_none() {
+            current = load_current_profile(env)?;
         }
-        let (profile_in_use, in_use) = in_use;
-        let settings = file.or(in_use.command_config).as_deref().map(Settings::read).transpose()?;
+        let (current_profile, current) = current;
+        let settings = file.or(current.command_config).as_deref().map(Settings::read).transpose()?;
         let settings = settings.unwrap_or_default();
         let bootstrap = match bootstrap {
             Some(bootstrap) => bootstrap,
-            None => {
-                addresses(in_use.bootstrap.or(settings.bootstrap).as_deref().unwrap_or(DEFAULT_BOOTSTRAP))?
-            }
+            None => parse_bootstrap_list(
+                current.bootstrap.or(settings.bootstrap).as_deref().unwrap_or(DEFAULT_BOOTSTRAP),
+            )?,
         };
-        Ok(Cluster { bootstrap, connector: Connector::new(settings.security)?, profile_in_use })
+        Ok(Cluster { bootstrap, connector: Connector::new(settings.security)?, current_profile })
     }
 }
 
@@ -93,12 +93,12 @@ pub fn exit_with_usage(error: &clap::Error) -> ! {
     std::process::exit(error.exit_code())
 }
 
-fn profile_in_use(variable: Variables<'_>) -> Result<(Option<String>, Profile), SettingsError> {
+fn load_current_profile(env: EnvLookup<'_>) -> Result<(Option<String>, Profile), SettingsError> {
     // Without a home directory there are no profiles. That is not an error, because none was requested.
-    if ["HOME", "XDG_CONFIG_HOME", FILE_VARIABLE].iter().all(|name| variable(name).is_none()) {
+    if ["HOME", "XDG_CONFIG_HOME", FILE_VARIABLE].iter().all(|name| env(name).is_none()) {
         return Ok((None, Profile::default()));
     }
-    let profiles = Profiles::find(variable)?;
+    let profiles = Profiles::load_with_env(env)?;
     match profiles.current() {
         Some(name) => Ok((Some(name.to_owned()), profiles.get(name)?)),
         None => Ok((None, Profile::default())),
@@ -120,7 +120,7 @@ pub fn parse_bootstrap(text: &str) -> Result<String, String> {
     }
 }
 
-fn addresses(list: &str) -> Result<Vec<String>, SettingsError> {
+fn parse_bootstrap_list(list: &str) -> Result<Vec<String>, SettingsError> {
     list.split(',').map(parse_bootstrap).collect::<Result<_, _>>().map_err(SettingsError)
 }
 
@@ -132,7 +132,7 @@ mod tests {
 
     /// Resolves these options and environment variables, and formats the result as
     /// `user@bootstrap (profile)`.
-    fn found(options: [&str; 3], variables: &[(&str, &str)]) -> String {
+    fn resolve(options: [&str; 3], variables: &[(&str, &str)]) -> String {
         let [bootstrap, command_config, profile] =
             options.map(|text| Some(text).filter(|text| !text.is_empty()));
         let args = ConnectArgs {
@@ -140,50 +140,50 @@ mod tests {
             command_config: command_config.map(PathBuf::from),
             profile: profile.map(str::to_owned),
         };
-        let variable = |name: &str| Some(variables.iter().find(|(known, _)| *known == name)?.1.to_owned());
-        let Cluster { bootstrap, connector, profile_in_use } = args.cluster_with(&variable).expect("usable");
+        let env = |name: &str| Some(variables.iter().find(|(key, _)| *key == name)?.1.to_owned());
+        let Cluster { bootstrap, connector, current_profile } = args.cluster_with_env(&env).expect("usable");
         let user = connector.security.credentials.map_or(String::new(), |login| format!("{}@", login.user));
-        let profile = profile_in_use.map_or(String::new(), |name| format!(" ({name})"));
+        let profile = current_profile.map_or(String::new(), |name| format!(" ({name})"));
         format!("{user}{}{profile}", bootstrap.join(","))
     }
 
     #[test]
-    fn a_port_without_a_host_is_on_this_machine() {
-        let list = addresses(":9092, PLAINTEXT://:9093,::1").expect("valid");
+    fn a_port_without_a_host_means_localhost() {
+        let list = parse_bootstrap_list(":9092, PLAINTEXT://:9093,::1").expect("valid");
         assert_eq!(list, ["localhost:9092", "localhost:9093", "[::1]:9092"]);
         assert!([":", ":x", ":99999", "SSL://:9093"].iter().all(|text| parse_bootstrap(text).is_err()));
     }
 
     #[test]
-    fn options_beat_a_named_profile_and_that_beats_the_environment_and_that_the_profile_in_use() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let properties = |user: &str, more: &str| {
-            let path = folder.path().join(format!("{user}.properties"));
+    fn precedence_is_options_then_named_profile_then_environment_then_current_profile() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let properties = |user: &str, extra: &str| {
+            let path = dir.path().join(format!("{user}.properties"));
             let text = format!(
-                "{more}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username={user}\nsasl.password=p\n"
+                "{extra}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username={user}\nsasl.password=p\n"
             );
             fs::write(&path, text).expect("writable");
             path.display().to_string()
         };
         let (alice, bob) = (properties("alice", ""), properties("bob", "bootstrap.servers=of-bob:1,other"));
-        let profiles = folder.path().join("profiles.toml");
+        let profiles = dir.path().join("profiles.toml");
         let text = "current='used'\n[used]\nbootstrap_server='used:1'\ncommand_config='bob.properties'\n\
                     [staging]\nbootstrap_server='staging:1'\ncommand_config='alice.properties'\n";
         fs::write(&profiles, text).expect("writable");
         let profiles = (FILE_VARIABLE, profiles.to_str().expect("UTF-8 path"));
         let (addresses, config) = ((BOOTSTRAP_VARIABLE, "set:1"), (COMMAND_CONFIG_VARIABLE, bob.as_str()));
-        let named = (PROFILE_VARIABLE, "staging");
+        let named_profile = (PROFILE_VARIABLE, "staging");
 
-        assert_eq!(found(["", "", ""], &[]), DEFAULT_BOOTSTRAP);
-        assert_eq!(found(["", "", ""], &[profiles]), "bob@used:1 (used)");
-        assert_eq!(found(["", "", ""], &[profiles, addresses]), "set:1");
-        assert_eq!(found(["", "", ""], &[profiles, config]), "bob@of-bob:1,other:9092");
-        assert_eq!(found(["", "", ""], &[profiles, addresses, config, named]), "alice@staging:1");
-        assert_eq!(found(["", "", "staging"], &[profiles, addresses, config]), "alice@staging:1");
-        assert_eq!(found(["typed:1", "", "staging"], &[profiles]), "alice@typed:1");
-        assert_eq!(found(["", &bob, "staging"], &[profiles]), "bob@staging:1");
-        assert_eq!(found(["typed:1", "", ""], &[profiles]), "typed:1");
-        assert_eq!(found(["", &alice, ""], &[addresses]), "alice@set:1");
-        assert_eq!(found(["", &bob, ""], &[profiles]), "bob@of-bob:1,other:9092");
+        assert_eq!(resolve(["", "", ""], &[]), DEFAULT_BOOTSTRAP);
+        assert_eq!(resolve(["", "", ""], &[profiles]), "bob@used:1 (used)");
+        assert_eq!(resolve(["", "", ""], &[profiles, addresses]), "set:1");
+        assert_eq!(resolve(["", "", ""], &[profiles, config]), "bob@of-bob:1,other:9092");
+        assert_eq!(resolve(["", "", ""], &[profiles, addresses, config, named_profile]), "alice@staging:1");
+        assert_eq!(resolve(["", "", "staging"], &[profiles, addresses, config]), "alice@staging:1");
+        assert_eq!(resolve(["typed:1", "", "staging"], &[profiles]), "alice@typed:1");
+        assert_eq!(resolve(["", &bob, "staging"], &[profiles]), "bob@staging:1");
+        assert_eq!(resolve(["typed:1", "", ""], &[profiles]), "typed:1");
+        assert_eq!(resolve(["", &alice, ""], &[addresses]), "alice@set:1");
+        assert_eq!(resolve(["", &bob, ""], &[profiles]), "bob@of-bob:1,other:9092");
     }
 }

@@ -30,7 +30,7 @@ impl Connector {
     ///
     /// # Errors
     /// Fails if the host is not a valid TLS server name.
-    pub fn tls_with(&self, address: &str) -> io::Result<Option<(Arc<ClientConfig>, ServerName<'static>)>> {
+    pub fn tls_for(&self, address: &str) -> io::Result<Option<(Arc<ClientConfig>, ServerName<'static>)>> {
         let Some(config) = &self.tls else { return Ok(None) };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();

@@ -12,7 +12,7 @@ use protocol::sasl::bearer;
 use protocol::sasl::scram::to_base64;
 use ureq::Agent;
 
-use crate::settings::{Properties, Secret, SettingsError, Tls, find_beside};
+use crate::settings::{Properties, Secret, SettingsError, Tls, resolve_path};
 use crate::unsecured::UnsecuredLogin;
 use crate::{https, tls};
 
@@ -23,21 +23,21 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// Creates a token source that renews its token. Fails if the initial token cannot be obtained.
-pub(crate) fn source(all: Properties, module: LoginModule) -> Result<BearerSource, SettingsError> {
-    if all.get(&[TOKEN_URL]).is_none()
-        && let Some(login) = UnsecuredLogin::of(&module)?
+pub(crate) fn source(props: Properties, module: LoginModule) -> Result<BearerSource, SettingsError> {
+    if props.get(&[TOKEN_URL]).is_none()
+        && let Some(login) = UnsecuredLogin::from_module(&module)?
     {
         return Ok(Arc::new(move || login.message(SystemTime::now())));
     }
-    let latest = Mutex::new((token(&all, &module)?, Instant::now()));
+    let latest = Mutex::new((token(&props, &module)?, Instant::now()));
     Ok(Arc::new(move || {
-        let (current, attempted) = &mut *latest.lock().unwrap_or_else(PoisonError::into_inner);
-        if attempted.elapsed() > RENEW_AFTER {
-            match token(&all, &module) {
+        let (current, last_attempt) = &mut *latest.lock().unwrap_or_else(PoisonError::into_inner);
+        if last_attempt.elapsed() > RENEW_AFTER {
+            match token(&props, &module) {
                 Ok(renewed) => *current = renewed,
                 Err(error) => eprintln!("warning: cannot renew the token: {}", printable(&error.to_string())),
             }
-            *attempted = Instant::now();
+            *last_attempt = Instant::now();
         }
         let extensions = module
             .options
@@ -47,15 +47,15 @@ pub(crate) fn source(all: Properties, module: LoginModule) -> Result<BearerSourc
     }))
 }
 
-fn token(all: &Properties, module: &LoginModule) -> Result<String, SettingsError> {
-    let url = all.get(&[TOKEN_URL]).ok_or_else(|| {
+fn token(props: &Properties, module: &LoginModule) -> Result<String, SettingsError> {
+    let url = props.get(&[TOKEN_URL]).ok_or_else(|| {
         SettingsError(format!(
             "{TOKEN_URL} is not set; set it to the identity provider's endpoint, or to file:///path/to/token"
         ))
     })?;
     let token = match url.strip_prefix("file:") {
-        Some(path) => read_file(&find_beside(&all.file, path.strip_prefix("//").unwrap_or(path))),
-        None => request(url, all, module),
+        Some(path) => read_file(&resolve_path(&props.file, path.strip_prefix("//").unwrap_or(path))),
+        None => request(url, props, module),
     };
     token.map_err(|reason| SettingsError(format!("{TOKEN_URL} = {}: {reason}", redact::rejected(url))))
 }
@@ -68,8 +68,8 @@ fn read_file(path: &str) -> Result<String, String> {
     }
 }
 
-fn request(url: &str, all: &Properties, module: &LoginModule) -> Result<String, String> {
-    let is_encoded = all
+fn request(url: &str, props: &Properties, module: &LoginModule) -> Result<String, String> {
+    let is_encoded = props
         .get(&["sasl.oauthbearer.header.urlencode"])
         .is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let credential = |name: &str, option: &str| {
@@ -77,7 +77,7 @@ fn request(url: &str, all: &Properties, module: &LoginModule) -> Result<String, 
             format!("sasl.oauthbearer.client.credentials.client.{name}"),
             format!("sasl.oauthbearer.client.{name}"),
         ];
-        match all.get(&[&names[0], &names[1]]).or(module.option(option)) {
+        match props.get(&[&names[0], &names[1]]).or(module.option(option)) {
             Some(value) if is_encoded => Ok(form_urlencoded::byte_serialize(value.as_bytes()).collect()),
             Some(value) => Ok(value.to_owned()),
             None => Err(format!(
@@ -87,9 +87,9 @@ fn request(url: &str, all: &Properties, module: &LoginModule) -> Result<String, 
         }
     };
     let basic = format!("{}:{}", credential("id", "clientId")?, credential("secret", "clientSecret")?);
-    let scope = all.get(&["sasl.oauthbearer.scope"]).or(module.option("scope"));
+    let scope = props.get(&["sasl.oauthbearer.scope"]).or(module.option("scope"));
     let form = [("grant_type", "client_credentials")].into_iter().chain(scope.map(|scope| ("scope", scope)));
-    let request = agent(url, all, module)?
+    let request = agent(url, props, module)?
         .post(url)
         .header("Authorization", format!("Basic {}", to_base64(basic.as_bytes())));
     let mut response =
@@ -114,7 +114,7 @@ fn request(url: &str, all: &Properties, module: &LoginModule) -> Result<String, 
 }
 
 /// As in the Java client, the TLS settings for the identity provider are options of the login module.
-fn agent(url: &str, all: &Properties, module: &LoginModule) -> Result<Agent, String> {
+fn agent(url: &str, props: &Properties, module: &LoginModule) -> Result<Agent, String> {
     let secret = |name| module.option(name).map(|value| Secret(value.to_owned()));
     let mut settings = Tls {
         authorities: module.option("ssl.truststore.location").map(Into::into),
@@ -126,7 +126,7 @@ fn agent(url: &str, all: &Properties, module: &LoginModule) -> Result<Agent, Str
         ..Tls::default()
     };
     let tls = (!url.starts_with("http:"))
-        .then(|| all.jvm.apply_truststore(&mut settings).and_then(|()| tls::client_config(&settings)))
+        .then(|| props.jvm.apply_truststore(&mut settings).and_then(|()| tls::client_config(&settings)))
         .transpose()
         .map_err(|error| error.0)?;
     let config = Agent::config_builder()

@@ -23,15 +23,15 @@ pub(crate) struct Properties {
 impl Properties {
     fn parse(bytes: &[u8], file: &Path, jvm: JvmOptions) -> Result<Properties, SettingsError> {
         const PREFIXES: [&str; 5] = ["bootstrap.", "metadata.broker.", "security.", "ssl.", "sasl."];
-        let all = properties::parse(bytes).map_err(|error| SettingsError(error.to_string()))?;
-        let mut all: BTreeMap<String, String> = all.into_iter().collect();
-        let providers = Providers::declared(|name| all.get(name).map(String::as_str));
-        all.retain(|name, _| PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
-        for (name, value) in &mut all {
+        let values = properties::parse(bytes).map_err(|error| SettingsError(error.to_string()))?;
+        let mut values: BTreeMap<String, String> = values.into_iter().collect();
+        let providers = Providers::from_settings(|name| values.get(name).map(String::as_str));
+        values.retain(|name, _| PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
+        for (name, value) in &mut values {
             let expanded = providers.expand(value, &|variable| std::env::var(variable).ok());
             *value = expanded.map_err(|reason| SettingsError(format!("{name}: {reason}")))?;
         }
-        Ok(Properties { values: all, file: file.to_owned(), jvm })
+        Ok(Properties { values, file: file.to_owned(), jvm })
     }
 
     /// The value of the first of these settings that is present, unless it is empty.
@@ -81,7 +81,7 @@ pub struct Tls {
     /// A PEM file with the private key. By default, the key is read from the keystore.
     pub key: Option<PathBuf>,
     /// Whether the broker's certificate must match its host name.
-    pub checks_name: bool,
+    pub verify_hostname: bool,
     /// The brokers' CAs as PEM text. A truststore file takes precedence.
     pub inline_authorities: Option<String>,
     /// The client's certificate chain as PEM text. A file takes precedence.
@@ -108,7 +108,7 @@ impl Default for Tls {
             authorities: None,
             certificate: None,
             key: None,
-            checks_name: true,
+            verify_hostname: true,
             inline_authorities: None,
             inline_certificate: None,
             inline_key: None,
@@ -140,10 +140,10 @@ impl Settings {
     /// # Errors
     /// Fails if the file cannot be read or has an invalid setting.
     pub fn read(file: &Path) -> Result<Settings, SettingsError> {
-        let wrong = |error: String| SettingsError(format!("{}: {error}", file.display()));
-        let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
-        let all = Properties::parse(&bytes, file, JvmOptions::from_environment());
-        all.and_then(|all| Self::of(&all)).map_err(|error| wrong(error.0))
+        let file_error = |error: String| SettingsError(format!("{}: {error}", file.display()));
+        let bytes = std::fs::read(file).map_err(|error| file_error(error.to_string()))?;
+        let props = Properties::parse(&bytes, file, JvmOptions::from_environment());
+        props.and_then(|props| Self::from_properties(&props)).map_err(|error| file_error(error.0))
     }
 
     /// Parses the contents of a properties file. Settings unrelated to connections are ignored, because tools
@@ -152,12 +152,12 @@ impl Settings {
     /// # Errors
     /// Fails if a setting is invalid.
     pub fn parse(bytes: &[u8]) -> Result<Settings, SettingsError> {
-        Self::of(&Properties::parse(bytes, Path::new(""), JvmOptions::from_environment())?)
+        Self::from_properties(&Properties::parse(bytes, Path::new(""), JvmOptions::from_environment())?)
     }
 
-    fn of(all: &Properties) -> Result<Settings, SettingsError> {
+    fn from_properties(props: &Properties) -> Result<Settings, SettingsError> {
         // The second name is librdkafka's.
-        let get = |names: &[&str]| all.get(names);
+        let get = |names: &[&str]| props.get(names);
         let protocol = get(&["security.protocol"]).unwrap_or("PLAINTEXT").to_ascii_uppercase();
         let (has_tls, has_sasl) = match protocol.as_str() {
             "PLAINTEXT" => (false, false),
@@ -172,15 +172,16 @@ impl Settings {
             }
         };
         let secret = |names: &[&str]| get(names).map(|value| Secret(value.to_owned()));
-        let path = |names: &[&str]| get(names).map(|path| PathBuf::from(find_beside(&all.file, path)));
-        let name_check =
-            all.values.get("ssl.endpoint.identification.algorithm").map_or("https", |value| value.trim());
+        let path = |names: &[&str]| get(names).map(|path| PathBuf::from(resolve_path(&props.file, path)));
+        let identification_algorithm =
+            props.values.get("ssl.endpoint.identification.algorithm").map_or("https", |value| value.trim());
         let mut tls = has_tls.then(|| Tls {
             authorities: path(&["ssl.truststore.location", "ssl.ca.location"]),
             certificate: path(&["ssl.keystore.location", "ssl.certificate.location"]),
             key: path(&["ssl.key.location"]),
             // Java's and librdkafka's values for "off". A typo must not turn the check off.
-            checks_name: !(name_check.is_empty() || name_check.eq_ignore_ascii_case("none")),
+            verify_hostname: !(identification_algorithm.is_empty()
+                || identification_algorithm.eq_ignore_ascii_case("none")),
             inline_authorities: get(&["ssl.truststore.certificates", "ssl.ca.pem"]).map(str::to_owned),
             inline_certificate: get(&["ssl.keystore.certificate.chain", "ssl.certificate.pem"])
                 .map(str::to_owned),
@@ -192,8 +193,8 @@ impl Settings {
             protocols: get(&["ssl.enabled.protocols"]).map(str::to_owned),
             cipher_suites: get(&["ssl.cipher.suites"]).map(str::to_owned),
         });
-        tls.iter_mut().try_for_each(|tls| all.jvm.apply_truststore(tls))?;
-        let credentials = if has_sasl { Some(credentials::read(all)?) } else { None };
+        tls.iter_mut().try_for_each(|tls| props.jvm.apply_truststore(tls))?;
+        let credentials = if has_sasl { Some(credentials::read(props)?) } else { None };
         Ok(Settings {
             bootstrap: get(&["bootstrap.servers", "metadata.broker.list"])
                 .map(|list| without_schemes(list, has_tls, has_sasl)),
@@ -205,21 +206,21 @@ impl Settings {
 /// The Java client ignores the scheme in `SASL_SSL://host:9093`. A scheme that implies more security than is
 /// configured is kept, so that the address is rejected.
 fn without_schemes(list: &str, has_tls: bool, has_sasl: bool) -> String {
-    let is_met =
+    let is_satisfied =
         |scheme: String| (has_tls || !scheme.contains("SSL")) && (has_sasl || !scheme.contains("SASL"));
-    let addresses = list.split(',').map(|one| match one.split_once("://") {
-        Some((scheme, address)) if is_met(scheme.to_ascii_uppercase()) => address,
-        _ => one,
+    let addresses = list.split(',').map(|entry| match entry.split_once("://") {
+        Some((scheme, address)) if is_satisfied(scheme.to_ascii_uppercase()) => address,
+        _ => entry,
     });
     addresses.collect::<Vec<_>>().join(",")
 }
 
 /// Resolves `path` against the working directory, as Kafka's tools do, and falls back to the directory of
 /// `file`.
-pub(crate) fn find_beside(file: &Path, path: &str) -> String {
-    let beside = file.parent().map(|folder| folder.join(path));
-    let beside = beside.filter(|beside| !Path::new(path).exists() && beside.exists());
-    beside.as_deref().and_then(Path::to_str).unwrap_or(path).to_owned()
+pub(crate) fn resolve_path(file: &Path, path: &str) -> String {
+    let sibling = file.parent().map(|dir| dir.join(path));
+    let sibling = sibling.filter(|sibling| !Path::new(path).exists() && sibling.exists());
+    sibling.as_deref().and_then(Path::to_str).unwrap_or(path).to_owned()
 }
 
 #[cfg(test)]
@@ -227,51 +228,51 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_for_kafkas_tools_and_one_for_librdkafka_mean_the_same() {
+    fn java_and_librdkafka_properties_are_equivalent() {
         let java = "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\nssl.truststore.location=/ca.pem\nssl.truststore.type=PEM\n\
                     sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \\\n  username=\"alice\" \\\n  password=\"a\\\\\"b = c\";\n";
         let librdkafka = "security.protocol=sasl_ssl\r\nsasl.mechanisms=SCRAM-SHA-512\r\nssl.ca.location=/ca.pem\r\nsasl.username=alice\r\nsasl.password=a\"b = c\r\n";
         let read = |text: &str| Settings::parse(text.as_bytes()).unwrap().security;
         let (java, librdkafka) = (read(java), read(librdkafka));
-        for found in [java.credentials.unwrap(), librdkafka.credentials.unwrap()] {
+        for credentials in [java.credentials.unwrap(), librdkafka.credentials.unwrap()] {
             assert_eq!(
-                [found.mechanism, &found.user, &found.password],
+                [credentials.mechanism, &credentials.user, &credentials.password],
                 ["SCRAM-SHA-512", "alice", "a\"b = c"]
             );
         }
         assert_eq!(java.tls, librdkafka.tls);
-        assert!(java.tls.unwrap().checks_name);
+        assert!(java.tls.unwrap().verify_hostname);
     }
 
     #[test]
-    fn what_cannot_be_used_is_named_without_secrets() {
-        for (text, told) in [
+    fn errors_name_the_invalid_setting_without_secrets() {
+        for (text, expected) in [
             ("security.protocol=TLS", "allowed: PLAINTEXT, SSL"),
             ("security.protocol=SASL_SSL", "sasl.mechanism = GSSAPI"),
             ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.password=s3cret", "no username"),
         ] {
             let error = Settings::parse(text.as_bytes()).unwrap_err().to_string();
-            assert!(error.contains(told) && !error.contains("s3cret"), "{error}");
+            assert!(error.contains(expected) && !error.contains("s3cret"), "{error}");
         }
         let bearer = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=https://login.example.com";
         let error = Settings::parse(bearer.as_bytes()).unwrap_err().to_string();
         assert!(error.contains("client.id is not set"), "{error}");
-        let nothing = Settings::parse(b"acks=all\n").unwrap().security;
-        assert!(nothing.tls.is_none() && nothing.credentials.is_none());
+        let plaintext = Settings::parse(b"acks=all\n").unwrap().security;
+        assert!(plaintext.tls.is_none() && plaintext.credentials.is_none());
     }
 
     #[test]
-    fn the_host_name_is_checked_unless_that_is_turned_off() {
+    fn hostname_verification_is_on_unless_disabled() {
         for (value, is_checked) in [("HTTPS", true), ("htps", true), ("", false), ("none", false)] {
             let text = format!("security.protocol=SSL\nssl.endpoint.identification.algorithm={value}");
             let tls = Settings::parse(text.as_bytes()).unwrap().security.tls.unwrap();
-            assert_eq!(tls.checks_name, is_checked, "{value}");
+            assert_eq!(tls.verify_hostname, is_checked, "{value}");
         }
     }
 
     fn read_with(file: &Path, text: &str, options: &str) -> Result<ClientSecurity, SettingsError> {
-        let all = Properties::parse(text.as_bytes(), file, JvmOptions(options.to_owned()))?;
-        Settings::of(&all).map(|settings| settings.security)
+        let props = Properties::parse(text.as_bytes(), file, JvmOptions(options.to_owned()))?;
+        Settings::from_properties(&props).map(|settings| settings.security)
     }
 
     #[test]
@@ -281,8 +282,8 @@ mod tests {
             "-Djavax.net.ssl.trustStorePassword=p -Djavax.net.ssl.trustStore={}",
             store.path().display()
         );
-        let tls = |more: &str, options: &str| {
-            let security = read_with(Path::new(""), &format!("security.protocol=SSL\n{more}"), options)?;
+        let tls = |extra: &str, options: &str| {
+            let security = read_with(Path::new(""), &format!("security.protocol=SSL\n{extra}"), options)?;
             let tls = security.tls.unwrap();
             Ok::<_, SettingsError>((tls.authorities, tls.truststore_password))
         };
@@ -294,42 +295,42 @@ mod tests {
     }
 
     #[test]
-    fn kerberos_files_are_found_beside_the_file_that_names_them() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+    fn kerberos_paths_resolve_relative_to_the_referencing_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path_of = |name: &str| dir.path().join(name);
         let module = "a.B required useKeyTab=true keyTab=\"a.keytab\" ticketCache=tickets;";
         for (name, text) in
             [("a.keytab", ""), ("tickets", ""), ("jaas", &format!("KafkaClient {{ {module} }};"))]
         {
-            std::fs::write(at(name), text).unwrap();
+            std::fs::write(path_of(name), text).unwrap();
         }
-        let jaas_file = format!("-Djava.security.auth.login.config={}", at("jaas").display());
+        let jaas_file = format!("-Djava.security.auth.login.config={}", path_of("jaas").display());
         for (file, setting, options, cache) in [
-            (at("client"), format!("sasl.jaas.config={module}"), "", Some(at("tickets"))),
-            (at("elsewhere/client"), String::new(), &jaas_file, Some(at("tickets"))),
-            (at("client"), "sasl.kerberos.keytab=a.keytab".to_owned(), "", None),
+            (path_of("client"), format!("sasl.jaas.config={module}"), "", Some(path_of("tickets"))),
+            (path_of("elsewhere/client"), String::new(), &jaas_file, Some(path_of("tickets"))),
+            (path_of("client"), "sasl.kerberos.keytab=a.keytab".to_owned(), "", None),
         ] {
             let text =
                 format!("security.protocol=SASL_PLAINTEXT\nsasl.kerberos.service.name=kafka\n{setting}");
             let identity = read_with(&file, &text, options).unwrap().credentials.unwrap().kerberos.unwrap();
-            let found = [identity.keytab, identity.ticket_cache].map(|path| path.map(PathBuf::from));
-            assert_eq!(found, [Some(at("a.keytab")), cache], "{setting}");
+            let paths = [identity.keytab, identity.ticket_cache].map(|path| path.map(PathBuf::from));
+            assert_eq!(paths, [Some(path_of("a.keytab")), cache], "{setting}");
         }
     }
 
     #[test]
-    fn files_are_found_beside_the_settings_that_name_them() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
-        std::fs::write(at("token"), "\u{feff}abc.def.g\r\n").unwrap();
-        std::fs::write(at("ca-of-this-test.pem"), "").unwrap();
+    fn paths_resolve_relative_to_the_properties_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path_of = |name: &str| dir.path().join(name);
+        std::fs::write(path_of("token"), "\u{feff}abc.def.g\r\n").unwrap();
+        std::fs::write(path_of("ca-of-this-test.pem"), "").unwrap();
         let text = "security.protocol=SASL_SSL\nssl.truststore.location=ca-of-this-test.pem\nssl.key.location=missing.key\n\
              sasl.jaas.config=a.B required extension_cluster=\"a\";\n\
              sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file:token\n";
-        std::fs::write(at("client.properties"), text).unwrap();
-        let security = Settings::read(&at("client.properties")).unwrap().security;
+        std::fs::write(path_of("client.properties"), text).unwrap();
+        let security = Settings::read(&path_of("client.properties")).unwrap().security;
         let tls = security.tls.unwrap();
-        assert_eq!(tls.authorities, Some(at("ca-of-this-test.pem")));
+        assert_eq!(tls.authorities, Some(path_of("ca-of-this-test.pem")));
         assert_eq!(tls.key, Some(PathBuf::from("missing.key")), "errors must show the configured path");
         assert_eq!(
             security.credentials.unwrap().bearer.unwrap()(),

@@ -22,7 +22,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, GeneralName, X509
 use crate::settings::{Secret, SettingsError, Tls};
 
 /// Locations of the system CA bundle on common distributions.
-const SYSTEM_AUTHORITIES: [&str; 4] = [
+const SYSTEM_CA_BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/cert.pem",
@@ -36,10 +36,10 @@ const SYSTEM_AUTHORITIES: [&str; 4] = [
 pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
     let provider = ciphers::provider_of(tls.cipher_suites.as_deref());
     let provider = Arc::new(provider.map_err(|error| SettingsError(format!("ssl.cipher.suites {error}")))?);
-    let wrong = |error: Error| SettingsError(format!("TLS: {error}"));
+    let settings_error = |error: Error| SettingsError(format!("TLS: {error}"));
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions(tls.protocols.as_deref())?)
-        .map_err(wrong)?;
+        .map_err(settings_error)?;
     let verifier = BrokerVerifier::new(tls, provider)?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let file = tls.certificate.as_deref().map(|file| Source::File("ssl.keystore.location", file));
@@ -49,20 +49,20 @@ pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
     let key_file = tls.key.as_deref().map(|file| Source::File("ssl.key.location", file));
     let keystore = Keystore {
         certificates,
-        key: key_file.or(revealed(&tls.inline_key).map(|text| Source::Inline("ssl.keystore.key", text))),
-        password: revealed(&tls.keystore_password),
-        key_password: revealed(&tls.key_password),
+        key: key_file.or(expose_secret(&tls.inline_key).map(|text| Source::Inline("ssl.keystore.key", text))),
+        password: expose_secret(&tls.keystore_password),
+        key_password: expose_secret(&tls.key_password),
     };
     let identity = keystore.load(builder.crypto_provider()).map_err(SettingsError)?;
     Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))))
 }
 
-fn revealed(secret: &Option<Secret>) -> Option<&str> {
+fn expose_secret(secret: &Option<Secret>) -> Option<&str> {
     secret.as_ref().map(|secret| secret.0.as_str())
 }
 
 fn system_truststore() -> Option<&'static Path> {
-    SYSTEM_AUTHORITIES.into_iter().map(Path::new).find(|file| file.exists())
+    SYSTEM_CA_BUNDLES.into_iter().map(Path::new).find(|file| file.exists())
 }
 
 /// Returns a description of the truststore for error messages, and its certificates.
@@ -75,15 +75,16 @@ fn truststore(tls: &Tls) -> Result<(String, Vec<CertificateDer<'static>>), Setti
     };
     Ok((
         source.to_string(),
-        trusted_certificates(source, revealed(&tls.truststore_password)).map_err(SettingsError)?,
+        trusted_certificates(source, expose_secret(&tls.truststore_password)).map_err(SettingsError)?,
     ))
 }
 
 fn versions(enabled: Option<&str>) -> Result<Vec<&'static SupportedProtocolVersion>, SettingsError> {
-    let is_enabled = |name: &str| enabled.is_none_or(|list| list.split(',').any(|one| one.trim() == name));
-    let all = [("TLSv1.3", &version::TLS13), ("TLSv1.2", &version::TLS12)];
+    let is_enabled =
+        |name: &str| enabled.is_none_or(|list| list.split(',').any(|entry| entry.trim() == name));
+    let supported = [("TLSv1.3", &version::TLS13), ("TLSv1.2", &version::TLS12)];
     let versions: Vec<_> =
-        all.into_iter().filter_map(|(name, one)| is_enabled(name).then_some(one)).collect();
+        supported.into_iter().filter_map(|(name, protocol)| is_enabled(name).then_some(protocol)).collect();
     if versions.is_empty() {
         return Err(SettingsError("ssl.enabled.protocols must include TLSv1.2 or TLSv1.3".to_owned()));
     }
@@ -91,15 +92,16 @@ fn versions(enabled: Option<&str>) -> Result<Vec<&'static SupportedProtocolVersi
 }
 
 fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, SettingsError> {
-    let wrong = |error: String| SettingsError(format!("ssl.crl.location {}: {error}", file.display()));
-    let all =
+    let settings_error =
+        |error: String| SettingsError(format!("ssl.crl.location {}: {error}", file.display()));
+    let lists =
         CertificateRevocationListDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let all = all.map_err(|error| wrong(error.to_string()))?;
-    if all.is_empty() { Err(wrong("the file contains no CRL".to_owned())) } else { Ok(all) }
+    let lists = lists.map_err(|error| settings_error(error.to_string()))?;
+    if lists.is_empty() { Err(settings_error("the file contains no CRL".to_owned())) } else { Ok(lists) }
 }
 
 /// Describes a TLS error and, where possible, how to fix it.
-pub fn explained(error: &Error) -> String {
+pub fn describe_error(error: &Error) -> String {
     use CertificateError::{Expired, ExpiredContext, UnknownIssuer};
     match error {
         Error::InvalidMessage(_) => "the response is not TLS; if the listener is unencrypted, set security.protocol to PLAINTEXT or SASL_PLAINTEXT".to_owned(),
@@ -154,11 +156,11 @@ fn has_name_constraints(der: &CertificateDer<'_>) -> bool {
 #[derive(Debug)]
 struct BrokerVerifier {
     /// None if no entry is a CA.
-    chains: Option<Arc<WebPkiServerVerifier>>,
+    chain_verifier: Option<Arc<WebPkiServerVerifier>>,
     entries: Vec<Entry>,
     algorithms: WebPkiSupportedAlgorithms,
     /// False with an empty `ssl.endpoint.identification.algorithm`.
-    checks_name: bool,
+    verify_hostname: bool,
     /// The common name fallback requires a configured truststore without name constraints.
     allows_common_name: bool,
 }
@@ -185,19 +187,26 @@ impl BrokerVerifier {
             )));
         }
         let algorithms = provider.signature_verification_algorithms;
-        let chains = (!roots.is_empty()).then(|| {
+        let chain_verifier = (!roots.is_empty()).then(|| {
             WebPkiServerVerifier::builder_with_provider(
                 Arc::new(roots),
-                Arc::new(version1::accepting(&provider)),
+                Arc::new(version1::chain_provider(&provider)),
             )
             .with_crls(crls.iter().cloned())
             .allow_unknown_revocation_status()
             .build()
         });
-        let chains = chains.transpose().map_err(|error| SettingsError(format!("TLS: {error}")))?;
+        let chain_verifier =
+            chain_verifier.transpose().map_err(|error| SettingsError(format!("TLS: {error}")))?;
         let allows_common_name = (tls.authorities.is_some() || tls.inline_authorities.is_some())
             && !trusted.iter().any(has_name_constraints);
-        Ok(BrokerVerifier { allows_common_name, chains, entries, algorithms, checks_name: tls.checks_name })
+        Ok(BrokerVerifier {
+            allows_common_name,
+            chain_verifier,
+            entries,
+            algorithms,
+            verify_hostname: tls.verify_hostname,
+        })
     }
 }
 
@@ -217,16 +226,18 @@ impl ServerCertVerifier for BrokerVerifier {
                 && !intermediates.iter().any(has_name_constraints)
                 && has_common_name(end_entity, server_name)
         };
-        let outcome = if let Some(entry) = self.entries.iter().find(|entry| entry.is(end_entity)) {
+        let outcome = if let Some(entry) = self.entries.iter().find(|entry| entry.matches(end_entity)) {
             entry.verify(now)?;
             verify_server_name(&ParsedCertificate::try_from(&upgraded)?, server_name)
         } else {
-            let chains = self.chains.as_ref().ok_or(UnknownIssuer)?;
-            chains.verify_server_cert(&upgraded, intermediates, server_name, ocsp_response, now).map(drop)
+            let chain_verifier = self.chain_verifier.as_ref().ok_or(UnknownIssuer)?;
+            chain_verifier
+                .verify_server_cert(&upgraded, intermediates, server_name, ocsp_response, now)
+                .map(drop)
         };
         match outcome {
             Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
-                if !self.checks_name || is_common_name() =>
+                if !self.verify_hostname || is_common_name() =>
             {
                 Ok(ServerCertVerified::assertion())
             }
@@ -238,18 +249,18 @@ impl ServerCertVerifier for BrokerVerifier {
         &self,
         message: &[u8],
         certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, &version1::upgraded(certificate), signed, &self.algorithms)
+        crypto::verify_tls12_signature(message, &version1::upgraded(certificate), signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
         certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, &version1::upgraded(certificate), signed, &self.algorithms)
+        crypto::verify_tls13_signature(message, &version1::upgraded(certificate), signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

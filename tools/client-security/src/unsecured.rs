@@ -23,7 +23,7 @@ pub(crate) struct UnsecuredLogin {
 
 impl UnsecuredLogin {
     /// None if the module has no such option.
-    pub fn of(module: &LoginModule) -> Result<Option<UnsecuredLogin>, SettingsError> {
+    pub fn from_module(module: &LoginModule) -> Result<Option<UnsecuredLogin>, SettingsError> {
         if !module.options.keys().any(|name| name.starts_with(PREFIX)) {
             return Ok(None);
         }
@@ -93,7 +93,7 @@ mod tests {
 
     fn login(options: &str) -> Result<Option<UnsecuredLogin>, SettingsError> {
         let text = format!("a.B required {};", options.replace('@', PREFIX));
-        UnsecuredLogin::of(&jaas::parse_modules(&text).unwrap()[0])
+        UnsecuredLogin::from_module(&jaas::parse_modules(&text).unwrap()[0])
     }
 
     #[test]

@@ -24,12 +24,12 @@ impl FakeBroker {
     }
 
     /// Fails DescribeConfigs for a topic with this error code.
-    pub fn refuse_configs(&self, topic: &str, code: ErrorCode) {
+    pub fn reject_describe_configs(&self, topic: &str, code: ErrorCode) {
         self.state().configs.errors.insert(topic.to_owned(), code);
     }
 
     /// The number of DescribeConfigs requests handled.
-    pub fn described_configs(&self) -> u32 {
+    pub fn describe_configs_count(&self) -> u32 {
         self.state().configs.requests
     }
 }

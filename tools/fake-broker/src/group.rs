@@ -7,7 +7,7 @@ use protocol::messages::join_group::JoinGroupResponseMember;
 use protocol::messages::{DescribeGroupsResponse, JoinGroupResponse, SyncGroupRequest, SyncGroupResponse};
 
 /// The APIs of the coordinator, with their lowest and highest versions.
-pub const SERVED: [(ApiKey, i16, i16); 6] = [
+pub const SUPPORTED_APIS: [(ApiKey, i16, i16); 6] = [
     (ApiKey::JoinGroup, 2, 7),
     (ApiKey::SyncGroup, 0, 5),
     (ApiKey::Heartbeat, 0, 4),

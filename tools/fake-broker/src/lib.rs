@@ -31,7 +31,7 @@ use configs::Configs;
 use transactions::Transactions;
 
 /// The supported APIs, with their lowest and highest versions.
-const SERVED: [(ApiKey, i16, i16); 12] = [
+const SUPPORTED_APIS: [(ApiKey, i16, i16); 12] = [
     (ApiKey::Produce, 3, 12),
     (ApiKey::Fetch, 4, 12),
     (ApiKey::ListOffsets, 1, 7),
@@ -62,9 +62,9 @@ struct State {
     denied: BTreeSet<String>,
     configs: Configs,
     creates_topics: bool,
-    refusals: VecDeque<i16>,
-    hang_up_before_produce: u32,
-    hang_up_after_produce: u32,
+    produce_errors: VecDeque<i16>,
+    disconnects_before_append: u32,
+    disconnects_after_append: u32,
     /// The number of producer ids allocated.
     producers: i64,
     /// The next sequence number of each idempotent producer in each partition.
@@ -72,12 +72,12 @@ struct State {
     transactions: Transactions,
     /// The level of `transaction.version`.
     transaction_version: i16,
-    hangs_up_on_fetch: bool,
-    offsets_to_refuse: u32,
-    produced: u32,
-    fetched: u32,
+    disconnects_on_fetch: bool,
+    list_offsets_to_reject: u32,
+    produce_count: u32,
+    fetch_count: u32,
     coordinates_groups: bool,
-    committed: u32,
+    commit_count: u32,
     bytes_per_second: Option<u32>,
     batches_per_fetch: Option<usize>,
 }
@@ -96,11 +96,11 @@ impl FakeBroker {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         let broker = FakeBroker { address, state: Arc::default() };
-        let accepting = broker.clone();
+        let acceptor = broker.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let serving = accepting.clone();
-                thread::spawn(move || serving.serve(stream));
+                let handler = acceptor.clone();
+                thread::spawn(move || handler.serve(stream));
             }
         });
         broker
@@ -128,10 +128,10 @@ impl FakeBroker {
     }
 
     /// Brings a partition online, or takes it offline.
-    pub fn lead(&self, topic: &str, partition: i32, leads: bool) {
+    pub fn set_online(&self, topic: &str, partition: i32, is_online: bool) {
         let partition = (topic.to_owned(), partition);
         let mut state = self.state();
-        if leads {
+        if is_online {
             state.leaderless.remove(&partition)
         } else {
             state.leaderless.insert(partition)
@@ -148,7 +148,7 @@ impl FakeBroker {
     }
 
     /// Enables automatic topic creation.
-    pub fn create_topics(&self) {
+    pub fn enable_auto_create(&self) {
         self.state().creates_topics = true;
     }
 
@@ -158,28 +158,28 @@ impl FakeBroker {
     }
 
     /// Rejects the next batches with these error codes, in order.
-    pub fn refuse_next(&self, codes: &[i16]) {
-        self.state().refusals.extend(codes);
+    pub fn reject_next(&self, codes: &[i16]) {
+        self.state().produce_errors.extend(codes);
     }
 
     /// Disconnects on the next `count` produce requests, without appending.
-    pub fn hang_up(&self, count: u32) {
-        self.state().hang_up_before_produce = count;
+    pub fn disconnect_before_append(&self, count: u32) {
+        self.state().disconnects_before_append = count;
     }
 
     /// Disconnects on the next `count` produce requests, after appending.
-    pub fn lose_answers(&self, count: u32) {
-        self.state().hang_up_after_produce = count;
+    pub fn disconnect_after_append(&self, count: u32) {
+        self.state().disconnects_after_append = count;
     }
 
     /// Disconnects on every fetch request.
-    pub fn hang_up_on_fetch(&self) {
-        self.state().hangs_up_on_fetch = true;
+    pub fn disconnect_on_fetch(&self) {
+        self.state().disconnects_on_fetch = true;
     }
 
     /// Fails the next `count` ListOffsets requests with NOT_LEADER_OR_FOLLOWER.
-    pub fn refuse_offsets(&self, count: u32) {
-        self.state().offsets_to_refuse = count;
+    pub fn reject_list_offsets(&self, count: u32) {
+        self.state().list_offsets_to_reject = count;
     }
 
     /// The log of a partition; `None` if there is no such topic.
@@ -195,18 +195,18 @@ impl FakeBroker {
     }
 
     /// The number of produce requests handled.
-    pub fn produced(&self) -> u32 {
-        self.state().produced
+    pub fn produce_count(&self) -> u32 {
+        self.state().produce_count
     }
 
     /// The number of fetch requests handled.
-    pub fn fetched(&self) -> u32 {
-        self.state().fetched
+    pub fn fetch_count(&self) -> u32 {
+        self.state().fetch_count
     }
 
     /// The number of offset commit requests handled.
-    pub fn committed(&self) -> u32 {
-        self.state().committed
+    pub fn commit_count(&self) -> u32 {
+        self.state().commit_count
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -253,8 +253,8 @@ impl FakeBroker {
             ApiKey::CreateTopics => reply(id, &self.create(&read(d, version)), version),
             ApiKey::DeleteTopics => reply(id, &self.delete(&read(d, version)), version),
             ApiKey::DescribeConfigs => reply(id, &self.state().configs.describe(&read(d, version)), version),
-            ApiKey::ListOffsets => reply(id, &self.offsets(&read(d, version)), version),
-            ApiKey::Fetch if self.state().hangs_up_on_fetch => None,
+            ApiKey::ListOffsets => reply(id, &self.list_offsets(&read(d, version)), version),
+            ApiKey::Fetch if self.state().disconnects_on_fetch => None,
             ApiKey::Fetch => reply(id, &self.fetch(&read(d, version)), version),
             ApiKey::Produce => reply(id, &self.produce(&read(d, version))?, version),
             ApiKey::InitProducerId => {
@@ -287,7 +287,7 @@ impl FakeBroker {
             ApiKey::Heartbeat => reply(id, &HeartbeatResponse::default(), version),
             ApiKey::DescribeGroups => reply(id, &group::describe(), version),
             ApiKey::OffsetCommit => {
-                self.state().committed += 1;
+                self.state().commit_count += 1;
                 reply(id, &OffsetCommitResponse::default(), version)
             }
             ApiKey::LeaveGroup => reply(id, &LeaveGroupResponse::default(), version),
@@ -378,11 +378,11 @@ impl FakeBroker {
         DeleteTopicsResponse { responses, ..Default::default() }
     }
 
-    fn offsets(&self, request: &ListOffsetsRequest<'_>) -> ListOffsetsResponse<'static> {
+    fn list_offsets(&self, request: &ListOffsetsRequest<'_>) -> ListOffsetsResponse<'static> {
         let mut state = self.state();
-        let is_refused = state.offsets_to_refuse > 0;
-        state.offsets_to_refuse = state.offsets_to_refuse.saturating_sub(1);
-        let error_code = if is_refused { ErrorCode::NOT_LEADER_OR_FOLLOWER.0 } else { 0 };
+        let is_rejected = state.list_offsets_to_reject > 0;
+        state.list_offsets_to_reject = state.list_offsets_to_reject.saturating_sub(1);
+        let error_code = if is_rejected { ErrorCode::NOT_LEADER_OR_FOLLOWER.0 } else { 0 };
         let topic = |requested: &list_offsets::ListOffsetsTopic<'_>| {
             let logs = &state.topics[requested.name.as_ref()];
             let partitions = requested
@@ -390,8 +390,12 @@ impl FakeBroker {
                 .iter()
                 .map(|partition| {
                     let index = partition.partition_index;
-                    let end =
-                        state.end_for(request.isolation_level, &requested.name, index, &logs[index as usize]);
+                    let end = state.visible_end_offset(
+                        request.isolation_level,
+                        &requested.name,
+                        index,
+                        &logs[index as usize],
+                    );
                     let offset = if partition.timestamp == -1 { end } else { 0 };
                     ListOffsetsPartitionResponse {
                         partition_index: index,
@@ -412,20 +416,20 @@ impl FakeBroker {
 
     fn fetch(&self, request: &FetchRequest<'_>) -> FetchResponse<'static> {
         let mut state = self.state();
-        state.fetched += 1;
+        state.fetch_count += 1;
         let topic = |requested: &fetch::FetchTopic<'_>| {
             let topic = requested.topic.as_ref();
             let logs = &state.topics[topic];
             let partition = |requested: &fetch::FetchPartition<'_>| {
                 let log = &logs[requested.partition as usize];
-                let end = state.end_for(request.isolation_level, topic, requested.partition, log);
-                let wanted = log.batches.iter().filter(|bytes| {
-                    let is_wanted = |batch: &BatchView<'_>| {
+                let end = state.visible_end_offset(request.isolation_level, topic, requested.partition, log);
+                let batches = log.batches.iter().filter(|bytes| {
+                    let is_in_range = |batch: &BatchView<'_>| {
                         batch.next_offset() > requested.fetch_offset && batch.base_offset() < end
                     };
-                    iter_batches(bytes).flatten().any(|batch| is_wanted(&batch))
+                    iter_batches(bytes).flatten().any(|batch| is_in_range(&batch))
                 });
-                let wanted = wanted.take(state.batches_per_fetch.unwrap_or(usize::MAX));
+                let batches = batches.take(state.batches_per_fetch.unwrap_or(usize::MAX));
                 let id = (topic.to_owned(), requested.partition);
                 let aborted = || state.transactions.aborted_from(&id, requested.fetch_offset);
                 PartitionData {
@@ -433,7 +437,7 @@ impl FakeBroker {
                     high_watermark: log.end,
                     last_stable_offset: end,
                     aborted_transactions: (request.isolation_level == READ_COMMITTED).then(aborted),
-                    records: Some(Records::Shared(wanted.map(|bytes| bytes.clone().into()).collect())),
+                    records: Some(Records::Shared(batches.map(|bytes| bytes.clone().into()).collect())),
                     ..Default::default()
                 }
             };
@@ -449,28 +453,28 @@ impl FakeBroker {
     fn produce(&self, request: &ProduceRequest<'_>) -> Option<ProduceResponse<'static>> {
         let mut state = self.state();
         let state = &mut *state;
-        if state.hang_up_before_produce > 0 {
-            state.hang_up_before_produce -= 1;
+        if state.disconnects_before_append > 0 {
+            state.disconnects_before_append -= 1;
             return None;
         }
-        state.produced += 1;
+        state.produce_count += 1;
         let mut responses = Few::new();
         for topic in &request.topic_data {
             let mut partition_responses = Few::new();
             for data in &topic.partition_data {
-                let refusal = state.refusals.pop_front();
+                let injected_error = state.produce_errors.pop_front();
                 let log =
                     &mut state.topics.get_mut(topic.name.as_ref()).expect("the topic")[data.index as usize];
                 let mut bytes = data.records.as_ref().expect("records").contiguous().into_owned();
                 let batch = iter_batches(&bytes).next().expect("a batch").expect("a valid batch");
                 let producer = (topic.name.to_string(), data.index, batch.producer_id());
                 let sequence = state.sequences.entry(producer).or_default();
-                let error_code = refusal.unwrap_or_else(|| order_error(&batch, *sequence));
+                let error_code = injected_error.unwrap_or_else(|| sequence_error(&batch, *sequence));
                 if error_code == 0 {
                     *sequence = sequence_after(batch.last_sequence(), 1);
                     if batch.is_transactional() {
                         let partition = (topic.name.to_string(), data.index);
-                        state.transactions.written(batch.producer_id(), partition, log.end);
+                        state.transactions.on_append(batch.producer_id(), partition, log.end);
                     }
                     assign(&mut bytes, log.end, 0, None);
                     log.end =
@@ -489,8 +493,8 @@ impl FakeBroker {
                 ..Default::default()
             });
         }
-        if state.hang_up_after_produce > 0 {
-            state.hang_up_after_produce -= 1;
+        if state.disconnects_after_append > 0 {
+            state.disconnects_after_append -= 1;
             return None;
         }
         Some(ProduceResponse { responses, ..Default::default() })
@@ -499,7 +503,7 @@ impl FakeBroker {
 
 impl State {
     /// The end offset that is visible at an isolation level.
-    fn end_for(&self, isolation_level: i8, topic: &str, partition: i32, log: &Log) -> i64 {
+    fn visible_end_offset(&self, isolation_level: i8, topic: &str, partition: i32, log: &Log) -> i64 {
         match isolation_level {
             READ_COMMITTED => self.transactions.last_stable_offset(&(topic.to_owned(), partition), log.end),
             _ => log.end,
@@ -508,7 +512,7 @@ impl State {
 }
 
 /// The error code for an idempotent batch whose base sequence is not `next`.
-fn order_error(batch: &BatchView<'_>, next: i32) -> i16 {
+fn sequence_error(batch: &BatchView<'_>, next: i32) -> i16 {
     match batch.base_sequence() {
         _ if !batch.has_producer_id() => 0,
         sequence if sequence < next => 46,
@@ -530,9 +534,9 @@ fn api_versions(state: &State) -> ApiVersionsResponse<'static> {
         min_version_level: state.transaction_version,
         ..Default::default()
     };
-    let group_apis = group::SERVED.iter().filter(|_| state.coordinates_groups);
+    let group_apis = group::SUPPORTED_APIS.iter().filter(|_| state.coordinates_groups);
     ApiVersionsResponse {
-        api_keys: SERVED.iter().chain(group_apis).map(api).collect(),
+        api_keys: SUPPORTED_APIS.iter().chain(group_apis).map(api).collect(),
         finalized_features: vec![feature],
         ..Default::default()
     }

@@ -21,7 +21,7 @@ pub(super) struct Transactions {
 
 impl Transactions {
     /// Records a transactional batch.
-    pub fn written(&mut self, producer_id: i64, partition: Partition, offset: i64) {
+    pub fn on_append(&mut self, producer_id: i64, partition: Partition, offset: i64) {
         self.open.entry(producer_id).or_default().entry(partition).or_insert(offset);
     }
 

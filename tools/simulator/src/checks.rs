@@ -12,11 +12,11 @@ impl World {
     /// Checks that every electable replica has all committed records on disk. Only changed partitions are
     /// checked.
     pub(super) fn check_candidates(&mut self) {
-        if self.oracle.due.is_empty() || self.awaits_restore() {
+        if self.oracle.pending_checks.is_empty() || self.awaits_restore() {
             return;
         }
-        self.note_registrations();
-        for (id, from) in std::mem::take(&mut self.oracle.due) {
+        self.update_exemptions();
+        for (id, from) in std::mem::take(&mut self.oracle.pending_checks) {
             if let Some((broker, text)) = self.incomplete_candidate(id, from) {
                 self.oracle.fail(Some(id), format!("broker {broker} may be elected and lacks {text}"));
             }
@@ -25,29 +25,29 @@ impl World {
 
     /// Ends a node's exemption from the check: for a wiped node once it has registered, and for a damaged
     /// node once it is unfenced.
-    fn note_registrations(&mut self) {
+    fn update_exemptions(&mut self) {
         for node in 0..self.nodes.len() {
             self.nodes[node].is_wiped &= !self.is_registered(node);
-            self.nodes[node].is_unreported &= !self.is_unfenced(node);
+            self.nodes[node].has_unreported_damage &= !self.is_unfenced(node);
         }
     }
 
     fn is_registered(&self, node: usize) -> bool {
         let node = &self.nodes[node];
-        let registered = self.oracle.truth.broker(node.id).map(|broker| broker.incarnation_id);
+        let registered = self.oracle.committed_image.broker(node.id).map(|broker| broker.incarnation_id);
         node.process.is_some()
-            && registered == Some(node.shard.shard().metadata().membership.incarnation_id())
+            && registered == Some(node.machine.shard().metadata().membership.incarnation_id())
     }
 
     /// Whether the node's current process is unfenced.
     pub(super) fn is_unfenced(&self, node: usize) -> bool {
-        self.is_registered(node) && self.oracle.truth.is_active(self.nodes[node].id)
+        self.is_registered(node) && self.oracle.committed_image.is_active(self.nodes[node].id)
     }
 
     /// Returns the first problem that the active controller's health check reports.
-    pub(super) fn unhealthy(&self) -> Option<(Option<TopicIdPartition>, String)> {
+    pub(super) fn health_problem(&self) -> Option<(Option<TopicIdPartition>, String)> {
         let problems =
-            self.active_controller().and_then(|node| health::problems(&**self.nodes[node].shard.shard()));
+            self.active_controller().and_then(|node| health::problems(&**self.nodes[node].machine.shard()));
         let Some(problems) = problems else {
             return Some((None, "there is no active controller".to_owned()));
         };
@@ -55,14 +55,14 @@ impl World {
         let lagging =
             self.partitions().find(|(_, state)| state.in_sync_replicas.len() < state.replicas.len());
         let Some((id, state)) = lagging else { return Some((None, text)) };
-        let logs = state.replicas.iter().map(|broker| self.nodes[broker.0 as usize].shard.log(id));
+        let logs = state.replicas.iter().map(|broker| self.nodes[broker.0 as usize].machine.log(id));
         let logs: Vec<_> = logs.map(|log| log.map(|log| (log.offsets(), log.damage()))).collect();
         Some((Some(id), format!("{text}: {state:?} with logs {logs:?}")))
     }
 
     /// Verifies a passed health check: every partition that is not being reassigned must have a leader and a
     /// full ISR.
-    pub(super) fn check_health_is_true(&mut self) {
+    pub(super) fn verify_health_check(&mut self) {
         let degraded = self.partitions().find(|(_, state)| {
             !state.is_reassigning()
                 && (!state.leader.is_some() || state.in_sync_replicas.len() < state.replicas.len())
@@ -75,28 +75,29 @@ impl World {
     }
 
     /// Describes a change in progress that the health check cannot see yet, if any.
-    pub(super) fn unseen_change(&self) -> Option<(Option<TopicIdPartition>, String)> {
-        let active = self.nodes[self.active_controller()?].shard.shard();
-        if active.metadata().applied.index() != self.oracle.truth_index() {
+    pub(super) fn pending_change(&self) -> Option<(Option<TopicIdPartition>, String)> {
+        let active = self.nodes[self.active_controller()?].machine.shard();
+        if active.metadata().applied.index() != self.oracle.committed_index() {
             return Some((None, "the active controller has not applied all metadata".to_owned()));
         }
-        if self.nodes.iter().any(|node| node.shard.is_moving()) {
+        if self.nodes.iter().any(|node| node.machine.is_moving()) {
             return Some((None, "a move to another directory is not finished".to_owned()));
         }
         let running = self.nodes.iter().filter(|node| node.process.is_some());
-        let mut replicas = running.flat_map(|node| node.shard.shard().replicas().all());
+        let mut replicas = running.flat_map(|node| node.machine.shard().replicas().all());
         let proposing = replicas.find(|replica| replica.awaits_controller())?;
         Some((Some(proposing.id), "an ISR change is not committed".to_owned()))
     }
 
     /// Describes a missing controller or an unavailable partition while the node `stopped` is down, if any.
-    pub(super) fn unavailable(&self, stopped: usize) -> Option<(Option<TopicIdPartition>, String)> {
-        if self.active_controller().is_none() || self.oracle.truth.is_active(self.nodes[stopped].id) {
+    pub(super) fn availability_problem(&self, stopped: usize) -> Option<(Option<TopicIdPartition>, String)> {
+        if self.active_controller().is_none() || self.oracle.committed_image.is_active(self.nodes[stopped].id)
+        {
             return Some((None, "there is no active controller that fences it".to_owned()));
         }
         self.partitions().find_map(|(id, state)| {
             let others = state.replicas.len() - state.adding_replicas.len() - 1;
-            let configs = &self.oracle.truth.topic_by_id(id.topic_id)?.configs;
+            let configs = &self.oracle.committed_image.topic_by_id(id.topic_id)?.configs;
             let needed =
                 replication_config(configs, &TopicDefaults::default()).min_insync_replicas.min(others);
             let is_available = state.leader.is_some() && state.in_sync_replicas.len() >= needed;
@@ -106,67 +107,71 @@ impl World {
 
     fn incomplete_candidate(&self, id: TopicIdPartition, from: Offset) -> Option<(BrokerId, String)> {
         let history = self.oracle.history(id)?;
-        let topic = self.oracle.truth.topic_by_id(id.topic_id)?;
+        let topic = self.oracle.committed_image.topic_by_id(id.topic_id)?;
         let partition = topic.partition(id.partition)?;
         for candidate in partition.complete_replicas() {
             let node = &self.nodes[candidate.0 as usize];
-            if node.is_wiped || node.is_unreported {
+            if node.is_wiped || node.has_unreported_damage {
                 continue;
             }
-            let Some(durable) = node.shard.durable(id) else {
+            let Some(durable) = node.machine.durable(id) else {
                 if history.end() > Offset::ZERO {
                     return Some((candidate, "the whole log".to_owned()));
                 }
                 continue;
             };
             let start = history.acknowledged_start;
-            if node.shard.log(id).is_some_and(|log| log.local_start_offset() < start) {
+            if node.machine.log(id).is_some_and(|log| log.local_start_offset() < start) {
                 return Some((candidate, format!("the deletion of the records below {start}")));
             }
             // A repair omits deleted records, so a replica that is copied from a repaired one never gets
             // them.
-            let start = node.shard.last_local_start(id).map_or(start, |own| own.max(start));
-            if let Some(lacking) = history.lacking(durable, from.max(start)) {
-                return Some((candidate, format!("{:?}", lacking.span)));
+            let start = node.machine.last_local_start(id).map_or(start, |local_start| local_start.max(start));
+            if let Some(missing) = history.first_missing(durable, from.max(start)) {
+                return Some((candidate, format!("{:?}", missing.span)));
             }
         }
         None
     }
 
     /// Checks at the end of a run that every replica of `__znodes` replays to the same tree.
-    pub(super) fn check_replicas_of_znodes(&mut self) {
+    pub(super) fn check_znode_replicas(&mut self) {
         let Some(id) = self.oracle.znodes_partition() else { return };
         for node in &self.nodes {
-            if node.shard.durable(id).is_some_and(|content| !self.oracle.znodes.is_replayed_from(content)) {
-                self.oracle.fail(Some(id), format!("the log of broker {} replays to a different tree", node.id));
+            if node.machine.durable(id).is_some_and(|content| !self.oracle.znodes.matches_log(content)) {
+                self.oracle
+                    .fail(Some(id), format!("the log of broker {} replays to a different tree", node.id));
             }
         }
     }
 
     /// Describes why the cluster has not converged after the faults have ended. Returns `None` once all
     /// replicas are in sync, all records are committed and all clients have finished.
-    pub(super) fn unsettled(&self) -> Option<(Option<TopicIdPartition>, String)> {
-        let truth = &self.oracle.truth;
-        if truth.topic_count() == 0 {
+    pub(super) fn convergence_problem(&self) -> Option<(Option<TopicIdPartition>, String)> {
+        let image = &self.oracle.committed_image;
+        if image.topic_count() == 0 {
             return Some((None, "there are no topics".to_owned()));
         }
         for node in &self.nodes {
             if node.process.is_none() {
                 return Some((None, format!("broker {} is down", node.id)));
             }
-            if node.shard.shard().metadata().applied.index() != self.oracle.truth_index() {
+            if node.machine.shard().metadata().applied.index() != self.oracle.committed_index() {
                 // Restore points add metadata continuously, so this message could hide a persistent cause.
-                let more = self.unsettled_bucket().map(|cause| format!(", and {cause}")).unwrap_or_default();
-                return Some((None, format!("broker {} has not replayed all metadata{more}", node.id)));
+                let detail = self
+                    .bucket_convergence_problem()
+                    .map(|cause| format!(", and {cause}"))
+                    .unwrap_or_default();
+                return Some((None, format!("broker {} has not replayed all metadata{detail}", node.id)));
             }
-            if !truth.is_active(node.id) {
+            if !image.is_active(node.id) {
                 return Some((None, format!("broker {} is fenced", node.id)));
             }
-            if node.shard.is_damaged() {
+            if node.machine.is_damaged() {
                 return Some((None, format!("broker {} is not repaired", node.id)));
             }
         }
-        for topic in truth.topics() {
+        for topic in image.topics() {
             for (index, partition) in topic.indexed_partitions() {
                 let id = TopicIdPartition::new(topic.id, index);
                 if !partition.leader.is_some()
@@ -176,19 +181,25 @@ impl World {
                     return Some((Some(id), format!("not all replicas are in sync: {partition:?}")));
                 }
                 let end = self.oracle.history(id).map_or(Offset::ZERO, |history| history.end());
-                for broker in
-                    partition.replicas.iter().filter(|_| !topic.name.starts_with(super::tiering::CLONES))
+                for broker in partition
+                    .replicas
+                    .iter()
+                    .filter(|_| !topic.name.starts_with(super::tiering::CLONE_PREFIX))
                 {
-                    let log = self.nodes[broker.0 as usize].shard.log(id);
+                    let log = self.nodes[broker.0 as usize].machine.log(id);
                     let offsets = log.map(|log| log.offsets());
                     // A follower may keep extra records of an earlier epoch until the leader appends at those
                     // offsets.
-                    let has_all = offsets.is_some_and(|offsets| {
-                        let is_even = offsets.durable_end_offset == end || *broker != partition.leader;
-                        offsets.high_watermark == end && offsets.durable_end_offset >= end && is_even
+                    let is_caught_up = offsets.is_some_and(|offsets| {
+                        let has_no_uncommitted_tail =
+                            offsets.durable_end_offset == end || *broker != partition.leader;
+                        offsets.high_watermark == end
+                            && offsets.durable_end_offset >= end
+                            && has_no_uncommitted_tail
                     });
-                    if !has_all {
-                        let text = format!("broker {broker} has a log end or high watermark other than {end}");
+                    if !is_caught_up {
+                        let text =
+                            format!("broker {broker} has a log end or high watermark other than {end}");
                         return Some((Some(id), text));
                     }
                     if offsets.is_some_and(|offsets| offsets.last_stable_offset < end) {
@@ -198,15 +209,17 @@ impl World {
             }
         }
         for node in &self.nodes {
-            if let Some(state) = node.shard.shard().open_transaction() {
+            if let Some(state) = node.machine.shard().open_transaction() {
                 return Some((
                     None,
                     format!("broker {} coordinates a transaction that is {state:?}", node.id),
                 ));
             }
         }
-        self.unhealthy()
-            .or_else(|| self.clients.iter().find_map(|client| Some((None, client.unfinished(&self.oracle)?))))
-            .or_else(|| Some((None, self.unsettled_bucket()?)))
+        self.health_problem()
+            .or_else(|| {
+                self.clients.iter().find_map(|client| Some((None, client.pending_work(&self.oracle)?)))
+            })
+            .or_else(|| Some((None, self.bucket_convergence_problem()?)))
     }
 }

@@ -52,10 +52,10 @@ pub struct Arguments {
 }
 
 fn parse_range(text: &str) -> Result<Range<u64>, String> {
-    let wanted = || format!("expected a non-empty range such as 0..500, got '{text}'");
-    let (from, to) = text.split_once("..").ok_or_else(wanted)?;
-    let (from, to) = (from.parse().map_err(|_| wanted())?, to.parse().map_err(|_| wanted())?);
-    if from < to { Ok(from..to) } else { Err(wanted()) }
+    let invalid = || format!("expected a non-empty range such as 0..500, got '{text}'");
+    let (from, to) = text.split_once("..").ok_or_else(invalid)?;
+    let (from, to) = (from.parse().map_err(|_| invalid())?, to.parse().map_err(|_| invalid())?);
+    if from < to { Ok(from..to) } else { Err(invalid()) }
 }
 
 fn parse_bug(text: &str) -> Result<coord::planted::PlantedBug, String> {
@@ -66,10 +66,15 @@ fn parse_bug(text: &str) -> Result<coord::planted::PlantedBug, String> {
 }
 
 impl Arguments {
-    fn settings(&self, seed: u64, traces: bool) -> Settings {
+    fn settings(&self, seed: u64, is_tracing: bool) -> Settings {
         let brokers = self.brokers.unwrap_or([3, 3, 4, 5][(seed % 4) as usize]);
-        let settings =
-            Settings { brokers, steps: self.steps, workload: self.workload, traces, ..Settings::default() };
+        let settings = Settings {
+            brokers,
+            steps: self.steps,
+            workload: self.workload,
+            is_tracing,
+            ..Settings::default()
+        };
         self.plant.map_or(settings, |bug| settings.with_planted(bug))
     }
 }
@@ -88,8 +93,8 @@ impl Totals {
         self.seeds += 1;
         self.simulated_us += report.simulated_us;
         self.events += report.events;
-        for (what, count) in &report.counts {
-            *self.counts.entry(what).or_default() += count;
+        for (name, count) in &report.counts {
+            *self.counts.entry(name).or_default() += count;
         }
     }
 }
@@ -104,7 +109,7 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let seeds = arguments.seed.map_or(arguments.seeds.clone(), |seed| seed..seed + 1);
-    let began = Instant::now();
+    let started_at = Instant::now();
     let next = AtomicU64::new(seeds.start);
     let has_failed = AtomicBool::new(false);
     let results = Mutex::new((Totals::default(), Vec::new()));
@@ -129,7 +134,7 @@ pub fn main() -> ExitCode {
         }
     });
     let (totals, reports) = results.into_inner().expect("the lock is not poisoned");
-    let seconds = began.elapsed().as_secs_f64();
+    let seconds = started_at.elapsed().as_secs_f64();
     let hours = totals.simulated_us as f64 / 3_600e6;
     println!(
         "{} seeds, {} events, {hours:.2} simulated hours in {seconds:.1} s: {:.2} simulated hours per minute",
@@ -137,10 +142,10 @@ pub fn main() -> ExitCode {
         totals.events,
         hours / seconds * 60.0
     );
-    let counts: Vec<String> = totals.counts.iter().map(|(what, count)| format!("{what} {count}")).collect();
+    let counts: Vec<String> = totals.counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
     println!("{}", counts.join(", "));
     for report in &reports {
-        show(&arguments, report);
+        print_report(&arguments, report);
     }
     if reports.iter().any(|report| report.violation.is_some()) {
         ExitCode::FAILURE
@@ -151,25 +156,29 @@ pub fn main() -> ExitCode {
 
 /// Prints the result of a run. A failed run is repeated with tracing, to show the events that led to the
 /// violation.
-fn show(arguments: &Arguments, report: &Report) {
+fn print_report(arguments: &Arguments, report: &Report) {
     println!("seed {}: hash {:016x}, {:.1} s", report.seed, report.hash, report.simulated_us as f64 / 1e6);
     if arguments.trace && arguments.seed.is_some() {
-        report.trace.lines().iter().for_each(|line| println!("{}", named(&line.to_string(), report)));
+        report
+            .trace
+            .lines()
+            .iter()
+            .for_each(|line| println!("{}", with_partition_names(&line.to_string(), report)));
     }
     let Some(violation) = &report.violation else { return };
     if !arguments.trace {
-        let again = run(report.seed, arguments.settings(report.seed, true));
-        for line in again.trace.last_of(violation.partition, SHOWN_LINES) {
-            println!("{}", named(&line.to_string(), report));
+        let rerun = run(report.seed, arguments.settings(report.seed, true));
+        for line in rerun.trace.tail(violation.partition, SHOWN_LINES) {
+            println!("{}", with_partition_names(&line.to_string(), report));
         }
     }
-    println!("seed {} FAILED: {}", report.seed, named(&violation.text, report));
+    println!("seed {} FAILED: {}", report.seed, with_partition_names(&violation.text, report));
     if let Some(name) = violation.partition.and_then(|id| report.names.get(&id)) {
         println!("partition: {name}");
     }
 }
 
 /// Replaces the partition ids in `text` with `topic-index` names.
-fn named(text: &str, report: &Report) -> String {
+fn with_partition_names(text: &str, report: &Report) -> String {
     report.names.iter().fold(text.to_owned(), |text, (id, name)| text.replace(&id.to_string(), name))
 }

@@ -26,33 +26,33 @@ impl World {
         if !self.may_lose_logs(node) {
             return;
         }
-        let loses_metadata = !is_voter(node) || self.whole_quorum().is_some() && !self.random.one_in(4);
-        self.fault(Fault::Crash(node));
+        let loses_metadata = !is_voter(node) || self.intact_quorum().is_some() && !self.random.one_in(4);
+        self.inject(Fault::Crash(node));
         let seed = self.random.bits();
-        self.nodes[node].shard.wipe(seed, loses_metadata);
+        self.nodes[node].machine.wipe(seed, loses_metadata);
         self.nodes[node].is_wiped = loses_metadata;
-        self.nodes[node].is_unreported = !loses_metadata;
+        self.nodes[node].has_unreported_damage = !loses_metadata;
         self.oracle.count("wipes", 1);
         self.oracle.count("wipes of voters", u64::from(loses_metadata && is_voter(node)));
     }
 
     /// Stops a running node to take a backup, or to restore its existing one.
     pub(super) fn back_up_or_restore(&mut self, node: usize) {
-        let Some(QuorumStatus { term, last, .. }) = self.quorum_status(node) else { return };
-        if self.nodes[node].shard.has_backup() {
-            self.stop_for(node, Tampering::Restore { term, last });
+        let Some(QuorumStatus { term, last_index: last, .. }) = self.quorum_status(node) else { return };
+        if self.nodes[node].machine.has_backup() {
+            self.stop_and_tamper(node, Tampering::Restore { term, last });
         } else if self.is_unfenced(node) && self.is_intact() && !self.awaits_restore() {
-            self.fault(Fault::CrashBriefly(node));
-            self.nodes[node].shard.back_up();
+            self.inject(Fault::CrashBriefly(node));
+            self.nodes[node].machine.back_up();
         }
     }
 
     /// Stops a node, and tampers with its disks right before it starts again.
-    pub(super) fn stop_for(&mut self, node: usize, tampering: Tampering) {
+    pub(super) fn stop_and_tamper(&mut self, node: usize, tampering: Tampering) {
         if self.nodes[node].process.is_some() && self.is_intact() {
             self.crash(node);
             let at_us = self.now_us + (20_000 << self.random.below(7));
-            self.at(at_us, Event::Fault(Fault::Tamper(node, tampering)));
+            self.schedule(at_us, Event::Fault(Fault::Tamper(node, tampering)));
         }
     }
 
@@ -60,8 +60,8 @@ impl World {
         if !self.is_ending && self.nodes[node].process.is_none() && self.may_lose_logs(node) {
             match tampering {
                 Tampering::DamageFiles => self.damage_files(node),
-                Tampering::Restore { term, last } if self.may_forget(node, term, last) => {
-                    self.nodes[node].shard.restore();
+                Tampering::Restore { term, last } if self.may_roll_back(node, term, last) => {
+                    self.nodes[node].machine.restore();
                     self.nodes[node].is_wiped = true;
                     self.oracle.count("restored backups", 1);
                 }
@@ -73,13 +73,13 @@ impl World {
 
     fn damage_files(&mut self, node: usize) {
         let id = self.nodes[node].id;
-        let is_relied_on = self.oracle.truth.is_active(id)
+        let is_relied_on = self.oracle.committed_image.is_active(id)
             || self.partitions().any(|(_, state)| complete_replicas(state).any(|other| other == node));
         for _ in 0..self.random.between(1, 3) {
-            let done = self.nodes[node].shard.damage_file(&mut self.random, is_relied_on);
-            self.trace.note(|| format!("broker {id}: {done}"));
+            let description = self.nodes[node].machine.damage_file(&mut self.random, is_relied_on);
+            self.trace.note(|| format!("broker {id}: {description}"));
         }
-        self.nodes[node].is_unreported = true;
+        self.nodes[node].has_unreported_damage = true;
         self.oracle.count("damaged data directories", 1);
     }
 
@@ -96,7 +96,8 @@ impl World {
         let mut damaged = Vec::new();
         for node in nodes.into_iter().take(if on_all { usize::MAX } else { 1 }) {
             let end = self.oracle.history(*id).map(|history| history.end()).unwrap_or_default();
-            if let Some(offsets) = self.nodes[node].shard.flip_in_batch(*id, end, &damaged, &mut self.random)
+            if let Some(offsets) =
+                self.nodes[node].machine.flip_in_batch(*id, end, &damaged, &mut self.random)
             {
                 self.trace
                     .note_partition(*id, || format!("broker {node} {id}: a byte flips within {offsets:?}"));
@@ -123,42 +124,46 @@ impl World {
 
     /// Whether a node's metadata may be rolled back. A restored voter keeps voting until it is detected, so
     /// the other voters must have everything that it has acknowledged.
-    fn may_forget(&self, node: usize, term: u64, last: u64) -> bool {
+    fn may_roll_back(&self, node: usize, term: u64, last: u64) -> bool {
         let covers = |status: QuorumStatus| {
             let mut others =
                 status.members.iter().filter(|member| member.is_voter && member.id.0 as usize != node);
-            status.term >= term && others.all(|member| member.matched >= last) && status.committed >= last
+            status.term >= term && others.all(|member| member.matched >= last) && status.commit_index >= last
         };
-        !is_voter(node) || self.whole_quorum().is_some_and(covers)
+        !is_voter(node) || self.intact_quorum().is_some_and(covers)
     }
 
     /// The active controller's quorum status, if all controllers are voters under their current directory
     /// ids.
-    fn whole_quorum(&self) -> Option<QuorumStatus> {
+    fn intact_quorum(&self) -> Option<QuorumStatus> {
         let status = self.quorum_status(self.active_controller()?)?;
         let voters = status.members.iter().filter(|member| member.is_voter).count();
-        let is_known = |node: usize| {
-            let known = self.oracle.truth.node(self.nodes[node].id).map(|known| known.directory);
-            known.is_some() && known == self.nodes[node].shard.settled_directory()
+        let is_registered = |node: usize| {
+            let registered =
+                self.oracle.committed_image.node(self.nodes[node].id).map(|registered| registered.directory);
+            registered.is_some() && registered == self.nodes[node].machine.settled_directory()
         };
-        (voters == settings::CONTROLLERS as usize && (0..voters).all(is_known)).then_some(status)
+        (voters == settings::CONTROLLERS as usize && (0..voters).all(is_registered)).then_some(status)
     }
 
     /// Whether all earlier losses are known to the controller, and all damage is repaired.
     pub(super) fn is_intact(&self) -> bool {
         !self.bucket.as_ref().is_some_and(|bucket| bucket.borrow().has_damage())
-            && self.nodes.iter().all(|node| !node.is_wiped && !node.is_unreported && !node.shard.is_damaged())
+            && self
+                .nodes
+                .iter()
+                .all(|node| !node.is_wiped && !node.has_unreported_damage && !node.machine.is_damaged())
     }
 
     pub(super) fn quorum_status(&self, node: usize) -> Option<QuorumStatus> {
         self.nodes[node].process.as_ref()?;
-        Some(self.nodes[node].shard.shard().metadata().quorum()?.status())
+        Some(self.nodes[node].machine.shard().metadata().quorum()?.status())
     }
 
     /// The node that is the active controller of the latest term.
     pub(super) fn active_controller(&self) -> Option<usize> {
         let running = (0..self.nodes.len()).filter_map(|node| Some((self.quorum_status(node)?.term, node)));
-        let is_active = |node: usize| self.nodes[node].shard.shard().metadata().is_active();
+        let is_active = |node: usize| self.nodes[node].machine.shard().metadata().is_active();
         running
             .max_by_key(|(term, node)| (*term, is_active(*node)))
             .map(|(_, node)| node)
@@ -167,7 +172,7 @@ impl World {
 
     /// All partitions in the committed metadata.
     pub(super) fn partitions(&self) -> impl Iterator<Item = (TopicIdPartition, &PartitionImage)> {
-        self.oracle.truth.topics().flat_map(|topic| {
+        self.oracle.committed_image.topics().flat_map(|topic| {
             topic.indexed_partitions().map(|(index, state)| (TopicIdPartition::new(topic.id, index), state))
         })
     }

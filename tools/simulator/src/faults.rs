@@ -17,15 +17,15 @@ use super::world::{Event, World};
 #[derive(Debug, Clone, Copy)]
 pub struct Profile {
     /// The approximate mean interval between faults.
-    pub(super) fault_pace_us: u64,
+    pub(super) fault_interval_us: u64,
     /// See [`super::network::Network`].
     pub(super) jitter_us: u64,
     /// The maximum sync latency of a healthy disk.
-    pub(super) sync_us: u64,
+    pub(super) max_sync_us: u64,
     /// The approximate interval between the batches of a producer.
-    pub(super) produce_pace_us: u64,
+    pub(super) produce_interval_us: u64,
     /// The approximate interval between admin commands, or `None` for no commands.
-    pub(super) admin_pace_us: Option<u64>,
+    pub(super) admin_interval_us: Option<u64>,
     /// Whether `min.insync.replicas` may become 1. A single replica can then commit, so no disk may be lost.
     pub(super) lowers_min_insync: bool,
     /// Whether the admin client sends DeleteRecords.
@@ -34,41 +34,41 @@ pub struct Profile {
     /// the id.
     pub(super) first_epoch: i16,
     /// When the producers of some partitions stop, if they do.
-    pub(super) quiet_from_us: Option<u64>,
+    pub(super) idle_from_us: Option<u64>,
     /// Whether the non-voting nodes are added while the cluster runs.
     pub(super) adds_nodes_late: bool,
     /// Whether the controller rebalances replicas and grows internal topics.
     pub(super) rebalances: bool,
     /// A bit set of the enabled fault kinds; see [`Profile::allows`].
-    kinds: u64,
+    fault_kinds: u64,
 }
 
 impl Profile {
-    pub(super) fn draw(random: &mut Random) -> Self {
+    pub(super) fn generate(random: &mut Random) -> Self {
         let mut profile = Profile {
-            fault_pace_us: 60_000 << random.below(5),
+            fault_interval_us: 60_000 << random.below(5),
             jitter_us: [300, 1_000, 4_000, 20_000][random.below(4) as usize],
-            sync_us: [800, 3_000, 12_000][random.below(3) as usize],
-            produce_pace_us: [15_000, 40_000, 120_000][random.below(3) as usize],
-            admin_pace_us: (!random.one_in(4)).then(|| 250_000 << random.below(4)),
+            max_sync_us: [800, 3_000, 12_000][random.below(3) as usize],
+            produce_interval_us: [15_000, 40_000, 120_000][random.below(3) as usize],
+            admin_interval_us: (!random.one_in(4)).then(|| 250_000 << random.below(4)),
             lowers_min_insync: random.one_in(3),
             deletes_records: random.one_in(2),
             // Each kind is absent from a quarter of the runs.
-            kinds: random.bits() | random.bits(),
+            fault_kinds: random.bits() | random.bits(),
             first_epoch: 0,
-            quiet_from_us: random.one_in(2).then(|| random.between(1_500_000, 5_000_000)),
+            idle_from_us: random.one_in(2).then(|| random.between(1_500_000, 5_000_000)),
             adds_nodes_late: random.one_in(2),
             rebalances: random.one_in(4),
         };
         // The upper 32 bits are otherwise unused.
-        if profile.kinds >> 60 < 12 {
+        if profile.fault_kinds >> 60 < 12 {
             profile.first_epoch = i16::MAX - 4;
         }
         profile
     }
 
     fn allows(&self, kind: u64) -> bool {
-        self.kinds >> (kind & 31) & 1 == 1
+        self.fault_kinds >> (kind & 31) & 1 == 1
     }
 }
 
@@ -111,9 +111,9 @@ impl World {
         if self.is_ending {
             return;
         }
-        let pace_us = self.profile.fault_pace_us;
-        let next_us = self.now_us + self.random.between(pace_us / 8, pace_us * 2);
-        self.at(next_us, Event::NextFault);
+        let interval_us = self.profile.fault_interval_us;
+        let next_us = self.now_us + self.random.between(interval_us / 8, interval_us * 2);
+        self.schedule(next_us, Event::NextFault);
         if let Some(bucket) = &self.bucket
             && self.random.one_in(40)
         {
@@ -131,40 +131,40 @@ impl World {
         let other = (node + 1 + self.random.below(count - 1) as usize) % self.nodes.len();
         let (a, b) = (BrokerId(node as i32), BrokerId(other as i32));
         let now_us = self.now_us;
-        let for_a_while = |random: &mut Random| now_us + (10_000 << random.below(9));
+        let random_end_us = |random: &mut Random| now_us + (10_000 << random.below(9));
         match kind {
-            0..=2 => self.fault(Fault::Crash(node)),
-            3 => self.fault(Fault::Wipe(node)),
+            0..=2 => self.inject(Fault::Crash(node)),
+            3 => self.inject(Fault::Wipe(node)),
             4..=5 => {
-                let until_us = for_a_while(&mut self.random);
-                self.fault(Fault::Pause(node, until_us));
+                let until_us = random_end_us(&mut self.random);
+                self.inject(Fault::Pause(node, until_us));
             }
             6 => {
-                let until_us = for_a_while(&mut self.random);
-                self.fault(Fault::SlowDisk(node, until_us));
+                let until_us = random_end_us(&mut self.random);
+                self.inject(Fault::SlowDisk(node, until_us));
             }
             7 => {
-                let until_us = for_a_while(&mut self.random);
-                self.fault(Fault::FullDisk(node, until_us));
+                let until_us = random_end_us(&mut self.random);
+                self.inject(Fault::FullDisk(node, until_us));
             }
-            8 if !self.oracle.truth.group_configs(queues::GROUP).is_empty() => {
+            8 if !self.oracle.committed_image.group_configs(queues::GROUP).is_empty() => {
                 self.isolate_with_coordinator(a)
             }
-            8..=11 => self.fault(Fault::Break(a, b)),
+            8..=11 => self.inject(Fault::Break(a, b)),
             16 => {
                 let ops = [SimOp::Write, SimOp::Sync, SimOp::Meta];
                 let op = ops[self.random.below(3) as usize];
                 let after = self.random.below(30);
-                self.fault(Fault::FailDisk(node, op, after));
+                self.inject(Fault::FailDisk(node, op, after));
             }
-            17..=18 => self.stop_for(node, Tampering::DamageFiles),
+            17..=18 => self.stop_and_tamper(node, Tampering::DamageFiles),
             19..=20 => self.flip_bytes(kind == 20),
             // Only two nodes are used, so that a backup is soon followed by its restore.
             21..=23 => self.back_up_or_restore(if node < 3 { 1 } else { 3 }),
-            24..=26 => self.fault(Fault::MoveReplica(node)),
+            24..=26 => self.inject(Fault::MoveReplica(node)),
             12..=14 => {
                 // One direction, both, or everything to or from one broker.
-                let until_us = for_a_while(&mut self.random);
+                let until_us = random_end_us(&mut self.random);
                 let shape = self.random.below(4);
                 for peer in (0..count).map(|peer| BrokerId(peer as i32)).filter(|peer| *peer != a) {
                     if shape < 2 && peer != b {
@@ -181,9 +181,9 @@ impl World {
             _ => {
                 if self.random.one_in(4) {
                     // A cluster-wide power failure.
-                    (0..self.nodes.len()).for_each(|node| self.fault(Fault::Crash(node)));
+                    (0..self.nodes.len()).for_each(|node| self.inject(Fault::Crash(node)));
                 } else {
-                    self.topple_a_leader();
+                    self.crash_random_leader();
                 }
             }
         }
@@ -191,10 +191,10 @@ impl World {
 
     /// Crashes a leader whose last appends have reached only one follower, which has a slow disk. The logs
     /// then diverge, and a sync may complete after its records were truncated.
-    fn topple_a_leader(&mut self) {
+    fn crash_random_leader(&mut self) {
         let partitions: Vec<(BrokerId, Vec<BrokerId>)> = self
             .oracle
-            .truth
+            .committed_image
             .topics()
             .flat_map(|topic| topic.partitions.iter())
             .map(|partition| {
@@ -203,15 +203,18 @@ impl World {
             })
             .collect();
         let Some((leader, others)) = self.random.pick(&partitions).cloned() else { return };
-        self.topple(leader, &others, (20_000, 150_000));
+        self.crash_leader(leader, &others, (20_000, 150_000));
     }
 
     /// Blocks traffic to `broker` from all but the share group's coordinator, for long enough that it loses
     /// its leaderships without noticing.
     fn isolate_with_coordinator(&mut self, broker: BrokerId) {
-        let home = PartitionId(partition_of_group(queues::GROUP, 2));
-        let coordinator =
-            self.oracle.truth.topic(OFFSETS_TOPIC).and_then(|topic| Some(topic.partition(home)?.leader));
+        let coordinator_partition = PartitionId(partition_of_group(queues::GROUP, 2));
+        let coordinator = self
+            .oracle
+            .committed_image
+            .topic(OFFSETS_TOPIC)
+            .and_then(|topic| Some(topic.partition(coordinator_partition)?.leader));
         for peer in (0..self.nodes.len() as i32)
             .map(BrokerId)
             .filter(|peer| *peer != broker && Some(*peer) != coordinator)
@@ -221,41 +224,41 @@ impl World {
     }
 
     /// Occasionally crashes a leader when an EndTxn is sent, so that the resulting writes may be lost.
-    pub(super) fn trouble_end_of_transaction(&mut self) {
+    pub(super) fn disrupt_end_txn(&mut self) {
         if self.is_ending || !self.profile.allows(15) || !self.random.one_in(16) {
             return;
         }
-        let topics = self.oracle.truth.topics();
+        let topics = self.oracle.committed_image.topics();
         let partitions: Vec<_> = topics.flat_map(|topic| topic.partitions.iter().cloned()).collect();
         if let Some(partition) = self.random.pick(&partitions).cloned() {
             let others = partition.replicas.iter().copied().filter(|id| *id != partition.leader);
-            self.topple(partition.leader, &others.collect::<Vec<_>>(), (1_000, 60_000));
+            self.crash_leader(partition.leader, &others.collect::<Vec<_>>(), (1_000, 60_000));
         }
     }
 
     /// Slows one follower's disk, blocks traffic to another, and crashes the leader after a delay in the
     /// range `within_us`.
-    fn topple(&mut self, leader: BrokerId, others: &[BrokerId], within_us: (u64, u64)) {
-        let (Some(slow), Some(cut_off)) = (others.first(), others.last()) else { return };
-        let (slow, cut_off) = if self.random.one_in(2) { (slow, cut_off) } else { (cut_off, slow) };
-        if !leader.is_some() || slow == cut_off {
+    fn crash_leader(&mut self, leader: BrokerId, others: &[BrokerId], within_us: (u64, u64)) {
+        let (Some(slow), Some(blocked)) = (others.first(), others.last()) else { return };
+        let (slow, blocked) = if self.random.one_in(2) { (slow, blocked) } else { (blocked, slow) };
+        if !leader.is_some() || slow == blocked {
             return;
         }
         let now_us = self.now_us;
-        self.fault(Fault::SlowDisk(slow.0 as usize, now_us + 1_000_000));
-        self.block(leader, *cut_off, now_us + 150_000);
+        self.inject(Fault::SlowDisk(slow.0 as usize, now_us + 1_000_000));
+        self.block(leader, *blocked, now_us + 150_000);
         let after_us = self.random.between(within_us.0, within_us.1);
-        self.at(now_us + after_us, Event::Fault(Fault::CrashBriefly(leader.0 as usize)));
+        self.schedule(now_us + after_us, Event::Fault(Fault::CrashBriefly(leader.0 as usize)));
     }
 
     fn block(&mut self, from: BrokerId, to: BrokerId, until_us: u64) {
-        self.fault(Fault::Block(from, to));
-        self.at(until_us, Event::Fault(Fault::Unblock(from, to)));
+        self.inject(Fault::Block(from, to));
+        self.schedule(until_us, Event::Fault(Fault::Unblock(from, to)));
     }
 
-    pub(super) fn fault(&mut self, fault: Fault) {
-        self.trace.note(|| format!("fault: {fault:?}"));
-        match fault {
+    pub(super) fn inject(&mut self, inject: Fault) {
+        self.trace.note(|| format!("fault: {inject:?}"));
+        match inject {
             Fault::Crash(node) => {
                 let down_us = 20_000 << self.random.below(9);
                 self.crash_for(node, down_us);
@@ -277,10 +280,10 @@ impl World {
             Fault::FullDisk(node, until_us) => self.nodes[node].full_until_us = until_us,
             Fault::FailDisk(node, op, after) => {
                 if self.nodes[node].process.is_some() {
-                    self.nodes[node].shard.fail_disk(op, after);
+                    self.nodes[node].machine.fail_disk(op, after);
                 }
             }
-            Fault::MoveReplica(node) => self.nodes[node].shard.move_replica(),
+            Fault::MoveReplica(node) => self.nodes[node].machine.move_replica(),
             Fault::Break(a, b) => self.break_connection(a, b, None),
             Fault::Block(from, to) => self.network.block(from, to),
             Fault::Unblock(from, to) => self.network.unblock(from, to),
@@ -302,18 +305,18 @@ impl World {
             0 => (random.between(500_000, 20_000_000), -(random.between(1_000, 900_000) as i64)),
             _ => (random.between(10_000, 5_000_000), 0),
         };
-        self.at(self.now_us + next_us, Event::Fault(Fault::SetClock(node, next_ms)));
+        self.schedule(self.now_us + next_us, Event::Fault(Fault::SetClock(node, next_ms)));
     }
 
     fn crash_for(&mut self, node: usize, down_us: u64) {
         if self.nodes[node].process.is_some() {
             self.crash(node);
-            self.at(self.now_us + down_us, Event::Fault(Fault::Restart(node)));
+            self.schedule(self.now_us + down_us, Event::Fault(Fault::Restart(node)));
         }
     }
 
     /// Ends all faults and starts the stopped nodes.
-    pub(super) fn mend(&mut self) {
+    pub(super) fn heal(&mut self) {
         self.is_ending = true;
         self.network.unblock_all();
         self.bucket.iter().for_each(|bucket| bucket.borrow_mut().is_reliable = true);
@@ -323,7 +326,7 @@ impl World {
             self.nodes[node].full_until_us = 0;
             self.nodes[node].clock_ahead_ms = 0;
             // A repair would retry forever on a failing disk that nothing else writes to.
-            if self.nodes[node].shard.is_disk_failing() {
+            if self.nodes[node].machine.is_disk_failing() {
                 self.crash(node);
             }
             self.start(node);

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use coord::types::{BrokerId, LeaderEpoch};
 use storage::Offset;
 
-use super::cleaning::Cleaning;
 use super::client::{first_sequence, sequence_after};
-use super::shard::{Content, StoredBatch};
+use super::compaction::CompactionModel;
+use super::shard::{LogContent, StoredBatch};
 
 /// An acknowledged batch, with the times of its creation and its acknowledgement.
 #[derive(Debug, Clone, Copy)]
-pub struct Acknowledged {
+pub struct AcknowledgedBatch {
     pub(super) invoked_us: u64,
     pub(super) returned_us: u64,
     pub(super) base_offset: Offset,
@@ -23,11 +23,11 @@ pub struct History {
     /// Every batch that has ever been below a replica's high watermark.
     pub(super) committed: Vec<StoredBatch>,
     /// The leader epoch in which each batch of `committed` was first exposed.
-    pub(super) committed_in: Vec<LeaderEpoch>,
+    pub(super) commit_epochs: Vec<LeaderEpoch>,
     /// The time at which each batch of `committed` was first exposed.
     pub(super) committed_us: Vec<u64>,
     pub(super) leaders: BTreeMap<LeaderEpoch, (BrokerId, i64)>,
-    pub(super) acknowledged: Vec<Acknowledged>,
+    pub(super) acknowledged: Vec<AcknowledgedBatch>,
     /// The epoch and last sequence number of each producer.
     pub(super) sequences: BTreeMap<i64, (i16, i32)>,
     /// The highest offset that was requested in a DeleteRecords.
@@ -37,7 +37,7 @@ pub struct History {
     /// The base offset of each producer's last acknowledged batch.
     pub(super) last_acknowledged: BTreeMap<i64, Offset>,
     /// Set if the topic is compacted.
-    pub(super) cleaning: Option<Cleaning>,
+    pub(super) compaction: Option<CompactionModel>,
 }
 
 impl History {
@@ -47,41 +47,47 @@ impl History {
     }
 
     /// The committed batches that end after `offset`.
-    pub fn from(&self, offset: Offset) -> &[StoredBatch] {
+    pub fn batches_from(&self, offset: Offset) -> &[StoredBatch] {
         &self.committed[self.committed.partition_point(|batch| batch.span.end_offset <= offset)..]
     }
 
     /// Whether `batch` equals the committed batch at its offset, or is a valid compaction of it.
-    pub fn has(&self, batch: &StoredBatch) -> bool {
-        let known = self.from(batch.span.base_offset).first();
-        let may_become = |known| self.cleaning.as_ref().is_some_and(|it| it.may_become(known, Some(batch)));
-        known == Some(batch) || known.is_some_and(may_become)
+    pub fn contains(&self, batch: &StoredBatch) -> bool {
+        let expected = self.batches_from(batch.span.base_offset).first();
+        let is_valid_compaction = |expected| {
+            self.compaction.as_ref().is_some_and(|model| model.is_valid_compaction(expected, Some(batch)))
+        };
+        expected == Some(batch) || expected.is_some_and(is_valid_compaction)
     }
 
     /// The first committed batch from `offset` on that is missing or different in `content`.
-    pub fn lacking<'a>(&'a self, content: &Content, offset: Offset) -> Option<&'a StoredBatch> {
+    pub fn first_missing<'a>(&'a self, content: &LogContent, offset: Offset) -> Option<&'a StoredBatch> {
         let from = offset.max(content.start());
-        let (expected, found) = (self.from(from), content.from(from));
-        if let Some(cleaning) = &self.cleaning {
-            return cleaning.lacking(expected, found);
+        let (expected, found) = (self.batches_from(from), content.batches_from(from));
+        if let Some(compaction) = &self.compaction {
+            return compaction.first_missing(expected, found);
         }
-        let lacks = |(at, batch): &(usize, &StoredBatch)| found.get(*at) != Some(*batch);
-        expected.iter().enumerate().find(lacks).map(|(_, batch)| batch)
+        let is_missing = |(index, batch): &(usize, &StoredBatch)| found.get(*index) != Some(*batch);
+        expected.iter().enumerate().find(is_missing).map(|(_, batch)| batch)
     }
 
     /// Like `first_missing`, for the leader of `epoch`, which needs only the batches committed in earlier
     /// epochs. A broker that learns of its leadership late may lack later ones, but cannot commit anything.
-    pub(super) fn lacking_in(&self, epoch: LeaderEpoch, content: &Content) -> Option<&StoredBatch> {
-        let first = self.lacking(content, Offset::ZERO)?;
+    pub(super) fn first_missing_before_epoch(
+        &self,
+        epoch: LeaderEpoch,
+        content: &LogContent,
+    ) -> Option<&StoredBatch> {
+        let first = self.first_missing(content, Offset::ZERO)?;
         let from = self.committed.partition_point(|batch| batch.span.base_offset < first.span.base_offset);
-        let is_earlier = |at: &usize| self.committed_in[*at] < epoch;
-        (from..self.committed.len()).find(is_earlier).map(|at| &self.committed[at])
+        let is_earlier = |index: &usize| self.commit_epochs[*index] < epoch;
+        (from..self.committed.len()).find(is_earlier).map(|index| &self.committed[index])
     }
 }
 
 impl History {
     /// Checks that a batch continues its producer's sequence without a duplicate or a gap.
-    pub(super) fn follows(&mut self, batch: &StoredBatch) -> Result<(), String> {
+    pub(super) fn check_sequence(&mut self, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
         // Batches written by coordinators have no sequence numbers.
         if !view.has_producer_id() || view.base_sequence() < 0 {
@@ -90,8 +96,9 @@ impl History {
         let epoch = view.producer_epoch();
         let last = self.sequences.insert(view.producer_id(), (epoch, view.last_sequence()));
         let first = if view.is_transactional() { 0 } else { first_sequence(view.producer_id()) };
-        let expected =
-            last.filter(|(known, _)| *known == epoch).map_or(first, |(_, last)| sequence_after(last, 1));
+        let expected = last
+            .filter(|(last_epoch, _)| *last_epoch == epoch)
+            .map_or(first, |(_, last)| sequence_after(last, 1));
         if view.base_sequence() == expected {
             Ok(())
         } else {

@@ -21,16 +21,17 @@
 //! | [`cli`] | The command line |
 
 mod checks;
-mod cleaning;
 #[allow(clippy::disallowed_methods, reason = "reports the elapsed real time")]
 pub mod cli;
 mod client;
+mod compaction;
 mod data_loss;
 mod faults;
 mod history;
 mod message;
 mod network;
 mod oracle;
+mod ownership;
 mod process;
 mod queues;
 mod random;
@@ -38,7 +39,6 @@ mod run;
 mod schemas;
 mod settings;
 mod shard;
-mod sharing;
 mod streams;
 mod tiering;
 mod trace;

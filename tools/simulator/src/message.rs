@@ -28,7 +28,7 @@ pub enum Message {
     Opened {
         connection: u64,
         /// The largest replication frame that the sender accepts.
-        takes: usize,
+        max_frame_bytes: usize,
         /// The sender's cluster id, or nil.
         cluster_id: uuid::Uuid,
     },
@@ -39,18 +39,15 @@ pub enum Message {
     /// Traffic on a link: replication, the metadata quorum, or requests to the active controller.
     Link(LinkMessage),
     /// An encoded request between brokers, such as one for a transaction coordinator.
-    Asked {
+    RpcRequest {
         /// The id of the connection that carries the request.
         connection: u64,
         /// Unique among the requests of the sending broker.
-        number: u64,
+        correlation_id: u64,
         frame: Bytes,
     },
     /// The response to an `RpcRequest`.
-    Answered {
-        number: u64,
-        frame: Bytes,
-    },
+    RpcResponse { correlation_id: u64, frame: Bytes },
     /// A client request and its correlation id.
     Request(u64, Request),
     /// A response to a client and its correlation id.
@@ -66,16 +63,16 @@ pub struct LinkMessage {
     pub number: u64,
     /// The id of the connection that carries the link.
     pub connection: u64,
-    pub part: LinkPart,
+    pub payload: LinkPayload,
 }
 
 #[derive(Debug, Clone)]
-pub enum LinkPart {
+pub enum LinkPayload {
     /// The sender opened the link.
     Opened {
         purpose: Purpose,
         /// The largest replication frame that the dialer accepts.
-        takes: usize,
+        max_frame_bytes: usize,
     },
     /// A frame encoded by the engine.
     Frame(Bytes),
@@ -114,11 +111,11 @@ pub enum Request {
     /// ListOffsets, with the client's current leader epoch.
     ListOffset(TopicIdPartition, OffsetSpec, LeaderEpoch),
     /// Requests the end offset of the first epoch. The second is the client's current leader epoch.
-    EndOfEpoch(TopicIdPartition, LeaderEpoch, LeaderEpoch),
+    OffsetForLeaderEpoch(TopicIdPartition, LeaderEpoch, LeaderEpoch),
     /// Deletes the records below the offset.
     DeleteRecords(TopicIdPartition, Offset),
     /// OffsetCommit, with the member id and epoch if the group has members.
-    CommitOffset(OffsetOf, i64, Option<(String, i32)>),
+    CommitOffset(OffsetKey, i64, Option<(String, i32)>),
     /// ConsumerGroupHeartbeat.
     GroupHeartbeat(GroupHeartbeat),
     /// A heartbeat to the streams group in this partition of `__consumer_offsets`.
@@ -126,9 +123,9 @@ pub enum Request {
     /// A request of the classic group protocol.
     Classic(ClassicRequest),
     /// OffsetFetch.
-    FetchOffset(OffsetOf),
+    FetchOffset(OffsetKey),
     /// OffsetFetch that fails while an open transaction may change the offset (KIP-447).
-    FetchStableOffset(OffsetOf),
+    FetchStableOffset(OffsetKey),
     /// Like [`Request::Fetch`], with `read_committed`.
     FetchCommitted(TopicIdPartition, Offset, LeaderEpoch),
     Transaction(TransactionRequest),
@@ -154,7 +151,9 @@ pub enum ZnodeTraffic {
 impl Request {
     /// Whether this is an EndTxn.
     pub fn ends_transaction(&self) -> bool {
-        let Request::Transaction(TransactionRequest::Coordinate { request, .. }) = self else { return false };
+        let Request::Transaction(TransactionRequest::Coordinator { request, .. }) = self else {
+            return false;
+        };
         matches!(request, coord::transaction::Request::End { .. })
     }
 }
@@ -164,10 +163,7 @@ impl Request {
 pub enum TransactionRequest {
     /// A request to the transaction coordinator: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn or
     /// EndTxn.
-    Coordinate {
-        transactional_id: String,
-        request: coord::transaction::Request,
-    },
+    Coordinator { transactional_id: String, request: coord::transaction::Request },
     /// A batch for a partition, acks=all.
     Produce {
         transactional_id: String,
@@ -182,7 +178,7 @@ pub enum TransactionRequest {
         /// The version of the transaction protocol (KIP-890).
         version: i16,
         producer: Producer,
-        of: OffsetOf,
+        key: OffsetKey,
         offset: i64,
         metadata: String,
     },
@@ -199,9 +195,9 @@ pub enum OffsetSpec {
 
 /// The group, topic and partition of a committed offset.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct OffsetOf {
+pub struct OffsetKey {
     /// The group's partition of `__consumer_offsets`.
-    pub home: TopicIdPartition,
+    pub coordinator_partition: TopicIdPartition,
     pub group: String,
     pub topic: String,
     pub partition: i32,
@@ -211,7 +207,7 @@ pub struct OffsetOf {
 #[derive(Debug, Clone)]
 pub struct GroupHeartbeat {
     /// The group's partition of `__consumer_offsets`.
-    pub home: TopicIdPartition,
+    pub coordinator_partition: TopicIdPartition,
     pub group: String,
     pub member_id: String,
     /// 0 to join, -1 to leave.
@@ -219,24 +215,24 @@ pub struct GroupHeartbeat {
     /// The owned partitions, if the member reports them.
     pub owned: Option<Vec<TopicIdPartition>>,
     /// Whether the request includes the subscription and the rebalance timeout.
-    pub says_all: bool,
+    pub is_full: bool,
 }
 
 /// A request of a classic group member to its coordinator.
 #[derive(Debug, Clone)]
 pub struct ClassicRequest {
     /// The group's partition of `__consumer_offsets`.
-    pub home: TopicIdPartition,
+    pub coordinator_partition: TopicIdPartition,
     pub group: String,
     /// Empty until the coordinator assigns an id.
     pub member_id: String,
     /// The member's generation id, or -1.
     pub generation: i32,
-    pub wish: ClassicWish,
+    pub operation: ClassicOperation,
 }
 
 #[derive(Debug, Clone)]
-pub enum ClassicWish {
+pub enum ClassicOperation {
     Join,
     /// From the group leader, carries the assignment of each member.
     Sync(Vec<(String, Bytes)>),
@@ -246,15 +242,15 @@ pub enum ClassicWish {
 
 /// A successful response to a `ClassicRequest`.
 #[derive(Debug, Clone)]
-pub enum ClassicAnswer {
+pub enum ClassicResponse {
     /// The member must rejoin with this id.
-    MemberId(String),
+    MemberIdRequired(String),
     /// The response to JoinGroup.
     Joined(Generation),
     /// The response to SyncGroup.
     Assignment(Bytes),
     /// The response to Heartbeat or LeaveGroup.
-    Fine,
+    Ack,
 }
 
 /// A generation of a classic group as a member sees it.
@@ -293,12 +289,12 @@ pub enum Response {
     OffsetListed(Result<(Offset, LeaderEpoch), ErrorCode>),
     /// The largest epoch up to the requested one and its end offset, or `None` if the requested epoch has not
     /// started.
-    EpochEnded(Result<Option<(LeaderEpoch, Offset)>, ErrorCode>),
+    EpochEndOffset(Result<Option<(LeaderEpoch, Offset)>, ErrorCode>),
     OffsetCommitted(ErrorCode),
     /// The member epoch, the new assignment if any, and the coordinator's leader epoch.
     GroupHeartbeat(Result<(i32, Option<Vec<TopicIdPartition>>), ErrorCode>, LeaderEpoch),
     /// The response to a classic group member, and the coordinator's leader epoch.
-    Classic(Result<ClassicAnswer, ErrorCode>, LeaderEpoch),
+    Classic(Result<ClassicResponse, ErrorCode>, LeaderEpoch),
     /// The response to a streams heartbeat, and the leader epoch of its coordinator.
     StreamsHeartbeat(Box<StreamsGroupHeartbeatResponse<'static>>, LeaderEpoch),
     /// The broker is not, or no longer, the coordinator.
@@ -365,15 +361,15 @@ impl ClusterMetadata {
     pub fn update(&mut self, newer: &ClusterMetadata) {
         // These partitions are never deleted, so such a response is stale. Applying it would lose their
         // epochs.
-        if self.partitions.iter().any(|known| newer.partition(known.id).is_none()) {
+        if self.partitions.iter().any(|cached| newer.partition(cached.id).is_none()) {
             return;
         }
         let mut partitions = newer.partitions.clone();
         for partition in &mut partitions {
-            if let Some(known) = self.partition(partition.id)
-                && known.leader_epoch > partition.leader_epoch
+            if let Some(cached) = self.partition(partition.id)
+                && cached.leader_epoch > partition.leader_epoch
             {
-                *partition = known.clone();
+                *partition = cached.clone();
             }
         }
         *self = ClusterMetadata { controller: newer.controller, partitions };

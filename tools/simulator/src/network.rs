@@ -10,11 +10,11 @@ use super::random::Random;
 
 /// Identifies a message between two brokers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct MessageId {
     /// The id of the connection.
     pub connection: u64,
     /// The message's position within its direction of the connection.
-    pub number: u64,
+    pub sequence: u64,
 }
 
 /// One direction of a connection.
@@ -27,10 +27,10 @@ struct Direction {
 
 /// A broken connection that may still deliver messages.
 #[derive(Debug, Clone, Copy)]
-struct Remains {
+struct BrokenConnection {
     connection: u64,
     /// The sequence number of the last message that still arrives, for each direction.
-    arrive: [u64; 2],
+    last_surviving: [u64; 2],
 }
 
 #[derive(Debug, Default)]
@@ -38,17 +38,17 @@ struct Link {
     connection: u64,
     is_up: bool,
     directions: [Direction; 2],
-    remains: Vec<Remains>,
+    broken: Vec<BrokenConnection>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sent {
+pub enum SendOutcome {
     /// The message arrives at this time in µs, unless the connection breaks.
-    Arrives(u64, Place),
+    Arrives(u64, MessageId),
     /// There is no connection.
     Lost,
     /// The direction is blocked, so the connection will time out.
-    Stuck,
+    Blocked,
 }
 
 #[derive(Debug, Default)]
@@ -78,8 +78,8 @@ impl Network {
 
     /// A random delay for one message, ignoring the messages ahead of it.
     pub fn delay_us(&self, random: &mut Random) -> u64 {
-        let most = if random.one_in(8) { self.jitter_us * 8 } else { self.jitter_us };
-        LATENCY_US + random.below(most + 1)
+        let max_us = if random.one_in(8) { self.jitter_us * 8 } else { self.jitter_us };
+        LATENCY_US + random.below(max_us + 1)
     }
 
     fn is_blocked(&self, from: BrokerId, to: BrokerId) -> bool {
@@ -100,7 +100,7 @@ impl Network {
     }
 
     /// Whether neither direction is blocked.
-    pub fn gets_through(&self, a: BrokerId, b: BrokerId) -> bool {
+    pub fn is_reachable(&self, a: BrokerId, b: BrokerId) -> bool {
         !self.is_blocked(a, b) && !self.is_blocked(b, a)
     }
 
@@ -109,31 +109,34 @@ impl Network {
         self.links.get(&pair(a, b)).filter(|link| link.is_up).map(|link| link.connection)
     }
 
-    pub fn send(&mut self, from: BrokerId, to: BrokerId, now_us: u64, random: &mut Random) -> Sent {
+    pub fn send(&mut self, from: BrokerId, to: BrokerId, now_us: u64, random: &mut Random) -> SendOutcome {
         let delay_us = self.delay_us(random);
         let is_blocked = self.is_blocked(from, to);
         let Some(link) = self.links.get_mut(&pair(from, to)).filter(|link| link.is_up) else {
-            return Sent::Lost;
+            return SendOutcome::Lost;
         };
         if is_blocked {
-            return Sent::Stuck;
+            return SendOutcome::Blocked;
         }
-        let way = &mut link.directions[direction(from, to)];
-        way.sent += 1;
-        way.last_arrival_us = (way.last_arrival_us + 1).max(now_us + delay_us);
-        Sent::Arrives(way.last_arrival_us, Place { connection: link.connection, number: way.sent })
+        let stream = &mut link.directions[direction(from, to)];
+        stream.sent += 1;
+        stream.last_arrival_us = (stream.last_arrival_us + 1).max(now_us + delay_us);
+        SendOutcome::Arrives(
+            stream.last_arrival_us,
+            MessageId { connection: link.connection, sequence: stream.sent },
+        )
     }
 
     /// Records the arrival of a message that is due. Returns false if it was lost with its connection.
-    pub fn arrives(&mut self, from: BrokerId, to: BrokerId, place: Place) -> bool {
+    pub fn deliver(&mut self, from: BrokerId, to: BrokerId, id: MessageId) -> bool {
         let Some(link) = self.links.get_mut(&pair(from, to)) else { return false };
         let direction = direction(from, to);
-        if place.connection == link.connection && link.is_up {
-            link.directions[direction].delivered = place.number;
+        if id.connection == link.connection && link.is_up {
+            link.directions[direction].delivered = id.sequence;
             return true;
         }
-        let remains = link.remains.iter().find(|remains| remains.connection == place.connection);
-        remains.is_some_and(|remains| place.number <= remains.arrive[direction])
+        let broken = link.broken.iter().find(|broken| broken.connection == id.connection);
+        broken.is_some_and(|broken| id.sequence <= broken.last_surviving[direction])
     }
 
     /// Breaks the connection and returns its id, if there was one. In-flight messages to `dead` are lost.
@@ -147,33 +150,34 @@ impl Network {
         let (low, high) = pair(a, b);
         let link = self.links.get_mut(&(low, high))?;
         // Messages of earlier connections do not reach a dead process either.
-        for remains in &mut link.remains {
+        for broken in &mut link.broken {
             match dead {
-                Some(dead) if dead == high => remains.arrive[0] = 0,
-                Some(_) => remains.arrive[1] = 0,
+                Some(dead) if dead == high => broken.last_surviving[0] = 0,
+                Some(_) => broken.last_surviving[1] = 0,
                 None => {}
             }
         }
         if !link.is_up {
             return None;
         }
-        let mut arrive = [0; 2];
-        for (at, receiver) in [(0, high), (1, low)] {
-            let Direction { sent, delivered, .. } = link.directions[at];
+        let mut last_surviving = [0; 2];
+        for (index, receiver) in [(0, high), (1, low)] {
+            let Direction { sent, delivered, .. } = link.directions[index];
             let survives = dead != Some(receiver) && random.one_in(2);
-            arrive[at] = if survives { delivered + random.below(sent - delivered + 1) } else { delivered };
+            last_surviving[index] =
+                if survives { delivered + random.below(sent - delivered + 1) } else { delivered };
         }
         link.is_up = false;
-        link.remains.push(Remains { connection: link.connection, arrive });
-        if link.remains.len() > 4 {
-            link.remains.remove(0);
+        link.broken.push(BrokenConnection { connection: link.connection, last_surviving });
+        if link.broken.len() > 4 {
+            link.broken.remove(0);
         }
         Some(link.connection)
     }
 
     /// Establishes a connection and returns its id. Returns `None` if one exists or traffic is blocked.
     pub fn connect(&mut self, a: BrokerId, b: BrokerId) -> Option<u64> {
-        if !self.gets_through(a, b) {
+        if !self.is_reachable(a, b) {
             return None;
         }
         let link = self.links.entry(pair(a, b)).or_default();
@@ -192,39 +196,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_keeps_the_order_and_a_broken_one_delivers_at_most_a_first_part() {
+    fn a_connection_preserves_order_and_a_broken_one_delivers_only_a_prefix() {
         let (a, b) = (BrokerId(0), BrokerId(1));
         for seed in 0..50 {
             let mut random = Random::new(seed);
             let mut network = Network::new(500);
-            assert_eq!(network.send(a, b, 0, &mut random), Sent::Lost);
+            assert_eq!(network.send(a, b, 0, &mut random), SendOutcome::Lost);
             assert_eq!(network.connect(a, b), Some(1));
-            let mut places = Vec::new();
+            let mut messages = Vec::new();
             for now_us in 0..20 {
-                let Sent::Arrives(at_us, place) = network.send(a, b, now_us, &mut random) else { panic!() };
-                places.push((at_us, place));
+                let SendOutcome::Arrives(at_us, id) = network.send(a, b, now_us, &mut random) else {
+                    panic!()
+                };
+                messages.push((at_us, id));
             }
-            assert!(places.is_sorted_by_key(|(at_us, _)| *at_us));
-            assert!(network.arrives(a, b, places[0].1));
+            assert!(messages.is_sorted_by_key(|(at_us, _)| *at_us));
+            assert!(network.deliver(a, b, messages[0].1));
             assert_eq!(network.disconnect(a, b, None, &mut random), Some(1));
             assert_eq!(network.connect(b, a), Some(2));
-            let arrived: Vec<bool> =
-                places[1..].iter().map(|(_, place)| network.arrives(a, b, *place)).collect();
+            let arrived: Vec<bool> = messages[1..].iter().map(|(_, id)| network.deliver(a, b, *id)).collect();
             assert!(arrived.is_sorted_by(|earlier, later| earlier >= later), "{arrived:?}");
             network.disconnect(a, b, Some(b), &mut random);
-            assert!(!places[1..].iter().any(|(_, place)| network.arrives(a, b, *place)));
+            assert!(!messages[1..].iter().any(|(_, id)| network.deliver(a, b, *id)));
         }
     }
 
     #[test]
-    fn a_block_holds_in_one_direction_and_keeps_connections_from_being_set_up() {
+    fn a_block_applies_to_one_direction_and_prevents_new_connections() {
         let (a, b) = (BrokerId(0), BrokerId(1));
         let mut random = Random::new(1);
         let mut network = Network::default();
         network.connect(a, b);
         network.block(a, b);
-        assert_eq!(network.send(a, b, 0, &mut random), Sent::Stuck);
-        assert!(matches!(network.send(b, a, 0, &mut random), Sent::Arrives(..)));
+        assert_eq!(network.send(a, b, 0, &mut random), SendOutcome::Blocked);
+        assert!(matches!(network.send(b, a, 0, &mut random), SendOutcome::Arrives(..)));
         network.disconnect(a, b, None, &mut random);
         assert_eq!(network.connect(b, a), None);
         network.unblock(a, b);

@@ -12,11 +12,11 @@ use coord::quorum::{CommittedEntry, LogPosition};
 use coord::types::{BrokerId, LeaderEpoch};
 use storage::{AbortedTransaction, LogOffsets, Offset, PartitionId, TopicIdPartition};
 
-use super::cleaning::{Cleaning, without_marker};
-use super::history::{Acknowledged, History};
+use super::compaction::{CompactionModel, find_lost_marker};
+use super::history::{AcknowledgedBatch, History};
 use super::message::TRANSACTIONS_TOPIC;
-use super::shard::{Content, StoredBatch};
-use super::sharing::Sharing;
+use super::ownership::GroupModel;
+use super::shard::{LogContent, StoredBatch};
 use super::streams::RunningTasks;
 use super::transactions::{TransactionId, Transactions};
 use super::znodes::ZnodeHistory;
@@ -33,21 +33,21 @@ pub struct Violation {
 pub struct Oracle {
     histories: BTreeMap<TopicIdPartition, History>,
     /// The metadata after the latest entry that any node has reported as committed.
-    pub truth: MetadataImage,
-    truth_index: u64,
+    pub committed_image: MetadataImage,
+    committed_index: u64,
     entries: BTreeMap<u64, (u64, Bytes)>,
     quorum_leaders: BTreeMap<u64, BrokerId>,
     /// The partition owners and offsets of each group with several members, by group id.
-    groups: BTreeMap<&'static str, Sharing>,
+    groups: BTreeMap<&'static str, GroupModel>,
 
     /// Set if the data topics are tiered.
-    pub tiering: Option<super::tiering::Variant>,
+    pub tiering: Option<super::tiering::TieringProfile>,
     /// The manifests that the catalogs have committed.
     pub manifests: super::tiering::Manifests,
     /// Set once an accident has lost committed records of internal topics.
-    pub judges_only_bucket: bool,
+    pub checks_only_bucket: bool,
     /// The idempotent producers that have stopped and have no unacknowledged batches.
-    pub quiet_producers: BTreeSet<i64>,
+    pub idle_producers: BTreeSet<i64>,
     pub transactions: Transactions,
     /// The deliveries to the share group.
     pub queues: super::queues::Deliveries,
@@ -58,7 +58,7 @@ pub struct Oracle {
     /// The virtual time.
     pub now_us: u64,
     /// The partitions whose electable replicas must be checked, with the offset to start from.
-    pub due: BTreeMap<TopicIdPartition, Offset>,
+    pub pending_checks: BTreeMap<TopicIdPartition, Offset>,
     /// The first violation.
     pub violation: Option<Violation>,
     /// Event counters, which show whether a run has exercised anything.
@@ -70,22 +70,22 @@ impl Oracle {
     pub fn new() -> Self {
         Oracle {
             histories: BTreeMap::new(),
-            truth: MetadataImage::new(),
-            truth_index: 1,
+            committed_image: MetadataImage::new(),
+            committed_index: 1,
             entries: BTreeMap::new(),
             quorum_leaders: BTreeMap::new(),
             groups: BTreeMap::new(),
             transactions: Transactions::default(),
             tiering: None,
-            quiet_producers: BTreeSet::new(),
+            idle_producers: BTreeSet::new(),
             manifests: Default::default(),
-            judges_only_bucket: false,
+            checks_only_bucket: false,
             queues: Default::default(),
             streams: RunningTasks::default(),
             znodes: ZnodeHistory::default(),
             schemas: Default::default(),
             now_us: 0,
-            due: BTreeMap::new(),
+            pending_checks: BTreeMap::new(),
             violation: None,
             counts: BTreeMap::new(),
         }
@@ -93,19 +93,19 @@ impl Oracle {
 
     /// Records a violation, unless one is already recorded or only the bucket is being checked.
     pub fn fail(&mut self, partition: Option<TopicIdPartition>, text: impl Into<String>) {
-        if !self.judges_only_bucket {
+        if !self.checks_only_bucket {
             self.violation.get_or_insert(Violation { partition, text: text.into() });
         }
     }
 
     /// Like `fail`, for invariants that must hold even after an accident.
-    pub fn fail_bucket(&mut self, text: String) {
+    pub fn fail_unconditionally(&mut self, text: String) {
         self.violation.get_or_insert(Violation { partition: None, text });
     }
 
     /// Counts an event.
-    pub fn count(&mut self, what: &'static str, by: u64) {
-        *self.counts.entry(what).or_default() += by;
+    pub fn count(&mut self, name: &'static str, by: u64) {
+        *self.counts.entry(name).or_default() += by;
     }
 
     pub fn history(&self, id: TopicIdPartition) -> Option<&History> {
@@ -114,21 +114,21 @@ impl Oracle {
 
     /// Whether a replica may lack committed records because they are in the bucket.
     pub fn is_tiered(&self, id: TopicIdPartition) -> bool {
-        self.tiering.is_some() && !is_internal(&self.truth, id)
+        self.tiering.is_some() && !is_internal(&self.committed_image, id)
     }
 
     /// The partition that stores the znode tree.
     pub fn znodes_partition(&self) -> Option<TopicIdPartition> {
-        Some(TopicIdPartition::new(self.truth.topic(ZNODES_TOPIC)?.id, PartitionId(0)))
+        Some(TopicIdPartition::new(self.committed_image.topic(ZNODES_TOPIC)?.id, PartitionId(0)))
     }
 
     // ---- the quorum
 
     /// Checks an entry of the metadata log that a node reports as committed, and applies it if it is new.
-    pub fn entry_committed(&mut self, node: BrokerId, entry: &CommittedEntry) {
+    pub fn on_entry_committed(&mut self, node: BrokerId, entry: &CommittedEntry) {
         let LogPosition { term, index } = entry.position;
-        if let Some(known) = self.entries.get(&index) {
-            if *known != (term, entry.data.clone()) {
+        if let Some(recorded) = self.entries.get(&index) {
+            if *recorded != (term, entry.data.clone()) {
                 self.fail(
                     None,
                     format!("broker {node} has a different metadata entry at index {index} than others"),
@@ -136,148 +136,157 @@ impl Oracle {
             }
             return;
         }
-        if index != self.truth_index + 1 {
+        if index != self.committed_index + 1 {
             self.fail(None, format!("broker {node} jumps to index {index} of the metadata"));
             return;
         }
         self.entries.insert(index, (term, entry.data.clone()));
-        self.truth_index = index;
+        self.committed_index = index;
         if entry.data.is_empty() {
             return;
         }
         let records = decode_entry(&entry.data).expect("entries are encoded here");
         for record in &records {
-            if let Err(error) = self.truth.replay(record) {
+            if let Err(error) = self.committed_image.replay(record) {
                 self.fail(None, error.to_string());
             }
-            self.metadata_changed(record);
+            self.on_metadata_record(record);
         }
     }
 
-    fn metadata_changed(&mut self, record: &MetadataRecord) {
+    fn on_metadata_record(&mut self, record: &MetadataRecord) {
         self.count("metadata records", 1);
         let MetadataRecord::PartitionChange { topic_id, partition, state } = record else { return };
         let id = TopicIdPartition::new(*topic_id, *partition);
-        self.due.insert(id, Offset::ZERO);
+        self.pending_checks.insert(id, Offset::ZERO);
         self.count("partition changes", 1);
-        let leads_out_of_sync = state.leader.is_some() && !state.in_sync_replicas.contains(&state.leader);
-        let is_strange = |member: &BrokerId| !state.replicas.contains(member);
-        if leads_out_of_sync || state.in_sync_replicas.iter().any(is_strange) {
+        let is_leader_outside_isr = state.leader.is_some() && !state.in_sync_replicas.contains(&state.leader);
+        let is_not_replica = |member: &BrokerId| !state.replicas.contains(member);
+        if is_leader_outside_isr || state.in_sync_replicas.iter().any(is_not_replica) {
             self.fail(Some(id), format!("invalid partition state: {state:?}"));
         }
     }
 
     /// Checks the image of a node that has replayed the metadata log up to `index`.
-    pub fn image_at(&mut self, node: BrokerId, index: u64, image: &MetadataImage) {
-        if index == self.truth_index && *image != self.truth {
+    pub fn check_image(&mut self, node: BrokerId, index: u64, image: &MetadataImage) {
+        if index == self.committed_index && *image != self.committed_image {
             self.fail(None, format!("broker {node} has a different image at index {index} than others"));
         }
     }
 
     /// Checks that a quorum term has only one leader.
-    pub fn quorum_leads(&mut self, term: u64, leader: BrokerId) {
-        let known = *self.quorum_leaders.entry(term).or_insert(leader);
-        if known != leader {
-            self.fail(None, format!("term {term} of the quorum has two leaders: {known} and {leader}"));
+    pub fn on_quorum_leader(&mut self, term: u64, leader: BrokerId) {
+        let recorded = *self.quorum_leaders.entry(term).or_insert(leader);
+        if recorded != leader {
+            self.fail(None, format!("term {term} of the quorum has two leaders: {recorded} and {leader}"));
         }
     }
 
     /// The index of the latest entry that any node has reported as committed.
-    pub fn truth_index(&self) -> u64 {
-        self.truth_index
+    pub fn committed_index(&self) -> u64 {
+        self.committed_index
     }
 
     // ---- partitions
 
     /// Checks that a new leader is the only one of its epoch, and has all records committed in earlier
     /// epochs.
-    pub fn leads(
+    pub fn on_partition_leader(
         &mut self,
         id: TopicIdPartition,
         epoch: LeaderEpoch,
         leader: (BrokerId, i64),
-        content: &Content,
+        content: &LogContent,
     ) {
         self.count("leaderships", 1);
         let history = self.histories.entry(id).or_default();
-        let known = *history.leaders.entry(epoch).or_insert(leader);
-        let lacking = history.lacking_in(epoch, content).map(|batch| batch.span);
-        if known != leader {
-            self.fail(Some(id), format!("epoch {epoch} has two leaders: {known:?} and {leader:?}"));
+        let recorded = *history.leaders.entry(epoch).or_insert(leader);
+        let missing = history.first_missing_before_epoch(epoch, content).map(|batch| batch.span);
+        if recorded != leader {
+            self.fail(Some(id), format!("epoch {epoch} has two leaders: {recorded:?} and {leader:?}"));
         }
-        if let Some(span) = lacking {
+        if let Some(span) = missing {
             self.fail(Some(id), format!("broker {} leads epoch {epoch} without {span:?}", leader.0));
         }
     }
 
     /// Checks and records the batches that a replica exposes below `high_watermark`. Those below `from` were
     /// checked earlier.
-    pub fn shown(
+    pub fn on_high_watermark(
         &mut self,
         id: TopicIdPartition,
         (node, epoch): (BrokerId, LeaderEpoch),
-        content: &Content,
+        content: &LogContent,
         from: Offset,
         high_watermark: Offset,
     ) {
         let is_compacted = self
-            .truth
+            .committed_image
             .topic_by_id(id.topic_id)
             .is_some_and(|topic| topic.configs.contains_key(super::message::CLEANUP_POLICY));
         let is_at_local_start = self.is_tiered(id) && high_watermark <= content.start();
-        let has_states =
-            self.truth.topic_by_id(id.topic_id).is_some_and(|topic| *topic.name == *TRANSACTIONS_TOPIC);
-        let has_manifests =
-            self.truth.topic(coord::names::REMOTE_LOGS_TOPIC).is_some_and(|topic| topic.id == id.topic_id);
+        let has_transaction_states = self
+            .committed_image
+            .topic_by_id(id.topic_id)
+            .is_some_and(|topic| *topic.name == *TRANSACTIONS_TOPIC);
+        let has_manifests = self
+            .committed_image
+            .topic(coord::names::REMOTE_LOGS_TOPIC)
+            .is_some_and(|topic| topic.id == id.topic_id);
         let has_znodes = self.znodes_partition() == Some(id);
         let history = self.histories.entry(id).or_default();
-        if is_compacted && history.cleaning.is_none() {
-            history.cleaning = Some(Cleaning::default());
+        if is_compacted && history.compaction.is_none() {
+            history.compaction = Some(CompactionModel::default());
         }
         let mut problem = None;
-        let shown: Vec<&StoredBatch> =
-            content.from(from).iter().filter(|batch| batch.span.end_offset <= high_watermark).collect();
-        let shown_end = shown.last().map_or(from.max(content.start()), |batch| batch.span.end_offset);
+        let exposed: Vec<&StoredBatch> = content
+            .batches_from(from)
+            .iter()
+            .filter(|batch| batch.span.end_offset <= high_watermark)
+            .collect();
+        let exposed_end = exposed.last().map_or(from.max(content.start()), |batch| batch.span.end_offset);
         // After a restart, a leader's high watermark is its log start offset, which may be inside a batch.
-        let is_at_a_start = high_watermark <= history.deleted_below;
-        let may_have_gaps = is_at_a_start || is_at_local_start || history.cleaning.is_some();
-        let is_elsewhere = shown_end != high_watermark && high_watermark > from && !may_have_gaps;
-        if high_watermark > content.end() || is_elsewhere {
+        let is_at_log_start = high_watermark <= history.deleted_below;
+        let may_have_gaps = is_at_log_start || is_at_local_start || history.compaction.is_some();
+        let is_misaligned = exposed_end != high_watermark && high_watermark > from && !may_have_gaps;
+        if high_watermark > content.end() || is_misaligned {
             problem =
                 Some(format!("broker {node}: high watermark {high_watermark} is not at a batch boundary"));
         }
         let mut added = 0;
-        for batch in shown {
+        for batch in exposed {
             if batch.span.base_offset >= history.end() {
-                if let Err(text) = history.follows(batch) {
+                if let Err(text) = history.check_sequence(batch) {
                     problem = Some(format!("broker {node}: {text}"));
                 }
-                self.due
+                self.pending_checks
                     .entry(id)
-                    .and_modify(|due| *due = (*due).min(batch.span.base_offset))
+                    .and_modify(|offset| *offset = (*offset).min(batch.span.base_offset))
                     .or_insert(batch.span.base_offset);
-                if let Err(text) = self.transactions.committed(id, batch) {
+                if let Err(text) = self.transactions.on_committed(id, batch) {
                     problem = Some(text);
                 }
-                if has_states && let Err(text) = self.transactions.states_committed(batch) {
+                if has_transaction_states && let Err(text) = self.transactions.on_states_committed(batch) {
                     problem = Some(text);
                 }
-                if has_manifests && let Err(text) = self.manifests.committed(batch) {
+                if has_manifests && let Err(text) = self.manifests.on_committed(batch) {
                     problem = Some(text);
                 }
-                if has_znodes && let Err(text) = self.znodes.committed(batch, self.now_us) {
+                if has_znodes && let Err(text) = self.znodes.on_committed(batch, self.now_us) {
                     problem = Some(text);
                 }
-                if let Some(cleaning) = &mut history.cleaning {
-                    cleaning.committed(batch);
+                if let Some(compaction) = &mut history.compaction {
+                    compaction.on_committed(batch);
                 }
                 history.committed.push(batch.clone());
-                history.committed_in.push(epoch);
+                history.commit_epochs.push(epoch);
                 history.committed_us.push(self.now_us);
                 added += 1;
-            } else if !history.has(batch) {
-                problem =
-                    Some(format!("broker {node} exposes {:?} where something else was committed", batch.span));
+            } else if !history.contains(batch) {
+                problem = Some(format!(
+                    "broker {node} exposes {:?} where something else was committed",
+                    batch.span
+                ));
             }
         }
         self.count("batches committed", added);
@@ -287,46 +296,50 @@ impl Oracle {
     }
 
     /// Checks the batches that a replica has retained after compacting a prefix of its log.
-    pub fn cleaned(&mut self, id: TopicIdPartition, node: BrokerId, left: &Content) {
+    pub fn on_compacted(&mut self, id: TopicIdPartition, node: BrokerId, retained: &LogContent) {
         self.count("compactions", 1);
-        self.due.insert(id, Offset::ZERO);
+        self.pending_checks.insert(id, Offset::ZERO);
         let Some(history) = self.histories.get(&id) else { return };
-        let expected = history.from(left.start()).iter();
+        let expected = history.batches_from(retained.start()).iter();
         let expected: Vec<StoredBatch> =
-            expected.take_while(|batch| batch.span.end_offset <= left.end()).cloned().collect();
-        let batches = left.from(left.start());
-        let lacking = history.cleaning.as_ref().and_then(|cleaning| cleaning.lacking(&expected, batches));
-        let problem = match (lacking, without_marker(&expected, batches)) {
+            expected.take_while(|batch| batch.span.end_offset <= retained.end()).cloned().collect();
+        let batches = retained.batches_from(retained.start());
+        let missing =
+            history.compaction.as_ref().and_then(|compaction| compaction.first_missing(&expected, batches));
+        let problem = match (missing, find_lost_marker(&expected, batches)) {
             (Some(batch), _) => format!("compaction removes {:?}, which must be retained", batch.span),
-            (_, Some(batch)) => format!("compaction removes the marker of the transaction of {:?}", batch.span),
+            (_, Some(batch)) => {
+                format!("compaction removes the marker of the transaction of {:?}", batch.span)
+            }
             (None, None) => return,
         };
         self.fail(Some(id), format!("broker {node}: {problem}"));
     }
 
     /// Checks the content of a repaired or moved replica below its high watermark.
-    pub fn repaired(&mut self, id: TopicIdPartition, node: BrokerId, content: &Content) {
+    pub fn check_repaired(&mut self, id: TopicIdPartition, node: BrokerId, content: &LogContent) {
         let Some(history) = self.histories.get(&id) else { return };
-        let lacking = history.lacking(content, Offset::ZERO).map(|batch| batch.span);
-        if let Some(span) = lacking.filter(|span| span.end_offset <= content.end()) {
+        let missing = history.first_missing(content, Offset::ZERO).map(|batch| batch.span);
+        if let Some(span) = missing.filter(|span| span.end_offset <= content.end()) {
             self.fail(Some(id), format!("broker {node} considers its log intact, but lacks {span:?}"));
         }
     }
 
     /// Checks the batches that a consumer fetched from `position`.
-    pub fn read(&mut self, id: TopicIdPartition, position: Offset, batches: &[StoredBatch]) {
+    pub fn check_fetch(&mut self, id: TopicIdPartition, position: Offset, batches: &[StoredBatch]) {
         let history = self.histories.entry(id).or_default();
-        let expected = history.from(position);
-        let is_known = match history.cleaning.as_ref().zip(batches.last()) {
-            Some((cleaning, last)) => {
+        let expected = history.batches_from(position);
+        let is_valid = match history.compaction.as_ref().zip(batches.last()) {
+            Some((compaction, last)) => {
                 let passed = &expected
                     [..expected.partition_point(|batch| batch.span.end_offset <= last.span.end_offset)];
-                batches.iter().all(|batch| history.has(batch)) && cleaning.lacking(passed, batches).is_none()
+                batches.iter().all(|batch| history.contains(batch))
+                    && compaction.first_missing(passed, batches).is_none()
             }
             None => batches.len() <= expected.len() && batches == &expected[..batches.len()],
         };
         self.count("batches read", batches.len() as u64);
-        if !is_known {
+        if !is_valid {
             let spans: Vec<_> = batches.iter().map(|batch| batch.span).collect();
             self.fail(
                 Some(id),
@@ -335,24 +348,30 @@ impl Oracle {
         }
     }
 
-    /// Checks the batches and aborted transactions that a `read_committed` consumer fetched.
-    pub fn read_committed(
+    /// Checks the batches and aborted transactions that a `check_committed_fetch` consumer fetched.
+    pub fn check_committed_fetch(
         &mut self,
         id: TopicIdPartition,
         position: Offset,
         batches: &[StoredBatch],
         aborted: &[AbortedTransaction],
     ) {
-        self.read(id, position, batches);
+        self.check_fetch(id, position, batches);
         self.count("aborted transactions told", aborted.len() as u64);
-        if let Err(text) = self.transactions.delivered(id, batches, aborted) {
+        if let Err(text) = self.transactions.check_delivery(id, batches, aborted) {
             self.fail(Some(id), format!("from {position} on {text}"));
         }
     }
 
     /// Checks that a replica's last stable offset is the start of the first open transaction, or else its
     /// high watermark.
-    pub fn stable(&mut self, id: TopicIdPartition, node: BrokerId, offsets: &LogOffsets, content: &Content) {
+    pub fn check_last_stable_offset(
+        &mut self,
+        id: TopicIdPartition,
+        node: BrokerId,
+        offsets: &LogOffsets,
+        content: &LogContent,
+    ) {
         let LogOffsets { high_watermark, last_stable_offset, log_start_offset, .. } = *offsets;
         let expected = self.transactions.last_stable_offset(id, high_watermark);
         // A replica that was added after a transaction's first records were deleted sees only the rest of it,
@@ -361,7 +380,7 @@ impl Oracle {
         // The same applies if its leader has compacted those records away.
         let has_start = |start| {
             content
-                .from(start)
+                .batches_from(start)
                 .first()
                 .is_some_and(|first| first.span.base_offset == start && first.view().is_transactional())
         };
@@ -377,28 +396,28 @@ impl Oracle {
 
     /// The highest offset for DeleteRecords. Each producer's last acknowledged batch must remain, so that its
     /// next sequence number can be validated.
-    pub fn deletable(&self, id: TopicIdPartition) -> Offset {
-        let lasts = self.histories.get(&id).and_then(|history| history.last_acknowledged.values().min());
-        lasts.copied().unwrap_or(Offset::ZERO)
+    pub fn max_deletable_offset(&self, id: TopicIdPartition) -> Offset {
+        let oldest = self.histories.get(&id).and_then(|history| history.last_acknowledged.values().min());
+        oldest.copied().unwrap_or(Offset::ZERO)
     }
 
     /// Records a request to delete the records below `before`.
-    pub fn deleting(&mut self, id: TopicIdPartition, before: Offset) {
+    pub fn on_delete_requested(&mut self, id: TopicIdPartition, before: Offset) {
         let deleted_below = &mut self.histories.entry(id).or_default().deleted_below;
         *deleted_below = before.max(*deleted_below);
         self.count("deletions of records", 1);
     }
 
     /// Records the acknowledged deletion of the records below `before`.
-    pub fn deleted(&mut self, id: TopicIdPartition, before: Offset) {
+    pub fn on_delete_acknowledged(&mut self, id: TopicIdPartition, before: Offset) {
         let start = &mut self.histories.entry(id).or_default().acknowledged_start;
         *start = before.max(*start);
-        self.due.insert(id, Offset::ZERO);
+        self.pending_checks.insert(id, Offset::ZERO);
         self.count("deletions acknowledged", 1);
     }
 
     /// Checks that a replica's log start offset has not passed the requested deletions.
-    pub fn log_begins(&mut self, id: TopicIdPartition, node: BrokerId, start: Offset) {
+    pub fn check_log_start(&mut self, id: TopicIdPartition, node: BrokerId, start: Offset) {
         let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);
         if start > deleted_below && !self.is_tiered(id) {
             let text = format!(
@@ -410,7 +429,7 @@ impl Oracle {
 
     /// Checks an OffsetForLeaderEpoch response. An unknown epoch, or an end offset below the position, would
     /// make the consumer detect a truncation.
-    pub fn position_validated(
+    pub fn check_epoch_end(
         &mut self,
         id: TopicIdPartition,
         (position, epoch): (Offset, LeaderEpoch),
@@ -427,7 +446,7 @@ impl Oracle {
     }
 
     /// Checks that an out-of-range error is explained by a deletion of records.
-    pub fn out_of_range(&mut self, id: TopicIdPartition, position: Offset, start: Offset) {
+    pub fn check_out_of_range(&mut self, id: TopicIdPartition, position: Offset, start: Offset) {
         let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);
         self.count("positions out of range", 1);
         if position >= start || start > deleted_below {
@@ -439,7 +458,7 @@ impl Oracle {
     }
 
     /// Checks that an acknowledged batch is committed at the offset that its producer received.
-    pub fn acknowledged(
+    pub fn on_acknowledged(
         &mut self,
         id: TopicIdPartition,
         base_offset: Offset,
@@ -447,17 +466,17 @@ impl Oracle {
         times_us: (u64, u64),
     ) {
         let history = self.histories.entry(id).or_default();
-        let found = history.from(base_offset).first();
-        let is_there = found.is_some_and(|batch| {
+        let found = history.batches_from(base_offset).first();
+        let is_committed = found.is_some_and(|batch| {
             let view = batch.view();
             batch.span.base_offset == base_offset && (view.producer_id(), view.base_sequence()) == sequence
         });
         let (invoked_us, returned_us) = times_us;
         let last = history.last_acknowledged.entry(sequence.0).or_default();
         *last = base_offset.max(*last);
-        history.acknowledged.push(Acknowledged { invoked_us, returned_us, base_offset });
+        history.acknowledged.push(AcknowledgedBatch { invoked_us, returned_us, base_offset });
         self.count("batches acknowledged", 1);
-        if !is_there {
+        if !is_committed {
             let (producer, number) = sequence;
             self.fail(
                 Some(id),
@@ -468,20 +487,20 @@ impl Oracle {
 
     // ---- partition ownership in groups
 
-    fn group(&mut self, group: &'static str) -> &mut Sharing {
+    fn group(&mut self, group: &'static str) -> &mut GroupModel {
         self.groups.entry(group).or_default()
     }
 
     /// Replaces a member's partitions, and checks that no other member owns them.
-    pub fn owns(&mut self, group: &'static str, member: usize, partitions: &BTreeSet<TopicIdPartition>) {
-        if let Err((id, text)) = self.group(group).owns(member, partitions) {
+    pub fn set_owned(&mut self, group: &'static str, member: usize, partitions: &BTreeSet<TopicIdPartition>) {
+        if let Err((id, text)) = self.group(group).set_owned(member, partitions) {
             self.fail(Some(id), format!("{group}: {text}"));
         }
     }
 
     /// How many partitions have an owner in a group.
     pub fn owned_partitions(&self, group: &str) -> usize {
-        self.groups.get(group).map_or(0, Sharing::owned_partitions)
+        self.groups.get(group).map_or(0, GroupModel::owned_partitions)
     }
 
     /// Allocates the next offset for the partition's owner to commit.
@@ -490,27 +509,27 @@ impl Oracle {
     }
 
     /// Records an acknowledged offset commit of the partition's owner.
-    pub fn offset_committed(&mut self, group: &'static str, id: TopicIdPartition, offset: i64) {
-        self.group(group).offset_committed(id, offset);
+    pub fn on_offset_committed(&mut self, group: &'static str, id: TopicIdPartition, offset: i64) {
+        self.group(group).on_offset_committed(id, offset);
         self.count("offsets committed by owners", 1);
     }
 
     /// Checks the offset that the partition's owner fetched.
-    pub fn offset_found(&mut self, group: &'static str, id: TopicIdPartition, found: i64) {
-        if let Err(text) = self.group(group).offset_found(id, found) {
+    pub fn check_fetched_offset(&mut self, group: &'static str, id: TopicIdPartition, found: i64) {
+        if let Err(text) = self.group(group).check_fetched_offset(id, found) {
             self.fail(Some(id), format!("{group}: {text}"));
         }
     }
 
     /// Checks the input position that a transactor fetched.
-    pub fn position_found(&mut self, transactor: u32, asked: usize, found: i64) {
-        if let Err(text) = self.transactions.position_found(transactor, asked, found) {
+    pub fn check_position(&mut self, transactor: u32, history_len: usize, found: i64) {
+        if let Err(text) = self.transactions.check_position(transactor, history_len, found) {
             self.fail(None, text);
         }
     }
 
     /// Checks and records an acknowledged transactional batch.
-    pub fn written_in_transaction(
+    pub fn on_transactional_write(
         &mut self,
         transaction: TransactionId,
         id: TopicIdPartition,
@@ -518,16 +537,16 @@ impl Oracle {
         sequence: (i64, i32),
         times_us: (u64, u64),
     ) {
-        self.acknowledged(id, offset, sequence, times_us);
+        self.on_acknowledged(id, offset, sequence, times_us);
         // A transactional producer does not need its last batch to be retained.
         self.histories.entry(id).or_default().last_acknowledged.remove(&sequence.0);
-        self.transactions.written(transaction, id, offset);
+        self.transactions.on_written(transaction, id, offset);
     }
 
     /// Checks the outcome of a transaction that was reported to its producer.
-    pub fn transaction_ended(&mut self, transaction: TransactionId, is_committed: bool) {
+    pub fn on_transaction_ended(&mut self, transaction: TransactionId, is_committed: bool) {
         self.count(if is_committed { "transactions committed" } else { "transactions aborted" }, 1);
-        if let Err(text) = self.transactions.told(transaction, is_committed) {
+        if let Err(text) = self.transactions.on_outcome_reported(transaction, is_committed) {
             self.fail(None, text);
         }
     }
@@ -544,7 +563,7 @@ impl Oracle {
     pub fn check_linearizable(&mut self) {
         let mut problem = None;
         for (id, history) in &self.histories {
-            let mut by_begin: Vec<&Acknowledged> = history.acknowledged.iter().collect();
+            let mut by_begin: Vec<&AcknowledgedBatch> = history.acknowledged.iter().collect();
             let mut by_end = by_begin.clone();
             by_begin.sort_by_key(|operation| operation.invoked_us);
             by_end.sort_by_key(|operation| operation.returned_us);
@@ -555,10 +574,8 @@ impl Oracle {
                     done += 1;
                 }
                 if operation.base_offset <= last {
-                    problem = Some((
-                        *id,
-                        format!("{operation:?} precedes {last}, which was acknowledged earlier"),
-                    ));
+                    problem =
+                        Some((*id, format!("{operation:?} precedes {last}, which was acknowledged earlier")));
                 }
             }
             let distinct: BTreeSet<Offset> =

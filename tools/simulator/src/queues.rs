@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coord::share::{AckType, Acquired};
+use coord::share::{AckType, AcquiredRange};
 use protocol::records::{EndTxnMarker, RecordIter, decompress};
 use storage::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 
@@ -27,14 +27,14 @@ pub enum Request {
 
 /// An action of a share partition's leader, for the oracle to check.
 #[derive(Debug)]
-pub enum Seen {
+pub enum ShareEvent {
     /// The records were locked between `began_us` and now.
     Delivered {
         id: TopicIdPartition,
         epoch: LeaderEpoch,
         token: i64,
         member: usize,
-        acquired: Vec<Acquired>,
+        acquired: Vec<AcquiredRange>,
         began_us: u64,
     },
     Acknowledging {
@@ -84,12 +84,12 @@ fn at_least_us(ms: u64) -> u64 {
 impl Deliveries {
     fn deliver(
         &mut self,
-        place: (TopicIdPartition, i64),
+        key: (TopicIdPartition, i64),
         (token, count): (i64, i16),
         lock: Lock,
         now_us: u64,
     ) -> Result<(), &'static str> {
-        let record = self.records.entry(place).or_default();
+        let record = self.records.entry(key).or_default();
         if record.confirmed.is_some_and(|confirmed| confirmed < (lock.epoch, lock.began_us)) {
             return Err("is delivered after a confirmed accept");
         }
@@ -108,23 +108,23 @@ impl Deliveries {
 
 /// Whether a `read_committed` consumer gets the offset.
 fn is_deliverable(history: &History, offset: i64) -> bool {
-    let mut batches = history.from(Offset(offset)).iter().map(|batch| batch.view());
-    let Some(own) = batches.next().filter(|own| !own.is_control()) else { return false };
-    !own.is_transactional()
+    let mut batches = history.batches_from(Offset(offset)).iter().map(|batch| batch.view());
+    let Some(batch_view) = batches.next().filter(|batch_view| !batch_view.is_control()) else { return false };
+    !batch_view.is_transactional()
         || batches
-            .find(|later| later.is_control() && later.producer_id() == own.producer_id())
+            .find(|later| later.is_control() && later.producer_id() == batch_view.producer_id())
             .and_then(|marker| EndTxnMarker::read(&marker))
             .is_some_and(|marker| marker.committed)
 }
 
 impl Oracle {
     /// Checks and records an action of a leader.
-    pub fn queue_event(&mut self, seen: Seen) {
-        match seen {
-            Seen::Delivered { id, epoch, token, member, acquired, began_us } => {
+    pub fn on_share_event(&mut self, event: ShareEvent) {
+        match event {
+            ShareEvent::Delivered { id, epoch, token, member, acquired, began_us } => {
                 for (offset, count) in acquired
                     .into_iter()
-                    .flat_map(|one| one.offsets.map(move |offset| (offset, one.deliveries)))
+                    .flat_map(|range| range.offsets.map(move |offset| (offset, range.deliveries)))
                 {
                     self.count(if count > 1 { "records redelivered" } else { "records acquired" }, 1);
                     let outcome =
@@ -142,14 +142,14 @@ impl Oracle {
                     }
                 }
             }
-            Seen::Acknowledging { id, member, acks } => {
+            ShareEvent::Acknowledging { id, member, acks } => {
                 for (offset, kind) in acks {
                     let record = self.queues.records.entry((id, offset)).or_default();
                     record.is_accepted |= kind == AckType::Accept;
                     record.releases.extend((kind == AckType::Release).then_some((member, self.now_us)));
                 }
             }
-            Seen::Confirmed { id, epoch, offsets } => {
+            ShareEvent::Confirmed { id, epoch, offsets } => {
                 for offset in offsets {
                     self.count("accepts confirmed", 1);
                     let record = self.queues.records.entry((id, offset)).or_default();
@@ -159,14 +159,15 @@ impl Oracle {
                     }
                 }
             }
-            Seen::Disconnected { member } => self.queues.disconnects.extend([(member, self.now_us)]),
+            ShareEvent::Disconnected { member } => self.queues.disconnects.extend([(member, self.now_us)]),
         }
     }
 
     /// At the end of a run, every record is accepted, dead-lettered or deleted.
     pub fn check_queues(&mut self) {
-        let partition =
-            |name: &str, index| Some(TopicIdPartition::new(self.truth.topic(name)?.id, PartitionId(index)));
+        let partition = |name: &str, index| {
+            Some(TopicIdPartition::new(self.committed_image.topic(name)?.id, PartitionId(index)))
+        };
         let Some(dead_letter_log) = partition(DEAD_LETTER_TOPIC, 0) else { return };
         let mut dead = BTreeSet::new();
         for batch in self.history(dead_letter_log).into_iter().flat_map(|history| &history.committed) {

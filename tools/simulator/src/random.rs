@@ -24,13 +24,13 @@ impl Random {
     }
 
     /// A number in `min..=max`.
-    pub fn between(&mut self, least: u64, most: u64) -> u64 {
-        least + self.below(most - least + 1)
+    pub fn between(&mut self, min: u64, max: u64) -> u64 {
+        min + self.below(max - min + 1)
     }
 
     /// Returns true with probability `1 / n`.
-    pub fn one_in(&mut self, chances: u64) -> bool {
-        self.below(chances) == 0
+    pub fn one_in(&mut self, n: u64) -> bool {
+        self.below(n) == 0
     }
 
     /// A random element, or `None` if the list is empty.

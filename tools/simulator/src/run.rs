@@ -37,9 +37,9 @@ pub fn run(seed: u64, settings: Settings) -> Report {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.drive())) {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-        world.oracle.fail_bucket(format!("panicked: {text}"));
+        world.oracle.fail_unconditionally(format!("panicked: {text}"));
     }
-    let topics = world.oracle.truth.topics();
+    let topics = world.oracle.committed_image.topics();
     let names = topics.flat_map(|topic| {
         topic.indexed_partitions().map(move |(index, _)| {
             (TopicIdPartition::new(topic.id, index), format!("{}-{index}", topic.name))
@@ -62,12 +62,12 @@ impl World {
         while self.events_done < self.settings.steps && self.oracle.violation.is_none() {
             self.step();
         }
-        let is_first = self.bucket.is_some() && self.predecessor.is_none();
-        let is_lost_under_load = is_first && self.has_restore_point() && self.random.one_in(2);
+        let is_original_cluster = self.bucket.is_some() && self.predecessor.is_none();
+        let is_lost_under_load = is_original_cluster && self.has_restore_point() && self.random.one_in(2);
         if self.oracle.violation.is_none() && !is_lost_under_load {
             self.settle();
         }
-        if self.oracle.violation.is_none() && is_first {
+        if self.oracle.violation.is_none() && is_original_cluster {
             self.lose_cluster();
             self.drive();
         } else if self.oracle.violation.is_none() && self.bucket.is_some() && self.random.one_in(2) {
@@ -77,31 +77,31 @@ impl World {
 
     /// Ends the faults, waits for the cluster to converge, and runs the final checks.
     fn settle(&mut self) {
-        self.mend();
+        self.heal();
         if self.awaits_restore() {
-            let amiss = |world: &World| {
+            let problem = |world: &World| {
                 world.awaits_restore().then(|| (None, "the restore is not complete".to_owned()))
             };
-            self.run_until(self.now_us, 10_000, "after all faults have ended", amiss);
+            self.run_until(self.now_us, 10_000, "after all faults have ended", problem);
         }
         // The health check lags behind a failure by up to a session timeout.
         let from_us = self.now_us + 1_000_000;
-        let amiss = |world: &World| world.unhealthy().or_else(|| world.unseen_change());
-        self.run_until(from_us, 10_000, "after all faults have ended", amiss);
+        let problem = |world: &World| world.health_problem().or_else(|| world.pending_change());
+        self.run_until(from_us, 10_000, "after all faults have ended", problem);
         if self.oracle.violation.is_none() {
-            self.check_health_is_true();
+            self.verify_health_check();
         }
         if self.oracle.violation.is_none() {
             let node = self.random.below(self.nodes.len() as u64) as usize;
             self.trace.note(|| format!("the cluster is healthy, so broker {node} can be stopped"));
             self.crash(node);
             self.held_down = Some(node);
-            let when = format!("after broker {node} of a healthy cluster was stopped");
-            self.run_until(self.now_us, 200_000, &when, |world| world.unavailable(node));
+            let phase = format!("after broker {node} of a healthy cluster was stopped");
+            self.run_until(self.now_us, 200_000, &phase, |world| world.availability_problem(node));
             self.held_down = None;
             self.start(node);
         }
-        self.run_until(self.now_us, 200_000, "after all faults have ended", World::unsettled);
+        self.run_until(self.now_us, 200_000, "after all faults have ended", World::convergence_problem);
         if self.oracle.violation.is_some() {
             return;
         }
@@ -110,7 +110,7 @@ impl World {
         if self.predecessor.is_none() {
             self.oracle.check_queues();
         }
-        self.check_replicas_of_znodes();
+        self.check_znode_replicas();
     }
 
     /// Runs until `problem` returns `None`, polling it every `interval_us` from `from_us` on. A timeout is a
@@ -119,19 +119,21 @@ impl World {
         &mut self,
         from_us: u64,
         interval_us: u64,
-        when: &str,
-        amiss: impl Fn(&World) -> Option<(Option<TopicIdPartition>, String)>,
+        phase: &str,
+        problem: impl Fn(&World) -> Option<(Option<TopicIdPartition>, String)>,
     ) {
-        let (deadline_us, mut next_look_us) = (self.now_us + settings::HEALING_US, from_us);
+        let (deadline_us, mut next_poll_us) = (self.now_us + settings::CONVERGENCE_TIMEOUT_US, from_us);
         while self.oracle.violation.is_none() {
             self.step();
-            if self.now_us < next_look_us {
+            if self.now_us < next_poll_us {
                 continue;
             }
-            next_look_us = self.now_us + interval_us;
-            let Some((partition, text)) = amiss(self) else { return };
+            next_poll_us = self.now_us + interval_us;
+            let Some((partition, text)) = problem(self) else { return };
             if self.now_us > deadline_us {
-                self.oracle.violation.get_or_insert(Violation { partition, text: format!("{when}: {text}") });
+                self.oracle
+                    .violation
+                    .get_or_insert(Violation { partition, text: format!("{phase}: {text}") });
             }
         }
     }

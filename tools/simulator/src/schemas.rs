@@ -16,7 +16,7 @@ pub struct SchemaHistory {
 
 impl SchemaHistory {
     /// Records the hard deletes in a request that was decided on `state`.
-    pub fn requested(&mut self, state: &State, records: &[Record]) {
+    pub fn on_request(&mut self, state: &State, records: &[Record]) {
         for record in records {
             if let Record::Remove(subject, number) = record {
                 self.removable.extend(
@@ -31,7 +31,7 @@ impl SchemaHistory {
 
     /// Checks a copy that has reached the log end. It must have every id that was seen before
     /// `current_as_of_us`.
-    pub fn observe(&mut self, state: &State, proven_us: u64, now_us: u64) -> Result<(), String> {
+    pub fn observe(&mut self, state: &State, current_as_of_us: u64, now_us: u64) -> Result<(), String> {
         for version in state.with_prefix("") {
             let (text, _) =
                 self.seen.entry(version.id).or_insert_with(|| (version.schema.text.clone(), now_us));
@@ -42,8 +42,9 @@ impl SchemaHistory {
                 ));
             }
         }
-        let mut due = self.seen.iter().filter(|(_, (_, seen_us))| *seen_us < proven_us).map(|(id, _)| *id);
-        let lost = due.find(|id| {
+        let mut expected =
+            self.seen.iter().filter(|(_, (_, seen_us))| *seen_us < current_as_of_us).map(|(id, _)| *id);
+        let lost = expected.find(|id| {
             *id > state.max_id("") || state.with_id("", *id).next().is_none() && !self.removable.contains(id)
         });
         lost.map_or(Ok(()), |id| Err(format!("schema id {id} has disappeared")))

@@ -23,19 +23,21 @@ pub enum Workload {
 
 impl Workload {
     /// Four consecutive seeds share a workload, so that it runs with each cluster size.
-    pub(super) fn of_seed(seed: u64) -> Self {
+    pub(super) fn for_seed(seed: u64) -> Self {
         [Workload::Groups, Workload::Transactions, Workload::Znodes, Workload::Queues]
             [(seed / 4 % 4) as usize]
     }
 
     /// The workload that exercises the rule which `bug` breaks.
-    pub fn that_meets(bug: coord::planted::PlantedBug) -> Self {
+    pub fn for_bug(bug: coord::planted::PlantedBug) -> Self {
         match bug {
-            _ if bug.is_of_replication() || bug.is_of_repair() || bug.is_of_streams() => Workload::Groups,
+            _ if bug.affects_replication() || bug.affects_repair() || bug.affects_streams() => {
+                Workload::Groups
+            }
             coord::planted::PlantedBug::SchemaAppendUnchecked => Workload::Schemas,
-            _ if bug.is_of_tiering() => Workload::Tiering,
-            _ if bug.is_of_queues() => Workload::Queues,
-            _ if bug.is_of_znodes() => Workload::Znodes,
+            _ if bug.affects_tiering() => Workload::Tiering,
+            _ if bug.affects_share_groups() => Workload::Queues,
+            _ if bug.affects_znodes() => Workload::Znodes,
             _ => Workload::Transactions,
         }
     }
@@ -60,7 +62,7 @@ pub struct Settings {
     /// If `None`, the seed selects the workload.
     pub workload: Option<Workload>,
     /// Whether the trace records lines in addition to its hash.
-    pub traces: bool,
+    pub is_tracing: bool,
 }
 
 impl Default for Settings {
@@ -71,7 +73,7 @@ impl Default for Settings {
             planted: Planted::default(),
             allows_unclean_election: false,
             workload: None,
-            traces: false,
+            is_tracing: false,
         }
     }
 }
@@ -82,7 +84,7 @@ impl Settings {
         let planted = Planted::bug(bug);
         // This bug is planted through a topic config.
         let allows_unclean_election = bug == coord::planted::PlantedBug::UncleanElection;
-        let workload = Some(Workload::that_meets(bug));
+        let workload = Some(Workload::for_bug(bug));
         Settings { planted, allows_unclean_election, workload, ..self }
     }
 }
@@ -115,7 +117,7 @@ pub const MAINTENANCE_MS: i64 = 500;
 /// The size of `metadata.log` from which a node takes snapshots.
 pub const SNAPSHOT_BYTES: u64 = 6 << 10;
 /// The cluster must converge within this time after the faults have ended.
-pub const HEALING_US: u64 = 60_000_000;
+pub const CONVERGENCE_TIMEOUT_US: u64 = 60_000_000;
 /// `group.consumer.session.timeout.ms`, and the session timeout of the other group types.
 pub const GROUP_SESSION_MS: i32 = 1_500;
 /// The minimum time between two assignments of a group.

@@ -65,7 +65,7 @@ impl Trace {
     }
 
     /// The last `count` lines about `partition` or the cluster. With `None`, all lines qualify.
-    pub fn last_of(&self, partition: Option<TopicIdPartition>, count: usize) -> Vec<&Line> {
+    pub fn tail(&self, partition: Option<TopicIdPartition>, count: usize) -> Vec<&Line> {
         let concerns = |line: &&Line| match partition {
             Some(_) => line.partition == partition || line.partition.is_none(),
             None => true,

@@ -18,7 +18,7 @@ use storage::{AbortedTransaction, Offset, TopicIdPartition};
 use super::shard::StoredBatch;
 
 /// The group id of a transactor is this prefix followed by its index.
-pub const GROUPS: &str = "copiers-";
+pub const GROUP_PREFIX: &str = "copiers-";
 
 /// Identifies one transaction within a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +59,7 @@ impl Work {
     }
 
     /// Decodes the work from a batch's first record. The flag is true if that record is an offset commit.
-    pub fn of(batch: &StoredBatch) -> Option<(Self, bool)> {
+    pub fn from_batch(batch: &StoredBatch) -> Option<(Self, bool)> {
         let view = batch.view();
         let record = RecordIter::new(&view, view.payload()).next()?.ok()?;
         let value = record.value?;
@@ -75,7 +75,7 @@ impl Work {
 
 /// A transaction that has records in a partition but no marker yet.
 #[derive(Debug)]
-struct Open {
+struct OpenTransaction {
     start: Offset,
     producer: Producer,
     end: Offset,
@@ -86,68 +86,68 @@ struct Open {
 }
 
 #[derive(Debug, Default)]
-struct OfPartition {
+struct PartitionTransactions {
     /// By producer id.
-    open: BTreeMap<i64, Open>,
+    open: BTreeMap<i64, OpenTransaction>,
     /// The end offset of each batch, and the last stable offset at that high watermark.
-    stable: Vec<(Offset, Offset)>,
+    stable_offsets: Vec<(Offset, Offset)>,
     /// Whether each transactional batch was committed or aborted, by base offset.
     outcomes: BTreeMap<Offset, bool>,
 }
 
 #[derive(Debug, Default)]
-struct Fate {
+struct TransactionStatus {
     /// The outcome according to the markers.
     is_committed: Option<bool>,
     /// The outcome that was reported to the producer.
-    told: Option<bool>,
+    reported: Option<bool>,
     /// The partitions and base offsets of the acknowledged batches.
     written: Vec<(TopicIdPartition, Offset)>,
 }
 
 #[derive(Debug)]
-struct OfTransactor {
+struct TransactorState {
     /// The history of the committed input position, oldest first.
-    done: Vec<i64>,
+    positions: Vec<i64>,
     /// Other valid positions to continue from, because the transactor may be unaware that its group was
     /// rewound.
-    alternatives: BTreeSet<i64>,
+    alternative_positions: BTreeSet<i64>,
     /// The log start offsets that the transactor has seen for its input.
-    beginnings: BTreeSet<i64>,
+    input_starts: BTreeSet<i64>,
     /// The latest producer id and epoch that InitProducerId returned. Earlier ones must not commit any more.
-    begun: Option<Producer>,
+    latest_producer: Option<Producer>,
 }
 
-impl Default for OfTransactor {
+impl Default for TransactorState {
     fn default() -> Self {
-        OfTransactor {
-            done: vec![0],
-            alternatives: BTreeSet::new(),
-            beginnings: BTreeSet::new(),
-            begun: None,
+        TransactorState {
+            positions: vec![0],
+            alternative_positions: BTreeSet::new(),
+            input_starts: BTreeSet::new(),
+            latest_producer: None,
         }
     }
 }
 
-impl OfTransactor {
-    fn done(&self) -> i64 {
-        *self.done.last().expect("the history is never empty")
+impl TransactorState {
+    fn position(&self) -> i64 {
+        *self.positions.last().expect("the history is never empty")
     }
 }
 
 /// The oracle's model of all transactions.
 #[derive(Debug, Default)]
 pub struct Transactions {
-    partitions: BTreeMap<TopicIdPartition, OfPartition>,
-    fates: BTreeMap<TransactionId, Fate>,
-    transactors: BTreeMap<u32, OfTransactor>,
+    partitions: BTreeMap<TopicIdPartition, PartitionTransactions>,
+    statuses: BTreeMap<TransactionId, TransactionStatus>,
+    transactors: BTreeMap<u32, TransactorState>,
     /// The latest committed state of each transactional id.
     states: BTreeMap<String, Transaction>,
 }
 
 impl Transactions {
     /// Checks and records the next committed batch of a partition.
-    pub fn committed(&mut self, id: TopicIdPartition, batch: &StoredBatch) -> Result<(), String> {
+    pub fn on_committed(&mut self, id: TopicIdPartition, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
         let partition = self.partitions.entry(id).or_default();
         let producer = Producer { id: view.producer_id(), epoch: view.producer_epoch() };
@@ -156,12 +156,13 @@ impl Transactions {
             if let Some(open) = partition.open.remove(&producer.id) {
                 let outcomes = open.batches.iter().map(|offset| (*offset, marker.committed));
                 partition.outcomes.extend(outcomes);
-                result = self.ended(&open, marker);
+                result = self.on_marker(&open, marker);
             }
         } else if view.is_transactional() {
-            let (work, has_offset) = Work::of(batch).ok_or("a transactional batch of no known transaction")?;
+            let (work, has_offset) =
+                Work::from_batch(batch).ok_or("a transactional batch of no known transaction")?;
             let base_offset = batch.span.base_offset;
-            let open = partition.open.entry(producer.id).or_insert_with(|| Open {
+            let open = partition.open.entry(producer.id).or_insert_with(|| OpenTransaction {
                 start: base_offset,
                 end: base_offset,
                 producer,
@@ -176,36 +177,36 @@ impl Transactions {
                 result = Err(format!("{work:?} of {producer:?} is merged into {open:?}"));
             }
         } else if !view.has_producer_id() {
-            self.set_back(id, batch);
+            self.apply_offset_commits(id, batch);
         }
         let partition = self.partitions.entry(id).or_default();
         let end = batch.span.end_offset;
         let first_open = partition.open.values().map(|open| open.start).min();
-        partition.stable.push((end, first_open.unwrap_or(end)));
+        partition.stable_offsets.push((end, first_open.unwrap_or(end)));
         result
     }
 
     /// Checks a committed batch of `__transaction_state`.
-    pub fn states_committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
+    pub fn on_states_committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
             let record = TransactionRecord::decode(record.key.unwrap_or_default(), record.value);
             let TransactionRecord { transactional_id, transaction } =
                 record.map_err(|error| error.to_string())?;
-            let Some(now) = transaction else { continue };
-            if now.state <= TransactionState::Ongoing && now.producer.epoch > LAST_EPOCH {
+            let Some(current) = transaction else { continue };
+            if current.state <= TransactionState::Ongoing && current.producer.epoch > LAST_EPOCH {
                 return Err(format!(
-                    "{transactional_id} has the epoch that is reserved for markers: {now:?}"
+                    "{transactional_id} has the epoch that is reserved for markers: {current:?}"
                 ));
             }
             // The simulation loses no committed data, so no partition gets ahead of the coordinator, which
             // would then retire the producer id.
-            if let Some(before) = self.states.insert(transactional_id, now.clone())
+            if let Some(before) = self.states.insert(transactional_id, current.clone())
                 && before.state.prepared().is_some()
-                && now.state.prepared().is_some()
-                && (before.producer.id, before.started_ms) == (now.producer.id, now.started_ms)
+                && current.state.prepared().is_some()
+                && (before.producer.id, before.started_ms) == (current.producer.id, current.started_ms)
             {
-                return Err(format!("a transaction is decided twice: {before:?}, then {now:?}"));
+                return Err(format!("a transaction is decided twice: {before:?}, then {current:?}"));
             }
         }
         Ok(())
@@ -213,7 +214,7 @@ impl Transactions {
 
     /// Applies the non-transactional offset commits of transactors' groups in a batch. They override the
     /// offsets of open transactions.
-    fn set_back(&mut self, id: TopicIdPartition, batch: &StoredBatch) {
+    fn apply_offset_commits(&mut self, id: TopicIdPartition, batch: &StoredBatch) {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
             let Some(Ok(GroupRecord::OffsetCommit(key, Some(value)))) =
@@ -221,59 +222,61 @@ impl Transactions {
             else {
                 continue;
             };
-            let number = key.group.strip_prefix(GROUPS).and_then(|number| number.parse().ok());
+            let number = key.group.strip_prefix(GROUP_PREFIX).and_then(|number| number.parse().ok());
             let Some(number) = number else { continue };
             let transactor = self.transactors.entry(number).or_default();
-            transactor.alternatives.insert(transactor.done());
-            transactor.done.push(value.offset);
+            transactor.alternative_positions.insert(transactor.position());
+            transactor.positions.push(value.offset);
             for open in self.partitions.entry(id).or_default().open.values_mut() {
                 if open.work.transaction.transactor == number && std::mem::take(&mut open.has_offset) {
-                    transactor.alternatives.insert(open.work.to);
+                    transactor.alternative_positions.insert(open.work.to);
                 }
             }
         }
     }
 
     /// Checks a marker that ends a transaction in one of its partitions.
-    fn ended(&mut self, open: &Open, marker: EndTxnMarker) -> Result<(), String> {
+    fn on_marker(&mut self, open: &OpenTransaction, marker: EndTxnMarker) -> Result<(), String> {
         // A restore writes its markers before any producer initializes, even if they are exposed later.
         let (is_committed, is_restored) = (marker.committed, marker.coordinator_epoch == i32::MAX);
         let Work { transaction, from, to } = open.work;
-        let fate = self.fates.entry(transaction).or_default();
-        let known = *fate.is_committed.get_or_insert(is_committed);
-        if known != is_committed {
+        let status = self.statuses.entry(transaction).or_default();
+        let recorded = *status.is_committed.get_or_insert(is_committed);
+        if recorded != is_committed {
             return Err(format!("{:?} is committed in one partition, and aborted in another", open.work));
         }
-        if fate.told.is_some_and(|told| told != is_committed) {
+        if status.reported.is_some_and(|reported| reported != is_committed) {
             return Err(format!("{:?} has a different outcome than its producer received", open.work));
         }
         if !is_committed {
             return Ok(());
         }
         let transactor = self.transactors.entry(transaction.transactor).or_default();
-        if transactor.begun.is_some_and(|begun| open.producer < begun) && !is_restored {
+        if transactor.latest_producer.is_some_and(|latest_producer| open.producer < latest_producer)
+            && !is_restored
+        {
             return Err(format!(
                 "{:?} is committed for {:?} after {:?} has begun",
-                open.work, open.producer, transactor.begun
+                open.work, open.producer, transactor.latest_producer
             ));
         }
         if open.has_offset {
-            let done = transactor.done();
-            let skips = from > done && transactor.beginnings.contains(&from);
-            if from != done && !skips && !transactor.alternatives.contains(&from) {
+            let position = transactor.position();
+            let skips = from > position && transactor.input_starts.contains(&from);
+            if from != position && !skips && !transactor.alternative_positions.contains(&from) {
                 return Err(format!(
-                    "{:?} is committed, but its input was processed up to {done}",
+                    "{:?} is committed, but its input was processed up to {position}",
                     open.work
                 ));
             }
-            transactor.alternatives.clear();
-            transactor.done.push(to);
+            transactor.alternative_positions.clear();
+            transactor.positions.push(to);
         }
         Ok(())
     }
 
     /// Whether the batch is non-transactional or belongs to a committed transaction.
-    pub fn counts(&self, id: TopicIdPartition, batch: &StoredBatch) -> bool {
+    pub fn is_visible(&self, id: TopicIdPartition, batch: &StoredBatch) -> bool {
         !batch.view().is_transactional()
             || self
                 .partitions
@@ -284,7 +287,7 @@ impl Transactions {
     /// Copies the input start offsets from the model of the lost cluster to that of the restored one.
     pub fn inherit_inputs(&mut self, old: &Transactions) {
         for (number, transactor) in &old.transactors {
-            self.transactors.entry(*number).or_default().beginnings = transactor.beginnings.clone();
+            self.transactors.entry(*number).or_default().input_starts = transactor.input_starts.clone();
         }
     }
 
@@ -296,37 +299,37 @@ impl Transactions {
 
     /// The expected last stable offset at this high watermark, or `None` if that is not a batch boundary.
     pub fn last_stable_offset(&self, id: TopicIdPartition, high_watermark: Offset) -> Option<Offset> {
-        let stable = &self.partitions.get(&id)?.stable;
-        let at = stable.binary_search_by_key(&high_watermark, |(end, _)| *end).ok()?;
-        Some(stable[at].1)
+        let stable_offsets = &self.partitions.get(&id)?.stable_offsets;
+        let index = stable_offsets.binary_search_by_key(&high_watermark, |(end, _)| *end).ok()?;
+        Some(stable_offsets[index].1)
     }
 
     /// Checks that a `read_committed` client, given `aborted`, filters exactly the aborted batches and gets
     /// none of an open transaction.
-    pub fn delivered(
+    pub fn check_delivery(
         &self,
         id: TopicIdPartition,
         batches: &[StoredBatch],
         aborted: &[AbortedTransaction],
     ) -> Result<(), String> {
-        let named = aborted.iter().map(|aborted| fetch::AbortedTransaction {
+        let entries = aborted.iter().map(|aborted| fetch::AbortedTransaction {
             producer_id: aborted.producer_id.0,
             first_offset: aborted.first_offset.0,
             ..Default::default()
         });
-        let named: Vec<_> = named.collect();
-        let mut filter = isolation::AbortedTransactions::of(Some(&named));
+        let entries: Vec<_> = entries.collect();
+        let mut filter = isolation::AbortedTransactions::new(Some(&entries));
         for batch in batches {
             let view = batch.view();
-            let is_left_out = filter.has(&view);
-            let is_of_transaction = view.is_transactional() && !view.is_control();
+            let is_filtered = filter.is_aborted(&view);
+            let is_transactional_data = view.is_transactional() && !view.is_control();
             let outcomes = self.partitions.get(&id).map(|partition| &partition.outcomes);
             let outcome = outcomes.and_then(|outcomes| outcomes.get(&batch.span.base_offset));
-            let counts = !is_of_transaction || outcome == Some(&true);
-            if is_left_out == counts || is_of_transaction && outcome.is_none() {
-                let what = if is_left_out { "skips" } else { "delivers" };
+            let is_visible = !is_transactional_data || outcome == Some(&true);
+            if is_filtered == is_visible || is_transactional_data && outcome.is_none() {
+                let verb = if is_filtered { "skips" } else { "delivers" };
                 return Err(format!(
-                    "a reader {what} {:?} of producer {}, whose transaction was committed: {outcome:?}; the response listed {aborted:?}",
+                    "a reader {verb} {:?} of producer {}, whose transaction was committed: {outcome:?}; the response listed {aborted:?}",
                     batch.span,
                     view.producer_id()
                 ));
@@ -336,44 +339,48 @@ impl Transactions {
     }
 
     /// Records the producer id and epoch that InitProducerId returned to a transactor.
-    pub fn begun(&mut self, transactor: u32, producer: Producer) {
-        let begun = &mut self.transactors.entry(transactor).or_default().begun;
-        *begun = (*begun).max(Some(producer));
+    pub fn on_initialized(&mut self, transactor: u32, producer: Producer) {
+        let latest_producer = &mut self.transactors.entry(transactor).or_default().latest_producer;
+        *latest_producer = (*latest_producer).max(Some(producer));
     }
 
     /// The current length of a transactor's position history, for [`Transactions::check_position`].
-    pub fn position_asked(&mut self, transactor: u32) -> usize {
-        self.transactors.entry(transactor).or_default().done.len()
+    pub fn position_history_len(&mut self, transactor: u32) -> usize {
+        self.transactors.entry(transactor).or_default().positions.len()
     }
 
     /// Checks that a fetched input position was current at some time since the request was sent.
-    pub fn position_found(&mut self, transactor: u32, asked: usize, found: i64) -> Result<(), String> {
-        let done = &self.transactors.entry(transactor).or_default().done;
-        match done[asked - 1..].contains(&found) {
+    pub fn check_position(&mut self, transactor: u32, history_len: usize, found: i64) -> Result<(), String> {
+        let positions = &self.transactors.entry(transactor).or_default().positions;
+        match positions[history_len - 1..].contains(&found) {
             true => Ok(()),
             false => Err(format!(
                 "copier {transactor} finds {found} as the committed offset; it was {:?} since the request",
-                &done[asked - 1..]
+                &positions[history_len - 1..]
             )),
         }
     }
 
     /// Records the log start offset that a transactor has seen for its input.
-    pub fn input_begins(&mut self, transactor: u32, at: i64) {
-        self.transactors.entry(transactor).or_default().beginnings.insert(at);
+    pub fn on_input_start(&mut self, transactor: u32, offset: i64) {
+        self.transactors.entry(transactor).or_default().input_starts.insert(offset);
     }
 
     /// Records an acknowledged batch of a transaction.
-    pub fn written(&mut self, transaction: TransactionId, id: TopicIdPartition, offset: Offset) {
-        self.fates.entry(transaction).or_default().written.push((id, offset));
+    pub fn on_written(&mut self, transaction: TransactionId, id: TopicIdPartition, offset: Offset) {
+        self.statuses.entry(transaction).or_default().written.push((id, offset));
     }
 
     /// Records the outcome that was reported to a producer, and checks it against the markers.
-    pub fn told(&mut self, transaction: TransactionId, is_committed: bool) -> Result<(), String> {
-        let fate = self.fates.entry(transaction).or_default();
-        fate.told = Some(is_committed);
-        match fate.is_committed {
-            Some(known) if known != is_committed => {
+    pub fn on_outcome_reported(
+        &mut self,
+        transaction: TransactionId,
+        is_committed: bool,
+    ) -> Result<(), String> {
+        let status = self.statuses.entry(transaction).or_default();
+        status.reported = Some(is_committed);
+        match status.is_committed {
+            Some(recorded) if recorded != is_committed => {
                 Err(format!("{transaction:?} has a different outcome than its producer received"))
             }
             _ => Ok(()),
@@ -382,8 +389,9 @@ impl Transactions {
 
     /// Checks at the end of a run that all batches of each acknowledged commit are committed.
     pub fn check(&self) -> Result<(), (TopicIdPartition, String)> {
-        for (transaction, fate) in self.fates.iter().filter(|(_, fate)| fate.told == Some(true)) {
-            for (id, offset) in &fate.written {
+        for (transaction, status) in self.statuses.iter().filter(|(_, status)| status.reported == Some(true))
+        {
+            for (id, offset) in &status.written {
                 let outcome = self.partitions.get(id).and_then(|partition| partition.outcomes.get(offset));
                 if outcome != Some(&true) {
                     let text = format!(
@@ -402,7 +410,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_is_read_as_it_was_written() {
+    fn work_round_trips_through_its_encoding() {
         let transaction = TransactionId { transactor: 1, instance: 20, number: 3 };
         let work = Work { transaction, from: 7, to: 12 };
         assert_eq!(Work::decode(&work.encode()), Some(work));

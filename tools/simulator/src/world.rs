@@ -7,42 +7,42 @@ use broker_engine::controller::ControllerHost;
 use coord::types::BrokerId;
 
 use super::client::{
-    Admin, ClassicMember, Client, ClientEnv, Consumer, Keeper, Member, Producer, Reader, Registrar, Sharer,
-    StreamThread, Transactor, Worker,
+    Admin, ClassicMember, Client, ClientEnv, Consumer, ConsumerGroupMember, OffsetCommitter, Producer,
+    ReadCommittedConsumer, SchemaRegistryClient, ShareConsumer, StreamThread, Transactor, ZooKeeperClient,
 };
 use super::faults::{Fault, Profile};
 use super::message::{Address, LinkMessage, Message, OffsetSpec};
-use super::network::{Network, Place, Sent};
+use super::network::{MessageId, Network, SendOutcome};
 use super::oracle::Oracle;
-use super::process::{Clock, Env, Input, Out, Process};
+use super::process::{Action, Clock, Env, Input, Process};
 use super::random::Random;
 use super::settings::{self, Settings, Workload};
-use super::shard::{Conditions, Logs};
+use super::shard::{Conditions, Machine};
 use super::streams::PROCESSES;
-use super::tiering::{Predecessor, SimBucket, Snapshot, Variant};
+use super::tiering::{Predecessor, SimBucket, Snapshot, TieringProfile};
 use super::trace::Trace;
 
 /// A scheduled event.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A message between brokers arrives.
-    Between { from: BrokerId, to: BrokerId, place: Place, message: Message },
+    PeerMessage { from: BrokerId, to: BrokerId, message_id: MessageId, message: Message },
     /// A client request, a connection event or a message to itself arrives at one incarnation of a broker.
-    ToLife { from: Address, to: BrokerId, life: u64, message: Message },
+    ToProcess { from: Address, to: BrokerId, incarnation: u64, message: Message },
     /// A message arrives at a client.
     ToClient { to: usize, message: Message },
     /// A broker's periodic timer fires.
-    Tick { node: usize, life: u64 },
+    Tick { node: usize, incarnation: u64 },
     /// A timer of one of a shard's tasks fires.
-    ShardDue { node: usize, life: u64, due_us: u64 },
+    ShardTimer { node: usize, incarnation: u64, due_us: u64 },
     /// A paused process resumes.
     Resume { node: usize },
     /// A blocked connection times out.
-    GiveUp { a: BrokerId, b: BrokerId, connection: u64 },
+    ConnectionTimeout { a: BrokerId, b: BrokerId, connection: u64 },
     /// Two brokers try to connect.
     Connect { a: BrokerId, b: BrokerId },
     /// A client's timer fires.
-    ClientTurn { client: usize },
+    ClientTick { client: usize },
     /// A fault begins, or ends.
     Fault(Fault),
     /// The next random fault is injected.
@@ -54,17 +54,17 @@ pub(super) struct Node {
     pub(super) id: BrokerId,
     pub(super) process: Option<Process>,
     /// Increases with each start and crash, so that events for an earlier process are dropped.
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     clock: Clock,
     /// The injected offset of the wall clock.
     pub(super) clock_ahead_ms: i64,
-    pub(super) shard: Logs,
+    pub(super) machine: Machine,
     /// The deadline of the scheduled `ShardTimer` event, if any.
     shard_due_us: Option<u64>,
     /// The disks were replaced or rolled back, and the node has not registered since.
     pub(super) is_wiped: bool,
     /// Files were damaged while the node was down, and it has not been unfenced since.
-    pub(super) is_unreported: bool,
+    pub(super) has_unreported_damage: bool,
     pub(super) paused_until_us: u64,
     /// The events that arrived while the process was paused, in order.
     postponed: VecDeque<Event>,
@@ -103,7 +103,8 @@ pub struct World {
 impl World {
     /// Creates a cluster at virtual time 0.
     pub fn new(seed: u64, settings: Settings) -> Self {
-        let tiering = || (SimBucket::default(), Variant::draw(&mut Random::new(seed.rotate_left(32) ^ 1)));
+        let tiering =
+            || (SimBucket::default(), TieringProfile::generate(&mut Random::new(seed.rotate_left(32) ^ 1)));
         World::starting_at(0, seed, settings, (settings.workload == Some(Workload::Tiering)).then(tiering))
     }
 
@@ -112,27 +113,27 @@ impl World {
         now_us: u64,
         seed: u64,
         settings: Settings,
-        tiering: Option<(SimBucket, Variant)>,
+        tiering: Option<(SimBucket, TieringProfile)>,
     ) -> Self {
         let (bucket, variant) = tiering.unzip();
         let workload = match variant {
-            Some(Variant { has_queue: true, .. }) => Workload::Queues,
-            _ => settings.workload.unwrap_or(Workload::of_seed(seed)),
+            Some(TieringProfile { has_queue: true, .. }) => Workload::Queues,
+            _ => settings.workload.unwrap_or(Workload::for_seed(seed)),
         };
         let mut random = Random::new(seed);
-        let profile = Profile::draw(&mut random);
+        let profile = Profile::generate(&mut random);
 
         let node = |id: BrokerId, random: &mut Random| Node {
             id,
             process: None,
-            life: 0,
+            incarnation: 0,
             clock: Clock::new(random),
             clock_ahead_ms: 0,
 
-            shard: Logs::new(id, &profile, &settings, random).with_bucket(bucket.clone()),
+            machine: Machine::new(id, &profile, &settings, random).with_bucket(bucket.clone()),
             shard_due_us: None,
             is_wiped: false,
-            is_unreported: false,
+            has_unreported_damage: false,
             paused_until_us: 0,
             postponed: VecDeque::new(),
             slow_until_us: 0,
@@ -152,7 +153,7 @@ impl World {
             client_arrivals_us: BTreeMap::new(),
             network: Network::new(profile.jitter_us),
             oracle: Oracle::new(),
-            trace: Trace::new(settings.traces),
+            trace: Trace::new(settings.is_tracing),
             profile,
             is_ending: false,
             has_successor: false,
@@ -166,14 +167,14 @@ impl World {
         for node in 0..world.nodes.len() {
             if profile.adds_nodes_late && node >= settings::CONTROLLERS as usize {
                 let at_us = world.random.between(1_000_000, 6_000_000);
-                world.at(at_us, Event::Fault(Fault::Restart(node)));
+                world.schedule(at_us, Event::Fault(Fault::Restart(node)));
             } else {
                 world.start(node);
             }
         }
         let first_fault_us = 2_000_000.max(now_us + 700_000);
-        world.at(first_fault_us, Event::NextFault);
-        (0..world.nodes.len()).for_each(|node| world.fault(Fault::SetClock(node, 0)));
+        world.schedule(first_fault_us, Event::NextFault);
+        (0..world.nodes.len()).for_each(|node| world.inject(Fault::SetClock(node, 0)));
         world
     }
 
@@ -185,7 +186,7 @@ impl World {
         let first_id = if is_restored { 1_000 } else { 0 };
         self.clients.push(Client::Admin(Admin::new(
             unclean,
-            profile.admin_pace_us,
+            profile.admin_interval_us,
             profile.lowers_min_insync,
             profile.deletes_records,
             workload,
@@ -194,43 +195,49 @@ impl World {
             self.clients.push(Client::Producer(Producer::new(
                 1_000 + i64::from(first_id) + number as i64,
                 number,
-                profile.produce_pace_us,
+                profile.produce_interval_us,
                 // The first partition has two producers.
-                profile.quiet_from_us.filter(|_| number % 3 != 0),
+                profile.idle_from_us.filter(|_| number % 3 != 0),
             )));
         }
         self.clients.push(Client::Consumer(Consumer::new(OffsetSpec::Earliest, 40_000)));
         self.clients.push(Client::Consumer(Consumer::new(OffsetSpec::Earliest, 150_000)));
         self.clients.push(Client::Consumer(Consumer::new(OffsetSpec::Latest, 80_000)));
-        self.clients
-            .extend((0..2).filter(|_| !is_restored).map(|number| Client::Member(Member::new(number))));
+        self.clients.extend(
+            (0..2)
+                .filter(|_| !is_restored)
+                .map(|number| Client::OffsetCommitter(OffsetCommitter::new(number))),
+        );
         match workload {
             Workload::Transactions | Workload::Queues | Workload::Tiering => {
                 for number in 0..3 {
                     let version = if self.random.one_in(2) { 2 } else { 0 };
                     self.clients.push(Client::Transactor(Transactor::new(number, version, first_id)));
                 }
-                self.clients.push(Client::Reader(Reader::new()));
+                self.clients.push(Client::ReadCommitted(ReadCommittedConsumer::new()));
                 if workload == Workload::Queues {
-                    self.clients.extend((0..4).map(|number| Client::Worker(Worker::new(number))));
+                    self.clients
+                        .extend((0..4).map(|number| Client::ShareConsumer(ShareConsumer::new(number))));
                 }
             }
             Workload::Groups => {
-                self.clients.extend((0..3).map(|number| Client::Sharer(Sharer::new(number))));
+                self.clients
+                    .extend((0..3).map(|number| Client::ConsumerGroup(ConsumerGroupMember::new(number))));
                 self.clients.extend((0..3).map(|number| Client::Classic(ClassicMember::new(number))));
                 self.clients
                     .extend((0..PROCESSES.len()).map(|number| Client::Streams(StreamThread::new(number))));
             }
-            Workload::Schemas => {
-                self.clients.extend((0..3).map(|number| Client::Registrar(Registrar::new(number))))
-            }
+            Workload::Schemas => self
+                .clients
+                .extend((0..3).map(|number| Client::SchemaRegistry(SchemaRegistryClient::new(number)))),
             Workload::Znodes => {
-                self.clients.extend([500, 1_000, 2_000, 3_000].map(|ms| Client::Keeper(Keeper::new(ms))));
+                self.clients
+                    .extend([500, 1_000, 2_000, 3_000].map(|ms| Client::ZooKeeper(ZooKeeperClient::new(ms))));
             }
         }
         for client in 0..self.clients.len() {
             let at_us = self.random.between(100_000, 400_000);
-            self.at(at_us, Event::ClientTurn { client });
+            self.schedule(at_us, Event::ClientTick { client });
         }
     }
 
@@ -241,7 +248,7 @@ impl World {
         (0..self.nodes.len()).for_each(|node| self.start(node));
     }
 
-    pub(super) fn at(&mut self, at_us: u64, event: Event) {
+    pub(super) fn schedule(&mut self, at_us: u64, event: Event) {
         self.next_event += 1;
         self.events.insert((at_us.max(self.now_us), self.next_event), event);
     }
@@ -253,18 +260,18 @@ impl World {
         self.trace.now_us = at_us;
         self.oracle.now_us = at_us;
         self.events_done += 1;
-        match self.paused(&event) {
+        match self.paused_target(&event) {
             Some(node) => self.nodes[node].postponed.push_back(event),
-            None => self.take_place(event),
+            None => self.process_event(event),
         }
     }
 
-    fn take_place(&mut self, event: Event) {
+    fn process_event(&mut self, event: Event) {
         self.trace.mix(self.now_us ^ event.code() << 56);
-        self.happen(event);
+        self.dispatch(event);
         self.check_bucket();
-        self.follow_restore();
-        self.follow_snapshot();
+        self.advance_restore();
+        self.advance_snapshot();
         self.check_candidates();
     }
 
@@ -272,7 +279,7 @@ impl World {
     pub(super) fn pause(&mut self, node: usize, until_us: u64) {
         let paused_until_us = &mut self.nodes[node].paused_until_us;
         *paused_until_us = until_us.max(*paused_until_us);
-        self.at(until_us, Event::Resume { node });
+        self.schedule(until_us, Event::Resume { node });
     }
 
     /// Processes the events that were postponed during a pause, in order.
@@ -280,63 +287,65 @@ impl World {
         while self.nodes[node].paused_until_us <= self.now_us
             && let Some(event) = self.nodes[node].postponed.pop_front()
         {
-            self.take_place(event);
+            self.process_event(event);
         }
     }
 
     /// The event's target node, if that is paused or still has postponed events.
-    fn paused(&self, event: &Event) -> Option<usize> {
+    fn paused_target(&self, event: &Event) -> Option<usize> {
         let node = match event {
-            Event::Between { to, .. } | Event::ToLife { to, .. } => to.0 as usize,
-            Event::Tick { node, .. } | Event::ShardDue { node, .. } => *node,
+            Event::PeerMessage { to, .. } | Event::ToProcess { to, .. } => to.0 as usize,
+            Event::Tick { node, .. } | Event::ShardTimer { node, .. } => *node,
             _ => return None,
         };
         let Node { paused_until_us, postponed, .. } = &self.nodes[node];
         (*paused_until_us > self.now_us || !postponed.is_empty()).then_some(node)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         match event {
-            Event::Between { from, to, place, message } => {
-                if self.network.arrives(from, to, place) {
-                    self.input(to.0 as usize, Input::Message(Address::Broker(from), message));
+            Event::PeerMessage { from, to, message_id, message } => {
+                if self.network.deliver(from, to, message_id) {
+                    self.deliver_input(to.0 as usize, Input::Message(Address::Broker(from), message));
                 }
             }
-            Event::ToLife { from, to, life, message } => {
-                if self.nodes[to.0 as usize].life == life {
-                    self.input(to.0 as usize, Input::Message(from, message));
+            Event::ToProcess { from, to, incarnation, message } => {
+                if self.nodes[to.0 as usize].incarnation == incarnation {
+                    self.deliver_input(to.0 as usize, Input::Message(from, message));
                 }
             }
             Event::ToClient { to, message } => {
-                if let Message::Response(number, response) = message {
-                    self.with_client(to, |client, env| client.response(number, response, env));
+                if let Message::Response(correlation_id, response) = message {
+                    self.with_client(to, |client, env| client.on_response(correlation_id, response, env));
                 }
             }
-            Event::Tick { node, life } => {
-                if self.nodes[node].life == life && self.nodes[node].process.is_some() {
-                    self.at(self.now_us + settings::TICK_US, Event::Tick { node, life });
-                    self.input(node, Input::Tick);
+            Event::Tick { node, incarnation } => {
+                if self.nodes[node].incarnation == incarnation && self.nodes[node].process.is_some() {
+                    self.schedule(self.now_us + settings::TICK_US, Event::Tick { node, incarnation });
+                    self.deliver_input(node, Input::Tick);
                 }
             }
-            Event::ShardDue { node, life, due_us } => {
+            Event::ShardTimer { node, incarnation, due_us } => {
                 // An earlier timer supersedes the event; acting on it would schedule the next one twice.
-                if self.nodes[node].life == life && self.nodes[node].shard_due_us == Some(due_us) {
+                if self.nodes[node].incarnation == incarnation
+                    && self.nodes[node].shard_due_us == Some(due_us)
+                {
                     self.nodes[node].shard_due_us = None;
-                    self.input(node, Input::ShardDue);
+                    self.deliver_input(node, Input::ShardTimer);
                 }
             }
-            Event::GiveUp { a, b, connection } => {
+            Event::ConnectionTimeout { a, b, connection } => {
                 if self.network.connection(a, b) == Some(connection) {
                     self.break_connection(a, b, None);
                 }
             }
             Event::Resume { node } => self.resume(node),
             Event::Connect { a, b } => self.connect(a, b),
-            Event::ClientTurn { client } => {
-                let next_us = self.with_client(client, |client, env| client.turn(env));
-                self.at(next_us, Event::ClientTurn { client });
+            Event::ClientTick { client } => {
+                let next_us = self.with_client(client, |client, env| client.tick(env));
+                self.schedule(next_us, Event::ClientTick { client });
             }
-            Event::Fault(fault) => self.fault(fault),
+            Event::Fault(fault) => self.inject(fault),
             Event::NextFault => self.next_fault(),
         }
     }
@@ -344,35 +353,35 @@ impl World {
     // ---- processes
 
     /// Delivers an input to a node's process, if it is running.
-    fn input(&mut self, at: usize, input: Input) {
-        self.with_process(at, |process, env| {
+    fn deliver_input(&mut self, index: usize, deliver_input: Input) {
+        self.with_process(index, |process, env| {
             if let Some(process) = process {
-                process.handle(input, env);
+                process.handle(deliver_input, env);
             }
         });
     }
 
     /// Calls `f` with a node's process, and then performs the resulting actions.
-    fn with_process(&mut self, at: usize, act: impl FnOnce(&mut Option<Process>, &mut Env<'_>)) {
-        let mut out = Vec::new();
-        let conditions = self.conditions(at);
-        let node = &mut self.nodes[at];
-        node.shard.update(conditions);
+    fn with_process(&mut self, index: usize, f: impl FnOnce(&mut Option<Process>, &mut Env<'_>)) {
+        let mut actions = Vec::new();
+        let conditions = self.conditions(index);
+        let node = &mut self.nodes[index];
+        node.machine.update(conditions);
         let mut env = Env {
             now_us: self.now_us,
             clock_ahead_ms: node.clock_ahead_ms,
-            shard: &mut node.shard,
+            machine: &mut node.machine,
             oracle: &mut self.oracle,
             trace: &mut self.trace,
-            out: &mut out,
+            actions: &mut actions,
         };
-        act(&mut node.process, &mut env);
-        self.carry_out(at, out);
-        self.watch_shard(at);
+        f(&mut node.process, &mut env);
+        self.perform_actions(index, actions);
+        self.schedule_shard_timer(index);
     }
 
-    fn conditions(&self, at: usize) -> Conditions {
-        let Node { slow_until_us, full_until_us, .. } = self.nodes[at];
+    fn conditions(&self, index: usize) -> Conditions {
+        let Node { slow_until_us, full_until_us, .. } = self.nodes[index];
         Conditions {
             now_us: self.now_us,
             is_slow: slow_until_us > self.now_us,
@@ -381,35 +390,35 @@ impl World {
     }
 
     /// Schedules an event for the shard's next timer, unless an earlier one is scheduled.
-    fn watch_shard(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
-        let Some(due_us) = node.shard.next_due_us() else { return };
-        if node.shard_due_us.is_none_or(|known_us| due_us < known_us || known_us < self.now_us) {
+    fn schedule_shard_timer(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        let Some(due_us) = node.machine.next_due_us() else { return };
+        if node.shard_due_us.is_none_or(|scheduled_us| due_us < scheduled_us || scheduled_us < self.now_us) {
             node.shard_due_us = Some(due_us);
-            let life = node.life;
-            self.at(due_us, Event::ShardDue { node: at, life, due_us });
+            let incarnation = node.incarnation;
+            self.schedule(due_us, Event::ShardTimer { node: index, incarnation, due_us });
         }
     }
 
-    fn carry_out(&mut self, at: usize, out: Vec<Out>) {
-        let (from, life) = (self.nodes[at].id, self.nodes[at].life);
-        for wish in out {
-            match wish {
-                Out::Send(Address::Broker(to), message) if to == from => {
-                    self.at(
+    fn perform_actions(&mut self, index: usize, actions: Vec<Action>) {
+        let (from, incarnation) = (self.nodes[index].id, self.nodes[index].incarnation);
+        for action in actions {
+            match action {
+                Action::Send(Address::Broker(to), message) if to == from => {
+                    self.schedule(
                         self.now_us + 20,
-                        Event::ToLife { from: Address::Broker(from), to, life, message },
+                        Event::ToProcess { from: Address::Broker(from), to, incarnation, message },
                     );
                 }
-                Out::Send(Address::Broker(to), message) => self.send_between(from, to, message),
-                Out::Send(Address::Client(to), message) => {
+                Action::Send(Address::Broker(to), message) => self.send_to_peer(from, to, message),
+                Action::Send(Address::Client(to), message) => {
                     let at_us = self.client_arrival_us(Address::Broker(from), Address::Client(to));
-                    self.at(at_us, Event::ToClient { to, message });
+                    self.schedule(at_us, Event::ToClient { to, message });
                 }
-                Out::Exit(why) => {
-                    self.trace.note(|| format!("broker {from} ends: {why}"));
-                    self.crash(at);
-                    self.at(self.now_us + 100_000, Event::Fault(Fault::Restart(at)));
+                Action::Exit(reason) => {
+                    self.trace.note(|| format!("broker {from} ends: {reason}"));
+                    self.crash(index);
+                    self.schedule(self.now_us + 100_000, Event::Fault(Fault::Restart(index)));
                     return;
                 }
             }
@@ -417,54 +426,54 @@ impl World {
     }
 
     /// Starts a process on a node's existing disks.
-    pub(super) fn start(&mut self, at: usize) {
-        if self.nodes[at].process.is_some() || self.held_down == Some(at) {
+    pub(super) fn start(&mut self, index: usize) {
+        if self.nodes[index].process.is_some() || self.held_down == Some(index) {
             return;
         }
         let seed = self.random.bits();
-        let (conditions, settings) = (self.conditions(at), self.settings);
-        let node = &mut self.nodes[at];
-        node.life += 1;
+        let (conditions, settings) = (self.conditions(index), self.settings);
+        let node = &mut self.nodes[index];
+        node.incarnation += 1;
         node.shard_due_us = None;
         // The operating system synchronizes the clock before it starts a broker.
         node.clock_ahead_ms = 0;
-        node.shard.begin_life(seed, conditions);
-        let (id, life, clock) = (node.id, node.life, node.clock);
-        self.with_process(at, |process, env| {
+        node.machine.boot(seed, conditions);
+        let (id, incarnation, clock) = (node.id, node.incarnation, node.clock);
+        self.with_process(index, |process, env| {
             *process = Some(Process::start(id, settings, clock, env));
         });
-        self.trace.note(|| format!("broker {id} starts, life {life}"));
+        self.trace.note(|| format!("broker {id} starts, life {incarnation}"));
         let first_us = self.random.below(settings::TICK_US);
-        self.at(self.now_us + first_us, Event::Tick { node: at, life });
-        for peer in (0..self.nodes.len()).filter(|peer| *peer != at) {
+        self.schedule(self.now_us + first_us, Event::Tick { node: index, incarnation });
+        for peer in (0..self.nodes.len()).filter(|peer| *peer != index) {
             let b = BrokerId(peer as i32);
             let delay_us = self.random.between(500, 30_000);
-            self.at(self.now_us + delay_us, Event::Connect { a: id, b });
+            self.schedule(self.now_us + delay_us, Event::Connect { a: id, b });
         }
     }
 
     /// Crashes a process, which may lose its unsynced data.
-    pub(super) fn crash(&mut self, at: usize) {
-        if self.nodes[at].process.take().is_none() {
+    pub(super) fn crash(&mut self, index: usize) {
+        if self.nodes[index].process.take().is_none() {
             return;
         }
         // Drains the postponed events, which now have no recipient.
-        self.at(self.now_us, Event::Resume { node: at });
-        let node = &mut self.nodes[at];
+        self.schedule(self.now_us, Event::Resume { node: index });
+        let node = &mut self.nodes[index];
         let id = node.id;
-        node.life += 1;
+        node.incarnation += 1;
         node.paused_until_us = 0;
-        node.shard.crash(self.random.bits());
+        node.machine.crash(self.random.bits());
         self.oracle.count("crashes", 1);
         self.trace.note(|| format!("broker {id} crashes"));
-        for peer in (0..self.nodes.len()).filter(|peer| *peer != at) {
+        for peer in (0..self.nodes.len()).filter(|peer| *peer != index) {
             self.break_connection(id, BrokerId(peer as i32), Some(id));
         }
     }
 
     // ---- messages
 
-    fn send_between(&mut self, from: BrokerId, to: BrokerId, message: Message) {
+    fn send_to_peer(&mut self, from: BrokerId, to: BrokerId, message: Message) {
         if let Message::Link(LinkMessage { connection, .. }) = &message
             && self.network.connection(from, to) != Some(*connection)
         {
@@ -472,12 +481,17 @@ impl World {
             return;
         }
         match self.network.send(from, to, self.now_us, &mut self.random) {
-            Sent::Arrives(at_us, place) => self.at(at_us, Event::Between { from, to, place, message }),
-            Sent::Lost => {}
-            Sent::Stuck => {
+            SendOutcome::Arrives(at_us, message_id) => {
+                self.schedule(at_us, Event::PeerMessage { from, to, message_id, message })
+            }
+            SendOutcome::Lost => {}
+            SendOutcome::Blocked => {
                 if let Some(connection) = self.network.connection(from, to) {
-                    let patience_us = self.random.between(200_000, 1_500_000);
-                    self.at(self.now_us + patience_us, Event::GiveUp { a: from, b: to, connection });
+                    let timeout_us = self.random.between(200_000, 1_500_000);
+                    self.schedule(
+                        self.now_us + timeout_us,
+                        Event::ConnectionTimeout { a: from, b: to, connection },
+                    );
                 }
             }
         }
@@ -496,12 +510,15 @@ impl World {
         let Some(connection) = self.network.disconnect(a, b, dead, &mut self.random) else { return };
         self.trace.note(|| format!("the connection between {a} and {b} breaks"));
         for (from, to) in [(a, b), (b, a)] {
-            let life = self.nodes[to.0 as usize].life;
+            let incarnation = self.nodes[to.0 as usize].incarnation;
             let message = Message::Closed(connection);
-            self.at(self.now_us, Event::ToLife { from: Address::Broker(from), to, life, message });
+            self.schedule(
+                self.now_us,
+                Event::ToProcess { from: Address::Broker(from), to, incarnation, message },
+            );
         }
         let delay_us = self.random.between(1_000, 60_000);
-        self.at(self.now_us + delay_us, Event::Connect { a, b });
+        self.schedule(self.now_us + delay_us, Event::Connect { a, b });
     }
 
     fn connect(&mut self, a: BrokerId, b: BrokerId) {
@@ -511,36 +528,36 @@ impl World {
         let is_up = |world: &World, id: BrokerId| world.nodes[id.0 as usize].process.is_some();
         match (is_up(self, a), is_up(self, b)) {
             (false, false) => return,
-            (true, false) => return self.is_refused(a, b),
-            (false, true) => return self.is_refused(b, a),
+            (true, false) => return self.fail_connect(a, b),
+            (false, true) => return self.fail_connect(b, a),
             (true, true) => {}
         }
         let Some(connection) = self.network.connect(a, b) else {
             let delay_us = self.random.between(20_000, 100_000);
-            return self.at(self.now_us + delay_us, Event::Connect { a, b });
+            return self.schedule(self.now_us + delay_us, Event::Connect { a, b });
         };
         for (from, to) in [(a, b), (b, a)] {
-            let takes = self.nodes[from.0 as usize].shard.takes();
-            let cluster_id = self.nodes[from.0 as usize].shard.shard().known_cluster_id();
-            self.send_between(from, to, Message::Opened { connection, takes, cluster_id });
+            let max_frame_bytes = self.nodes[from.0 as usize].machine.max_frame_bytes();
+            let cluster_id = self.nodes[from.0 as usize].machine.shard().known_cluster_id();
+            self.send_to_peer(from, to, Message::Opened { connection, max_frame_bytes, cluster_id });
         }
     }
 
     /// Fails an attempt to connect to a stopped broker, and schedules a retry. The attempt is refused, or
     /// times out if traffic is blocked.
-    fn is_refused(&mut self, from: BrokerId, to: BrokerId) {
-        let is_refused = self.network.gets_through(from, to);
-        let life = self.nodes[from.0 as usize].life;
+    fn fail_connect(&mut self, from: BrokerId, to: BrokerId) {
+        let is_refused = self.network.is_reachable(from, to);
+        let incarnation = self.nodes[from.0 as usize].incarnation;
         let at_us = self.now_us + self.network.delay_us(&mut self.random);
         let message = Message::Unreachable(is_refused);
-        self.at(at_us, Event::ToLife { from: Address::Broker(to), to: from, life, message });
+        self.schedule(at_us, Event::ToProcess { from: Address::Broker(to), to: from, incarnation, message });
         let delay_us = self.random.between(30_000, 150_000);
-        self.at(self.now_us + delay_us, Event::Connect { a: from, b: to });
+        self.schedule(self.now_us + delay_us, Event::Connect { a: from, b: to });
     }
 
-    fn with_client<R>(&mut self, at: usize, act: impl FnOnce(&mut Client, &mut ClientEnv<'_>) -> R) -> R {
+    fn with_client<R>(&mut self, index: usize, f: impl FnOnce(&mut Client, &mut ClientEnv<'_>) -> R) -> R {
         let (mut requests, mut late_requests) = (Vec::new(), Vec::new());
-        let connection = |node: &Node| node.process.is_some().then_some(node.life);
+        let connection = |node: &Node| node.process.is_some().then_some(node.incarnation);
         let connections: Vec<Option<u64>> = self.nodes.iter().map(connection).collect();
         let mut env = ClientEnv {
             now_us: self.now_us,
@@ -548,26 +565,34 @@ impl World {
             oracle: &mut self.oracle,
             trace: &mut self.trace,
             requests: &mut requests,
-            late_requests: &mut late_requests,
+            delayed_requests: &mut late_requests,
             connections: &connections,
             brokers: self.settings.brokers,
             is_ending: self.is_ending,
         };
-        let result = act(&mut self.clients[at], &mut env);
+        let result = f(&mut self.clients[index], &mut env);
         let ends_transaction = requests.iter().any(|(.., request)| request.ends_transaction());
-        for (to, number, request) in requests {
-            let from = Address::Client(at);
+        for (to, correlation_id, request) in requests {
+            let from = Address::Client(index);
             let at_us = self.client_arrival_us(from, Address::Broker(to));
-            let life = self.nodes[to.0 as usize].life;
-            self.at(at_us, Event::ToLife { from, to, life, message: Message::Request(number, request) });
+            let incarnation = self.nodes[to.0 as usize].incarnation;
+            self.schedule(
+                at_us,
+                Event::ToProcess {
+                    from,
+                    to,
+                    incarnation,
+                    message: Message::Request(correlation_id, request),
+                },
+            );
         }
-        for (delay_us, to, number, request) in late_requests {
-            let (from, life) = (Address::Client(at), self.nodes[to.0 as usize].life);
-            let message = Message::Request(number, request);
-            self.at(self.now_us + delay_us, Event::ToLife { from, to, life, message });
+        for (delay_us, to, correlation_id, request) in late_requests {
+            let (from, incarnation) = (Address::Client(index), self.nodes[to.0 as usize].incarnation);
+            let message = Message::Request(correlation_id, request);
+            self.schedule(self.now_us + delay_us, Event::ToProcess { from, to, incarnation, message });
         }
         if ends_transaction {
-            self.trouble_end_of_transaction();
+            self.disrupt_end_txn();
         }
         result
     }
@@ -577,17 +602,17 @@ impl Event {
     /// The event's contribution to the hash of a run.
     fn code(&self) -> u64 {
         match self {
-            Event::Between { from, to, .. } => 1 | (from.0 as u64) << 4 | (to.0 as u64) << 6,
-            Event::ToLife { to, .. } => 2 | (to.0 as u64) << 4,
+            Event::PeerMessage { from, to, .. } => 1 | (from.0 as u64) << 4 | (to.0 as u64) << 6,
+            Event::ToProcess { to, .. } => 2 | (to.0 as u64) << 4,
             Event::ToClient { to, .. } => 3 | (*to as u64) << 4,
             Event::Tick { node, .. } => 4 | (*node as u64) << 4,
-            Event::GiveUp { .. } => 7,
+            Event::ConnectionTimeout { .. } => 7,
             Event::Connect { .. } => 8,
-            Event::ClientTurn { client } => 9 | (*client as u64) << 4,
+            Event::ClientTick { client } => 9 | (*client as u64) << 4,
             Event::Fault(_) => 10,
             Event::NextFault => 11,
             Event::Resume { node } => 13 | (*node as u64) << 4,
-            Event::ShardDue { node, .. } => 12 | (*node as u64) << 4,
+            Event::ShardTimer { node, .. } => 12 | (*node as u64) << 4,
         }
     }
 }
@@ -600,10 +625,10 @@ mod tests {
     fn a_new_observer_restarts_after_a_crash_right_after_it_stored_the_cluster_id() {
         const OBSERVER: usize = 3;
         let has_cluster_id = |world: &World| {
-            let identity = world.nodes[OBSERVER].shard.shard().read_identity().unwrap();
+            let identity = world.nodes[OBSERVER].machine.shard().read_identity().unwrap();
             identity.is_some_and(|identity| identity.cluster_id.is_some())
         };
-        let is_unfenced = |world: &World| world.oracle.truth.is_active(world.nodes[OBSERVER].id);
+        let is_unfenced = |world: &World| world.oracle.committed_image.is_active(world.nodes[OBSERVER].id);
         for seed in 0..8 {
             let mut world = World::new(seed, Settings { brokers: 4, ..Settings::default() });
             world.is_ending = true;
@@ -612,7 +637,7 @@ mod tests {
                 while !condition(world) {
                     world.step();
                     assert_eq!(world.oracle.violation, None, "seed {seed}");
-                    assert!(world.now_us < settings::HEALING_US, "seed {seed} makes no progress");
+                    assert!(world.now_us < settings::CONVERGENCE_TIMEOUT_US, "seed {seed} makes no progress");
                 }
             };
             run_until(&has_cluster_id, &mut world);
@@ -623,11 +648,11 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_that_grows_keeps_what_has_come_in_order() {
-        assert!((0..10).map(senders_during_a_growing_pause).max() > Some(1), "several peers sent messages");
+    fn an_extended_pause_keeps_postponed_messages_in_order() {
+        assert!((0..10).map(senders_during_an_extended_pause).max() > Some(1), "several peers sent messages");
     }
 
-    fn senders_during_a_growing_pause(seed: u64) -> usize {
+    fn senders_during_an_extended_pause(seed: u64) -> usize {
         let mut world = World::new(seed, Settings::default());
         while world.now_us < 1_000_000 {
             world.step();
@@ -642,8 +667,8 @@ mod tests {
         }
         let mut last = BTreeMap::new();
         for event in &world.nodes[0].postponed {
-            if let Event::Between { from, place, .. } = event {
-                let now = (place.connection, place.number);
+            if let Event::PeerMessage { from, message_id, .. } = event {
+                let now = (message_id.connection, message_id.sequence);
                 assert!(last.insert(*from, now).is_none_or(|last| last < now), "{event:?}");
             }
         }

@@ -9,35 +9,40 @@ fn settings(seed: u64) -> Settings {
     Settings { brokers, steps: 12_000, ..Settings::default() }
 }
 
-fn essence(report: &Report) -> (u64, u64, u64) {
+fn fingerprint(report: &Report) -> (u64, u64, u64) {
     (report.hash, report.events, report.simulated_us)
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run_and_another_one_another() {
+fn equal_seeds_give_equal_runs_and_different_seeds_differ() {
     for seed in [0, 3, 5, 10, 12] {
         let settings = settings(seed);
         let first = run(seed, settings);
-        assert_eq!(essence(&first), essence(&run(seed, settings)));
-        let traced = run(seed, Settings { traces: true, ..settings });
-        assert_eq!(essence(&first), essence(&traced), "tracing does not affect the run");
+        assert_eq!(fingerprint(&first), fingerprint(&run(seed, settings)));
+        let traced = run(seed, Settings { is_tracing: true, ..settings });
+        assert_eq!(fingerprint(&first), fingerprint(&traced), "tracing does not affect the run");
         assert!(traced.trace.lines().len() > 1_000);
         assert_ne!(first.hash, run(seed + 100, settings).hash);
     }
 }
 
 #[test]
-fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
+fn runs_violate_no_invariant_and_cover_their_workloads() {
     let mut totals = std::collections::BTreeMap::new();
     for seed in 8..8 + SEEDS {
         let report = run(seed, settings(seed));
-        assert_eq!(report.violation, None, "seed {seed}: `simulate --seed {seed} --steps 12000` shows details");
-        report.counts.into_iter().for_each(|(what, count)| *totals.entry(what).or_insert(0) += count);
+        assert_eq!(
+            report.violation, None,
+            "seed {seed}: `simulate --seed {seed} --steps 12000` shows details"
+        );
+        report.counts.into_iter().for_each(|(counter, count)| *totals.entry(counter).or_insert(0) += count);
     }
-    for what in ["leaderships", "crashes", "active controllers", "coordinators loaded", "offsets looked at"] {
-        assert!(totals.get(what).copied().unwrap_or(0) >= SEEDS, "{what}: {totals:?}");
+    for counter in
+        ["leaderships", "crashes", "active controllers", "coordinators loaded", "offsets looked at"]
+    {
+        assert!(totals.get(counter).copied().unwrap_or(0) >= SEEDS, "{counter}: {totals:?}");
     }
-    let some = [
+    let required = [
         "deletions of records",
         "assignments",
         "positions validated",
@@ -65,11 +70,11 @@ fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
         "repaired nodes",
         "replicas copied to another directory",
     ];
-    for what in some {
-        assert!(totals.get(what).copied().unwrap_or(0) > 0, "{what}: {totals:?}");
+    for counter in required {
+        assert!(totals.get(counter).copied().unwrap_or(0) > 0, "{counter}: {totals:?}");
     }
-    for what in ["batches acknowledged", "batches read", "partition changes"] {
-        assert!(totals.get(what).copied().unwrap_or(0) >= 10 * SEEDS, "{what}: {totals:?}");
+    for counter in ["batches acknowledged", "batches read", "partition changes"] {
+        assert!(totals.get(counter).copied().unwrap_or(0) >= 10 * SEEDS, "{counter}: {totals:?}");
     }
 }
 
@@ -85,10 +90,10 @@ fn tiered_runs_replay_and_end_in_a_restore() {
             report.seed
         );
     }
-    for what in ["reads from the bucket", "chunks deleted", "compactions in the bucket"] {
-        assert!(reports.iter().any(|report| report.counts.get(what) > Some(&0)), "{what}");
+    for counter in ["reads from the bucket", "chunks deleted", "compactions in the bucket"] {
+        assert!(reports.iter().any(|report| report.counts.get(counter) > Some(&0)), "{counter}");
     }
-    assert_eq!(essence(&reports[0]), essence(&tiered(0)));
+    assert_eq!(fingerprint(&reports[0]), fingerprint(&tiered(0)));
 }
 
 /// Only about one run in 30 starts a snapshot, so a change of the schedules may require many more seeds.
@@ -112,7 +117,7 @@ mod planted {
     ///   metadata that an earlier incarnation saw. Its metadata is therefore never older than its log.
     /// - A sync cannot report truncated records as durable, because the engine waits for it before
     ///   truncating.
-    const LEFT_TO_THE_MODEL: [PlantedBug; 3] = [
+    const COVERED_BY_REPLICA_MODEL: [PlantedBug; 3] = [
         PlantedBug::RefusedProposalForgotten,
         PlantedBug::RestartForgetsEpoch,
         PlantedBug::SyncOfTruncatedCounts,
@@ -122,59 +127,61 @@ mod planted {
     /// a verification response only if the responding coordinator has since been replaced, and a replaced
     /// coordinator's markers arrive before those of its successor. `broker_engine::transactions::admission`
     /// and `storage/tests/store/transactions.rs` test both.
-    const LEFT_TO_OTHERS: [PlantedBug; 2] =
+    const COVERED_BY_OTHER_TESTS: [PlantedBug; 2] =
         [PlantedBug::AdmissionNotChecked, PlantedBug::OldCoordinatorObeyed];
 
     #[test]
-    fn each_rule_of_replication_that_is_left_out_is_noticed() {
-        notice(|bug| bug.is_of_replication() && !LEFT_TO_THE_MODEL.contains(&bug));
+    fn replication_bugs_are_detected() {
+        assert_detected(|bug| bug.affects_replication() && !COVERED_BY_REPLICA_MODEL.contains(&bug));
     }
 
     #[test]
-    fn each_rule_of_repair_that_is_left_out_is_noticed() {
-        notice(PlantedBug::is_of_repair);
+    fn repair_bugs_are_detected() {
+        assert_detected(PlantedBug::affects_repair);
     }
 
     #[test]
-    fn each_rule_of_transactions_that_is_left_out_is_noticed() {
-        notice(|bug| Workload::that_meets(bug) == Workload::Transactions && !LEFT_TO_OTHERS.contains(&bug));
+    fn transaction_bugs_are_detected() {
+        assert_detected(|bug| {
+            Workload::for_bug(bug) == Workload::Transactions && !COVERED_BY_OTHER_TESTS.contains(&bug)
+        });
     }
 
     #[test]
-    fn each_rule_of_znodes_that_is_left_out_is_noticed() {
-        notice(|bug| Workload::that_meets(bug) == Workload::Znodes);
+    fn znode_bugs_are_detected() {
+        assert_detected(|bug| Workload::for_bug(bug) == Workload::Znodes);
     }
 
     #[test]
-    fn each_rule_of_streams_groups_that_is_left_out_is_noticed() {
-        notice(PlantedBug::is_of_streams);
+    fn streams_group_bugs_are_detected() {
+        assert_detected(PlantedBug::affects_streams);
     }
 
     #[test]
-    fn each_rule_of_share_groups_that_is_left_out_is_noticed() {
-        notice(PlantedBug::is_of_queues);
+    fn share_group_bugs_are_detected() {
+        assert_detected(PlantedBug::affects_share_groups);
     }
 
     #[test]
-    fn each_rule_of_tiered_storage_that_is_left_out_is_noticed() {
-        notice(PlantedBug::is_of_tiering);
+    fn tiered_storage_bugs_are_detected() {
+        assert_detected(PlantedBug::affects_tiering);
     }
 
     #[test]
-    fn a_registry_without_compare_and_set_is_noticed() {
-        notice(|bug| Workload::that_meets(bug) == Workload::Schemas);
+    fn a_registry_without_compare_and_set_is_detected() {
+        assert_detected(|bug| Workload::for_bug(bug) == Workload::Schemas);
     }
 
-    fn notice(is_meant: impl Fn(PlantedBug) -> bool) {
+    fn assert_detected(is_selected: impl Fn(PlantedBug) -> bool) {
         let mut found = Vec::new();
-        for bug in PlantedBug::ALL.into_iter().filter(|bug| is_meant(*bug)) {
-            let breaks = |seed: &u64| {
+        for bug in PlantedBug::ALL.into_iter().filter(|bug| is_selected(*bug)) {
+            let fails = |seed: &u64| {
                 let settings = Settings { steps: 20_000, ..settings(*seed) };
                 run(*seed, settings.with_planted(bug)).violation.is_some()
             };
             let known = KNOWN_SEEDS.into_iter().filter(|(rare, _)| *rare == bug).map(|(_, seed)| seed);
-            let first = known.chain(0..BUDGET).find(breaks);
-            assert!(first.is_some(), "{bug:?} is not detected by {BUDGET} seeds");
+            let first = known.chain(0..SEED_BUDGET).find(fails);
+            assert!(first.is_some(), "{bug:?} is not detected by {SEED_BUDGET} seeds");
             found.push((bug, first));
         }
         println!("first seed that finds each: {found:?}");
@@ -184,5 +191,5 @@ mod planted {
     /// outdate them.
     const KNOWN_SEEDS: [(PlantedBug, u64); 1] = [(PlantedBug::ShareWriterNotFenced, 1_400)];
     /// The number of seeds within which each bug must be found.
-    const BUDGET: u64 = 2_000;
+    const SEED_BUDGET: u64 = 2_000;
 }

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use kafka_client::ShareRecord;
 
-use super::ledger::Sequence;
-use crate::consume::ConsumerEnd;
-use crate::payload::{self, Contents, Stamp};
+use super::tracker::SequenceKey;
+use crate::consume::ConsumerSummary;
+use crate::payload::{self, Stamp, ValueStatus};
 use crate::stats::Interval;
 
 #[derive(Default)]
@@ -14,7 +14,7 @@ pub struct Delivery {
     /// The arrival time since the start of the run; `None` without records.
     pub arrived_ns: Option<u64>,
     /// The sequence numbers of the verified records.
-    pub numbers: Vec<(Sequence, Range<u64>)>,
+    pub numbers: Vec<(SequenceKey, Range<u64>)>,
     pub records: u64,
     redelivered: u64,
     payload_bytes: u64,
@@ -27,12 +27,12 @@ pub struct Delivery {
 impl Delivery {
     /// Checks a record's checksum and records its sequence number.
     #[inline]
-    pub fn verify(&mut self, acquired: &ShareRecord<'_>, end: &mut ConsumerEnd) -> Option<Stamp> {
+    pub fn verify(&mut self, acquired: &ShareRecord<'_>, summary: &mut ConsumerSummary) -> Option<Stamp> {
         let (partition, record) = (acquired.partition.partition, acquired.record);
         match payload::check(record.value.unwrap_or_default(), record.key.unwrap_or_default()) {
-            Contents::Sound(stamp) => {
-                end.verification.checked += 1;
-                let sequence = Sequence { partition, source: stamp.source, is_aborted: stamp.is_aborted };
+            ValueStatus::Valid(stamp) => {
+                summary.verification.checked += 1;
+                let sequence = SequenceKey { partition, source: stamp.source, is_aborted: stamp.is_aborted };
                 match self.numbers.last_mut() {
                     Some((last, numbers)) if *last == sequence && numbers.end == stamp.number => {
                         numbers.end += 1
@@ -41,10 +41,10 @@ impl Delivery {
                 }
                 return Some(stamp);
             }
-            Contents::Damaged => {
-                end.verification.damaged(|| format!("partition {partition}, offset {}", record.offset))
-            }
-            Contents::Foreign => end.verification.foreign += 1,
+            ValueStatus::Corrupt => summary
+                .verification
+                .count_corrupt(|| format!("partition {partition}, offset {}", record.offset)),
+            ValueStatus::Foreign => summary.verification.foreign += 1,
         }
         None
     }

@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 
 use kafka_client::{ClientError, OffsetSpec, ShareFetchOptions, TopicPartition};
 
-use super::worker::{Plan, ShareEnd, ShareWorker};
+use super::worker::{Plan, ShareSummary, ShareWorker};
 use crate::client::{Brokers, Topic};
 use crate::clock::unix_ms;
-use crate::consume::{ConsumeArgs, ConsumerEnd, Start, find, reading_report};
-use crate::crew::Outcome;
+use crate::consume::{ConsumeArgs, ConsumerSummary, StartPosition, consumer_report, describe_topic};
 use crate::error::BenchError;
-use crate::report::{Latency, LiveLine, Report};
+use crate::report::{Latency, ProgressLine, Report};
+use crate::runner::RunOutcome;
 use crate::stats::{INTERVAL_NS, new_histogram};
 use crate::{executor, terminal};
 
@@ -33,19 +33,19 @@ pub struct ShareArgs {
 }
 
 pub fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
-    let (brokers, cores) = (Brokers::find(&args.target.connect)?, args.target.cores()?);
-    let (topic, reached) = executor::run(find(args.clone(), brokers.clone()))??;
+    let (brokers, cores) = (Brokers::from_args(&args.target.connect)?, args.target.cores()?);
+    let (topic, connection_settings) = executor::run(describe_topic(args.clone(), brokers.clone()))??;
     let started_unix_ms = unix_ms();
     let group =
         args.group.clone().unwrap_or_else(|| format!("bench-{started_unix_ms}-{}", std::process::id()));
-    let ends = executor::run(create_group(brokers.clone(), group.clone(), topic.clone(), args.from))??;
+    let end_offsets = executor::run(create_group(brokers.clone(), group.clone(), topic.clone(), args.from))??;
     let plan = Arc::new(Plan {
         args: args.clone(),
         brokers,
         group,
         options: fetch_options(args),
-        ends,
-        ledger: Mutex::default(),
+        end_offsets,
+        tracker: Mutex::default(),
     });
 
     let consumers = args.consumers.map_or(cores.len(), usize::from);
@@ -54,14 +54,14 @@ pub fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
         consumers: (consumers - index).div_ceil(cores.len()),
     };
     let workers = (0..cores.len().min(consumers)).map(worker).collect();
-    let sides = [LiveLine { name: "", unit: "rec", latency: args.from == Start::Tail }];
-    let outcome = args.crew(cores, &sides).run::<ShareWorker>(workers);
+    let progress_lines = [ProgressLine { name: "", unit: "rec", latency: args.from == StartPosition::Tail }];
+    let outcome = args.runner(cores, &progress_lines).run::<ShareWorker>(workers);
     executor::run(delete_group(Arc::clone(&plan)))?;
 
     let mut report = report(&plan, outcome?, started_unix_ms);
     report.settings = args.settings();
     report.settings.remove("partition-max-bytes");
-    report.settings.extend(reached);
+    report.settings.extend(connection_settings);
     report.settings.extend([
         ("share", true.to_string()),
         ("max-records", args.queue.max_records.to_string()),
@@ -92,7 +92,7 @@ async fn create_group(
     brokers: Brokers,
     group: String,
     topic: Topic,
-    from: Start,
+    from: StartPosition,
 ) -> Result<BTreeMap<TopicPartition, i64>, BenchError> {
     let client = brokers.client();
     if client.find_group(&group).await?.is_some() {
@@ -102,52 +102,53 @@ async fn create_group(
     }
     let partitions: Vec<_> = topic.topic_partitions().collect();
     client.require_leaders([&topic], &partitions).await?;
-    let ends = client.offsets([&topic], &partitions, OffsetSpec::Latest).await?;
-    let starts = match from {
-        Start::Beginning => client.offsets([&topic], &partitions, OffsetSpec::Earliest).await?,
-        Start::Tail => ends.clone(),
+    let end_offsets = client.offsets([&topic], &partitions, OffsetSpec::Latest).await?;
+    let start_offsets = match from {
+        StartPosition::Beginning => client.offsets([&topic], &partitions, OffsetSpec::Earliest).await?,
+        StartPosition::Tail => end_offsets.clone(),
     };
     client
-        .retry(async || client.alter_share_offsets(&group, &starts).await, ClientError::is_retriable)
+        .retry(async || client.alter_share_offsets(&group, &start_offsets).await, ClientError::is_retriable)
         .await?;
-    Ok(ends)
+    Ok(end_offsets)
 }
 
 async fn delete_group(plan: Arc<Plan>) {
     if let Err(error) = plan.brokers.client().delete_group(&plan.group).await {
-        terminal::tell(protocol::client::text::printable(&format!(
+        terminal::print_status(protocol::client::text::printable(&format!(
             "bench: share group '{}' remains: {error}",
             plan.group
         )));
     }
 }
 
-fn report(plan: &Plan, outcome: Outcome<ShareEnd>, started_unix_ms: u64) -> Report {
-    let is_drained = outcome.ends.iter().any(|end| end.is_drained);
-    let has_reconnected = outcome.ends.iter().any(|end| end.has_reconnected);
+fn report(plan: &Plan, outcome: RunOutcome<ShareSummary>, started_unix_ms: u64) -> Report {
+    let is_drained = outcome.summaries.iter().any(|summary| summary.is_drained);
+    let has_reconnected = outcome.summaries.iter().any(|summary| summary.has_reconnected);
     // Each worker has measured the whole process.
-    let cpu = outcome.ends.first().map(|end| end.cpu);
-    let (mut consumed, mut acknowledgement) = (ConsumerEnd::default(), new_histogram());
-    for end in outcome.ends {
-        consumed.add(end.consumed);
-        acknowledgement.add(&end.acknowledgement).expect("all histograms have the same bounds");
+    let cpu = outcome.summaries.first().map(|summary| summary.cpu);
+    let (mut consumed, mut acknowledgement) = (ConsumerSummary::default(), new_histogram());
+    for summary in outcome.summaries {
+        consumed.merge(summary.consumed);
+        acknowledgement.add(&summary.acknowledgement).expect("all histograms have the same bounds");
     }
     consumed.verification.is_unordered = true;
     let mut remarks = Vec::from_iter(outcome.interruption);
-    match plan.ledger.lock().expect("no worker panics").missing() {
+    match plan.tracker.lock().expect("no worker panics").missing() {
         missing @ 1.. if has_reconnected && !is_drained => {
             remarks.push(format!(
                 "{missing} records are missing, but may have awaited redelivery after a reconnect"
             ));
         }
-        missing => consumed.verification.settle_lost(missing),
+        missing => consumed.verification.set_lost(missing),
     }
     let end_ns =
         if is_drained { consumed.last_arrival_ns } else { outcome.end_ns.max(consumed.last_arrival_ns) };
-    let (warmup_ns, latency) = (plan.args.warmup_seconds() * INTERVAL_NS, plan.args.from == Start::Tail);
+    let (warmup_ns, latency) =
+        (plan.args.warmup_seconds() * INTERVAL_NS, plan.args.from == StartPosition::Tail);
     let mut report =
-        reading_report(&outcome.collectors[0], consumed, started_unix_ms, end_ns, warmup_ns, latency);
-    report.cpu = cpu.map(|cpu| cpu.divided(report.records, report.payload_bytes));
+        consumer_report(&outcome.collectors[0], consumed, started_unix_ms, end_ns, warmup_ns, latency);
+    report.cpu = cpu.map(|cpu| cpu.with_unit_costs(report.records, report.payload_bytes));
     report.acknowledgement = Some(Latency::from(&acknowledgement));
     report.remarks.extend(remarks);
     if plan.args.fetch.no_verify {

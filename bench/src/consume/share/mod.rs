@@ -4,8 +4,8 @@
 //! - `delivery`: the counts of one fetch; `tracker`: lost and duplicated records, across all consumers.
 
 mod delivery;
-mod ledger;
 mod measure;
+mod tracker;
 mod worker;
 
 pub use measure::{ShareArgs, measure};

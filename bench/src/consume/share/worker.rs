@@ -15,14 +15,14 @@ use kafka_client::{
 use protocol::error::ErrorCode;
 
 use super::delivery::Delivery;
-use super::ledger::Ledger;
+use super::tracker::DeliveryTracker;
 use crate::client::{Brokers, Client, FramedSocket};
 use crate::clock::Clock;
-use crate::consume::{ConsumeArgs, ConsumerEnd, Start};
-use crate::cpu::{CpuCosts, CpuMark};
-use crate::crew::{Seconds, Worker};
-use crate::error::{BenchError, counted_name};
+use crate::consume::{ConsumeArgs, ConsumerSummary, StartPosition};
+use crate::cpu::{CpuCosts, CpuSnapshot};
+use crate::error::{BenchError, error_name};
 use crate::payload;
+use crate::runner::{IntervalSender, Worker};
 use crate::stats::{INTERVAL_NS, Interval, new_histogram};
 use crate::timeline::Timeline;
 
@@ -38,8 +38,8 @@ pub struct Plan {
     pub group: String,
     pub options: ShareFetchOptions,
     /// The log end offsets before the run.
-    pub ends: BTreeMap<TopicPartition, i64>,
-    pub ledger: Mutex<Ledger>,
+    pub end_offsets: BTreeMap<TopicPartition, i64>,
+    pub tracker: Mutex<DeliveryTracker>,
 }
 
 pub struct ShareWorker {
@@ -47,8 +47,8 @@ pub struct ShareWorker {
     pub consumers: usize,
 }
 
-pub struct ShareEnd {
-    pub consumed: ConsumerEnd,
+pub struct ShareSummary {
+    pub consumed: ConsumerSummary,
     pub acknowledgement: Histogram<u64>,
     /// Excludes joining and leaving the group.
     pub cpu: CpuCosts,
@@ -60,15 +60,15 @@ pub struct ShareEnd {
 
 impl Worker for ShareWorker {
     type Ready = (Arc<Plan>, Vec<(Client, Consumer)>);
-    type End = ShareEnd;
+    type Summary = ShareSummary;
 
     async fn prepare(self) -> Result<Self::Ready, BenchError> {
         let plan = self.plan;
-        let new = |_| {
+        let new_member = |_| {
             let client = plan.brokers.client_with_retry_timeout(plan.args.give_up_after);
             (client, Consumer::new(&plan.group, vec![plan.args.target.topic.clone()]))
         };
-        let mut members: Vec<_> = (0..self.consumers).map(new).collect();
+        let mut members: Vec<_> = (0..self.consumers).map(new_member).collect();
         let joined = join_all(members.iter_mut().map(|(client, consumer)| consumer.join(&*client))).await;
         if let Some(error) = joined.into_iter().find_map(Result::err) {
             join_all(
@@ -83,65 +83,65 @@ impl Worker for ShareWorker {
     async fn run(
         (plan, members): Self::Ready,
         clock: Clock,
-        seconds: Seconds,
-    ) -> Result<ShareEnd, BenchError> {
-        let end = ShareEnd {
-            consumed: ConsumerEnd::default(),
+        intervals: IntervalSender,
+    ) -> Result<ShareSummary, BenchError> {
+        let summary = ShareSummary {
+            consumed: ConsumerSummary::default(),
             acknowledgement: new_histogram(),
             cpu: CpuCosts::default(),
             is_drained: false,
             has_reconnected: false,
         };
-        let core = Rc::new(Core {
+        let state = Rc::new(WorkerState {
             warmup_ns: plan.args.warmup_seconds() * INTERVAL_NS,
             plan,
             clock,
-            timeline: Timeline::new(seconds),
-            end: RefCell::new(end),
+            timeline: Timeline::new(intervals),
+            summary: RefCell::new(summary),
             is_stopping: Cell::new(false),
         });
         broker_runtime::sleep(clock.until(0)).await;
         let spawn =
-            |(client, consumer)| broker_runtime::spawn_task(Rc::clone(&core).consume(client, consumer));
+            |(client, consumer)| broker_runtime::spawn_task(Rc::clone(&state).consume(client, consumer));
         let tasks: Vec<_> = members.into_iter().map(spawn).collect();
-        let supervised = core.supervise().await;
-        core.is_stopping.set(true);
-        join_all(tasks).await.into_iter().collect::<Result<(), _>>().and(supervised)?;
-        Ok(Rc::into_inner(core).expect("the consumers have ended").end.into_inner())
+        let result = state.supervise().await;
+        state.is_stopping.set(true);
+        join_all(tasks).await.into_iter().collect::<Result<(), _>>().and(result)?;
+        Ok(Rc::into_inner(state).expect("the consumers have ended").summary.into_inner())
     }
 }
 
-struct Core {
+struct WorkerState {
     plan: Arc<Plan>,
     clock: Clock,
     warmup_ns: u64,
     timeline: Timeline,
-    end: RefCell<ShareEnd>,
+    summary: RefCell<ShareSummary>,
     is_stopping: Cell<bool>,
 }
 
-impl Core {
+impl WorkerState {
     /// Publishes intervals and measures CPU time until the run is over.
     async fn supervise(&self) -> Result<(), BenchError> {
         let args = &self.plan.args;
         let client = self.plan.brokers.client_with_retry_timeout(Duration::ZERO);
-        let (mut cpu_from, mut is_warm) = (CpuMark::now(&args.target.broker_pid), self.warmup_ns == 0);
+        let (mut cpu_start, mut is_warm) = (CpuSnapshot::now(&args.target.broker_pid), self.warmup_ns == 0);
         while self.clock.now_ns() < self.timeline.end_ns()
             && !self.is_stopping.get()
-            && !self.end.borrow().is_drained
+            && !self.summary.borrow().is_drained
         {
             let next_tick = (self.clock.now_ns() / TICK_NS + 1) * TICK_NS;
             broker_runtime::sleep(self.clock.until(next_tick.min(self.timeline.end_ns()))).await;
             let now_ns = self.clock.now_ns();
             self.timeline.roll(now_ns);
             if !is_warm && now_ns >= self.warmup_ns {
-                (cpu_from, is_warm) = (CpuMark::now(&args.target.broker_pid), true);
+                (cpu_start, is_warm) = (CpuSnapshot::now(&args.target.broker_pid), true);
             }
-            if args.from == Start::Beginning {
+            if args.from == StartPosition::Beginning {
                 self.check_drained(&client).await?;
             }
         }
-        self.end.borrow_mut().cpu = CpuMark::now(&args.target.broker_pid).since(&cpu_from);
+        self.summary.borrow_mut().cpu = CpuSnapshot::now(&args.target.broker_pid).since(&cpu_start);
         self.timeline.finish(self.clock.now_ns(), 0);
         Ok(())
     }
@@ -157,17 +157,20 @@ impl Core {
             Err(error) if error.is_retriable() => return Ok(()),
             result => result?,
         };
-        let mut end = self.end.borrow_mut();
-        end.is_drained = self.plan.ends.iter().all(|(partition, end)| {
+        let mut summary = self.summary.borrow_mut();
+        summary.is_drained = self.plan.end_offsets.iter().all(|(partition, end_offset)| {
             // The start offset that Kafka reports trails the latest acknowledgement.
             let progress = offsets.get(partition);
-            progress.lag == Some(0) || progress.start_offset >= Some(*end)
+            progress.lag == Some(0) || progress.start_offset >= Some(*end_offset)
         });
-        let silence = Duration::from_nanos(self.clock.now_ns() - end.consumed.last_arrival_ns);
-        if !end.is_drained && self.plan.args.duration.is_none() && silence > self.plan.args.give_up_after {
-            let (seconds, lag) = (silence.as_secs(), offsets.total_lag());
+        let idle_time = Duration::from_nanos(self.clock.now_ns() - summary.consumed.last_arrival_ns);
+        if !summary.is_drained
+            && self.plan.args.duration.is_none()
+            && idle_time > self.plan.args.give_up_after
+        {
+            let (intervals, lag) = (idle_time.as_secs(), offsets.total_lag());
             return Err(BenchError::Failed(format!(
-                "no record was accepted for {seconds} s, at a lag of {lag}"
+                "no record was accepted for {intervals} s, at a lag of {lag}"
             )));
         }
         Ok(())
@@ -181,7 +184,7 @@ impl Core {
             self.timeline.current().reconnects += consumer.reconnects() - reconnects;
         }
         self.is_stopping.set(true);
-        self.end.borrow_mut().has_reconnected |= consumer.reconnects() > 0;
+        self.summary.borrow_mut().has_reconnected |= consumer.reconnects() > 0;
         // A failure is reported when the group is deleted.
         let _ = consumer.close(&client).await;
         result
@@ -199,21 +202,21 @@ impl Core {
             Err(error) => return Err(BenchError::Verification(error.to_string())),
         }
         let sent_ns = self.clock.now_ns();
-        let acknowledged = consumer.acknowledge().await;
-        Ok(self.settle(&delivery, sent_ns, acknowledged)?)
+        let result = consumer.acknowledge().await;
+        Ok(self.on_acknowledged(&delivery, sent_ns, result)?)
     }
 
     #[inline]
     fn receive(&self, acquired: &ShareRecord<'_>, delivery: &mut Delivery) {
         let arrived_ns = *delivery.arrived_ns.get_or_insert_with(|| self.clock.now_ns());
-        let consumed = &mut self.end.borrow_mut().consumed;
+        let consumed = &mut self.summary.borrow_mut().consumed;
         let stamp = match self.plan.args.fetch.no_verify {
             true => payload::stamp(acquired.record.value.unwrap_or_default()),
             false => delivery.verify(acquired, consumed),
         };
         match stamp {
             None => consumed.unstamped += 1,
-            Some(_) if self.plan.args.from == Start::Beginning => {}
+            Some(_) if self.plan.args.from == StartPosition::Beginning => {}
             // The record was produced before the start, while the consumers were joining.
             Some(stamp) if stamp.intended_unix_ns < self.clock.unix_ns(0) => return,
             Some(stamp) => {
@@ -224,29 +227,29 @@ impl Core {
         delivery.count(acquired);
     }
 
-    fn settle(
+    fn on_acknowledged(
         &self,
         delivery: &Delivery,
         sent_ns: u64,
-        acknowledged: Result<(), ClientError>,
+        result: Result<(), ClientError>,
     ) -> Result<(), ClientError> {
         let now_ns = self.clock.now_ns();
-        let (mut end, mut interval) = (self.end.borrow_mut(), self.interval_at(now_ns));
-        let mut ledger = self.plan.ledger.lock().expect("no worker panics");
+        let (mut summary, mut interval) = (self.summary.borrow_mut(), self.interval_at(now_ns));
+        let mut tracker = self.plan.tracker.lock().expect("no worker panics");
         for (sequence, numbers) in &delivery.numbers {
-            ledger.add(*sequence, numbers, acknowledged.is_ok(), &mut end.consumed.verification);
+            tracker.add(*sequence, numbers, result.is_ok(), &mut summary.consumed.verification);
         }
-        match acknowledged {
+        match result {
             Ok(()) if delivery.records == 0 || self.is_stopping.get() => {}
             Ok(()) => {
                 delivery.add_to(&mut interval);
-                end.consumed.last_arrival_ns = now_ns;
+                summary.consumed.last_arrival_ns = now_ns;
                 if now_ns >= self.warmup_ns {
-                    end.acknowledgement.saturating_record(now_ns - sent_ns);
+                    summary.acknowledgement.saturating_record(now_ns - sent_ns);
                 }
             }
             Err(error) if error.is_retriable() || error.code() == Some(ErrorCode::INVALID_RECORD_STATE) => {
-                interval.count_error(counted_name(&error), delivery.records);
+                interval.count_error(error_name(&error), delivery.records);
             }
             Err(error) => return Err(error),
         }

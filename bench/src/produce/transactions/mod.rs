@@ -6,17 +6,17 @@
 //! | `numbering` | sequence numbers that let consumers verify that they receive exactly the committed records |
 //! | `writer` | the steps of a transaction |
 
-mod ledger;
 mod numbering;
-mod write;
+mod tracker;
+mod writer;
 
 use std::time::Duration;
 
 use crate::units;
 
-pub use ledger::{Ledger, TransactionsEnd};
 pub use numbering::Numbering;
-pub use write::write_all;
+pub use tracker::{TransactionStats, TransactionTracker};
+pub use writer::run_transactions;
 
 /// The attribute of batches that belong to a transaction.
 pub const TRANSACTIONAL: i16 = 1 << 4;
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn so_many_of_a_hundred_transactions_are_aborted_as_was_asked() {
+    fn the_requested_percentage_of_transactions_is_aborted() {
         for (percent, expected) in [(0.0, 0), (0.5, 5), (10.0, 100), (33.3, 333), (100.0, 1000)] {
             let aborted = (0..1000).filter(|nth| is_aborted(*nth, percent)).count();
             assert!(aborted.abs_diff(expected) <= 1, "{percent}: {aborted}");

@@ -18,7 +18,7 @@ impl Numbering {
     }
 
     /// Completes the open transaction, which wrote `records` records to this partition.
-    pub fn settle(&mut self, records: u64) {
+    pub fn complete(&mut self, records: u64) {
         *if self.is_aborted { &mut self.aborted } else { &mut self.committed } += records;
     }
 
@@ -33,13 +33,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn committed_and_aborted_records_are_counted_apart() {
+    fn committed_and_aborted_records_are_numbered_separately() {
         let mut numbering = Numbering::default();
         let mut next = 0;
         let mut write = |is_aborted, records: u64| {
             numbering.is_aborted = is_aborted;
             let numbers: Vec<u64> = (next..next + records).map(|nth| numbering.number(nth)).collect();
-            numbering.settle(records);
+            numbering.complete(records);
             next += records;
             numbers
         };

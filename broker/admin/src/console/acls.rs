@@ -6,7 +6,7 @@ use protocol::ErrorCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::console::list::{Page, Window, matches};
+use crate::console::list::{Page, PageRequest, matches};
 use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 
@@ -66,7 +66,7 @@ struct AclList {
 
 /// `GET /v1/acls`: `search` (in principals and resource names), `from`, `limit`
 pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = Window::of(&request.query)?;
+    let window = PageRequest::from_query(&request.query)?;
     let (is_enforced, mut acls) = match operator.client().acls(&AclFilter::default()).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => (false, Vec::new()),
         result => (true, result?),
@@ -79,7 +79,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
 /// `POST /v1/acls`: the body is an ACL in the format of the list
 pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let acl: Acl = request.json().await?;
-    request.note_object(&acl);
+    request.set_audit_object(&acl);
     operator.client().add_acls(&[acl.binding()?]).await?;
     Ok(Response { status: 201, ..Response::json(&acl) })
 }
@@ -87,7 +87,7 @@ pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Res
 /// `POST /v1/acls/delete`: the body is an ACL in the format of the list
 pub async fn delete(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let acl: Acl = request.json().await?;
-    request.note_object(&acl);
+    request.set_audit_object(&acl);
     match operator.client().remove_acls(&[acl.binding()?]).await? {
         0 => Err(Response::error(404, "no matching ACL exists")),
         deleted => Ok(Response::json(&json!({ "deleted": deleted }))),

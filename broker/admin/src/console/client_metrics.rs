@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::console::configs::config_value;
-use crate::console::list::{Window, matches};
+use crate::console::list::{PageRequest, matches};
 use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 
@@ -44,7 +44,7 @@ pub async fn list_subscriptions(operator: Operator<'_>) -> Result<Response, Resp
 /// list entry
 pub async fn set_subscription(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let subscription: Subscription = request.json().await?;
-    request.note_object(&subscription.name);
+    request.set_audit_object(&subscription.name);
     if subscription.configs.is_empty()
         || subscription.configs.values().any(|value| !value.is_string() && !value.is_number())
     {
@@ -57,7 +57,7 @@ pub async fn set_subscription(operator: Operator<'_>, request: &mut Request) -> 
 pub async fn delete_subscription(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     replace(
         operator,
-        Subscription { name: request.query.needed("name")?.to_owned(), configs: BTreeMap::new() },
+        Subscription { name: request.query.required("name")?.to_owned(), configs: BTreeMap::new() },
     )
     .await
 }
@@ -79,26 +79,26 @@ async fn replace(operator: Operator<'_>, subscription: Subscription) -> Result<R
 
 /// `GET /v1/client-metrics/instances`: `search` (in client ids, instance ids and principals), `from`, `limit`
 pub async fn list_instances(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let (window, search) = (Window::of(&request.query)?, request.query.get("search"));
-    let (mut instances, silent) = gather(operator, "").await?;
+    let (window, search) = (PageRequest::from_query(&request.query)?, request.query.get("search"));
+    let (mut instances, unresponsive) = gather(operator, "").await?;
     instances.retain(|InstanceReport { info, .. }| {
         [&info.client_id, &info.id, &info.principal].iter().any(|text| matches(text, search))
     });
     instances.sort_by(|a, b| a.info.client_id.cmp(&b.info.client_id));
-    Ok(Response::json(&window.page(instances).missing(silent)))
+    Ok(Response::json(&window.page(instances).with_failed_brokers(unresponsive)))
 }
 
 /// `GET /v1/client-metrics/instances/ID`
 pub async fn describe_instance(operator: Operator<'_>, id: &str) -> Result<Response, Response> {
-    let (instances, silent) = gather(operator, id).await?;
+    let (instances, unresponsive) = gather(operator, id).await?;
     match instances.iter().find(|instance| instance.info.id == id) {
         Some(instance) => Ok(Response::json(instance)),
-        None if silent.is_empty() => {
+        None if unresponsive.is_empty() => {
             Err(Response::error(404, format!("client instance {id:?} has not pushed metrics recently")))
         }
         None => Err(Response::error(
             503,
-            format!("the client instance was not found, and brokers {silent:?} did not respond"),
+            format!("the client instance was not found, and brokers {unresponsive:?} did not respond"),
         )),
     }
 }
@@ -107,8 +107,8 @@ pub async fn describe_instance(operator: Operator<'_>, id: &str) -> Result<Respo
 /// respond.
 async fn gather(operator: Operator<'_>, id: &str) -> Result<(Vec<InstanceReport>, Vec<i32>), Response> {
     let brokers = operator.view().await?.active();
-    let reports = join_all(brokers.iter().map(|broker| report_of(operator, *broker, id.to_owned()))).await;
-    let silent = brokers
+    let reports = join_all(brokers.iter().map(|broker| fetch_report(operator, *broker, id.to_owned()))).await;
+    let unresponsive = brokers
         .iter()
         .zip(&reports)
         .filter(|(_, report)| report.is_none())
@@ -117,16 +117,16 @@ async fn gather(operator: Operator<'_>, id: &str) -> Result<(Vec<InstanceReport>
     let mut instances: Vec<InstanceReport> = reports.into_iter().flatten().flatten().collect();
     instances.sort_by(|a, b| (&a.info.id, a.age_ms).cmp(&(&b.info.id, b.age_ms)));
     instances.dedup_by(|a, b| a.info.id == b.info.id);
-    Ok((instances, silent))
+    Ok((instances, unresponsive))
 }
 
-async fn report_of(operator: Operator<'_>, broker: BrokerId, id: String) -> Option<Vec<InstanceReport>> {
+async fn fetch_report(operator: Operator<'_>, broker: BrokerId, id: String) -> Option<Vec<InstanceReport>> {
     if broker == operator.node_id() {
         return serde_json::from_slice(&operator.admin.client_metrics.report(id).await?).ok();
     }
-    let asked = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
+    let response = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
         let shard = shard.clone();
-        async move { peers::client_metrics_of(&shard, broker, &id).await }
+        async move { peers::fetch_client_metrics(&shard, broker, &id).await }
     });
-    serde_json::from_slice(&timeout(TIMEOUT, asked).await.ok()?.ok()?).ok()
+    serde_json::from_slice(&timeout(TIMEOUT, response).await.ok()?.ok()?).ok()
 }

@@ -14,13 +14,13 @@ use futures::future::join;
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::history::{INTERVAL_MS, together};
+use crate::history::{INTERVAL_MS, aggregate};
 use broker_http::http::{Request, Response};
+use broker_http::kafka::MetadataView;
 use broker_http::kafka::Operator;
-use broker_http::kafka::View;
 
 /// A broker that does not respond within this time is omitted from the history.
-const PATIENCE: Duration = Duration::from_secs(4);
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long the overview waits for other nodes.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,23 +33,23 @@ pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
     let info = &operator.admin.broker;
     let observation = observe(operator, &view).await;
     // A problem's text may name a topic.
-    let sees_all = view.topics.iter().all(|topic| caller.sees_topic(&topic.name));
+    let sees_all = view.topics.iter().all(|topic| caller.may_describe_topic(&topic.name));
     let problem = |problem: Problem| {
         let text = if sees_all { problem.text } else { problem.kind.name().replace('_', " ") };
         json!({ "kind": problem.kind.name(), "text": text })
     };
     let mut partitions = 0;
-    let mut held: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
+    let mut replica_counts: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
     for topic in view.topics.iter() {
         partitions += topic.partitions.len();
         for partition in &topic.partitions {
-            partition.replicas.iter().for_each(|replica| held.entry(*replica).or_default().0 += 1);
-            held.entry(partition.leader).or_default().1 += 1;
+            partition.replicas.iter().for_each(|replica| replica_counts.entry(*replica).or_default().0 += 1);
+            replica_counts.entry(partition.leader).or_default().1 += 1;
         }
     }
     let brokers = view.brokers.iter().zip(&view.cordoned_dirs).map(|(broker, cordoned_dirs)| {
         let endpoint = broker.endpoint(&info.main_listener().name).or(broker.endpoints.first());
-        let (replicas, leaders) = held.get(&broker.id).copied().unwrap_or_default();
+        let (replicas, leaders) = replica_counts.get(&broker.id).copied().unwrap_or_default();
         json!({
             "id": broker.id.0,
             "host": endpoint.map(|endpoint| &endpoint.host),
@@ -74,23 +74,27 @@ pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
         "offline": observation.partitions.offline,
         "under_replicated": observation.partitions.under_replicated,
         "under_min_isr": observation.partitions.under_min_isr,
-        "refuses_produce": view.produce_refusal,
+        "refuses_produce": view.produce_rejection,
         "problems": observation.problems().into_iter().map(problem).collect::<Vec<_>>(),
     })))
 }
 
 /// Combines the metadata with the health information from the active controller and the other brokers.
-async fn observe(operator: Operator<'_>, view: &View) -> Observation {
+async fn observe(operator: Operator<'_>, view: &MetadataView) -> Observation {
     let topics = view.topics.iter().map(|topic| &**topic);
-    let mut observation = Observation::of_metadata(view.brokers.iter(), topics, &view.defaults, view.format);
+    let mut observation =
+        Observation::from_metadata(view.brokers.iter(), topics, &view.defaults, view.format);
     let quorum = async {
         view.controller?;
         timeout(HEALTH_TIMEOUT, operator.client().quorum()).await.ok()?.ok()?
     };
-    let refusals = view.active().into_iter().map(async |broker| {
+    let rejections = view.active().into_iter().map(async |broker| {
         let cause = match broker == operator.node_id() {
-            true => view.produce_refusal.clone(),
-            false => timeout(HEALTH_TIMEOUT, operator.client().produce_refusal(broker.0)).await.ok()?.ok()?,
+            true => view.produce_rejection.clone(),
+            false => timeout(HEALTH_TIMEOUT, operator.client().produce_rejection_reason(broker.0))
+                .await
+                .ok()?
+                .ok()?,
         };
         Some(Problem::produce_rejected(broker.0, &cause?))
     });
@@ -104,9 +108,9 @@ async fn observe(operator: Operator<'_>, view: &View) -> Observation {
             timeout(HEALTH_TIMEOUT, operator.client().stray_partitions(broker.0)).await.ok()?.ok()??;
         Some(Problem::strays(broker.0, count))
     });
-    let ((quorum, strays), (refusals, tiering)) =
-        join(join(quorum, join_all(strays)), join(join_all(refusals), join_all(tiering))).await;
-    observation.reported.extend(refusals.into_iter().chain(tiering).flatten());
+    let ((quorum, strays), (rejections, tiering)) =
+        join(join(quorum, join_all(strays)), join(join_all(rejections), join_all(tiering))).await;
+    observation.reported.extend(rejections.into_iter().chain(tiering).flatten());
     observation.reported.extend(strays.into_iter().flatten());
     observation.lacks_controller = quorum.is_none();
     if let Some(quorum) = quorum {
@@ -145,21 +149,24 @@ pub async fn history(operator: Operator<'_>, request: &Request) -> Result<Respon
         Some(broker) => vec![BrokerId(broker)],
         None => operator.view().await?.active(),
     };
-    let asked = brokers.iter().map(|broker| async move { (broker.0, points(operator, *broker).await) });
-    let answers = join_all(asked).await;
-    let silent: Vec<i32> =
-        answers.iter().filter(|(_, points)| points.is_none()).map(|(broker, _)| *broker).collect();
-    let points = together(answers.into_iter().filter_map(|(_, points)| points));
-    Ok(Response::json(&json!({ "interval_ms": INTERVAL_MS, "points": points, "silent_brokers": silent })))
+    let requests =
+        brokers.iter().map(|broker| async move { (broker.0, fetch_history(operator, *broker).await) });
+    let responses = join_all(requests).await;
+    let unresponsive: Vec<i32> =
+        responses.iter().filter(|(_, points)| points.is_none()).map(|(broker, _)| *broker).collect();
+    let points = aggregate(responses.into_iter().filter_map(|(_, points)| points));
+    Ok(Response::json(
+        &json!({ "interval_ms": INTERVAL_MS, "points": points, "silent_brokers": unresponsive }),
+    ))
 }
 
-async fn points(operator: Operator<'_>, broker: BrokerId) -> Option<Vec<Point>> {
+async fn fetch_history(operator: Operator<'_>, broker: BrokerId) -> Option<Vec<Point>> {
     if broker == operator.node_id() {
         return Some(operator.admin.broker.history.all());
     }
-    let asked = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
+    let response = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
         let shard = shard.clone();
-        async move { peers::history_of(&shard, broker).await }
+        async move { peers::fetch_history(&shard, broker).await }
     });
-    timeout(PATIENCE, asked).await.ok()?.ok()
+    timeout(HISTORY_TIMEOUT, response).await.ok()?.ok()
 }

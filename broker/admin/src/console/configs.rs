@@ -44,7 +44,7 @@ pub async fn alter_group(operator: Operator<'_>, request: &mut Request) -> Resul
 }
 
 fn group_resource(request: &Request) -> Result<ConfigResource, Response> {
-    Ok(ConfigResource { kind: ResourceKind::Group, name: request.query.needed("id")?.to_owned() })
+    Ok(ConfigResource { kind: ResourceKind::Group, name: request.query.required("id")?.to_owned() })
 }
 
 async fn alter(
@@ -53,7 +53,7 @@ async fn alter(
     resource: ConfigResource,
 ) -> Result<Response, Response> {
     let values: BTreeMap<String, Option<Value>> = request.json().await?;
-    request.note_object(&values);
+    request.set_audit_object(&values);
     let changes = values.into_iter().map(|(name, value)| match value {
         Some(value) => ConfigChange { name, operation: ConfigOperation::Set, value: config_value(&value) },
         None => ConfigChange { name, operation: ConfigOperation::Unset, value: String::new() },

@@ -11,16 +11,16 @@ const MAX_LIMIT: usize = 500;
 
 /// The requested part of a list: the query parameters `from` and `limit`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Window {
+pub struct PageRequest {
     from: usize,
     limit: usize,
 }
 
-impl Window {
+impl PageRequest {
     /// Parses the query. `limit` is clamped to the allowed range.
-    pub fn of(query: &Query) -> Result<Window, Response> {
+    pub fn from_query(query: &Query) -> Result<PageRequest, Response> {
         let limit = query.number("limit")?.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
-        Ok(Window { from: query.number("from")?.unwrap_or(0), limit })
+        Ok(PageRequest { from: query.number("from")?.unwrap_or(0), limit })
     }
 
     /// Keeps the items within the window and counts all of them.
@@ -49,7 +49,7 @@ pub struct Page<T> {
 
 impl<T> Page<T> {
     /// Records that data is missing because these brokers did not respond.
-    pub fn missing(self, brokers: impl IntoIterator<Item = i32>) -> Page<T> {
+    pub fn with_failed_brokers(self, brokers: impl IntoIterator<Item = i32>) -> Page<T> {
         Page { silent_brokers: brokers.into_iter().collect(), ..self }
     }
 
@@ -67,7 +67,7 @@ pub fn matches(name: &str, search: Option<&str>) -> bool {
 /// Whether a group or transactional id matches the query parameters `search` and `state`.
 pub fn matches_id_and_state(query: &Query, id: &str, state: &str) -> bool {
     matches(id, query.get("search"))
-        && query.get("state").is_none_or(|wanted| state.eq_ignore_ascii_case(wanted))
+        && query.get("state").is_none_or(|expected| state.eq_ignore_ascii_case(expected))
 }
 
 /// Groups ids by coordinator, so that a page needs one request per broker.
@@ -82,13 +82,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_bounded_and_knows_the_total() {
-        let window = |text| Window::of(&Query::parse(text));
-        assert_eq!(window(""), Ok(Window { from: 0, limit: DEFAULT_LIMIT }));
-        assert_eq!(window("from=3&limit=1000000"), Ok(Window { from: 3, limit: MAX_LIMIT }));
+    fn a_page_is_bounded_and_reports_the_total() {
+        let window = |text| PageRequest::from_query(&Query::parse(text));
+        assert_eq!(window(""), Ok(PageRequest { from: 0, limit: DEFAULT_LIMIT }));
+        assert_eq!(window("from=3&limit=1000000"), Ok(PageRequest { from: 3, limit: MAX_LIMIT }));
         assert!(window("limit=-1").is_err());
         for (from, items) in [(3, vec![3, 4]), (30, vec![])] {
-            let page = Window { from, limit: 2 }.page(0..10);
+            let page = PageRequest { from, limit: 2 }.page(0..10);
             assert_eq!((page.items, page.total), (items, 10));
         }
     }

@@ -32,7 +32,7 @@ use broker_http::{guard, registry};
 type Handler<'a> = LocalBoxFuture<'a, Result<Response, Response>>;
 
 /// Handles a request under `/v1/`.
-pub async fn answer(admin: &Admin, request: &mut Request) -> Reply {
+pub async fn handle(admin: &Admin, request: &mut Request) -> Reply {
     let path = request.path.clone();
     let path: Vec<&str> = path.iter().skip(1).map(String::as_str).collect();
     if request.method == Method::GET && path == ["login"] {
@@ -40,18 +40,18 @@ pub async fn answer(admin: &Admin, request: &mut Request) -> Reply {
     }
     let caller = match guard::admit_to_console(admin, request).await {
         Ok(caller) => caller,
-        Err(refusal) => return refusal.into(),
+        Err(rejection) => return rejection.into(),
     };
     let is_change = match &path[..] {
         ["session"] => false,
         ["registry", rest @ ..] => registry::is_change(&request.method, rest),
         _ => request.method != Method::GET,
     };
-    if is_change && let Err(refusal) = guard::check_change(admin, request) {
-        return refusal.into();
+    if is_change && let Err(rejection) = guard::check_change(admin, request) {
+        return rejection.into();
     }
     let log = is_change.then(|| caller.log_change(request));
-    let handler = handle(Operator { admin, caller: &caller }, request, &path)
+    let handler = authorize_and_route(Operator { admin, caller: &caller }, request, &path)
         .map(|outcome| outcome.unwrap_or_else(Reply::from));
     let reply = admin.throttles.run(&caller, handler.boxed_local()).await;
     if let Some(log) = log {
@@ -60,7 +60,11 @@ pub async fn answer(admin: &Admin, request: &mut Request) -> Reply {
     reply
 }
 
-async fn handle(operator: Operator<'_>, request: &mut Request, path: &[&str]) -> Result<Reply, Response> {
+async fn authorize_and_route(
+    operator: Operator<'_>,
+    request: &mut Request,
+    path: &[&str],
+) -> Result<Reply, Response> {
     confirm_access(operator, request).await?;
     permissions::check(operator.caller, request, path)?;
     match path {
@@ -119,9 +123,11 @@ fn route<'a>(operator: Operator<'a>, request: &'a mut Request, path: &'a [&'a st
         ("GET", ["topics", topic, "records"]) => records::list(operator, request, topic).boxed_local(),
         ("POST", ["topics", topic, "records"]) => records::produce(operator, request, topic).boxed_local(),
         ("GET", ["topics", topic, "records", partition, offset]) => {
-            records::whole(operator, request, topic, partition, offset).boxed_local()
+            records::get(operator, request, topic, partition, offset).boxed_local()
         }
-        ("GET", ["topics", topic, "groups"]) => groups::of_topic(operator, request, topic).boxed_local(),
+        ("GET", ["topics", topic, "groups"]) => {
+            groups::list_for_topic(operator, request, topic).boxed_local()
+        }
         ("GET", ["groups"]) => groups::list(operator, request).boxed_local(),
         ("GET", ["group"]) => groups::describe(operator, request).boxed_local(),
         ("DELETE", ["group"]) => groups::delete(operator, request).boxed_local(),

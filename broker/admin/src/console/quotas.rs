@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::console::list::{Window, matches};
+use crate::console::list::{PageRequest, matches};
 use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 
@@ -20,7 +20,7 @@ struct EntityQuotas {
 
 /// `GET /v1/quotas`: `search` (in entity names), `from`, `limit`
 pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = Window::of(&request.query)?;
+    let window = PageRequest::from_query(&request.query)?;
     let search = request.query.get("search");
     let mut entries = operator.client().quotas().await?;
     entries.retain(|entry| {
@@ -36,7 +36,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
 /// `POST /v1/quotas`: the body has the format of a list entry; omitted quotas are unchanged
 pub async fn alter(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let change: EntityQuotas = request.json().await?;
-    request.note_object(&change);
+    request.set_audit_object(&change);
     if change.quotas.is_empty() {
         return Err(Response::error(400, "specify at least one quota"));
     }

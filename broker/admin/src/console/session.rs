@@ -12,7 +12,7 @@ use broker_http::state::Admin;
 /// `GET /v1/login`: the available login methods; needs no credentials
 pub async fn methods(admin: &Admin, request: &Request) -> Response {
     let policy = admin.logins.policy().await;
-    let is_private = Logins::is_private(&policy, request);
+    let is_private = Logins::accepts_credentials(&policy, request);
     Response::json(&json!({
         "password": policy.accepts_passwords && is_private,
         "token": admin.broker.admin_token.is_some() || policy.accepts_tokens && is_private,
@@ -53,13 +53,13 @@ pub fn close(operator: Operator<'_>, request: &Request) -> Response {
 /// `GET /v1/permissions`: the operations that the caller may perform on `topic`, `subject` or `group`
 pub fn permissions(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     use coord::security::ResourceType::{Group, Topic};
-    let (kind, name) = match (request.query.given("group"), request.query.given("subject")) {
+    let (kind, name) = match (request.query.get_raw("group"), request.query.get_raw("subject")) {
         (Some(group), _) => (Group, group),
         (_, Some(subject)) => (Topic, schemas::registry::subject::topic_of(subject)),
-        _ => (Topic, request.query.needed("topic")?),
+        _ => (Topic, request.query.required("topic")?),
     };
     let is_internal =
-        kind == Topic && request.query.given("subject").is_none() && coord::names::is_internal(name);
+        kind == Topic && request.query.get_raw("subject").is_none() && coord::names::is_internal(name);
     let is_offered =
         |operation: &&Operation| !is_internal || ![Operation::Write, Operation::Delete].contains(operation);
     let allowed = kind

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::console::configs::config_value;
-use crate::console::list::{Window, matches};
+use crate::console::list::{PageRequest, matches};
 use broker_http::http::{Request, Response};
 use broker_http::kafka;
 use broker_http::kafka::Operator;
@@ -18,7 +18,7 @@ use broker_http::kafka::Operator;
 /// `partitions`), `from`, `limit`
 pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let query = &request.query;
-    let window = Window::of(query)?;
+    let window = PageRequest::from_query(query)?;
     let view = operator.view().await?;
     let (include_internal, only_unhealthy) = (query.flag("internal"), query.flag("problems"));
     let mut topics: Vec<_> = view
@@ -26,7 +26,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
         .iter()
         .filter(|topic| include_internal || !topic.is_internal())
         .filter(|topic| matches(&topic.name, query.get("search")))
-        .filter(|topic| !only_unhealthy || view.problems(topic).is_any())
+        .filter(|topic| !only_unhealthy || view.problems(topic).has_any())
         .collect();
     match query.get("sort") {
         None | Some("name") => {}
@@ -43,7 +43,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
     for (partition, bytes) in &sizes.found {
         *topic_bytes.entry(&partition.topic).or_default() += bytes;
     }
-    Ok(Response::json(&page.missing(sizes.failed_brokers()).map(|topic| {
+    Ok(Response::json(&page.with_failed_brokers(sizes.failed_brokers()).map(|topic| {
         let problems = view.problems(topic);
         json!({
             "name": *topic.name,
@@ -60,7 +60,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
 
 /// `GET /v1/topics/TOPIC`: `from` and `limit` select the partitions; `bytes` covers the whole topic
 pub async fn describe(operator: Operator<'_>, request: &Request, name: &str) -> Result<Response, Response> {
-    let window = Window::of(&request.query)?;
+    let window = PageRequest::from_query(&request.query)?;
     let topic = operator.topic(name).await?;
     let page = window.page(topic.indexed_partitions());
     let leaders = kafka::leaders_in(&topic, page.items.iter().map(|(index, _)| index.0));
@@ -81,7 +81,7 @@ pub async fn describe(operator: Operator<'_>, request: &Request, name: &str) -> 
     tiered.retain(|partition, _| partition.topic == name);
     let failed: BTreeSet<i32> = logs.failed_brokers().into_iter().chain(sizes.failed_brokers()).collect();
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
-    let partitions = page.missing(failed).map(|(index, partition)| {
+    let partitions = page.with_failed_brokers(failed).map(|(index, partition)| {
         let key = TopicPartition::new(name, index.0);
         let log = logs.found.get(&key);
         json!({
@@ -121,7 +121,7 @@ struct CreateTopic {
 /// `POST /v1/topics`: `{"name": …, "partitions": …, "replicas": …, "configs": {…}}`
 pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let CreateTopic { name, partitions, replicas, configs } = request.json().await?;
-    request.note_object(&name);
+    request.set_audit_object(&name);
     // The operator has the permissions of a node, and nodes may create these topics.
     if names::is_reserved(&name) {
         let text = format!("{name} is reserved: the broker creates it when it is needed");
@@ -154,7 +154,7 @@ pub async fn add_partitions(
     name: &str,
 ) -> Result<Response, Response> {
     let AddPartitions { count } = request.json().await?;
-    request.note_object(&json!({ "count": count }));
+    request.set_audit_object(&json!({ "count": count }));
     operator
         .client()
         .create_partitions(name, count, false)

@@ -9,13 +9,13 @@ use broker_runtime::join_all;
 use kafka_client::TransactionDescription;
 use serde_json::{Value, json};
 
-use crate::console::list::{Window, by_coordinator, matches_id_and_state};
+use crate::console::list::{PageRequest, by_coordinator, matches_id_and_state};
 use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 
 /// `GET /v1/transactions`: `search`, `state`, `from`, `limit`
 pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = Window::of(&request.query)?;
+    let window = PageRequest::from_query(&request.query)?;
     let client = operator.client();
     let listings = client.list_transactions_on(&operator.view().await?.active_ids(), &[], &[]).await;
     let page = window.page(
@@ -34,7 +34,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
         .flatten()
         .filter_map(|(id, result)| Some((id, result.ok()?)))
         .collect();
-    Ok(Response::json(&page.missing(listings.failed_brokers()).map(|listing| {
+    Ok(Response::json(&page.with_failed_brokers(listings.failed_brokers()).map(|listing| {
         json!({
             "id": listing.id,
             "state": listing.state,
@@ -58,7 +58,7 @@ fn transaction_json(transaction: &TransactionDescription) -> Value {
 
 /// `POST /v1/transaction/abort?id=…`: aborts the open transaction and fences its producer
 pub async fn abort(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
-    let id = request.query.needed("id")?;
+    let id = request.query.required("id")?;
     operator.client().terminate_transaction(id).await?;
     Ok(Response::json(&json!({ "id": id })))
 }

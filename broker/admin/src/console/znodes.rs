@@ -3,18 +3,18 @@
 use std::net::SocketAddr;
 
 use broker_engine::controller::CONTROLLER_SHARD;
-use broker_server::zookeeper::inner::{Requests, ask};
+use broker_server::zookeeper::internal_session::{self, Requests};
 use broker_server::zookeeper::requires_login;
 use protocol::zookeeper::{Acl, ErrorCode, Op, OpCode, Reader, Reply, ReplyHeader, Request as ZnodeRequest};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::list::{Window, matches};
+use super::list::{PageRequest, matches};
 use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 
 /// The length at which znode data is truncated for display.
-const DATA_SHOWN_BYTES: usize = 64 << 10;
+const DISPLAY_BYTES_MAX: usize = 64 << 10;
 
 /// The console's sessions bypass the ZooKeeper port, so the admin token has to stand in for that port's
 /// login.
@@ -34,26 +34,30 @@ async fn check_login(operator: Operator<'_>) -> Result<(), Response> {
 
 /// Executes the requests and returns a reply body or an error code for each. Returns `None` if the shard has
 /// not started, or if the tree does not exist and `create_tree` is false.
-async fn each(
+async fn execute(
     operator: Operator<'_>,
     requests: &[ZnodeRequest<'_>],
-    creates: bool,
+    create_tree: bool,
 ) -> Result<Option<Vec<Result<Vec<u8>, ErrorCode>>>, Response> {
     check_login(operator).await?;
-    let mut written = Requests::default();
-    requests.iter().for_each(|request| written.add(request));
+    let mut encoded = Requests::default();
+    requests.iter().for_each(|request| encoded.add(request));
     let peer = SocketAddr::new(operator.caller.session.client_address, 0);
-    let asked = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
+    let call = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
         let shard = shard.clone();
         async move {
-            let is_there =
-                shard.net.get().is_some() && (creates || shard.znodes.coordinators.topic().is_some());
-            if is_there { Some(ask(&shard, peer, written, creates).await) } else { None }
+            let is_available =
+                shard.net.get().is_some() && (create_tree || shard.znodes.coordinators.topic().is_some());
+            if is_available {
+                Some(internal_session::execute(&shard, peer, encoded, create_tree).await)
+            } else {
+                None
+            }
         }
     });
-    let Some(answers) = asked.await else { return Ok(None) };
-    let answers = answers.ok_or_else(|| Response::error(503, "no broker is available to serve znodes"))?;
-    let read = |frame: Vec<u8>| {
+    let Some(replies) = call.await else { return Ok(None) };
+    let replies = replies.ok_or_else(|| Response::error(503, "no broker is available to serve znodes"))?;
+    let parse_reply = |frame: Vec<u8>| {
         let mut reader = Reader::new(&frame);
         match ReplyHeader::read(&mut reader) {
             Ok(header) if header.error == ErrorCode::OK => {
@@ -63,10 +67,10 @@ async fn each(
             Err(_) => Err(ErrorCode::MARSHALLING_ERROR),
         }
     };
-    Ok(Some(answers.into_iter().map(read).collect()))
+    Ok(Some(replies.into_iter().map(parse_reply).collect()))
 }
 
-fn refusal(path: &str, code: ErrorCode) -> Response {
+fn error_response(path: &str, code: ErrorCode) -> Response {
     match code {
         ErrorCode::NO_NODE => Response::error(404, format!("znode {path} does not exist")),
         ErrorCode::BAD_ARGUMENTS => Response::error(400, format!("invalid znode path or operation: {path}")),
@@ -77,27 +81,29 @@ fn refusal(path: &str, code: ErrorCode) -> Response {
 /// `GET /v1/znodes`: the znode at `path`; `search`, `from` and `limit` select its children
 pub async fn show(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let path = request.query.get("path").unwrap_or("/");
-    let window = Window::of(&request.query)?;
+    let window = PageRequest::from_query(&request.query)?;
     let requests = [
         ZnodeRequest::GetData { path, watch: false },
         ZnodeRequest::GetChildren { path, watch: false, with_stat: false },
     ];
-    let Some(answers) = each(operator, &requests, false).await? else {
+    let Some(replies) = execute(operator, &requests, false).await? else {
         return Ok(Response::json(
             &json!({ "path": path, "is_used": false, "children": [], "total": 0, "from": 0 }),
         ));
     };
-    let [data, children] = &answers[..] else { return Err(refusal(path, ErrorCode::MARSHALLING_ERROR)) };
-    let data = data.as_ref().map_err(|code| refusal(path, *code))?;
-    let children = children.as_ref().map_err(|code| refusal(path, *code))?;
+    let [data, children] = &replies[..] else {
+        return Err(error_response(path, ErrorCode::MARSHALLING_ERROR));
+    };
+    let data = data.as_ref().map_err(|code| error_response(path, *code))?;
+    let children = children.as_ref().map_err(|code| error_response(path, *code))?;
     let Ok(Reply::Data(data, stat)) = Reply::read(OpCode::GET_DATA, &mut Reader::new(data)) else {
-        return Err(refusal(path, ErrorCode::MARSHALLING_ERROR));
+        return Err(error_response(path, ErrorCode::MARSHALLING_ERROR));
     };
     let Ok(Reply::Names(names)) = Reply::read(OpCode::GET_CHILDREN, &mut Reader::new(children)) else {
-        return Err(refusal(path, ErrorCode::MARSHALLING_ERROR));
+        return Err(error_response(path, ErrorCode::MARSHALLING_ERROR));
     };
     let page = window.page(names.iter().filter(|name| matches(name, request.query.get("search"))));
-    let data = data.map(|data| text(&data));
+    let data = data.map(|data| render_data(&data));
     Ok(Response::json(&json!({
         "path": path,
         "is_used": true,
@@ -114,18 +120,18 @@ pub async fn show(operator: Operator<'_>, request: &Request) -> Result<Response,
 }
 
 /// Renders data as text if it is UTF-8, and otherwise as hexadecimal. Either may be truncated.
-fn text(data: &[u8]) -> Value {
-    let is_cut = data.len() > DATA_SHOWN_BYTES;
-    let shown = &data[..data.len().min(DATA_SHOWN_BYTES)];
-    match std::str::from_utf8(shown) {
-        Ok(text) => json!({ "text": text, "is_cut": is_cut }),
+fn render_data(data: &[u8]) -> Value {
+    let is_truncated = data.len() > DISPLAY_BYTES_MAX;
+    let prefix = &data[..data.len().min(DISPLAY_BYTES_MAX)];
+    match std::str::from_utf8(prefix) {
+        Ok(text) => json!({ "text": text, "is_cut": is_truncated }),
         // Truncation may have split a character.
-        Err(error) if is_cut && error.valid_up_to() + 4 > shown.len() => {
-            json!({ "text": String::from_utf8_lossy(&shown[..error.valid_up_to()]), "is_cut": true })
+        Err(error) if is_truncated && error.valid_up_to() + 4 > prefix.len() => {
+            json!({ "text": String::from_utf8_lossy(&prefix[..error.valid_up_to()]), "is_cut": true })
         }
         Err(_) => {
-            let digits: String = shown.iter().map(|byte| format!("{byte:02x}")).collect();
-            json!({ "hex": digits, "is_cut": is_cut })
+            let digits: String = prefix.iter().map(|byte| format!("{byte:02x}")).collect();
+            json!({ "hex": digits, "is_cut": is_truncated })
         }
     }
 }
@@ -140,18 +146,18 @@ struct Written {
 /// `POST /v1/znodes`: `{"path": …, "data": …}`; creates the node, or changes its data
 pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let Written { path, data } = request.json().await?;
-    request.note_object(&path);
+    request.set_audit_object(&path);
     let (path, data) = (path.as_str(), Some(data.as_bytes()));
     let change = Op::SetData { path, data, version: -1 };
     let create =
         Op::Create { kind: OpCode::CREATE, path, data, acl: vec![Acl::OPEN], flags: 0, ttl_ms: None };
     for op in [change, create] {
-        let answers = each(operator, &[ZnodeRequest::Op(op)], true).await?.unwrap_or_default();
-        match answers.first() {
+        let replies = execute(operator, &[ZnodeRequest::Op(op)], true).await?.unwrap_or_default();
+        match replies.first() {
             Some(Ok(_)) => return Ok(Response::json(&json!({ "path": path }))),
             // Falls through to the create, for which NO_NODE means that the parent is missing.
             Some(Err(ErrorCode::NO_NODE)) => {}
-            Some(Err(code)) => return Err(refusal(path, *code)),
+            Some(Err(code)) => return Err(error_response(path, *code)),
             None => return Err(Response::error(503, "no broker is available to serve znodes")),
         }
     }
@@ -160,12 +166,12 @@ pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Respon
 
 /// `DELETE /v1/znodes`: deletes the znode at `path`, which must have no children
 pub async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let path = request.query.needed("path")?;
+    let path = request.query.required("path")?;
     let removal = ZnodeRequest::Op(Op::Delete { path, version: -1 });
-    let answers = each(operator, &[removal], false).await?.unwrap_or_default();
-    match answers.first() {
+    let replies = execute(operator, &[removal], false).await?.unwrap_or_default();
+    match replies.first() {
         Some(Ok(_)) => Ok(Response::json(&json!({ "path": path }))),
-        Some(Err(code)) => Err(refusal(path, *code)),
-        None => Err(refusal(path, ErrorCode::NO_NODE)),
+        Some(Err(code)) => Err(error_response(path, *code)),
+        None => Err(error_response(path, ErrorCode::NO_NODE)),
     }
 }

@@ -16,7 +16,7 @@ impl Config {
 
     /// Returns all validation errors, of which [`Config::check`] reports only the first.
     pub fn problems(&self) -> Vec<String> {
-        let positive = [
+        let range_checks = [
             ("producer_id_expiration_check_interval_ms", self.producer_id_expiration_check_interval_ms > 0),
             ("connection_in_flight_max", self.connection_in_flight_max > 0),
             ("connection_stall_timeout_ms", self.connection_stall_timeout_ms > 0),
@@ -49,7 +49,7 @@ impl Config {
             ("zookeeper_replication_factor", self.zookeeper_replication_factor > 0),
             ("delegation_token_expiry_check_interval_ms", self.delegation_token_expiry_check_interval_ms > 0),
         ];
-        let too_small = positive.map(|(name, holds)| self.check_positive(&[(name, holds.into())]));
+        let too_small = range_checks.map(|(name, is_valid)| self.check_positive(&[(name, is_valid.into())]));
         let chroot = &self.zookeeper_kafka_chroot;
         let is_chroot = chroot.is_empty() || chroot != "/" && path::is_valid(chroot);
         let admits_clients =
@@ -99,8 +99,8 @@ impl Config {
     }
 
     /// Fails with the name of the first setting whose value is not positive.
-    fn check_positive(&self, figures: &[(&str, i64)]) -> Result<(), String> {
-        let Some((name, _)) = figures.iter().find(|(_, figure)| *figure <= 0) else { return Ok(()) };
+    fn check_positive(&self, values: &[(&str, i64)]) -> Result<(), String> {
+        let Some((name, _)) = values.iter().find(|(_, value)| *value <= 0) else { return Ok(()) };
         let setting = SETTINGS.iter().find(|setting| setting.name == *name).expect("the name of a setting");
         Err(format!("{name} = {} is too small", (setting.get)(self)))
     }
@@ -199,8 +199,8 @@ impl Config {
             ),
         ];
         match ordered.iter().find(|((_, low), (_, high))| low > high) {
-            Some(((low, least), (high, most))) => {
-                Err(format!("{low} = {least} must not be greater than {high} = {most}"))
+            Some(((low, low_value), (high, high_value))) => {
+                Err(format!("{low} = {low_value} must not be greater than {high} = {high_value}"))
             }
             None => Ok(()),
         }

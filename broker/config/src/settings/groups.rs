@@ -1,9 +1,9 @@
 //! The settings that give numeric group configs their defaults and ranges.
 
-use coord::config::group::bounded::{BOUNDED, Bounded, limit_setting};
+use coord::config::group::bounded::{BOUNDED, BoundedConfig, limit_setting};
 
 use super::Config;
-use super::names::{find, normalised};
+use super::names::{find, normalize_name};
 
 /// The highest limits that an operator may set.
 const CEILINGS: [(&str, i32); 3] = [
@@ -14,24 +14,25 @@ const CEILINGS: [(&str, i32); 3] = [
 
 impl Config {
     /// The rows of [`BOUNDED`] with this broker's settings.
-    pub fn bounded_group_configs(&self) -> [Bounded; BOUNDED.len()] {
-        let number = |name: String| (find(&normalised(&name))?.text)(self)?.parse().ok();
-        BOUNDED.map(|Bounded { name, default, min, max }| {
+    pub fn bounded_group_configs(&self) -> [BoundedConfig; BOUNDED.len()] {
+        let number = |name: String| (find(&normalize_name(&name))?.text)(self)?.parse().ok();
+        BOUNDED.map(|BoundedConfig { name, default, min, max }| {
             let default = number(format!("group.{name}")).unwrap_or(default);
             // A limit at its built-in value widens to include the default: release 0.2.0 accepted any
             // default, and Kafka 4.1 had wider ranges.
-            let changed = |end, usual| number(limit_setting(name, end)).filter(|limit| *limit != usual);
-            Bounded {
+            let configured_limit =
+                |bound, built_in| number(limit_setting(name, bound)).filter(|limit| *limit != built_in);
+            BoundedConfig {
                 name,
                 default,
-                min: changed("min", min).unwrap_or(min.min(default)),
-                max: changed("max", max).unwrap_or(max.max(default)),
+                min: configured_limit("min", min).unwrap_or(min.min(default)),
+                max: configured_limit("max", max).unwrap_or(max.max(default)),
             }
         })
     }
 
     pub(super) fn check_bounded_group_configs(&self) -> Result<(), String> {
-        for (Bounded { name, default, min, max }, usual) in
+        for (BoundedConfig { name, default, min, max }, built_in) in
             self.bounded_group_configs().into_iter().zip(BOUNDED)
         {
             let (low, high) = (limit_setting(name, "min"), limit_setting(name, "max"));
@@ -39,9 +40,9 @@ impl Config {
                 CEILINGS.iter().find(|(known, _)| *known == name).map_or(i32::MAX, |(_, ceiling)| *ceiling);
             if default > ceiling {
                 return Err(format!("group.{name} = {default} must not be greater than {ceiling}"));
-            } else if default < usual.min.min(1) {
+            } else if default < built_in.min.min(1) {
                 return Err(format!("group.{name} = {default} is too small"));
-            } else if min < usual.min.min(1) {
+            } else if min < built_in.min.min(1) {
                 return Err(format!("{low} = {min} is too small"));
             } else if max > ceiling {
                 return Err(format!("{high} = {max} must not be greater than {ceiling}"));
@@ -84,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unchanged_limit_makes_room_for_the_default() {
+    fn only_an_unchanged_limit_widens_to_include_the_default() {
         let mut config = Config {
             group_share_partition_max_record_locks: 5_000,
             group_streams_heartbeat_interval_ms: 1_000,

@@ -9,7 +9,7 @@ use coord::config::ConfigType;
 
 use super::Config;
 use super::names::{canonical, find};
-use super::secrets::{shown_if_invalid, shown_if_unknown};
+use super::secrets::{redact_invalid_value, redact_unknown_name};
 use crate::values::{HostPort, Value};
 
 /// The security protocol of a listener.
@@ -80,7 +80,7 @@ impl Value for SecurityProtocol {
 }
 
 /// The settings that can be overridden per listener.
-const OF_LISTENERS: [&str; 20] = [
+const PER_LISTENER_SETTINGS: [&str; 20] = [
     "ssl_keystore_location",
     "ssl_key_location",
     "ssl_truststore_location",
@@ -111,7 +111,7 @@ pub(crate) fn listener_key(listener: &str, setting: &str) -> String {
 /// Splits such a key into listener and setting. Matches on the setting, because one listener's name may be a
 /// prefix of another's.
 pub(crate) fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
-    OF_LISTENERS
+    PER_LISTENER_SETTINGS
         .into_iter()
         .find_map(|setting| Some((key.strip_suffix(setting)?.strip_suffix('_')?, setting)))
 }
@@ -141,7 +141,7 @@ pub struct Listener {
 pub struct NamedAddresses(pub Vec<(String, HostPort)>);
 
 impl NamedAddresses {
-    fn of(&self, listener: &str) -> Option<&HostPort> {
+    fn get(&self, listener: &str) -> Option<&HostPort> {
         self.0.iter().find(|(name, _)| name == listener).map(|(_, address)| address)
     }
 }
@@ -155,17 +155,17 @@ impl fmt::Display for NamedAddresses {
 impl Value for NamedAddresses {
     fn read(text: &str) -> Result<Self, String> {
         const ALLOWED: &str = "a list of NAME://HOST:PORT, such as PLAINTEXT://127.0.0.1:9092,EXTERNAL://:9094 (an empty host means all interfaces)";
-        let read = |element: &str| {
+        let parse_entry = |element: &str| {
             let (name, address) = element.split_once("://").unwrap_or((MAIN_LISTENER, element));
             let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
             if name.is_empty() || !name.bytes().all(is_name) {
                 return Err(ALLOWED.to_owned());
             }
-            let everywhere = address.strip_prefix(':').map(|port| format!("0.0.0.0:{port}"));
-            let address = HostPort::read(&everywhere.unwrap_or_else(|| address.to_owned()));
+            let wildcard = address.strip_prefix(':').map(|port| format!("0.0.0.0:{port}"));
+            let address = HostPort::read(&wildcard.unwrap_or_else(|| address.to_owned()));
             Ok((name.to_ascii_uppercase(), address.map_err(|_| ALLOWED.to_owned())?))
         };
-        elements(text).map(read).collect::<Result<_, _>>().map(NamedAddresses)
+        elements(text).map(parse_entry).collect::<Result<_, _>>().map(NamedAddresses)
     }
     fn to_toml(&self) -> String {
         toml::Value::String(self.to_string()).to_string()
@@ -188,7 +188,7 @@ impl Default for ProtocolMap {
 }
 
 impl ProtocolMap {
-    pub(crate) fn of(&self, listener: &str) -> Option<SecurityProtocol> {
+    pub(crate) fn get(&self, listener: &str) -> Option<SecurityProtocol> {
         let mapped = self.0.iter().find(|(name, _)| name == listener).map(|(_, protocol)| *protocol);
         mapped.or_else(|| SecurityProtocol::from_name(listener))
     }
@@ -203,13 +203,13 @@ impl fmt::Display for ProtocolMap {
 impl Value for ProtocolMap {
     fn read(text: &str) -> Result<Self, String> {
         const ALLOWED: &str = "a list of NAME:PROTOCOL, such as EXTERNAL:SASL_SSL, where PROTOCOL is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
-        let read = |element: &str| {
+        let parse_entry = |element: &str| {
             let (name, protocol) = element.rsplit_once(':')?;
             let name = Some(name.trim().to_ascii_uppercase()).filter(|name| !name.is_empty())?;
             Some((name, SecurityProtocol::from_name(protocol.trim())?))
         };
-        let read = elements(text).map(read).collect::<Option<Vec<_>>>().ok_or(ALLOWED)?;
-        Ok(ProtocolMap(read))
+        let entries = elements(text).map(parse_entry).collect::<Option<Vec<_>>>().ok_or(ALLOWED)?;
+        Ok(ProtocolMap(entries))
     }
     fn to_toml(&self) -> String {
         toml::Value::String(self.to_string()).to_string()
@@ -244,10 +244,10 @@ impl Config {
                 name: MAIN_LISTENER.to_owned(),
                 protocol: self
                     .listener_security_protocol_map
-                    .of(MAIN_LISTENER)
+                    .get(MAIN_LISTENER)
                     .expect("the name of a protocol"),
                 listen: self.listen.clone(),
-                advertise: self.advertise.as_ref().or(self.advertised_listeners.of(MAIN_LISTENER)).cloned(),
+                advertise: self.advertise.as_ref().or(self.advertised_listeners.get(MAIN_LISTENER)).cloned(),
             }]);
         }
         let names = |addresses: &NamedAddresses, setting: &str| -> Result<Vec<String>, String> {
@@ -265,22 +265,22 @@ impl Config {
         if let Some(name) = advertised.iter().find(|name| !known.contains(name)) {
             return Err(format!("listener {name} is in advertised_listeners but not in listeners"));
         }
-        let of_one = |(index, (name, listen)): (usize, &(String, HostPort))| {
+        let build_listener = |(index, (name, listen)): (usize, &(String, HostPort))| {
             if name == CLUSTER_LISTENER {
                 return Err(format!(
                     "the listener name {CLUSTER_LISTENER} is reserved for the internal listener; use another name in listeners"
                 ));
             }
-            let protocol = self.listener_security_protocol_map.of(name).ok_or_else(|| {
+            let protocol = self.listener_security_protocol_map.get(name).ok_or_else(|| {
                 format!(
                     "no security protocol is defined for listener {name}; add it to listener_security_protocol_map, such as {name}:SASL_SSL"
                 )
             })?;
-            let own = self.advertise.as_ref().filter(|_| index == 0);
-            let advertise = self.advertised_listeners.of(name).or(own).cloned();
+            let fallback = self.advertise.as_ref().filter(|_| index == 0);
+            let advertise = self.advertised_listeners.get(name).or(fallback).cloned();
             Ok(Listener { name: name.clone(), protocol, listen: listen.clone(), advertise })
         };
-        self.listeners.0.iter().enumerate().map(of_one).collect()
+        self.listeners.0.iter().enumerate().map(build_listener).collect()
     }
 
     /// Returns the configuration with the overrides of one listener applied.
@@ -288,43 +288,47 @@ impl Config {
     /// # Errors
     /// An override has an invalid value.
     pub fn for_listener(&self, name: &str) -> Result<Config, String> {
-        let mut own = self.clone();
+        let mut listener_config = self.clone();
         if name == ZOOKEEPER_LISTENER {
-            (own.sasl_kerberos_service_name, own.sasl_kerberos_principal) = ("zookeeper".to_owned(), None);
+            (listener_config.sasl_kerberos_service_name, listener_config.sasl_kerberos_principal) =
+                ("zookeeper".to_owned(), None);
         }
-        for setting in OF_LISTENERS {
+        for setting in PER_LISTENER_SETTINGS {
             let key = listener_key(name, setting);
             let Some(value) = self.of_listeners.get(&key) else { continue };
-            (find(setting).expect("the name of a setting").set)(&mut own, value).map_err(|allowed| {
-                let value = shown_if_invalid(setting, value);
-                format!("listener_name_{key} = {value:?} is invalid; expected {allowed}")
-            })?;
+            (find(setting).expect("the name of a setting").set)(&mut listener_config, value).map_err(
+                |allowed| {
+                    let value = redact_invalid_value(setting, value);
+                    format!("listener_name_{key} = {value:?} is invalid; expected {allowed}")
+                },
+            )?;
         }
-        Ok(own)
+        Ok(listener_config)
     }
 
     /// Checks that a per-listener setting belongs to exactly one listener.
     fn check_listener_key(key: &str, listeners: &[Listener]) -> Result<(), String> {
-        let of_none =
+        let unknown_listener =
             |key: &str| format!("listener_name_{key} refers to a listener that is not in listeners");
         let Some((owner, _)) = split_listener_key(key) else {
-            let key = shown_if_unknown(key);
+            let key = redact_unknown_name(key);
             let settings =
                 listeners.iter().filter_map(|listener| key.strip_prefix(&listener_key(&listener.name, "")));
-            let setting = settings.min_by_key(|setting| setting.len()).ok_or_else(|| of_none(&key))?;
+            let setting =
+                settings.min_by_key(|setting| setting.len()).ok_or_else(|| unknown_listener(&key))?;
             return Err(format!(
                 "listener_name_{key}: {setting} cannot be set per listener; the per-listener settings are {}",
-                OF_LISTENERS.join(", ")
+                PER_LISTENER_SETTINGS.join(", ")
             ));
         };
         let owners: Vec<_> = listeners.iter().filter(|listener| canonical(&listener.name) == owner).collect();
         match owners.as_slice() {
             [] if owner.eq_ignore_ascii_case(ZOOKEEPER_LISTENER) => Ok(()),
-            [] => Err(of_none(key)),
+            [] => Err(unknown_listener(key)),
             [_] => Ok(()),
-            [one, other, ..] => Err(format!(
+            [first, second, ..] => Err(format!(
                 "listener_name_{key} is ambiguous between listeners {} and {}; rename one of them",
-                one.name, other.name
+                first.name, second.name
             )),
         }
     }
@@ -333,9 +337,11 @@ impl Config {
         let listeners = self.client_listeners()?;
         self.of_listeners.keys().try_for_each(|key| Self::check_listener_key(key, &listeners))?;
         for listener in listeners.iter().chain(&self.zookeeper_listener()) {
-            let own = self.for_listener(&listener.name)?;
+            let listener_config = self.for_listener(&listener.name)?;
             if listener.protocol.has_tls() {
-                own.crypto_provider().map_err(|error| format!("listener {}: {error}", listener.name))?;
+                listener_config
+                    .crypto_provider()
+                    .map_err(|error| format!("listener {}: {error}", listener.name))?;
             }
         }
         for (index, listener) in listeners.iter().enumerate() {
@@ -395,7 +401,7 @@ mod tests {
         crate::load(None, std::iter::empty(), &overrides).expect("accepted")
     }
 
-    fn refusal(settings: &[(&str, &str)]) -> String {
+    fn load_error(settings: &[(&str, &str)]) -> String {
         let overrides: Vec<_> =
             settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         crate::load(None, std::iter::empty(), &overrides).expect_err("rejected").to_string()
@@ -430,14 +436,19 @@ mod tests {
             ("listener.security.protocol.map", "INTERNAL:PLAINTEXT,external:sasl_ssl"),
         ]);
         let listeners = config.client_listeners().unwrap();
-        let shown: Vec<_> = listeners
+        let summary: Vec<_> = listeners
             .iter()
-            .map(|one| {
-                (one.name.as_str(), one.protocol.name(), one.listen.to_string(), one.advertise.is_some())
+            .map(|listener| {
+                (
+                    listener.name.as_str(),
+                    listener.protocol.name(),
+                    listener.listen.to_string(),
+                    listener.advertise.is_some(),
+                )
             })
             .collect();
         assert_eq!(
-            shown,
+            summary,
             [
                 ("INTERNAL", "PLAINTEXT", "10.0.0.1:9092".to_owned(), false),
                 ("EXTERNAL", "SASL_SSL", "0.0.0.0:9094".to_owned(), true),
@@ -447,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_may_have_settings_of_its_own() {
+    fn a_listener_can_override_settings() {
         let config = config(&[
             ("listeners", "IN-1://h:1,OUT://h:2"),
             ("listener.security.protocol.map", "IN-1:SSL,OUT:SSL"),
@@ -456,15 +467,15 @@ mod tests {
         ]);
         let auth = |name: &str| config.for_listener(name).unwrap().ssl_client_auth.to_string();
         assert_eq!((auth("IN-1"), auth("OUT")), ("required".to_owned(), "none".to_owned()));
-        let refused = refusal(&[("listener.name.plaintext.num.partitions", "3")]);
-        assert!(refused.contains("num_partitions cannot be set per listener"), "{refused}");
-        let refused = refusal(&[("listener.name.other.ssl.client.auth", "none")]);
-        assert!(refused.contains("a listener that is not in listeners"), "{refused}");
+        let error = load_error(&[("listener.name.plaintext.num.partitions", "3")]);
+        assert!(error.contains("num_partitions cannot be set per listener"), "{error}");
+        let error = load_error(&[("listener.name.other.ssl.client.auth", "none")]);
+        assert!(error.contains("a listener that is not in listeners"), "{error}");
     }
 
     #[test]
-    fn listeners_that_contradict_each_other_are_refused_by_name() {
-        for (settings, told) in [
+    fn conflicting_listeners_are_rejected_by_name() {
+        for (settings, expected) in [
             (vec![("listeners", "A://h:1")], "no security protocol is defined for listener A"),
             (vec![("listeners", "SSL://h:1,SSL://h:2")], "listeners contains SSL more than once"),
             (vec![("listeners", "SSL://h:1,PLAINTEXT://h:1")], "have the same address, h:1"),
@@ -481,13 +492,13 @@ mod tests {
             (vec![("listeners", "SSL:h:1")], "NAME://HOST:PORT"),
             (vec![("listener.security.protocol.map", "A:TLS")], "PROTOCOL is PLAINTEXT, SSL"),
         ] {
-            let refusal = refusal(&settings);
-            assert!(refusal.contains(told), "{settings:?}: {refusal}");
+            let error = load_error(&settings);
+            assert!(error.contains(expected), "{settings:?}: {error}");
         }
     }
 
     #[test]
-    fn the_last_word_on_where_to_listen_counts() {
+    fn the_last_listen_setting_wins() {
         let both = [("listeners", "SSL://h:1"), ("listen", "127.0.0.1:5")];
         assert_eq!(config(&both).listeners.to_string(), "SSL://127.0.0.1:5");
         let both = [("listen", "127.0.0.1:5"), ("listeners", "SSL://h:1")];

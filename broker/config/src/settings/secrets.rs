@@ -13,16 +13,16 @@ use super::{Config, SETTINGS};
 use crate::values::Value;
 
 /// Redacts an invalid value for an error message. `name` is the normalized name of the setting.
-pub(crate) fn shown_if_invalid(name: &str, value: &str) -> String {
+pub(crate) fn redact_invalid_value(name: &str, value: &str) -> String {
     if is_secret(name) { HIDDEN.to_owned() } else { redact::rejected(value) }
 }
 
 /// Redacts an unknown name for a message. If it starts with the name of a secret, the rest may be a value
 /// that lacks its `=`.
-pub(crate) fn shown_if_unknown(name: &str) -> String {
+pub(crate) fn redact_unknown_name(name: &str) -> String {
     let name = redact::rejected(name);
-    let normalised = name.to_ascii_lowercase().replace(['.', '-'], "_");
-    let end = name.char_indices().map(|(end, _)| end).find(|end| is_secret(&normalised[..*end]));
+    let normalized = name.to_ascii_lowercase().replace(['.', '-'], "_");
+    let end = name.char_indices().map(|(end, _)| end).find(|end| is_secret(&normalized[..*end]));
     end.map(|end| format!("{}{HIDDEN}", &name[..end])).unwrap_or(name)
 }
 
@@ -64,7 +64,7 @@ impl Config {
                 *file = Some(PathBuf::from(HIDDEN));
             }
         }
-        let files_of_listeners = self
+        let listener_files = self
             .of_listeners
             .iter_mut()
             .filter(|(key, _)| {
@@ -73,7 +73,7 @@ impl Config {
             .map(|(_, file)| file);
         let credentials = Some(&mut self.remote_credentials)
             .filter(|source| !matches!(source.as_str(), "environment" | "instance"));
-        for file in files_of_listeners.chain(credentials) {
+        for file in listener_files.chain(credentials) {
             if !file.is_empty() && is_misplaced(Path::new(file)) {
                 HIDDEN.clone_into(file);
             }
@@ -120,7 +120,7 @@ pub struct Users(pub BTreeMap<String, Password>);
 impl Users {
     /// Formats users as JAAS options. Omits those with an empty password, who cannot authenticate in Kafka
     /// either.
-    pub(crate) fn text_of<'u>(users: impl IntoIterator<Item = (&'u str, &'u str)>) -> String {
+    pub(crate) fn to_jaas_options<'u>(users: impl IntoIterator<Item = (&'u str, &'u str)>) -> String {
         let option =
             |(name, password)| format!("{}={};", jaas::quote(&format!("user_{name}")), jaas::quote(password));
         users.into_iter().filter(|(_, password)| !password.is_empty()).map(option).collect()

@@ -20,8 +20,8 @@ pub struct Principals(pub BTreeSet<Principal>);
 impl Value for Principals {
     fn read(text: &str) -> Result<Self, String> {
         let names = text.split(';').map(str::trim).filter(|name| !name.is_empty());
-        let read = names.map(Principal::parse).collect::<Option<_>>();
-        read.map(Principals).ok_or_else(|| {
+        let principals = names.map(Principal::parse).collect::<Option<_>>();
+        principals.map(Principals).ok_or_else(|| {
             "a semicolon-separated list of TYPE:NAME, such as User:admin;User:operator".to_owned()
         })
     }
@@ -145,13 +145,13 @@ impl Config {
     /// Whether any listener uses SASL or requests client certificates.
     pub fn authenticates_clients(&self) -> bool {
         let authenticates = |listener| self.authentication_of(listener) != ClientAuth::None;
-        self.client_listeners().is_ok_and(|all| all.into_iter().any(authenticates))
+        self.client_listeners().is_ok_and(|listeners| listeners.into_iter().any(authenticates))
     }
 
     /// Whether every listener has SASL or requires client certificates.
     pub fn requires_authentication(&self) -> bool {
         let requires = |listener| self.authentication_of(listener) == ClientAuth::Required;
-        self.client_listeners().is_ok_and(|all| all.into_iter().all(requires))
+        self.client_listeners().is_ok_and(|listeners| listeners.into_iter().all(requires))
     }
 
     /// Whether the clients of a listener authenticate, by SASL or by certificate.
@@ -159,7 +159,7 @@ impl Config {
         match listener.protocol {
             protocol if protocol.has_sasl() => ClientAuth::Required,
             SecurityProtocol::Ssl => {
-                self.for_listener(&listener.name).map_or(ClientAuth::None, |own| own.ssl_client_auth)
+                self.for_listener(&listener.name).map_or(ClientAuth::None, |config| config.ssl_client_auth)
             }
             _ => ClientAuth::None,
         }
@@ -192,8 +192,8 @@ impl Config {
             .iter()
             .enumerate()
             .rev()
-            .filter(|(_, one)| is_named(one))
-            .max_by_key(|(_, one)| strength(one))
+            .filter(|(_, candidate)| is_named(candidate))
+            .max_by_key(|(_, candidate)| strength(candidate))
         {
             None => Err(format!(
                 "http_listener_name: there is no listener {}",
@@ -212,7 +212,7 @@ impl Config {
         let is_plaintext = |listener: &Listener| listener.protocol == SecurityProtocol::Plaintext;
         self.authorizer_rules().is_none()
             && !self.authenticates_clients()
-            && self.client_listeners().is_ok_and(|all| all.first().is_some_and(is_plaintext))
+            && self.client_listeners().is_ok_and(|listeners| listeners.first().is_some_and(is_plaintext))
     }
 
     /// The SASL mechanisms of a listener with these settings. PLAIN and OAUTHBEARER send reusable
@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn access_control_begins_when_clients_say_who_they_are() {
+    fn acls_are_enforced_when_clients_authenticate() {
         let config = |listeners: &str, authorizer: &str| {
             let settings = [("listeners", listeners), ("authorizer.class.name", authorizer)];
             let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -284,9 +284,9 @@ mod tests {
 
     #[test]
     fn super_users_are_separated_by_semicolons_because_names_have_commas() {
-        let read = Principals::read("User:admin; User:CN=ops,O=example;").unwrap();
-        assert_eq!(read.0.len(), 2);
-        assert_eq!(Principals::read(&read.to_text().unwrap()), Ok(read));
+        let principals = Principals::read("User:admin; User:CN=ops,O=example;").unwrap();
+        assert_eq!(principals.0.len(), 2);
+        assert_eq!(Principals::read(&principals.to_text().unwrap()), Ok(principals));
         assert!(Principals::read("admin").is_err());
     }
 }

@@ -10,7 +10,8 @@ impl Config {
     pub fn security_warnings(&self) -> Vec<String> {
         let listeners = self.client_listeners().unwrap_or_default();
         let mut warnings = self.oauth_warnings();
-        if self.ssl_client_auth != ClientAuth::None && !listeners.iter().any(|one| one.protocol.has_tls()) {
+        if self.ssl_client_auth != ClientAuth::None && !listeners.iter().any(|entry| entry.protocol.has_tls())
+        {
             warnings.push("ssl.client.auth has no effect: no listener uses SSL or SASL_SSL".to_owned());
         }
         if self.is_clustered()
@@ -52,7 +53,7 @@ impl Config {
             ("issuer", &self.sasl_oauthbearer_expected_issuer, self.sasl_oauthbearer_allow_unverified_issuer),
         ];
         let is_set = |value: &Option<String>| {
-            value.iter().any(|list| list.split(',').any(|one| !one.trim().is_empty()))
+            value.iter().any(|list| list.split(',').any(|item| !item.trim().is_empty()))
         };
         let unverified =
             claims.into_iter().filter(|(_, expected, is_allowed)| !is_set(expected) && !is_allowed);
@@ -67,17 +68,17 @@ impl Config {
 
     fn listener_warnings(&self, listener: &Listener) -> Vec<String> {
         let Listener { name, protocol, .. } = listener;
-        let Ok(own) = self.for_listener(name) else { return Vec::new() };
-        let asks_for_certificates = own.ssl_client_auth != ClientAuth::None;
+        let Ok(listener_config) = self.for_listener(name) else { return Vec::new() };
+        let requests_certificates = listener_config.ssl_client_auth != ClientAuth::None;
         let has_own_client_auth = self.of_listeners.contains_key(&listener_key(name, "ssl_client_auth"));
         let mut warnings = Vec::new();
-        if !protocol.has_tls() && asks_for_certificates && has_own_client_auth {
+        if !protocol.has_tls() && requests_certificates && has_own_client_auth {
             warnings.push(format!("listener {name}: ssl.client.auth has no effect with {}", protocol.name()));
         }
-        if protocol.has_tls() && !asks_for_certificates && own.ssl_crl_location.is_some() {
+        if protocol.has_tls() && !requests_certificates && listener_config.ssl_crl_location.is_some() {
             warnings.push(format!("listener {name}: ssl.crl.location has no effect without ssl.client.auth"));
         }
-        if protocol.has_sasl() && own.offered_mechanisms(*protocol).is_empty() {
+        if protocol.has_sasl() && listener_config.offered_mechanisms(*protocol).is_empty() {
             warnings.push(format!(
                 "listener {name}: no SASL mechanism is available, so no client can authenticate; PLAIN and OAUTHBEARER require TLS or \
                  sasl.plain.without.tls=true, OAUTHBEARER requires sasl.oauthbearer.jwks.endpoint.url, and GSSAPI requires sasl.kerberos.keytab"

@@ -10,11 +10,11 @@ use crate::settings::listeners::{Listener, SecurityProtocol, ZOOKEEPER_LISTENER}
 use crate::values::{HostPort, Value};
 
 /// ZooKeeper's standard client port.
-pub const USUAL_PORT: u16 = 2181;
+pub const DEFAULT_PORT: u16 = 2181;
 /// By default, the tree may use the broker's memory divided by this.
-const MEMORY_SHARE: u64 = 8;
+const MEMORY_DIVISOR: u64 = 8;
 /// Client writes may use `low_space_bytes` divided by this, up to [`RESERVE_BYTES_MAX`].
-const RESERVE_SHARE: u64 = 16;
+const RESERVE_DIVISOR: u64 = 16;
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 
 /// The listen address for ZooKeeper clients.
@@ -64,20 +64,20 @@ impl Value for ZookeeperListen {
 
 /// The enabled four-letter-word commands.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Words(pub Vec<Word>);
+pub struct FourLetterWords(pub Vec<Word>);
 
-impl Words {
+impl FourLetterWords {
     /// All commands except those whose responses can be large.
-    pub fn usual() -> Self {
+    pub fn defaults() -> Self {
         let is_large = |word: &Word| matches!(word, Word::Wchc | Word::Wchp | Word::Dump);
-        Words(Word::ALL.iter().copied().filter(|word| !is_large(word)).collect())
+        FourLetterWords(Word::ALL.iter().copied().filter(|word| !is_large(word)).collect())
     }
 }
 
-impl Value for Words {
+impl Value for FourLetterWords {
     fn read(text: &str) -> Result<Self, String> {
         if text.trim() == "*" {
-            return Ok(Words(Word::ALL.to_vec()));
+            return Ok(FourLetterWords(Word::ALL.to_vec()));
         }
         let word = |text: &str| {
             let text = text.trim().to_ascii_lowercase();
@@ -87,7 +87,11 @@ impl Value for Words {
                 format!("*, or a list of any of: {}", all.join(","))
             })
         };
-        text.split(',').filter(|text| !text.trim().is_empty()).map(word).collect::<Result<_, _>>().map(Words)
+        text.split(',')
+            .filter(|text| !text.trim().is_empty())
+            .map(word)
+            .collect::<Result<_, _>>()
+            .map(FourLetterWords)
     }
 
     fn to_toml(&self) -> String {
@@ -134,7 +138,7 @@ impl Config {
                 let is_open = self.allows_anonymous_access() && self.process_roles.broker()
                     || self.zookeeper_security_protocol != SecurityProtocol::Plaintext;
                 let host = main.listen.host.clone();
-                (is_open && main.listen.port != 0).then_some((HostPort { host, port: USUAL_PORT }, false))
+                (is_open && main.listen.port != 0).then_some((HostPort { host, port: DEFAULT_PORT }, false))
             }
         }
     }
@@ -155,12 +159,12 @@ pub fn znode_settings(config: &Config) -> ZnodeSettings {
 }
 
 /// The complete settings of the tree on a broker with `memory_bytes` of memory.
-pub fn settings_within(config: &Config, memory_bytes: u64) -> ZnodeSettings {
+pub fn tree_settings(config: &Config, memory_bytes: u64) -> ZnodeSettings {
     let settings = znode_settings(config);
-    let share = usize::try_from(memory_bytes / MEMORY_SHARE).unwrap_or(usize::MAX);
+    let share = usize::try_from(memory_bytes / MEMORY_DIVISOR).unwrap_or(usize::MAX);
     let memory_bytes = if config.zookeeper_memory.is_some() { settings.memory_bytes } else { share };
     let protects_kafka = config.authorizer_rules().is_some() || config.authenticates_clients();
-    let reserve_bytes = (config.low_space_bytes.0 / RESERVE_SHARE).min(RESERVE_BYTES_MAX) as usize;
+    let reserve_bytes = (config.low_space_bytes.0 / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX) as usize;
     ZnodeSettings { memory_bytes, reserve_bytes, protects_kafka, ..settings }
 }
 
@@ -169,12 +173,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_port_is_taken_only_where_everybody_may_do_everything() {
+    fn the_default_port_is_opened_only_on_an_unsecured_broker() {
         let address = |settings: &[(&str, &str)]| {
             let settings: Vec<_> =
                 settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
             let config = crate::load(None, std::iter::empty(), &settings).expect("accepted");
-            config.zookeeper_address().map(|(address, is_asked_for)| (address.to_string(), is_asked_for))
+            config.zookeeper_address().map(|(address, is_required)| (address.to_string(), is_required))
         };
         assert_eq!(address(&[]), Some(("127.0.0.1:2181".to_owned(), false)));
         assert_eq!(address(&[("listen", "0.0.0.0:9093")]), Some(("0.0.0.0:2181".to_owned(), false)));
@@ -190,11 +194,11 @@ mod tests {
     }
 
     #[test]
-    fn words_are_read_as_people_write_them() {
-        assert_eq!(Words::read("*").unwrap().0.len(), Word::ALL.len());
-        assert_eq!(Words::read(" Ruok, stat,").unwrap().0, [Word::Ruok, Word::Stat]);
-        assert!(Words::read("kill").unwrap_err().contains("ruok"));
-        let usual = Words::usual();
-        assert_eq!(Words::read(&usual.to_text().unwrap()), Ok(usual));
+    fn four_letter_words_are_parsed_ignoring_case_and_whitespace() {
+        assert_eq!(FourLetterWords::read("*").unwrap().0.len(), Word::ALL.len());
+        assert_eq!(FourLetterWords::read(" Ruok, stat,").unwrap().0, [Word::Ruok, Word::Stat]);
+        assert!(FourLetterWords::read("kill").unwrap_err().contains("ruok"));
+        let defaults = FourLetterWords::defaults();
+        assert_eq!(FourLetterWords::read(&defaults.to_text().unwrap()), Ok(defaults));
     }
 }

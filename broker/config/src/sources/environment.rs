@@ -6,7 +6,7 @@
 
 /// Whether `BROKER_<name>` with this value is known to come from another program, rather than being a
 /// misspelled setting.
-pub(crate) fn is_of_others(name: &str, value: &str) -> bool {
+pub(crate) fn is_foreign_variable(name: &str, value: &str) -> bool {
     let words: Vec<&str> = name.split('_').collect();
     // A port name may follow: `BROKER_SERVICE_PORT_KAFKA`.
     if words.windows(2).any(|pair| pair == ["SERVICE", "PORT"]) {
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_that_kubernetes_and_docker_make_for_a_service_are_known() {
+    fn kubernetes_and_docker_service_variables_are_recognized() {
         for (name, value) in [
             ("SERVICE_HOST", "10.0.0.1"),
             ("SERVICE_PORT", "9092"),
@@ -49,12 +49,12 @@ mod tests {
             ("ENV_PATH", "/bin"),
             ("URL", "amqp://guest@queue:5672//"),
         ] {
-            assert!(is_of_others(name, value), "{name}");
+            assert!(is_foreign_variable(name, value), "{name}");
         }
     }
 
     #[test]
-    fn what_may_be_a_misspelled_setting_is_not_taken_for_one_of_a_service() {
+    fn possibly_misspelled_settings_are_not_treated_as_service_variables() {
         for (name, value) in [
             ("PORT", "9093"),
             ("PORTS", "tcp://10.0.0.1:9092"),
@@ -65,7 +65,7 @@ mod tests {
             ("URL", "here:9092"),
             ("LISTENER", "0.0.0.0:9092"),
         ] {
-            assert!(!is_of_others(name, value), "{name}");
+            assert!(!is_foreign_variable(name, value), "{name}");
         }
     }
 }

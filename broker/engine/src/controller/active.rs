@@ -32,17 +32,17 @@ pub struct Controller<H: ControllerHost> {
     /// Weak because the shard owns the controller.
     shard: Weak<H>,
     quorum: Rc<Quorum<H>>,
-    office: RefCell<Option<Office>>,
+    active_state: RefCell<Option<ActiveState>>,
     is_active: Watched<bool>,
 }
 
 /// State that exists only while the controller is active.
-struct Office {
+struct ActiveState {
     term: u64,
     /// Includes all proposed entries, committed or not.
     image: MetadataImage,
     /// The position of the last entry in `image`.
-    last: LogPosition,
+    last_position: LogPosition,
     sessions: BrokerSessions,
     /// Whether this controller has proposed its `Tenures` record.
     has_tenure: bool,
@@ -57,7 +57,7 @@ impl<H: ControllerHost> Controller<H> {
         Controller {
             shard: Rc::downgrade(shard),
             quorum: Rc::clone(quorum),
-            office: RefCell::new(None),
+            active_state: RefCell::new(None),
             is_active: Watched::default(),
         }
     }
@@ -67,20 +67,26 @@ impl<H: ControllerHost> Controller<H> {
     }
 
     /// Becomes the active controller for `term`. `image` must include all committed entries.
-    pub(super) fn take_office(&self, term: u64, image: MetadataImage) {
-        let last = self.quorum.applied();
+    pub(super) fn become_active(&self, term: u64, image: MetadataImage) {
+        let last_position = self.quorum.applied();
         let shard = self.shard();
         let sessions = BrokerSessions::new(shard.now_ms());
-        self.office.replace(Some(Office { term, image, last, sessions, has_tenure: false }));
+        self.active_state.replace(Some(ActiveState {
+            term,
+            image,
+            last_position,
+            sessions,
+            has_tenure: false,
+        }));
         broker_log::info!(term, "this node is the active controller");
-        shard.witness_quorum(QuorumEvent::Activated);
+        shard.on_quorum_event(QuorumEvent::Activated);
         self.is_active.set(true);
-        super::duties::begin(&shard, term);
+        super::tasks::spawn_all(&shard, term);
     }
 
     /// Returns to standby and discards the uncommitted state.
-    pub(super) fn leave_office(&self) {
-        if self.office.take().is_some() {
+    pub(super) fn resign(&self) {
+        if self.active_state.take().is_some() {
             self.is_active.set(false);
             broker_log::info!("this node is no longer the active controller");
         }
@@ -88,24 +94,29 @@ impl<H: ControllerHost> Controller<H> {
 
     /// The current term, if this controller is active.
     pub fn term(&self) -> Option<u64> {
-        let office = self.office.borrow();
-        office.as_ref().map(|office| office.term).filter(|term| self.quorum.office() == Some(*term))
+        let active_state = self.active_state.borrow();
+        active_state
+            .as_ref()
+            .map(|active_state| active_state.term)
+            .filter(|term| self.quorum.active_term() == Some(*term))
     }
 
-    pub async fn active(&self) {
+    pub async fn wait_until_active(&self) {
         self.is_active.wait_for(|is_active| is_active).await;
     }
 
     /// Calls the closure with the controller's image, including uncommitted entries, and the broker sessions.
     /// Returns `None` if the controller is not active.
-    pub fn look<R>(&self, look: impl FnOnce(&MetadataImage, &mut BrokerSessions) -> R) -> Option<R> {
+    pub fn inspect<R>(&self, inspect: impl FnOnce(&MetadataImage, &mut BrokerSessions) -> R) -> Option<R> {
         self.term()?;
-        let mut office = self.office.borrow_mut();
-        office.as_mut().map(|office| look(&office.image, &mut office.sessions))
+        let mut active_state = self.active_state.borrow_mut();
+        active_state.as_mut().map(|active_state| inspect(&active_state.image, &mut active_state.sessions))
     }
 
-    pub fn heard(&self, broker: BrokerId, broker_epoch: i64) {
-        self.look(|image, sessions| sessions.heard_from(image, broker, broker_epoch, self.shard().now_ms()));
+    pub fn record_heartbeat(&self, broker: BrokerId, broker_epoch: i64) {
+        self.inspect(|image, sessions| {
+            sessions.on_heartbeat(image, broker, broker_epoch, self.shard().now_ms())
+        });
     }
 
     /// Runs a command. The future resolves with its result and entry index once that entry is committed. The
@@ -118,16 +129,17 @@ impl<H: ControllerHost> Controller<H> {
         F: FnOnce(&MetadataImage, &mut DecideContext<'_>) -> Result<Decision<R>, CoordError>,
     {
         let decided = self.decide(decide);
-        let committed = decided.as_ref().ok().map(|(_, last)| self.quorum.committed(*last));
+        let committed =
+            decided.as_ref().ok().map(|(_, last_position)| self.quorum.wait_for_commit(*last_position));
         async move {
             let (outcome, _) = decided?;
             let index = committed.expect("there is a decision").await?;
-            Ok((outcome.map_err(ControllerError::Refused)?, index))
+            Ok((outcome.map_err(ControllerError::Rejected)?, index))
         }
     }
 
     /// Like [`Controller::commit`], for decisions about replicas.
-    pub fn commit_view<R, F>(
+    pub fn commit_with_view<R, F>(
         &self,
         decide: F,
     ) -> impl Future<Output = Result<Committed<R>, ControllerError>> + use<R, F, H>
@@ -148,33 +160,35 @@ impl<H: ControllerHost> Controller<H> {
         decide: impl FnOnce(&MetadataImage, &mut DecideContext<'_>) -> Result<Decision<R>, CoordError>,
     ) -> Result<(Result<R, CoordError>, LogPosition), ControllerError> {
         let term = self.term().ok_or(ControllerError::NotActive)?;
-        let mut office = self.office.borrow_mut();
-        let office =
-            office.as_mut().filter(|office| office.term == term).ok_or(ControllerError::NotActive)?;
+        let mut active_state = self.active_state.borrow_mut();
+        let active_state = active_state
+            .as_mut()
+            .filter(|active_state| active_state.term == term)
+            .ok_or(ControllerError::NotActive)?;
         let shard = self.shard();
         let mut decision =
-            match decide(&office.image, &mut DecideContext { random: &mut || shard.random_bits() }) {
+            match decide(&active_state.image, &mut DecideContext { random: &mut || shard.random_bits() }) {
                 Ok(decision) => decision,
-                Err(refusal) => return Ok((Err(refusal), office.last)),
+                Err(rejection) => return Ok((Err(rejection), active_state.last_position)),
             };
-        place_added_replicas(&office.image, &mut decision.records);
+        place_added_replicas(&active_state.image, &mut decision.records);
         if !decision.records.is_empty() {
-            let has_lineage = office.image.format_version() >= FormatVersion::V3;
-            if has_lineage && !office.has_tenure {
+            let has_lineage = active_state.image.format_version() >= FormatVersion::V3;
+            if has_lineage && !active_state.has_tenure {
                 // Last, because a decision may refer to the offsets of its own records.
                 let tenure =
-                    Tenure { first_offset: office.image.next_offset(), id: shard.random_bits() as i64 };
+                    Tenure { first_offset: active_state.image.next_offset(), id: shard.random_bits() as i64 };
                 decision.records.push(MetadataRecord::Tenures { tenures: vec![tenure] });
             }
             let position = self.quorum.propose(encode_entry(&decision.records))?;
-            (office.last, office.has_tenure) = (position, has_lineage);
-            if let Err(error) = office.image.replay_all(&decision.records) {
+            (active_state.last_position, active_state.has_tenure) = (position, has_lineage);
+            if let Err(error) = active_state.image.replay_all(&decision.records) {
                 // The proposal cannot be withdrawn, and no node could replay it.
                 let error = ControllerError::Failed(error.to_string());
                 fail(&*shard, &error);
                 return Err(error);
             }
         }
-        Ok((Ok(decision.reply), office.last))
+        Ok((Ok(decision.reply), active_state.last_position))
     }
 }

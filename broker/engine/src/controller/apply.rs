@@ -18,7 +18,7 @@ use super::journal::encode_image;
 use super::quorum::Quorum;
 use super::watched::Watched;
 use super::{ControllerError, publish};
-use crate::metadata::backlog::{Batch, Committed};
+use crate::metadata::backlog::{Batch, CommittedChange};
 
 /// The lifecycle stage of the node, which determines where entries are applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,20 +34,24 @@ pub enum Stage {
 }
 
 /// The progress of this node's shards in applying the metadata log. Lives on shard 0.
-pub struct Applied {
+pub struct ApplyProgress {
     stage: Cell<Stage>,
     /// The last entry that all shards have applied; while loading, the last that shard 0 has applied.
     index: Watched<u64>,
-    is_busy: Watched<bool>,
+    is_publishing: Watched<bool>,
 }
 
-impl Default for Applied {
+impl Default for ApplyProgress {
     fn default() -> Self {
-        Applied { stage: Cell::new(Stage::Loading), index: Watched::default(), is_busy: Watched::default() }
+        ApplyProgress {
+            stage: Cell::new(Stage::Loading),
+            index: Watched::default(),
+            is_publishing: Watched::default(),
+        }
     }
 }
 
-impl Applied {
+impl ApplyProgress {
     pub fn stage(&self) -> Stage {
         self.stage.get()
     }
@@ -55,7 +59,7 @@ impl Applied {
     /// Enters `stage` and wakes the apply task.
     pub fn enter<H: ControllerHost>(&self, stage: Stage, quorum: &Quorum<H>) {
         self.stage.set(stage);
-        quorum.news.notify_one();
+        quorum.apply_signal.notify_one();
     }
 
     /// The last entry that all shards have applied.
@@ -64,14 +68,14 @@ impl Applied {
     }
 
     /// Waits until all shards have applied the entry at `index`.
-    pub fn reach(&self, index: u64) -> impl Future<Output = ()> + use<> {
+    pub fn wait_for(&self, index: u64) -> impl Future<Output = ()> + use<> {
         self.index.wait_for(move |reached| reached >= index).map(drop)
     }
 
     /// Stops publishing, and waits for the batch in progress.
     pub async fn close<H: ControllerHost>(&self, quorum: &Quorum<H>) {
         self.enter(Stage::Closing, quorum);
-        self.is_busy.wait_for(|is_busy| !is_busy).await;
+        self.is_publishing.wait_for(|is_publishing| !is_publishing).await;
     }
 }
 
@@ -79,34 +83,34 @@ impl Applied {
 pub async fn run<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) -> Result<(), ControllerError> {
     let applied = &shard.metadata().applied;
     loop {
-        if let Some(term) = quorum.office() {
-            take_office(&shard, &quorum, term)?;
+        if let Some(term) = quorum.active_term() {
+            activate_controller(&shard, &quorum, term)?;
         } else {
-            shard.metadata().leave_office();
+            shard.metadata().resign();
         }
-        let progressed = match applied.stage() {
-            Stage::Loading => take_alone(&shard, &quorum)?,
+        let last_applied = match applied.stage() {
+            Stage::Loading => apply_while_loading(&shard, &quorum)?,
             Stage::Open => {
-                applied.is_busy.set(true);
-                let published = publish_some(&shard, &quorum).await;
-                applied.is_busy.set(false);
+                applied.is_publishing.set(true);
+                let published = publish_next_batch(&shard, &quorum).await;
+                applied.is_publishing.set(false);
                 published?
             }
             Stage::Opening | Stage::Closing => None,
         };
-        if let Some(index) = progressed {
+        if let Some(index) = last_applied {
             applied.index.set(index);
-            shard.witness_quorum(QuorumEvent::Applied(index));
+            shard.on_quorum_event(QuorumEvent::Applied(index));
         }
         snapshot_if_due(&shard, &quorum);
-        if progressed.is_none() {
-            quorum.news.notified().await;
+        if last_applied.is_none() {
+            quorum.apply_signal.notified().await;
         }
     }
 }
 
 /// Activates the controller with all committed entries, including those that the shards have not applied yet.
-fn take_office<H: ControllerHost>(
+fn activate_controller<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Rc<Quorum<H>>,
     term: u64,
@@ -118,29 +122,32 @@ fn take_office<H: ControllerHost>(
     let mut image = MetadataImage::clone(&shard.image());
     for committed in quorum.backlog().iter() {
         match committed {
-            Committed::Entry(_, records) => image.replay_all(records).map_err(not_replayed)?,
-            Committed::Snapshot(_, snapshot) => {
+            CommittedChange::Entry(_, records) => image.replay_all(records).map_err(replay_failed)?,
+            CommittedChange::Snapshot(_, snapshot) => {
                 let earlier = std::mem::replace(&mut image, MetadataImage::clone(snapshot));
                 image.inherit_deletions(&earlier);
             }
         }
     }
-    controller.take_office(term, image);
+    controller.become_active(term, image);
     Ok(())
 }
 
 /// Applies the backlog to the image of shard 0 only. Returns the index of the last entry.
-fn take_alone<H: ControllerHost>(shard: &Rc<H>, quorum: &Quorum<H>) -> Result<Option<u64>, ControllerError> {
+fn apply_while_loading<H: ControllerHost>(
+    shard: &Rc<H>,
+    quorum: &Quorum<H>,
+) -> Result<Option<u64>, ControllerError> {
     let mut last = None;
     while let Some(committed) = quorum.take_committed() {
         last = Some(committed.index());
-        shard.metadata().image.take(committed).map_err(not_replayed)?;
+        shard.metadata().image.apply(committed).map_err(replay_failed)?;
     }
     Ok(last)
 }
 
 /// Applies the next batch of the backlog to all shards. Returns the index of its last entry.
-async fn publish_some<H: ControllerHost>(
+async fn publish_next_batch<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Quorum<H>,
 ) -> Result<Option<u64>, ControllerError> {
@@ -155,7 +162,7 @@ async fn publish_some<H: ControllerHost>(
     }
     match batch {
         Batch::Records(records) if records.is_empty() => {}
-        Batch::Records(records) => publish::to_all_shards(shard, Arc::from(records)).await?,
+        Batch::Records(records) => publish::records_to_all_shards(shard, Arc::from(records)).await?,
         Batch::Image(mut image) => {
             image.inherit_deletions(&shard.image());
             publish::image_to_all_shards(shard, *image).await?;
@@ -168,11 +175,11 @@ async fn publish_some<H: ControllerHost>(
 fn snapshot_if_due<H: ControllerHost>(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) {
     let is_exact = quorum.backlog().is_empty() && shard.metadata().applied.index() == quorum.applied().index;
     if is_exact && quorum.wants_snapshot() {
-        quorum.snapshot_taken(encode_image(&shard.image()));
+        quorum.on_snapshot_taken(encode_image(&shard.image()));
     }
 }
 
-fn not_replayed(error: coord::metadata::ReplayError) -> ControllerError {
+fn replay_failed(error: coord::metadata::ReplayError) -> ControllerError {
     ControllerError::Failed(format!(
         "{error}; this node's metadata log may have diverged from the quorum's: {DIVERGED_ADVICE}"
     ))

@@ -21,10 +21,9 @@ pub(super) async fn find_cluster<H: ControllerHost>(
     voters: &[BrokerId],
 ) -> Result<Option<Uuid>, Error> {
     let data_dir = &shard.controller_config().data_dir;
-    let has_data =
-        has_partitions(disk, data_dir).await.map_err(|error| Error::Unsuitable(error.to_string()))?;
+    let has_data = has_partitions(disk, data_dir).await.map_err(|error| Error::Other(error.to_string()))?;
     if has_data && !has_other_voters(&**shard) {
-        return Err(Error::Unsuitable(format!(
+        return Err(Error::Other(format!(
             "the data directory {} has partitions, but no metadata log ({}); restore the file, or start with an empty data directory",
             data_dir.display(),
             journal::FILE
@@ -33,10 +32,10 @@ pub(super) async fn find_cluster<H: ControllerHost>(
     let config = shard.controller_config();
     if config.voters == [shard.broker_id()]
         && !config.has_local_peers
-        && let Some(caller) = shard.wait_for_caller().await
+        && let Some(peer) = shard.wait_for_inbound_peer().await
     {
-        return Err(Error::Unsuitable(format!(
-            "the data directory {} is empty, but node {caller} knows this node as a member of an existing cluster; to rejoin \
+        return Err(Error::Other(format!(
+            "the data directory {} is empty, but node {peer} knows this node as a member of an existing cluster; to rejoin \
              it, list its current voters in controller_quorum_voters, or see 'brokerctl quorum recover' if the others are \
              no majority; to found a new cluster, stop its nodes first",
             data_dir.display()
@@ -62,7 +61,7 @@ pub(super) fn has_other_voters(shard: &impl ControllerHost) -> bool {
 
 /// The voters with which this node would bootstrap a quorum, sorted so that all of them write the same log.
 /// Empty if this node is not a voter.
-pub(super) fn first_voters<H: ControllerHost>(shard: &Rc<H>) -> Vec<BrokerId> {
+pub(super) fn initial_voters<H: ControllerHost>(shard: &Rc<H>) -> Vec<BrokerId> {
     let voters = &shard.controller_config().voters;
     if voters.is_empty() {
         return vec![shard.broker_id()];
@@ -83,14 +82,14 @@ pub(super) async fn check_members<H: ControllerHost>(
 ) -> Result<(), Error> {
     let me = shard.broker_id();
     voters.sort_unstable();
-    let configured = first_voters(shard);
+    let configured = initial_voters(shard);
     let names = |ids: &[BrokerId]| ids.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(", ");
     if voters.is_empty() || configured.is_empty() || voters == configured {
         return Ok(());
     }
     // An automatically formed local cluster starts with one voter and adds the others itself.
     if configured == [me] && !shard.controller_config().has_local_peers {
-        return Err(Error::Unsuitable(format!(
+        return Err(Error::Other(format!(
             "the data directory {} belongs to a metadata quorum of node {}, but controller_quorum_voters lists {}: a \
              quorum formed without this node's metadata would be a different cluster; start with the voters of the \
              data directory, or see 'brokerctl quorum recover' if they are lost",
@@ -103,7 +102,7 @@ pub(super) async fn check_members<H: ControllerHost>(
     if voters == [me]
         && let Some(other) = rejoin::foreign_voter(shard, &configured).await
     {
-        return Err(Error::Unsuitable(format!(
+        return Err(Error::Other(format!(
             "this node is the only voter of its cluster, and node {other} of controller_quorum_voters belongs to another \
              cluster; clusters cannot be merged: start the other voters after this node, with empty data directories"
         )));

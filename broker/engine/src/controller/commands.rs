@@ -37,7 +37,7 @@ use protocol::messages::set_replica_directory::SetReplicaDirectoryRequest;
 use storage::TopicIdPartition;
 use storage::data_dir::FormatVersion;
 
-use super::control::{PATIENCE, ask_own};
+use super::control::{CONTROLLER_TIMEOUT, call_controller};
 use super::host::ControllerHost;
 use super::{CONTROLLER_SHARD, ControllerError, format};
 use crate::coordinators::groups::config::group_config;
@@ -65,7 +65,7 @@ pub async fn submit<H: ControllerHost, R: Send + 'static>(
         async move {
             let Some(commit) = commit else { return Err(ControllerError::Stopped) };
             let (reply, index) = commit.await?;
-            shard.metadata().applied.reach(index).await;
+            shard.metadata().applied.wait_for(index).await;
             Ok(reply)
         }
     };
@@ -73,7 +73,7 @@ pub async fn submit<H: ControllerHost, R: Send + 'static>(
 }
 
 /// Like [`submit`], for decisions about replicas.
-pub async fn submit_view<H: ControllerHost, R: Send + 'static>(
+pub async fn submit_with_view<H: ControllerHost, R: Send + 'static>(
     shard: &Rc<H>,
     decide: impl FnOnce(ClusterView<'_>) -> Result<Decision<R>, CoordError> + Send + 'static,
 ) -> Result<R, ControllerError> {
@@ -83,12 +83,12 @@ pub async fn submit_view<H: ControllerHost, R: Send + 'static>(
 }
 
 /// Waits until all shards of this node have applied the entry at `index`.
-async fn reach<H: ControllerHost>(shard: &Rc<H>, index: u64) {
-    shard.mesh().call(CONTROLLER_SHARD, move |shard: &Rc<H>| shard.metadata().applied.reach(index)).await;
+async fn wait_until_applied<H: ControllerHost>(shard: &Rc<H>, index: u64) {
+    shard.mesh().call(CONTROLLER_SHARD, move |shard: &Rc<H>| shard.metadata().applied.wait_for(index)).await;
 }
 
 fn tiering_rules(shard: &impl DataHost) -> coord::metadata::decide::TieringRules {
-    let defaults = coord::config::log_config(&Default::default(), &shard.live().topic_defaults);
+    let defaults = coord::config::log_config(&Default::default(), &shard.live_config().topic_defaults);
     coord::metadata::decide::TieringRules {
         is_allowed: shard.config().allows_tiering(),
         retention_ms: defaults.retention_ms,
@@ -114,36 +114,36 @@ pub async fn create_topics<H: ControllerHost + DataHost>(
 }
 
 /// A topic's name, with its partition count or the error for the client.
-pub type Creation = (String, Result<i32, (ErrorCode, String)>);
+pub type TopicCreationResult = (String, Result<i32, (ErrorCode, String)>);
 
 /// Creates topics on this broker's own behalf, on whichever node is the active controller.
-pub async fn create_topics_anywhere<H: ControllerHost + DataHost>(
+pub async fn create_topics_as_broker<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     topics: Vec<NewTopic>,
-) -> Result<Vec<Creation>, ControllerError> {
+) -> Result<Vec<TopicCreationResult>, ControllerError> {
     if shard.controller_config().is_standalone() {
         let reply = create_topics(shard, topics, false).await?;
-        let told = |(name, outcome): (String, Result<CreatedTopic, CoordError>)| {
+        let to_result = |(name, outcome): (String, Result<CreatedTopic, CoordError>)| {
             let outcome = outcome.map(|created| created.num_partitions);
             (name, outcome.map_err(|error| (error.code(), error.to_string())))
         };
-        return Ok(reply.into_iter().map(told).collect());
+        return Ok(reply.into_iter().map(to_result).collect());
     }
-    create_topics_at_controller(shard, &topics, PATIENCE).await
+    create_topics_at_controller(shard, &topics, CONTROLLER_TIMEOUT).await
 }
 
 async fn create_topics_at_controller<H: ControllerHost>(
     shard: &Rc<H>,
     topics: &[NewTopic],
-    patience: Duration,
-) -> Result<Vec<Creation>, ControllerError> {
+    timeout: Duration,
+) -> Result<Vec<TopicCreationResult>, ControllerError> {
     let request = CreateTopicsRequest {
-        topics: topics.iter().map(creatable).collect(),
-        timeout_ms: i32::try_from(patience.as_millis()).unwrap_or(i32::MAX),
+        topics: topics.iter().map(to_creatable_topic).collect(),
+        timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
         ..Default::default()
     };
-    let asked = ask_own(shard, &request, CREATE_TOPICS_VERSION, patience, |response| {
-        let told = |topic: &CreatableTopicResult<'_>| {
+    let call = call_controller(shard, &request, CREATE_TOPICS_VERSION, timeout, |response| {
+        let to_result = |topic: &CreatableTopicResult<'_>| {
             let text = || topic.error_message.as_deref().unwrap_or_default().to_owned();
             let outcome = match ErrorCode(topic.error_code) {
                 ErrorCode::NONE => Ok(topic.num_partitions),
@@ -151,10 +151,10 @@ async fn create_topics_at_controller<H: ControllerHost>(
             };
             (topic.name.to_string(), outcome)
         };
-        response.topics.iter().map(told).collect()
+        response.topics.iter().map(to_result).collect()
     });
-    let (created, index) = asked.await?;
-    reach(shard, index).await;
+    let (created, index) = call.await?;
+    wait_until_applied(shard, index).await;
     Ok(created)
 }
 
@@ -162,17 +162,17 @@ async fn create_topics_at_controller<H: ControllerHost>(
 /// `timeout` limits the search for the active controller.
 pub async fn sync_metadata<H: ControllerHost>(
     shard: &Rc<H>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), ControllerError> {
     if shard.controller_config().is_standalone() {
         return submit(shard, |_, _| Ok(Decision::unchanged(()))).await;
     }
     // Controllers of all releases accept an empty request. Those of 0.2 and earlier return their applied
     // index without a quorum round.
-    create_topics_at_controller(shard, &[], patience).await.map(drop)
+    create_topics_at_controller(shard, &[], timeout).await.map(drop)
 }
 
-fn creatable(topic: &NewTopic) -> CreatableTopic<'_> {
+fn to_creatable_topic(topic: &NewTopic) -> CreatableTopic<'_> {
     let configs = topic.configs.iter().map(|(name, value)| CreatableTopicConfig {
         name: Cow::Borrowed(name),
         value: value.as_deref().map(Cow::Borrowed),
@@ -194,7 +194,7 @@ pub async fn auto_create<H: ControllerHost + DataHost>(
     topics: Vec<NewTopic>,
 ) -> HashMap<String, ErrorCode> {
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-    let created = match create_topics_anywhere(shard, topics).await {
+    let created = match create_topics_as_broker(shard, topics).await {
         Ok(created) => created,
         Err(error) => return names.into_iter().map(|name| (name, error.code())).collect(),
     };
@@ -244,7 +244,8 @@ pub async fn alter_configs<H: ControllerHost + DataHost>(
         read_only: kafka_names::read_only_names(),
         group: group_config(shard.config()),
     };
-    submit_view(shard, move |view| Ok(decide_alter_configs(view, &resources, &rules, validate_only))).await
+    submit_with_view(shard, move |view| Ok(decide_alter_configs(view, &resources, &rules, validate_only)))
+        .await
 }
 
 /// Updates or validates feature levels.
@@ -254,8 +255,8 @@ pub async fn update_features<H: ControllerHost>(
     validate_only: bool,
 ) -> Result<(), ControllerError> {
     let controller = shard.broker_id();
-    let wanted = updates.iter().filter(|update| update.name == FORMAT_VERSION);
-    if let Some(version) = wanted.map(|update| FormatVersion::from_level(update.level)).max()
+    let format_updates = updates.iter().filter(|update| update.name == FORMAT_VERSION);
+    if let Some(version) = format_updates.map(|update| FormatVersion::from_level(update.level)).max()
         && version > shard.image().format_version()
         && version <= FormatVersion::NEWEST
         && !shard.controller_config().is_standalone()
@@ -314,11 +315,11 @@ pub async fn create_token<H: ControllerHost>(
 pub async fn alter_token<H: ControllerHost>(
     shard: &Rc<H>,
     id: String,
-    by: Principal,
+    requester: Principal,
     change: TokenChange,
     now_ms: i64,
 ) -> Result<i64, ControllerError> {
-    submit(shard, move |image, _| decide_alter_token(image, &id, &by, change, now_ms)).await
+    submit(shard, move |image, _| decide_alter_token(image, &id, &requester, change, now_ms)).await
 }
 
 /// Elects leaders. Returns one result per partition, in order.
@@ -327,7 +328,7 @@ pub async fn elect_leaders<H: ControllerHost>(
     partitions: Vec<(String, PartitionId)>,
     election: ElectionType,
 ) -> Result<Vec<Result<(), CoordError>>, ControllerError> {
-    submit_view(shard, move |view| Ok(decide_elect_leaders(view, &partitions, election))).await
+    submit_with_view(shard, move |view| Ok(decide_elect_leaders(view, &partitions, election))).await
 }
 
 /// Starts, changes or cancels reassignments. Returns one result per partition, in order.
@@ -336,9 +337,9 @@ pub async fn reassign_partitions<H: ControllerHost>(
     reassignments: Vec<(String, PartitionId, Reassignment)>,
     allow_replication_factor_change: bool,
 ) -> Result<Vec<Result<(), CoordError>>, ControllerError> {
-    let moves = !shard.controller_config().is_standalone();
-    submit_view(shard, move |view| {
-        if moves {
+    let can_move = !shard.controller_config().is_standalone();
+    submit_with_view(shard, move |view| {
+        if can_move {
             return Ok(decide_reassign_partitions(view, &reassignments, allow_replication_factor_change));
         }
         let check = |(topic, partition, reassignment): &(String, PartitionId, Reassignment)| {
@@ -355,7 +356,7 @@ pub async fn unregister_broker<H: ControllerHost>(
     broker: BrokerId,
 ) -> Result<(), ControllerError> {
     submit(shard, move |image, _| decide_unregister_broker(image, broker)).await?;
-    let forget = move |shard: &Rc<H>| {
+    let remove_observer = move |shard: &Rc<H>| {
         let quorum = shard.metadata().quorum();
         async move {
             let Some(quorum) = quorum.filter(|quorum| quorum.members().learners.contains(&broker)) else {
@@ -367,7 +368,7 @@ pub async fn unregister_broker<H: ControllerHost>(
             }
         }
     };
-    shard.mesh().call(CONTROLLER_SHARD, forget).await;
+    shard.mesh().call(CONTROLLER_SHARD, remove_observer).await;
     Ok(())
 }
 
@@ -382,8 +383,8 @@ pub async fn producer_id_block<H: ControllerHost>(shard: &Rc<H>) -> Result<Produ
         broker_epoch: broker_epoch(shard)?,
         ..Default::default()
     };
-    let asked =
-        ask_own(shard, &request, ALLOCATE_PRODUCER_IDS_VERSION, PATIENCE, |response| {
+    let call =
+        call_controller(shard, &request, ALLOCATE_PRODUCER_IDS_VERSION, CONTROLLER_TIMEOUT, |response| {
             match ErrorCode(response.error_code) {
                 ErrorCode::NONE => Some(ProducerIdBlock {
                     first: ProducerId(response.producer_id_start),
@@ -392,14 +393,14 @@ pub async fn producer_id_block<H: ControllerHost>(shard: &Rc<H>) -> Result<Produ
                 _ => None,
             }
         });
-    asked.await?.0.ok_or(ControllerError::Busy)
+    call.await?.0.ok_or(ControllerError::Busy)
 }
 
 /// The epoch of this broker's registration.
 pub(crate) fn broker_epoch<H: ControllerHost>(shard: &Rc<H>) -> Result<i64, ControllerError> {
     let me = shard.broker_id();
     let registered = shard.image().broker(me).map(|broker| broker.broker_epoch);
-    registered.ok_or(ControllerError::Refused(CoordError::BrokerIdNotRegistered(me.0)))
+    registered.ok_or(ControllerError::Rejected(CoordError::BrokerIdNotRegistered(me.0)))
 }
 
 /// Proposes ISR changes for partitions that this broker leads. Returns one result per proposal, in order,
@@ -433,21 +434,22 @@ pub async fn alter_partition<H: ControllerHost>(
         ..Default::default()
     };
     let count = proposals.len();
-    let asked = ask_own(shard, &request, ALTER_PARTITION_VERSION, PATIENCE, move |response| {
-        let whole = ErrorCode(response.error_code);
-        if whole != ErrorCode::NONE {
-            return vec![Err(whole); count];
-        }
-        let outcomes = response.topics.iter().flat_map(|topic| &topic.partitions);
-        outcomes
-            .map(|partition| match ErrorCode(partition.error_code) {
-                ErrorCode::NONE => Ok(()),
-                error => Err(error),
-            })
-            .collect()
-    });
-    let (outcomes, index) = asked.await?;
-    reach(shard, index).await;
+    let call =
+        call_controller(shard, &request, ALTER_PARTITION_VERSION, CONTROLLER_TIMEOUT, move |response| {
+            let top_level_error = ErrorCode(response.error_code);
+            if top_level_error != ErrorCode::NONE {
+                return vec![Err(top_level_error); count];
+            }
+            let outcomes = response.topics.iter().flat_map(|topic| &topic.partitions);
+            outcomes
+                .map(|partition| match ErrorCode(partition.error_code) {
+                    ErrorCode::NONE => Ok(()),
+                    error => Err(error),
+                })
+                .collect()
+        });
+    let (outcomes, index) = call.await?;
+    wait_until_applied(shard, index).await;
     Ok(outcomes)
 }
 
@@ -470,10 +472,10 @@ pub async fn report_replicas<H: ControllerHost>(
         replicas: replicas.collect(),
         ..Default::default()
     };
-    let asked = ask_own(shard, &request, REPORT_REPLICAS_VERSION, PATIENCE, |response| {
+    let call = call_controller(shard, &request, REPORT_REPLICAS_VERSION, CONTROLLER_TIMEOUT, |response| {
         ErrorCode(response.error_code)
     });
-    accepted(asked.await?.0)
+    check_error_code(call.await?.0)
 }
 
 /// Suspends or resumes a replica of this broker, unless its partition has changed since `partition_epoch`.
@@ -489,7 +491,7 @@ pub async fn set_replica_directory<H: ControllerHost>(
         let decide = move |view: ClusterView<'_>| {
             decide_replica_directory(view, broker_epoch, id, partition_epoch, replica)
         };
-        return submit_view(shard, decide).await;
+        return submit_with_view(shard, decide).await;
     }
     let request = SetReplicaDirectoryRequest {
         broker_id: replica.broker.0,
@@ -501,17 +503,18 @@ pub async fn set_replica_directory<H: ControllerHost>(
         is_suspended: replica.is_suspended,
         ..Default::default()
     };
-    let asked = ask_own(shard, &request, SET_REPLICA_DIRECTORY_VERSION, PATIENCE, |response| {
-        ErrorCode(response.error_code)
-    });
-    let (error, index) = asked.await?;
-    reach(shard, index).await;
-    accepted(error)
+    let call =
+        call_controller(shard, &request, SET_REPLICA_DIRECTORY_VERSION, CONTROLLER_TIMEOUT, |response| {
+            ErrorCode(response.error_code)
+        });
+    let (error, index) = call.await?;
+    wait_until_applied(shard, index).await;
+    check_error_code(error)
 }
 
-fn accepted(error: ErrorCode) -> Result<(), ControllerError> {
+fn check_error_code(error: ErrorCode) -> Result<(), ControllerError> {
     match error {
         ErrorCode::NONE => Ok(()),
-        error => Err(ControllerError::Refused(CoordError::InvalidRequest(error.to_string()))),
+        error => Err(ControllerError::Rejected(CoordError::InvalidRequest(error.to_string()))),
     }
 }

@@ -95,7 +95,7 @@ impl ControllerConfig {
         let listeners = info.listeners.iter();
         ControllerConfig {
             data_dir: config.data_dir.clone(),
-            shards: info.shards(),
+            shards: info.shard_count(),
             is_broker: config.process_roles.broker(),
             is_controller: config.process_roles.controller(),
             auto_joins: config.process_roles.controller()
@@ -112,7 +112,7 @@ impl ControllerConfig {
             has_secret: config.cluster_secret_file.is_some(),
             rack: config.broker_rack.clone(),
             voters: config.controller_quorum_voters.0.iter().map(|voter| BrokerId(voter.id)).collect(),
-            has_local_peers: info.has_neighbours,
+            has_local_peers: info.has_local_peers,
             election_timeout: Duration::from_millis(config.controller_quorum_election_timeout_ms.into()),
             heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms.into()),
             session_timeout: Duration::from_millis(config.broker_session_timeout_ms.into()),
@@ -131,7 +131,7 @@ impl ControllerConfig {
                 .token_key
                 .is_some()
                 .then(|| Duration::from_millis(config.delegation_token_expiry_check_interval_ms)),
-            bootstrap_users: info.first_users.clone(),
+            bootstrap_users: info.bootstrap_users.clone(),
             message_bytes_max: 1 << 20,
             snapshot_bytes_min: 1 << 20,
             planted: Planted::default(),

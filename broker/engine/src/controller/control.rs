@@ -5,7 +5,7 @@
 //! request  := Kafka request without its length prefix
 //! response := status u8 | number u64 | Kafka response with its length prefix
 //! ```
-//! Both are carried in the frames of [`crate::links::asking`]. Integers are big-endian.
+//! Both are carried in the frames of [`crate::links::rpc`]. Integers are big-endian.
 //!
 //! | status | meaning | number |
 //! |---|---|---|
@@ -33,24 +33,24 @@ use super::config::millis;
 use super::host::ControllerHost;
 use super::{CONTROLLER_SHARD, ControllerError, registration};
 use crate::links::NodeLink;
-use crate::links::asking::{AskedNodes, request_frame, response_in, serve_requests};
+use crate::links::rpc::{RpcClient, decode_response_frame, request_frame, serve_requests};
 use crate::replication::ReplicaLink;
 
 const LOGGER: &str = "broker::controller::control";
 
-const ANSWER_HEAD_BYTES: usize = 9;
+const RESPONSE_HEADER_BYTES: usize = 9;
 
-const ANSWERED: u8 = 0;
-const NOT_ACTIVE: u8 = 1;
-const REFUSED: u8 = 2;
+const STATUS_OK: u8 = 0;
+const STATUS_NOT_ACTIVE: u8 = 1;
+const STATUS_REJECTED: u8 = 2;
 
 /// How long a request waits for an active controller by default.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay between attempts, unless the leadership changes first.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
-pub struct Answered {
+pub struct ControllerResponse {
     /// The Kafka response, with its length prefix.
     pub response: Bytes,
     /// The metadata log entry that the sender's shards should apply before it proceeds.
@@ -59,156 +59,161 @@ pub struct Answered {
 
 /// The result of sending a request to one node.
 #[derive(Debug)]
-enum Attempt {
-    Answered(Answered),
+enum AttemptOutcome {
+    Success(ControllerResponse),
     /// Carries the leader that the node knows, if any.
     NotActive(Option<BrokerId>),
-    Refused,
+    Rejected,
 }
 
 /// Handles a request if this node is the active controller. Runs on shard 0.
-async fn answer<H: ControllerHost>(shard: &Rc<H>, asker: BrokerId, frame: Bytes) -> Attempt {
+async fn handle<H: ControllerHost>(shard: &Rc<H>, sender: BrokerId, frame: Bytes) -> AttemptOutcome {
     let leader = leader(shard);
-    let not_active = || Attempt::NotActive(Some(leader).filter(|leader| leader.is_some()));
+    let not_active = || AttemptOutcome::NotActive(Some(leader).filter(|leader| leader.is_some()));
     let Some(controller) = shard.metadata().controller.get() else { return not_active() };
     let Some(term) = controller.term() else { return not_active() };
-    let answered = match registration::answer(shard, asker, &frame).await {
+    let reply = match registration::handle(shard, sender, &frame).await {
         Some(Err(ControllerError::NotActive)) => return not_active(),
         Some(Err(error)) => {
-            broker_log::warn!(node = asker.0, %error, "rejected a controller request from a node");
-            return Attempt::Refused;
+            broker_log::warn!(node = sender.0, %error, "rejected a controller request from a node");
+            return AttemptOutcome::Rejected;
         }
-        Some(Ok(answered)) => answered,
-        None => match shard.handle_forwarded(asker, frame).await {
+        Some(Ok(reply)) => reply,
+        None => match shard.handle_forwarded(sender, frame).await {
             Some(segments) => {
                 let index = shard.metadata().quorum().map_or(0, |quorum| quorum.applied().index);
-                Answered { response: Bytes::from(segments.concat()), index }
+                ControllerResponse { response: Bytes::from(segments.concat()), index }
             }
-            None => return Attempt::Refused,
+            None => return AttemptOutcome::Rejected,
         },
     };
     // If the term has changed, the response may reflect decisions that were never committed.
-    if controller.term() == Some(term) { Attempt::Answered(answered) } else { not_active() }
+    if controller.term() == Some(term) { AttemptOutcome::Success(reply) } else { not_active() }
 }
 
 // ---- server side
 
 /// Starts serving the control links that this shard accepts.
 pub fn serve<H: ControllerHost>(shard: &Rc<H>) {
-    let shard_of_links = Rc::downgrade(shard);
+    let weak_shard = Rc::downgrade(shard);
     shard.accept_links(Purpose::Control, move |link| {
-        if let Some(shard) = shard_of_links.upgrade() {
+        if let Some(shard) = weak_shard.upgrade() {
             shard.spawn(Box::pin(serve_link(Rc::clone(&shard), link)));
         }
     });
 }
 
 async fn serve_link<H: ControllerHost>(shard: Rc<H>, link: Rc<H::PeerLink>) {
-    let asker = link.peer();
-    let refused = answer_head(REFUSED, 0);
+    let sender = link.peer();
+    let rejection = response_header(STATUS_REJECTED, 0);
     // Requests reach the controller in order of arrival, because a decision may depend on earlier ones.
-    let answered = serve_requests(
+    let serving = serve_requests(
         link,
         |task| shard.spawn(task),
-        refused,
+        rejection,
         |frame| {
             let attempt = shard.mesh().call(CONTROLLER_SHARD, move |controller: &Rc<H>| {
                 let controller = Rc::clone(controller);
-                async move { answer(&controller, asker, frame).await }
+                async move { handle(&controller, sender, frame).await }
             });
             async move {
                 match attempt.await {
-                    Attempt::Answered(Answered { response, index }) => {
-                        vec![answer_head(ANSWERED, index), response]
+                    AttemptOutcome::Success(ControllerResponse { response, index }) => {
+                        vec![response_header(STATUS_OK, index), response]
                     }
-                    Attempt::NotActive(leader) => {
-                        vec![answer_head(NOT_ACTIVE, leader.map_or(0, |leader| leader.0 as u64 + 1))]
+                    AttemptOutcome::NotActive(leader) => {
+                        vec![response_header(
+                            STATUS_NOT_ACTIVE,
+                            leader.map_or(0, |leader| leader.0 as u64 + 1),
+                        )]
                     }
-                    Attempt::Refused => vec![answer_head(REFUSED, 0)],
+                    AttemptOutcome::Rejected => vec![response_header(STATUS_REJECTED, 0)],
                 }
             }
         },
     );
-    answered.await;
+    serving.await;
 }
 
-fn answer_head(status: u8, number: u64) -> Bytes {
-    let mut head = BytesMut::with_capacity(ANSWER_HEAD_BYTES);
-    head.put_u8(status);
-    head.put_u64(number);
-    head.freeze()
+fn response_header(status: u8, number: u64) -> Bytes {
+    let mut header = BytesMut::with_capacity(RESPONSE_HEADER_BYTES);
+    header.put_u8(status);
+    header.put_u64(number);
+    header.freeze()
 }
 
 // ---- client side
 
 /// Outbound links for controller requests. Lives on shard 0.
 pub struct ControlLinks<L> {
-    nodes: AskedNodes<L>,
+    rpc: RpcClient<L>,
     /// The round-robin index of the voter to try while the leader is unknown.
     next_voter: Cell<usize>,
 }
 
 impl<L: NodeLink> Default for ControlLinks<L> {
     fn default() -> Self {
-        ControlLinks { nodes: AskedNodes::new(Purpose::Control), next_voter: Cell::new(0) }
+        ControlLinks { rpc: RpcClient::new(Purpose::Control), next_voter: Cell::new(0) }
     }
 }
 
 impl<L: NodeLink> ControlLinks<L> {
-    async fn ask<H: ControllerHost<PeerLink = L>>(
+    async fn send<H: ControllerHost<PeerLink = L>>(
         &self,
         shard: &Rc<H>,
         node: BrokerId,
         frame: Bytes,
-    ) -> Result<Attempt, LinkError> {
-        let mut answer = self.nodes.ask(shard, node, frame).await?;
-        if answer.len() < ANSWER_HEAD_BYTES {
-            return Err(LinkError::Garbage("response has no status".to_owned()));
+    ) -> Result<AttemptOutcome, LinkError> {
+        let mut payload = self.rpc.call(shard, node, frame).await?;
+        if payload.len() < RESPONSE_HEADER_BYTES {
+            return Err(LinkError::ProtocolViolation("response has no status".to_owned()));
         }
-        let (status, number) = (answer.get_u8(), answer.get_u64());
+        let (status, number) = (payload.get_u8(), payload.get_u64());
         Ok(match status {
-            ANSWERED => Attempt::Answered(Answered { response: answer, index: number }),
-            NOT_ACTIVE => Attempt::NotActive(number.checked_sub(1).map(|id| BrokerId(id as i32))),
-            _ => Attempt::Refused,
+            STATUS_OK => AttemptOutcome::Success(ControllerResponse { response: payload, index: number }),
+            STATUS_NOT_ACTIVE => {
+                AttemptOutcome::NotActive(number.checked_sub(1).map(|id| BrokerId(id as i32)))
+            }
+            _ => AttemptOutcome::Rejected,
         })
     }
 }
 
 /// Sends `frame`, a Kafka request without its length prefix, to the active controller, and retries across
 /// leader changes. Runs on shard 0.
-async fn ask_here<H: ControllerHost>(
+async fn send_with_retries<H: ControllerHost>(
     shard: &Rc<H>,
     frame: Bytes,
-    patience: Duration,
-) -> Result<Answered, ControllerError> {
-    let deadline = shard.now_ms() + millis(patience);
+    timeout: Duration,
+) -> Result<ControllerResponse, ControllerError> {
+    let deadline = shard.now_ms() + millis(timeout);
     let me = shard.broker_id();
     let mut hint = None;
     loop {
         let known = Some(leader(shard)).filter(|leader| leader.is_some());
         let hinted = hint.take();
-        let node = hinted.or(known).unwrap_or_else(|| some_voter(shard));
+        let node = hinted.or(known).unwrap_or_else(|| pick_voter(shard));
         let attempt = if node == me {
-            Ok(answer(shard, me, frame.clone()).await)
+            Ok(handle(shard, me, frame.clone()).await)
         } else {
-            let asked = pin!(shard.metadata().control.ask(shard, node, frame.clone()));
-            match select(asked, pin!(replaced(shard, node))).await {
+            let call = pin!(shard.metadata().control.send(shard, node, frame.clone()));
+            match select(call, pin!(wait_until_replaced(shard, node))).await {
                 Either::Left((attempt, _)) => attempt,
                 // The old leader may be partitioned away, and its link would take long to time out.
                 Either::Right(_) => continue,
             }
         };
         match attempt {
-            Ok(Attempt::Answered(answered)) => return Ok(answered),
-            Ok(Attempt::Refused) => return Err(ControllerError::Stopped),
+            Ok(AttemptOutcome::Success(reply)) => return Ok(reply),
+            Ok(AttemptOutcome::Rejected) => return Err(ControllerError::Stopped),
             // Follow only one hint in a row, so that two nodes that name each other cause no busy loop.
-            Ok(Attempt::NotActive(better)) => {
-                hint = better.filter(|better| *better != node && hinted.is_none())
+            Ok(AttemptOutcome::NotActive(suggested)) => {
+                hint = suggested.filter(|suggested| *suggested != node && hinted.is_none())
             }
             // A retry would fail the same way.
             Err(error @ LinkError::TooLarge { .. }) => {
                 broker_log::warn!(node = node.0, %error, "request to the active controller is too large");
-                return Err(ControllerError::Refused(CoordError::InvalidRequest(error.to_string())));
+                return Err(ControllerError::Rejected(CoordError::InvalidRequest(error.to_string())));
             }
             Err(error) => {
                 broker_log::debug!(node = node.0, %error, "request to the active controller failed")
@@ -218,7 +223,7 @@ async fn ask_here<H: ControllerHost>(
             return Err(ControllerError::NotActive);
         }
         if hint.is_none() {
-            wait_for_news(shard).await;
+            back_off(shard).await;
         }
     }
 }
@@ -229,52 +234,56 @@ fn leader<H: ControllerHost>(shard: &Rc<H>) -> BrokerId {
 }
 
 /// Waits until a node other than `node` becomes the quorum leader.
-async fn replaced<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) {
+async fn wait_until_replaced<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) {
     let Some(quorum) = shard.metadata().quorum() else { return std::future::pending().await };
     // This may be older than the hint that named `node`: a node outside the quorum does not learn of new
     // leaders.
     let known = quorum.leadership();
-    quorum.wait_for_leadership(move |now| now != known && now.leader.is_some() && now.leader != node).await;
+    quorum
+        .wait_for_leadership(move |current| {
+            current != known && current.leader.is_some() && current.leader != node
+        })
+        .await;
 }
 
-async fn wait_for_news<H: ControllerHost>(shard: &Rc<H>) {
-    let Some(quorum) = shard.metadata().quorum() else { return shard.sleep(PAUSE).await };
+async fn back_off<H: ControllerHost>(shard: &Rc<H>) {
+    let Some(quorum) = shard.metadata().quorum() else { return shard.sleep(RETRY_BACKOFF).await };
     let known = quorum.leadership();
-    shard.timeout(PAUSE, quorum.wait_for_leadership(move |now| now != known)).await;
+    shard.timeout(RETRY_BACKOFF, quorum.wait_for_leadership(move |current| current != known)).await;
 }
 
 /// Picks a voter round-robin, for when the leader is unknown.
-fn some_voter<H: ControllerHost>(shard: &Rc<H>) -> BrokerId {
+fn pick_voter<H: ControllerHost>(shard: &Rc<H>) -> BrokerId {
     let voters = &shard.controller_config().voters;
     let next = &shard.metadata().control.next_voter;
-    let at = next.replace(next.get().wrapping_add(1));
-    voters.get(at % voters.len().max(1)).copied().unwrap_or(shard.broker_id())
+    let index = next.replace(next.get().wrapping_add(1));
+    voters.get(index % voters.len().max(1)).copied().unwrap_or(shard.broker_id())
 }
 
 /// Forwards a request to the active controller, from any shard. Resolves once all shards of this node have
 /// applied the result.
-pub fn ask<H: ControllerHost>(
+pub fn forward_request<H: ControllerHost>(
     shard: &Rc<H>,
     frame: Bytes,
-    patience: Duration,
-) -> impl Future<Output = Result<Answered, ControllerError>> + use<H> {
+    timeout: Duration,
+) -> impl Future<Output = Result<ControllerResponse, ControllerError>> + use<H> {
     shard.mesh().call(CONTROLLER_SHARD, move |shard: &Rc<H>| {
         let shard = Rc::clone(shard);
         async move {
-            let answered = ask_here(&shard, frame, patience).await?;
-            shard.metadata().applied.reach(answered.index).await;
-            Ok(answered)
+            let reply = send_with_retries(&shard, frame, timeout).await?;
+            shard.metadata().applied.wait_for(reply.index).await;
+            Ok(reply)
         }
     })
 }
 
 /// Sends one of this node's own requests to the active controller. Returns the result of `read` and the index
 /// of the resulting entry, without waiting for the shards to apply it.
-pub(super) async fn ask_own<'a, H: ControllerHost, Q, R>(
+pub(super) async fn call_controller<'a, H: ControllerHost, Q, R>(
     shard: &Rc<H>,
     request: &Q,
     version: i16,
-    patience: Duration,
+    timeout: Duration,
     read: impl for<'r> FnOnce(Q::Response<'r>) -> R,
 ) -> Result<(R, u64), ControllerError>
 where
@@ -282,12 +291,12 @@ where
 {
     let frame = request_frame(request, version)
         .map_err(|error| ControllerError::Failed(format!("cannot encode request: {error}")))?;
-    let answered = shard.mesh().call(CONTROLLER_SHARD, move |shard: &Rc<H>| {
+    let reply = shard.mesh().call(CONTROLLER_SHARD, move |shard: &Rc<H>| {
         let shard = Rc::clone(shard);
-        async move { ask_here(&shard, frame, patience).await }
+        async move { send_with_retries(&shard, frame, timeout).await }
     });
-    let Answered { response, index } = answered.await?;
-    let message = response_in::<Q::Response<'_>>(&response, version).map_err(|error| {
+    let ControllerResponse { response, index } = reply.await?;
+    let message = decode_response_frame::<Q::Response<'_>>(&response, version).map_err(|error| {
         broker_log::warn!(%error, "cannot decode the active controller's response");
         ControllerError::NotActive
     })?;

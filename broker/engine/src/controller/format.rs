@@ -24,8 +24,8 @@ pub(super) async fn check_nodes<H: ControllerHost>(
     let required: BTreeSet<_> = members.voters.into_iter().chain(brokers).collect();
     let mut nodes: BTreeSet<_> = required.iter().copied().chain(members.learners).collect();
     nodes.remove(&shard.broker_id());
-    let checks = nodes.into_iter().map(async |node| match shard.greet(node).await {
-        Ok(greeting) if greeting.format_version >= version => None,
+    let checks = nodes.into_iter().map(async |node| match shard.fetch_peer_info(node).await {
+        Ok(peer_info) if peer_info.format_version >= version => None,
         Ok(_) => Some(format!("Node {node} runs an older release: upgrade it first.")),
         // A retired controller, which can be unregistered only afterward.
         Err(_) if !required.contains(&node) => None,
@@ -44,7 +44,7 @@ pub(super) async fn check_nodes<H: ControllerHost>(
 
 /// Records in the data directory any format version that committed `records` finalize, before a shard acts on
 /// it.
-pub(super) fn records_committed(
+pub(super) fn on_records_committed(
     shard: &impl ControllerHost,
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {

@@ -13,7 +13,7 @@ pub fn problems(shard: &impl ControllerHost) -> Option<Vec<Problem>> {
         return None;
     }
     let mut observation = shard.with_topic_defaults(|defaults| {
-        Observation::of_metadata(
+        Observation::from_metadata(
             image.brokers(),
             image.topics().map(|topic| &**topic),
             defaults,
@@ -30,7 +30,7 @@ pub fn problems(shard: &impl ControllerHost) -> Option<Vec<Problem>> {
         has_diverged: member.has_diverged,
     });
     observation.members = members.collect();
-    let full = shard.metadata().controller.get()?.look(|_, sessions| sessions.full().brokers());
+    let full = shard.metadata().controller.get()?.inspect(|_, sessions| sessions.full().brokers());
     observation.lacks_controller = full.is_none();
     let mut full = full.unwrap_or_default();
     // A standalone node sends no heartbeats.

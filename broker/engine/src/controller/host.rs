@@ -28,7 +28,7 @@ use crate::data::host::AppendHost;
 use crate::links::DialHost;
 use crate::node::Error;
 
-/// A step of the metadata quorum, as reported to [`ControllerHost::witness_quorum`].
+/// A step of the metadata quorum, as reported to [`ControllerHost::on_quorum_event`].
 #[derive(Debug, Clone, Copy)]
 pub enum QuorumEvent<'a> {
     /// This node learned of a new leader or term.
@@ -74,7 +74,7 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
 
     /// Waits long enough for any running member of a cluster that includes this node to dial it. Returns the
     /// first node that does.
-    fn wait_for_caller(&self) -> impl Future<Output = Option<coord::types::BrokerId>> {
+    fn wait_for_inbound_peer(&self) -> impl Future<Output = Option<coord::types::BrokerId>> {
         std::future::ready(None)
     }
 
@@ -101,7 +101,7 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     fn disk_space(&self) -> Option<FileSystemSpace>;
 
     /// Applies committed records to the shard's image and logs.
-    fn take_records(
+    fn apply_records(
         self: &Rc<Self>,
         records: Arc<[MetadataRecord]>,
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>>;
@@ -113,7 +113,7 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>>;
 
     /// Replaces the shard's image, and creates or deletes logs to match.
-    fn take_image(
+    fn apply_image(
         self: &Rc<Self>,
         image: MetadataImage,
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>>;
@@ -125,16 +125,16 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     /// controller request.
     fn handle_forwarded(
         self: &Rc<Self>,
-        asker: BrokerId,
+        sender: BrokerId,
         frame: Bytes,
     ) -> LocalBoxFuture<'static, Option<Few<Bytes>>>;
 
     /// Reports a step of the quorum. The simulator checks these; a broker ignores them.
-    fn witness_quorum(&self, _event: QuorumEvent<'_>) {}
+    fn on_quorum_event(&self, _event: QuorumEvent<'_>) {}
 }
 
 /// Stops the node because the shell cannot continue.
 pub(super) fn fail(shard: &impl ControllerHost, error: &ControllerError) {
-    shard.witness_quorum(QuorumEvent::Failed(error));
+    shard.on_quorum_event(QuorumEvent::Failed(error));
     shard.fail(error.to_string());
 }

@@ -6,11 +6,11 @@ use std::rc::Rc;
 use broker_config::identity::Identity;
 use coord::metadata::DecideContext;
 use coord::recovery::recoveries_before;
-use storage::store::{next_strays, strays_directory};
+use storage::store::{next_strays_number, strays_directory};
 
 use super::bootstrap::has_other_voters;
 use super::host::ControllerHost;
-use crate::metadata::table;
+use crate::metadata::assignment;
 use crate::node::Error;
 
 const LOGGER: &str = "broker::controller::start";
@@ -18,7 +18,7 @@ const LOGGER: &str = "broker::controller::start";
 pub(super) fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<Identity>, Error> {
     let node_id = shard.broker_id().0;
     let data_dir = &shard.controller_config().data_dir;
-    let known = match shard.read_identity() {
+    let stored = match shard.read_identity() {
         // The cluster then treats the directory as new, and its replicas catch up.
         Err(error) if error.kind() == ErrorKind::InvalidData && has_other_voters(&**shard) => {
             broker_log::warn!(%error, "replacing a damaged meta.properties");
@@ -26,34 +26,34 @@ pub(super) fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<I
         }
         read => read.map_err(|source| Error::DataDir { path: data_dir.clone(), source })?,
     };
-    match known {
-        Some(known) if known.node_id != node_id => Err(Error::Unsuitable(format!(
+    match stored {
+        Some(stored) if stored.node_id != node_id => Err(Error::Other(format!(
             "the data directory {} belongs to node {} (meta.properties), but node_id is {}; start with node_id = {}, \
              or use a separate data directory for this node",
             data_dir.display(),
-            known.node_id,
+            stored.node_id,
             node_id,
-            known.node_id
+            stored.node_id
         ))),
-        known => Ok(known),
+        stored => Ok(stored),
     }
 }
 
 /// Returns the identity with a directory id, generating one if needed. The id is durable before this node
 /// votes or acknowledges anything.
-pub(super) fn with_directory<H: ControllerHost>(
+pub(super) fn ensure_directory_id<H: ControllerHost>(
     shard: &Rc<H>,
-    known: Option<Identity>,
+    stored: Option<Identity>,
 ) -> Result<Identity, Error> {
     let node_id = shard.broker_id().0;
-    let known = known.unwrap_or(Identity { node_id, has_stale_logs: true, ..Identity::default() });
-    if !known.directory_id.is_nil() {
-        return Ok(known);
+    let stored = stored.unwrap_or(Identity { node_id, has_stale_logs: true, ..Identity::default() });
+    if !stored.directory_id.is_nil() {
+        return Ok(stored);
     }
     let directory_id = DecideContext { random: &mut || shard.random_bits() }.new_id();
-    let known = Identity { directory_id, ..known };
-    write_identity(shard, &known)?;
-    Ok(known)
+    let stored = Identity { directory_id, ..stored };
+    write_identity(shard, &stored)?;
+    Ok(stored)
 }
 
 fn write_identity<H: ControllerHost>(shard: &Rc<H>, identity: &Identity) -> Result<(), Error> {
@@ -74,20 +74,20 @@ pub(super) fn check_cluster_to_join<H: ControllerHost>(
         return Ok(());
     };
     let [configured, found] = [configured, found].map(protocol::uuid_text);
-    Err(Error::Unsuitable(format!(
+    Err(Error::Other(format!(
         "the cluster id is set to {configured}, but the controllers belong to cluster {found}"
     )))
 }
 
 /// Binds the data directory to the image's cluster. Fails if it belongs to another one.
-pub(super) fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity) -> Result<(), Error> {
+pub(super) fn bind_to_cluster<H: ControllerHost>(shard: &Rc<H>, stored: Identity) -> Result<(), Error> {
     let (data_dir, image) = (&shard.controller_config().data_dir, shard.image());
     let cluster_id = protocol::uuid_text(image.cluster_id());
-    match &known.cluster_id {
-        Some(known) if *known == cluster_id => {}
-        Some(known) => {
-            return Err(Error::Unsuitable(format!(
-                "the data directory {} belongs to cluster {known} (meta.properties), but its metadata log belongs to \
+    match &stored.cluster_id {
+        Some(stored) if *stored == cluster_id => {}
+        Some(stored) => {
+            return Err(Error::Other(format!(
+                "the data directory {} belongs to cluster {stored} (meta.properties), but its metadata log belongs to \
                  cluster {cluster_id}: one of the files was copied from another cluster",
                 data_dir.display(),
             )));
@@ -95,7 +95,7 @@ pub(super) fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity)
         None => {
             check_cluster_to_join(shard, image.cluster_id())?;
             let cluster_id = Some(cluster_id.clone());
-            write_identity(shard, &Identity { cluster_id, ..known })?;
+            write_identity(shard, &Identity { cluster_id, ..stored })?;
         }
     }
     shard.set_cluster_id(image.cluster_id());
@@ -111,32 +111,33 @@ pub(super) fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity)
 /// Quarantines unassigned partitions if the node cannot compare its history with the quorum's, and so cannot
 /// trust reassignments. That applies to its first start in a cluster, and after a quorum recovery, the loss
 /// of the metadata log, or a restore of only the primary directory.
-pub(super) async fn keep_strays<H: ControllerHost>(
+pub(super) async fn quarantine_strays<H: ControllerHost>(
     shard: &Rc<H>,
     disk: &H::Disk,
-    mut known: Identity,
+    mut stored: Identity,
     has_lost_log: bool,
 ) -> Result<Identity, Error> {
     let recoveries = recoveries_before(shard.metadata().applied.index());
     let failed =
         |position| move |error| Error::storage(position, "cannot set aside stray partitions", &error);
     let lacks_history = has_lost_log
-        || known.cluster_id.is_none()
-        || known.recoveries != recoveries
+        || stored.cluster_id.is_none()
+        || stored.recoveries != recoveries
         || shard.is_primary_outdated();
-    if known.strays == 0 && lacks_history {
+    if stored.strays == 0 && lacks_history {
         for (position, data_dir) in shard.data_dirs().into_iter().enumerate() {
-            known.strays = known.strays.max(next_strays(disk, data_dir).await.map_err(failed(position))?);
+            stored.strays =
+                stored.strays.max(next_strays_number(disk, data_dir).await.map_err(failed(position))?);
         }
-        known.recoveries = recoveries;
-        write_identity(shard, &known)?;
+        stored.recoveries = recoveries;
+        write_identity(shard, &stored)?;
     }
     for (position, data_dir) in shard.data_dirs().into_iter().enumerate() {
-        let Some(target) = strays_directory(data_dir, known.strays) else { break };
-        let is_here = |state: &_| shard.directory_of(state) == Some(position);
-        table::set_aside_strays(disk, data_dir, &shard.image(), is_here, &target)
+        let Some(target) = strays_directory(data_dir, stored.strays) else { break };
+        let is_assigned = |state: &_| shard.directory_of(state) == Some(position);
+        assignment::quarantine_strays(disk, data_dir, &shard.image(), is_assigned, &target)
             .await
             .map_err(failed(position))?;
     }
-    Ok(known)
+    Ok(stored)
 }

@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use coord::replica::{AlterPartition, AlterRefusal};
+use coord::replica::{AlterPartition, AlterPartitionError};
 use coord::types::BrokerId;
 use protocol::ErrorCode;
 use storage::TopicIdPartition;
@@ -62,14 +62,19 @@ async fn send_queued<H: ControllerHost>(shard: Rc<H>) {
         };
         let is_ineligible = outcomes.contains(&Err(ErrorCode::INELIGIBLE_REPLICA));
         for (((id, proposal), outcome), change) in proposals.iter().zip(outcomes).zip(changes) {
-            counters.note_proposal(outcome.is_ok(), change);
-            let refusal = match outcome {
+            counters.record_proposal(outcome.is_ok(), change);
+            let rejection = match outcome {
                 Ok(()) => continue,
-                Err(ErrorCode::INELIGIBLE_REPLICA) => AlterRefusal::Ineligible,
+                Err(ErrorCode::INELIGIBLE_REPLICA) => AlterPartitionError::Ineligible,
                 // The metadata shows whether it was superseded; otherwise the replica retries.
-                Err(_) => AlterRefusal::Outdated,
+                Err(_) => AlterPartitionError::Outdated,
             };
-            replicas::refused(&shard, id, (proposal.leader_epoch, proposal.partition_epoch), refusal);
+            replicas::on_alter_rejected(
+                &shard,
+                id,
+                (proposal.leader_epoch, proposal.partition_epoch),
+                rejection,
+            );
         }
         // Avoid a busy loop: a replica follows such a rejection with another proposal immediately, and a
         // controller on this shard responds without yielding.

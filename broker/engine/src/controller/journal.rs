@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use coord::metadata::{MetadataImage, decode_entry, encode_entry};
-use coord::quorum::{JournalRecord, Persist, Recovered, bootstrap, recover};
+use coord::quorum::{JournalRecord, Persist, RecoveredState, bootstrap, recover};
 use coord::types::BrokerId;
 use storage::StorageError;
 use storage::disk::Disk;
@@ -33,13 +33,13 @@ const BATCH_MAX: usize = 1000;
 #[derive(Debug, Default)]
 pub struct JournalSize {
     bytes: Cell<u64>,
-    after_snapshot: Cell<u64>,
+    bytes_after_snapshot: Cell<u64>,
 }
 
 impl JournalSize {
     /// Whether the journal has at least `bytes_min` and has doubled since the last snapshot.
     pub fn has_grown(&self, bytes_min: u64) -> bool {
-        self.bytes.get() >= 2 * self.after_snapshot.get().max(bytes_min / 2)
+        self.bytes.get() >= 2 * self.bytes_after_snapshot.get().max(bytes_min / 2)
     }
 }
 
@@ -61,17 +61,17 @@ pub enum OpenError {
 }
 
 /// An open journal and the state recovered from it.
-pub struct Found<D: Disk> {
+pub struct OpenedJournal<D: Disk> {
     pub journal: Journal<D>,
-    pub recovered: Recovered,
+    pub recovered: RecoveredState,
     /// Whether the journal was empty or missing, because the node or its disk is new.
     pub is_new: bool,
 }
 
-impl<D: Disk> Found<D> {
+impl<D: Disk> OpenedJournal<D> {
     /// Bootstraps a quorum of `voters` in a new journal. Without voters the journal stays empty, and the log
     /// is replicated from the leader.
-    pub async fn begin(&mut self, voters: &[BrokerId]) -> Result<(), ControllerError> {
+    pub async fn bootstrap(&mut self, voters: &[BrokerId]) -> Result<(), ControllerError> {
         if !self.is_new || voters.is_empty() {
             return Ok(());
         }
@@ -84,32 +84,37 @@ impl<D: Disk> Found<D> {
 
 impl<D: Disk> Journal<D> {
     /// Opens the journal, or creates an empty one; see [`OpenedJournal::bootstrap`].
-    pub async fn open(disk: D, data_dir: &Path, me: BrokerId) -> Result<Found<D>, OpenError> {
+    pub async fn open(disk: D, data_dir: &Path, me: BrokerId) -> Result<OpenedJournal<D>, OpenError> {
         let path = data_dir.join(FILE);
-        let (log, kept) = RecordLog::open(disk, &path).await.map_err(|error| match error {
+        let (log, stored) = RecordLog::open(disk, &path).await.map_err(|error| match error {
             StorageError::Corrupt { .. } => OpenError::Corrupt(error.to_string()),
             error => failed(error).into(),
         })?;
         let size = Rc::new(JournalSize { bytes: Cell::new(log.size_bytes()), ..JournalSize::default() });
         let mut journal = Journal { log, size };
         let damaged = |error: String| ControllerError::Failed(format!("{}: {error}", path.display()));
-        let is_new = kept.is_empty();
-        let records = if is_of_former_format(&kept) {
-            let image = replay_former_format(&kept).map_err(damaged)?;
+        let is_new = stored.is_empty();
+        let records = if is_legacy_format(&stored) {
+            let image = replay_legacy_format(&stored).map_err(damaged)?;
             let records = bootstrap(&[me], encode_image(&image));
             journal.rewrite(&records).await?;
-            broker_log::info!(entries = kept.len(), "converted the metadata log to the quorum format");
+            broker_log::info!(entries = stored.len(), "converted the metadata log to the quorum format");
             records
         } else {
-            let decoded: Result<Vec<_>, _> = kept.iter().map(|bytes| JournalRecord::decode(bytes)).collect();
+            let decoded: Result<Vec<_>, _> =
+                stored.iter().map(|bytes| JournalRecord::decode(bytes)).collect();
             decoded.map_err(|error| damaged(error.to_string()))?
         };
         let recovered = recover(records).map_err(|error| damaged(error.to_string()))?;
-        Ok(Found { journal, recovered, is_new })
+        Ok(OpenedJournal { journal, recovered, is_new })
     }
 
     /// Renames a corrupt journal to `metadata.log.damaged`, and creates an empty one.
-    pub async fn start_over(disk: D, data_dir: &Path, me: BrokerId) -> Result<Found<D>, ControllerError> {
+    pub async fn recreate(
+        disk: D,
+        data_dir: &Path,
+        me: BrokerId,
+    ) -> Result<OpenedJournal<D>, ControllerError> {
         let mut opened = Self::open(disk.clone(), data_dir, me).await;
         if let Err(OpenError::Corrupt(_)) = opened {
             let renamed = disk.rename(&data_dir.join(FILE), &data_dir.join(format!("{FILE}.damaged"))).await;
@@ -136,7 +141,7 @@ impl<D: Disk> Journal<D> {
         let before = self.size.bytes.get();
         self.log.rewrite(&encoded).await.map_err(failed)?;
         self.size.bytes.set(self.log.size_bytes());
-        self.size.after_snapshot.set(self.log.size_bytes());
+        self.size.bytes_after_snapshot.set(self.log.size_bytes());
         broker_log::info!(
             before_bytes = before,
             after_bytes = self.log.size_bytes(),
@@ -150,38 +155,38 @@ impl<D: Disk> Journal<D> {
     pub async fn run(
         mut self,
         mut persists: mpsc::UnboundedReceiver<Persist>,
-        done: impl Fn(u64),
+        on_durable: impl Fn(u64),
     ) -> Result<(), ControllerError> {
         let mut batch = Vec::new();
         while persists.recv_many(&mut batch, BATCH_MAX).await > 0 {
-            let mut appended = Vec::new();
+            let mut pending = Vec::new();
             let mut last = 0;
             for Persist { number, rewrites, mut records } in batch.drain(..) {
                 last = number;
                 if rewrites {
-                    self.append(&appended).await?;
-                    appended.clear();
+                    self.append(&pending).await?;
+                    pending.clear();
                     self.rewrite(&records).await?;
                 } else {
-                    appended.append(&mut records);
+                    pending.append(&mut records);
                 }
             }
-            self.append(&appended).await?;
-            done(last);
+            self.append(&pending).await?;
+            on_durable(last);
         }
         Ok(())
     }
 }
 
-fn is_of_former_format(kept: &[Bytes]) -> bool {
+fn is_legacy_format(stored: &[Bytes]) -> bool {
     // No quorum journal record decodes as a non-empty entry. Its second byte, the kind, would be the first
     // byte of the record count, and for kind 0 the rest of the count comes from a term below 2^32.
-    kept.first().is_some_and(|first| decode_entry(first).is_ok())
+    stored.first().is_some_and(|first| decode_entry(first).is_ok())
 }
 
-fn replay_former_format(kept: &[Bytes]) -> Result<MetadataImage, String> {
+fn replay_legacy_format(stored: &[Bytes]) -> Result<MetadataImage, String> {
     let mut image = MetadataImage::new();
-    for (index, entry) in kept.iter().enumerate() {
+    for (index, entry) in stored.iter().enumerate() {
         let damaged = |error: String| format!("entry {index}: {error}");
         let records = decode_entry(entry).map_err(|error| damaged(error.to_string()))?;
         image.replay_all(&records).map_err(|error| damaged(error.to_string()))?;
@@ -221,23 +226,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_former_format_is_told_from_every_record_of_a_journal() {
+    fn no_journal_record_is_mistaken_for_the_legacy_format() {
         let cluster = MetadataRecord::Cluster { cluster_id: Uuid::from_u128(1) };
-        let former = [Bytes::from(encode_entry(&[cluster]))];
-        assert!(is_of_former_format(&former));
-        assert_eq!(replay_former_format(&former).unwrap().cluster_id(), Uuid::from_u128(1));
+        let legacy = [Bytes::from(encode_entry(&[cluster]))];
+        assert!(is_legacy_format(&legacy));
+        assert_eq!(replay_legacy_format(&legacy).unwrap().cluster_id(), Uuid::from_u128(1));
         let position = LogPosition { term: 3, index: 9 };
         let entry = |data| JournalRecord::Entry(LogEntry { position, kind: EntryKind::Data, data });
         let vote = |term, commit| JournalRecord::Vote(Vote { term, vote: BrokerId(1), commit });
-        let mut records = bootstrap(&[BrokerId(1)], former[0].clone());
-        records.extend([entry(former[0].clone()), vote(0, 0), vote(1, 7), vote(u64::from(u32::MAX), 1)]);
+        let mut records = bootstrap(&[BrokerId(1)], legacy[0].clone());
+        records.extend([entry(legacy[0].clone()), vote(0, 0), vote(1, 7), vote(u64::from(u32::MAX), 1)]);
         for record in records {
-            assert!(!is_of_former_format(&[record.encode().into()]), "{record:?}");
+            assert!(!is_legacy_format(&[record.encode().into()]), "{record:?}");
         }
     }
 
     #[test]
-    fn an_image_survives_its_snapshot_and_nothing_is_the_empty_image() {
+    fn an_image_round_trips_through_a_snapshot_and_empty_data_is_the_empty_image() {
         let mut image = MetadataImage::new();
         image.replay(&MetadataRecord::Cluster { cluster_id: Uuid::from_u128(5) }).unwrap();
         assert_eq!(decode_image(&encode_image(&image)).unwrap(), image);

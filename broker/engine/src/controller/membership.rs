@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use uuid::Uuid;
 
 use super::config::millis;
-use super::control::ask_own;
+use super::control::call_controller;
 use super::host::ControllerHost;
 use super::{ControllerError, rejoin};
 
@@ -33,9 +33,9 @@ const REGISTRATION_VERSION: i16 = 4;
 const HEARTBEAT_VERSION: i16 = 1;
 const UPDATE_VOTER_VERSION: i16 = 0;
 /// The delay between registration attempts, and between heartbeats while the broker is fenced.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// How long one attempt waits for an active controller.
-const ATTEMPT: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a registration may fail before a warning. A healthy quorum can need several election timeouts, if
 /// its votes split.
 const REGISTRATION_WARNING_DELAY: Duration = Duration::from_secs(10);
@@ -46,25 +46,25 @@ pub struct Membership {
     incarnation_id: Cell<Uuid>,
     broker_epoch: Cell<i64>,
     /// When the last heartbeat that got a response was sent.
-    heard_ms: Cell<MonotonicMs>,
+    last_contact_ms: Cell<MonotonicMs>,
     /// Whether the broker has requested a controlled shutdown.
-    is_leaving: Cell<bool>,
+    wants_shutdown: Cell<bool>,
     /// Whether the controller has approved the shutdown.
-    may_stop: Cell<bool>,
+    is_shutdown_approved: Cell<bool>,
     /// The shards that reject appends because their disk is full.
     full_shards: RefCell<BTreeSet<ShardId>>,
-    hurry: Notify,
+    heartbeat_now: Notify,
 }
 
 impl Membership {
     /// Records whether a shard's disk is full, and reports it to the active controller with an immediate
     /// heartbeat.
-    pub fn note_disk(&self, shard: ShardId, is_full: bool) {
+    pub fn set_disk_full(&self, shard: ShardId, is_full: bool) {
         match is_full {
             true => self.full_shards.borrow_mut().insert(shard),
             false => self.full_shards.borrow_mut().remove(&shard),
         };
-        self.hurry.notify_one();
+        self.heartbeat_now.notify_one();
     }
 
     /// Whether any shard rejects appends because its disk is full.
@@ -78,8 +78,8 @@ impl Membership {
     }
 
     /// When the last heartbeat that got a response was sent.
-    pub(super) fn heard_ms(&self) -> MonotonicMs {
-        self.heard_ms.get()
+    pub(super) fn last_contact_ms(&self) -> MonotonicMs {
+        self.last_contact_ms.get()
     }
 }
 
@@ -87,34 +87,34 @@ impl Membership {
 /// Returns the index of the registration's entry.
 pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool) -> u64 {
     if is_new {
-        rejoin::suspect_logs(&**shard);
+        rejoin::mark_logs_stale(&**shard);
     }
     let membership = &shard.metadata().membership;
     membership.incarnation_id.set(rejoin::next_incarnation(&**shard));
-    let began_ms = shard.now_ms();
-    let (mut is_told, mut is_verified) = (false, is_new);
+    let start_ms = shard.now_ms();
+    let (mut has_warned, mut is_verified) = (false, is_new);
     loop {
         let attempt = async {
             if !is_verified {
                 rejoin::verify_log(shard).await?;
                 is_verified = true;
             }
-            try_to_register(shard, is_new).await
+            try_register(shard, is_new).await
         };
         match attempt.await {
             Ok((Ok(broker_epoch), index)) => {
                 rejoin::confirm_incarnation(&**shard, membership.incarnation_id.get(), broker_epoch);
                 membership.broker_epoch.set(broker_epoch);
-                membership.heard_ms.set(shard.now_ms());
+                membership.last_contact_ms.set(shard.now_ms());
                 broker_log::info!(broker_epoch, "registered with the active controller");
                 return index;
             }
-            Ok((Err(ErrorCode::INVALID_VOTER_KEY), _)) => rejoin::remove_former_self(shard).await,
+            Ok((Err(ErrorCode::INVALID_VOTER_KEY), _)) => rejoin::remove_stale_voter(shard).await,
             Ok((Err(ErrorCode::INVALID_REGISTRATION), _)) if !is_new => {
                 broker_log::warn!(
                     "the data directory was restored from a backup; its replicas have to catch up before they can lead"
                 );
-                rejoin::suspect_logs(&**shard);
+                rejoin::mark_logs_stale(&**shard);
                 is_new = true;
             }
             Ok((Err(error), _)) => broker_log::warn!(
@@ -122,8 +122,8 @@ pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool)
                 "the active controller rejected this broker's registration; retrying"
             ),
             Err(error) => {
-                if !is_told && shard.now_ms() - began_ms > millis(REGISTRATION_WARNING_DELAY) {
-                    is_told = true;
+                if !has_warned && shard.now_ms() - start_ms > millis(REGISTRATION_WARNING_DELAY) {
+                    has_warned = true;
                     let voters: Vec<_> = shard.controller_config().voters.iter().map(|id| id.0).collect();
                     broker_log::warn!(
                         %error,
@@ -133,11 +133,11 @@ pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool)
                 }
             }
         }
-        shard.sleep(PAUSE).await;
+        shard.sleep(RETRY_BACKOFF).await;
     }
 }
 
-async fn try_to_register<H: ControllerHost>(
+async fn try_register<H: ControllerHost>(
     shard: &Rc<H>,
     is_new: bool,
 ) -> Result<(Result<i64, ErrorCode>, u64), ControllerError> {
@@ -174,16 +174,18 @@ async fn try_to_register<H: ControllerHost>(
         previous_broker_epoch: if is_new { -1 } else { rejoin::previous_broker_epoch(&**shard) },
         ..Default::default()
     };
-    ask_own(shard, &request, REGISTRATION_VERSION, ATTEMPT, |response| match ErrorCode(response.error_code) {
-        ErrorCode::NONE => Ok(response.broker_epoch),
-        error => Err(error),
+    call_controller(shard, &request, REGISTRATION_VERSION, ATTEMPT_TIMEOUT, |response| {
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE => Ok(response.broker_epoch),
+            error => Err(error),
+        }
     })
     .await
 }
 
 /// Reports the directory id of a controller-only node to the active controller. It always does, because the
 /// local image may be too old to show whether the id is registered.
-pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
+pub(super) async fn report_directory<H: ControllerHost>(shard: Rc<H>) {
     let Some(endpoint) = &shard.controller_config().cluster_endpoint else { return };
     let directory = shard.metadata().directory_id.get();
     while !shard.is_closing() && directory == shard.metadata().directory_id.get() {
@@ -200,20 +202,20 @@ pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
             }],
             ..Default::default()
         };
-        let asked = ask_own(&shard, &request, UPDATE_VOTER_VERSION, ATTEMPT, |response| {
+        let call = call_controller(&shard, &request, UPDATE_VOTER_VERSION, ATTEMPT_TIMEOUT, |response| {
             ErrorCode(response.error_code)
         });
-        match asked.await {
+        match call.await {
             Ok((ErrorCode::NONE, index)) => {
                 // A new node that is not among the configured voters has ignored the quorum until now.
                 if let Some(quorum) = shard.metadata().quorum() {
-                    quorum.open();
+                    quorum.accept_messages();
                 }
-                shard.metadata().applied.reach(index).await;
+                shard.metadata().applied.wait_for(index).await;
                 return rejoin::become_voter(Rc::clone(&shard)).await;
             }
             Ok((ErrorCode::INVALID_VOTER_KEY, _)) => {
-                rejoin::remove_former_self(&shard).await;
+                rejoin::remove_stale_voter(&shard).await;
                 continue;
             }
             Ok((error, _)) => {
@@ -221,27 +223,27 @@ pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
                     error = error.name(),
                     "the active controller rejected this voter's data directory"
                 );
-                shard.sleep(ATTEMPT).await;
+                shard.sleep(ATTEMPT_TIMEOUT).await;
             }
             Err(error) => {
                 broker_log::debug!(%error, "cannot report this node's directory id: no active controller")
             }
         }
-        shard.sleep(ATTEMPT).await;
+        shard.sleep(ATTEMPT_TIMEOUT).await;
     }
 }
 
 /// Sends heartbeats until shutdown.
-pub(super) async fn keep_alive<H: ControllerHost>(shard: Rc<H>) {
+pub(super) async fn heartbeat_loop<H: ControllerHost>(shard: Rc<H>) {
     let interval = shard.controller_config().heartbeat_interval;
-    let patience = shard.controller_config().session_timeout / 2;
-    shard.metadata().membership.heard_ms.set(shard.now_ms());
+    let timeout = shard.controller_config().session_timeout / 2;
+    shard.metadata().membership.last_contact_ms.set(shard.now_ms());
     let mut is_fenced = true;
     while !shard.is_closing() {
         // The timeout detects a lost response: the link may have no other traffic that would reveal its
         // failure.
-        let answered = shard.timeout(patience, heartbeat(&shard)).await;
-        match answered.unwrap_or(Err(ControllerError::NotActive)) {
+        let reply = shard.timeout(timeout, heartbeat(&shard)).await;
+        match reply.unwrap_or(Err(ControllerError::NotActive)) {
             Ok(Ok(now_fenced)) => {
                 if is_fenced && !now_fenced {
                     broker_log::info!("this broker is unfenced");
@@ -257,13 +259,13 @@ pub(super) async fn keep_alive<H: ControllerHost>(shard: Rc<H>) {
             }
             // `controlled_shutdown` logs a shutdown that was not approved. Afterward, this node no longer
             // participates in the quorum.
-            Err(_) if shard.metadata().membership.is_leaving.get() || shard.is_closing() => {}
+            Err(_) if shard.metadata().membership.wants_shutdown.get() || shard.is_closing() => {}
             Err(error) => broker_log::warn!(%error, "cannot send a heartbeat to the active controller"),
         }
-        let pause = if is_fenced { interval.min(PAUSE) } else { interval };
+        let delay = if is_fenced { interval.min(RETRY_BACKOFF) } else { interval };
         let membership = &shard.metadata().membership;
-        let hurried = std::pin::pin!(membership.hurry.notified());
-        select(hurried, shard.sleep(pause)).await;
+        let triggered = std::pin::pin!(membership.heartbeat_now.notified());
+        select(triggered, shard.sleep(delay)).await;
     }
 }
 
@@ -276,7 +278,7 @@ async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, Erro
         broker_id: shard.broker_id().0,
         broker_epoch: membership.broker_epoch.get(),
         current_metadata_offset: shard.image().next_offset() - 1,
-        want_shut_down: membership.is_leaving.get(),
+        want_shut_down: membership.wants_shutdown.get(),
         // Controllers of older releases know only this field.
         offline_log_dirs: match shard.image().format_version() < FormatVersion::V2
             && full.contains(&PRIMARY_DIRECTORY)
@@ -288,20 +290,20 @@ async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, Erro
         ..Default::default()
     };
     let sent_ms = shard.now_ms();
-    let answered = ask_own(shard, &request, HEARTBEAT_VERSION, ATTEMPT, |response| {
+    let reply = call_controller(shard, &request, HEARTBEAT_VERSION, ATTEMPT_TIMEOUT, |response| {
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok((response.is_fenced, response.should_shut_down)),
             error => Err(error),
         }
     });
-    let (outcome, index) = answered.await?;
-    membership.heard_ms.set(sent_ms);
+    let (outcome, index) = reply.await?;
+    membership.last_contact_ms.set(sent_ms);
     Ok(match outcome {
-        Ok((is_fenced, may_stop)) => {
-            if may_stop {
+        Ok((is_fenced, is_shutdown_approved)) => {
+            if is_shutdown_approved {
                 // Apply the leadership changes before this broker stops accepting clients.
-                shard.metadata().applied.reach(index).await;
-                membership.may_stop.set(true);
+                shard.metadata().applied.wait_for(index).await;
+                membership.is_shutdown_approved.set(true);
             }
             Ok(is_fenced)
         }
@@ -311,40 +313,40 @@ async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, Erro
 
 /// Requests a controlled shutdown, and waits up to `timeout` until leadership has moved to other brokers
 /// wherever possible. A quorum leader also transfers that role.
-pub async fn leave<H: ControllerHost>(shard: &Rc<H>, patience: Duration) {
+pub async fn controlled_shutdown<H: ControllerHost>(shard: &Rc<H>, timeout: Duration) {
     let config = shard.controller_config();
     if config.is_standalone() {
         return;
     }
     let Some(quorum) = shard.metadata().quorum() else { return };
-    let deadline = shard.now_ms() + millis(patience);
+    let deadline = shard.now_ms() + millis(timeout);
     let membership = &shard.metadata().membership;
     if config.is_broker {
-        membership.is_leaving.set(true);
-        membership.hurry.notify_one();
-        let mut last_led = shard.now_ms();
+        membership.wants_shutdown.set(true);
+        membership.heartbeat_now.notify_one();
+        let mut leader_seen_ms = shard.now_ms();
 
-        while !membership.may_stop.get() && shard.now_ms() < deadline {
-            shard.sleep(PAUSE / 10).await;
+        while !membership.is_shutdown_approved.get() && shard.now_ms() < deadline {
+            shard.sleep(RETRY_BACKOFF / 10).await;
             if quorum.leadership().leader.is_some() {
-                last_led = shard.now_ms();
-            } else if shard.now_ms() - last_led > 3 * millis(config.election_timeout) {
+                leader_seen_ms = shard.now_ms();
+            } else if shard.now_ms() - leader_seen_ms > 3 * millis(config.election_timeout) {
                 // The other nodes are down, so none can take over.
                 break;
             }
         }
-        if !membership.may_stop.get() {
+        if !membership.is_shutdown_approved.get() {
             broker_log::warn!(
                 "the active controller did not approve the controlled shutdown; stopping anyway"
             );
         }
     }
-    if let Some(heir) = quorum.hand_over() {
+    if let Some(successor) = quorum.transfer_leadership() {
         let me: BrokerId = shard.broker_id();
-        let handed = quorum.wait_for_leadership(move |now| now.leader != me);
+        let transferred = quorum.wait_for_leadership(move |current| current.leader != me);
         let remaining = Duration::from_millis((deadline - shard.now_ms()).max(0).unsigned_abs());
-        shard.timeout(remaining.min(ATTEMPT), handed).await;
-        broker_log::info!(heir = heir.0, "transferred leadership of the metadata quorum");
+        shard.timeout(remaining.min(ATTEMPT_TIMEOUT), transferred).await;
+        broker_log::info!(heir = successor.0, "transferred leadership of the metadata quorum");
     }
     shard.metadata().applied.close(&quorum).await;
 }

@@ -5,10 +5,10 @@ use std::rc::Rc;
 
 use broker_runtime::metrics::Samples;
 use coord::health::ProblemKind;
-use coord::metadata::census::cluster_census;
+use coord::metadata::stats::cluster_stats;
 
 use super::host::ControllerHost;
-use super::{Quorum, contact, health};
+use super::{Quorum, connectivity, health};
 
 /// Adds the metrics, if this is shard 0 and it has joined the quorum.
 pub fn collect<H: ControllerHost>(shard: &Rc<H>, samples: &mut Samples) {
@@ -22,11 +22,11 @@ pub fn collect<H: ControllerHost>(shard: &Rc<H>, samples: &mut Samples) {
 }
 
 fn collect_health<H: ControllerHost>(shard: &Rc<H>, samples: &mut Samples) {
-    let is_excluded = contact::exclusion(shard).is_some_and(|why| !why.stays_ready());
+    let is_excluded = connectivity::exclusion(shard).is_some_and(|reason| !reason.stays_ready());
     let help = "1 if this node is cut off from its cluster, so that it does not report ready.";
     samples.gauge("broker_node_excluded", help, &[], f64::from(is_excluded));
     let problems = health::problems(&**shard).unwrap_or_default();
-    for kind in ProblemKind::OF_CONTROLLER {
+    for kind in ProblemKind::VISIBLE_TO_CONTROLLER {
         samples.gauge(
             "broker_cluster_problems",
             "Problems that `brokerctl cluster --check` reports, by kind. Always 0 on a node that follows an active controller.",
@@ -53,12 +53,12 @@ fn collect_quorum<H: ControllerHost>(shard: &Rc<H>, quorum: &Quorum<H>, samples:
         (
             "kafka_server_raft_metrics_high_watermark",
             "Index of the last metadata log entry known to be committed.",
-            status.committed as f64,
+            status.commit_index as f64,
         ),
         (
             "kafka_server_raft_metrics_log_end_offset",
             "Index of the last entry in this node's metadata log.",
-            status.last as f64,
+            status.last_index as f64,
         ),
         (
             "kafka_server_raft_metrics_number_of_voters",
@@ -83,7 +83,7 @@ fn collect_quorum<H: ControllerHost>(shard: &Rc<H>, quorum: &Quorum<H>, samples:
         (
             "broker_quorum_links",
             "Number of quorum members this node has a link to.",
-            quorum.linked().len() as f64,
+            quorum.connected_members().len() as f64,
         ),
     ];
     for (name, help, value) in gauges {
@@ -92,22 +92,22 @@ fn collect_quorum<H: ControllerHost>(shard: &Rc<H>, quorum: &Quorum<H>, samples:
 }
 
 fn collect_cluster<H: ControllerHost>(shard: &Rc<H>, samples: &mut Samples) {
-    let census = cluster_census(&shard.image());
+    let counts = cluster_stats(&shard.image());
     let gauges = [
         (
             "active_controller_count",
             "1 on the active controller, otherwise 0. The sum over all nodes should be 1.",
             usize::from(shard.metadata().is_active()),
         ),
-        ("active_broker_count", "Number of unfenced brokers.", census.active_brokers),
-        ("fenced_broker_count", "Number of registered brokers that are fenced.", census.fenced_brokers),
-        ("global_topic_count", "Number of topics in the cluster.", census.topics),
-        ("global_partition_count", "Number of partitions in the cluster.", census.partitions),
-        ("offline_partitions_count", "Number of partitions without a leader.", census.offline),
+        ("active_broker_count", "Number of unfenced brokers.", counts.active_brokers),
+        ("fenced_broker_count", "Number of registered brokers that are fenced.", counts.fenced_brokers),
+        ("global_topic_count", "Number of topics in the cluster.", counts.topics),
+        ("global_partition_count", "Number of partitions in the cluster.", counts.partitions),
+        ("offline_partitions_count", "Number of partitions without a leader.", counts.offline),
         (
             "preferred_replica_imbalance_count",
             "Number of partitions whose leader is not the preferred replica.",
-            census.not_preferred,
+            counts.not_preferred,
         ),
     ];
     for (name, help, count) in gauges {

@@ -30,9 +30,8 @@ mod apply;
 mod bootstrap;
 pub mod commands;
 mod config;
-pub mod contact;
+pub mod connectivity;
 pub mod control;
-pub mod duties;
 mod format;
 pub mod health;
 mod host;
@@ -49,6 +48,7 @@ mod registration;
 mod rejoin;
 mod shard_metadata;
 pub mod start;
+pub mod tasks;
 pub mod voters;
 pub(crate) mod watched;
 

@@ -24,10 +24,10 @@ use crate::replication::ReplicaLink;
 const LOGGER: &str = "broker::controller::peers";
 
 /// Each link starts with a preamble: version u8 (= 1) | id of the sender's data directory, 16 bytes.
-const OPENING_VERSION: u8 = 1;
-const OPENING_BYTES: usize = 17;
+const PREAMBLE_VERSION: u8 = 1;
+const PREAMBLE_BYTES: usize = 17;
 /// A link that closes sooner than this is redialed only after a backoff.
-const LASTING_MS: i64 = 1000;
+const STABLE_LINK_MS: i64 = 1000;
 /// The maximum number of queued messages per member.
 const QUEUE_MAX: usize = 512;
 
@@ -40,12 +40,12 @@ pub struct Peers {
 #[derive(Default)]
 struct Queue {
     messages: RefCell<VecDeque<QuorumMessage>>,
-    arrived: Notify,
+    enqueued: Notify,
     /// Interrupts the backoff before the next dial.
     redial: Notify,
-    is_linked: Cell<bool>,
+    is_connected: Cell<bool>,
     /// Since when the member has been refusing connections.
-    gone_since_ms: Cell<Option<MonotonicMs>>,
+    down_since_ms: Cell<Option<MonotonicMs>>,
 }
 
 impl Peers {
@@ -54,7 +54,7 @@ impl Peers {
         let to = message.to();
         let queue = Rc::clone(self.queues.borrow_mut().entry(to).or_insert_with(|| {
             let queue = Rc::new(Queue::default());
-            shard.spawn(Box::pin(serve(Rc::clone(shard), Rc::downgrade(quorum), to, Rc::clone(&queue))));
+            shard.spawn(Box::pin(run_sender(Rc::clone(shard), Rc::downgrade(quorum), to, Rc::clone(&queue))));
             queue
         }));
         let mut messages = queue.messages.borrow_mut();
@@ -62,7 +62,7 @@ impl Peers {
             messages.pop_front();
         }
         messages.push_back(message);
-        queue.arrived.notify_one();
+        queue.enqueued.notify_one();
     }
 
     /// Dials a member immediately if the last attempt has failed: it has just sent a request that cannot
@@ -74,60 +74,65 @@ impl Peers {
     }
 
     /// The members with an open outbound link.
-    pub fn linked(&self) -> Vec<BrokerId> {
+    pub fn connected_members(&self) -> Vec<BrokerId> {
         let queues = self.queues.borrow();
-        queues.iter().filter(|(_, queue)| queue.is_linked.get()).map(|(id, _)| *id).collect()
+        queues.iter().filter(|(_, queue)| queue.is_connected.get()).map(|(id, _)| *id).collect()
     }
 
     /// The members that refuse connections, and since when.
-    pub fn gone(&self) -> Vec<(BrokerId, MonotonicMs)> {
+    pub fn down_members(&self) -> Vec<(BrokerId, MonotonicMs)> {
         let queues = self.queues.borrow();
-        queues.iter().filter_map(|(id, queue)| queue.gone_since_ms.get().map(|since| (*id, since))).collect()
+        queues.iter().filter_map(|(id, queue)| queue.down_since_ms.get().map(|since| (*id, since))).collect()
     }
 }
 
-fn encode_opening(directory: Uuid) -> Bytes {
-    let mut opening = Vec::with_capacity(OPENING_BYTES);
-    opening.push(OPENING_VERSION);
-    opening.extend(directory.as_bytes());
-    opening.into()
+fn encode_preamble(directory: Uuid) -> Bytes {
+    let mut preamble = Vec::with_capacity(PREAMBLE_BYTES);
+    preamble.push(PREAMBLE_VERSION);
+    preamble.extend(directory.as_bytes());
+    preamble.into()
 }
 
 /// Returns the peer's directory id; `None` if the preamble is invalid.
-pub(super) fn decode_opening(bytes: &[u8]) -> Option<Uuid> {
+pub(super) fn decode_preamble(bytes: &[u8]) -> Option<Uuid> {
     let (version, directory) = bytes.split_first()?;
-    (*version == OPENING_VERSION).then(|| Uuid::from_slice(directory).ok()).flatten()
+    (*version == PREAMBLE_VERSION).then(|| Uuid::from_slice(directory).ok()).flatten()
 }
 
 /// The send task of one member. It first dials when a message is queued. After a link closes, it redials
 /// until it succeeds, to track whether the member is down: an exiting process may reset connections before it
 /// refuses them, and may restart.
-async fn serve<H: ControllerHost>(shard: Rc<H>, quorum: Weak<Quorum<H>>, to: BrokerId, queue: Rc<Queue>) {
+async fn run_sender<H: ControllerHost>(
+    shard: Rc<H>,
+    quorum: Weak<Quorum<H>>,
+    to: BrokerId,
+    queue: Rc<Queue>,
+) {
     let mut backoff = Backoff::default();
-    let mut was_linked = false;
+    let mut was_connected = false;
     loop {
-        while queue.messages.borrow().is_empty() && !was_linked {
-            queue.arrived.notified().await;
+        while queue.messages.borrow().is_empty() && !was_connected {
+            queue.enqueued.notified().await;
         }
         let dialed = shard.dial(to, Purpose::Quorum).await;
-        note_presence(&queue, dialed.as_ref().err(), shard.now_ms());
-        was_linked |= dialed.is_ok();
+        update_liveness(&queue, dialed.as_ref().err(), shard.now_ms());
+        was_connected |= dialed.is_ok();
         match dialed {
             Ok(link) => {
                 let opened_ms = shard.now_ms();
-                queue.is_linked.set(true);
+                queue.is_connected.set(true);
                 broker_log::info!(node = to.0, "connected to metadata quorum member");
                 let directory = shard.metadata().directory_id.get();
-                let opening = encode_opening(directory);
+                let preamble = encode_preamble(directory);
                 if let Some(quorum) = quorum.upgrade()
-                    && link.send(vec![opening]).await.is_ok()
+                    && link.send(vec![preamble]).await.is_ok()
                 {
                     send_all(&quorum, &link, &queue, || shard.metadata().directory_id.get() == directory)
                         .await;
                 }
-                queue.is_linked.set(false);
+                queue.is_connected.set(false);
                 broker_log::info!(node = to.0, "disconnected from metadata quorum member");
-                if shard.now_ms() - opened_ms >= LASTING_MS {
+                if shard.now_ms() - opened_ms >= STABLE_LINK_MS {
                     backoff.reset();
                 } else {
                     // The peer accepted the link and closed it soon afterward.
@@ -135,33 +140,33 @@ async fn serve<H: ControllerHost>(shard: Rc<H>, quorum: Weak<Quorum<H>>, to: Bro
                 }
             }
             Err(error) => {
-                let pause = shard.redial_delay(&mut backoff);
-                if backoff.is_first() {
+                let delay = shard.redial_delay(&mut backoff);
+                if backoff.is_first_failure() {
                     broker_log::info!(node = to.0, %error, "cannot reach metadata quorum member; retrying");
                 }
                 let redial = std::pin::pin!(queue.redial.notified());
-                if let Either::Left(_) = select(redial, shard.sleep(pause)).await {
+                if let Either::Left(_) = select(redial, shard.sleep(delay)).await {
                     continue;
                 }
             }
         }
         let Some(quorum) = quorum.upgrade() else { return };
         let lost = queue.messages.take();
-        lost.iter().filter(|message| message.is_snapshot()).for_each(|_| quorum.snapshot_sent(to, false));
-        quorum.disconnected(to);
-        if queue.gone_since_ms.get().is_some() {
-            quorum.gone(to);
+        lost.iter().filter(|message| message.is_snapshot()).for_each(|_| quorum.on_snapshot_sent(to, false));
+        quorum.on_disconnected(to);
+        if queue.down_since_ms.get().is_some() {
+            quorum.on_member_down(to);
         }
     }
 }
 
 /// A refused connection means that the process has exited. Any other failure is inconclusive: the member may
 /// be slow or partitioned away.
-fn note_presence(queue: &Queue, failure: Option<&LinkError>, now_ms: MonotonicMs) {
+fn update_liveness(queue: &Queue, failure: Option<&LinkError>, now_ms: MonotonicMs) {
     let is_refused =
         matches!(failure, Some(LinkError::Io(error)) if error.kind() == ErrorKind::ConnectionRefused);
-    let since_ms = queue.gone_since_ms.get().unwrap_or(now_ms);
-    queue.gone_since_ms.set(is_refused.then_some(since_ms));
+    let since_ms = queue.down_since_ms.get().unwrap_or(now_ms);
+    queue.down_since_ms.set(is_refused.then_some(since_ms));
 }
 
 /// Sends until either side closes the link, or the directory id in its preamble is outdated.
@@ -169,17 +174,17 @@ async fn send_all<H: ControllerHost>(
     quorum: &Quorum<H>,
     link: &H::PeerLink,
     queue: &Queue,
-    is_opening_true: impl Fn() -> bool,
+    is_preamble_current: impl Fn() -> bool,
 ) {
     // The peer sends nothing, so this completes only when the link closes.
-    let mut ended = std::pin::pin!(link.recv());
+    let mut closed = std::pin::pin!(link.recv());
     loop {
-        if !is_opening_true() {
+        if !is_preamble_current() {
             return link.close();
         }
         let message = queue.messages.borrow_mut().pop_front();
         let Some(message) = message else {
-            match select(std::pin::pin!(queue.arrived.notified()), ended.as_mut()).await {
+            match select(std::pin::pin!(queue.enqueued.notified()), closed.as_mut()).await {
                 Either::Left(_) => continue,
                 Either::Right(_) => return,
             }
@@ -187,7 +192,7 @@ async fn send_all<H: ControllerHost>(
         let is_snapshot = message.is_snapshot();
         let sent = link.send(vec![Bytes::from(message.encode())]).await;
         if is_snapshot {
-            quorum.snapshot_sent(link.peer(), sent.is_ok());
+            quorum.on_snapshot_sent(link.peer(), sent.is_ok());
         }
         match sent {
             // Keep sending other messages: without heartbeats the member would start an election.
@@ -205,12 +210,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_begins_with_the_senders_directory_or_is_none() {
+    fn a_preamble_round_trips_and_an_invalid_one_is_rejected() {
         let directory = Uuid::from_u128(77);
-        let opening = encode_opening(directory);
-        assert_eq!(decode_opening(&opening), Some(directory));
-        assert_eq!(decode_opening(&opening[..16]), None);
-        assert_eq!(decode_opening(&[]), None);
-        assert_eq!(decode_opening(&[&[2], &opening[1..]].concat()), None);
+        let preamble = encode_preamble(directory);
+        assert_eq!(decode_preamble(&preamble), Some(directory));
+        assert_eq!(decode_preamble(&preamble[..16]), None);
+        assert_eq!(decode_preamble(&[]), None);
+        assert_eq!(decode_preamble(&[&[2], &preamble[1..]].concat()), None);
     }
 }

@@ -26,7 +26,7 @@ impl ProducerIds {
             if let Some(id) = self.take() {
                 return Ok(id);
             }
-            let _only_one = self.refill.lock().await;
+            let _guard = self.refill.lock().await;
             if self.is_empty() {
                 self.block.set(Some(commands::producer_id_block(shard).await?));
             }
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_gives_each_of_its_ids_once() {
+    fn a_block_yields_each_id_once() {
         let ids = ProducerIds::default();
         assert_eq!(ids.take(), None);
         ids.block.set(Some(ProducerIdBlock { first: ProducerId(7000), count: 3 }));

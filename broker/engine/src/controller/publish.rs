@@ -10,15 +10,15 @@ use super::host::ControllerHost;
 use super::quorum::Quorum;
 
 /// Applies the records on every shard, and waits for all of them.
-pub async fn to_all_shards<H: ControllerHost>(
+pub async fn records_to_all_shards<H: ControllerHost>(
     shard: &Rc<H>,
     records: Arc<[MetadataRecord]>,
 ) -> Result<(), ControllerError> {
-    let take = move |shard: &Rc<H>| {
+    let apply = move |shard: &Rc<H>| {
         let shard = Rc::clone(shard);
-        async move { shard.take_records(records).await }
+        async move { shard.apply_records(records).await }
     };
-    shard.mesh().call_all(take).await.into_iter().collect()
+    shard.mesh().call_all(apply).await.into_iter().collect()
 }
 
 /// Replaces every shard's image with a snapshot, after this node has fallen behind the start of the quorum's
@@ -31,22 +31,22 @@ pub async fn image_to_all_shards<H: ControllerHost>(
     let next = Arc::new(image.clone());
     let drop_topics = move |shard: &Rc<H>| shard.drop_topics(next);
     shard.mesh().call_all(drop_topics).await.into_iter().collect::<Result<(), _>>()?;
-    let take = move |shard: &Rc<H>| {
+    let apply = move |shard: &Rc<H>| {
         let shard = Rc::clone(shard);
-        async move { shard.take_image(image).await }
+        async move { shard.apply_image(image).await }
     };
-    shard.mesh().call_all(take).await.into_iter().collect()
+    shard.mesh().call_all(apply).await.into_iter().collect()
 }
 
 /// Broadcasts every change of the quorum leader to all shards.
-pub async fn tell_leadership<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) {
+pub async fn broadcast_leadership<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) {
     loop {
-        let now = quorum.leadership();
-        let tell = move |shard: &Rc<H>| {
-            shard.metadata().leadership.set(now);
+        let current = quorum.leadership();
+        let update = move |shard: &Rc<H>| {
+            shard.metadata().leadership.set(current);
             std::future::ready(())
         };
-        shard.mesh().call_all(tell).await;
-        quorum.wait_for_leadership(move |next| next != now).await;
+        shard.mesh().call_all(update).await;
+        quorum.wait_for_leadership(move |next| next != current).await;
     }
 }

@@ -17,7 +17,7 @@ use coord::health::Exclusion;
 use coord::metadata::decode_entry;
 use coord::quorum::{
     ConfirmedRead, LeaderChange, LogPosition, MemberChange, MemberStatus, Members, MessageError, Persist,
-    QuorumConfig, QuorumError, QuorumMessage, QuorumNode, Recovered,
+    QuorumConfig, QuorumError, QuorumMessage, QuorumNode, RecoveredState,
 };
 use coord::recovery::{find_lost_topic, recoveries_before};
 use coord::types::BrokerId;
@@ -33,7 +33,7 @@ use super::journal::{JournalSize, decode_image};
 use super::peers::Peers;
 use super::watched::Watched;
 use super::{ControllerError, format};
-use crate::metadata::backlog::{Batch, Committed, next_batch};
+use crate::metadata::backlog::{Batch, CommittedChange, next_batch};
 
 const LOGGER: &str = "broker::controller::quorum";
 
@@ -52,31 +52,31 @@ pub struct QuorumStatus {
     pub leader: BrokerId,
     pub term: u64,
     /// The last entry that is known to be committed.
-    pub committed: u64,
+    pub commit_index: u64,
     /// The last entry of this node's log.
-    pub last: u64,
+    pub last_index: u64,
     /// All members; empty if this node does not lead.
     pub members: Vec<MemberStatus>,
 }
 
 impl Default for QuorumStatus {
     fn default() -> Self {
-        QuorumStatus { leader: BrokerId::NONE, term: 0, committed: 0, last: 0, members: Vec::new() }
+        QuorumStatus { leader: BrokerId::NONE, term: 0, commit_index: 0, last_index: 0, members: Vec::new() }
     }
 }
 
 /// The sender of a quorum message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sender {
+pub struct MessageOrigin {
     pub node: BrokerId,
     /// The id of the node's data directory.
     pub directory: Uuid,
 }
 
 /// A caller that waits until an entry is committed or known to be lost.
-struct Waiting {
+struct CommitWaiter {
     position: LogPosition,
-    answer: oneshot::Sender<Result<u64, ControllerError>>,
+    result_tx: oneshot::Sender<Result<u64, ControllerError>>,
 }
 
 /// This node's side of the metadata quorum; lives on shard 0.
@@ -92,23 +92,23 @@ pub struct Quorum<H: ControllerHost> {
     /// The number of the last one that is durable.
     durable: Watched<u64>,
     peers: Peers,
-    committed: RefCell<VecDeque<Committed>>,
+    backlog: RefCell<VecDeque<CommittedChange>>,
     /// Wakes the apply task whenever it may have work.
-    pub(super) news: Notify,
+    pub(super) apply_signal: Notify,
     wants_snapshot: Cell<bool>,
-    waiting: RefCell<VecDeque<Waiting>>,
+    waiters: RefCell<VecDeque<CommitWaiter>>,
     leadership: Watched<LeaderChange>,
     read: Watched<ConfirmedRead>,
     /// Messages from other nodes are ignored until this is set.
-    is_open: Cell<bool>,
+    accepts_messages: Cell<bool>,
     /// The unregistered directory ids whose messages were ignored, so that each is logged only once.
-    strangers: RefCell<BTreeSet<Uuid>>,
+    unknown_directories: RefCell<BTreeSet<Uuid>>,
     /// Whether the leader relies on entries that this node has acknowledged and then lost.
     has_lost_entries: Watched<bool>,
     /// Whether the leader's log has been compared with this one, and lacks nothing.
     is_verified: Watched<bool>,
     /// When each member last responded, unless its link has closed since.
-    heard_ms: RefCell<BTreeMap<BrokerId, MonotonicMs>>,
+    last_response_ms: RefCell<BTreeMap<BrokerId, MonotonicMs>>,
 }
 
 impl<H: ControllerHost> Quorum<H> {
@@ -116,12 +116,12 @@ impl<H: ControllerHost> Quorum<H> {
     /// persist.
     pub fn new(
         shard: &Rc<H>,
-        recovered: &Recovered,
+        recovered: &RecoveredState,
         journal_size: Rc<JournalSize>,
     ) -> Result<(Rc<Quorum<H>>, mpsc::UnboundedReceiver<Persist>), QuorumError> {
         let me = shard.broker_id();
         let config = QuorumConfig {
-            me,
+            node_id: me,
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: HEARTBEAT_TICKS,
             message_bytes_max: shard.controller_config().message_bytes_max,
@@ -138,17 +138,17 @@ impl<H: ControllerHost> Quorum<H> {
             submitted: Cell::new(0),
             durable: Watched::default(),
             peers: Peers::default(),
-            committed: RefCell::default(),
-            news: Notify::new(),
+            backlog: RefCell::default(),
+            apply_signal: Notify::new(),
             wants_snapshot: Cell::new(false),
-            waiting: RefCell::default(),
+            waiters: RefCell::default(),
             leadership: Watched::default(),
             read: Watched::default(),
-            is_open: Cell::new(false),
-            strangers: RefCell::default(),
+            accepts_messages: Cell::new(false),
+            unknown_directories: RefCell::default(),
             has_lost_entries: Watched::default(),
             is_verified: Watched::default(),
-            heard_ms: RefCell::default(),
+            last_response_ms: RefCell::default(),
         };
         Ok((Rc::new(quorum), persists))
     }
@@ -174,8 +174,8 @@ impl<H: ControllerHost> Quorum<H> {
     }
 
     /// Starts accepting messages from other nodes.
-    pub fn open(&self) {
-        self.is_open.set(true);
+    pub fn accept_messages(&self) {
+        self.accepts_messages.set(true);
     }
 
     /// Handles a message from a peer. Returns false if it is invalid.
@@ -183,67 +183,69 @@ impl<H: ControllerHost> Quorum<H> {
     /// Votes and acknowledgements are ignored if the sender's directory id differs from the registered one,
     /// because it has lost its earlier votes and entries (KIP-853). Its other messages are subject to the
     /// usual log and term checks.
-    pub fn receive(self: &Rc<Self>, sender: Sender, frame: &[u8]) -> bool {
-        if !self.is_open.get() {
+    pub fn receive(self: &Rc<Self>, sender: MessageOrigin, frame: &[u8]) -> bool {
+        if !self.accepts_messages.get() {
             return true;
         }
         let from = sender.node;
         let message = match QuorumMessage::decode(frame) {
             Ok(message) => message,
             Err(error) => {
-                self.shard().witness_quorum(QuorumEvent::Rejected(&error));
+                self.shard().on_quorum_event(QuorumEvent::Rejected(&error));
                 broker_log::warn!(node = from.0, %error, "rejected a metadata quorum message");
                 return false;
             }
         };
-        if message.is_answer() {
-            if !self.is_known(sender) {
+        if message.is_response() {
+            if !self.has_expected_directory(sender) {
                 return true;
             }
-            self.heard_ms.borrow_mut().insert(from, self.shard().now_ms());
+            self.last_response_ms.borrow_mut().insert(from, self.shard().now_ms());
         }
         if message.is_vote_request() {
             self.peers.redial(from);
         }
-        if let Some((index, loss)) = self.lost_by(&message) {
+        if let Some((index, loss)) = self.snapshot_divergence(&message) {
             self.input(QuorumNode::diverge);
-            self.shard().witness_quorum(QuorumEvent::Rejected(&MessageError::Diverged(index)));
+            self.shard().on_quorum_event(QuorumEvent::Rejected(&MessageError::Diverged(index)));
             self.report_divergence(from, &format!("the leader's snapshot lacks {loss}"));
             return true;
         }
-        let taken = self.input(|node| node.receive(from, message));
-        if let Err(error) = &taken {
-            self.shard().witness_quorum(QuorumEvent::Rejected(error));
+        let result = self.input(|node| node.receive(from, message));
+        if let Err(error) = &result {
+            self.shard().on_quorum_event(QuorumEvent::Rejected(error));
         }
-        if let Err(error @ MessageError::Diverged(_)) = &taken {
+        if let Err(error @ MessageError::Diverged(_)) = &result {
             self.report_divergence(from, &error.to_string());
             return true;
         }
-        if let Err(error @ MessageError::LostEntries { .. }) = &taken {
+        if let Err(error @ MessageError::LostEntries { .. }) = &result {
             if self.has_lost_entries.set(true) {
                 broker_log::warn!(node = from.0, %error, "this node has lost metadata log entries that it acknowledged");
             }
             return true;
         }
-        if let Err(error) = &taken {
+        if let Err(error) = &result {
             broker_log::warn!(node = from.0, %error, "rejected a metadata quorum message");
         }
-        taken.is_ok()
+        result.is_ok()
     }
 
     /// If the message is a snapshot that diverges from this node's history, returns its index and a
     /// description of what it lacks. A snapshot from a quorum recovery is exempt, because the operator has
     /// chosen its history.
-    fn lost_by(&self, message: &QuorumMessage) -> Option<(u64, String)> {
+    fn snapshot_divergence(&self, message: &QuorumMessage) -> Option<(u64, String)> {
         let snapshot = message.snapshot().filter(|_| !self.has_diverged())?;
-        let (theirs, own) = (snapshot.position.index, self.applied().index);
-        if theirs < own || recoveries_before(theirs) != recoveries_before(own) {
+        let (snapshot_index, applied_index) = (snapshot.position.index, self.applied().index);
+        if snapshot_index < applied_index
+            || recoveries_before(snapshot_index) != recoveries_before(applied_index)
+        {
             return None;
         }
         let (earlier, later) = (self.shard().image(), decode_image(&snapshot.data).ok()?);
         let topic = find_lost_topic(&earlier, &later).map(|topic| format!("topic {topic}, or changes of it"));
         let records = later.lacks_records_of(&earlier).then(|| "committed metadata records".to_owned());
-        Some((theirs, topic.or(records)?))
+        Some((snapshot_index, topic.or(records)?))
     }
 
     /// A node that is starting, or has no partitions, stays up to report its state. A serving broker stops:
@@ -262,54 +264,58 @@ impl<H: ControllerHost> Quorum<H> {
     }
 
     /// Waits until the leader is known to lack nothing that this node has committed.
-    pub(super) async fn verified(&self) {
-        select(pin!(self.is_verified.wait_for(|is_verified| is_verified)), pin!(self.entries_lost())).await;
+    pub(super) async fn wait_until_verified(&self) {
+        select(
+            pin!(self.is_verified.wait_for(|is_verified| is_verified)),
+            pin!(self.wait_for_lost_entries()),
+        )
+        .await;
     }
 
     /// Waits until the leader is found to rely on entries that this node does not have.
-    pub(super) async fn entries_lost(&self) {
+    pub(super) async fn wait_for_lost_entries(&self) {
         self.has_lost_entries.wait_for(|is_lost| is_lost).await;
     }
 
-    fn is_known(&self, sender: Sender) -> bool {
+    fn has_expected_directory(&self, sender: MessageOrigin) -> bool {
         let image = self.shard().image();
-        let is_other = image.node(sender.node).is_some_and(|known| known.directory != sender.directory);
-        if is_other && self.strangers.borrow_mut().insert(sender.directory) {
+        let is_mismatch = image.node(sender.node).is_some_and(|known| known.directory != sender.directory);
+        if is_mismatch && self.unknown_directories.borrow_mut().insert(sender.directory) {
             broker_log::warn!(
                 node = sender.node.0,
                 "a node's directory id differs from the registered one; ignoring its votes in the metadata quorum"
             );
         }
-        !is_other
+        !is_mismatch
     }
 
     /// Called when all `Persist` requests up to `number` are durable.
-    pub fn persisted(self: &Rc<Self>, number: u64) {
-        self.input(|node| node.persisted(number));
+    pub fn on_persisted(self: &Rc<Self>, number: u64) {
+        self.input(|node| node.on_persisted(number));
         self.durable.set(number);
     }
 
     /// Waits until everything handed to the journal so far is durable.
-    pub(super) async fn synced(&self) {
+    pub(super) async fn wait_until_synced(&self) {
         let submitted = self.submitted.get();
         self.durable.wait_for(|durable| durable >= submitted).await;
     }
 
     /// Called when the link to a member has closed or cannot be opened.
-    pub(super) fn disconnected(self: &Rc<Self>, from: BrokerId) {
-        self.heard_ms.borrow_mut().remove(&from);
-        self.input(|node| node.disconnected(from));
+    pub(super) fn on_disconnected(self: &Rc<Self>, from: BrokerId) {
+        self.last_response_ms.borrow_mut().remove(&from);
+        self.input(|node| node.on_disconnected(from));
     }
 
     /// Called when a member refuses connections.
-    pub(super) fn gone(self: &Rc<Self>, member: BrokerId) {
-        self.input(|node| node.gone(member));
+    pub(super) fn on_member_down(self: &Rc<Self>, member: BrokerId) {
+        self.input(|node| node.on_peer_down(member));
     }
 
     /// Called when a snapshot has been sent or dropped.
-    pub(super) fn snapshot_sent(&self, to: BrokerId, has_arrived: bool) {
+    pub(super) fn on_snapshot_sent(&self, to: BrokerId, is_sent: bool) {
         // The resulting output is dispatched with the next tick.
-        self.node.borrow_mut().snapshot_sent(to, has_arrived);
+        self.node.borrow_mut().report_snapshot(to, is_sent);
     }
 
     pub fn propose(self: &Rc<Self>, data: Vec<u8>) -> Result<LogPosition, ControllerError> {
@@ -322,7 +328,7 @@ impl<H: ControllerHost> Quorum<H> {
         let known = self.leadership();
         let number = self.input(QuorumNode::read_index).map_err(|_| ControllerError::NotActive)?;
         let confirmed = pin!(self.read.wait_for(move |read| read.number >= number));
-        match select(confirmed, pin!(self.wait_for_leadership(move |now| now != known))).await {
+        match select(confirmed, pin!(self.wait_for_leadership(move |current| current != known))).await {
             Either::Left((read, _)) => Ok(read.index),
             Either::Right(_) => Err(ControllerError::NotActive),
         }
@@ -331,7 +337,7 @@ impl<H: ControllerHost> Quorum<H> {
     /// Proposes a membership change, and returns its index once it is committed.
     pub async fn change_members(self: &Rc<Self>, change: MemberChange) -> Result<u64, ControllerError> {
         let position = self.input(|node| node.change_members(change))?;
-        self.committed(position).await
+        self.wait_for_commit(position).await
     }
 
     /// Like [`Quorum::change_members`], but returns once the change is in this node's log. It may never be
@@ -341,23 +347,23 @@ impl<H: ControllerHost> Quorum<H> {
         change: MemberChange,
     ) -> Result<(), ControllerError> {
         self.input(|node| node.change_members(change))?;
-        self.synced().await;
+        self.wait_until_synced().await;
         Ok(())
     }
 
     /// Starts a leadership transfer to the most up-to-date responsive voter, and returns it. `None` if there
     /// is none, or this node is not the leader.
-    pub fn hand_over(self: &Rc<Self>) -> Option<BrokerId> {
+    pub fn transfer_leadership(self: &Rc<Self>) -> Option<BrokerId> {
         let members = self.status().members;
         let others =
             members.iter().filter(|member| member.is_voter && member.is_active && member.id != self.me);
-        let heir = others.max_by_key(|member| member.matched)?.id;
-        self.input(|node| node.hand_over(heir)).ok().map(|()| heir)
+        let successor = others.max_by_key(|member| member.matched)?.id;
+        self.input(|node| node.transfer_leadership(successor)).ok().map(|()| successor)
     }
 
     fn input<R>(self: &Rc<Self>, input: impl FnOnce(&mut QuorumNode) -> R) -> R {
         let result = input(&mut self.node.borrow_mut());
-        if let Err(error) = self.settle() {
+        if let Err(error) = self.dispatch_output() {
             fail(&*self.shard(), &error);
         }
         result
@@ -366,7 +372,7 @@ impl<H: ControllerHost> Quorum<H> {
     // ---- outputs
 
     /// Passes the node's output to the journal, the peers and the apply task.
-    fn settle(self: &Rc<Self>) -> Result<(), ControllerError> {
+    fn dispatch_output(self: &Rc<Self>) -> Result<(), ControllerError> {
         let shard = self.shard();
         let output = self.node.borrow_mut().output();
         for persist in output.persist {
@@ -378,13 +384,13 @@ impl<H: ControllerHost> Quorum<H> {
             self.peers.send(&shard, self, message);
         }
         if let Some(snapshot) = output.snapshot {
-            shard.witness_quorum(QuorumEvent::SnapshotRestored(snapshot.position));
+            shard.on_quorum_event(QuorumEvent::SnapshotRestored(snapshot.position));
             let image = Box::new(decode_image(&snapshot.data)?);
             format::raise(&*shard, image.format_version())?;
-            self.committed.borrow_mut().push_back(Committed::Snapshot(snapshot.position.index, image));
+            self.backlog.borrow_mut().push_back(CommittedChange::Snapshot(snapshot.position.index, image));
         }
         for entry in &output.committed {
-            shard.witness_quorum(QuorumEvent::Committed(entry));
+            shard.on_quorum_event(QuorumEvent::Committed(entry));
             let index = entry.position.index;
             let records = match entry.data.is_empty() {
                 true => Vec::new(),
@@ -392,9 +398,9 @@ impl<H: ControllerHost> Quorum<H> {
                     ControllerError::Failed(format!("invalid metadata log entry {index}: {error}"))
                 })?,
             };
-            format::records_committed(&*shard, &records)?;
-            self.committed.borrow_mut().push_back(Committed::Entry(index, records));
-            self.answer(entry.position);
+            format::on_records_committed(&*shard, &records)?;
+            self.backlog.borrow_mut().push_back(CommittedChange::Entry(index, records));
+            self.complete_waiters(entry.position);
         }
         if let Some(read) = output.read {
             self.read.set(read);
@@ -402,41 +408,42 @@ impl<H: ControllerHost> Quorum<H> {
         if output.wants_snapshot {
             self.wants_snapshot.set(true);
         }
-        self.note_leader();
-        self.news.notify_one();
+        self.update_leadership();
+        self.apply_signal.notify_one();
         Ok(())
     }
 
     /// Completes the waiters for all entries up to `committed`.
-    fn answer(&self, committed: LogPosition) {
-        let mut waiting = self.waiting.borrow_mut();
-        while waiting.front().is_some_and(|waiting| waiting.position.index <= committed.index) {
-            let Waiting { position, answer } = waiting.pop_front().expect("checked above");
+    fn complete_waiters(&self, committed: LogPosition) {
+        let mut waiters = self.waiters.borrow_mut();
+        while waiters.front().is_some_and(|waiter| waiter.position.index <= committed.index) {
+            let CommitWaiter { position, result_tx } = waiters.pop_front().expect("checked above");
             let is_lost = position.index == committed.index && position.term != committed.term;
             // The caller may have stopped waiting.
-            let _ = answer.send(if is_lost { Err(ControllerError::NotActive) } else { Ok(position.index) });
+            let _ =
+                result_tx.send(if is_lost { Err(ControllerError::NotActive) } else { Ok(position.index) });
         }
     }
 
-    fn note_leader(&self) {
+    fn update_leadership(&self) {
         let node = self.node.borrow();
         // A log of at most the bootstrap entry has nothing to lose.
         self.is_verified.set(node.is_verified() || node.last_index() <= 1);
-        let now = LeaderChange { leader: node.leader(), term: node.term() };
-        if self.leadership.set(now) {
-            self.shard().witness_quorum(QuorumEvent::Leader(now));
+        let current = LeaderChange { leader: node.leader(), term: node.term() };
+        if self.leadership.set(current) {
+            self.shard().on_quorum_event(QuorumEvent::Leader(current));
             broker_log::info!(
-                leader = now.leader.0,
-                term = now.term,
+                leader = current.leader.0,
+                term = current.term,
                 "metadata quorum leader or term changed"
             );
         }
-        if now.leader != self.me {
+        if current.leader != self.me {
             // This node cannot know whether the waiters' entries will be committed.
-            self.waiting
+            self.waiters
                 .take()
                 .into_iter()
-                .for_each(|waiting| drop(waiting.answer.send(Err(ControllerError::NotActive))));
+                .for_each(|waiter| drop(waiter.result_tx.send(Err(ControllerError::NotActive))));
         }
     }
 
@@ -444,23 +451,23 @@ impl<H: ControllerHost> Quorum<H> {
 
     /// Resolves with the entry's index once it is committed. An error means that the entry is lost or its
     /// outcome is unknown.
-    pub fn committed(
+    pub fn wait_for_commit(
         &self,
         position: LogPosition,
     ) -> impl Future<Output = Result<u64, ControllerError>> + use<H> {
-        let (answer, answered) = oneshot::channel();
+        let (result_tx, result_rx) = oneshot::channel();
         if self.applied().index >= position.index {
-            let _ = answer.send(Ok(position.index));
+            let _ = result_tx.send(Ok(position.index));
         } else {
-            self.waiting.borrow_mut().push_back(Waiting { position, answer });
+            self.waiters.borrow_mut().push_back(CommitWaiter { position, result_tx });
         }
-        async move { answered.await.unwrap_or(Err(ControllerError::Stopped)) }
+        async move { result_rx.await.unwrap_or(Err(ControllerError::Stopped)) }
     }
 
     /// The current term, if this node is the leader and has applied all entries of earlier terms.
-    pub fn office(&self) -> Option<u64> {
+    pub fn active_term(&self) -> Option<u64> {
         let node = self.node.borrow();
-        node.may_decide().then(|| node.term())
+        node.is_active_leader().then(|| node.term())
     }
 
     /// The last entry that is known to be committed.
@@ -484,46 +491,49 @@ impl<H: ControllerHost> Quorum<H> {
 
     /// The quorum's state, for DescribeQuorum, metrics and health checks.
     pub fn status(&self) -> QuorumStatus {
-        let (node, shard, heard_ms) = (self.node.borrow(), self.shard(), self.heard_ms.borrow());
+        let (node, shard, last_response_ms) =
+            (self.node.borrow(), self.shard(), self.last_response_ms.borrow());
         let timeout_ms = millis(shard.controller_config().election_timeout);
         // Raft's own flag is cleared once per election timeout, so it would intermittently show healthy
         // members as inactive.
         let with_activity = |member: MemberStatus| {
-            let is_heard = heard_ms.get(&member.id).is_some_and(|heard| shard.now_ms() - *heard < timeout_ms);
-            MemberStatus { is_active: is_heard || member.id == self.me, ..member }
+            let has_responded = last_response_ms
+                .get(&member.id)
+                .is_some_and(|response_ms| shard.now_ms() - *response_ms < timeout_ms);
+            MemberStatus { is_active: has_responded || member.id == self.me, ..member }
         };
         QuorumStatus {
             leader: node.leader(),
             term: node.term(),
-            committed: node.applied().index,
-            last: node.last_index(),
+            commit_index: node.applied().index,
+            last_index: node.last_index(),
             members: node.member_status().into_iter().map(with_activity).collect(),
         }
     }
 
     /// The members with an open outbound link.
-    pub fn linked(&self) -> Vec<BrokerId> {
-        self.peers.linked()
+    pub fn connected_members(&self) -> Vec<BrokerId> {
+        self.peers.connected_members()
     }
 
     /// The members that refuse connections, and since when.
-    pub(super) fn gone_members(&self) -> Vec<(BrokerId, MonotonicMs)> {
-        self.peers.gone()
+    pub(super) fn down_members(&self) -> Vec<(BrokerId, MonotonicMs)> {
+        self.peers.down_members()
     }
 
     /// The committed entries that the apply task has not taken yet.
-    pub(super) fn backlog(&self) -> std::cell::Ref<'_, VecDeque<Committed>> {
-        self.committed.borrow()
+    pub(super) fn backlog(&self) -> std::cell::Ref<'_, VecDeque<CommittedChange>> {
+        self.backlog.borrow()
     }
 
     /// Removes the oldest item of the backlog.
-    pub(super) fn take_committed(&self) -> Option<Committed> {
-        self.committed.borrow_mut().pop_front()
+    pub(super) fn take_committed(&self) -> Option<CommittedChange> {
+        self.backlog.borrow_mut().pop_front()
     }
 
     /// Removes the next batch for the shards from the backlog. Also returns the index of its last entry.
     pub(super) fn take_batch(&self) -> Option<(u64, Batch)> {
-        next_batch(&mut self.committed.borrow_mut())
+        next_batch(&mut self.backlog.borrow_mut())
     }
 
     /// Whether a snapshot should be taken as soon as this node's image is that of the last committed entry.
@@ -534,8 +544,8 @@ impl<H: ControllerHost> Quorum<H> {
     }
 
     /// Installs a snapshot. `image` must be the state after the last committed entry.
-    pub(super) fn snapshot_taken(self: &Rc<Self>, image: Bytes) {
+    pub(super) fn on_snapshot_taken(self: &Rc<Self>, image: Bytes) {
         self.wants_snapshot.set(false);
-        self.input(|node| node.snapshot_taken(image));
+        self.input(|node| node.compact(image));
     }
 }

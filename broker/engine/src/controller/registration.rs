@@ -12,11 +12,11 @@ use broker_transport::cluster::CLUSTER_LISTENER;
 use coord::CoordError;
 use coord::metadata::decide::{
     BrokerHeartbeat, FORMAT_VERSION, RegisterBroker, allocate_producer_ids, alter_partitions,
-    broker_heartbeat, note_directory, register_replica_broker, relieve_full_brokers, report_replicas,
-    set_replica_directory, settle_directories,
+    broker_heartbeat, move_leaders_off_full_disks, reconcile_directories, register_node_directory,
+    register_replica_broker, report_replicas, set_replica_directory,
 };
 use coord::metadata::{
-    Decision, Endpoint, InSyncProposal, LogDirs, NodeDirectory, PRIMARY_DIRECTORY, PartitionImage,
+    Decision, Endpoint, IsrProposal, LogDirs, NodeDirectory, PRIMARY_DIRECTORY, PartitionImage,
     ReplicaCondition, ReplicaDirectory,
 };
 use coord::planted::PlantedBug;
@@ -39,22 +39,22 @@ use storage::TopicIdPartition;
 use storage::data_dir::FormatVersion;
 use uuid::Uuid;
 
-use super::control::Answered;
+use super::control::ControllerResponse;
 use super::host::ControllerHost;
 use super::{Controller, ControllerError, rejoin};
 
 const LOGGER: &str = "broker::controller::registration";
 
 /// Handles a request that only nodes send. Returns `None` for any other request.
-pub(super) async fn answer<H: ControllerHost>(
+pub(super) async fn handle<H: ControllerHost>(
     shard: &Rc<H>,
-    asker: BrokerId,
+    sender: BrokerId,
     frame: &[u8],
-) -> Option<Result<Answered, ControllerError>> {
+) -> Option<Result<ControllerResponse, ControllerError>> {
     let (header, body) = decode_request_header(frame).ok()?;
     let (version, correlation_id) = (header.request_api_version, header.correlation_id);
     let controller = shard.metadata().controller.get()?;
-    let call = BrokerCall { shard, controller, asker, body, version, correlation_id };
+    let call = BrokerCall { shard, controller, sender, body, version, correlation_id };
     match ApiKey::from_i16(header.request_api_key)? {
         ApiKey::BrokerRegistration => Some(call.register().await),
         ApiKey::BrokerHeartbeat => Some(call.heartbeat().await),
@@ -73,7 +73,7 @@ pub(super) async fn answer<H: ControllerHost>(
 struct BrokerCall<'a, H: ControllerHost> {
     shard: &'a Rc<H>,
     controller: &'a Controller<H>,
-    asker: BrokerId,
+    sender: BrokerId,
     body: Decoder<'a>,
     version: i16,
     correlation_id: i32,
@@ -82,55 +82,60 @@ struct BrokerCall<'a, H: ControllerHost> {
 /// A command's result or error code, with its entry index. The outer error means that the outcome is unknown.
 type Outcome<R> = Result<(Result<R, ErrorCode>, u64), ControllerError>;
 
-fn told<R>(outcome: Result<(R, u64), ControllerError>) -> Outcome<R> {
+fn to_outcome<R>(outcome: Result<(R, u64), ControllerError>) -> Outcome<R> {
     match outcome {
         Ok((reply, index)) => Ok((Ok(reply), index)),
-        Err(ControllerError::Refused(refusal)) => {
-            broker_log::info!(%refusal, "rejected a broker's request");
-            Ok((Err(refusal.code()), 0))
+        Err(ControllerError::Rejected(rejection)) => {
+            broker_log::info!(refusal = %rejection, "rejected a broker's request");
+            Ok((Err(rejection.code()), 0))
         }
         Err(error) => Err(error),
     }
 }
 
-fn unreadable(error: protocol::DecodeError) -> ControllerError {
-    ControllerError::Refused(CoordError::InvalidRequest(error.to_string()))
+fn malformed_request(error: protocol::DecodeError) -> ControllerError {
+    ControllerError::Rejected(CoordError::InvalidRequest(error.to_string()))
 }
 
 impl<'a, H: ControllerHost> BrokerCall<'a, H> {
     fn decode<M: Message<'a>>(&self) -> Result<M, ControllerError> {
-        M::decode(&mut self.body.clone(), self.version).map_err(unreadable)
+        M::decode(&mut self.body.clone(), self.version).map_err(malformed_request)
     }
 
-    fn answered<'m, M: Message<'m>>(&self, response: &M, index: u64) -> Result<Answered, ControllerError> {
+    fn respond<'m, M: Message<'m>>(
+        &self,
+        response: &M,
+        index: u64,
+    ) -> Result<ControllerResponse, ControllerError> {
         let segments = encode_response(self.correlation_id, response, self.version)
             .map_err(|error| ControllerError::Failed(format!("cannot encode response: {error}")))?;
-        Ok(Answered { response: segments.concat().into(), index })
+        Ok(ControllerResponse { response: segments.concat().into(), index })
     }
 
     /// Rejects a request that a node sends on behalf of another.
     fn check_sender(&self, broker_id: i32) -> Result<(), ControllerError> {
-        if self.asker.0 == broker_id {
+        if self.sender.0 == broker_id {
             return Ok(());
         }
-        let text = format!("Node {} cannot send requests on behalf of broker {broker_id}.", self.asker);
-        Err(ControllerError::Refused(CoordError::InvalidRequest(text)))
+        let text = format!("Node {} cannot send requests on behalf of broker {broker_id}.", self.sender);
+        Err(ControllerError::Rejected(CoordError::InvalidRequest(text)))
     }
 
-    async fn register(&self) -> Result<Answered, ControllerError> {
+    async fn register(&self) -> Result<ControllerResponse, ControllerError> {
         let request: BrokerRegistrationRequest<'_> = self.decode()?;
         self.check_sender(request.broker_id)?;
-        let cluster_id = self.controller.look(|image, _| image.cluster_id()).unwrap_or_default();
+        let cluster_id = self.controller.inspect(|image, _| image.cluster_id()).unwrap_or_default();
         let directory = node_directory(&request);
-        let is_other = directory.as_ref().is_some_and(|node| self.is_other_directory(node));
+        let has_new_directory = directory.as_ref().is_some_and(|node| self.has_directory_changed(node));
         let previous_epoch = request.previous_broker_epoch;
         let has_data = previous_epoch >= 0;
-        let is_new = !has_data || is_other;
-        let is_of_another = !request.cluster_id.is_empty()
-            && protocol::parse_uuid_text(&request.cluster_id).is_some_and(|theirs| theirs != cluster_id);
+        let is_new = !has_data || has_new_directory;
+        let is_other_cluster = !request.cluster_id.is_empty()
+            && protocol::parse_uuid_text(&request.cluster_id)
+                .is_some_and(|requested_id| requested_id != cluster_id);
         let is_too_old =
-            Some(newest_format(&request)) < self.controller.look(|image, _| image.format_version());
-        let outcome = match is_of_another {
+            Some(newest_format(&request)) < self.controller.inspect(|image, _| image.format_version());
+        let outcome = match is_other_cluster {
             true => (Err(ErrorCode::INCONSISTENT_CLUSTER_ID), 0),
             false if is_too_old => {
                 broker_log::warn!(
@@ -140,17 +145,17 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                 (Err(ErrorCode::UNSUPPORTED_VERSION), 0)
             }
             false => {
-                self.make_member(is_new).await?;
+                self.ensure_member(is_new).await?;
                 let command = registration(&request);
                 // A process with the broker's data directory holds its lock, so the previous process has
                 // exited.
                 let is_voter = self.is_voter()?;
-                let registered = self.controller.commit_view(move |view| {
-                    let continues = view.image.broker(command.id).and_then(|known| {
-                        rejoin::continues(
-                            known.incarnation_id,
+                let registered = self.controller.commit_with_view(move |view| {
+                    let continues = view.image.broker(command.id).and_then(|existing| {
+                        rejoin::is_continuation(
+                            existing.incarnation_id,
                             command.incarnation_id,
-                            previous_epoch < known.broker_epoch,
+                            previous_epoch < existing.broker_epoch,
                         )
                     });
                     let is_restored = has_data
@@ -158,7 +163,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                         && !view.planted.has(PlantedBug::RestoreUnnoticed);
                     // A directory that has lost only its metadata log has a new id, but its partitions are
                     // current.
-                    let is_intact = has_data && (!is_other || continues == Some(true));
+                    let is_intact = has_data && (!has_new_directory || continues == Some(true));
                     if is_restored {
                         // The broker records the restore, and then registers again as new.
                         return Ok(Decision::unchanged(Err(ErrorCode::INVALID_REGISTRATION)));
@@ -166,13 +171,13 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                     let mut decision = register_replica_broker(view, command, is_intact, !is_new)?;
                     // The broker epoch is the offset of the first of these records.
                     if let Some(node) = directory {
-                        decision.records.extend(note_directory(view.image, node, is_voter)?.records);
+                        decision.records.extend(register_node_directory(view.image, node, is_voter)?.records);
                     }
                     Ok(Decision { records: decision.records, reply: Ok(decision.reply) })
                 });
-                let (outcome, index) = told(registered.await)?;
+                let (outcome, index) = to_outcome(registered.await)?;
                 match outcome.flatten() {
-                    Ok(broker_epoch) => (Ok(broker_epoch), self.settle_directories().await?.max(index)),
+                    Ok(broker_epoch) => (Ok(broker_epoch), self.reconcile_directories().await?.max(index)),
                     rejected => (rejected, index),
                 }
             }
@@ -188,7 +193,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             Ok(epoch) => (0, epoch),
             Err(error) => (error.code(), -1),
         };
-        self.answered(
+        self.respond(
             &BrokerRegistrationResponse { error_code, broker_epoch, ..Default::default() },
             outcome.1,
         )
@@ -196,66 +201,67 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
 
     /// Reconciles the broker's replicas with its registered directories, and returns the entry's index. If
     /// this fails, the broker registers again.
-    async fn settle_directories(&self) -> Result<u64, ControllerError> {
-        let broker = self.asker;
-        Ok(self.controller.commit_view(move |view| Ok(settle_directories(view, broker))).await?.1)
+    async fn reconcile_directories(&self) -> Result<u64, ControllerError> {
+        let broker = self.sender;
+        Ok(self.controller.commit_with_view(move |view| Ok(reconcile_directories(view, broker))).await?.1)
     }
 
-    async fn set_replica_directory(&self) -> Result<Answered, ControllerError> {
+    async fn set_replica_directory(&self) -> Result<ControllerResponse, ControllerError> {
         let request: SetReplicaDirectoryRequest<'_> = self.decode()?;
         self.check_sender(request.broker_id)?;
         let SetReplicaDirectoryRequest { broker_epoch, partition_epoch, directory, is_suspended, .. } =
             request;
         let id = TopicIdPartition::new(request.topic_id, PartitionId(request.partition));
-        let replica = ReplicaDirectory { broker: self.asker, directory, is_suspended };
-        let decided = self
-            .controller
-            .commit_view(move |view| set_replica_directory(view, broker_epoch, id, partition_epoch, replica));
-        let (outcome, index) = told(decided.await)?;
+        let replica = ReplicaDirectory { broker: self.sender, directory, is_suspended };
+        let decided = self.controller.commit_with_view(move |view| {
+            set_replica_directory(view, broker_epoch, id, partition_epoch, replica)
+        });
+        let (outcome, index) = to_outcome(decided.await)?;
         let error_code = outcome.err().map_or(0, |error| error.code());
-        self.answered(&SetReplicaDirectoryResponse { error_code, ..Default::default() }, index)
+        self.respond(&SetReplicaDirectoryResponse { error_code, ..Default::default() }, index)
     }
 
     /// Whether the node is registered with another directory id, which means that its earlier data is lost.
-    fn is_other_directory(&self, node: &NodeDirectory) -> bool {
-        let known = self.controller.look(|image, _| image.node(node.id).map(|known| known.directory));
-        known.flatten().is_some_and(|known| known != node.directory)
+    fn has_directory_changed(&self, node: &NodeDirectory) -> bool {
+        let existing =
+            self.controller.inspect(|image, _| image.node(node.id).map(|existing| existing.directory));
+        existing.flatten().is_some_and(|existing| existing != node.directory)
     }
 
     /// Whether the sender is one of several voters, so that others rely on its votes and acknowledgements.
     fn is_voter(&self) -> Result<bool, ControllerError> {
         let quorum = self.shard.metadata().quorum().ok_or(ControllerError::NotActive)?;
         let voters = quorum.members().voters;
-        Ok(voters.len() > 1 && voters.contains(&self.asker))
+        Ok(voters.len() > 1 && voters.contains(&self.sender))
     }
 
     /// Registers the directory id of a controller-only node, and makes it a learner unless it is a voter.
-    async fn update_voter(&self) -> Result<Answered, ControllerError> {
+    async fn update_voter(&self) -> Result<ControllerResponse, ControllerError> {
         let request: UpdateRaftVoterRequest<'_> = self.decode()?;
         self.check_sender(request.voter_id)?;
         let listener = request.listeners.first();
         let listener = listener.ok_or_else(|| {
-            ControllerError::Refused(CoordError::InvalidRequest("The voter has no listener.".to_owned()))
+            ControllerError::Rejected(CoordError::InvalidRequest("The voter has no listener.".to_owned()))
         })?;
         let node = NodeDirectory {
-            id: self.asker,
+            id: self.sender,
             directory: request.voter_directory_id,
             host: listener.host.to_string(),
             port: listener.port,
         };
-        let (is_other, is_voter) = (self.is_other_directory(&node), self.is_voter()?);
-        self.make_member(is_other).await?;
-        let noted = self.controller.commit(move |image, _| note_directory(image, node, is_voter));
-        let (outcome, index) = told(noted.await)?;
+        let (has_new_directory, is_voter) = (self.has_directory_changed(&node), self.is_voter()?);
+        self.ensure_member(has_new_directory).await?;
+        let recorded = self.controller.commit(move |image, _| register_node_directory(image, node, is_voter));
+        let (outcome, index) = to_outcome(recorded.await)?;
         let error_code = outcome.err().map_or(0, |error| error.code());
-        self.answered(&UpdateRaftVoterResponse { error_code, ..Default::default() }, index)
+        self.respond(&UpdateRaftVoterResponse { error_code, ..Default::default() }, index)
     }
 
     /// Adds a non-voter as a learner. A learner with a new disk is removed first to reset its progress,
     /// because it has lost the entries that it acknowledged.
-    async fn make_member(&self, is_new: bool) -> Result<(), ControllerError> {
+    async fn ensure_member(&self, is_new: bool) -> Result<(), ControllerError> {
         let Some(quorum) = self.shard.metadata().quorum() else { return Err(ControllerError::NotActive) };
-        let node = self.asker;
+        let node = self.sender;
         let members = quorum.members();
         if members.voters.contains(&node) {
             return Ok(());
@@ -270,25 +276,25 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         Ok(())
     }
 
-    async fn heartbeat(&self) -> Result<Answered, ControllerError> {
+    async fn heartbeat(&self) -> Result<ControllerResponse, ControllerError> {
         let request: BrokerHeartbeatRequest<'_> = self.decode()?;
         self.check_sender(request.broker_id)?;
         let heartbeat = BrokerHeartbeat {
-            broker: self.asker,
+            broker: self.sender,
             broker_epoch: request.broker_epoch,
             metadata_offset: request.current_metadata_offset,
             wants_fence: request.want_fence,
             wants_shutdown: request.want_shut_down,
         };
-        self.controller.heard(self.asker, request.broker_epoch);
+        self.controller.record_heartbeat(self.sender, request.broker_epoch);
         let full = if request.offline_log_dirs.is_empty() {
             &request.full_log_dirs[..]
         } else {
             &[PRIMARY_DIRECTORY]
         };
-        self.relieve_if_full(full).await?;
-        let decided = self.controller.commit_view(move |view| broker_heartbeat(view, &heartbeat));
-        let (outcome, index) = told(decided.await)?;
+        self.handle_full_directories(full).await?;
+        let decided = self.controller.commit_with_view(move |view| broker_heartbeat(view, &heartbeat));
+        let (outcome, index) = to_outcome(decided.await)?;
         let response = match outcome {
             Ok(reply) => BrokerHeartbeatResponse {
                 is_caught_up: reply.is_caught_up,
@@ -298,21 +304,22 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             },
             Err(error) => BrokerHeartbeatResponse { error_code: error.code(), ..Default::default() },
         };
-        self.answered(&response, index)
+        self.respond(&response, index)
     }
 
     /// Records the sender's full directories, and moves leadership away from their replicas where possible.
-    async fn relieve_if_full(&self, directories: &[Uuid]) -> Result<(), ControllerError> {
-        let full = self.controller.look(|_, sessions| {
-            sessions.note_disks(self.asker, directories);
+    async fn handle_full_directories(&self, directories: &[Uuid]) -> Result<(), ControllerError> {
+        let full = self.controller.inspect(|_, sessions| {
+            sessions.set_full_disks(self.sender, directories);
             (!directories.is_empty()).then(|| sessions.full().clone())
         });
         let Some(full) = full.flatten() else { return Ok(()) };
-        let relieved = self.controller.commit_view(move |view| Ok(relieve_full_brokers(view, &full)));
-        let (moved, _) = relieved.await?;
+        let committed =
+            self.controller.commit_with_view(move |view| Ok(move_leaders_off_full_disks(view, &full)));
+        let (moved, _) = committed.await?;
         if moved > 0 {
             broker_log::warn!(
-                broker = self.asker.0,
+                broker = self.sender.0,
                 moved,
                 "a broker's disk is full; moved its partition leadership to other replicas where possible"
             );
@@ -320,17 +327,17 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         Ok(())
     }
 
-    async fn read_index(&self) -> Result<Answered, ControllerError> {
+    async fn read_index(&self) -> Result<ControllerResponse, ControllerError> {
         let quorum = self.shard.metadata().quorum().ok_or(ControllerError::NotActive)?;
-        self.answered(&CreateTopicsResponse::default(), quorum.read_index().await?)
+        self.respond(&CreateTopicsResponse::default(), quorum.read_index().await?)
     }
 
-    async fn producer_ids(&self) -> Result<Answered, ControllerError> {
+    async fn producer_ids(&self) -> Result<ControllerResponse, ControllerError> {
         let request: AllocateProducerIdsRequest<'_> = self.decode()?;
         self.check_sender(request.broker_id)?;
-        let broker = self.asker;
+        let broker = self.sender;
         let (outcome, index) =
-            told(self.controller.commit(move |image, _| allocate_producer_ids(image, broker)).await)?;
+            to_outcome(self.controller.commit(move |image, _| allocate_producer_ids(image, broker)).await)?;
         let response = match outcome {
             Ok(block) => AllocateProducerIdsResponse {
                 producer_id_start: block.first.0,
@@ -339,10 +346,10 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             },
             Err(error) => AllocateProducerIdsResponse { error_code: error.code(), ..Default::default() },
         };
-        self.answered(&response, index)
+        self.respond(&response, index)
     }
 
-    async fn report_replicas(&self) -> Result<Answered, ControllerError> {
+    async fn report_replicas(&self) -> Result<ControllerResponse, ControllerError> {
         let request: ReportReplicasRequest<'_> = self.decode()?;
         self.check_sender(request.broker_id)?;
         let report = |replica: &ReplicaReport<'_>| {
@@ -353,33 +360,34 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             };
             (TopicIdPartition::new(replica.topic_id, PartitionId(replica.partition)), condition)
         };
-        let (broker, broker_epoch) = (self.asker, request.broker_epoch);
+        let (broker, broker_epoch) = (self.sender, request.broker_epoch);
         let reports: Vec<_> = request.replicas.iter().map(report).collect();
-        let decided =
-            self.controller.commit_view(move |view| report_replicas(view, broker, broker_epoch, &reports));
-        let (outcome, index) = told(decided.await)?;
+        let decided = self
+            .controller
+            .commit_with_view(move |view| report_replicas(view, broker, broker_epoch, &reports));
+        let (outcome, index) = to_outcome(decided.await)?;
         let error_code = outcome.err().map_or(0, |error| error.code());
-        self.answered(&ReportReplicasResponse { error_code, ..Default::default() }, index)
+        self.respond(&ReportReplicasResponse { error_code, ..Default::default() }, index)
     }
 
-    async fn alter_partitions(&self) -> Result<Answered, ControllerError> {
+    async fn alter_partitions(&self) -> Result<ControllerResponse, ControllerError> {
         let request: AlterPartitionRequest<'_> = self.decode()?;
         self.check_sender(request.broker_id)?;
         let proposals = proposals(&request);
-        let (sender, broker_epoch) = (self.asker, request.broker_epoch);
-        let decided = self.controller.commit_view(move |view| {
-            let borrowed: Vec<(TopicIdPartition, InSyncProposal<'_>)> =
+        let (sender, broker_epoch) = (self.sender, request.broker_epoch);
+        let decided = self.controller.commit_with_view(move |view| {
+            let borrowed: Vec<(TopicIdPartition, IsrProposal<'_>)> =
                 proposals.iter().map(|(id, proposal)| (*id, proposed_by(sender, proposal))).collect();
             alter_partitions(view, broker_epoch, &borrowed)
         });
-        let (outcome, index) = told(decided.await)?;
+        let (outcome, index) = to_outcome(decided.await)?;
         let response = match outcome {
             Ok(outcomes) => {
                 AlterPartitionResponse { topics: results(&request, outcomes), ..Default::default() }
             }
             Err(error) => AlterPartitionResponse { error_code: error.code(), ..Default::default() },
         };
-        self.answered(&response, index)
+        self.respond(&response, index)
     }
 }
 
@@ -420,8 +428,8 @@ fn registration(request: &BrokerRegistrationRequest<'_>) -> RegisterBroker {
     }
 }
 
-fn proposed_by(sender: BrokerId, proposal: &AlterPartition) -> InSyncProposal<'_> {
-    InSyncProposal {
+fn proposed_by(sender: BrokerId, proposal: &AlterPartition) -> IsrProposal<'_> {
+    IsrProposal {
         sender,
         leader_epoch: proposal.leader_epoch,
         partition_epoch: proposal.partition_epoch,
@@ -430,7 +438,7 @@ fn proposed_by(sender: BrokerId, proposal: &AlterPartition) -> InSyncProposal<'_
 }
 
 fn proposals(request: &AlterPartitionRequest<'_>) -> Vec<(TopicIdPartition, AlterPartition)> {
-    let of_topic = |topic: &protocol::messages::alter_partition::TopicData<'_>| {
+    let convert_topic = |topic: &protocol::messages::alter_partition::TopicData<'_>| {
         let topic_id = topic.topic_id;
         topic
             .partitions
@@ -448,7 +456,7 @@ fn proposals(request: &AlterPartitionRequest<'_>) -> Vec<(TopicIdPartition, Alte
             })
             .collect::<Vec<_>>()
     };
-    request.topics.iter().flat_map(of_topic).collect()
+    request.topics.iter().flat_map(convert_topic).collect()
 }
 
 fn results(
@@ -456,7 +464,7 @@ fn results(
     outcomes: Vec<Result<PartitionImage, CoordError>>,
 ) -> Vec<TopicResult<'static>> {
     let mut outcomes = outcomes.into_iter();
-    let of_topic = |topic: &protocol::messages::alter_partition::TopicData<'_>| TopicResult {
+    let convert_topic = |topic: &protocol::messages::alter_partition::TopicData<'_>| TopicResult {
         topic_id: topic.topic_id,
         partitions: topic
             .partitions
@@ -482,5 +490,5 @@ fn results(
             .collect(),
         ..Default::default()
     };
-    request.topics.iter().map(of_topic).collect()
+    request.topics.iter().map(convert_topic).collect()
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use broker_config::identity::Identity;
 use broker_runtime::join_all;
-use broker_transport::cluster::{BACKOFF_MAX, LinkError, Verdict};
+use broker_transport::cluster::{BACKOFF_MAX, HandshakeVerdict, LinkError};
 use coord::metadata::DecideContext;
 use coord::names::CLUSTER_METADATA_TOPIC;
 use coord::recovery::RECOVERED_ID;
@@ -22,7 +22,7 @@ use protocol::messages::{AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftV
 use uuid::Uuid;
 
 use super::ControllerError;
-use super::control::ask_own;
+use super::control::call_controller;
 use super::host::{ControllerHost, fail};
 
 const LOGGER: &str = "broker::controller::rejoin";
@@ -31,53 +31,58 @@ const DESCRIBE_QUORUM_VERSION: i16 = 2;
 const VOTER_CHANGE_VERSION: i16 = 0;
 /// The timeout of one request, or of the handshake with one voter.
 const TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The cluster id of any other running voter that already has one.
 pub(super) async fn existing_cluster<H: ControllerHost>(shard: &Rc<H>, voters: &[BrokerId]) -> Option<Uuid> {
-    let ask = async |voter: BrokerId| loop {
-        match shard.greet(voter).await {
+    let query = async |voter: BrokerId| loop {
+        match shard.fetch_peer_info(voter).await {
             // The voter is still starting.
-            Err(LinkError::Unwanted(_)) => shard.sleep(RETRY_PAUSE).await,
-            greeted => return greeted.ok().map(|greeting| greeting.cluster_id),
+            Err(LinkError::RejectedLocally(_)) => shard.sleep(RETRY_BACKOFF).await,
+            result => return result.ok().map(|peer_info| peer_info.cluster_id),
         }
     };
     let others = voters.iter().filter(|voter| **voter != shard.broker_id());
-    let answers = join_all(others.map(|voter| shard.timeout(TIMEOUT, ask(*voter)))).await;
-    answers.into_iter().flatten().flatten().find(|cluster_id| !cluster_id.is_nil())
+    let cluster_ids = join_all(others.map(|voter| shard.timeout(TIMEOUT, query(*voter)))).await;
+    cluster_ids.into_iter().flatten().flatten().find(|cluster_id| !cluster_id.is_nil())
 }
 
 /// One of the other `voters` that is running and belongs to another cluster.
 pub(super) async fn foreign_voter<H: ControllerHost>(shard: &Rc<H>, voters: &[BrokerId]) -> Option<BrokerId> {
     let others = voters.iter().filter(|voter| **voter != shard.broker_id());
-    let checks = others.map(async |voter| match shard.timeout(TIMEOUT, shard.greet(*voter)).await? {
-        Err(LinkError::Refused(Verdict::OtherCluster) | LinkError::Unwanted(Verdict::OtherCluster)) => {
-            Some(*voter)
-        }
-        _ => None,
-    });
+    let checks =
+        others.map(async |voter| match shard.timeout(TIMEOUT, shard.fetch_peer_info(*voter)).await? {
+            Err(
+                LinkError::RejectedByPeer(HandshakeVerdict::WrongCluster)
+                | LinkError::RejectedLocally(HandshakeVerdict::WrongCluster),
+            ) => Some(*voter),
+            _ => None,
+        });
     join_all(checks).await.into_iter().flatten().next()
 }
 
 /// Gives the data directory a new id, because it is an older state of the registered one, and the cluster
 /// must not rely on its contents.
-pub(super) fn renew_directory(shard: &impl ControllerHost) {
+pub(super) fn reset_directory_identity(shard: &impl ControllerHost) {
     broker_log::warn!(
         "the data directory is older than the cluster remembers it; rejoining the cluster as a new replica"
     );
     update_identity(shard, |identity| Identity { registration: 0, pending_registration: 0, ..identity });
-    draw_directory_id(shard);
+    generate_directory_id(shard);
 }
 
 /// Handles the loss of the metadata log, and with it of this node's votes. Gives the directory a new id, but
 /// only once the other nodes have an active controller: until then an operator may have to restore the file.
-pub(super) async fn without_log<H: ControllerHost>(shard: &Rc<H>, why: &str) {
-    broker_log::error!(why, "the metadata log is lost; waiting for an active controller to fetch it from");
+pub(super) async fn handle_lost_log<H: ControllerHost>(shard: &Rc<H>, reason: &str) {
+    broker_log::error!(
+        why = reason,
+        "the metadata log is lost; waiting for an active controller to fetch it from"
+    );
     while !shard.is_closing() {
         if describe_self(shard).await.is_ok() {
-            return draw_directory_id(&**shard);
+            return generate_directory_id(&**shard);
         }
-        shard.sleep(RETRY_PAUSE).await;
+        shard.sleep(RETRY_BACKOFF).await;
     }
     // The node is stopping.
     std::future::pending().await
@@ -94,7 +99,7 @@ pub(super) async fn verify_log<H: ControllerHost>(shard: &Rc<H>) -> Result<(), C
         shard.sleep(BACKOFF_MAX + 2 * shard.controller_config().election_timeout).await;
         Ok(())
     };
-    let outcome = match select(pin!(quorum.verified()), pin!(not_contacted)).await {
+    let outcome = match select(pin!(quorum.wait_until_verified()), pin!(not_contacted)).await {
         Either::Left(_) => Ok(()),
         Either::Right((outcome, _)) => outcome,
     };
@@ -110,7 +115,7 @@ pub(super) async fn halt_if_diverged(shard: &impl ControllerHost) {
     }
 }
 
-fn draw_directory_id(shard: &impl ControllerHost) {
+fn generate_directory_id(shard: &impl ControllerHost) {
     let directory_id = DecideContext { random: &mut || shard.random_bits() }.new_id();
     update_identity(shard, |identity| Identity { directory_id, ..identity });
     shard.metadata().directory_id.set(directory_id);
@@ -157,7 +162,7 @@ pub(super) fn previous_broker_epoch(shard: &impl ControllerHost) -> i64 {
 /// Whether the `new` incarnation follows from the directory state of the `known` one. `None` if the ids are
 /// inconclusive: those of older releases are random, and one from a quorum recovery may be outdated, unless
 /// the directory `has_earlier_epoch`.
-pub(super) fn continues(known: Uuid, new: Uuid, has_earlier_epoch: bool) -> Option<bool> {
+pub(super) fn is_continuation(known: Uuid, new: Uuid, has_earlier_epoch: bool) -> Option<bool> {
     let has_tokens = |id: Uuid| id.get_version() == Some(uuid::Version::Custom);
     let matches =
         [new.as_u128() >> 96, new.as_u128()].iter().any(|token| *token as u32 == known.as_u128() as u32);
@@ -167,34 +172,34 @@ pub(super) fn continues(known: Uuid, new: Uuid, has_earlier_epoch: bool) -> Opti
 
 /// Records that the partition logs may lack data that this broker has acknowledged. The flag stays set until
 /// all shards have acted on it.
-pub(super) fn suspect_logs(shard: &impl ControllerHost) {
+pub(super) fn mark_logs_stale(shard: &impl ControllerHost) {
     update_identity(shard, |identity| Identity { has_stale_logs: true, ..identity });
 }
 
 /// Clears the startup flags in `meta.properties`, after all shards have acted on them.
-pub(super) fn finish_start(shard: &impl ControllerHost) {
+pub(super) fn clear_startup_flags(shard: &impl ControllerHost) {
     if shard
         .read_identity()
-        .is_ok_and(|known| known.is_some_and(|known| known.has_stale_logs || known.strays > 0))
+        .is_ok_and(|stored| stored.is_some_and(|stored| stored.has_stale_logs || stored.strays > 0))
     {
         update_identity(shard, |identity| Identity { has_stale_logs: false, strays: 0, ..identity });
     }
 }
 
 /// Removes the voter that has this node's id but another directory id, unless that voter is running.
-pub(super) async fn remove_former_self<H: ControllerHost>(shard: &Rc<H>) {
+pub(super) async fn remove_stale_voter<H: ControllerHost>(shard: &Rc<H>) {
     // If this node still has its metadata log it can win an election, but a leader cannot be removed.
     if let Some(quorum) =
         shard.metadata().quorum().filter(|quorum| quorum.leadership().leader == shard.broker_id())
     {
-        quorum.hand_over();
-        return shard.sleep(RETRY_PAUSE).await;
+        quorum.transfer_leadership();
+        return shard.sleep(RETRY_BACKOFF).await;
     }
-    match try_to_remove(shard).await {
+    match try_remove_voter(shard).await {
         Ok(()) => broker_log::info!("removed this node's former data directory from the metadata quorum"),
-        Err(why) => {
+        Err(reason) => {
             broker_log::warn!(
-                why,
+                why = reason,
                 "this node is a voter in the metadata quorum with another data directory, and cannot replace it yet"
             );
             shard.sleep(shard.controller_config().election_timeout).await;
@@ -211,7 +216,7 @@ async fn describe_self<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<(Uuid,
         ..Default::default()
     };
     let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
-    let described = ask_own(shard, &request, DESCRIBE_QUORUM_VERSION, TIMEOUT, |response| {
+    let described = call_controller(shard, &request, DESCRIBE_QUORUM_VERSION, TIMEOUT, |response| {
         let mut voters =
             response.topics.iter().flat_map(|topic| &topic.partitions).flat_map(|row| &row.current_voters);
         voters
@@ -221,7 +226,7 @@ async fn describe_self<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<(Uuid,
     Ok(described.await?.0)
 }
 
-async fn try_to_remove<H: ControllerHost>(shard: &Rc<H>) -> Result<(), String> {
+async fn try_remove_voter<H: ControllerHost>(shard: &Rc<H>) -> Result<(), String> {
     let me = shard.broker_id().0;
     let voter_directory_id = match describe_self(shard).await.map_err(|error| error.to_string())? {
         None => return Err("the active controller does not list it".to_owned()),
@@ -231,12 +236,13 @@ async fn try_to_remove<H: ControllerHost>(shard: &Rc<H>) -> Result<(), String> {
     set_rejoining(&**shard, true);
     let request =
         RemoveRaftVoterRequest { cluster_id: None, voter_id: me, voter_directory_id, ..Default::default() };
-    let removed = ask_own(shard, &request, VOTER_CHANGE_VERSION, TIMEOUT, |response| {
-        match ErrorCode(response.error_code) {
-            ErrorCode::NONE => Ok(()),
-            code => Err(response.error_message.map_or(code.to_string(), String::from)),
-        }
-    });
+    let removed =
+        call_controller(shard, &request, VOTER_CHANGE_VERSION, TIMEOUT, |response| {
+            match ErrorCode(response.error_code) {
+                ErrorCode::NONE => Ok(()),
+                code => Err(response.error_message.map_or(code.to_string(), String::from)),
+            }
+        });
     removed.await.map_err(|error| error.to_string())?.0
 }
 
@@ -256,7 +262,7 @@ pub(super) async fn become_voter<H: ControllerHost>(shard: Rc<H>) {
         ..Default::default()
     };
     while !shard.is_closing() {
-        match ask_own(&shard, &request, VOTER_CHANGE_VERSION, TIMEOUT, |response| {
+        match call_controller(&shard, &request, VOTER_CHANGE_VERSION, TIMEOUT, |response| {
             ErrorCode(response.error_code)
         })
         .await
@@ -271,7 +277,7 @@ pub(super) async fn become_voter<H: ControllerHost>(shard: Rc<H>) {
             }
             outcome => broker_log::debug!(?outcome, "cannot rejoin the metadata quorum as a voter yet"),
         }
-        shard.sleep(RETRY_PAUSE).await;
+        shard.sleep(RETRY_BACKOFF).await;
     }
 }
 
@@ -296,14 +302,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_registration_continues_the_known_one_or_repeats_it_and_anything_else_is_a_restored_directory() {
+    fn a_registration_that_neither_follows_nor_retries_the_known_one_indicates_a_restored_directory() {
         let known = incarnation((1, 2), 7);
-        assert_eq!(continues(known, incarnation((2, 3), 8), false), Some(true));
-        assert_eq!(continues(known, incarnation((1, 2), 8), true), Some(true));
-        assert_eq!(continues(known, incarnation((1, 3), 8), true), Some(false));
-        assert_eq!(continues(uuid::Builder::from_random_bytes([9; 16]).into_uuid(), known, true), None);
+        assert_eq!(is_continuation(known, incarnation((2, 3), 8), false), Some(true));
+        assert_eq!(is_continuation(known, incarnation((1, 2), 8), true), Some(true));
+        assert_eq!(is_continuation(known, incarnation((1, 3), 8), true), Some(false));
+        assert_eq!(is_continuation(uuid::Builder::from_random_bytes([9; 16]).into_uuid(), known, true), None);
         let recovered = uuid::Builder::from_bytes(known.into_bytes()).with_version(RECOVERED_ID).into_uuid();
-        assert_eq!(continues(recovered, incarnation((1, 3), 8), true), Some(false));
-        assert_eq!(continues(recovered, incarnation((3, 4), 8), false), None);
+        assert_eq!(is_continuation(recovered, incarnation((1, 3), 8), true), Some(false));
+        assert_eq!(is_continuation(recovered, incarnation((3, 4), 8), false), None);
     }
 }

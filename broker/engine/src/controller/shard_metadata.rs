@@ -27,7 +27,7 @@ pub struct ShardMetadata<H: ControllerHost> {
     pub(super) quorum: OnceCell<Rc<Quorum<H>>>,
     pub(crate) controller: OnceCell<Controller<H>>,
     /// The progress of this node's shards in applying committed entries.
-    pub applied: apply::Applied,
+    pub applied: apply::ApplyProgress,
     pub(super) control: control::ControlLinks<H::PeerLink>,
     /// This broker's registration.
     pub membership: membership::Membership,
@@ -50,7 +50,7 @@ impl<H: ControllerHost> ShardMetadata<H> {
             leadership: Cell::default(),
             quorum: OnceCell::new(),
             controller: OnceCell::new(),
-            applied: apply::Applied::default(),
+            applied: apply::ApplyProgress::default(),
             control: control::ControlLinks::default(),
             membership: membership::Membership::default(),
             directory_id: Cell::default(),
@@ -73,10 +73,10 @@ impl<H: ControllerHost> ShardMetadata<H> {
     /// the active controller saves a hop.
     pub fn controller_id(&self, image: &MetadataImage) -> i32 {
         let active = self.leadership.get().leader;
-        let shown = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
-        let mut shown = shown.peekable();
-        let first = shown.peek().copied();
-        shown.find(|id| *id == active).or(first).map_or(-1, |id| id.0)
+        let unfenced = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
+        let mut unfenced = unfenced.peekable();
+        let first = unfenced.peek().copied();
+        unfenced.find(|id| *id == active).or(first).map_or(-1, |id| id.0)
     }
 
     /// This node's side of the quorum; only shard 0 has it.
@@ -89,9 +89,9 @@ impl<H: ControllerHost> ShardMetadata<H> {
         self.controller.get().is_some_and(|controller| controller.term().is_some())
     }
 
-    pub(super) fn leave_office(&self) {
+    pub(super) fn resign(&self) {
         if let Some(controller) = self.controller.get() {
-            controller.leave_office();
+            controller.resign();
         }
     }
 }

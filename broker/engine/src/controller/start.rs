@@ -11,18 +11,20 @@ use std::rc::Rc;
 use broker_config::identity::Identity;
 use broker_transport::cluster::Purpose;
 use coord::metadata::decide::{
-    RegisterBroker, create_cluster, elect_missing_leaders, register_broker, settle_directories,
+    RegisterBroker, create_cluster, elect_missing_leaders, reconcile_directories, register_broker,
 };
 use coord::metadata::{DecideContext, MetadataImage};
 use futures::future::{Either, select};
 
 use super::apply::{self, Stage};
-use super::bootstrap::{check_members, find_cluster, first_voters, has_other_voters};
+use super::bootstrap::{check_members, find_cluster, has_other_voters, initial_voters};
 use super::host::{ControllerHost, fail};
-use super::identity::{keep_strays, read_identity, settle_identity, with_directory};
-use super::journal::{self, Found, Journal, OpenError, decode_image};
-use super::quorum::{Quorum, Sender};
-use super::{CONTROLLER_SHARD, Controller, ControllerError, contact, control, membership, peers, rejoin};
+use super::identity::{bind_to_cluster, ensure_directory_id, quarantine_strays, read_identity};
+use super::journal::{self, Journal, OpenError, OpenedJournal, decode_image};
+use super::quorum::{MessageOrigin, Quorum};
+use super::{
+    CONTROLLER_SHARD, Controller, ControllerError, connectivity, control, membership, peers, rejoin,
+};
 use crate::node::Error;
 use crate::replication::ReplicaLink;
 
@@ -31,16 +33,16 @@ const LOGGER: &str = "broker::controller::start";
 /// Loads the shard's image. Shard 0 joins the quorum first; a later failure of the quorum's tasks stops the
 /// broker.
 pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(), Error> {
-    let known = read_identity(shard)?;
-    if let Some(cluster_id) = known.as_ref().and_then(Identity::cluster_uuid) {
+    let stored = read_identity(shard)?;
+    if let Some(cluster_id) = stored.as_ref().and_then(Identity::cluster_uuid) {
         shard.set_cluster_id(cluster_id);
     }
     if !shard.controller_config().is_standalone() {
-        take_messages(shard);
+        accept_quorum_links(shard);
         control::serve(shard);
     }
     if shard.shard_id() == CONTROLLER_SHARD {
-        join(shard, disk.clone(), known).await?;
+        join(shard, disk.clone(), stored).await?;
         if shard.controller_config().is_broker {
             rejoin::halt_if_diverged(&**shard).await;
         }
@@ -68,84 +70,91 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
 }
 
 /// Marks this shard as ready to apply entries. Publishing starts once all shards are ready.
-pub async fn follow<H: ControllerHost>(shard: &Rc<H>) {
-    let follows = shard.mesh().call(CONTROLLER_SHARD, |controller: &Rc<H>| {
+pub async fn subscribe<H: ControllerHost>(shard: &Rc<H>) {
+    let subscribed = shard.mesh().call(CONTROLLER_SHARD, |controller: &Rc<H>| {
         let open = controller.metadata().open_shards.get() + 1;
         controller.metadata().open_shards.set(open);
         let config = controller.controller_config();
         if open == config.shards
             && let Some(quorum) = controller.metadata().quorum()
         {
-            rejoin::finish_start(&**controller);
+            rejoin::clear_startup_flags(&**controller);
             controller.metadata().applied.enter(Stage::Open, &quorum);
             if !config.is_standalone() && config.is_broker {
-                controller.spawn(Box::pin(membership::keep_alive(Rc::clone(controller))));
-                controller.spawn(Box::pin(contact::watch(Rc::clone(controller))));
+                controller.spawn(Box::pin(membership::heartbeat_loop(Rc::clone(controller))));
+                controller.spawn(Box::pin(connectivity::monitor(Rc::clone(controller))));
             }
         }
         std::future::ready(())
     });
-    follows.await;
+    subscribed.await;
 }
 
 /// Accepts quorum links, and forwards their messages to shard 0.
-fn take_messages<H: ControllerHost>(shard: &Rc<H>) {
-    let shard_of_links = Rc::downgrade(shard);
+fn accept_quorum_links<H: ControllerHost>(shard: &Rc<H>) {
+    let weak_shard = Rc::downgrade(shard);
     shard.accept_links(Purpose::Quorum, move |link| {
-        if let Some(shard) = shard_of_links.upgrade() {
+        if let Some(shard) = weak_shard.upgrade() {
             shard.spawn(Box::pin(receive_messages(Rc::clone(&shard), link)));
         }
     });
 }
 
 async fn receive_messages<H: ControllerHost>(shard: Rc<H>, link: Rc<H::PeerLink>) {
-    let Ok(opening) = link.recv().await else { return };
-    let Some(directory) = peers::decode_opening(&opening) else { return link.close() };
-    let from = Sender { node: link.peer(), directory };
+    let Ok(preamble) = link.recv().await else { return };
+    let Some(directory) = peers::decode_preamble(&preamble) else { return link.close() };
+    let from = MessageOrigin { node: link.peer(), directory };
     while let Ok(frame) = link.recv().await {
-        let taken = shard.mesh().call(CONTROLLER_SHARD, move |controller: &Rc<H>| {
+        let is_valid = shard.mesh().call(CONTROLLER_SHARD, move |controller: &Rc<H>| {
             let quorum = controller.metadata().quorum();
             std::future::ready(quorum.is_none_or(|quorum| quorum.receive(from, &frame)))
         });
-        if !taken.await {
+        if !is_valid.await {
             link.close();
         }
     }
 }
 
-async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Identity>) -> Result<(), Error> {
-    let broken = |error: ControllerError| Error::Unsuitable(format!("cannot load the metadata log: {error}"));
-    let first_voters = first_voters(shard);
+async fn join<H: ControllerHost>(
+    shard: &Rc<H>,
+    disk: H::Disk,
+    stored: Option<Identity>,
+) -> Result<(), Error> {
+    let load_error = |error: ControllerError| Error::Other(format!("cannot load the metadata log: {error}"));
+    let bootstrap_voters = initial_voters(shard);
     let data_dir = &shard.controller_config().data_dir;
-    let of_cluster = known.as_ref().filter(|known| known.cluster_id.is_some());
-    let can_rejoin = of_cluster.is_some() && has_other_voters(&**shard);
-    let mut found = match Journal::open(disk.clone(), data_dir, shard.broker_id()).await {
-        Ok(found) if !(found.is_new && can_rejoin) => found,
-        Err(OpenError::Other(error)) => return Err(broken(error)),
-        Err(OpenError::Corrupt(why)) if !can_rejoin => return Err(broken(ControllerError::Failed(why))),
+    let member_identity = stored.as_ref().filter(|stored| stored.cluster_id.is_some());
+    let can_rejoin = member_identity.is_some() && has_other_voters(&**shard);
+    let mut opened = match Journal::open(disk.clone(), data_dir, shard.broker_id()).await {
+        Ok(opened) if !(opened.is_new && can_rejoin) => opened,
+        Err(OpenError::Other(error)) => return Err(load_error(error)),
+        Err(OpenError::Corrupt(reason)) if !can_rejoin => {
+            return Err(load_error(ControllerError::Failed(reason)));
+        }
         lost => {
-            let why = lost.err().map_or("it is missing or empty".to_owned(), |error| error.to_string());
-            rejoin::without_log(shard, &why).await;
-            Journal::start_over(disk.clone(), data_dir, shard.broker_id()).await.map_err(broken)?
+            let reason = lost.err().map_or("it is missing or empty".to_owned(), |error| error.to_string());
+            rejoin::handle_lost_log(shard, &reason).await;
+            Journal::recreate(disk.clone(), data_dir, shard.broker_id()).await.map_err(load_error)?
         }
     };
     // The metadata log is lost, but the partitions remain.
-    let has_only_partitions = found.is_new && can_rejoin;
-    if let Some(known) = of_cluster.filter(|_| found.is_new && !can_rejoin) {
-        return Err(Error::Unsuitable(format!(
+    let has_only_partitions = opened.is_new && can_rejoin;
+    if let Some(stored) = member_identity.filter(|_| opened.is_new && !can_rejoin) {
+        return Err(Error::Other(format!(
             "the data directory {} belongs to cluster {} (meta.properties), but its metadata log ({}) is missing or \
              empty: starting would discard the topics' data and this node's quorum votes; restore the file, or start \
              with an empty data directory",
             data_dir.display(),
-            known.cluster_id.as_deref().unwrap_or_default(),
+            stored.cluster_id.as_deref().unwrap_or_default(),
             journal::FILE
         )));
     }
-    let known = with_directory(shard, if has_only_partitions { read_identity(shard)? } else { known })?;
-    shard.metadata().directory_id.set(known.directory_id);
-    let existing = match found.is_new {
-        true if has_only_partitions => known.cluster_uuid(),
-        true => find_cluster(shard, &disk, &first_voters).await?,
+    let stored =
+        ensure_directory_id(shard, if has_only_partitions { read_identity(shard)? } else { stored })?;
+    shard.metadata().directory_id.set(stored.directory_id);
+    let existing = match opened.is_new {
+        true if has_only_partitions => stored.cluster_uuid(),
+        true => find_cluster(shard, &disk, &bootstrap_voters).await?,
         false => None,
     };
     match existing {
@@ -158,42 +167,42 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
             broker_log::info!(cluster_id = protocol::uuid_text(cluster_id), "joining an existing cluster");
             shard.set_cluster_id(cluster_id);
         }
-        None => found.begin(&first_voters).await.map_err(broken)?,
+        None => opened.bootstrap(&bootstrap_voters).await.map_err(load_error)?,
     }
-    let Found { journal, recovered, is_new } = found;
+    let OpenedJournal { journal, recovered, is_new } = opened;
     if let Some(snapshot) = &recovered.snapshot {
-        let image = decode_image(&snapshot.data).map_err(broken)?;
-        super::format::raise(&**shard, image.format_version()).map_err(broken)?;
+        let image = decode_image(&snapshot.data).map_err(load_error)?;
+        super::format::raise(&**shard, image.format_version()).map_err(load_error)?;
         shard.metadata().image.replace(Rc::new(image));
     }
     let (quorum, persists) =
-        Quorum::new(shard, &recovered, journal.size()).map_err(|error| broken(error.into()))?;
+        Quorum::new(shard, &recovered, journal.size()).map_err(|error| load_error(error.into()))?;
     let members =
-        recovered.latest_members().map_err(|error| broken(ControllerError::Failed(error.to_string())))?;
+        recovered.latest_members().map_err(|error| load_error(ControllerError::Failed(error.to_string())))?;
     check_members(shard, members.voters).await?;
     assert!(shard.metadata().quorum.set(Rc::clone(&quorum)).is_ok(), "the quorum is joined once");
     let controller = Controller::new(shard, &quorum);
     assert!(shard.metadata().controller.set(controller).is_ok(), "the controller is started once");
-    let quorum_of_journal = Rc::clone(&quorum);
-    let writing = journal.run(persists, move |number| quorum_of_journal.persisted(number));
-    run_or_fail(shard, writing);
+    let journal_quorum = Rc::clone(&quorum);
+    let journal_task = journal.run(persists, move |number| journal_quorum.on_persisted(number));
+    run_or_fail(shard, journal_task);
     run_or_fail(shard, apply::run(Rc::clone(shard), Rc::clone(&quorum)));
-    shard.spawn(Box::pin(super::publish::tell_leadership(Rc::clone(shard), Rc::clone(&quorum))));
+    shard.spawn(Box::pin(super::publish::broadcast_leadership(Rc::clone(shard), Rc::clone(&quorum))));
     // A new non-voter ignores quorum messages until it is a member.
-    let is_stranger = is_new && first_voters.is_empty();
-    if !is_stranger {
-        quorum.open();
+    let is_new_observer = is_new && bootstrap_voters.is_empty();
+    if !is_new_observer {
+        quorum.accept_messages();
     }
     shard.spawn(Box::pin(Rc::clone(&quorum).run_clock()));
-    introduce(shard, &quorum, is_new && !has_only_partitions, known.cluster_id.is_some() && !is_new)
+    register_node(shard, &quorum, is_new && !has_only_partitions, stored.cluster_id.is_some() && !is_new)
         .await
-        .map_err(broken)?;
+        .map_err(load_error)?;
     // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an
     // empty metadata log cannot start.
-    quorum.synced().await;
-    let known = read_identity(shard)?.unwrap_or(known);
-    let known = keep_strays(shard, &disk, known, has_only_partitions).await?;
-    settle_identity(shard, known)?;
+    quorum.wait_until_synced().await;
+    let stored = read_identity(shard)?.unwrap_or(stored);
+    let stored = quarantine_strays(shard, &disk, stored, has_only_partitions).await?;
+    bind_to_cluster(shard, stored)?;
     if shard.controller_config().is_broker {
         shard.spawn(Box::pin(rejoin::become_voter(Rc::clone(shard))));
     }
@@ -204,61 +213,64 @@ fn run_or_fail<H: ControllerHost>(
     shard: &Rc<H>,
     work: impl Future<Output = Result<(), ControllerError>> + 'static,
 ) {
-    let failing = Rc::clone(shard);
+    let task_shard = Rc::clone(shard);
     shard.spawn(Box::pin(async move {
         if let Err(error) = work.await {
-            fail(&*failing, &error);
+            fail(&*task_shard, &error);
         }
     }));
 }
 
 /// Registers this node. A broker then waits until its image includes the registration, and thus everything
 /// that it had applied before.
-async fn introduce<H: ControllerHost>(
+async fn register_node<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Rc<Quorum<H>>,
     is_new: bool,
     was_member: bool,
 ) -> Result<(), ControllerError> {
     if shard.controller_config().is_standalone() {
-        return introduce_alone(shard).await;
+        return register_standalone(shard).await;
     }
     if shard.controller_config().is_broker {
         let index = membership::register(shard, is_new).await;
-        quorum.open();
-        let reached = pin!(shard.metadata().applied.reach(index));
-        if was_member && matches!(select(reached, pin!(quorum.entries_lost())).await, Either::Right(_)) {
-            rejoin::renew_directory(&**shard);
+        quorum.accept_messages();
+        let reached = pin!(shard.metadata().applied.wait_for(index));
+        if was_member
+            && matches!(select(reached, pin!(quorum.wait_for_lost_entries())).await, Either::Right(_))
+        {
+            rejoin::reset_directory_identity(&**shard);
             let index = membership::register(shard, true).await;
-            shard.metadata().applied.reach(index).await;
+            shard.metadata().applied.wait_for(index).await;
         }
-        shard.metadata().applied.reach(index).await;
+        shard.metadata().applied.wait_for(index).await;
         return Ok(());
     }
     if was_member {
         let (shard, quorum) = (Rc::clone(shard), Rc::clone(quorum));
         Rc::clone(&shard).spawn(Box::pin(async move {
-            quorum.entries_lost().await;
-            rejoin::renew_directory(&*shard);
-            membership::tell_directory(shard).await;
+            quorum.wait_for_lost_entries().await;
+            rejoin::reset_directory_identity(&*shard);
+            membership::report_directory(shard).await;
         }));
     }
-    shard.spawn(Box::pin(membership::tell_directory(Rc::clone(shard))));
+    shard.spawn(Box::pin(membership::report_directory(Rc::clone(shard))));
     // A stale image is harmless on a node without partitions, but it must have a cluster id.
     while shard.image().cluster_id().is_nil() {
         let next = shard.metadata().applied.index() + 1;
-        shard.metadata().applied.reach(next).await;
+        shard.metadata().applied.wait_for(next).await;
     }
     Ok(())
 }
 
 /// Gives a new cluster its id, and registers this process. It holds the directory lock, so any earlier
 /// process of this node has exited.
-async fn introduce_alone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
+async fn register_standalone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let controller = shard.metadata().controller.get().expect("started above");
-    controller.active().await;
+    controller.wait_until_active().await;
     let cluster_id = shard.controller_config().cluster_id;
-    let named = controller.commit(move |image, context| Ok(create_cluster(image, cluster_id, context)));
+    let cluster_created =
+        controller.commit(move |image, context| Ok(create_cluster(image, cluster_id, context)));
     let config = shard.controller_config();
     let (id, rack, endpoints) = (shard.broker_id(), config.rack.clone(), config.client_endpoints.clone());
     let (shards, log_dirs) = (config.shards, shard.log_dirs().clone());
@@ -267,11 +279,11 @@ async fn introduce_alone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), Control
         let command = RegisterBroker { id, incarnation_id, rack, endpoints, fenced: false, shards, log_dirs };
         register_broker(image, command, true)
     });
-    named.await?;
+    cluster_created.await?;
     let (_, index) = registered.await?;
-    controller.commit_view(|view| Ok(settle_directories(view, id))).await?;
+    controller.commit_with_view(|view| Ok(reconcile_directories(view, id))).await?;
     // A recovery of the quorum leaves all partitions without a leader.
-    let (_, elected) = controller.commit_view(|view| Ok(elect_missing_leaders(view))).await?;
-    shard.metadata().applied.reach(index.max(elected)).await;
+    let (_, election_index) = controller.commit_with_view(|view| Ok(elect_missing_leaders(view))).await?;
+    shard.metadata().applied.wait_for(index.max(election_index)).await;
     Ok(())
 }

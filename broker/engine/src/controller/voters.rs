@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coord::CoordError;
-use coord::metadata::decide::{forget_node, requires_format_2};
+use coord::metadata::decide::{requires_format_2, unregister_node};
 use coord::quorum::{MemberChange, MemberStatus};
 use coord::types::BrokerId;
 use storage::MonotonicMs;
@@ -23,11 +23,11 @@ use super::{ControllerError, Quorum};
 const LOGGER: &str = "broker::controller::voters";
 
 /// The delay between attempts while another change is in progress or the node is catching up.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// How long a removal waits for a majority of the remaining voters to respond.
-const ROLL_CALL: Duration = Duration::from_secs(3);
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a leader that is being removed waits for the leadership transfer.
-const HAND_OVER_PATIENCE: Duration = Duration::from_secs(5);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the removal of an observer waits for another change of the quorum.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -45,33 +45,33 @@ pub async fn add<H: ControllerHost>(
     shard: &Rc<H>,
     node: BrokerId,
     directory: Uuid,
-    patience: Duration,
+    timeout: Duration,
     ack: Ack,
 ) -> Result<(), ControllerError> {
-    let quorum = office(shard)?;
+    let quorum = active_quorum(shard)?;
     let members = quorum.members();
     if members.voters.contains(&node) {
         let text = format!("Node {node} is already a voter.");
         return Err(CoordError::DuplicateVoter(text).into());
     }
-    let known = shard.image().node(node).map(|known| known.directory);
-    if known != Some(directory) || !members.learners.contains(&node) {
-        let text = match known {
-            Some(known) if known != directory => format!(
+    let registered = shard.image().node(node).map(|registered| registered.directory);
+    if registered != Some(directory) || !members.learners.contains(&node) {
+        let text = match registered {
+            Some(registered) if registered != directory => format!(
                 "Node {node} has directory id {}, not {}.",
-                protocol::uuid_text(known),
+                protocol::uuid_text(registered),
                 protocol::uuid_text(directory)
             ),
             _ => format!("Node {node} is not an observer of the metadata quorum. Start it first."),
         };
         return Err(CoordError::InvalidVoterKey(text).into());
     }
-    let deadline = shard.now_ms() + millis(patience);
+    let deadline = shard.now_ms() + millis(timeout);
     // A node that has caught up but is down would raise the majority without contributing to it.
     while !status(&quorum, node).is_some_and(|status| status.is_active) {
-        wait(shard, deadline).await?;
+        back_off(shard, deadline).await?;
     }
-    change(shard, &quorum, MemberChange::Promote(node), ack, deadline, || Ok(())).await?;
+    change_with_retries(shard, &quorum, MemberChange::Promote(node), ack, deadline, || Ok(())).await?;
     broker_log::info!(node = node.0, "added voter to the metadata quorum");
     Ok(())
 }
@@ -82,42 +82,52 @@ pub async fn remove<H: ControllerHost>(
     shard: &Rc<H>,
     node: BrokerId,
     directory: Uuid,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), ControllerError> {
-    let quorum = office(shard)?;
+    let quorum = active_quorum(shard)?;
     let members = quorum.members();
     let check_voter = || {
-        let known = shard.image().node(node).map(|known| known.directory);
-        if quorum.members().voters.contains(&node) && known.is_none_or(|known| known == directory) {
+        let registered = shard.image().node(node).map(|registered| registered.directory);
+        if quorum.members().voters.contains(&node)
+            && registered.is_none_or(|registered| registered == directory)
+        {
             return Ok(());
         }
         let text = format!("There is no voter {node} with directory id {}.", protocol::uuid_text(directory));
         Err(CoordError::VoterNotFound(text).into())
     };
     check_voter()?;
-    let left: Vec<BrokerId> = members.voters.iter().copied().filter(|voter| *voter != node).collect();
+    let remaining: Vec<BrokerId> = members.voters.iter().copied().filter(|voter| *voter != node).collect();
     let me = shard.broker_id();
-    let count_alive = || left.iter().filter(|voter| **voter == me || is_alive(&quorum, **voter)).count();
+    let count_alive = || remaining.iter().filter(|voter| **voter == me || is_alive(&quorum, **voter)).count();
     // A new leader may not have had responses from the other voters yet.
-    let deadline = shard.now_ms() + millis(ROLL_CALL);
-    while count_alive() * 2 <= left.len() {
-        if wait(shard, deadline).await.is_err() {
+    let deadline = shard.now_ms() + millis(MAJORITY_TIMEOUT);
+    while count_alive() * 2 <= remaining.len() {
+        if back_off(shard, deadline).await.is_err() {
             let alive = count_alive();
             let text = format!(
                 "Removing node {node} would leave {alive} of {} voters reachable, which is not a majority.",
-                left.len()
+                remaining.len()
             );
             return Err(CoordError::InvalidRequest(text).into());
         }
     }
     if node == me {
-        return Err(hand_over(shard, &quorum).await);
+        return Err(transfer_leadership(shard, &quorum).await);
     }
-    let follows_on = is_alive(&quorum, node) || shard.image().is_active(node);
-    let removal = if follows_on { MemberChange::Demote(node) } else { MemberChange::Remove(node) };
+    let remains_observer = is_alive(&quorum, node) || shard.image().is_active(node);
+    let removal = if remains_observer { MemberChange::Demote(node) } else { MemberChange::Remove(node) };
     // While this waits, a retry of the request may remove the voter, and the node may return as an observer.
-    change(shard, &quorum, removal, Ack::Committed, shard.now_ms() + millis(patience), check_voter).await?;
-    broker_log::info!(node = node.0, follows_on, "removed voter from the metadata quorum");
+    change_with_retries(
+        shard,
+        &quorum,
+        removal,
+        Ack::Committed,
+        shard.now_ms() + millis(timeout),
+        check_voter,
+    )
+    .await?;
+    broker_log::info!(node = node.0, follows_on = remains_observer, "removed voter from the metadata quorum");
     Ok(())
 }
 
@@ -126,7 +136,7 @@ pub async fn unregister<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) -> Res
     if shard.image().format_version() < FormatVersion::V2 {
         return Err(CoordError::UnsupportedVersion(requires_format_2("Unregistering a controller")).into());
     }
-    let quorum = office(shard)?;
+    let quorum = active_quorum(shard)?;
     let check_not_voter = || {
         if quorum.members().voters.contains(&node) {
             let text = format!("Controller {node} is a voter. Remove it from the metadata quorum first.");
@@ -140,15 +150,23 @@ pub async fn unregister<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) -> Res
     }
     if quorum.members().learners.contains(&node) {
         let deadline = shard.now_ms() + millis(UNREGISTER_TIMEOUT);
-        change(shard, &quorum, MemberChange::Remove(node), Ack::Committed, deadline, check_not_voter).await?;
+        change_with_retries(
+            shard,
+            &quorum,
+            MemberChange::Remove(node),
+            Ack::Committed,
+            deadline,
+            check_not_voter,
+        )
+        .await?;
     }
-    submit(shard, move |image, _| forget_node(image, node)).await?;
+    submit(shard, move |image, _| unregister_node(image, node)).await?;
     broker_log::info!(node = node.0, "unregistered controller");
     Ok(())
 }
 
-fn office<H: ControllerHost>(shard: &Rc<H>) -> Result<Rc<Quorum<H>>, ControllerError> {
-    let quorum = shard.metadata().quorum().filter(|quorum| quorum.office().is_some());
+fn active_quorum<H: ControllerHost>(shard: &Rc<H>) -> Result<Rc<Quorum<H>>, ControllerError> {
+    let quorum = shard.metadata().quorum().filter(|quorum| quorum.active_term().is_some());
     quorum.ok_or(ControllerError::NotActive)
 }
 
@@ -160,16 +178,16 @@ fn is_alive<H: ControllerHost>(quorum: &Quorum<H>, node: BrokerId) -> bool {
     status(quorum, node).is_some_and(|status| status.is_active)
 }
 
-async fn wait<H: ControllerHost>(shard: &Rc<H>, deadline: MonotonicMs) -> Result<(), ControllerError> {
+async fn back_off<H: ControllerHost>(shard: &Rc<H>, deadline: MonotonicMs) -> Result<(), ControllerError> {
     if shard.now_ms() >= deadline {
         return Err(ControllerError::Busy);
     }
-    shard.sleep(PAUSE).await;
+    shard.sleep(RETRY_BACKOFF).await;
     Ok(())
 }
 
 /// Applies the change once no other is in progress and the node has caught up, unless `check` fails first.
-async fn change<H: ControllerHost>(
+async fn change_with_retries<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Rc<Quorum<H>>,
     change: MemberChange,
@@ -184,19 +202,19 @@ async fn change<H: ControllerHost>(
             Ack::Appended => quorum.append_member_change(change).await,
         };
         match outcome {
-            Err(ControllerError::Busy) => wait(shard, deadline).await?,
+            Err(ControllerError::Busy) => back_off(shard, deadline).await?,
             outcome => return outcome,
         }
     }
 }
 
-async fn hand_over<H: ControllerHost>(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) -> ControllerError {
-    let Some(heir) = quorum.hand_over() else { return ControllerError::Busy };
+async fn transfer_leadership<H: ControllerHost>(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) -> ControllerError {
+    let Some(successor) = quorum.transfer_leadership() else { return ControllerError::Busy };
     broker_log::info!(
-        heir = heir.0,
+        heir = successor.0,
         "transferring leadership of the metadata quorum before removing this voter"
     );
-    let handed = quorum.wait_for_leadership(|now| now.leader != shard.broker_id());
-    shard.timeout(HAND_OVER_PATIENCE, handed).await;
+    let transferred = quorum.wait_for_leadership(|current| current.leader != shard.broker_id());
+    shard.timeout(TRANSFER_TIMEOUT, transferred).await;
     ControllerError::NotActive
 }

@@ -18,7 +18,7 @@ use storage::{AppendContext, WallClockMs};
 
 use super::host::CoordinatorHost;
 use super::hosted::Partition;
-use crate::data::led_log::Appended;
+use crate::data::leader_log::Appended;
 
 const LOGGER: &str = "broker::coordinators::append";
 
@@ -45,7 +45,7 @@ pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
         is_transactional: transaction.is_some(),
         ..BatchOptions::default()
     };
-    let builder = gather(records, options, max_bytes, now_ms)?;
+    let builder = build_batch(records, options, max_bytes, now_ms)?;
     let record_count = builder.record_count();
     if builder.uncompressed_size() > max_bytes {
         broker_log::warn!(
@@ -92,13 +92,13 @@ pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
 
 /// Builds a batch of all records. If all are tombstones, takes only those that fit in `max_bytes`, but at
 /// least one.
-fn gather<'a, R: CoordinatorRecord<'a>>(
+fn build_batch<'a, R: CoordinatorRecord<'a>>(
     records: &[R],
     options: BatchOptions,
     max_bytes: usize,
     now_ms: WallClockMs,
 ) -> Result<BatchBuilder, ErrorCode> {
-    let may_be_separated = records.iter().all(R::is_tombstone);
+    let may_split = records.iter().all(R::is_tombstone);
     let mut builder = BatchBuilder::with_capacity(options, (256 * records.len()).min(max_bytes));
     for record in records {
         let (key, value) = record.encode().map_err(|error| {
@@ -106,7 +106,7 @@ fn gather<'a, R: CoordinatorRecord<'a>>(
             ErrorCode::UNKNOWN_SERVER_ERROR
         })?;
         let bytes = key.len() + RECORD_OVERHEAD_BYTES;
-        if may_be_separated && builder.record_count() > 0 && builder.uncompressed_size() + bytes > max_bytes {
+        if may_split && builder.record_count() > 0 && builder.uncompressed_size() + bytes > max_bytes {
             break;
         }
         builder.append(now_ms.0, Some(&key), value.as_deref(), &[]);
@@ -121,20 +121,20 @@ mod tests {
     use protocol::messages::group_log::OffsetCommitKey;
 
     #[test]
-    fn only_tombstones_are_separated_and_none_is_lost_or_too_large() {
+    fn tombstones_are_split_into_batches_within_the_size_limit() {
         let key = |partition| OffsetCommitKey { group: "group".into(), topic: "topic".into(), partition };
         let tombstones: Vec<_> = (0..1000).map(|n| GroupRecord::OffsetCommit(key(n), None)).collect();
         let (mut rest, mut batches) = (&tombstones[..], 0);
         while !rest.is_empty() {
-            let builder = gather(rest, BatchOptions::default(), 2_000, WallClockMs(5)).unwrap();
+            let builder = build_batch(rest, BatchOptions::default(), 2_000, WallClockMs(5)).unwrap();
             assert!(builder.uncompressed_size() <= 2_000);
             rest = &rest[builder.record_count() as usize..];
             batches += 1;
         }
         assert!((10..100).contains(&batches), "{batches}");
-        let together = gather(&tombstones, BatchOptions::default(), 1 << 20, WallClockMs(5)).unwrap();
-        assert_eq!(together.record_count(), 1000);
-        let huge = gather(&tombstones, BatchOptions::default(), 10, WallClockMs(5)).unwrap();
-        assert_eq!(huge.record_count(), 1, "an oversized batch is left for the caller to reject");
+        let single = build_batch(&tombstones, BatchOptions::default(), 1 << 20, WallClockMs(5)).unwrap();
+        assert_eq!(single.record_count(), 1000);
+        let oversized = build_batch(&tombstones, BatchOptions::default(), 10, WallClockMs(5)).unwrap();
+        assert_eq!(oversized.record_count(), 1, "an oversized batch is left for the caller to reject");
     }
 }

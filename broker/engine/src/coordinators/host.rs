@@ -7,7 +7,7 @@ use coord::coordinator::{Coordinator, Now, OutputOf};
 
 use super::hosted::{Coordinators, Partition};
 use super::load::LoadReport;
-use super::messages::Sender;
+use super::messages::CoordinatorId;
 use crate::data::host::AppendHost;
 
 /// A shard that hosts coordinators of the kind `C`.
@@ -19,24 +19,24 @@ pub trait CoordinatorHost<C: Coordinator>: AppendHost {
 
     /// Updates a coordinator's view of the cluster metadata. Called before each decision, so it must be cheap
     /// if nothing has changed.
-    fn inform(&self, coordinator: &mut C, now: Now) -> OutputOf<C>;
+    fn refresh_metadata(&self, coordinator: &mut C, now: Now) -> OutputOf<C>;
 
     /// Like `refresh_metadata`, but before a read, so it appends nothing. Needed only if reads depend on the
     /// metadata.
-    fn inform_before_read(&self, _coordinator: &mut C) {}
+    fn refresh_before_read(&self, _coordinator: &mut C) {}
 
     /// Updates metrics for appended records.
     fn count_appended(&self, records: &[C::Record<'static>]);
 
     /// Called after a decision's records have been replayed. Coordinators that send their own responses do so
     /// here.
-    fn carried_out(self: &Rc<Self>, _partition: &Partition<Self, C>, _coordinator: &mut C) {}
+    fn after_decision(self: &Rc<Self>, _partition: &Partition<Self, C>, _coordinator: &mut C) {}
 
     /// Sends a coordinator's outgoing messages. The records that they depend on are committed.
-    fn deliver(self: &Rc<Self>, _sender: Sender, _messages: Vec<C::Message>) {}
+    fn deliver(self: &Rc<Self>, _sender: CoordinatorId, _messages: Vec<C::Message>) {}
 
     /// Logs the result of loading `partitions`.
-    fn note_loaded(&self, partitions: &[Rc<Partition<Self, C>>], report: &LoadReport);
+    fn on_loaded(&self, partitions: &[Rc<Partition<Self, C>>], report: &LoadReport);
 
     /// The current monotonic and wall-clock time.
     fn now(&self) -> Now;

@@ -11,22 +11,22 @@ use futures::channel::oneshot;
 use futures::future::{OptionFuture, Shared};
 use protocol::ErrorCode;
 
-use super::home::HomeTopic;
+use super::delayed::DelayedReplies;
 use super::host::CoordinatorHost;
+use super::location::CoordinatorTopic;
 use super::metrics::CoordinatorMetrics;
-use super::timers::TimerArm;
-use super::waiting::WaitingRoom;
-use crate::data::led_log::{Appended, LedLog};
+use super::timers::CoordinatorTimer;
+use crate::data::leader_log::{Appended, LeaderLog};
 use crate::replication::Host;
 
 /// A shard's coordinators of one kind: one for each partition of their topic that this broker leads and this
 /// shard owns.
 pub struct Coordinators<H: Host, C: Coordinator> {
-    topic: Cell<Option<HomeTopic>>,
+    topic: Cell<Option<CoordinatorTopic>>,
     partitions: RefCell<BTreeMap<i32, Rc<Partition<H, C>>>>,
     /// Requests that a later decision completes.
-    pub waiting: Rc<WaitingRoom<H, C>>,
-    pub timer: TimerArm,
+    pub delayed: Rc<DelayedReplies<H, C>>,
+    pub timer: CoordinatorTimer,
     pub metrics: CoordinatorMetrics,
     next_token: Cell<u64>,
     pause: RefCell<Option<Shared<oneshot::Receiver<()>>>>,
@@ -35,18 +35,18 @@ pub struct Coordinators<H: Host, C: Coordinator> {
 /// One partition of the coordinators' topic.
 pub struct Partition<H: Host, C: Coordinator> {
     pub index: i32,
-    pub log: LedLog<H::Disk>,
+    pub log: LeaderLog<H::Disk>,
     /// The leader epoch in which the coordinator was started.
     pub leader_epoch: LeaderEpoch,
     pub state: RefCell<PartitionState<C>>,
     /// The coordinator's latest append.
     pub(super) last_appended: RefCell<Option<Appended<H::Disk>>>,
     /// Events to deliver once the coordinator is loaded.
-    later: RefCell<Vec<News<C>>>,
+    deferred_events: RefCell<Vec<CoordinatorEvent<C>>>,
 }
 
 /// An input to a coordinator that is not a client request.
-pub type News<C> = Box<dyn FnOnce(&mut C, Now) -> OutputOf<C>>;
+pub type CoordinatorEvent<C> = Box<dyn FnOnce(&mut C, Now) -> OutputOf<C>>;
 
 /// The load state of a coordinator.
 pub enum PartitionState<C> {
@@ -63,8 +63,8 @@ impl<H: Host, C: Coordinator> Default for Coordinators<H, C> {
         Coordinators {
             topic: Cell::new(None),
             partitions: RefCell::default(),
-            waiting: Rc::default(),
-            timer: TimerArm::default(),
+            delayed: Rc::default(),
+            timer: CoordinatorTimer::default(),
             metrics: CoordinatorMetrics::default(),
             next_token: Cell::new(0),
             pause: RefCell::default(),
@@ -74,28 +74,28 @@ impl<H: Host, C: Coordinator> Default for Coordinators<H, C> {
 
 impl<H: Host, C: Coordinator> Coordinators<H, C> {
     /// The coordinators' topic, if it exists.
-    pub fn topic(&self) -> Option<HomeTopic> {
+    pub fn topic(&self) -> Option<CoordinatorTopic> {
         self.topic.get()
     }
 
     /// Sets the topic. `None` drops all coordinators and fails their delayed requests.
-    pub fn set_topic(&self, topic: Option<HomeTopic>) {
+    pub fn set_topic(&self, topic: Option<CoordinatorTopic>) {
         self.topic.set(topic);
         if topic.is_none() {
             self.partitions.borrow_mut().clear();
-            self.waiting.release();
+            self.delayed.fail_all();
         }
     }
 
     /// Adds a partition that is about to be loaded.
-    pub fn add(&self, index: i32, log: LedLog<H::Disk>, leader_epoch: LeaderEpoch) -> Rc<Partition<H, C>> {
+    pub fn add(&self, index: i32, log: LeaderLog<H::Disk>, leader_epoch: LeaderEpoch) -> Rc<Partition<H, C>> {
         let partition = Rc::new(Partition {
             index,
             log,
             leader_epoch,
             state: RefCell::new(PartitionState::Loading),
             last_appended: RefCell::new(None),
-            later: RefCell::default(),
+            deferred_events: RefCell::default(),
         });
         self.partitions.borrow_mut().insert(index, Rc::clone(&partition));
         partition
@@ -104,7 +104,7 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
     /// Drops the partition's coordinator, and fails its delayed requests.
     pub fn remove(&self, index: i32) {
         if self.partitions.borrow_mut().remove(&index).is_some() {
-            self.waiting.release_partition(index);
+            self.delayed.fail_partition(index);
         }
     }
 
@@ -115,7 +115,7 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
 
     /// Whether `partition` is still the current instance. A removed coordinator may be stale and must not
     /// append.
-    pub fn has(&self, partition: &Rc<Partition<H, C>>) -> bool {
+    pub fn is_current(&self, partition: &Rc<Partition<H, C>>) -> bool {
         self.partitions.borrow().get(&partition.index).is_some_and(|current| Rc::ptr_eq(current, partition))
     }
 
@@ -132,7 +132,7 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
     }
 
     /// Waits for the end of a [pause](Self::pause).
-    pub(crate) async fn resumed(&self) {
+    pub(crate) async fn wait_until_resumed(&self) {
         let pause = self.pause.borrow().clone();
         OptionFuture::from(pause).await;
     }
@@ -147,9 +147,9 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
 
 impl<H: Host, C: Coordinator> Partition<H, C> {
     /// Calls the closure with the coordinator, if it is active.
-    pub fn look<R>(&self, look: impl FnOnce(&C) -> R) -> Option<R> {
+    pub fn inspect<R>(&self, inspect: impl FnOnce(&C) -> R) -> Option<R> {
         match &*self.state.borrow() {
-            PartitionState::Active(coordinator) => Some(look(coordinator)),
+            PartitionState::Active(coordinator) => Some(inspect(coordinator)),
             PartitionState::Loading | PartitionState::Failed => None,
         }
     }
@@ -162,12 +162,12 @@ impl<H: CoordinatorHost<C>, C: Coordinator> Partition<H, C> {
     }
 
     /// Queues an event until the coordinator is loaded.
-    pub(super) fn keep_for_later(&self, news: News<C>) {
-        self.later.borrow_mut().push(news);
+    pub(super) fn defer_event(&self, event: CoordinatorEvent<C>) {
+        self.deferred_events.borrow_mut().push(event);
     }
 
-    pub(super) fn take_later(&self) -> Vec<News<C>> {
-        self.later.take()
+    pub(super) fn take_deferred_events(&self) -> Vec<CoordinatorEvent<C>> {
+        self.deferred_events.take()
     }
 }
 

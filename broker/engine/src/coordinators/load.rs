@@ -23,11 +23,11 @@ const LOGGER: &str = "broker::coordinators::load";
 /// The size of each read.
 const READ_BYTES: usize = 1 << 20;
 /// The replay yields after this many bytes of records.
-const SLICE_BYTES: usize = 128 << 10;
+const YIELD_INTERVAL_BYTES: usize = 128 << 10;
 
 /// The backoff between load attempts doubles from this value.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const RETRY_BACKOFF_MIN: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Why a partition cannot be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +42,7 @@ enum LoadError {
 
 impl LoadError {
     /// Whether a retry may succeed, for example when file descriptors are available again, or after a repair.
-    fn may_pass(&self) -> bool {
+    fn is_retriable(&self) -> bool {
         matches!(
             self,
             LoadError::Read(ReadError::Storage(_) | ReadError::Missing { .. } | ReadError::Offline(_))
@@ -59,48 +59,48 @@ pub struct LoadReport {
     pub records: u64,
     /// The total size of the replayed batches.
     pub bytes: u64,
-    pub took: Duration,
+    pub duration: Duration,
 }
 
 /// Spawns a task that loads the partitions sequentially. A failure is logged, and leaves its partition
 /// without a coordinator.
-pub fn begin<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, partitions: Vec<Rc<Partition<H, C>>>) {
+pub fn spawn<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, partitions: Vec<Rc<Partition<H, C>>>) {
     if !partitions.is_empty() {
         host.spawn(load_all(Rc::clone(host), partitions).boxed_local());
     }
 }
 
 async fn load_all<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>, partitions: Vec<Rc<Partition<H, C>>>) {
-    let began = host.now_ms();
+    let start_ms = host.now_ms();
     let mut total = LoadReport::default();
     for partition in &partitions {
-        match try_to_load(&host, partition).await {
+        match try_load(&host, partition).await {
             Ok(loaded) => {
                 total.records += loaded.records;
                 total.bytes += loaded.bytes;
             }
             Err(error) => {
                 total.failed += 1;
-                if error.may_pass() {
-                    host.spawn(load_later(Rc::clone(&host), Rc::clone(partition)).boxed_local());
+                if error.is_retriable() {
+                    host.spawn(retry_load(Rc::clone(&host), Rc::clone(partition)).boxed_local());
                 }
             }
         }
     }
-    total.took = since(&*host, began);
-    host.note_loaded(&partitions, &total);
+    total.duration = elapsed_since(&*host, start_ms);
+    host.on_loaded(&partitions, &total);
 }
 
 /// Retries a failed load with backoff, while the error is retriable and the partition is still hosted.
-async fn load_later<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>, partition: Rc<Partition<H, C>>) {
-    let mut pause = FIRST_PAUSE;
+async fn retry_load<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>, partition: Rc<Partition<H, C>>) {
+    let mut backoff = RETRY_BACKOFF_MIN;
     loop {
-        host.sleep(pause).await;
-        if host.is_closing() || !host.coordinators().has(&partition) {
+        host.sleep(backoff).await;
+        if host.is_closing() || !host.coordinators().is_current(&partition) {
             return;
         }
         *partition.state.borrow_mut() = PartitionState::Loading;
-        match try_to_load(&host, &partition).await {
+        match try_load(&host, &partition).await {
             Ok(_) => {
                 broker_log::info!(
                     topic = C::TOPIC,
@@ -109,18 +109,18 @@ async fn load_later<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>, partitio
                 );
                 return;
             }
-            Err(error) if !error.may_pass() => return,
-            Err(_) => pause = (2 * pause).min(LONGEST_PAUSE),
+            Err(error) if !error.is_retriable() => return,
+            Err(_) => backoff = (2 * backoff).min(RETRY_BACKOFF_MAX),
         }
     }
 }
 
 /// Makes one attempt to load. On failure, logs the error and marks the partition as failed.
-async fn try_to_load<H: CoordinatorHost<C>, C: Coordinator>(
+async fn try_load<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: &Rc<Partition<H, C>>,
 ) -> Result<LoadReport, LoadError> {
-    let began = host.now_ms();
+    let start_ms = host.now_ms();
     let outcome = load(host, partition).await;
     if let Err(error) = &outcome {
         broker_log::error!(
@@ -131,12 +131,12 @@ async fn try_to_load<H: CoordinatorHost<C>, C: Coordinator>(
         );
         *partition.state.borrow_mut() = PartitionState::Failed;
     }
-    host.coordinators().metrics.note_load(since(&**host, began));
+    host.coordinators().metrics.record_load(elapsed_since(&**host, start_ms));
     outcome
 }
 
-fn since(host: &impl Host, began: MonotonicMs) -> Duration {
-    Duration::from_millis(u64::try_from(host.now_ms() - began).unwrap_or(0))
+fn elapsed_since(host: &impl Host, start_ms: MonotonicMs) -> Duration {
+    Duration::from_millis(u64::try_from(host.now_ms() - start_ms).unwrap_or(0))
 }
 
 async fn load<H: CoordinatorHost<C>, C: Coordinator>(
@@ -152,20 +152,20 @@ async fn load<H: CoordinatorHost<C>, C: Coordinator>(
         false => replay_log(&**host, partition, &mut coordinator).await?,
     };
     let partition = Rc::clone(partition);
-    let began = AppendQueue::call(host, move |host| {
-        if !host.coordinators().has(&partition) {
+    let activated = AppendQueue::call(host, move |host| {
+        if !host.coordinators().is_current(&partition) {
             // Leadership was lost, and possibly regained, during the load.
             return;
         }
         // Responses depend on the replayed records, so they must wait until those are committed too.
-        partition.last_appended.replace(partition.log.tail());
-        decide(host, &partition, &mut coordinator, None, C::loaded);
-        for news in partition.take_later() {
-            decide(host, &partition, &mut coordinator, None, news);
+        partition.last_appended.replace(partition.log.uncommitted_tail());
+        decide(host, &partition, &mut coordinator, None, C::on_loaded);
+        for event in partition.take_deferred_events() {
+            decide(host, &partition, &mut coordinator, None, event);
         }
         *partition.state.borrow_mut() = PartitionState::Active(Box::new(coordinator));
     });
-    began.await;
+    activated.await;
     Ok(loaded)
 }
 
@@ -177,7 +177,7 @@ async fn replay_log<H: CoordinatorHost<C>, C: Coordinator>(
 ) -> Result<LoadReport, LoadError> {
     let log = partition.log.log();
     let mut loaded = LoadReport::default();
-    let mut since_yield = 0;
+    let mut bytes_since_yield = 0;
     let mut next = log.offsets().log_start_offset;
     let end = log.offsets().log_end_offset;
     while next < end {
@@ -187,14 +187,14 @@ async fn replay_log<H: CoordinatorHost<C>, C: Coordinator>(
                 let batch = batch?;
                 batch.check_crc()?;
                 loaded.bytes += batch.size() as u64;
-                since_yield += batch.size();
+                bytes_since_yield += batch.size();
                 if batch.is_control() {
                     if !host.replicas().planted().has(PlantedBug::LoadSkipsMarkers) {
                         marker::replay(&batch, coordinator);
                     }
                 } else {
                     let payload = records::decompress(&batch, DECOMPRESSED_BATCH_MAX)?;
-                    since_yield += payload.len() - payload.len().min(batch.size());
+                    bytes_since_yield += payload.len() - payload.len().min(batch.size());
                     for record in RecordIter::new(&batch, &payload) {
                         let record = record?;
                         let key = record.key.unwrap_or_default();
@@ -208,8 +208,8 @@ async fn replay_log<H: CoordinatorHost<C>, C: Coordinator>(
                         loaded.records += 1;
                     }
                 }
-                if since_yield >= SLICE_BYTES {
-                    since_yield = 0;
+                if bytes_since_yield >= YIELD_INTERVAL_BYTES {
+                    bytes_since_yield = 0;
                     host.yield_now().await;
                 }
             }

@@ -9,7 +9,7 @@ use protocol::records::{BatchView, EndTxnMarker, ValidatedBatch};
 use storage::AppendContext;
 
 use super::host::CoordinatorHost;
-use crate::data::led_log::Appended;
+use crate::data::leader_log::Appended;
 
 /// Appends and replays a marker. Fails with a retriable error while the coordinator is loading.
 pub fn append<H: CoordinatorHost<C>, C: Coordinator>(

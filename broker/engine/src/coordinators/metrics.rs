@@ -13,7 +13,7 @@ use crate::replication::Host;
 #[derive(Debug, Default)]
 pub struct CoordinatorMetrics {
     /// Decisions that could not be appended.
-    pub refused_appends: Counter,
+    pub rejected_appends: Counter,
     /// Load attempts, including failed ones.
     pub loads: Counter,
     /// The total duration of all loads.
@@ -23,28 +23,28 @@ pub struct CoordinatorMetrics {
 }
 
 impl CoordinatorMetrics {
-    pub fn note_load(&self, took: Duration) {
-        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+    pub fn record_load(&self, duration: Duration) {
+        let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         self.loads.increment();
-        self.load_ms_sum.add(took_ms);
-        self.load_ms_max.set(self.load_ms_max.get().max(took_ms));
+        self.load_ms_sum.add(duration_ms);
+        self.load_ms_max.set(self.load_ms_max.get().max(duration_ms));
     }
 }
 
 impl<H: Host, C: Coordinator> Coordinators<H, C> {
     /// Calls `visit` for each active coordinator. Returns the number of partitions in each state.
-    pub fn survey(&self, mut look: impl FnMut(&C)) -> [(&'static str, usize); 3] {
+    pub fn visit_and_count(&self, mut visit: impl FnMut(&C)) -> [(&'static str, usize); 3] {
         let mut states = [("active", 0), ("loading", 0), ("failed", 0)];
         for partition in self.partitions() {
-            let at = match &*partition.state.borrow() {
+            let index = match &*partition.state.borrow() {
                 PartitionState::Active(coordinator) => {
-                    look(coordinator);
+                    visit(coordinator);
                     0
                 }
                 PartitionState::Loading => 1,
                 PartitionState::Failed => 2,
             };
-            states[at].1 += 1;
+            states[index].1 += 1;
         }
         states
     }

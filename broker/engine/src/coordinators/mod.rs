@@ -21,22 +21,22 @@
 //! a client has seen.
 
 mod append;
-pub mod ask;
+pub mod changes;
 pub(crate) mod decide;
-pub mod follow;
+mod delayed;
 pub mod groups;
-pub mod home;
 pub(crate) mod host;
 pub mod hosted;
-pub mod kinds;
+pub mod leadership;
 pub(crate) mod load;
+pub mod location;
 pub mod marker;
 pub(crate) mod messages;
 mod metrics;
+pub mod operations;
 mod timers;
-mod waiting;
 
 pub use host::CoordinatorHost;
 pub use hosted::Coordinators;
 pub use load::LoadReport;
-pub use messages::Sender;
+pub use messages::CoordinatorId;

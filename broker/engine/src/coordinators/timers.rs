@@ -15,29 +15,29 @@ use crate::data::append_queue::AppendQueue;
 
 /// The wakeup time of the timer task. Postponing a deadline needs no update: the task recomputes it on
 /// waking.
-pub struct TimerArm {
+pub struct CoordinatorTimer {
     /// When the task wakes.
     armed_ms: Cell<MonotonicMs>,
-    earlier: Rc<WakeSignal>,
+    signal: Rc<WakeSignal>,
 }
 
-impl Default for TimerArm {
+impl Default for CoordinatorTimer {
     fn default() -> Self {
-        TimerArm { armed_ms: Cell::new(MonotonicMs::NEVER), earlier: WakeSignal::new() }
+        CoordinatorTimer { armed_ms: Cell::new(MonotonicMs::NEVER), signal: WakeSignal::new() }
     }
 }
 
-impl TimerArm {
+impl CoordinatorTimer {
     /// Wakes the task if it would sleep past `deadline_ms`.
-    pub fn note_deadline(&self, deadline_ms: MonotonicMs) {
+    pub fn schedule(&self, deadline_ms: MonotonicMs) {
         if deadline_ms < self.armed_ms.get() {
             self.armed_ms.set(deadline_ms);
-            self.earlier.wake();
+            self.signal.wake();
         }
     }
 
     pub fn wake(&self) {
-        self.earlier.wake();
+        self.signal.wake();
     }
 }
 
@@ -57,11 +57,11 @@ pub async fn run<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>) {
         }
         timer.armed_ms.set(next_ms.min(timer.armed_ms.get()));
         match u64::try_from(next_ms - host.now().monotonic) {
-            _ if next_ms == MonotonicMs::NEVER => timer.earlier.wait().await,
+            _ if next_ms == MonotonicMs::NEVER => timer.signal.wait().await,
             // The next deadline has already passed. Let other tasks run first.
             Err(_) | Ok(0) => host.yield_now().await,
             Ok(ms) => {
-                host.timeout(Duration::from_millis(ms), timer.earlier.wait()).await;
+                host.timeout(Duration::from_millis(ms), timer.signal.wait()).await;
             }
         }
     }
@@ -78,7 +78,7 @@ fn deadline_of<H: CoordinatorHost<C>, C: Coordinator>(partition: &Partition<H, C
 async fn tick<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, partition: &Rc<Partition<H, C>>) {
     let partition = Rc::clone(partition);
     let ticked = AppendQueue::call(host, move |host| {
-        if host.coordinators().has(&partition)
+        if host.coordinators().is_current(&partition)
             && let Ok(coordinator) = partition.state.borrow_mut().active()
         {
             decide(host, &partition, coordinator, None, C::tick);

@@ -15,7 +15,7 @@ use storage::{AppendContext, LeaderEpoch, LogConfig, TopicIdPartition, WallClock
 
 use crate::data::append_queue::AppendQueue;
 use crate::data::host::AppendHost;
-use crate::data::led_log::{Appended, Awaited, LedLog, NotAcknowledged};
+use crate::data::leader_log::{AckError, Appended, LeaderLog, PendingAcks};
 use crate::rejections::AppendFailure;
 
 /// The maximum decompressed size of one batch, in bytes.
@@ -29,13 +29,13 @@ pub struct PartitionAppend {
     pub leader_epoch: LeaderEpoch,
     /// One record batch.
     pub records: Bytes,
-    /// The outcome of [`validate_ahead`] and of the schema checks, if they were done.
-    pub verdict: Option<Box<Result<ValidatedBatch, AppendFailure>>>,
+    /// The outcome of [`prevalidate`] and of the schema checks, if they were done.
+    pub validation: Option<Box<Result<ValidatedBatch, AppendFailure>>>,
 }
 
 /// Options that apply to the whole request.
 #[derive(Debug, Clone, Copy)]
-pub struct AppendRules {
+pub struct AppendOptions {
     /// Whether the request's version supports zstd.
     pub allow_zstd: bool,
     /// Whether the response waits until the batches are durable (acks is not 0).
@@ -48,10 +48,10 @@ pub struct AppendRules {
     pub transaction_version: i16,
 }
 
-impl AppendRules {
+impl AppendOptions {
     /// Options for a batch that the broker itself writes with acks=all.
-    pub(crate) fn replicated(timeout: Duration) -> AppendRules {
-        AppendRules {
+    pub(crate) fn replicated(timeout: Duration) -> AppendOptions {
+        AppendOptions {
             allow_zstd: true,
             wait_until_durable: true,
             acks_all: true,
@@ -90,32 +90,32 @@ pub type AppendResult = Result<AppendSuccess, AppendFailure>;
 pub fn append_all<H: AppendHost>(
     host: &Rc<H>,
     appends: Few<PartitionAppend>,
-    rules: AppendRules,
+    options: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
     // The batches are appended even if the future is dropped.
-    let begun = AppendQueue::call(host, move |host| append_now(host, &appends, rules));
-    async move { begun.await.await }
+    let queued = AppendQueue::call(host, move |host| append_now(host, &appends, options));
+    async move { queued.await.await }
 }
 
 /// Like `append_all`, but bypasses the queue. For callers that already run in an append job.
 pub fn append_now<H: AppendHost>(
     host: &Rc<H>,
     appends: &[PartitionAppend],
-    rules: AppendRules,
+    options: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
     let now_ms = host.wall_clock_ms();
     let mut results = Few::with_capacity(appends.len());
-    let mut awaited = Awaited::new();
+    let mut pending = PendingAcks::new();
     for append in appends {
-        let stage = || append_one(host, append, rules, now_ms);
+        let stage = || append_one(host, append, options, now_ms);
         match host.append_rejections().guard(append.id, &append.records, || host.now_ms(), stage) {
             Ok(appended) => {
                 let outcome = appended.outcome;
                 let records = outcome.last_offset.next().0 - outcome.base_offset.0;
                 let bytes = append.records.len() as u64;
                 host.count_received(&append.id, u64::try_from(records).unwrap_or(0), bytes);
-                if rules.wait_until_durable {
-                    awaited.add(results.len(), appended, rules.acks_all);
+                if options.wait_until_durable {
+                    pending.add(results.len(), appended, options.acks_all);
                 }
                 results.push(Ok(AppendSuccess {
                     base_offset: outcome.base_offset.0,
@@ -126,18 +126,18 @@ pub fn append_now<H: AppendHost>(
             Err(failure) => results.push(Err(failure)),
         }
     }
-    let acknowledged = awaited.acknowledged(host, rules.timeout);
+    let acknowledged = pending.acknowledged(host, options.timeout);
     async move {
         match acknowledged.await {
-            Ok(refused) => {
-                for (place, why) in refused {
-                    results[place] = Err(AppendFailure::new(refusal_code(&why)));
+            Ok(failures) => {
+                for (index, reason) in failures {
+                    results[index] = Err(AppendFailure::new(ack_error_code(&reason)));
                 }
             }
             Err(error) => {
-                let lost = AppendFailure::explained(ErrorCode::KAFKA_STORAGE_ERROR, error);
+                let storage_failure = AppendFailure::with_message(ErrorCode::KAFKA_STORAGE_ERROR, error);
                 for result in results.iter_mut().filter(|result| result.is_ok()) {
-                    *result = Err(lost.clone());
+                    *result = Err(storage_failure.clone());
                 }
             }
         }
@@ -146,30 +146,30 @@ pub fn append_now<H: AppendHost>(
 }
 
 /// The error code for an unacknowledged batch.
-pub fn refusal_code(why: &NotAcknowledged) -> ErrorCode {
-    match why {
-        NotAcknowledged::Lost(_) => ErrorCode::KAFKA_STORAGE_ERROR,
-        NotAcknowledged::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-        NotAcknowledged::Late => ErrorCode::REQUEST_TIMED_OUT,
-        NotAcknowledged::NotEnoughReplicas => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+pub fn ack_error_code(reason: &AckError) -> ErrorCode {
+    match reason {
+        AckError::Storage(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+        AckError::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        AckError::TimedOut => ErrorCode::REQUEST_TIMED_OUT,
+        AckError::NotEnoughReplicas => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
     }
 }
 
 fn append_one<H: AppendHost>(
     host: &Rc<H>,
     append: &PartitionAppend,
-    rules: AppendRules,
+    options: AppendOptions,
     now_ms: WallClockMs,
 ) -> Result<Appended<H::Disk>, AppendFailure> {
     let log =
         host.store().partition(&append.id).ok_or(AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
-    let log = LedLog::of(&**host, log).map_err(|error| AppendFailure::new(error.code()))?;
+    let log = LeaderLog::new(&**host, log).map_err(|error| AppendFailure::new(error.code()))?;
     let config = log.log().config();
-    let limits = validation_limits(&config, rules);
+    let limits = validation_limits(&config, options);
     // The retry of a stored batch succeeds, even if its schema has been deleted since.
     let is_stored = || BatchView::parse(&append.records).is_ok_and(|batch| log.log().is_duplicate(&batch));
-    let validated = match append.verdict.as_deref() {
-        Some(verdict) if verdict.is_ok() || !is_stored() => verdict.clone()?,
+    let validated = match append.validation.as_deref() {
+        Some(validation) if validation.is_ok() || !is_stored() => validation.clone()?,
         _ => records::validate(&append.records, &limits, now_ms.0)?,
     };
     let append_validated = |batch: &[u8], validated: &ValidatedBatch| {
@@ -177,37 +177,37 @@ fn append_one<H: AppendHost>(
             leader_epoch: append.leader_epoch,
             now_ms,
             origin: Origin::Client,
-            transaction_version: rules.transaction_version,
+            transaction_version: options.transaction_version,
         };
-        let appended = log.append(host, batch, validated, context, rules.acks_all);
-        appended.map_err(|error| AppendFailure::explained(error.code(), error))
+        let appended = log.append(host, batch, validated, context, options.acks_all);
+        appended.map_err(|error| AppendFailure::with_message(error.code(), error))
     };
-    match wanted_codec(config.compression, validated.compression) {
+    match target_codec(config.compression, validated.compression) {
         None => append_validated(&append.records, &validated),
         Some(codec) => {
             let batch = BatchView::parse(&append.records)?;
             let max_bytes = limits.max_message_bytes;
-            let recoded = records::recompress(&batch, codec, None, DECOMPRESSED_BATCH_MAX, max_bytes)?;
-            let validated = ValidatedBatch { size: recoded.len(), compression: codec, ..validated };
-            append_validated(&recoded, &validated)
+            let recompressed = records::recompress(&batch, codec, None, DECOMPRESSED_BATCH_MAX, max_bytes)?;
+            let validated = ValidatedBatch { size: recompressed.len(), compression: codec, ..validated };
+            append_validated(&recompressed, &validated)
         }
     }
 }
 
 /// Validates a batch before its append, and collects its schema ids.
-pub fn validate_ahead(
+pub fn prevalidate(
     host: &impl AppendHost,
     append: &PartitionAppend,
-    rules: AppendRules,
+    options: AppendOptions,
     ids: &mut records::SchemaIds,
 ) -> Result<ValidatedBatch, AppendFailure> {
     let log =
         host.store().partition(&append.id).ok_or(AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
-    let limits = validation_limits(&log.config(), rules);
+    let limits = validation_limits(&log.config(), options);
     Ok(records::validate_collecting(&append.records, &limits, host.wall_clock_ms().0, ids)?)
 }
 
-fn validation_limits(config: &LogConfig, rules: AppendRules) -> ValidationLimits {
+fn validation_limits(config: &LogConfig, options: AppendOptions) -> ValidationLimits {
     ValidationLimits {
         max_message_bytes: config.max_message_bytes as usize,
         max_decompressed_message_bytes: config.max_decompressed_message_bytes,
@@ -219,14 +219,14 @@ fn validation_limits(config: &LogConfig, rules: AppendRules) -> ValidationLimits
         message_timestamp_before_max_ms: config.timestamp_before_max_ms,
         message_timestamp_after_max_ms: config.timestamp_after_max_ms,
         require_keys: config.cleanup_compact,
-        allow_zstd: rules.allow_zstd,
+        allow_zstd: options.allow_zstd,
         ..ValidationLimits::default()
     }
 }
 
 /// The codec to recompress a batch with, if the topic's `compression.type` differs from the batch's codec.
-fn wanted_codec(topic: TopicCompression, batch: Compression) -> Option<Compression> {
-    let wanted = match topic {
+fn target_codec(topic: TopicCompression, batch: Compression) -> Option<Compression> {
+    let target = match topic {
         TopicCompression::Producer => return None,
         TopicCompression::Uncompressed => Compression::None,
         TopicCompression::Gzip => Compression::Gzip,
@@ -234,7 +234,7 @@ fn wanted_codec(topic: TopicCompression, batch: Compression) -> Option<Compressi
         TopicCompression::Lz4 => Compression::Lz4,
         TopicCompression::Zstd => Compression::Zstd,
     };
-    (wanted != batch).then_some(wanted)
+    (target != batch).then_some(target)
 }
 
 #[cfg(test)]
@@ -242,10 +242,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_are_recoded_only_where_the_topic_wants_another_codec() {
-        assert_eq!(wanted_codec(TopicCompression::Producer, Compression::Gzip), None);
-        assert_eq!(wanted_codec(TopicCompression::Gzip, Compression::Gzip), None);
-        assert_eq!(wanted_codec(TopicCompression::Uncompressed, Compression::Gzip), Some(Compression::None));
-        assert_eq!(wanted_codec(TopicCompression::Zstd, Compression::None), Some(Compression::Zstd));
+    fn batches_are_recompressed_only_if_the_topic_requires_another_codec() {
+        assert_eq!(target_codec(TopicCompression::Producer, Compression::Gzip), None);
+        assert_eq!(target_codec(TopicCompression::Gzip, Compression::Gzip), None);
+        assert_eq!(target_codec(TopicCompression::Uncompressed, Compression::Gzip), Some(Compression::None));
+        assert_eq!(target_codec(TopicCompression::Zstd, Compression::None), Some(Compression::Zstd));
     }
 }

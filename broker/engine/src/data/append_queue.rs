@@ -19,28 +19,28 @@ type Job<H> = Box<dyn FnOnce(&Rc<H>)>;
 
 /// The FIFO queue of one shard's append jobs.
 pub struct AppendQueue<H> {
-    waiting: RefCell<VecDeque<Job<H>>>,
+    jobs: RefCell<VecDeque<Job<H>>>,
 }
 
 impl<H> Default for AppendQueue<H> {
     fn default() -> Self {
-        AppendQueue { waiting: RefCell::default() }
+        AppendQueue { jobs: RefCell::default() }
     }
 }
 
 impl<H: AppendHost> AppendQueue<H> {
     /// Runs `job` immediately if the queue is empty and the store has capacity. Otherwise queues it.
     pub fn run(host: &Rc<H>, job: impl FnOnce(&Rc<H>) + 'static) {
-        let mut waiting = host.append_queue().waiting.borrow_mut();
-        if waiting.is_empty() && host.store().has_room() {
-            drop(waiting);
+        let mut jobs = host.append_queue().jobs.borrow_mut();
+        if jobs.is_empty() && host.store().has_capacity() {
+            drop(jobs);
             return job(host);
         }
-        waiting.push_back(Box::new(job));
-        let is_first = waiting.len() == 1;
+        jobs.push_back(Box::new(job));
+        let is_first = jobs.len() == 1;
         // Release the borrow first: a spawned task is polled immediately, and `drain` does not wait if the
         // store is closing or full.
-        drop(waiting);
+        drop(jobs);
         if is_first {
             host.spawn(drain(Rc::clone(host)).boxed_local());
         }
@@ -52,39 +52,39 @@ impl<H: AppendHost> AppendQueue<H> {
     where
         F: FnOnce(&Rc<H>) -> R + 'static,
     {
-        if host.append_queue().is_empty() && host.store().has_room() {
+        if host.append_queue().is_empty() && host.store().has_capacity() {
             return Either::Left(std::future::ready(job(host)));
         }
-        let (answer, answered) = oneshot::channel();
-        AppendQueue::run(host, move |host| drop(answer.send(job(host))));
-        Either::Right(async move { answered.await.expect("every job runs") })
+        let (sender, receiver) = oneshot::channel();
+        AppendQueue::run(host, move |host| drop(sender.send(job(host))));
+        Either::Right(async move { receiver.await.expect("every job runs") })
     }
 
     pub fn len(&self) -> usize {
-        self.waiting.borrow().len()
+        self.jobs.borrow().len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.waiting.borrow().is_empty()
+        self.jobs.borrow().is_empty()
     }
 }
 
 /// Runs queued jobs in order until the queue is empty.
 async fn drain<H: AppendHost>(host: Rc<H>) {
     loop {
-        host.store().wait_for_room().await;
+        host.store().wait_for_capacity().await;
         // A placeholder stays at the front while the job runs, so that no new job overtakes it.
         let job = host
             .append_queue()
-            .waiting
+            .jobs
             .borrow_mut()
             .front_mut()
             .map(|job| std::mem::replace(job, Box::new(|_| ())));
         let Some(job) = job else { return };
         job(&host);
-        let mut waiting = host.append_queue().waiting.borrow_mut();
-        waiting.pop_front();
-        if waiting.is_empty() {
+        let mut jobs = host.append_queue().jobs.borrow_mut();
+        jobs.pop_front();
+        if jobs.is_empty() {
             return;
         }
     }

@@ -15,10 +15,10 @@ use protocol::ErrorCode;
 use protocol::records::{self, BatchView, Depth, Origin, ValidationLimits, iter_batches};
 use storage::{AppendContext, LeaderEpoch, Offset, TopicIdPartition};
 
-use super::append::refusal_code;
+use super::append::ack_error_code;
 use super::append_queue::AppendQueue;
 use super::host::AppendHost;
-use super::led_log::{Appended, LedLog};
+use super::leader_log::{Appended, LeaderLog};
 use crate::rejections::AppendFailure;
 
 /// The batches to copy to one partition.
@@ -45,15 +45,15 @@ pub struct CopyOutcome {
 
 impl CopyOutcome {
     /// A failure without a log end offset.
-    pub fn refused(failure: AppendFailure) -> Self {
+    pub fn rejected(failure: AppendFailure) -> Self {
         CopyOutcome { failure: Some(failure), log_end_offset: -1 }
     }
 }
 
 /// The error for a copy to a topic that is not a mirror, and therefore accepts records only from producers.
-pub fn no_mirror() -> AppendFailure {
+pub fn not_a_mirror() -> AppendFailure {
     let message = "The topic is not, or is no longer, a mirror of a topic in another cluster.";
-    AppendFailure::explained(ErrorCode::POLICY_VIOLATION, message)
+    AppendFailure::with_message(ErrorCode::POLICY_VIOLATION, message)
 }
 
 /// Appends the batches once the store has capacity. Resolves when all in-sync replicas have them.
@@ -66,19 +66,19 @@ pub fn copy<
     delete_records: F,
 ) -> impl Future<Output = CopyOutcome> + use<H, F> {
     let (id, timeout, log_start_offset) = (copy.id, copy.timeout, copy.log_start_offset);
-    let begun = AppendQueue::call(host, move |host| append(host, &copy));
+    let queued = AppendQueue::call(host, move |host| append(host, &copy));
     let host = Rc::clone(host);
     async move {
-        let outcome = match begun.await {
+        let outcome = match queued.await {
             Ok(Some(last)) => last
                 .acknowledged(&host, timeout)
                 .await
-                .map_err(|why| AppendFailure::explained(refusal_code(&why), why)),
+                .map_err(|reason| AppendFailure::with_message(ack_error_code(&reason), reason)),
             Ok(None) => Ok(()),
             Err(failure) => Err(failure),
         };
         let Some(log) = host.store().partition(&id) else {
-            return CopyOutcome::refused(AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            return CopyOutcome::rejected(AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         };
         let outcome = match outcome {
             Ok(()) if Offset(log_start_offset) > log.offsets().log_start_offset => {
@@ -98,11 +98,11 @@ fn append<H: AppendHost>(
     host: &Rc<H>,
     copy: &PartitionCopy,
 ) -> Result<Option<Appended<H::Disk>>, AppendFailure> {
-    let not_led = || AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-    let log = host.store().partition(&copy.id).ok_or_else(not_led)?;
-    let led = LedLog::of(&**host, log).map_err(|error| AppendFailure::new(error.code()))?;
-    if !led.log().config().is_mirror {
-        return Err(no_mirror());
+    let not_leader = || AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let log = host.store().partition(&copy.id).ok_or_else(not_leader)?;
+    let leader_log = LeaderLog::new(&**host, log).map_err(|error| AppendFailure::new(error.code()))?;
+    if !leader_log.log().config().is_mirror {
+        return Err(not_a_mirror());
     }
     let limits = ValidationLimits {
         origin: Origin::Replication,
@@ -115,7 +115,7 @@ fn append<H: AppendHost>(
     let mut last = None;
     for batch in iter_batches(&copy.records) {
         let batch = batch?;
-        check_place(&batch, led.log().offsets().log_end_offset)?;
+        check_batch(&batch, leader_log.log().offsets().log_end_offset)?;
         let validated = records::validate(batch.bytes(), &limits, now_ms.0)?;
         let context = AppendContext {
             leader_epoch: copy.leader_epoch,
@@ -123,8 +123,8 @@ fn append<H: AppendHost>(
             origin: Origin::Replication,
             transaction_version: 0,
         };
-        let appended = led.append(host, batch.bytes(), &validated, context, true);
-        last = Some(appended.map_err(|error| AppendFailure::explained(error.code(), error))?);
+        let appended = leader_log.append(host, batch.bytes(), &validated, context, true);
+        last = Some(appended.map_err(|error| AppendFailure::with_message(error.code(), error))?);
         host.count_received(
             &copy.id,
             u64::try_from(validated.record_count).unwrap_or(0),
@@ -135,17 +135,17 @@ fn append<H: AppendHost>(
 }
 
 /// Checks that a batch has no producer state and starts at the log end offset.
-fn check_place(batch: &BatchView<'_>, log_end: Offset) -> Result<(), AppendFailure> {
+fn check_batch(batch: &BatchView<'_>, log_end: Offset) -> Result<(), AppendFailure> {
     if batch.has_producer_id() || batch.is_transactional() || batch.is_control() {
         let message = "A copied batch must not have a producer id, be transactional or be a control batch.";
-        return Err(AppendFailure::explained(ErrorCode::INVALID_RECORD, message));
+        return Err(AppendFailure::with_message(ErrorCode::INVALID_RECORD, message));
     }
     if batch.base_offset() != log_end.0 {
         let message = format!(
             "The batch has base offset {}, but the log end offset is {log_end}.",
             batch.base_offset()
         );
-        return Err(AppendFailure::explained(ErrorCode::OFFSET_OUT_OF_RANGE, message));
+        return Err(AppendFailure::with_message(ErrorCode::OFFSET_OUT_OF_RANGE, message));
     }
     Ok(())
 }

@@ -31,7 +31,7 @@ pub trait AppendHost: Host {
 
     fn shard_id(&self) -> ShardId;
 
-    fn count(&self) -> usize;
+    fn shard_count(&self) -> usize;
 
     /// The broker's data directories.
     fn log_dirs(&self) -> &LogDirs {
@@ -54,7 +54,7 @@ pub trait AppendHost: Host {
 
     /// The shard that owns the log of a partition in this state.
     fn owner(&self, id: &TopicIdPartition, state: &PartitionImage) -> ShardId {
-        ShardId(self.log_dirs().owner(id, state, self.broker_id(), self.count()))
+        ShardId(self.log_dirs().owner(id, state, self.broker_id(), self.shard_count()))
     }
 
     /// A copy of a partition's state in this shard's image.
@@ -95,7 +95,7 @@ pub trait DataHost: AppendHost {
     }
 
     /// The effective settings, including dynamic configs.
-    fn live(&self) -> Rc<LiveConfig>;
+    fn live_config(&self) -> Rc<LiveConfig>;
 
     fn metrics(&self) -> &ShardMetrics;
 }

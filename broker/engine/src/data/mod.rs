@@ -17,7 +17,7 @@ pub mod append_queue;
 pub mod conversion;
 pub mod copy;
 pub mod host;
-pub(crate) mod led_log;
+pub(crate) mod leader_log;
 pub mod partitions;
 pub mod read;
 pub mod sessions;

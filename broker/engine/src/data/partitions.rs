@@ -13,7 +13,7 @@ use super::host::AppendHost;
 
 /// A partition that this broker leads, or at least has a replica of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LedPartition {
+pub struct LeaderPartition {
     pub id: TopicIdPartition,
     pub leader_epoch: LeaderEpoch,
     /// The shard that owns the log.
@@ -22,19 +22,19 @@ pub struct LedPartition {
 
 /// A partition of which this broker has a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HeldPartition {
+pub struct LocalPartition {
     pub id: TopicIdPartition,
     pub leader_epoch: LeaderEpoch,
     /// Whether the leader is this broker.
-    pub is_led: bool,
+    pub is_leader: bool,
     /// The shard that owns the log.
     pub owner: ShardId,
 }
 
-impl HeldPartition {
+impl LocalPartition {
     /// The epoch in which this broker leads the partition, if it does.
-    pub fn led_in(&self) -> Option<LeaderEpoch> {
-        self.is_led.then_some(self.leader_epoch)
+    pub fn epoch_if_leader(&self) -> Option<LeaderEpoch> {
+        self.is_leader.then_some(self.leader_epoch)
     }
 }
 
@@ -62,41 +62,42 @@ pub fn exists(image: &MetadataImage, topic: &str, partition: i32) -> bool {
 
 /// Finds a partition of `topic` that this broker leads; `UNKNOWN_TOPIC_OR_PARTITION` or
 /// `NOT_LEADER_OR_FOLLOWER` if it does not.
-pub fn find_led(
+pub fn find_leader_partition(
     shard: &Rc<impl AppendHost>,
     topic: &TopicImage,
     partition: i32,
-) -> Result<LedPartition, ErrorCode> {
-    let HeldPartition { id, leader_epoch, is_led, owner } = find_held(shard, topic, partition)?;
-    is_led.then_some(LedPartition { id, leader_epoch, owner }).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+) -> Result<LeaderPartition, ErrorCode> {
+    let LocalPartition { id, leader_epoch, is_leader, owner } =
+        find_local_partition(shard, topic, partition)?;
+    is_leader.then_some(LeaderPartition { id, leader_epoch, owner }).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }
 
 /// Finds a partition of `topic` that this broker leads or follows; `UNKNOWN_TOPIC_OR_PARTITION` or
 /// `NOT_LEADER_OR_FOLLOWER` if it does neither.
-pub fn find_held(
+pub fn find_local_partition(
     shard: &Rc<impl AppendHost>,
     topic: &TopicImage,
     partition: i32,
-) -> Result<HeldPartition, ErrorCode> {
+) -> Result<LocalPartition, ErrorCode> {
     let partition_image =
         topic.partition(PartitionId(partition)).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     let me = shard.broker_id();
-    let is_led = partition_image.leader == me;
-    if !is_led && (shard.directory_of(partition_image).is_none() || partition_image.is_suspended(me)) {
+    let is_leader = partition_image.leader == me;
+    if !is_leader && (shard.directory_of(partition_image).is_none() || partition_image.is_suspended(me)) {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let id = TopicIdPartition::new(topic.id, PartitionId(partition));
-    Ok(HeldPartition {
+    Ok(LocalPartition {
         id,
         leader_epoch: partition_image.leader_epoch,
-        is_led,
+        is_leader,
         owner: shard.owner(&id, partition_image),
     })
 }
 
 /// Checks the client's current leader epoch (KIP-320). -1 skips the check.
-pub fn check_leader_epoch(client: i32, current: LeaderEpoch) -> Result<(), ErrorCode> {
-    match client {
+pub fn check_leader_epoch(client_epoch: i32, current: LeaderEpoch) -> Result<(), ErrorCode> {
+    match client_epoch {
         -1 => Ok(()),
         epoch if epoch < current.0 => Err(ErrorCode::FENCED_LEADER_EPOCH),
         epoch if epoch > current.0 => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
@@ -108,12 +109,12 @@ pub fn check_leader_epoch(client: i32, current: LeaderEpoch) -> Result<(), Error
 pub type ByOwner<T> = Few<(ShardId, Few<T>)>;
 
 /// Groups request items by their owning shard, preserving their order within each group.
-pub fn by_owner<T>(items: impl IntoIterator<Item = (ShardId, T)>) -> ByOwner<T> {
+pub fn group_by_owner<T>(items: impl IntoIterator<Item = (ShardId, T)>) -> ByOwner<T> {
     let mut groups: ByOwner<T> = Few::new();
     for (owner, item) in items {
         // A linear search suffices: there is at most one group per core, and adjacent items usually have the
         // same owner.
-        match groups.iter_mut().rev().find(|(known, _)| *known == owner) {
+        match groups.iter_mut().rev().find(|(group_owner, _)| *group_owner == owner) {
             Some((_, group)) => group.push(item),
             None => groups.push((owner, Few::one(item))),
         }
@@ -126,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_that_is_behind_is_fenced_and_one_that_is_ahead_must_wait() {
+    fn an_older_leader_epoch_is_fenced_and_a_newer_one_is_unknown() {
         let current = LeaderEpoch(3);
         assert_eq!(check_leader_epoch(-1, current), Ok(()));
         assert_eq!(check_leader_epoch(3, current), Ok(()));
@@ -137,6 +138,6 @@ mod tests {
     #[test]
     fn items_keep_their_order_within_their_shard() {
         let items = [(ShardId(1), 'a'), (ShardId(0), 'b'), (ShardId(1), 'c')];
-        assert_eq!(by_owner(items), [(ShardId(1), vec!['a', 'c'].into()), (ShardId(0), Few::one('b'))]);
+        assert_eq!(group_by_owner(items), [(ShardId(1), vec!['a', 'c'].into()), (ShardId(0), Few::one('b'))]);
     }
 }

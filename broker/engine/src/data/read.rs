@@ -20,7 +20,7 @@ use storage::{
 use crate::data::host::DataHost;
 
 /// How long a read waits for memory.
-pub const BUDGET_WAIT: Duration = Duration::from_secs(1);
+pub const BUDGET_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A consumer's `isolation.level`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub struct PartitionRead {
     /// The leader epoch in the metadata that the request was routed with.
     pub leader_epoch: LeaderEpoch,
     /// Whether this broker is the leader in that metadata.
-    pub is_led: bool,
+    pub is_leader: bool,
     pub fetch_offset: i64,
     /// Epoch of the last record that the client has (KIP-595); -1: unknown.
     pub last_fetched_epoch: i32,
@@ -63,10 +63,10 @@ pub struct PartitionRead {
 impl PartitionRead {
     /// Returns the fetch offset if it is within the log. It may exceed the high watermark: a consumer that
     /// has read from a replica with a higher one waits until this replica catches up.
-    fn offset_in(&self, offsets: &LogOffsets) -> Result<Offset, ErrorCode> {
+    fn checked_offset(&self, offsets: &LogOffsets) -> Result<Offset, ErrorCode> {
         let from = Offset(self.fetch_offset);
-        let is_in = offsets.log_start_offset <= from && from <= offsets.log_end_offset;
-        is_in.then_some(from).ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)
+        let is_in_range = offsets.log_start_offset <= from && from <= offsets.log_end_offset;
+        is_in_range.then_some(from).ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)
     }
 }
 
@@ -82,7 +82,7 @@ pub struct ReadResult {
     /// Log start offset, or -1.
     pub log_start_offset: i64,
     /// The epoch and end offset at which the client's log diverges from this one.
-    pub diverging: Option<(i32, i64)>,
+    pub diverging_epoch: Option<(i32, i64)>,
     /// The follower that the client should fetch from instead.
     pub preferred_read_replica: Option<BrokerId>,
     /// Whole batches.
@@ -103,7 +103,7 @@ impl ReadResult {
             high_watermark: -1,
             last_stable_offset: -1,
             log_start_offset: -1,
-            diverging: None,
+            diverging_epoch: None,
             preferred_read_replica: None,
             slices: Few::new(),
             bytes: 0,
@@ -123,8 +123,10 @@ impl ReadResult {
     }
 
     /// Whether this result requires an immediate response.
-    pub fn is_urgent(&self) -> bool {
-        self.error != ErrorCode::NONE || self.diverging.is_some() || self.preferred_read_replica.is_some()
+    pub fn needs_immediate_response(&self) -> bool {
+        self.error != ErrorCode::NONE
+            || self.diverging_epoch.is_some()
+            || self.preferred_read_replica.is_some()
     }
 
     /// Drops whole slices from the end until at most `max_bytes` are left.
@@ -138,9 +140,9 @@ impl ReadResult {
 
 /// Which partitions with data return at least one batch, even if it exceeds the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Minimum {
+pub enum MinOneBatch {
     /// No partition, because those of other shards exhaust the request's limit.
-    Nothing,
+    Never,
     /// Only the first partition with data.
     First,
     /// Every partition, until the request's limit is reached.
@@ -156,7 +158,7 @@ pub struct ReadLimits {
     /// The consumer's rack, if leaders select preferred read replicas.
     pub rack: Option<Arc<str>>,
     /// Which partitions yield a batch even if it exceeds the limits.
-    pub minimum: Minimum,
+    pub min_one_batch: MinOneBatch,
 }
 
 /// The results of one shard's reads, and their memory permit. Hold it until the last slice is sent.
@@ -176,7 +178,8 @@ pub async fn read_within<H: DataHost>(
     limits: ReadLimits,
     share: usize,
 ) -> Result<ShardReads, Few<usize>> {
-    let available = |read: &PartitionRead| WantedRead::of(&*shard, *read).available_bytes(limits.isolation);
+    let available =
+        |read: &PartitionRead| ResolvedRead::new(&*shard, *read).available_bytes(limits.isolation);
     let available: Few<usize> = reads.iter().map(|read| available(read).unwrap_or(0)).collect();
     match available.iter().sum::<usize>() <= share {
         true => Ok(read_all(shard, reads, limits).await),
@@ -186,63 +189,63 @@ pub async fn read_within<H: DataHost>(
 
 /// Reads the partitions in order.
 ///
-/// The data is charged to the shard's memory budget first. If no memory is available within [`BUDGET_WAIT`],
-/// the results are empty. Otherwise, two requests that each hold memory of one shard and wait for another's
-/// would deadlock.
+/// The data is charged to the shard's memory budget first. If no memory is available within
+/// [`BUDGET_TIMEOUT`], the results are empty. Otherwise, two requests that each hold memory of one shard and
+/// wait for another's would deadlock.
 pub async fn read_all<H: DataHost>(
     shard: Rc<H>,
     reads: Few<PartitionRead>,
     limits: ReadLimits,
 ) -> ShardReads {
-    let mut wanted: Few<_> = reads.into_iter().map(|read| WantedRead::of(&*shard, read)).collect();
+    let mut resolved: Few<_> = reads.into_iter().map(|read| ResolvedRead::new(&*shard, read)).collect();
     if let Some(rack) = &limits.rack {
-        wanted.iter_mut().for_each(|wanted| wanted.look_for_nearer(&*shard, rack));
+        resolved.iter_mut().for_each(|resolved| resolved.select_read_replica(&*shard, rack));
     }
-    let is_empty = limits.max_bytes == 0 && limits.minimum == Minimum::Nothing;
-    let permit = match if is_empty { 0 } else { available_bytes(&wanted, &limits) } {
+    let is_empty = limits.max_bytes == 0 && limits.min_one_batch == MinOneBatch::Never;
+    let permit = match if is_empty { 0 } else { available_bytes(&resolved, &limits) } {
         0 => None,
         bytes => {
-            let bytes = bytes.max(oversized_batch_bytes(&wanted, &limits).await);
-            shard.timeout(BUDGET_WAIT, shard.budget().acquire(bytes)).await
+            let bytes = bytes.max(oversized_batch_bytes(&resolved, &limits).await);
+            shard.timeout(BUDGET_TIMEOUT, shard.budget().acquire(bytes)).await
         }
     };
     let has_memory = permit.is_some();
-    let mut results = Few::with_capacity(wanted.len());
-    let mut left = if has_memory { limits.max_bytes } else { 0 };
-    let mut is_first = has_memory && limits.minimum != Minimum::Nothing;
-    for wanted in &wanted {
-        let max_bytes = wanted.read.max_bytes.min(left);
-        let result = match wanted.read(&*shard, limits.isolation, max_bytes, is_first).await {
+    let mut results = Few::with_capacity(resolved.len());
+    let mut remaining = if has_memory { limits.max_bytes } else { 0 };
+    let mut at_least_one = has_memory && limits.min_one_batch != MinOneBatch::Never;
+    for resolved in &resolved {
+        let max_bytes = resolved.read.max_bytes.min(remaining);
+        let result = match resolved.read(&*shard, limits.isolation, max_bytes, at_least_one).await {
             Ok(result) => result,
             Err(error) => ReadResult::failed(error),
         };
-        if !wanted.read.is_led {
+        if !resolved.read.is_leader {
             shard.metrics().follower_bytes_out.add(result.bytes as u64);
         }
-        left = left.saturating_sub(result.bytes);
+        remaining = remaining.saturating_sub(result.bytes);
         if result.bytes == 0
-            && max_bytes < wanted.read.max_bytes
-            && !is_first
-            && wanted.is_cold(limits.isolation)
+            && max_bytes < resolved.read.max_bytes
+            && !at_least_one
+            && resolved.is_cold(limits.isolation)
         {
             // The remaining limit is smaller than a batch. Each further partition would need a disk read to
             // find that out.
-            left = 0;
+            remaining = 0;
         }
-        is_first &= result.bytes == 0 || (limits.minimum == Minimum::Each && left > 0);
+        at_least_one &= result.bytes == 0 || (limits.min_one_batch == MinOneBatch::Each && remaining > 0);
         results.push(result);
     }
     ShardReads { results, permit }
 }
 
 /// The bytes available in all partitions, capped at the limit, but at least 1 if there is any data.
-fn available_bytes<D: Disk>(wanted: &[WantedRead<D>], limits: &ReadLimits) -> usize {
-    let enough = limits.max_bytes.max(1);
+fn available_bytes<D: Disk>(resolved: &[ResolvedRead<D>], limits: &ReadLimits) -> usize {
+    let cap = limits.max_bytes.max(1);
     let mut available = 0;
-    for wanted in wanted {
-        available += wanted.available_bytes(limits.isolation).unwrap_or(0);
-        if available >= enough {
-            return enough;
+    for resolved in resolved {
+        available += resolved.available_bytes(limits.isolation).unwrap_or(0);
+        if available >= cap {
+            return cap;
         }
     }
     available
@@ -250,15 +253,15 @@ fn available_bytes<D: Disk>(wanted: &[WantedRead<D>], limits: &ReadLimits) -> us
 
 /// The largest batch that may have to be read from disk although it exceeds the limits, or 0. Readers share
 /// the batches in memory.
-async fn oversized_batch_bytes<D: Disk>(wanted: &[WantedRead<D>], limits: &ReadLimits) -> usize {
-    let partitions = match limits.minimum {
-        Minimum::Nothing => 0,
-        Minimum::First => 1,
-        Minimum::Each => usize::MAX,
+async fn oversized_batch_bytes<D: Disk>(resolved: &[ResolvedRead<D>], limits: &ReadLimits) -> usize {
+    let partitions = match limits.min_one_batch {
+        MinOneBatch::Never => 0,
+        MinOneBatch::First => 1,
+        MinOneBatch::Each => usize::MAX,
     };
     let mut largest = 0;
-    for WantedRead { read, log, .. } in
-        wanted.iter().filter(|it| it.is_cold(limits.isolation)).take(partitions)
+    for ResolvedRead { read, log, .. } in
+        resolved.iter().filter(|partition| partition.is_cold(limits.isolation)).take(partitions)
     {
         if let Some(log) = log {
             let max_bytes = read.max_bytes.min(limits.max_bytes);
@@ -269,28 +272,28 @@ async fn oversized_batch_bytes<D: Disk>(wanted: &[WantedRead<D>], limits: &ReadL
 }
 
 /// One partition of a fetch with its log, which is looked up once.
-struct WantedRead<D: Disk> {
+struct ResolvedRead<D: Disk> {
     read: PartitionRead,
     log: Option<PartitionLog<D>>,
     /// The follower that the client is redirected to.
     preferred_read_replica: Option<BrokerId>,
 }
 
-impl<D: Disk> WantedRead<D> {
-    fn of(shard: &impl DataHost<Disk = D>, read: PartitionRead) -> Self {
+impl<D: Disk> ResolvedRead<D> {
+    fn new(shard: &impl DataHost<Disk = D>, read: PartitionRead) -> Self {
         Self { read, log: shard.store().partition(&read.id), preferred_read_replica: None }
     }
 
     /// On the leader, selects a follower in the consumer's rack that has the fetch offset.
-    fn look_for_nearer(&mut self, shard: &impl DataHost<Disk = D>, rack: &str) {
-        let Some(log) = self.log.as_ref().filter(|log| self.read.is_led && log.is_replicated()) else {
+    fn select_read_replica(&mut self, shard: &impl DataHost<Disk = D>, rack: &str) {
+        let Some(log) = self.log.as_ref().filter(|log| self.read.is_leader && log.is_replicated()) else {
             return;
         };
-        let Ok(from) = self.read.offset_in(&log.offsets()) else { return };
-        let Some(hosted) = shard.replicas().get(&self.read.id) else { return };
+        let Ok(from) = self.read.checked_offset(&log.offsets()) else { return };
+        let Some(replica) = shard.replicas().get(&self.read.id) else { return };
         let image = shard.image();
         let rack_of = |id| image.broker(id).filter(|broker| !broker.fenced)?.rack.as_deref();
-        self.preferred_read_replica = hosted.preferred_read_replica(from, rack, rack_of, shard.now_ms());
+        self.preferred_read_replica = replica.preferred_read_replica(from, rack, rack_of, shard.now_ms());
         if self.preferred_read_replica.is_some() {
             shard.metrics().preferred_read_replicas.increment();
         }
@@ -303,7 +306,7 @@ impl<D: Disk> WantedRead<D> {
         }
         let log = self.log.as_ref()?;
         let offsets = log.offsets();
-        let from = self.read.offset_in(&offsets).ok()?;
+        let from = self.read.checked_offset(&offsets).ok()?;
         log.available_bytes(from, isolation.end(&offsets), self.read.max_bytes.max(1)).ok()
     }
 
@@ -327,14 +330,14 @@ impl<D: Disk> WantedRead<D> {
         if self.preferred_read_replica.is_some() {
             return Ok(ReadResult { preferred_read_replica: self.preferred_read_replica, ..result });
         }
-        result.diverging = diverging_end(log, read)?;
-        if result.diverging.is_some() {
+        result.diverging_epoch = find_diverging_epoch(log, read)?;
+        if result.diverging_epoch.is_some() {
             return Ok(result);
         }
         if log.is_unverified() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        let from = read.offset_in(&offsets)?;
+        let from = read.checked_offset(&offsets)?;
         let end = isolation.end(&offsets);
         result.is_downloading = log.is_downloading(from);
         // Even with a limit of zero, a remote read reports a failed download.
@@ -355,7 +358,7 @@ impl<D: Disk> WantedRead<D> {
     /// Whether this broker is a stale leader of the partition, so that another broker may have newer records.
     fn has_stale_leader(&self, shard: &impl DataHost<Disk = D>) -> bool {
         let is_replicated = self.log.as_ref().is_some_and(PartitionLog::is_replicated);
-        is_replicated && shard.replicas().get(&self.read.id).is_some_and(|hosted| hosted.is_stale_leader())
+        is_replicated && shard.replicas().get(&self.read.id).is_some_and(|replica| replica.is_stale_leader())
     }
 
     /// Whether the leader epoch has changed since the request was routed.
@@ -373,15 +376,15 @@ impl<D: Disk> WantedRead<D> {
 /// Detects log divergence (KIP-595): if the client's last fetched epoch ends earlier in this log, the client
 /// has records that this log lacks. Divergence cannot be determined for an unknown epoch, which yields
 /// OFFSET_OUT_OF_RANGE, as does an offset below the log start.
-fn diverging_end<D: Disk>(
+fn find_diverging_epoch<D: Disk>(
     log: &PartitionLog<D>,
     read: &PartitionRead,
 ) -> Result<Option<(i32, i64)>, ErrorCode> {
     if read.last_fetched_epoch < 0 {
         return Ok(None);
     }
-    let led_in = read.is_led.then_some(read.leader_epoch);
-    let found = log.end_offset_for_epoch(LeaderEpoch(read.last_fetched_epoch), led_in);
+    let epoch_if_leader = read.is_leader.then_some(read.leader_epoch);
+    let found = log.end_offset_for_epoch(LeaderEpoch(read.last_fetched_epoch), epoch_if_leader);
     let (epoch, end) = found.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
     if read.fetch_offset < log.offsets().log_start_offset.0 {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
@@ -399,16 +402,16 @@ pub async fn wait_for_bytes<H: DataHost>(
     threshold: usize,
 ) {
     let signal = WakeSignal::new();
-    let wanted: Few<_> = reads.into_iter().map(|read| WantedRead::of(&*shard, read)).collect();
+    let resolved: Few<_> = reads.into_iter().map(|read| ResolvedRead::new(&*shard, read)).collect();
     loop {
         let mut available = 0;
-        for wanted in &wanted {
+        for resolved in &resolved {
             // Subscribe before checking, so that no wakeup is missed.
-            if let Some(log) = &wanted.log {
+            if let Some(log) = &resolved.log {
                 log.subscribe(&signal);
             }
-            let is_over = wanted.is_outdated(&*shard) || wanted.has_stale_leader(&*shard);
-            let Some(bytes) = wanted.available_bytes(isolation).filter(|_| !is_over) else { return };
+            let is_stale = resolved.is_outdated(&*shard) || resolved.has_stale_leader(&*shard);
+            let Some(bytes) = resolved.available_bytes(isolation).filter(|_| !is_stale) else { return };
             available += bytes;
             if available >= threshold {
                 return;
@@ -425,7 +428,7 @@ mod tests {
     use uuid::Uuid;
 
     #[test]
-    fn a_reader_may_be_ahead_of_the_high_watermark_but_not_of_the_log() {
+    fn a_fetch_offset_may_exceed_the_high_watermark_but_not_the_log_end() {
         let offsets = LogOffsets {
             log_start_offset: Offset(10),
             log_end_offset: Offset(30),
@@ -439,12 +442,12 @@ mod tests {
             let read = PartitionRead {
                 id,
                 leader_epoch,
-                is_led: true,
+                is_leader: true,
                 fetch_offset,
                 last_fetched_epoch,
                 max_bytes: 1,
             };
-            read.offset_in(&offsets)
+            read.checked_offset(&offsets)
         };
         for offset in [10, 20, 25, 30] {
             assert_eq!(from(offset), Ok(Offset(offset)));

@@ -53,7 +53,7 @@ impl FetchPartition {
 
 /// The parts of a partition's result that determine whether an incremental response includes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PartitionNews {
+pub struct PartitionSummary {
     pub error: ErrorCode,
     /// The high watermark in the response; -1 with an error.
     pub high_watermark: i64,
@@ -130,7 +130,7 @@ pub struct SessionRequest {
 type Key = (TopicRef, i32);
 
 #[derive(Debug)]
-struct Cached {
+struct CachedPartition {
     request: FetchPartition,
     high_watermark: i64,
     log_start_offset: i64,
@@ -143,7 +143,7 @@ struct Session {
     uses_topic_ids: bool,
     last_used_ms: MonotonicMs,
     /// The read order. Partitions that return data move to the end.
-    order: BTreeMap<u64, Cached>,
+    order: BTreeMap<u64, CachedPartition>,
     positions: AHashMap<Key, u64>,
     next_position: u64,
 }
@@ -156,7 +156,10 @@ impl Session {
             return;
         }
         self.positions.insert(key, self.next_position);
-        self.order.insert(self.next_position, Cached { request, high_watermark: -1, log_start_offset: -1 });
+        self.order.insert(
+            self.next_position,
+            CachedPartition { request, high_watermark: -1, log_start_offset: -1 },
+        );
         self.next_position += 1;
     }
 
@@ -167,27 +170,27 @@ impl Session {
     }
 
     /// Records a partition's result, and returns whether the response must include it.
-    fn observe(&mut self, key: &Key, news: &PartitionNews) -> bool {
+    fn observe(&mut self, key: &Key, result: &PartitionSummary) -> bool {
         let Some(&position) = self.positions.get(key) else {
             return true;
         };
         let cached = self.order.get_mut(&position).expect("positions and order name the same partitions");
-        let is_news = news.bytes > 0
-            || news.error != ErrorCode::NONE
-            || news.has_hint
-            || news.high_watermark != cached.high_watermark
-            || news.log_start_offset != cached.log_start_offset;
+        let has_changed = result.bytes > 0
+            || result.error != ErrorCode::NONE
+            || result.has_hint
+            || result.high_watermark != cached.high_watermark
+            || result.log_start_offset != cached.log_start_offset;
         // Reset the offsets after an error, so that the partition is included again when it recovers.
-        let failed = news.error != ErrorCode::NONE;
-        cached.high_watermark = if failed { -1 } else { news.high_watermark };
-        cached.log_start_offset = if failed { -1 } else { news.log_start_offset };
-        if news.bytes > 0 {
+        let failed = result.error != ErrorCode::NONE;
+        cached.high_watermark = if failed { -1 } else { result.high_watermark };
+        cached.log_start_offset = if failed { -1 } else { result.log_start_offset };
+        if result.bytes > 0 {
             let cached = self.order.remove(&position).expect("looked up above");
             self.order.insert(self.next_position, cached);
             self.positions.insert(key.clone(), self.next_position);
             self.next_position += 1;
         }
-        is_news
+        has_changed
     }
 }
 
@@ -276,28 +279,28 @@ impl FetchSessions {
     pub fn finish(
         &mut self,
         plan: &FetchPlan,
-        news: &[PartitionNews],
+        results: &[PartitionSummary],
         uses_topic_ids: bool,
         now_ms: MonotonicMs,
     ) -> FinishedFetch {
-        assert_eq!(plan.partitions.len(), news.len(), "one result for each requested partition");
+        assert_eq!(plan.partitions.len(), results.len(), "one result for each requested partition");
         match plan.kind {
-            PlanKind::Sessionless => FinishedFetch { session_id: 0, include: all_of(news) },
+            PlanKind::Sessionless => FinishedFetch { session_id: 0, include: include_all(results) },
             PlanKind::Full => {
-                let session_id = self.try_create(plan, news, uses_topic_ids, now_ms);
-                FinishedFetch { session_id, include: all_of(news) }
+                let session_id = self.try_create(plan, results, uses_topic_ids, now_ms);
+                FinishedFetch { session_id, include: include_all(results) }
             }
             PlanKind::Incremental(session_id) => {
                 let include = match self.sessions.get_mut(&session_id) {
                     Some(session) => plan
                         .partitions
                         .iter()
-                        .zip(news)
-                        .map(|(p, news)| session.observe(&(p.topic.clone(), p.partition), news))
+                        .zip(results)
+                        .map(|(p, result)| session.observe(&(p.topic.clone(), p.partition), result))
                         .collect(),
                     // The session was evicted while the request was delayed. Send a full response; the client
                     // then creates a new session.
-                    None => all_of(news),
+                    None => include_all(results),
                 };
                 FinishedFetch { session_id, include }
             }
@@ -307,29 +310,29 @@ impl FetchSessions {
     fn try_create(
         &mut self,
         plan: &FetchPlan,
-        news: &[PartitionNews],
+        results: &[PartitionSummary],
         uses_topic_ids: bool,
         now_ms: MonotonicMs,
     ) -> SessionId {
-        let wanted = plan.partitions.len();
-        if wanted == 0
+        let partition_count = plan.partitions.len();
+        if partition_count == 0
             || !plan.partitions.iter().all(FetchPartition::is_cacheable)
-            || !self.make_room(wanted, now_ms)
+            || !self.evict_for(partition_count, now_ms)
         {
             return 0;
         }
-        let id = self.take_id();
+        let id = self.allocate_id();
         let mut session = Session {
             next_epoch: 1,
             uses_topic_ids,
             last_used_ms: now_ms,
             order: BTreeMap::new(),
-            positions: AHashMap::with_capacity(wanted),
+            positions: AHashMap::with_capacity(partition_count),
             next_position: 0,
         };
-        for (partition, news) in plan.partitions.iter().zip(news) {
+        for (partition, result) in plan.partitions.iter().zip(results) {
             session.upsert(partition.clone());
-            session.observe(&(partition.topic.clone(), partition.partition), news);
+            session.observe(&(partition.topic.clone(), partition.partition), result);
         }
         self.cached_partitions += session.order.len();
         self.sessions.insert(id, session);
@@ -338,17 +341,17 @@ impl FetchSessions {
 
     /// Frees capacity for a new session by evicting least recently used sessions, as long as they are idle or
     /// smaller than the new one. Returns whether it fits.
-    fn make_room(&mut self, wanted: usize, now_ms: MonotonicMs) -> bool {
-        if wanted > self.limits.partitions || self.limits.slots == 0 {
+    fn evict_for(&mut self, partition_count: usize, now_ms: MonotonicMs) -> bool {
+        if partition_count > self.limits.partitions || self.limits.slots == 0 {
             return false;
         }
         while self.sessions.len() >= self.limits.slots
-            || self.cached_partitions + wanted > self.limits.partitions
+            || self.cached_partitions + partition_count > self.limits.partitions
         {
             let oldest = self.sessions.iter().min_by_key(|(_, session)| session.last_used_ms);
             let Some((&id, session)) = oldest else { return false };
             let idle = now_ms - session.last_used_ms > self.limits.evict_idle_ms;
-            if !idle && session.order.len() >= wanted {
+            if !idle && session.order.len() >= partition_count {
                 return false;
             }
             self.remove(id);
@@ -356,7 +359,7 @@ impl FetchSessions {
         true
     }
 
-    fn take_id(&mut self) -> SessionId {
+    fn allocate_id(&mut self) -> SessionId {
         loop {
             let id = self.next_id;
             self.next_id = id.checked_add(self.stride).unwrap_or(self.next_id % self.stride + self.stride);
@@ -377,7 +380,7 @@ impl FetchSessions {
     /// client has to create a new one.
     pub fn adopt(&mut self, moved: MovedSession, now_ms: MonotonicMs) {
         let partitions = moved.session.order.len();
-        if self.make_room(partitions, now_ms) {
+        if self.evict_for(partitions, now_ms) {
             self.cached_partitions += partitions;
             self.sessions.insert(moved.id, moved.session);
         }
@@ -397,8 +400,8 @@ pub struct FinishedFetch {
     pub include: Few<bool>,
 }
 
-fn all_of(news: &[PartitionNews]) -> Few<bool> {
-    news.iter().map(|_| true).collect()
+fn include_all(results: &[PartitionSummary]) -> Few<bool> {
+    results.iter().map(|_| true).collect()
 }
 
 /// Epochs count 1, 2, … and wrap to 1.
@@ -424,29 +427,30 @@ mod tests {
     }
 
     #[test]
-    fn a_session_goes_on_with_its_id_and_epoch_on_another_shard() {
-        let [mut here, mut there] = [0, 1].map(|shard| FetchSessions::new(LIMITS, shard, 2));
-        let id = open(&mut here, 3, 0);
-        there.adopt(here.release(id).expect("open"), MonotonicMs(0));
-        assert!(here.is_empty() && here.cached_partitions() == 0 && here.release(id).is_none());
-        let plan = there.begin(request(id, 1, vec![]), MonotonicMs(0)).expect("the next epoch");
+    fn a_moved_session_keeps_its_id_and_epoch() {
+        let [mut source, mut target] = [0, 1].map(|shard| FetchSessions::new(LIMITS, shard, 2));
+        let id = open(&mut source, 3, 0);
+        target.adopt(source.release(id).expect("open"), MonotonicMs(0));
+        assert!(source.is_empty() && source.cached_partitions() == 0 && source.release(id).is_none());
+        let plan = target.begin(request(id, 1, vec![]), MonotonicMs(0)).expect("the next epoch");
         assert_eq!((plan.is_incremental(), plan.partitions.len()), (true, 3));
-        let finished = there.finish(&plan, &[quiet(0), quiet(0), quiet(5)], true, MonotonicMs(0));
+        let finished =
+            target.finish(&plan, &[no_records(0), no_records(0), no_records(5)], true, MonotonicMs(0));
         assert_eq!(finished.include, [false, false, true], "the cached offsets moved with the session");
         assert_eq!(
-            here.begin(request(id, 2, vec![]), MonotonicMs(0)).unwrap_err(),
+            source.begin(request(id, 2, vec![]), MonotonicMs(0)).unwrap_err(),
             ErrorCode::FETCH_SESSION_ID_NOT_FOUND
         );
     }
 
     #[test]
-    fn a_session_without_room_on_its_new_shard_is_given_up() {
-        let [mut here, mut there] = [0, 1].map(|shard| FetchSessions::new(LIMITS, shard, 2));
-        let id = open(&mut here, 3, 0);
-        open(&mut there, 90, 0);
-        open(&mut there, 10, 0);
-        there.adopt(here.release(id).expect("open"), MonotonicMs(0));
-        assert_eq!((there.len(), there.cached_partitions()), (2, 100));
+    fn a_moved_session_is_dropped_if_the_target_cache_is_full() {
+        let [mut source, mut target] = [0, 1].map(|shard| FetchSessions::new(LIMITS, shard, 2));
+        let id = open(&mut source, 3, 0);
+        open(&mut target, 90, 0);
+        open(&mut target, 10, 0);
+        target.adopt(source.release(id).expect("open"), MonotonicMs(0));
+        assert_eq!((target.len(), target.cached_partitions()), (2, 100));
     }
 
     fn request(session_id: i32, epoch: i32, partitions: Vec<FetchPartition>) -> SessionRequest {
@@ -459,8 +463,8 @@ mod tests {
         }
     }
 
-    fn quiet(high_watermark: i64) -> PartitionNews {
-        PartitionNews {
+    fn no_records(high_watermark: i64) -> PartitionSummary {
+        PartitionSummary {
             error: ErrorCode::NONE,
             high_watermark,
             log_start_offset: 0,
@@ -473,29 +477,30 @@ mod tests {
         let plan = sessions
             .begin(request(0, 0, (0..count).map(|n| partition(n, 0)).collect()), MonotonicMs(now_ms))
             .unwrap();
-        let news = vec![quiet(0); plan.partitions.len()];
-        sessions.finish(&plan, &news, true, MonotonicMs(now_ms)).session_id
+        let results = vec![no_records(0); plan.partitions.len()];
+        sessions.finish(&plan, &results, true, MonotonicMs(now_ms)).session_id
     }
 
     #[test]
-    fn a_full_fetch_opens_a_session_and_answers_everything() {
+    fn a_full_fetch_opens_a_session_and_returns_all_partitions() {
         let mut sessions = FetchSessions::new(LIMITS, 1, 4);
         let plan =
             sessions.begin(request(0, 0, vec![partition(0, 0), partition(1, 5)]), MonotonicMs(0)).unwrap();
-        let finished = sessions.finish(&plan, &[quiet(0), quiet(5)], true, MonotonicMs(0));
+        let finished = sessions.finish(&plan, &[no_records(0), no_records(5)], true, MonotonicMs(0));
         assert_eq!(finished.include, vec![true, true]);
         assert_ne!(finished.session_id, 0);
         assert_eq!(finished.session_id % 4, 1);
     }
 
     #[test]
-    fn an_incremental_fetch_reads_all_partitions_and_answers_only_news() {
+    fn an_incremental_fetch_reads_all_partitions_and_returns_only_changed_ones() {
         let mut sessions = FetchSessions::new(LIMITS, 0, 1);
         let id = open(&mut sessions, 3, 0);
         let plan = sessions.begin(request(id, 1, vec![]), MonotonicMs(1)).unwrap();
         assert_eq!(plan.partitions.len(), 3);
-        let with_data = PartitionNews { bytes: 10, high_watermark: 1, ..quiet(1) };
-        let finished = sessions.finish(&plan, &[quiet(0), with_data, quiet(0)], true, MonotonicMs(1));
+        let with_data = PartitionSummary { bytes: 10, high_watermark: 1, ..no_records(1) };
+        let finished =
+            sessions.finish(&plan, &[no_records(0), with_data, no_records(0)], true, MonotonicMs(1));
         assert_eq!(finished.include, vec![false, true, false]);
         // The partition that returned data is read last in the next fetch.
         let plan = sessions.begin(request(id, 2, vec![]), MonotonicMs(2)).unwrap();
@@ -503,32 +508,32 @@ mod tests {
     }
 
     #[test]
-    fn updates_and_forgotten_partitions_change_what_is_followed() {
+    fn updated_and_forgotten_partitions_change_the_session() {
         let mut sessions = FetchSessions::new(LIMITS, 0, 1);
         let id = open(&mut sessions, 2, 0);
         let mut update = request(id, 1, vec![partition(1, 42), partition(7, 0)]);
         update.forgotten.push((TopicRef::Id(Uuid::from_u128(1)), 0));
         let plan = sessions.begin(update, MonotonicMs(1)).unwrap();
-        let got: Vec<_> = plan.partitions.iter().map(|p| (p.partition, p.fetch_offset)).collect();
-        assert_eq!(got, vec![(1, 42), (7, 0)]);
+        let offsets: Vec<_> = plan.partitions.iter().map(|p| (p.partition, p.fetch_offset)).collect();
+        assert_eq!(offsets, vec![(1, 42), (7, 0)]);
         assert_eq!(sessions.cached_partitions(), 2);
     }
 
     #[test]
-    fn a_partition_that_failed_is_told_again_when_it_is_well() {
+    fn a_failed_partition_is_included_again_when_it_recovers() {
         let mut sessions = FetchSessions::new(LIMITS, 0, 1);
         let id = open(&mut sessions, 1, 0);
         let plan = sessions.begin(request(id, 1, vec![]), MonotonicMs(1)).unwrap();
-        let failed = PartitionNews { error: ErrorCode::NOT_LEADER_OR_FOLLOWER, ..quiet(-1) };
+        let failed = PartitionSummary { error: ErrorCode::NOT_LEADER_OR_FOLLOWER, ..no_records(-1) };
         assert_eq!(sessions.finish(&plan, &[failed], true, MonotonicMs(1)).include, vec![true]);
         let plan = sessions.begin(request(id, 2, vec![]), MonotonicMs(2)).unwrap();
-        assert_eq!(sessions.finish(&plan, &[quiet(0)], true, MonotonicMs(2)).include, vec![true]);
+        assert_eq!(sessions.finish(&plan, &[no_records(0)], true, MonotonicMs(2)).include, vec![true]);
         let plan = sessions.begin(request(id, 3, vec![]), MonotonicMs(3)).unwrap();
-        assert_eq!(sessions.finish(&plan, &[quiet(0)], true, MonotonicMs(3)).include, vec![false]);
+        assert_eq!(sessions.finish(&plan, &[no_records(0)], true, MonotonicMs(3)).include, vec![false]);
     }
 
     #[test]
-    fn wrong_epochs_unknown_ids_and_mixed_topic_names_are_refused() {
+    fn wrong_epochs_unknown_ids_and_mixed_topic_names_are_rejected() {
         let mut sessions = FetchSessions::new(LIMITS, 0, 1);
         let id = open(&mut sessions, 1, 0);
         let code = |r: Result<FetchPlan, ErrorCode>| r.unwrap_err();
@@ -563,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_declines_small_newcomers_and_evicts_idle_or_smaller_sessions() {
+    fn a_full_cache_declines_small_sessions_and_evicts_idle_or_smaller_ones() {
         let mut sessions = FetchSessions::new(LIMITS, 0, 1);
         let first = open(&mut sessions, 5, 0);
         let second = open(&mut sessions, 5, 1);
@@ -575,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_remembered_by_all_sessions_are_bounded() {
+    fn the_total_number_of_cached_partitions_is_bounded() {
         let mut sessions = FetchSessions::new(LIMITS, 0, 1);
         assert_eq!(open(&mut sessions, 101, 0), 0);
         let id = open(&mut sessions, 90, 0);

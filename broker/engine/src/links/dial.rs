@@ -18,9 +18,9 @@ pub fn address_of(shard: &impl ClusterHost, node: BrokerId) -> Option<HostPort> 
         return Some(address.clone());
     }
     let image = shard.image();
-    let of_broker = image.broker(node).and_then(|broker| broker.endpoint(CLUSTER_LISTENER));
-    let of_broker = of_broker.map(|endpoint| (&endpoint.host, endpoint.port));
-    let (host, port) = of_broker.or_else(|| image.node(node).map(|node| (&node.host, node.port)))?;
+    let registered = image.broker(node).and_then(|broker| broker.endpoint(CLUSTER_LISTENER));
+    let registered = registered.map(|endpoint| (&endpoint.host, endpoint.port));
+    let (host, port) = registered.or_else(|| image.node(node).map(|node| (&node.host, node.port)))?;
     Some(HostPort { host: host.clone(), port })
 }
 
@@ -42,13 +42,13 @@ pub async fn connect(shard: &Rc<impl ClusterHost>, node: BrokerId, purpose: Purp
         match dial(shard, node, purpose).await {
             Ok(link) => return link,
             Err(error) => {
-                let pause = backoff.failed();
-                if backoff.is_first() {
+                let delay = backoff.next_delay();
+                if backoff.is_first_failure() {
                     broker_log::info!(node = node.0, ?purpose, %error, "cannot open a link to a node; retrying");
                 } else {
                     broker_log::debug!(node = node.0, ?purpose, %error, "cannot open a link to a node");
                 }
-                runtime::sleep(pause).await;
+                runtime::sleep(delay).await;
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker_transport::cluster::{Backoff, Greeting, Link, LinkError, Purpose};
+use broker_transport::cluster::{Backoff, Link, LinkError, PeerInfo, Purpose};
 use coord::types::BrokerId;
 
 use super::dial::address_of;
@@ -28,7 +28,7 @@ pub trait DialHost: Host {
     ) -> impl Future<Output = Result<Rc<Self::PeerLink>, LinkError>>;
 
     /// Makes one attempt at a handshake with a node, to learn its cluster id and format version.
-    fn greet(self: &Rc<Self>, node: BrokerId) -> impl Future<Output = Result<Greeting, LinkError>>;
+    fn fetch_peer_info(self: &Rc<Self>, node: BrokerId) -> impl Future<Output = Result<PeerInfo, LinkError>>;
 
     /// Records a failed attempt and returns the delay before the next one.
     fn redial_delay(&self, backoff: &mut Backoff) -> Duration;
@@ -47,12 +47,12 @@ impl<H: ClusterHost> DialHost for H {
         dial(self, node, purpose).await
     }
 
-    async fn greet(self: &Rc<Self>, node: BrokerId) -> Result<Greeting, LinkError> {
+    async fn fetch_peer_info(self: &Rc<Self>, node: BrokerId) -> Result<PeerInfo, LinkError> {
         let address = address_of(&**self, node).ok_or(LinkError::UnknownNode(node))?;
-        self.cluster().greet(node, &address).await
+        self.cluster().fetch_peer_info(node, &address).await
     }
 
     fn redial_delay(&self, backoff: &mut Backoff) -> Duration {
-        backoff.failed()
+        backoff.next_delay()
     }
 }

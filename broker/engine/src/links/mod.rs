@@ -5,10 +5,10 @@
 //! - `dial`: finds a node's address and connects, with retries;
 //! - `rpc`: requests and responses over a link.
 
-pub mod asking;
 pub mod dial;
 mod dial_host;
 mod host;
+pub mod rpc;
 
 pub use dial::{address_of, connect, dial};
 pub use dial_host::{DialHost, NodeLink};

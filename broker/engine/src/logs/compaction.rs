@@ -25,10 +25,10 @@ const LOGGER: &str = "broker::data::compaction";
 /// The broker-wide I/O rate of compaction while producers are active, unless a rate is configured. It covers
 /// over 100 MB of segments per second, each read twice. On a disk that is several times faster, it barely
 /// affects producers.
-const CONSIDERATE_BYTES_PER_SECOND: f64 = 250e6;
+const BUSY_BYTES_PER_SECOND: f64 = 250e6;
 /// Producers count as active for this long after the last batch. Shards report their batch counts once per
 /// second.
-const PRODUCING_FOR: Duration = Duration::from_secs(2);
+const PRODUCER_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a sleep is interrupted to check for shutdown or changed settings.
 const TICK: Duration = Duration::from_secs(1);
@@ -38,22 +38,24 @@ pub async fn run<H: LogsHost + crate::remote::RemoteHost>(shard: Rc<H>) {
     if !shard.config().log_cleaner_enable {
         return;
     }
-    let host = Host { shard: shard.clone(), producing: RefCell::default() };
-    while pause(&shard).await {
+    let host = ShardCleanerHost { shard: shard.clone(), activity: RefCell::default() };
+    while wait_for_backoff(&shard).await {
         loop {
             let budgets = &shard.info().budgets;
             let _permit = {
                 // Another shard releases the permit, so the liveness guard must cover a missed wakeup.
-                let _in_flight = shard.pulse().begin();
+                let _in_flight = shard.pulse().begin_work();
                 budgets.compaction_permits.acquire().await
             };
             // Tombstone retention depends on the wall clock, so skip compaction while the clock is not
             // trusted.
-            let Some(now_ms) = shard.info().clock.settled_ms().filter(|_| !shard.is_closing()) else { break };
-            let began = Instant::now();
-            let config = cleaner_config(&shard.live().config, budgets.compaction_passes);
+            let Some(now_ms) = shard.info().clock.stable_now_ms().filter(|_| !shard.is_closing()) else {
+                break;
+            };
+            let start = Instant::now();
+            let config = cleaner_config(&shard.live_config().config, budgets.compaction_passes);
             match shard.store().clean_next(&host, &config, now_ms).await {
-                Ok(Some(report)) => tell(&shard, &report, began.elapsed()),
+                Ok(Some(report)) => log_report(&shard, &report, start.elapsed()),
                 Ok(None) if crate::remote::compact_next(&shard, &host, &config, now_ms).await => {}
                 Ok(None) => break,
                 Err(error) => {
@@ -77,22 +79,22 @@ fn cleaner_config(settings: &Config, passes: usize) -> CleanerConfig {
 
 /// Waits for `log.cleaner.backoff.ms`, which may change during the wait. Returns false if the shard is
 /// closing.
-async fn pause<H: LogsHost>(shard: &Rc<H>) -> bool {
-    let began = Instant::now();
+async fn wait_for_backoff<H: LogsHost>(shard: &Rc<H>) -> bool {
+    let start = Instant::now();
     loop {
         if shard.is_closing() {
             return false;
         }
-        let backoff = Duration::from_millis(shard.live().config.log_cleaner_backoff_ms);
-        let left = backoff.saturating_sub(began.elapsed());
-        if left.is_zero() {
+        let backoff = Duration::from_millis(shard.live_config().config.log_cleaner_backoff_ms);
+        let remaining = backoff.saturating_sub(start.elapsed());
+        if remaining.is_zero() {
             return true;
         }
-        runtime::sleep(left.min(TICK)).await;
+        runtime::sleep(remaining.min(TICK)).await;
     }
 }
 
-fn tell<H: LogsHost>(shard: &Rc<H>, report: &CleanReport, duration: Duration) {
+fn log_report<H: LogsHost>(shard: &Rc<H>, report: &CleanReport, duration: Duration) {
     let CleanReport { stats, segments, bytes, .. } = report;
     broker_log::info!(
         shard = shard.shard_id().0,
@@ -121,34 +123,34 @@ pub fn is_fully_replicated(image: &MetadataImage, id: TopicIdPartition) -> bool 
     partition.is_some_and(|partition| partition.in_sync_replicas.len() == partition.replicas.len())
 }
 
-struct Host<H: LogsHost> {
+struct ShardCleanerHost<H: LogsHost> {
     shard: Rc<H>,
-    producing: RefCell<Producing>,
+    activity: RefCell<ProducerActivity>,
 }
 
-impl<H: LogsHost> CleanerHost for Host<H> {
+impl<H: LogsHost> CleanerHost for ShardCleanerHost<H> {
     async fn compute<R, F>(&self, work: F) -> R
     where
         R: Send + 'static,
         F: FnOnce() -> R + Send + 'static,
     {
         // The result comes from another thread, so the liveness guard must cover a missed wakeup.
-        let _in_flight = self.shard.pulse().begin();
+        let _in_flight = self.shard.pulse().begin_work();
         self.shard.background().run(work).await
     }
 
-    async fn pace(&self, bytes: usize) {
+    async fn throttle(&self, bytes: usize) {
         let now = Instant::now();
-        let setting = || self.shard.live().config.log_cleaner_io_max_bytes_per_second;
-        let (set, budgets) = (setting(), &self.shard.info().budgets);
-        let has_producers = self.producing.borrow_mut().is_now(now, budgets.appended_batches.load(Relaxed));
+        let setting = || self.shard.live_config().config.log_cleaner_io_max_bytes_per_second;
+        let (configured, budgets) = (setting(), &self.shard.info().budgets);
+        let has_producers = self.activity.borrow_mut().is_active(now, budgets.appended_batches.load(Relaxed));
         let pace = || budgets.compaction_io.lock().unwrap_or_else(PoisonError::into_inner);
-        let rate = rate_of_broker(set, has_producers);
+        let rate = effective_rate(configured, has_producers);
         let mut delay = pace().delay(now, bytes, rate);
         while !delay.is_zero() {
             runtime::sleep(delay.min(TICK)).await;
             delay = delay.saturating_sub(TICK);
-            if setting() > set {
+            if setting() > configured {
                 // The remaining delay was computed for the lower rate, so discard it.
                 *pace() = Default::default();
                 return;
@@ -160,30 +162,30 @@ impl<H: LogsHost> CleanerHost for Host<H> {
         is_fully_replicated(&self.shard.image(), id)
     }
 
-    fn secret(&self) -> [u8; 16] {
+    fn random_hash_key(&self) -> [u8; 16] {
         Uuid::new_v4().into_bytes()
     }
 }
 
 /// `log.cleaner.io.max.bytes.per.second`, or the default limit if that is unset and producers are active.
-fn rate_of_broker(set: f64, has_producers: bool) -> f64 {
-    if set == f64::MAX && has_producers { CONSIDERATE_BYTES_PER_SECOND } else { set }
+fn effective_rate(configured: f64, has_producers: bool) -> f64 {
+    if configured == f64::MAX && has_producers { BUSY_BYTES_PER_SECOND } else { configured }
 }
 
 /// Detects produce traffic by sampling the count of appended batches.
 #[derive(Debug, Default)]
-struct Producing {
+struct ProducerActivity {
     appended_batches: u64,
     last_seen: Option<Instant>,
 }
 
-impl Producing {
-    fn is_now(&mut self, now: Instant, appended_batches: u64) -> bool {
+impl ProducerActivity {
+    fn is_active(&mut self, now: Instant, appended_batches: u64) -> bool {
         if appended_batches != self.appended_batches {
             self.appended_batches = appended_batches;
             self.last_seen = Some(now);
         }
-        self.last_seen.is_some_and(|seen| now.duration_since(seen) < PRODUCING_FOR)
+        self.last_seen.is_some_and(|seen| now.duration_since(seen) < PRODUCER_IDLE_TIMEOUT)
     }
 }
 
@@ -193,21 +195,25 @@ mod tests {
     use broker_config::ByteSize;
 
     #[test]
-    fn without_a_rate_of_its_own_compaction_is_considerate_while_batches_come_in() {
+    fn compaction_without_a_configured_rate_is_throttled_while_producers_are_active() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut producing = Producing::default();
-        assert!(!producing.is_now(at(0), 0));
-        assert!(producing.is_now(at(10), 5));
-        assert!(producing.is_now(at(1_900), 5));
-        assert!(!producing.is_now(at(2_010), 5));
-        assert_eq!(rate_of_broker(f64::MAX, true), CONSIDERATE_BYTES_PER_SECOND);
-        assert_eq!(rate_of_broker(f64::MAX, false), f64::MAX);
-        assert_eq!([1e9, 1.0].map(|set| rate_of_broker(set, true)), [1e9, 1.0], "a configured rate takes precedence");
+        let mut activity = ProducerActivity::default();
+        assert!(!activity.is_active(at(0), 0));
+        assert!(activity.is_active(at(10), 5));
+        assert!(activity.is_active(at(1_900), 5));
+        assert!(!activity.is_active(at(2_010), 5));
+        assert_eq!(effective_rate(f64::MAX, true), BUSY_BYTES_PER_SECOND);
+        assert_eq!(effective_rate(f64::MAX, false), f64::MAX);
+        assert_eq!(
+            [1e9, 1.0].map(|configured| effective_rate(configured, true)),
+            [1e9, 1.0],
+            "a configured rate takes precedence"
+        );
     }
 
     #[test]
-    fn memory_is_that_of_the_broker_shared_out_among_concurrent_passes() {
+    fn the_dedupe_buffer_is_divided_among_concurrent_passes() {
         let settings = Config { log_cleaner_dedupe_buffer_size: ByteSize(64 << 20), ..Config::default() };
         let config = cleaner_config(&settings, 4);
         assert_eq!((config.dedupe_buffer_bytes, config.io_buffer_bytes), (16 << 20, 524_288));

@@ -25,5 +25,5 @@ pub trait LogsHost: DataHost<Disk = DirectDisk> + MetadataHost {
     fn coordinator_bytes(&self) -> usize;
 
     /// Reports to the active controller that this shard's disk has become full, or has free space again.
-    fn note_disk(&self, is_full: bool) -> LocalBoxFuture<'static, ()>;
+    fn report_disk_full(&self, is_full: bool) -> LocalBoxFuture<'static, ()>;
 }

@@ -38,7 +38,7 @@ const THROTTLE_CHECK_MS: u64 = 500;
 /// How long a request waits for a cancelled move to end. In its final steps, a move depends on the
 /// controller.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The moves of one shard.
 #[derive(Default)]
@@ -55,7 +55,7 @@ struct Move {
     target: usize,
     copied_bytes: Cell<u64>,
     is_cancelled: Watched<bool>,
-    is_over: Watched<bool>,
+    is_finished: Watched<bool>,
 }
 
 impl Moves {
@@ -80,8 +80,8 @@ pub async fn request<H: LogsHost + ControllerHost>(
             return Ok(());
         }
         ongoing.is_cancelled.set(true);
-        let is_over = pin!(ongoing.is_over.wait_for(|is_over| is_over));
-        if let Either::Right(_) = select(is_over, pin!(shard.sleep(CANCEL_TIMEOUT))).await {
+        let is_finished = pin!(ongoing.is_finished.wait_for(|is_finished| is_finished));
+        if let Either::Right(_) = select(is_finished, pin!(shard.sleep(CANCEL_TIMEOUT))).await {
             return Err(ErrorCode::REQUEST_TIMED_OUT);
         }
     }
@@ -163,7 +163,7 @@ async fn run<H: LogsHost + ControllerHost>(
         }
     }
     shard.moves().ongoing.borrow_mut().remove(&id);
-    ongoing.is_over.set(true);
+    ongoing.is_finished.set(true);
 }
 
 async fn copy_and_switch<H: LogsHost + ControllerHost>(
@@ -172,23 +172,23 @@ async fn copy_and_switch<H: LogsHost + ControllerHost>(
     copy: &mut LogMove<DirectDisk>,
     ongoing: &Move,
 ) -> Result<(), MoveError> {
-    let is_here = || shard.store().partition(&id).is_some();
-    let goes_on = || !ongoing.is_cancelled.get() && !shard.is_closing() && is_here();
-    let pace = async |piece_bytes: u64, copied_bytes: u64| {
+    let has_log = || shard.store().partition(&id).is_some();
+    let should_continue = || !ongoing.is_cancelled.get() && !shard.is_closing() && has_log();
+    let pace = async |chunk_bytes: u64, copied_bytes: u64| {
         ongoing.copied_bytes.set(copied_bytes);
-        let mut wait_ms = throttle_ms(&**shard, piece_bytes);
-        while wait_ms > 0 && goes_on() {
+        let mut wait_ms = throttle_ms(&**shard, chunk_bytes);
+        while wait_ms > 0 && should_continue() {
             shard.sleep(Duration::from_millis(wait_ms.min(THROTTLE_CHECK_MS))).await;
             wait_ms = throttle_ms(&**shard, 0);
         }
-        goes_on()
+        should_continue()
     };
     while copy.pass(&pace).await? > LAST_PASS_BYTES {}
-    if !goes_on() {
+    if !should_continue() {
         return Err(MoveError::Cancelled);
     }
     set_directory(shard, id, true, None).await;
-    let finished = if goes_on() { copy.finish().await } else { Err(MoveError::Cancelled) };
+    let finished = if should_continue() { copy.finish().await } else { Err(MoveError::Cancelled) };
     let target = shard.log_dirs().id_at(ongoing.target);
     set_directory(shard, id, false, finished.is_ok().then_some(target)).await;
     let has_moved =
@@ -201,7 +201,7 @@ fn throttle_ms(shard: &impl LogsHost, bytes: u64) -> u64 {
     let rate = throttle::rate(&shard.image(), LOG_DIR_MOVE_RATE, shard.broker_id());
     let pace = &shard.info().budgets.moves;
     pace.set_rate(rate.map_or(0, |rate| rate.max(1)));
-    pace.took(bytes as usize);
+    pace.consume(bytes as usize);
     pace.wait_ms(shard.now_ms())
 }
 
@@ -225,7 +225,7 @@ pub async fn set_directory<H: ControllerHost>(
         };
         if let Err(error) = commands::set_replica_directory(shard, id, state.partition_epoch, replica).await {
             broker_log::debug!(partition = %id, %error, "cannot record a step of a move; retrying");
-            shard.sleep(RETRY_PAUSE).await;
+            shard.sleep(RETRY_BACKOFF).await;
         }
     }
 }
@@ -238,7 +238,7 @@ async fn all_shards_caught_up<H: LogsHost + ControllerHost>(shard: &Rc<H>) -> bo
         if !shard.mesh().call_all(has_applied).await.contains(&false) {
             return true;
         }
-        shard.sleep(RETRY_PAUSE).await;
+        shard.sleep(RETRY_BACKOFF).await;
     }
     false
 }

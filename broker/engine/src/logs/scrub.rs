@@ -31,7 +31,7 @@ pub async fn run<H: LogsHost>(shard: Rc<H>) {
             broker_log::warn!(%error, "cannot record that the segments are verified");
         }
     }
-    let bytes_per_second = shard.config().log_scrub_bytes_per_second.0 as f64 / shard.count() as f64;
+    let bytes_per_second = shard.config().log_scrub_bytes_per_second.0 as f64 / shard.shard_count() as f64;
     if bytes_per_second == 0.0 {
         return;
     }
@@ -54,8 +54,9 @@ pub async fn pass(shard: &impl AppendHost, first: usize, pace: impl AsyncFn(usiz
     ids.rotate_left(first);
     for id in ids {
         let mut from = Some(Offset::ZERO);
-        while let Some((log, at)) = shard.store().partition(&id).zip(from).filter(|_| !shard.is_closing()) {
-            from = log.verify_segment(at, &pace).await.unwrap_or_else(|error| {
+        while let Some((log, offset)) = shard.store().partition(&id).zip(from).filter(|_| !shard.is_closing())
+        {
+            from = log.verify_segment(offset, &pace).await.unwrap_or_else(|error| {
                 broker_log::debug!(partition = %id, %error, "cannot scrub a log");
                 is_complete &= !matches!(error, ReadError::Storage(_));
                 None

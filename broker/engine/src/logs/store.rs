@@ -16,7 +16,7 @@ use storage::{PartitionLog, ShardStore, StorageError, StoreConfig};
 use uuid::Uuid;
 
 use super::host::LogsHost;
-use crate::metadata::table;
+use crate::metadata::assignment;
 use crate::node::Error;
 use crate::replication::replicas;
 
@@ -33,7 +33,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// background tasks.
 pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store, Error> {
     let (dirs, position) = (&shard.info().data_dirs, shard.directory());
-    let unusable = |error: StorageError| {
+    let open_error = |error: StorageError| {
         Error::storage(position, &format!("shard {}: cannot open logs", shard.shard_id()), &error)
     };
     let (primary, data_dir) = (dirs.path(0), dirs.path(position));
@@ -45,13 +45,13 @@ pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store,
     };
     let strays = identity.and_then(|identity| storage::store::strays_directory(data_dir, identity.strays));
     let config = StoreConfig { strays, was_opened, ..store_config(shard) };
-    let mut wanted = table::wanted(shard, &shard.image());
-    let staged = staged_logs(&disk, data_dir).await.map_err(unusable)?;
-    wanted.retain(|spec| !staged.contains(&StagedLog { id: spec.id(), is_complete: true }));
-    let began = std::time::Instant::now();
-    let (store, report) = Store::open(disk, config, wanted, monotonic_ms()).await.map_err(unusable)?;
-    for (partition, why) in &report.offline {
-        broker_log::error!(%partition, why, "partition is corrupt and stays offline");
+    let mut specs = assignment::assigned_logs(shard, &shard.image());
+    let staged = staged_logs(&disk, data_dir).await.map_err(open_error)?;
+    specs.retain(|spec| !staged.contains(&StagedLog { id: spec.id(), is_complete: true }));
+    let start = std::time::Instant::now();
+    let (store, report) = Store::open(disk, config, specs, monotonic_ms()).await.map_err(open_error)?;
+    for (partition, reason) in &report.offline {
+        broker_log::error!(%partition, why = reason, "partition is corrupt and stays offline");
     }
     broker_log::info!(
         shard = shard.shard_id().0,
@@ -61,10 +61,10 @@ pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store,
         replayed_bytes = report.replayed_bytes,
         scanned_bytes = report.scanned_bytes,
         offline = report.offline.len(),
-        duration_ms = began.elapsed().as_millis() as u64,
+        duration_ms = start.elapsed().as_millis() as u64,
         "logs opened"
     );
-    table::begin(shard, &store).await.map_err(unusable)?;
+    assignment::start_store(shard, &store).await.map_err(open_error)?;
     count_strays(&store).await;
     Ok(store)
 }
@@ -73,11 +73,11 @@ pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store,
 /// after all shards have opened their logs, and on the first shard of a directory before the others.
 pub async fn finish_opening<H: LogsHost>(shard: &Rc<H>) -> Result<(), Error> {
     let (store, position) = (shard.store(), shard.directory());
-    let what = format!("cannot redistribute the data across {} shards", shard.count());
-    store.finish_migration().await.map_err(|error| Error::storage(position, &what, &error))?;
+    let context = format!("cannot redistribute the data across {} shards", shard.shard_count());
+    store.finish_migration().await.map_err(|error| Error::storage(position, &context, &error))?;
     let finished = async {
         if !staged_logs(store.disk(), shard.info().data_dirs.path(position)).await?.is_empty() {
-            for spec in table::wanted(shard, &shard.image()) {
+            for spec in assignment::assigned_logs(shard, &shard.image()) {
                 if store.partition(&spec.id()).is_none() {
                     store.adopt_staged(&spec).await?;
                 }
@@ -97,8 +97,8 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
     let (mut was_full, mut reported_batches) = (false, 0);
     while !shard.is_closing() {
         runtime::sleep(TICK).await;
-        let (now_ms, proven_ms) = (monotonic_ms(), shard.info().clock.look());
-        if let Err(error) = shard.store().tick(now_ms, proven_ms).await {
+        let (now_ms, trusted_ms) = (monotonic_ms(), shard.info().clock.tick());
+        if let Err(error) = shard.store().tick(now_ms, trusted_ms).await {
             broker_log::warn!(shard = shard.shard_id().0, %error, "periodic storage check failed");
         }
         count_strays(shard.store()).await;
@@ -112,15 +112,15 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
         shard.store().set_external_bytes(shard.coordinator_bytes());
         let is_full = matches!(shard.store().writable(), Err(StorageError::LowSpace { .. }));
         if std::mem::replace(&mut was_full, is_full) != is_full {
-            shard.note_disk(is_full).await;
+            shard.report_disk_full(is_full).await;
         }
         // On a full disk, local copies of tiered segments are deleted early.
         if now_ms >= next_retention_ms || is_full && shard.config().remote_url.is_some() {
             next_retention_ms = now_ms + interval_ms;
-            if let Err(error) = shard.store().enforce_retention(proven_ms).await {
+            if let Err(error) = shard.store().enforce_retention(trusted_ms).await {
                 broker_log::warn!(shard = shard.shard_id().0, %error, "cannot delete old segments");
             }
-            replicas::log_starts_moved(&shard);
+            replicas::on_log_starts_changed(&shard);
         }
     }
 }
@@ -133,12 +133,12 @@ async fn count_strays(store: &Store) {
 
 fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     let config = shard.config();
-    let number = |n: usize| u32::try_from(n).expect("a machine has fewer than 2^32 cores");
+    let to_u32 = |n: usize| u32::try_from(n).expect("a machine has fewer than 2^32 cores");
     let (position, index) = shard.log_dirs().locate(shard.shard_id().0);
     let mut store = StoreConfig::new(
         shard.info().data_dirs.path(position),
-        number(index),
-        number(shard.log_dirs().shards_at(position, shard.count())),
+        to_u32(index),
+        to_u32(shard.log_dirs().shards_at(position, shard.shard_count())),
         Uuid::new_v4(),
     );
     let device = &shard.info().devices[position];
@@ -168,11 +168,11 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     store.read_ahead_bytes = shard.info().shard_read_ahead_bytes();
     store.low_space_bytes = config.low_space_bytes.0;
     store.recycle_ms = i64::try_from(config.log_segment_recycle_ms).unwrap_or(i64::MAX);
-    store.opened = wall_clock_ms();
-    store.producer_expiration_ms = producer_expiration_ms(&shard.live().config);
+    store.opened_ms = wall_clock_ms();
+    store.producer_expiration_ms = producer_expiration_ms(&shard.live_config().config);
     store.max_producers = shard.info().shard_max_producers();
     store.format_version = shard.image().format_version();
-    store.topic_status = table::topic_statuses(shard);
+    store.topic_status = assignment::topic_statuses(shard);
     store
 }
 

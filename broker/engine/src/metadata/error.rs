@@ -9,7 +9,7 @@ use protocol::ErrorCode;
 pub enum ControllerError {
     /// The controller rejected the command.
     #[error(transparent)]
-    Refused(#[from] CoordError),
+    Rejected(#[from] CoordError),
     /// The metadata log, or a shard's disk, failed: the broker is about to stop.
     #[error("cannot write the metadata log: {0}")]
     Failed(String),
@@ -28,7 +28,7 @@ impl ControllerError {
     /// The error code that a client gets.
     pub fn code(&self) -> ErrorCode {
         match self {
-            ControllerError::Refused(error) => error.code(),
+            ControllerError::Rejected(error) => error.code(),
             ControllerError::Failed(_) => ErrorCode::KAFKA_STORAGE_ERROR,
             // Retriable: the client rediscovers the controller and retries.
             ControllerError::NotActive | ControllerError::Busy | ControllerError::Stopped => {
@@ -46,7 +46,7 @@ impl From<QuorumError> for ControllerError {
                 ControllerError::Busy
             }
             QuorumError::InvalidChange(..) => {
-                ControllerError::Refused(CoordError::InvalidRequest(error.to_string()))
+                ControllerError::Rejected(CoordError::InvalidRequest(error.to_string()))
             }
             QuorumError::Damaged(problem) => ControllerError::Failed(problem),
         }

@@ -10,9 +10,9 @@ use storage::store::CommitEvent;
 use storage::{LogConfig, PartitionLog, TopicIdPartition};
 
 use super::shard_image::ShardImage;
+use crate::coordinators::changes::ShardChange;
 use crate::coordinators::groups::Groups;
 use crate::coordinators::host::CoordinatorHost;
-use crate::coordinators::kinds::Change;
 
 /// A shard that applies committed metadata to its image, logs, replicas and coordinators.
 pub trait MetadataHost: CoordinatorHost<GroupCoordinator> {
@@ -31,19 +31,20 @@ pub trait MetadataHost: CoordinatorHost<GroupCoordinator> {
 
     /// Passes a change to every kind of hosted coordinator: see
     /// [`changes::notify`](crate::coordinators::changes::notify).
-    fn tell_coordinators(self: &Rc<Self>, change: Change<'_>);
+    fn notify_coordinators(self: &Rc<Self>, change: ShardChange<'_>);
 
     /// Called when dynamic broker configs may have changed.
-    fn configs_changed(self: &Rc<Self>);
+    fn on_configs_changed(self: &Rc<Self>);
     /// Called after a batch of records has been applied to the image.
-    fn records_taken(&self) {}
+    fn on_records_applied(&self) {}
 
     /// Records a journal event in the metrics.
-    fn note_commit(&self, event: CommitEvent<'_>);
+    fn record_commit(&self, event: CommitEvent<'_>);
 
-    /// Reports a new log to the simulator, like [`Host::witness`](crate::replication::Host::witness).
-    fn witness_created(&self, _log: &PartitionLog<Self::Disk>) {}
+    /// Reports a new log to the simulator, like
+    /// [`Host::on_replica_event`](crate::replication::Host::on_replica_event).
+    fn on_log_created(&self, _log: &PartitionLog<Self::Disk>) {}
 
     /// Reports to the simulator that a log is about to be deleted.
-    fn witness_deleted(&self, _id: &TopicIdPartition) {}
+    fn before_log_deleted(&self, _id: &TopicIdPartition) {}
 }

@@ -6,13 +6,13 @@
 //!   the coordinators;
 //! - `error`: why a metadata change failed.
 
+pub mod applier;
+pub mod assignment;
 pub mod backlog;
 mod error;
-pub mod follow;
 mod host;
 pub mod replicas;
 pub mod shard_image;
-pub mod table;
 
 pub use error::ControllerError;
 pub use host::MetadataHost;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use coord::metadata::{MetadataImage, MetadataRecord, ReplayError};
 
-use super::backlog::Committed;
+use super::backlog::CommittedChange;
 
 /// A copy-on-write metadata image, initially empty.
 #[derive(Default)]
@@ -31,10 +31,10 @@ impl ShardImage {
     }
 
     /// Applies a change to the image only. Used while loading, when the shard has no logs yet.
-    pub fn take(&self, committed: Committed) -> Result<(), ReplayError> {
+    pub fn apply(&self, committed: CommittedChange) -> Result<(), ReplayError> {
         match committed {
-            Committed::Entry(_, records) => records.iter().try_for_each(|record| self.replay(record)),
-            Committed::Snapshot(_, mut image) => {
+            CommittedChange::Entry(_, records) => records.iter().try_for_each(|record| self.replay(record)),
+            CommittedChange::Snapshot(_, mut image) => {
                 image.inherit_deletions(&self.current());
                 self.replace(Rc::from(image));
                 Ok(())

@@ -49,13 +49,13 @@ pub struct Latency {
 
 impl Latency {
     /// Summarizes a histogram of microseconds that covers `seconds`.
-    pub fn of(histogram: &Histogram, seconds: f64) -> Latency {
-        let quantile = |share| histogram.quantile(share) as f64 / 1e3;
+    pub fn from_histogram(histogram: &Histogram, seconds: f64) -> Latency {
+        let quantile = |fraction| histogram.quantile(fraction) as f64 / 1e3;
         Latency { rate: histogram.count() as f64 / seconds, p50_ms: quantile(0.5), p99_ms: quantile(0.99) }
     }
 
     /// Combines the values of two brokers: the sum of the rates, and the higher of each percentile.
-    pub fn join(self, other: Latency) -> Latency {
+    pub fn merge(self, other: Latency) -> Latency {
         Latency {
             rate: self.rate + other.rate,
             p50_ms: self.p50_ms.max(other.p50_ms),
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_points_go() {
+    fn the_oldest_points_are_evicted() {
         let history = History::default();
         (0..POINTS_MAX as i64 + 5).for_each(|at| history.add(Point { at, ..Point::default() }));
         assert_eq!((history.all().len(), history.all()[0].at), (POINTS_MAX, 5));

@@ -44,9 +44,9 @@ pub struct ShardMetrics {
     pub follower_bytes_out: Counter,
     /// Redirects of consumers to a follower.
     pub preferred_read_replicas: Counter,
-    pub logins: Counter,
-    pub failed_logins: Counter,
-    pub failed_certificates: Counter,
+    pub successful_authentications: Counter,
+    pub failed_authentications: Counter,
+    pub failed_certificate_reloads: Counter,
 }
 
 impl ShardMetrics {
@@ -79,7 +79,7 @@ impl ShardMetrics {
                 &self.fetch_conversions,
             ),
         ];
-        let of_followers = [
+        let follower_counters = [
             (
                 "follower_fetch_bytes",
                 "Record bytes sent to consumers from follower replicas.",
@@ -91,11 +91,11 @@ impl ShardMetrics {
                 &self.preferred_read_replicas,
             ),
         ];
-        let logins = [
-            ("successful_authentication", "Successful authentications.", &self.logins),
-            ("failed_authentication", "Failed authentications.", &self.failed_logins),
+        let authentications = [
+            ("successful_authentication", "Successful authentications.", &self.successful_authentications),
+            ("failed_authentication", "Failed authentications.", &self.failed_authentications),
         ];
-        for (name, help, counter) in logins {
+        for (name, help, counter) in authentications {
             let name = format!("kafka_server_socket_server_metrics_{name}_total");
             samples.counter(&name, help, &[("shard", shard)], counter.get());
         }
@@ -103,9 +103,9 @@ impl ShardMetrics {
             "broker_certificates_refused_total",
             "Certificate reloads that failed.",
             &[],
-            self.failed_certificates.get(),
+            self.failed_certificate_reloads.get(),
         );
-        for (name, help, counter) in of_followers {
+        for (name, help, counter) in follower_counters {
             samples.counter(&format!("broker_{name}_total"), help, &[], counter.get());
         }
         for (name, help, counter) in counters {

@@ -9,31 +9,34 @@ use protocol::ApiKey;
 
 /// Kafka's API keys are below this, and this broker's extensions have higher ones. Requests with unknown keys
 /// are rejected earlier.
-const KEYS: usize = 128;
+const KAFKA_API_KEYS_MAX: usize = 128;
 
 /// One shard's requests by type.
 #[derive(Debug)]
 pub struct RequestMetrics {
     by_key: RefCell<Vec<Option<Histogram>>>,
-    others: RefCell<BTreeMap<i16, Histogram>>,
+    extensions: RefCell<BTreeMap<i16, Histogram>>,
 }
 
 impl Default for RequestMetrics {
     fn default() -> Self {
-        RequestMetrics { by_key: RefCell::new(vec![None; KEYS]), others: RefCell::default() }
+        RequestMetrics {
+            by_key: RefCell::new(vec![None; KAFKA_API_KEYS_MAX]),
+            extensions: RefCell::default(),
+        }
     }
 }
 
 impl RequestMetrics {
     /// Records a request. `latency` is the time from its receipt until its response is next to be sent.
-    pub fn record(&self, api_key: i16, took: Duration) {
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    pub fn record(&self, api_key: i16, latency: Duration) {
+        let latency_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         let mut by_key = self.by_key.borrow_mut();
         match usize::try_from(api_key).ok().and_then(|key| by_key.get_mut(key)) {
-            Some(slot) => slot.get_or_insert_default().record(took_us),
+            Some(slot) => slot.get_or_insert_default().record(latency_us),
             // Ignore unknown keys, so that clients cannot grow the map.
             None if ApiKey::from_i16(api_key).is_none() => {}
-            None => self.others.borrow_mut().entry(api_key).or_default().record(took_us),
+            None => self.extensions.borrow_mut().entry(api_key).or_default().record(latency_us),
         }
     }
 
@@ -45,9 +48,9 @@ impl RequestMetrics {
 
     /// Adds count and latency quantiles of each type that has occurred.
     pub fn collect(&self, samples: &mut Samples) {
-        let (by_key, others) = (self.by_key.borrow(), self.others.borrow());
+        let (by_key, extensions) = (self.by_key.borrow(), self.extensions.borrow());
         let known = by_key.iter().zip(0i16..).filter_map(|(histogram, key)| Some((key, histogram.as_ref()?)));
-        for (key, histogram) in known.chain(others.iter().map(|(key, histogram)| (*key, histogram))) {
+        for (key, histogram) in known.chain(extensions.iter().map(|(key, histogram)| (*key, histogram))) {
             let labels = [("request", name_of(key))];
             samples.counter(
                 "kafka_network_requestmetrics_requests_total",

@@ -92,7 +92,7 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
         (
             "time_since_last_run_ms",
             "Time since compaction last checked for work, in ms.",
-            stats.ms_since_cleaner_look as f64,
+            stats.ms_since_cleaner_check as f64,
         ),
     ];
     for (name, help, value) in cleaner {
@@ -107,7 +107,7 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
         (
             "refused_producer_batches",
             "Batches from new producers rejected because of the producer state limit.",
-            stats.refused_producer_batches,
+            stats.rejected_producer_batches,
         ),
         ("flush_rounds", "Flusher runs.", stats.flush_rounds),
         ("flushed_bytes", "Bytes written to segments.", stats.flushed_bytes),

@@ -10,7 +10,7 @@ use storage::TopicIdPartition;
 use uuid::Uuid;
 
 /// Further topics are not counted until a scrape has pruned deleted ones.
-const COUNTED_MAX: usize = 20_000;
+const TRACKED_TOPICS_MAX: usize = 20_000;
 
 /// A shard's traffic counters by topic id.
 #[derive(Debug, Default)]
@@ -29,33 +29,33 @@ pub struct TopicTraffic {
 
 /// A topic's traffic and size on one shard or broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct TopicFigures {
+pub struct TopicStats {
     traffic: TopicTraffic,
     size_bytes: u64,
 }
 
 /// Statistics by topic name.
-pub type Topics = HashMap<Arc<str>, TopicFigures, ahash::RandomState>;
+pub type Topics = HashMap<Arc<str>, TopicStats, ahash::RandomState>;
 
 impl TopicCounters {
     /// Updates a topic's counters, unless too many other topics are tracked.
     pub fn count(&self, topic_id: Uuid, count: impl FnOnce(&mut TopicTraffic)) {
         let mut by_topic = self.0.borrow_mut();
-        if let Some(known) = by_topic.get_mut(&topic_id) {
-            count(known);
-        } else if by_topic.len() < COUNTED_MAX {
+        if let Some(traffic) = by_topic.get_mut(&topic_id) {
+            count(traffic);
+        } else if by_topic.len() < TRACKED_TOPICS_MAX {
             count(by_topic.entry(topic_id).or_default());
         }
     }
 
     /// Returns the statistics of all topics with partitions or traffic on this shard, and prunes the counters
     /// of deleted topics.
-    pub fn figures(
+    pub fn stats(
         &self,
         image: &MetadataImage,
         sizes: impl Iterator<Item = (TopicIdPartition, u64)>,
     ) -> Topics {
-        let mut by_id: HashMap<Uuid, TopicFigures, ahash::RandomState> = HashMap::default();
+        let mut by_id: HashMap<Uuid, TopicStats, ahash::RandomState> = HashMap::default();
         for (partition, size_bytes) in sizes {
             by_id.entry(partition.topic_id).or_default().size_bytes += size_bytes;
         }
@@ -68,13 +68,13 @@ impl TopicCounters {
         });
         let named = by_id
             .into_iter()
-            .filter_map(|(id, figures)| Some((Arc::clone(&image.topic_by_id(id)?.name), figures)));
+            .filter_map(|(id, stats)| Some((Arc::clone(&image.topic_by_id(id)?.name), stats)));
         named.collect()
     }
 }
 
-impl TopicFigures {
-    fn add(&mut self, other: &TopicFigures) {
+impl TopicStats {
+    fn add(&mut self, other: &TopicStats) {
         self.traffic.bytes_in += other.traffic.bytes_in;
         self.traffic.bytes_out += other.traffic.bytes_out;
         self.traffic.messages_in += other.traffic.messages_in;
@@ -89,17 +89,19 @@ impl TopicFigures {
 
 /// Adds the topics of another shard.
 pub fn merge(all: &mut Topics, other: Topics) {
-    for (name, figures) in other {
-        all.entry(name).or_default().add(&figures);
+    for (name, stats) in other {
+        all.entry(name).or_default().add(&stats);
     }
 }
 
 /// Adds samples for the `max_topics` topics with the most traffic.
-pub fn collect(topics: Topics, most: usize, samples: &mut Samples) {
-    let left_out = topics.len().saturating_sub(most);
+pub fn collect(topics: Topics, max_topics: usize, samples: &mut Samples) {
+    let omitted = topics.len().saturating_sub(max_topics);
     let mut topics: Vec<_> = topics.into_iter().collect();
-    topics.sort_unstable_by(|(one, a), (other, b)| b.weight().cmp(&a.weight()).then_with(|| one.cmp(other)));
-    for (name, TopicFigures { traffic, size_bytes }) in topics.into_iter().take(most) {
+    topics.sort_unstable_by(|(name_a, a), (name_b, b)| {
+        b.weight().cmp(&a.weight()).then_with(|| name_a.cmp(name_b))
+    });
+    for (name, TopicStats { traffic, size_bytes }) in topics.into_iter().take(max_topics) {
         let labels = [("topic", &*name)];
         for (metric, help, value) in [
             ("bytes_in", "Record bytes appended to the topic by producers.", traffic.bytes_in),
@@ -119,7 +121,7 @@ pub fn collect(topics: Topics, most: usize, samples: &mut Samples) {
         "broker_topic_metrics_left_out",
         "Topics without per-topic metrics because of topic_metrics_max.",
         &[],
-        left_out as f64,
+        omitted as f64,
     );
 }
 
@@ -128,15 +130,15 @@ mod tests {
     use super::*;
 
     fn topics(all: &[(&str, u64, u64)]) -> Topics {
-        let figures = |(name, bytes_in, size_bytes): &(&str, u64, u64)| {
+        let stats = |(name, bytes_in, size_bytes): &(&str, u64, u64)| {
             let traffic = TopicTraffic { bytes_in: *bytes_in, ..TopicTraffic::default() };
-            (Arc::from(*name), TopicFigures { traffic, size_bytes: *size_bytes })
+            (Arc::from(*name), TopicStats { traffic, size_bytes: *size_bytes })
         };
-        all.iter().map(figures).collect()
+        all.iter().map(stats).collect()
     }
 
     #[test]
-    fn the_busiest_topics_of_the_whole_broker_are_told() {
+    fn the_busiest_topics_of_the_whole_broker_are_exported() {
         let mut all = topics(&[("a", 10, 1), ("b", 9, 1), ("idle", 0, 7)]);
         merge(&mut all, topics(&[("b", 9, 2), ("c", 11, 0)]));
         let mut samples = Samples::default();
@@ -149,13 +151,13 @@ mod tests {
     }
 
     #[test]
-    fn topics_that_are_gone_are_forgotten_and_there_is_a_limit() {
+    fn tracked_topics_are_bounded_and_deleted_ones_are_pruned() {
         let counters = TopicCounters::default();
-        for topic in 0..=COUNTED_MAX as u128 {
+        for topic in 0..=TRACKED_TOPICS_MAX as u128 {
             counters.count(Uuid::from_u128(topic), |traffic| traffic.bytes_in += 1);
         }
-        assert_eq!(counters.0.borrow().len(), COUNTED_MAX);
-        assert!(counters.figures(&MetadataImage::new(), std::iter::empty()).is_empty());
+        assert_eq!(counters.0.borrow().len(), TRACKED_TOPICS_MAX);
+        assert!(counters.stats(&MetadataImage::new(), std::iter::empty()).is_empty());
         assert!(counters.0.borrow().is_empty());
     }
 }

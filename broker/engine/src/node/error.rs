@@ -13,7 +13,7 @@ pub enum Error {
     Config(#[from] ConfigError),
     /// Any other failure, such as an environment or a data directory that does not match the configuration.
     #[error("{0}")]
-    Unsuitable(String),
+    Other(String),
     /// An address cannot be bound.
     #[error("cannot listen on {address} ({setting}): {source}{}", hint_for_listen(.source))]
     Listen {
@@ -27,10 +27,7 @@ pub enum Error {
     #[error(
         "cannot use the data directory {path}: {source}; check that it exists, is writable by this user and is on a file system that supports direct I/O (not tmpfs), or choose another with --data-dir"
     )]
-    DataDir {
-        path: PathBuf,
-        source: io::Error,
-    },
+    DataDir { path: PathBuf, source: io::Error },
     /// The disk of a data directory has failed.
     #[error("{reason}")]
     DiskFailed {
@@ -40,18 +37,15 @@ pub enum Error {
         reason: String,
     },
     /// Spawning a thread, or another system call, failed.
-    #[error("{what}: {source}{}", hint_for_system(.source))]
+    #[error("{context}: {source}{}", hint_for_system(.source))]
     System {
         /// The operation that failed.
-        what: String,
+        context: String,
         source: io::Error,
     },
     /// A shard exited unexpectedly.
     #[error("shard {shard} stopped: {reason}")]
-    ShardStopped {
-        shard: usize,
-        reason: String,
-    },
+    ShardStopped { shard: usize, reason: String },
 }
 
 fn hint_for_listen(error: &io::Error) -> String {
@@ -80,20 +74,20 @@ fn hint_for_system(error: &io::Error) -> &'static str {
 
 impl Error {
     /// The error for a failed system call. `context` describes the operation.
-    pub fn system(what: impl Into<String>, source: io::Error) -> Self {
-        Error::System { what: what.into(), source }
+    pub fn system(context: impl Into<String>, source: io::Error) -> Self {
+        Error::System { context: context.into(), source }
     }
 
     /// The error for a failed storage operation at startup, in the data directory at `position`. If an
     /// additional directory is faulty or too full to open, the next start can leave it offline.
-    pub fn storage(position: usize, what: &str, error: &storage::StorageError) -> Self {
-        let reason = format!("{what}: {error}");
+    pub fn storage(position: usize, context: &str, error: &storage::StorageError) -> Self {
+        let reason = format!("{context}: {error}");
         if position > 0 && (error.is_disk_failure() || error.is_out_of_space()) {
             Error::DiskFailed { position, reason }
         } else if error.is_out_of_space() {
-            Error::Unsuitable(reason + "; enlarge the disk, or free space outside the data directory")
+            Error::Other(reason + "; enlarge the disk, or free space outside the data directory")
         } else {
-            Error::Unsuitable(reason)
+            Error::Other(reason)
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use broker_config::{ClientListener, Config};
 use broker_runtime::clock::DeletionClock;
-use broker_runtime::{EventLoop, Pulse};
+use broker_runtime::{EventLoopKind, Pulse};
 use broker_transport::cluster::{ClusterInfo, Secret};
 use broker_transport::net::listener::ListenerId;
 use coord::security::UserLine;
@@ -24,8 +24,8 @@ pub const SHARD_CACHE_BYTES_MIN: u64 = 16 << 20;
 /// A fifth of a shard's memory, up to this limit, is reserved for process and allocator overhead.
 const OVERHEAD_BYTES_MAX: u64 = 48 << 20;
 /// Auxiliary caches get a sixth of a shard's data memory, within these bounds.
-const SPARE_BYTES_MIN: u64 = 5 << 20;
-const SPARE_BYTES_MAX: u64 = 80 << 20;
+const AUXILIARY_BYTES_MIN: u64 = 5 << 20;
+const AUXILIARY_BYTES_MAX: u64 = 80 << 20;
 
 /// State that all shards share for the lifetime of the broker.
 #[derive(Debug)]
@@ -44,13 +44,13 @@ pub struct BrokerInfo {
     /// The batches that could not be routed to a log.
     pub routing_rejections: Rejections,
     /// The event loop that the shards try first.
-    pub event_loop: EventLoop,
+    pub event_loop: EventLoopKind,
     /// Whether files bypass the page cache.
     pub file_access: FileAccess,
     /// The cores that the shards run on, by shard.
     pub cores: Vec<usize>,
     /// Whether each shard is pinned to its core.
-    pub cores_are_fixed: bool,
+    pub cores_are_pinned: bool,
     /// Memory of one shard.
     pub shard_memory_bytes: u64,
     /// `journal_file_bytes` before it was scaled to the volume. It limits batches, so that all nodes accept
@@ -69,7 +69,7 @@ pub struct BrokerInfo {
     /// The address for ZooKeeper clients, if enabled.
     pub zookeeper_address: OnceLock<SocketAddr>,
     /// Whether this broker has formed a cluster automatically with other brokers on this machine.
-    pub has_neighbours: bool,
+    pub has_local_peers: bool,
     /// The directory in which local clusters that share a ZooKeeper port find each other.
     pub chroot_registry: Option<PathBuf>,
     /// The token that the admin port requires, if configured.
@@ -77,7 +77,7 @@ pub struct BrokerInfo {
     /// The secret key for delegation tokens, if they are enabled.
     pub token_key: Option<Secret>,
     /// The users to create in a cluster that has none.
-    pub first_users: Vec<UserLine>,
+    pub bootstrap_users: Vec<UserLine>,
     /// The settings for links to other nodes; `None` on a standalone node.
     pub cluster: Option<ClusterInfo>,
     /// The clock for time-based deletion.
@@ -106,7 +106,7 @@ impl BrokerInfo {
         &self.listeners[0]
     }
 
-    pub fn shards(&self) -> usize {
+    pub fn shard_count(&self) -> usize {
         self.cores.len()
     }
 
@@ -119,12 +119,12 @@ impl BrokerInfo {
     /// The part of a shard's memory for tiered storage: at most half.
     pub fn shard_remote_bytes(&self) -> u64 {
         const BYTES_MIN: u64 = 16 << 20;
-        let wanted = self
+        let requested = self
             .config
             .remote_memory
-            .map_or(self.shard_memory_bytes / 8, |total| total.0 / self.shards() as u64);
+            .map_or(self.shard_memory_bytes / 8, |total| total.0 / self.shard_count() as u64);
         if self.config.remote_url.is_some() {
-            wanted.max(BYTES_MIN).min(self.shard_memory_bytes / 2)
+            requested.max(BYTES_MIN).min(self.shard_memory_bytes / 2)
         } else {
             0
         }
@@ -138,29 +138,29 @@ impl BrokerInfo {
 
     /// The size of a shard's tail cache, which gets the remaining data memory.
     pub fn shard_cache_bytes(&self) -> u64 {
-        let others = self.shard_request_bytes() + self.shard_spare_bytes();
-        self.shard_data_bytes().saturating_sub(others).max(SHARD_CACHE_BYTES_MIN)
+        let reserved = self.shard_request_bytes() + self.shard_auxiliary_bytes();
+        self.shard_data_bytes().saturating_sub(reserved).max(SHARD_CACHE_BYTES_MIN)
     }
 
     /// A shard's memory for auxiliary caches, which only affect performance: free disk buffers, indexes and
     /// read-ahead.
-    fn shard_spare_bytes(&self) -> u64 {
-        spare_bytes(self.shard_data_bytes(), self.shard_request_bytes())
+    fn shard_auxiliary_bytes(&self) -> u64 {
+        auxiliary_bytes(self.shard_data_bytes(), self.shard_request_bytes())
     }
 
     /// The limit on disk buffers that a shard keeps for reuse.
     pub fn shard_free_buffer_bytes(&self) -> usize {
-        (self.shard_spare_bytes() / 5 * 2) as usize
+        (self.shard_auxiliary_bytes() / 5 * 2) as usize
     }
 
     /// The size limit of a shard's index cache.
     pub fn shard_index_cache_bytes(&self) -> usize {
-        (self.shard_spare_bytes() / 5 * 2) as usize
+        (self.shard_auxiliary_bytes() / 5 * 2) as usize
     }
 
     /// The limit on a shard's read-ahead buffers.
     pub fn shard_read_ahead_bytes(&self) -> usize {
-        (self.shard_spare_bytes() / 5) as usize
+        (self.shard_auxiliary_bytes() / 5) as usize
     }
 
     /// The limit on a shard's producer state entries: as many as fit in an eighth of its memory. The cache
@@ -188,9 +188,9 @@ fn data_bytes(memory_bytes: u64, needed_bytes: u64) -> u64 {
     (memory_bytes - overhead).max(needed_bytes.min(memory_bytes))
 }
 
-fn spare_bytes(memory_bytes: u64, request_bytes: u64) -> u64 {
-    let left = memory_bytes.saturating_sub(request_bytes + SHARD_CACHE_BYTES_MIN);
-    (memory_bytes / 6).min(left).clamp(SPARE_BYTES_MIN, SPARE_BYTES_MAX)
+fn auxiliary_bytes(memory_bytes: u64, request_bytes: u64) -> u64 {
+    let remaining = memory_bytes.saturating_sub(request_bytes + SHARD_CACHE_BYTES_MIN);
+    (memory_bytes / 6).min(remaining).clamp(AUXILIARY_BYTES_MIN, AUXILIARY_BYTES_MAX)
 }
 
 #[cfg(test)]
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_process_has_its_part_of_the_memory_as_far_as_the_least_for_data_is_left() {
+    fn overhead_is_reserved_only_beyond_the_minimum_data_memory() {
         const MIB: u64 = 1 << 20;
         assert_eq!(data_bytes(256 * MIB, 116 * MIB), 208 * MIB);
         assert_eq!(data_bytes(120 * MIB, 116 * MIB), 116 * MIB);
@@ -206,15 +206,15 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_done_without_leaves_the_cache_its_least_and_is_bounded() {
+    fn auxiliary_memory_is_bounded_and_leaves_the_minimum_cache() {
         const MIB: u64 = 1 << 20;
-        assert_eq!(spare_bytes(240 * MIB, 120 * MIB), 40 * MIB);
+        assert_eq!(auxiliary_bytes(240 * MIB, 120 * MIB), 40 * MIB);
         assert_eq!(
-            spare_bytes(130 * MIB, 100 * MIB),
+            auxiliary_bytes(130 * MIB, 100 * MIB),
             14 * MIB,
             "the largest request and the cache come first"
         );
-        assert_eq!(spare_bytes(116 * MIB, 100 * MIB), SPARE_BYTES_MIN);
-        assert_eq!(spare_bytes(64 << 30, 32 << 30), SPARE_BYTES_MAX);
+        assert_eq!(auxiliary_bytes(116 * MIB, 100 * MIB), AUXILIARY_BYTES_MIN);
+        assert_eq!(auxiliary_bytes(64 << 30, 32 << 30), AUXILIARY_BYTES_MAX);
     }
 }

@@ -38,7 +38,7 @@ impl Holder {
 
     /// Changes when its session gains a partition. The member may have left the group before that, which
     /// allows a reset.
-    pub(crate) fn assignment(&self) -> usize {
+    pub(crate) fn assignment_version(&self) -> usize {
         self.assignments.load(Ordering::Relaxed)
     }
 
@@ -78,13 +78,13 @@ struct Table {
 impl Table {
     fn close(&mut self, key: &SessionKey) -> Option<Session> {
         let session = self.entries.remove(key)?.session;
-        self.bytes -= bytes_of(key, session.partitions.len());
+        self.bytes -= session_bytes(key, session.partitions.len());
         session.holder.is_closed.store(true, Ordering::Release);
         Some(session)
     }
 }
 
-fn bytes_of((group, member): &SessionKey, partitions: usize) -> usize {
+fn session_bytes((group, member): &SessionKey, partitions: usize) -> usize {
     SESSION_BYTES + 3 * (group.len() + member.len()) + PARTITION_BYTES * partitions
 }
 
@@ -120,8 +120,8 @@ impl ShareSessions {
         let partitions = Arc::new(BTreeSet::from_iter(partitions.iter().copied()));
         let table = &mut *self.table();
         let replaced = table.entries.get(key).map(|entry| &entry.session);
-        let bytes = table.bytes + bytes_of(key, partitions.len())
-            - replaced.map_or(0, |old| bytes_of(key, old.partitions.len()));
+        let bytes = table.bytes + session_bytes(key, partitions.len())
+            - replaced.map_or(0, |old| session_bytes(key, old.partitions.len()));
         if bytes > self.bytes_max || replaced.is_none() && table.entries.len() >= self.sessions_max {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
@@ -183,7 +183,7 @@ impl ShareSessions {
     }
 
     /// Handles the close of the connection that opened `session`. Returns whether that closed the session.
-    pub fn disconnected(&self, key: &SessionKey, session: &Session) -> bool {
+    pub fn on_disconnected(&self, key: &SessionKey, session: &Session) -> bool {
         let mut table = self.table();
         table.entries.get(key).is_some_and(|entry| entry.session.serial == session.serial)
             && table.close(key).is_some()
@@ -203,8 +203,8 @@ mod tests {
         let sessions = ShareSessions::new(1, 4096);
         let [first, second] = [(); 2].map(|()| sessions.open(&key("a"), &[]).unwrap().0);
         assert_eq!(sessions.open(&key("b"), &[]).unwrap_err(), ErrorCode::SHARE_SESSION_LIMIT_REACHED);
-        assert!(!sessions.disconnected(&key("a"), &first) && !first.holder.is_closed());
-        assert!(sessions.disconnected(&key("a"), &second) && first.holder.is_closed());
+        assert!(!sessions.on_disconnected(&key("a"), &first) && !first.holder.is_closed());
+        assert!(sessions.on_disconnected(&key("a"), &second) && first.holder.is_closed());
     }
 
     #[test]

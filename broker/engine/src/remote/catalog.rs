@@ -12,17 +12,20 @@ use storage::remote::codec::Document;
 use storage::{PartitionId, TopicIdPartition};
 
 use super::RemoteHost;
-use crate::coordinators::ask;
+use crate::coordinators::operations;
 use crate::share::peers::{detached, leader_of};
 use crate::transactions::peers;
 
 const VERSION: i16 = 0;
 
 /// Returns the partition of `__remote_logs` that stores the manifests of `id` and its clones.
-fn home_of(host: &impl RemoteHost, id: TopicIdPartition) -> Result<TopicIdPartition, ErrorCode> {
+fn catalog_partition_for(
+    host: &impl RemoteHost,
+    id: TopicIdPartition,
+) -> Result<TopicIdPartition, ErrorCode> {
     let topic = host.remote().catalogs.topic().ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-    let index =
-        storage::remote::family_of(id.topic_id).wrapping_add(id.partition.0 as u64) % topic.partitions as u64;
+    let index = storage::remote::family_of(id.topic_id).wrapping_add(id.partition.0 as u64)
+        % topic.partition_count as u64;
     Ok(TopicIdPartition::new(topic.id, PartitionId(index as i32)))
 }
 
@@ -34,7 +37,8 @@ pub(super) async fn send<H: RemoteHost>(
     command: Command,
 ) -> CatalogReply {
     let _permit = host.remote().commands.acquire().await;
-    let node = leader_of(&**host, home_of(&**host, id)?).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+    let node = leader_of(&**host, catalog_partition_for(&**host, id)?)
+        .ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
     if node == host.broker_id() {
         return submit(host, id, command).await;
     }
@@ -44,7 +48,7 @@ pub(super) async fn send<H: RemoteHost>(
         command: Vec::from(command.to_bytes()).into(),
         ..Default::default()
     };
-    let read = |response: RemoteLogResponse<'_>| match ErrorCode(response.error_code) {
+    let decode = |response: RemoteLogResponse<'_>| match ErrorCode(response.error_code) {
         ErrorCode::NONE if response.manifest.is_empty() => Ok(None),
         ErrorCode::NONE => {
             Manifest::from_bytes(&response.manifest).map(Some).map_err(|_| ErrorCode::CORRUPT_MESSAGE)
@@ -52,13 +56,14 @@ pub(super) async fn send<H: RemoteHost>(
         code => Err(code),
     };
     let shard = Rc::clone(host);
-    let sent = Box::pin(async move { peers::ask(&shard, node, &request, VERSION, read).await.ok() });
-    detached(&**host, sent).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?
+    let pending =
+        Box::pin(async move { peers::send_request(&shard, node, &request, VERSION, decode).await.ok() });
+    detached(&**host, pending).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?
 }
 
 async fn submit<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition, command: Command) -> CatalogReply {
-    let home = home_of(&**host, id)?;
-    let submitted = host.call(host.owner_of(&home), move |host| {
+    let catalog_partition = catalog_partition_for(&**host, id)?;
+    let submitted = host.call(host.owner_of(&catalog_partition), move |host| {
         let host = Rc::clone(host);
         async move {
             // The manifests of a restored topic are imported before the topic is created.
@@ -67,9 +72,12 @@ async fn submit<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition, command: Comm
             {
                 return Err(ErrorCode::UNKNOWN_TOPIC_ID);
             }
-            ask::submit(&host, home.partition.0, None, move |catalog: &mut Catalog, _, token| {
-                catalog.command(id, command, token)
-            })
+            operations::submit(
+                &host,
+                catalog_partition.partition.0,
+                None,
+                move |catalog: &mut Catalog, _, token| catalog.command(id, command, token),
+            )
             .await?
         }
     });
@@ -77,15 +85,15 @@ async fn submit<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition, command: Comm
 }
 
 /// Handles another node's request for tiered storage, share groups or transactions.
-pub async fn answer<H: RemoteHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
+pub async fn handle<H: RemoteHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
     if header.request_api_key == ApiKey::BackupStep as i16
         && let Ok(request) = Message::decode(&mut body, header.request_api_version)
     {
-        return super::backup::steps::answer(&host, &request).await;
+        return super::backup::steps::handle(&host, &request).await;
     }
     if header.request_api_key != ApiKey::RemoteLog as i16 {
-        return crate::share::peers::answer(host, frame.clone()).await;
+        return crate::share::peers::handle(host, frame.clone()).await;
     }
     let Ok(request) = RemoteLogRequest::decode(&mut body, header.request_api_version) else {
         return Vec::new();

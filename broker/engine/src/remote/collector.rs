@@ -22,16 +22,16 @@ use storage::remote::{Discarded, Manifest, MarkerKind, ObjectId, RemoteError, di
 use storage::{LeaderEpoch, MonotonicMs, TopicIdPartition};
 use uuid::Uuid;
 
-use super::state::Failure;
+use super::state::TieringError;
 use super::{RemoteHost, probe, quarantine};
-use crate::coordinators::ask;
+use crate::coordinators::operations;
 
 const INTERVAL_TICKS: i64 = 5;
 const RETRY_TICKS: i64 = 20;
-const JOBS_AT_ONCE: usize = 4;
+const CONCURRENT_JOBS_MAX: usize = 4;
 /// How long a manifest without a topic is kept. The manifests of a clone or a restored topic are stored
 /// before the topic is created, which takes seconds unless the command fails.
-const UNOPENED_MS: i64 = 3_600_000;
+const UNOPENED_TIMEOUT_MS: i64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
@@ -46,7 +46,7 @@ enum Job {
 }
 
 #[derive(Default)]
-struct Progress {
+struct JobState {
     due_ms: MonotonicMs,
     marked: BTreeSet<ObjectId>,
     /// The topics that shared the partition's objects when they were marked. The restore points of a topic
@@ -55,7 +55,7 @@ struct Progress {
     /// Whether the marked objects are garbage of the manifest's own generation.
     is_own_garbage: bool,
     /// The first listing after the mark.
-    first: Option<Listing>,
+    first_listing: Option<Listing>,
 }
 
 /// The cluster's restore points and lease, as listed in the bucket.
@@ -71,23 +71,23 @@ struct Listing {
     takeover: Option<bool>,
 }
 
-impl Progress {
-    fn may_delete(&self, now: Option<Listing>) -> bool {
-        self.first.zip(now).is_some_and(|(first, now)| {
-            first.next_point < now.oldest_point
-                && first.lease_epoch < now.lease_epoch
-                && now.takeover.is_none_or(|is_restore| is_restore && self.is_own_garbage)
+impl JobState {
+    fn may_delete(&self, latest: Option<Listing>) -> bool {
+        self.first_listing.zip(latest).is_some_and(|(first, latest)| {
+            first.next_point < latest.oldest_point
+                && first.lease_epoch < latest.lease_epoch
+                && latest.takeover.is_none_or(|is_restore| is_restore && self.is_own_garbage)
         })
     }
 }
 
 /// The tiered topics by [family](family_of), each with its number of partitions.
-type Topics = BTreeMap<u64, Vec<(Uuid, usize)>>;
+type TopicsByFamily = BTreeMap<u64, Vec<(Uuid, usize)>>;
 
 pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     // Keyed by catalog partition and job.
-    let mut jobs: BTreeMap<(i32, Job), Progress> = BTreeMap::new();
+    let mut jobs: BTreeMap<(i32, Job), JobState> = BTreeMap::new();
     let (mut next_listing_ms, mut last_owner) = (host.now_ms(), None);
     while !host.is_closing() {
         host.sleep(settings.ticks(INTERVAL_TICKS)).await;
@@ -99,44 +99,48 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
         if std::mem::replace(&mut last_owner, owner) != owner {
             jobs.clear();
         }
-        let new = |delay_ms| Progress { due_ms: now_ms + delay_ms, ..Progress::default() };
+        let new_state = |delay_ms| JobState { due_ms: now_ms + delay_ms, ..JobState::default() };
         jobs = find_jobs(&*host)
             .into_iter()
-            .map(|(key, delay_ms)| (key, jobs.remove(&key).unwrap_or(new(delay_ms))))
+            .map(|(key, delay_ms)| (key, jobs.remove(&key).unwrap_or(new_state(delay_ms))))
             .collect();
         let (mut marked, mut listing) =
-            (jobs.values_mut().filter(|progress| !progress.marked.is_empty()).peekable(), None);
+            (jobs.values_mut().filter(|state| !state.marked.is_empty()).peekable(), None);
         if now_ms >= next_listing_ms
             && marked.peek().is_some()
-            && let Some(now) = list(&host, owner).await
+            && let Some(latest) = list(&host, owner).await
         {
-            marked.for_each(|progress| _ = progress.first.get_or_insert(now));
-            (listing, next_listing_ms) = (Some(now), now_ms + settings.point_interval_ms);
+            marked.for_each(|state| _ = state.first_listing.get_or_insert(latest));
+            (listing, next_listing_ms) = (Some(latest), now_ms + settings.point_interval_ms);
         }
-        let is_due = |progress: &Progress| {
-            progress.due_ms <= now_ms && (progress.marked.is_empty() || progress.may_delete(listing))
+        let is_due = |state: &JobState| {
+            state.due_ms <= now_ms && (state.marked.is_empty() || state.may_delete(listing))
         };
-        let due: Vec<_> = jobs.iter_mut().filter(|(_, progress)| is_due(progress)).collect();
-        let topics = if due.is_empty() { Topics::new() } else { tiered_topics(&*host) };
-        let done = stream::iter(due).for_each_concurrent(JOBS_AT_ONCE, async |(&(home, job), progress)| {
-            assert!(
-                progress.marked.is_empty() || progress.may_delete(listing),
-                "marked objects are deleted only after the listing permits it"
-            );
-            if probe::check_shared(&*host, &[]).is_ok()
-                && let Err(Failure::Bucket(error)) = advance(&host, &topics, home, job, progress).await
-            {
-                remote.note_failure(host.now_ms(), "cleaning up", &error);
-                remote.probe_wanted.wake();
-                progress.due_ms = host.now_ms() + RETRY_TICKS * settings.tick_ms;
-            }
-        });
+        let due: Vec<_> = jobs.iter_mut().filter(|(_, state)| is_due(state)).collect();
+        let topics = if due.is_empty() { TopicsByFamily::new() } else { tiered_topics(&*host) };
+        let done = stream::iter(due).for_each_concurrent(
+            CONCURRENT_JOBS_MAX,
+            async |(&(catalog_partition, job), state)| {
+                assert!(
+                    state.marked.is_empty() || state.may_delete(listing),
+                    "marked objects are deleted only after the listing permits it"
+                );
+                if probe::check_shared(&*host, &[]).is_ok()
+                    && let Err(TieringError::Bucket(error)) =
+                        advance(&host, &topics, catalog_partition, job, state).await
+                {
+                    remote.record_failure(host.now_ms(), "cleaning up", &error);
+                    remote.probe_signal.wake();
+                    state.due_ms = host.now_ms() + RETRY_TICKS * settings.tick_ms;
+                }
+            },
+        );
         done.await;
     }
 }
 
-fn tiered_topics(host: &impl RemoteHost) -> Topics {
-    let mut topics = Topics::new();
+fn tiered_topics(host: &impl RemoteHost) -> TopicsByFamily {
+    let mut topics = TopicsByFamily::new();
     for topic in host.image().topics().filter(|topic| topic.is_tiered()) {
         topics.entry(family_of(topic.id)).or_default().push((topic.id, topic.partitions.len()));
     }
@@ -147,17 +151,21 @@ fn tiered_topics(host: &impl RemoteHost) -> Topics {
 /// missing from the metadata but not recorded as deleted.
 fn find_jobs(host: &impl RemoteHost) -> Vec<((i32, Job), i64)> {
     let (image, mut jobs) = (host.image(), Vec::new());
-    for home in host.remote().catalogs.partitions() {
-        home.look(|catalog| {
-            let of_manifests = catalog.manifests().iter().filter_map(|(id, manifest)| {
+    for catalog_partition in host.remote().catalogs.partitions() {
+        catalog_partition.inspect(|catalog| {
+            let manifest_jobs = catalog.manifests().iter().filter_map(|(id, manifest)| {
                 match image.topic_by_id(id.topic_id) {
                     Some(_) => Some((Job::Sweep(*id), host.remote().settings.delete_delay_ms)),
                     None if image.is_deleted(id.topic_id) => Some((Job::Remove(*id), 0)),
-                    None => is_unopened(manifest).then_some((Job::Abandon(*id), UNOPENED_MS)),
+                    None => is_unopened(manifest).then_some((Job::Abandon(*id), UNOPENED_TIMEOUT_MS)),
                 }
             });
-            let of_garbage = catalog.garbage().keys().map(|key| (Job::Collect(*key), 0));
-            jobs.extend(of_manifests.chain(of_garbage).map(|(job, delay_ms)| ((home.index, job), delay_ms)));
+            let garbage_jobs = catalog.garbage().keys().map(|key| (Job::Collect(*key), 0));
+            jobs.extend(
+                manifest_jobs
+                    .chain(garbage_jobs)
+                    .map(|(job, delay_ms)| ((catalog_partition.index, job), delay_ms)),
+            );
         });
     }
     jobs
@@ -169,14 +177,14 @@ fn is_unopened(manifest: &Manifest) -> bool {
 
 /// Returns the generations that this shard's catalogs have yet to delete. A restored cluster finds the
 /// remaining garbage by sweeping.
-pub(super) fn discarded(host: &impl RemoteHost) -> Vec<Discarded> {
+pub(super) fn discarded_generations(host: &impl RemoteHost) -> Vec<Discarded> {
     let (image, mut all) = (host.image(), Vec::new());
     let is_discarded = |id: &TopicIdPartition, manifest: &Manifest| match image.topic_by_id(id.topic_id) {
         Some(topic) => manifest.tiering_epoch < coord::config::topic::tiering_epoch(&topic.configs),
         None => image.is_deleted(id.topic_id),
     };
-    for home in host.remote().catalogs.partitions() {
-        home.look(|catalog| {
+    for catalog_partition in host.remote().catalogs.partitions() {
+        catalog_partition.inspect(|catalog| {
             let removed =
                 catalog.garbage().iter().map(|(key, garbage)| (key.id, garbage.generations.clone()));
             let unused = catalog.manifests().iter().filter(|(id, manifest)| is_discarded(id, manifest));
@@ -202,7 +210,7 @@ async fn list<H: RemoteHost>(host: &Rc<H>, owner: Option<u64>) -> Option<Listing
     let lease_epoch = *probe::check_current(host).await.ok()?.last()?;
     host.image().backup().filter(|known| (known.owner, known.lease_epoch) == (backup.owner, lease_epoch))?;
     let has_no_points =
-        host.remote().settings.point_interval_ms == 0 && points.of(backup.owner).kept.is_empty();
+        host.remote().settings.point_interval_ms == 0 && points.for_owner(backup.owner).kept.is_empty();
     let (oldest_point, next_point) = match has_no_points
         || host.replicas().planted().has(PlantedBug::PointReferenceIgnored)
     {
@@ -218,94 +226,97 @@ async fn list<H: RemoteHost>(host: &Rc<H>, owner: Option<u64>) -> Option<Listing
 /// ones.
 async fn advance<H: RemoteHost>(
     host: &Rc<H>,
-    topics: &Topics,
-    home: i32,
+    topics: &TopicsByFamily,
+    catalog_partition: i32,
     job: Job,
-    progress: &mut Progress,
-) -> Result<(), Failure> {
+    state: &mut JobState,
+) -> Result<(), TieringError> {
     let (id, key) = match job {
         Job::Remove(id) => {
-            return commit(host, home, move |catalog, token| {
-                let known = catalog.manifests().get(&id).cloned();
-                catalog.command(id, known.map_or(Command::Describe, Command::Remove), token)
+            return commit(host, catalog_partition, move |catalog, token| {
+                let manifest = catalog.manifests().get(&id).cloned();
+                catalog.command(id, manifest.map_or(Command::Describe, Command::Remove), token)
             })
             .await;
         }
         Job::Abandon(id) => {
-            return commit(host, home, move |catalog, token| catalog.abandon(id, token)).await;
+            return commit(host, catalog_partition, move |catalog, token| catalog.abandon(id, token)).await;
         }
         Job::Collect(key) => (key.id, Some(key)),
         Job::Sweep(id) => (id, None),
     };
-    if !progress.marked.is_empty() {
+    if !state.marked.is_empty() {
         // Confirm leadership: a former leader could miss a manifest that lists the objects again.
-        commit(host, home, move |_, token| Catalog::barrier(id, token)).await?;
+        commit(host, catalog_partition, move |_, token| Catalog::barrier(id, token)).await?;
     }
     let settings = &host.remote().settings;
-    let Some(survey) = Survey::take(host, topics, home, id).await? else {
-        progress.due_ms = host.now_ms() + settings.delete_delay_ms;
+    let Some(snapshot) = FamilySnapshot::load(host, topics, catalog_partition, id).await? else {
+        state.due_ms = host.now_ms() + settings.delete_delay_ms;
         return Ok(());
     };
-    let members = survey.members();
-    if !members.is_subset(&progress.members) {
-        progress.marked.clear();
+    let members = snapshot.members();
+    if !members.is_subset(&state.members) {
+        state.marked.clear();
     }
     let deletable = match key {
-        Some(key) => survey.garbage(&**host, key).await?,
-        None => quarantine::sweep(&**host, &survey).await?,
+        Some(key) => snapshot.garbage(&**host, key).await?,
+        None => quarantine::sweep(&**host, &snapshot).await?,
     };
-    delete(&**host, deletable.intersection(&progress.marked).map(|object| object.name(id)).collect()).await?;
-    let is_done = deletable.is_subset(&progress.marked);
+    delete(&**host, deletable.intersection(&state.marked).map(|object| object.name(id)).collect()).await?;
+    let is_done = deletable.is_subset(&state.marked);
     if let Some(key) = key.filter(|_| is_done) {
-        if !survey.family.manifests.contains_key(&id) {
+        if !snapshot.family.manifests.contains_key(&id) {
             quarantine::remove_markers(&**host, MarkerKind::Damaged, id).await?;
             quarantine::remove_markers(&**host, MarkerKind::Quarantine, id).await?;
         }
-        commit(host, home, move |_, token| Catalog::collected(key, token)).await?;
+        commit(host, catalog_partition, move |_, token| Catalog::mark_collected(key, token)).await?;
     }
     let sweep_interval_ms =
         settings.sweep_interval_ms.min(settings.quarantine_ms.max(settings.delete_delay_ms));
-    *progress = Progress {
+    *state = JobState {
         due_ms: host.now_ms() + if is_done { sweep_interval_ms } else { settings.delete_delay_ms },
         is_own_garbage: key.is_some_and(|key| {
             key.revision != u64::MAX && deletable.iter().all(|object| object.generation == key.generation)
         }),
         marked: if is_done { BTreeSet::new() } else { deletable },
         members,
-        first: None,
+        first_listing: None,
     };
     Ok(())
 }
 
 async fn commit<H: RemoteHost>(
     host: &Rc<H>,
-    home: i32,
+    catalog_partition: i32,
     decide: impl FnOnce(&Catalog, coord::coordinator::ReplyToken) -> coord::coordinator::OutputOf<Catalog>
     + 'static,
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     let committed =
-        ask::submit(host, home, None, move |catalog: &mut Catalog, _, token| decide(catalog, token));
-    committed.await.flatten().map(drop).map_err(Failure::Catalog)
+        operations::submit(host, catalog_partition, None, move |catalog: &mut Catalog, _, token| {
+            decide(catalog, token)
+        });
+    committed.await.flatten().map(drop).map_err(TieringError::Catalog)
 }
 
 /// The catalog's view of the objects of a partition and its clones.
-pub(super) struct Survey {
+pub(super) struct FamilySnapshot {
     pub id: TopicIdPartition,
     pub family: Family,
     /// The chunks and pages that any manifest of the family lists.
     pub listed: BTreeSet<ObjectId>,
 }
 
-impl Survey {
+impl FamilySnapshot {
     /// Returns `None` while the objects needed by any topic of the family are unknown.
-    async fn take<H: RemoteHost>(
+    async fn load<H: RemoteHost>(
         host: &Rc<H>,
-        topics: &Topics,
-        home: i32,
+        topics: &TopicsByFamily,
+        catalog_partition: i32,
         id: TopicIdPartition,
-    ) -> Result<Option<Survey>, Failure> {
-        let mut family =
-            ask::read(host, home, |catalog: &Catalog| catalog.family(id)).await.map_err(Failure::Catalog)?;
+    ) -> Result<Option<FamilySnapshot>, TieringError> {
+        let mut family = operations::read(host, catalog_partition, |catalog: &Catalog| catalog.family(id))
+            .await
+            .map_err(TieringError::Catalog)?;
         let lacks_manifest = |&(topic_id, partitions): &(Uuid, usize)| {
             (id.partition.0 as usize) < partitions
                 && !family.manifests.contains_key(&TopicIdPartition { topic_id, ..id })
@@ -330,18 +341,22 @@ impl Survey {
                 listed.extend(chunks.iter().chain([extent]).map(|chunk| chunk.object));
             }
         }
-        Ok(Some(Survey { id, family, listed }))
+        Ok(Some(FamilySnapshot { id, family, listed }))
     }
 
     fn members(&self) -> BTreeSet<Uuid> {
-        let of_garbage = self.family.garbage.keys().map(|key| &key.id);
-        self.family.manifests.keys().chain(of_garbage).map(|id| id.topic_id).collect()
+        let garbage_ids = self.family.garbage.keys().map(|key| &key.id);
+        self.family.manifests.keys().chain(garbage_ids).map(|id| id.topic_id).collect()
     }
 
     /// Returns the objects of a garbage entry that no manifest lists. For a removed manifest, this covers its
     /// own generation and the inherited generations that no other manifest uses.
-    async fn garbage(&self, host: &impl RemoteHost, key: GarbageKey) -> Result<BTreeSet<ObjectId>, Failure> {
-        let garbage = self.family.garbage.get(&key).ok_or(Failure::Outdated)?;
+    async fn garbage(
+        &self,
+        host: &impl RemoteHost,
+        key: GarbageKey,
+    ) -> Result<BTreeSet<ObjectId>, TieringError> {
+        let garbage = self.family.garbage.get(&key).ok_or(TieringError::Outdated)?;
         let mut objects = BTreeSet::from_iter(garbage.objects.iter().copied());
         let is_in_use = |generation: &u64| {
             self.family.manifests.values().any(|manifest| {
@@ -358,7 +373,7 @@ impl Survey {
     }
 }
 
-pub(super) async fn delete(host: &impl RemoteHost, names: Vec<String>) -> Result<(), Failure> {
+pub(super) async fn delete(host: &impl RemoteHost, names: Vec<String>) -> Result<(), TieringError> {
     for names in names.chunks(1_000) {
         host.remote().bucket()?.delete(names).await?;
         host.remote().deleted_objects.add(names.len() as u64);

@@ -8,9 +8,9 @@ use storage::partition::cleaner::{CleanerConfig, CleanerHost};
 use storage::remote::{ChunkBuilder, Extent};
 use storage::{Offset, ProvenWallClockMs};
 
-use super::output::Output;
-use super::state::{Failure, name_of, new_nonce, take_quota};
-use super::writer::Writer;
+use super::object_writer::ObjectWriter;
+use super::state::{TieringError, acquire_quota, new_nonce, partition_name};
+use super::writer::ManifestWriter;
 use super::{RemoteHost, eviction, pages, probe};
 
 const LOGGER: &str = "broker::remote";
@@ -27,7 +27,7 @@ pub async fn compact_next<H: RemoteHost>(
     now_ms: ProvenWallClockMs,
 ) -> bool {
     let (remote, settings) = (host.remote(), &host.remote().settings);
-    let may_be_due = |writer: &&Rc<Writer<H::Disk>>| {
+    let may_be_due = |writer: &&Rc<ManifestWriter<H::Disk>>| {
         let config = writer.log.config();
         let is_ready = config.cleanup_compact
             && config.tiering.is_some_and(|tiering| !tiering.is_copy_disabled)
@@ -50,9 +50,13 @@ pub async fn compact_next<H: RemoteHost>(
     let backoff_ms = if matches!(result, Ok(true)) { 0 } else { settings.retention_interval_ms };
     writer.next_compaction_ms.set(host.now_ms() + backoff_ms.max(BACKOFF_TICKS * settings.tick_ms));
     if let Err(error) = result {
-        writer.abandon().await;
-        if matches!(error, Failure::Bucket(_) | Failure::Batch(_)) {
-            remote.note_failure(host.now_ms(), &format!("compacting {}", name_of(&writer.log)), &error);
+        writer.invalidate().await;
+        if matches!(error, TieringError::Bucket(_) | TieringError::Batch(_)) {
+            remote.record_failure(
+                host.now_ms(),
+                &format!("compacting {}", partition_name(&writer.log)),
+                &error,
+            );
         }
     }
     true
@@ -61,11 +65,11 @@ pub async fn compact_next<H: RemoteHost>(
 /// Runs a compaction pass. Returns false if none was due.
 async fn compact<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     cleaner: &impl CleanerHost,
     cleaner_config: &CleanerConfig,
     now_ms: i64,
-) -> Result<bool, Failure> {
+) -> Result<bool, TieringError> {
     let (manifest, config, id) = (writer.current().await?, writer.log.config(), writer.log.id());
     let chunks = pages::chunks(&**host, id, &manifest.extents).await?;
     let Some(due @ [.., last]) = due_for_compaction(&chunks, &manifest, &config, now_ms) else {
@@ -74,54 +78,57 @@ async fn compact<H: RemoteHost>(
     let compactor = Compactor { host: cleaner, downloads: host.remote().downloads()?, id, config: &config };
     let mut state = compactor.map_keys(due, manifest.clean_end..last.end, cleaner_config, now_ms).await?;
     let end = state.end();
-    let mut left = &due[..due.partition_point(|chunk| chunk.start < end)];
-    while !left.is_empty() {
+    let mut remaining = &due[..due.partition_point(|chunk| chunk.start < end)];
+    while !remaining.is_empty() {
         // A chunk expires with its newest record, so unrestricted merging could postpone its expiry
         // indefinitely.
         let period = |chunk: &Extent| {
             (config.cleanup_delete && config.retention_ms >= 0)
                 .then(|| chunk.max_timestamp / (config.retention_ms / 4).max(1))
         };
-        let sizes =
-            left.iter().take_while(|chunk| period(chunk) == period(&left[0])).scan(0, |bytes, chunk| {
+        let sizes = remaining.iter().take_while(|chunk| period(chunk) == period(&remaining[0])).scan(
+            0,
+            |bytes, chunk| {
                 *bytes += chunk.bytes;
                 Some(*bytes)
-            });
+            },
+        );
         let count = sizes.take_while(|bytes| *bytes <= host.remote().settings.chunk_bytes as u64).count();
         let run;
-        (run, left) = left.split_at(count.max(1));
-        let new;
-        (state, new) = rewrite(&**host, writer, &compactor, state, run).await?;
+        (run, remaining) = remaining.split_at(count.max(1));
+        let new_chunk;
+        (state, new_chunk) = rewrite(&**host, writer, &compactor, state, run).await?;
         if !writer.log.config().cleanup_compact || host.is_closing() {
-            return Err(Failure::Outdated);
+            return Err(TieringError::Outdated);
         }
         // Delete the local records first, or a consumer could read a value from disk and miss its tombstone
         // in the bucket.
         writer.log.delete_records(run[run.len() - 1].end.min(end)).await?;
-        pages::replace(host, writer, run, new, if left.is_empty() { end } else { Offset::ZERO }).await?;
+        pages::replace(host, writer, run, new_chunk, if remaining.is_empty() { end } else { Offset::ZERO })
+            .await?;
     }
     host.remote().compactions.increment();
-    broker_log::info!(partition = name_of(&writer.log), clean_to = end.0, "tiered log compacted");
+    broker_log::info!(partition = partition_name(&writer.log), clean_to = end.0, "tiered log compacted");
     Ok(true)
 }
 
 /// Uploads the retained records of consecutive chunks as one chunk. Returns no extent if nothing is retained.
 async fn rewrite<H: RemoteHost>(
     host: &H,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     compactor: &Compactor<'_, impl CleanerHost>,
     mut state: Rewrite,
     run: &[Extent],
-) -> Result<(Rewrite, Option<Extent>), Failure> {
+) -> Result<(Rewrite, Option<Extent>), TieringError> {
     let (settings, object) = (&host.remote().settings, writer.current().await?.object(new_nonce(host)));
     let mut chunk =
         ChunkBuilder::new(object, run[0].start, settings.block_bytes as u32, run[run.len() - 1].created_ms);
-    let mut output = Output::outside_budget(host, object.name(compactor.id));
+    let mut output = ObjectWriter::with_own_budget(host, object.name(compactor.id));
     for old in run {
-        let write = async |batches: bytes::Bytes| -> Result<(), Failure> {
+        let write = async |batches: bytes::Bytes| -> Result<(), TieringError> {
             writer.check_leadership()?;
             chunk.add(&batches)?;
-            take_quota(host, &settings.copy_pace, batches.len()).await;
+            acquire_quota(host, &settings.copy_quota, batches.len()).await;
             Ok(output.write(&batches).await?)
         };
         state = compactor.rewrite(state, old, write).await?;

@@ -6,22 +6,22 @@ use storage::remote::{ChunkBuilder, Extent, FoundChunk, Manifest, RemoteDamage};
 use storage::{Offset, TopicIdPartition};
 
 use super::RemoteHost;
-use super::output::Output;
-use super::state::{Failure, new_nonce};
+use super::object_writer::ObjectWriter;
+use super::state::{TieringError, new_nonce};
 
 /// Uploads the intact batches of `chunk` below `end` as a new object of the manifest's writer. Returns the
 /// copy, unless it is empty, and the damage found.
-pub(super) async fn intact_part(
+pub(super) async fn upload_intact_part(
     host: &impl RemoteHost,
     (id, manifest): (TopicIdPartition, &Manifest),
     chunk: &Extent,
     end: Offset,
-) -> Result<(Option<Extent>, Vec<RemoteDamage>), Failure> {
+) -> Result<(Option<Extent>, Vec<RemoteDamage>), TieringError> {
     let (objects, object) = (host.remote().objects(id)?, manifest.object(new_nonce(host)));
     let mut copy =
         ChunkBuilder::new(object, chunk.start, host.remote().settings.block_bytes as u32, chunk.created_ms);
-    let mut output = Output::new(host, object.name(id));
-    let write = async |block: Bytes| -> Result<(), Failure> {
+    let mut output = ObjectWriter::new(host, object.name(id));
+    let write = async |block: Bytes| -> Result<(), TieringError> {
         for batch in iter_batches(&block) {
             let batch = batch?;
             if (chunk.start.next()..=end).contains(&Offset(batch.next_offset())) {
@@ -43,16 +43,16 @@ pub(super) async fn intact_part(
 
 /// Returns the manifest entry for a discovered chunk: the chunk itself if it needs no clipping, otherwise a
 /// copy of its offsets below `end`, or a placeholder if those are damaged.
-pub(super) async fn fitted(
+pub(super) async fn clip(
     host: &impl RemoteHost,
     (id, manifest): (TopicIdPartition, &Manifest),
     found: &FoundChunk,
     end: Offset,
-) -> Result<Option<Extent>, Failure> {
+) -> Result<Option<Extent>, TieringError> {
     if !found.is_clipped && found.extent.end <= end {
         return Ok(Some(found.extent));
     }
-    let (copy, damage) = intact_part(host, (id, manifest), &found.extent, end).await?;
+    let (copy, damage) = upload_intact_part(host, (id, manifest), &found.extent, end).await?;
     let offsets = found.extent.start..end.min(found.extent.end);
     Ok(if damage.is_empty() {
         copy

@@ -10,8 +10,8 @@ use coord::planted::PlantedBug;
 use storage::remote::{Extent, Manifest, MarkerKind};
 use storage::{Offset, PartitionLog, ProvenWallClockMs, TopicIdPartition};
 
-use super::state::{Failure, name_of, proven_now_ms};
-use super::writer::Writer;
+use super::state::{TieringError, partition_name, proven_now_ms};
+use super::writer::ManifestWriter;
 use super::{RemoteHost, follower, probe, scrub};
 use crate::replication::replicas;
 
@@ -27,18 +27,21 @@ pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Dis
             let end = verify_local(host, log, offsets).await?;
             let now_ms = ProvenWallClockMs(proven_now_ms(&**host));
             host.store().evict(log, end, now_ms).await.map_err(storage::ReadError::from)?;
-            replicas::log_start_moved(host, &log.id());
+            replicas::on_log_start_changed(host, &log.id());
             Ok(())
         };
         if let Err(error) = evicted.await {
             log.postpone_eviction();
-            report(&**host, log.id(), &name_of(log), &error);
+            report_failure(&**host, log.id(), &partition_name(log), &error);
         }
     }
 }
 
 /// Returns the end offset of the records that are missing from the leader's disk but listed in the manifest.
-pub(super) fn end_of_tiered_damage<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Option<Offset> {
+pub(super) fn end_of_tiered_damage<H: RemoteHost>(
+    host: &H,
+    writer: &ManifestWriter<H::Disk>,
+) -> Option<Offset> {
     let log = &writer.log;
     let manifest =
         log.manifest().filter(|_| log.is_damaged() && host.now_ms() >= writer.next_verification_ms.get())?;
@@ -50,8 +53,8 @@ pub(super) fn end_of_tiered_damage<H: RemoteHost>(host: &H, writer: &Writer<H::D
 /// Evicts the leader's missing records and all earlier ones, so that reads are served from the bucket.
 pub(super) async fn evict_damaged<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
-) -> Result<(), Failure> {
+    writer: &ManifestWriter<H::Disk>,
+) -> Result<(), TieringError> {
     let (log, Some(end)) = (&writer.log, end_of_tiered_damage(&**host, writer)) else { return Ok(()) };
     match verify_local(host, log, log.local_start_offset()..end).await {
         Ok(_) => drop(log.delete_records(end).await?),
@@ -62,13 +65,13 @@ pub(super) async fn evict_damaged<H: RemoteHost>(
 
 /// Returns whether a reassignment is waiting for chunk verification. It will delete the leader's log, whose
 /// uploaded records the new replicas did not copy.
-pub(super) fn is_handover_due<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> bool {
+pub(super) fn is_handover_due<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> bool {
     replicas::awaits_verification(host, &writer.log.id())
         && host.now_ms() >= writer.next_verification_ms.get()
 }
 
 /// Verifies the chunks that overlap the leader's local log, which allows a pending reassignment to complete.
-pub(super) async fn verify_for_handover<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) {
+pub(super) async fn verify_for_handover<H: RemoteHost>(host: &Rc<H>, writer: &ManifestWriter<H::Disk>) {
     let log = &writer.log;
     let Some(manifest) = log.manifest().filter(|_| is_handover_due(&**host, writer)) else { return };
     let offsets = log.local_start_offset().max(manifest.log_start)..manifest.end;
@@ -79,25 +82,32 @@ pub(super) async fn verify_for_handover<H: RemoteHost>(host: &Rc<H>, writer: &Wr
         writer.check_leadership()
     };
     match verified.await {
-        Ok(()) => replicas::chunks_verified(host, &log.id()),
+        Ok(()) => replicas::on_chunks_verified(host, &log.id()),
         Err(error) => retry_later(&**host, writer, &error),
     }
 }
 
-fn retry_later<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>, error: &Failure) {
+fn retry_later<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>, error: &TieringError) {
     writer
         .next_verification_ms
-        .set(host.now_ms() + report(host, writer.log.id(), &name_of(&writer.log), error));
+        .set(host.now_ms() + report_failure(host, writer.log.id(), &partition_name(&writer.log), error));
 }
 
 /// Reports a failed verification to the health check, unless a failover explains it. Returns the backoff in
 /// ms.
-pub(super) fn report(host: &impl RemoteHost, id: TopicIdPartition, name: &str, error: &Failure) -> i64 {
+pub(super) fn report_failure(
+    host: &impl RemoteHost,
+    id: TopicIdPartition,
+    name: &str,
+    error: &TieringError,
+) -> i64 {
     let remote = host.remote();
-    let (Failure::Bucket(cause) | Failure::LastCopy(cause)) = error else { return remote.settings.tick_ms };
-    scrub::suspect(host, id, cause);
-    remote.probe_wanted.wake();
-    remote.note_failure(host.now_ms(), &format!("keeping local records of {name}"), error);
+    let (TieringError::Bucket(cause) | TieringError::LastCopy(cause)) = error else {
+        return remote.settings.tick_ms;
+    };
+    scrub::on_read_error(host, id, cause);
+    remote.probe_signal.wake();
+    remote.record_failure(host.now_ms(), &format!("keeping local records of {name}"), error);
     RETRY_TICKS * remote.settings.tick_ms
 }
 
@@ -105,8 +115,8 @@ async fn verify_local<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
     offsets: Range<Offset>,
-) -> Result<Offset, Failure> {
-    verify_range(host, log, &*log.manifest().ok_or(Failure::Outdated)?, offsets).await
+) -> Result<Offset, TieringError> {
+    verify_range(host, log, &*log.manifest().ok_or(TieringError::Outdated)?, offsets).await
 }
 
 /// Verifies the chunks that overlap `offsets`. Returns the end offset of the last one.
@@ -115,16 +125,16 @@ pub(super) async fn verify_range<H: RemoteHost>(
     log: &PartitionLog<H::Disk>,
     manifest: &Manifest,
     offsets: Range<Offset>,
-) -> Result<Offset, Failure> {
+) -> Result<Offset, TieringError> {
     let mut end = offsets.end;
     assert!(offsets.end <= manifest.end, "only records that the manifest accounts for are evicted");
     if host.replicas().planted().has(PlantedBug::EvictedUnverified) {
         return Ok(end);
     }
-    probe::check_shared(&**host, &[]).map_err(|_| Failure::Outdated)?;
+    probe::check_shared(&**host, &[]).map_err(|_| TieringError::Outdated)?;
     let (_transfer, start) = (host.remote().transfers.acquire().await, offsets.start.max(manifest.log_start));
     let overlaps = |extent: &&Extent| extent.end > start && extent.start < offsets.end;
-    let writer = Writer::of(&**host, log);
+    let writer = ManifestWriter::for_log(&**host, log);
     let markers = match writer {
         Some(_) => Vec::new(),
         None => MarkerKind::Damaged.list(host.remote().bucket()?, Some(log.id())).await?,
@@ -137,8 +147,8 @@ pub(super) async fn verify_range<H: RemoteHost>(
             };
             match verify_chunk(&**host, log.id(), chunk, start, is_suspect).await {
                 // Only a follower repairs the chunk here. On a leader, `scrub::check` does.
-                Err(Failure::Bucket(cause)) if writer.is_none() => {
-                    Box::pin(follower::upload_again(host, log, extent, chunk, cause)).await?;
+                Err(TieringError::Bucket(cause)) if writer.is_none() => {
+                    Box::pin(follower::repair_chunk(host, log, extent, chunk, cause)).await?;
                     verify_chunk(&**host, log.id(), chunk, start, true).await?;
                 }
                 verified => verified?,
@@ -156,15 +166,16 @@ pub(super) async fn verify_chunk(
     chunk: &Extent,
     start: Offset,
     must_read: bool,
-) -> Result<(), Failure> {
-    let end = if must_read || may_read(host, chunk.bytes) { chunk.end } else { start };
-    let damage = host.remote().objects(id)?.verify(chunk, start..end, async |_| Ok::<_, Failure>(())).await?;
+) -> Result<(), TieringError> {
+    let end = if must_read || try_charge_read(host, chunk.bytes) { chunk.end } else { start };
+    let damage =
+        host.remote().objects(id)?.verify(chunk, start..end, async |_| Ok::<_, TieringError>(())).await?;
     damage.into_iter().next().map_or(Ok(()), |damage| Err(damage.cause.into()))
 }
 
 /// Charges `bytes` to the scrub rate, or returns false if earlier reads have exhausted it. The budget can go
 /// into debt, so large chunks are not starved.
-fn may_read(host: &impl RemoteHost, bytes: u64) -> bool {
+fn try_charge_read(host: &impl RemoteHost, bytes: u64) -> bool {
     let (remote, now_ms) = (host.remote(), host.now_ms());
     let Some(cost_ms) = bytes.saturating_mul(1_000).checked_div(remote.settings.scrub_bytes_per_second)
     else {

@@ -9,7 +9,7 @@ use coord::remote::Command;
 use storage::remote::{Extent, Manifest, RemoteError};
 use storage::{MonotonicMs, Offset, PartitionLog, TopicIdPartition};
 
-use super::state::{Failure, name_of};
+use super::state::{TieringError, partition_name};
 use super::{RemoteHost, catalog, eviction, probe, upload};
 use crate::replication::release;
 
@@ -24,7 +24,7 @@ pub(super) struct Followers {
     /// The time of each partition's last manifest request.
     requested_ms: BTreeMap<TopicIdPartition, MonotonicMs>,
     /// The earliest time of each partition's next chunk verification. `NEVER` while one is in progress.
-    resumes_ms: Rc<RefCell<BTreeMap<TopicIdPartition, MonotonicMs>>>,
+    resume_at_ms: Rc<RefCell<BTreeMap<TopicIdPartition, MonotonicMs>>>,
 }
 
 impl Followers {
@@ -36,15 +36,15 @@ impl Followers {
     ) {
         let (now_ms, tick_ms) = (host.now_ms(), host.remote().settings.tick_ms);
         self.requested_ms.retain(|_, requested_ms| now_ms - *requested_ms < MANIFEST_TICKS * tick_ms);
-        self.resumes_ms.borrow_mut().retain(|_, resumes_ms| now_ms < *resumes_ms);
+        self.resume_at_ms.borrow_mut().retain(|_, resume_at_ms| now_ms < *resume_at_ms);
         for log in logs {
-            self.provide_manifest(host, log);
+            self.refresh_manifest(host, log);
             self.start_release(host, log);
         }
     }
 
     /// Loads the manifest on demand, and drops it when it expires.
-    fn provide_manifest<H: RemoteHost>(&mut self, host: &Rc<H>, log: &PartitionLog<H::Disk>) {
+    fn refresh_manifest<H: RemoteHost>(&mut self, host: &Rc<H>, log: &PartitionLog<H::Disk>) {
         if !self.requested_ms.contains_key(&log.id()) && log.manifest().is_some() {
             log.set_manifest(None);
         }
@@ -52,9 +52,9 @@ impl Followers {
             self.requested_ms.insert(log.id(), host.now_ms());
             let (shard, log) = (Rc::clone(host), log.clone());
             host.spawn(Box::pin(async move {
-                let described = catalog::send(&shard, log.id(), Command::Describe).await;
-                if log.led_in().is_none() {
-                    log.set_manifest(described.ok().flatten().map(Rc::new));
+                let response = catalog::send(&shard, log.id(), Command::Describe).await;
+                if log.leadership_epoch().is_none() {
+                    log.set_manifest(response.ok().flatten().map(Rc::new));
                     eviction::evict(&shard, &log).await;
                 }
             }));
@@ -62,19 +62,21 @@ impl Followers {
     }
 
     fn start_release<H: RemoteHost>(&self, host: &Rc<H>, log: &PartitionLog<H::Disk>) {
-        let (id, resumes_ms) = (log.id(), &self.resumes_ms);
+        let (id, resume_at_ms) = (log.id(), &self.resume_at_ms);
         let Some(end) =
-            release::requested_end(&**host, &id).filter(|_| !resumes_ms.borrow().contains_key(&id))
+            release::requested_end(&**host, &id).filter(|_| !resume_at_ms.borrow().contains_key(&id))
         else {
             return;
         };
-        resumes_ms.borrow_mut().insert(id, MonotonicMs::NEVER);
-        let (shard, log, resumes_ms) = (Rc::clone(host), log.clone(), Rc::clone(resumes_ms));
+        resume_at_ms.borrow_mut().insert(id, MonotonicMs::NEVER);
+        let (shard, log, resume_at_ms) = (Rc::clone(host), log.clone(), Rc::clone(resume_at_ms));
         host.spawn(Box::pin(async move {
             let released = release_below(&shard, &log, end).await;
-            let pause_ms =
-                released.map_or_else(|error| eviction::report(&*shard, id, &name_of(&log), &error), |()| 0);
-            resumes_ms.borrow_mut().insert(id, shard.now_ms() + pause_ms);
+            let backoff_ms = released.map_or_else(
+                |error| eviction::report_failure(&*shard, id, &partition_name(&log), &error),
+                |()| 0,
+            );
+            resume_at_ms.borrow_mut().insert(id, shard.now_ms() + backoff_ms);
         }));
     }
 }
@@ -82,9 +84,11 @@ impl Followers {
 async fn current_manifest<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
-) -> Result<Manifest, Failure> {
-    let manifest = catalog::send(host, log.id(), Command::Describe).await.map_err(Failure::Catalog)?;
-    manifest.filter(|manifest| manifest.tiering_epoch == log.config().tiering_epoch).ok_or(Failure::Outdated)
+) -> Result<Manifest, TieringError> {
+    let manifest = catalog::send(host, log.id(), Command::Describe).await.map_err(TieringError::Catalog)?;
+    manifest
+        .filter(|manifest| manifest.tiering_epoch == log.config().tiering_epoch)
+        .ok_or(TieringError::Outdated)
 }
 
 /// Allows the deletion of the local records below `end` that are below the log start or have intact chunks.
@@ -93,19 +97,19 @@ async fn release_below<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
     end: Offset,
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     if log.config().tiering.is_some() {
         let manifest = current_manifest(host, log).await?;
         let start = log.local_start_offset().max(manifest.log_start);
         if start < end {
-            release::verified(host, &log.id(), start);
+            release::on_verified(host, &log.id(), start);
             if manifest.end < end {
-                return Err(Failure::Outdated);
+                return Err(TieringError::Outdated);
             }
             eviction::verify_range(host, log, &manifest, start..end).await?;
         }
     }
-    release::verified(host, &log.id(), end);
+    release::on_verified(host, &log.id(), end);
     Ok(())
 }
 
@@ -116,7 +120,7 @@ pub(super) async fn confirm_damage(
     id: TopicIdPartition,
     chunk: &Extent,
     cause: &RemoteError,
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     if !cause.is_damage() {
         // Only a listing shows that an object is absent or truncated.
         let stored = host.remote().objects(id)?.list(&[chunk.object.generation]).await?;
@@ -124,36 +128,37 @@ pub(super) async fn confirm_damage(
             return Err(cause.clone().into());
         }
     }
-    Ok(probe::check_right_bucket(host).await?)
+    Ok(probe::check_bucket_identity(host).await?)
 }
 
 /// Returns whether a newer `manifest` still needs `chunk`, which belongs to `entry`.
-pub(super) fn is_listed(manifest: &Manifest, listed: &Extent, chunk: &Extent) -> bool {
-    manifest.extents.contains(listed) && chunk.end > manifest.log_start
+pub(super) fn is_listed(manifest: &Manifest, entry: &Extent, chunk: &Extent) -> bool {
+    manifest.extents.contains(entry) && chunk.end > manifest.log_start
 }
 
 /// Re-uploads a chunk of the manifest's `entry` that failed verification, if it is damaged and the log has
 /// all of its records. A former leader may have divergent records of the same sizes, so only the prefix
 /// shared with the manifest's writer is used.
-pub(super) async fn upload_again<H: RemoteHost>(
+pub(super) async fn repair_chunk<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
-    listed: &Extent,
+    entry: &Extent,
     chunk: &Extent,
     cause: RemoteError,
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     confirm_damage(&**host, log.id(), chunk, &cause).await?;
     let manifest = current_manifest(host, log).await?;
-    if !is_listed(&manifest, listed, chunk) {
-        return Err(Failure::Outdated);
+    if !is_listed(&manifest, entry, chunk) {
+        return Err(TieringError::Outdated);
     }
     let common_end =
-        release::common_end(&**host, &log.id(), manifest.leader_epoch).ok_or(Failure::Outdated)?;
+        release::common_end(&**host, &log.id(), manifest.leader_epoch).ok_or(TieringError::Outdated)?;
     let truncations = log.truncations();
-    let is_unchanged = || (log.truncations() == truncations).then_some(()).ok_or(Failure::Outdated);
-    if chunk.end > common_end || !upload::write_again(host, log, chunk, is_unchanged).await? {
-        return Err(Failure::LastCopy(cause));
+    let check_not_truncated =
+        || (log.truncations() == truncations).then_some(()).ok_or(TieringError::Outdated);
+    if chunk.end > common_end || !upload::reupload(host, log, chunk, check_not_truncated).await? {
+        return Err(TieringError::LastCopy(cause));
     }
-    broker_log::warn!(partition = name_of(log), %cause, "uploaded a damaged chunk again from a follower");
+    broker_log::warn!(partition = partition_name(log), %cause, "uploaded a damaged chunk again from a follower");
     Ok(())
 }

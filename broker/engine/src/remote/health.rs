@@ -7,8 +7,8 @@ use coord::metadata::MetadataImage;
 use storage::MonotonicMs;
 use storage::data_dir::FormatVersion;
 
-use super::state::name_of;
-use super::{Remote, RemoteHost};
+use super::state::partition_name;
+use super::{RemoteHost, RemoteState};
 use crate::replication::Host;
 
 /// How long a failure keeps the broker unhealthy. Longer than the retry interval of any failed operation.
@@ -27,7 +27,7 @@ pub(super) struct Health {
     /// Shard 0 only: the timestamp of the newest complete restore point, and when it was first observed.
     pub newest_point: Cell<Option<(Option<i64>, MonotonicMs)>>,
     /// Shard 0 only: the reason why there is no recent restore point.
-    backup: RefCell<Option<String>>,
+    backup_problem: RefCell<Option<String>>,
 }
 
 /// Describes the current tiered storage problem on this shard, if any.
@@ -44,16 +44,16 @@ pub fn problem(host: &impl RemoteHost) -> Option<String> {
     host.remote().failure(host.now_ms())
 }
 
-impl<H: Host> Remote<H> {
+impl<H: Host> RemoteState<H> {
     /// The part of [`problem`] that needs no metadata.
     pub(super) fn failure(&self, now_ms: MonotonicMs) -> Option<String> {
-        if let Some(Err(error)) = &*self.probed.borrow() {
+        if let Some(Err(error)) = &*self.probe_result.borrow() {
             return Some(error.to_string());
         }
         let damage = self.writers.borrow().values().find_map(|writer| {
-            let damage = writer.condition.damage.borrow();
-            let Some(first) = damage.first() else { return writer.condition.failure.borrow().clone() };
-            let name = name_of(&writer.log);
+            let damage = writer.damage_state.damage.borrow();
+            let Some(first) = damage.first() else { return writer.damage_state.failure.borrow().clone() };
+            let name = partition_name(&writer.log);
             Some(format!(
                 "offsets {} to {} of {name} cannot be read: {}; put the object back, or see 'brokerctl log repair'",
                 first.offsets.start,
@@ -63,7 +63,7 @@ impl<H: Host> Remote<H> {
         });
         let is_recent = |at_ms| now_ms - at_ms < FAILURE_TICKS * self.settings.tick_ms;
         let last = self.health.last_failure.borrow().clone().filter(|(at_ms, _)| is_recent(*at_ms));
-        damage.or(last.map(|(_, text)| text)).or(self.health.backup.borrow().clone())
+        damage.or(last.map(|(_, text)| text)).or(self.health.backup_problem.borrow().clone())
     }
 }
 
@@ -75,10 +75,10 @@ pub(super) async fn watch_points<H: RemoteHost>(host: Rc<H>) {
         let mut ticks = OVERDUE_LISTING_TICKS;
         if settings.tiers_all_topics && host.image().format_version() < FormatVersion::V2 {
             let text = "remote_tier_all_topics has no effect until 'brokerctl cluster finalize' has run";
-            remote.health.backup.replace(Some(text.to_owned()));
+            remote.health.backup_problem.replace(Some(text.to_owned()));
         } else if settings.point_interval_ms == 0 || !expects_points(&host.image()) {
-            remote.health.backup.take();
-        } else if note_newest_point(&*host).await {
+            remote.health.backup_problem.take();
+        } else if refresh_newest_point(&*host).await {
             ticks = (settings.point_interval_ms / settings.tick_ms / 2).clamp(1, LISTING_TICKS);
         }
         host.sleep(settings.ticks(ticks)).await;
@@ -90,13 +90,15 @@ fn expects_points(image: &MetadataImage) -> bool {
 }
 
 /// Updates the time of the newest complete point. Returns whether that point is recent.
-async fn note_newest_point(host: &impl RemoteHost) -> bool {
+async fn refresh_newest_point(host: &impl RemoteHost) -> bool {
     let (health, settings) = (&host.remote().health, &host.remote().settings);
     let known_ms = health.newest_point.get().and_then(|(time_ms, _)| time_ms);
     let newest_ms = match host.image().backup().cloned() {
         Some(backup) => {
             let listed = async { host.remote().archive(backup.id)?.points().await }.await;
-            listed.map_or(known_ms, |points| points.of(backup.owner).at(i64::MAX, false).map(|id| id.time_ms))
+            listed.map_or(known_ms, |points| {
+                points.for_owner(backup.owner).at(i64::MAX, false).map(|id| id.time_ms)
+            })
         }
         None => None,
     };
@@ -108,7 +110,7 @@ async fn note_newest_point(host: &impl RemoteHost) -> bool {
         newest_ms.map(|time_ms| host.wall_clock_ms().0.saturating_sub(time_ms).max(now_ms - since_ms));
     let is_recent = age_ms.is_some_and(|age_ms| age_ms / MISSED_POINTS <= settings.point_interval_ms);
     let is_overdue = !is_recent && now_ms - since_ms >= FAILURE_TICKS * settings.tick_ms;
-    health.backup.replace(is_overdue.then(|| {
+    health.backup_problem.replace(is_overdue.then(|| {
         let age = age_ms.map(|age_ms| format!(" for {} s", age_ms / 1_000)).unwrap_or_default();
         format!("no complete restore point{age}; see the active controller's log")
     }));

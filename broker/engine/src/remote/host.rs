@@ -5,17 +5,17 @@ use std::rc::Rc;
 use coord::remote::Catalog;
 use protocol::ErrorCode;
 
-use super::Remote;
+use super::RemoteState;
 use crate::coordinators::CoordinatorHost;
 use crate::share::ShareHost;
 
 /// A shard that hosts tiered logs and catalogs. Uses the same routes to other shards and nodes as share
 /// partitions.
 pub trait RemoteHost: ShareHost + CoordinatorHost<Catalog> + crate::controller::ControllerHost {
-    fn remote(&self) -> &Remote<Self>;
+    fn remote(&self) -> &RemoteState<Self>;
 
     /// Notifies the simulator that a log was restored, or restarted at its tiered end.
-    fn witness_loaded(&self, _log: &storage::PartitionLog<Self::Disk>) -> impl Future<Output = ()> {
+    fn on_log_loaded(&self, _log: &storage::PartitionLog<Self::Disk>) -> impl Future<Output = ()> {
         async {}
     }
 

@@ -12,12 +12,12 @@ use protocol::ErrorCode;
 use storage::MonotonicMs;
 
 use super::RemoteHost;
-use super::backup::Refusal;
+use super::backup::BackupError;
 
 /// How long a request waits for its job.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The idle timeout of a job's client.
-const ABANDONED_MS: i64 = 60_000;
+const IDLE_TIMEOUT_MS: i64 = 60_000;
 const RUNNING_MAX: usize = 4;
 
 /// The state that a job shares with its requests.
@@ -29,11 +29,11 @@ pub(super) struct Progress {
 
 impl Progress {
     pub fn is_abandoned(&self, now_ms: MonotonicMs) -> bool {
-        now_ms - self.polled_ms.get() > ABANDONED_MS
+        now_ms - self.polled_ms.get() > IDLE_TIMEOUT_MS
     }
 }
 
-type Job<T> = (Rc<Progress>, Shared<LocalBoxFuture<'static, Result<T, Refusal>>>);
+type Job<T> = (Rc<Progress>, Shared<LocalBoxFuture<'static, Result<T, BackupError>>>);
 
 /// The jobs of one kind, by token.
 pub(super) struct Jobs<T>(RefCell<BTreeMap<u64, Job<T>>>);
@@ -51,8 +51,8 @@ impl<T: Clone + 'static> Jobs<T> {
         &self,
         host: &impl RemoteHost,
         token: u64,
-        start: impl FnOnce(Rc<Progress>) -> LocalBoxFuture<'static, Result<T, Refusal>>,
-    ) -> Result<(Option<T>, u64), Refusal> {
+        start: impl FnOnce(Rc<Progress>) -> LocalBoxFuture<'static, Result<T, BackupError>>,
+    ) -> Result<(Option<T>, u64), BackupError> {
         let is_new = !self.0.borrow().contains_key(&token);
         let (progress, result) = {
             let (mut jobs, now_ms) = (self.0.borrow_mut(), host.now_ms());
@@ -62,7 +62,7 @@ impl<T: Clone + 'static> Jobs<T> {
                 });
                 if jobs.values().filter(|(_, result)| result.peek().is_none()).count() >= RUNNING_MAX {
                     let text = format!("The node is already running {RUNNING_MAX} such commands.");
-                    return Err(Refusal(ErrorCode::THROTTLING_QUOTA_EXCEEDED, text));
+                    return Err(BackupError(ErrorCode::THROTTLING_QUOTA_EXCEEDED, text));
                 }
                 let progress = Rc::new(Progress { polled_ms: now_ms.into(), ..Progress::default() });
                 jobs.insert(token, (Rc::clone(&progress), start(progress).shared()));
@@ -73,10 +73,10 @@ impl<T: Clone + 'static> Jobs<T> {
         if is_new {
             host.spawn(result.clone().map(drop).boxed_local());
         }
-        let ended = host.timeout(POLL_TIMEOUT, result).await;
-        if ended.is_some() {
+        let outcome = host.timeout(POLL_TIMEOUT, result).await;
+        if outcome.is_some() {
             self.0.borrow_mut().remove(&token);
         }
-        Ok((ended.transpose()?, progress.done_bytes.get()))
+        Ok((outcome.transpose()?, progress.done_bytes.get()))
     }
 }

@@ -7,7 +7,7 @@
 //!   chunks;
 //! - `eviction`: deletes local segments whose chunks are verified; `follower`, `reassigned`: the same on
 //!   followers and removed replicas;
-//! - `output`: multipart uploads;
+//! - `object_writer`: multipart uploads;
 //! - `recovery`: rebuilds a manifest that is lost or outdated;
 //! - `scrub`: finds damaged chunks; [`repair`]: replaces them; `copy`: part of a chunk as a new one;
 //! - [`backup`]: restore points, restores and clones;
@@ -28,7 +28,7 @@ mod follower;
 mod health;
 mod host;
 mod jobs;
-mod output;
+mod object_writer;
 mod pacer;
 mod pages;
 mod probe;
@@ -48,6 +48,6 @@ pub use compaction::compact_next;
 pub use health::problem;
 pub use host::RemoteHost;
 pub use scrub::{missing_offsets, verify_from};
-pub use state::{Remote, RemoteSettings};
+pub use state::{RemoteSettings, RemoteState};
 pub use tasks::start;
 pub use writer::delete_records;

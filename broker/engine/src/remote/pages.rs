@@ -9,15 +9,15 @@ use storage::remote::{Extent, Manifest, Page};
 use storage::{Offset, TopicIdPartition};
 
 use super::RemoteHost;
-use super::state::{Failure, new_nonce};
-use super::writer::Writer;
+use super::state::{TieringError, new_nonce};
+use super::writer::ManifestWriter;
 
 /// Returns the chunks of `extents`, expanding pages.
 pub(super) async fn chunks(
     host: &impl RemoteHost,
     id: TopicIdPartition,
     extents: &[Extent],
-) -> Result<Vec<Extent>, Failure> {
+) -> Result<Vec<Extent>, TieringError> {
     let mut chunks = Vec::new();
     for extent in extents {
         chunks.extend(host.remote().downloads()?.chunks(id, extent).await?);
@@ -31,7 +31,7 @@ pub(super) async fn write(
     id: TopicIdPartition,
     manifest: &Manifest,
     chunks: &[Extent],
-) -> Result<Vec<Extent>, Failure> {
+) -> Result<Vec<Extent>, TieringError> {
     let mut pages = Vec::new();
     let runs = chunks.chunk_by(|a, b| !a.is_page && !b.is_page);
     for chunks in runs.flat_map(|run| run.chunks(host.remote().settings.page_chunks)) {
@@ -49,8 +49,11 @@ pub(super) async fn write(
 
 /// Moves the oldest `recent_chunks` inline chunks into the manifest's last page, once there are twice that
 /// many.
-pub(super) async fn shorten<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
-    let _editing = writer.editing.lock().await;
+pub(super) async fn shorten<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &ManifestWriter<H::Disk>,
+) -> Result<(), TieringError> {
+    let _guard = writer.edit_lock.lock().await;
     let (manifest, id, count) =
         (writer.current().await?, writer.log.id(), host.remote().settings.recent_chunks);
     let pages = manifest.extents.partition_point(|extent| extent.is_page);
@@ -67,16 +70,16 @@ pub(super) async fn shorten<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk
 /// Replaces consecutive chunks, inline or in pages, and advances the clean end.
 pub(super) async fn replace<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     run: &[Extent],
     chunk: Option<Extent>,
     clean_end: Offset,
-) -> Result<(), Failure> {
-    let _editing = writer.editing.lock().await;
+) -> Result<(), TieringError> {
+    let _guard = writer.edit_lock.lock().await;
     let (manifest, id) = (writer.current().await?, writer.log.id());
     // The catalog does not inspect pages, so it cannot detect a chunk from a fenced writer in one.
     if chunk.is_some_and(|chunk| chunk.object != manifest.object(chunk.object.nonce)) {
-        return Err(Failure::Outdated);
+        return Err(TieringError::Outdated);
     }
     let old: Vec<_> = manifest
         .extents
@@ -85,8 +88,8 @@ pub(super) async fn replace<H: RemoteHost>(
         .filter(|extent| extent.end > run[0].start && extent.start < run[run.len() - 1].end)
         .collect();
     let mut new = chunks(&**host, id, &old).await?;
-    let at = new.windows(run.len()).position(|listed| listed == run).ok_or(Failure::Outdated)?;
-    new.splice(at..at + run.len(), chunk);
+    let index = new.windows(run.len()).position(|listed| listed == run).ok_or(TieringError::Outdated)?;
+    new.splice(index..index + run.len(), chunk);
     if old[0].is_page {
         new = write(&**host, id, &manifest, &new).await?;
     }
@@ -102,10 +105,10 @@ pub(super) async fn replace<H: RemoteHost>(
 /// become garbage.
 pub(super) async fn rewrite<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     (old, old_chunks): (&Manifest, &[Extent]),
     chunks: &[Extent],
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     let new = write(&**host, writer.log.id(), old, chunks).await?;
     let was_read = |extent: &&Extent| extent.is_page && !old_chunks.contains(extent);
     let garbage = old.extents.iter().filter(was_read).map(|page| page.object).collect();

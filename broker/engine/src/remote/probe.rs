@@ -12,7 +12,7 @@ use coord::types::BrokerId;
 use storage::remote::RemoteError;
 
 use super::RemoteHost;
-use super::state::Failure;
+use super::state::TieringError;
 use crate::controller::commands::sync_metadata;
 use crate::share::peers::detached;
 
@@ -24,16 +24,16 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     let remote = host.remote();
     while !host.is_closing() {
-        let was_working = matches!(*remote.probed.borrow(), Some(Ok(_)));
-        let probed = probe(&host, !was_working).await;
-        remote.probed.replace(Some(probed.clone()));
-        match probed {
+        let was_working = matches!(*remote.probe_result.borrow(), Some(Ok(_)));
+        let result = probe(&host, !was_working).await;
+        remote.probe_result.replace(Some(result.clone()));
+        match result {
             Ok(_) => {
-                host.timeout(remote.settings.ticks(INTERVAL_TICKS), remote.probe_wanted.wait()).await;
+                host.timeout(remote.settings.ticks(INTERVAL_TICKS), remote.probe_signal.wait()).await;
             }
             Err(error @ (RemoteError::Outdated(_) | RemoteError::Superseded(_))) => {
                 broker_log::error!(%error, "the cluster does not own its objects");
-                host.timeout(remote.settings.ticks(INTERVAL_TICKS / 10), remote.probe_wanted.wait()).await;
+                host.timeout(remote.settings.ticks(INTERVAL_TICKS / 10), remote.probe_signal.wait()).await;
             }
             Err(error) => broker_log::error!(%error, "the bucket of tiered storage is unavailable"),
         }
@@ -64,12 +64,12 @@ async fn probe<H: RemoteHost>(
 }
 
 /// Fails unless the last probe succeeded and found that all of `brokers` use this bucket.
-pub(super) fn check_shared(host: &impl RemoteHost, brokers: &[BrokerId]) -> Result<(), Failure> {
+pub(super) fn check_shared(host: &impl RemoteHost, brokers: &[BrokerId]) -> Result<(), TieringError> {
     host.remote().bucket()?;
-    let known = host.remote().probed.borrow().clone().ok_or(Failure::NotProbed)??;
+    let known = host.remote().probe_result.borrow().clone().ok_or(TieringError::NotProbed)??;
     let Some(absent) = brokers.iter().find(|broker| !known.contains(broker)) else { return Ok(()) };
-    host.remote().probe_wanted.wake();
-    Err(Failure::NotShared(*absent))
+    host.remote().probe_signal.wake();
+    Err(TieringError::NotShared(*absent))
 }
 
 /// See [`Archive::check_owner`](storage::remote::Archive::check_owner).
@@ -83,7 +83,7 @@ pub(super) async fn check_owner(host: &impl RemoteHost, backup: &Backup) -> Resu
 }
 
 /// Fails if the bucket is the wrong one or is not mounted, in which case every object looks lost.
-pub(super) async fn check_right_bucket(host: &impl RemoteHost) -> Result<(), RemoteError> {
+pub(super) async fn check_bucket_identity(host: &impl RemoteHost) -> Result<(), RemoteError> {
     let Some(backup) = host.image().backup().cloned() else { return Ok(()) };
     match check_owner(host, &backup).await {
         Err(RemoteError::Superseded(_)) => Ok(()),
@@ -102,16 +102,16 @@ pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64
         leases.push(backup.lease_epoch);
     }
     check_owner(&**host, &backup).await?;
-    let unknown = || {
-        let known = host.image().backup().filter(|known| known.owner == backup.owner)?.lease_epoch;
-        leases.last().copied().filter(|highest| super::backup::lease::is_of_other_history(*highest, known))
+    let unknown_lease = || {
+        let current = host.image().backup().filter(|current| current.owner == backup.owner)?.lease_epoch;
+        leases.last().copied().filter(|highest| super::backup::lease::is_divergent_epoch(*highest, current))
     };
     // This shard's metadata may only be lagging.
-    if unknown().is_some() {
+    if unknown_lease().is_some() {
         let shard = Rc::clone(host);
         let synced =
             detached(&**host, Box::pin(async move { sync_metadata(&shard, SYNC_TIMEOUT).await.ok() })).await;
-        if let Some(name) = unknown().map(|epoch| archive.lease_name(backup.owner, epoch)) {
+        if let Some(name) = unknown_lease().map(|epoch| archive.lease_name(backup.owner, epoch)) {
             let cause = "this broker does not know it, and the controller does not respond".to_owned();
             return Err(match synced {
                 Some(()) => RemoteError::Outdated(name),

@@ -11,9 +11,9 @@ use storage::TopicIdPartition;
 use storage::remote::{Marker, MarkerKind, ObjectId, RemoteError, backups, directory_of, family_of};
 
 use super::RemoteHost;
-use super::backup::Refusal;
-use super::collector::{Survey, delete_uncounted};
-use super::state::{Failure, proven_now_ms};
+use super::backup::BackupError;
+use super::collector::{FamilySnapshot, delete_uncounted};
+use super::state::{TieringError, proven_now_ms};
 
 const LOGGER: &str = "broker::remote";
 /// The maximum number of directories in one log line.
@@ -21,7 +21,7 @@ const REPORTED_MAX: usize = 20;
 
 /// An object or directory that is unknown to the cluster.
 #[derive(Debug, Clone)]
-pub struct Quarantined {
+pub struct QuarantineEntry {
     /// The name in the bucket.
     pub name: String,
     /// The partition whose sweep found the entry, as `topic-partition`.
@@ -33,13 +33,16 @@ pub struct Quarantined {
 }
 
 /// Quarantines the partition's unlisted objects. Returns the objects that may be deleted.
-pub(super) async fn sweep(host: &impl RemoteHost, survey: &Survey) -> Result<BTreeSet<ObjectId>, Failure> {
-    let (Survey { id, family, listed }, remote) = (survey, host.remote());
-    let (manifest, objects) = (family.manifests.get(id).ok_or(Failure::Outdated)?, remote.objects(*id)?);
+pub(super) async fn sweep(
+    host: &impl RemoteHost,
+    snapshot: &FamilySnapshot,
+) -> Result<BTreeSet<ObjectId>, TieringError> {
+    let (FamilySnapshot { id, family, listed }, remote) = (snapshot, host.remote());
+    let (manifest, objects) = (family.manifests.get(id).ok_or(TieringError::Outdated)?, remote.objects(*id)?);
     // Each generation is swept by one manifest: its writer, or else the first manifest that inherited it.
     let sweeper = |generation: &u64| {
-        let holders = family.manifests.iter().filter(|(_, theirs)| theirs.generations().contains(generation));
-        holders.min_by_key(|(_, theirs)| theirs.generation != *generation).map(|(holder, _)| holder)
+        let holders = family.manifests.iter().filter(|(_, other)| other.generations().contains(generation));
+        holders.min_by_key(|(_, other)| other.generation != *generation).map(|(holder, _)| holder)
     };
     let is_removed = |generation: &u64| {
         family
@@ -135,8 +138,8 @@ pub(super) async fn remove_markers(
 }
 
 /// Lists all objects and directories that are unknown to the cluster.
-pub async fn list(host: &impl RemoteHost) -> Result<Vec<Quarantined>, Refusal> {
-    let (bucket, mut all) = (host.remote().bucket()?, BTreeMap::new());
+pub async fn list(host: &impl RemoteHost) -> Result<Vec<QuarantineEntry>, BackupError> {
+    let (bucket, mut entries) = (host.remote().bucket()?, BTreeMap::new());
     for Marker { id, object, time_ms } in MarkerKind::Quarantine.list(bucket, None).await? {
         let Some(topic) = host.image().topic_by_id(id.topic_id).cloned() else { continue };
         let is_directory = object == ObjectId::whole(object.generation);
@@ -144,16 +147,19 @@ pub async fn list(host: &impl RemoteHost) -> Result<Vec<Quarantined>, Refusal> {
         let deleted_after_ms =
             (!is_directory).then(|| time_ms.saturating_add(host.remote().settings.quarantine_ms));
         let partition = Some(format!("{}-{}", topic.name, id.partition));
-        all.insert(name.clone(), Quarantined { name, partition, since_ms: Some(time_ms), deleted_after_ms });
+        entries.insert(
+            name.clone(),
+            QuarantineEntry { name, partition, since_ms: Some(time_ms), deleted_after_ms },
+        );
     }
     let topics = unknown_topics(host, usize::MAX).await?.into_iter();
-    let topics = topics.map(|name| Quarantined {
+    let topics = topics.map(|name| QuarantineEntry {
         name: name + "/",
         partition: None,
         since_ms: None,
         deleted_after_ms: None,
     });
-    Ok(all.into_values().chain(topics).collect())
+    Ok(entries.into_values().chain(topics).collect())
 }
 
 /// Returns the directories of topics that are neither present nor recorded as deleted in the metadata.

@@ -12,7 +12,7 @@ use storage::remote::{Extent, Manifest, Marker, MarkerKind};
 use storage::store::ReassignedReplica;
 use storage::{Offset, StorageError, TopicIdPartition};
 
-use super::state::{Failure, take_quota};
+use super::state::{TieringError, acquire_quota};
 use super::{RemoteHost, catalog, eviction, follower, probe};
 
 const LOGGER: &str = "broker::remote";
@@ -26,12 +26,12 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
     let mut verified_ends = BTreeMap::new();
     while !host.is_closing() {
-        let pause_ms = Box::pin(release_all(&host, &mut verified_ends)).await.unwrap_or_else(|error| {
-            remote.note_failure(host.now_ms(), "deleting reassigned replicas", &error);
+        let backoff_ms = Box::pin(release_all(&host, &mut verified_ends)).await.unwrap_or_else(|error| {
+            remote.record_failure(host.now_ms(), "deleting reassigned replicas", &error);
             Some(eviction::RETRY_TICKS * remote.settings.tick_ms)
         });
-        match pause_ms {
-            Some(pause_ms) => host.sleep(remote.settings.ticks(pause_ms / remote.settings.tick_ms)).await,
+        match backoff_ms {
+            Some(backoff_ms) => host.sleep(remote.settings.ticks(backoff_ms / remote.settings.tick_ms)).await,
             None => host.store().replica_reassigned().await,
         }
     }
@@ -43,7 +43,7 @@ async fn release_all<H: RemoteHost>(
     host: &Rc<H>,
     verified_ends: &mut BTreeMap<PathBuf, Offset>,
 ) -> Result<Option<i64>, StorageError> {
-    let (mut pause_ms, earlier_ends) = (None, std::mem::take(verified_ends));
+    let (mut backoff_ms, earlier_ends) = (None, std::mem::take(verified_ends));
     for replica in host.store().reassigned_replicas().await? {
         let (id, image) = (replica.id, host.image());
         let (is_deleted, topic) = (image.is_deleted(id.topic_id), image.topic_by_id(id.topic_id));
@@ -62,17 +62,17 @@ async fn release_all<H: RemoteHost>(
         let mut verified_end = earlier_ends.get(&replica.path).copied().unwrap_or_default();
         match if is_obsolete { Ok(()) } else { verify(host, &replica, &mut verified_end).await } {
             Ok(()) => delete(&**host, &replica).await?,
-            Err(Failure::LastCopy(cause)) => {
+            Err(TieringError::LastCopy(cause)) => {
                 broker_log::error!(partition, %cause, "a reassigned replica may have the last copy of a chunk");
                 host.store().set_aside_reassigned(&replica, Some(&name)).await?;
             }
             Err(error) => {
-                pause_ms = pause_ms.max(Some(eviction::report(&**host, id, &partition, &error)));
+                backoff_ms = backoff_ms.max(Some(eviction::report_failure(&**host, id, &partition, &error)));
                 verified_ends.insert(replica.path, verified_end);
             }
         }
     }
-    Ok(pause_ms)
+    Ok(backoff_ms)
 }
 
 async fn delete(host: &impl RemoteHost, replica: &ReassignedReplica) -> Result<(), StorageError> {
@@ -83,36 +83,39 @@ async fn delete(host: &impl RemoteHost, replica: &ReassignedReplica) -> Result<(
 
 /// Returns the manifest if the current leader has opened it. Only then does it list all records that the
 /// leader lacks.
-async fn opened_manifest<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition) -> Result<Manifest, Failure> {
-    let leader_epoch = host.partition_state(&id).ok_or(Failure::Outdated)?.leader_epoch;
-    let manifest = catalog::send(host, id, Command::Describe).await.map_err(Failure::Catalog)?;
-    manifest.filter(|manifest| manifest.leader_epoch >= leader_epoch).ok_or(Failure::Outdated)
+async fn opened_manifest<H: RemoteHost>(
+    host: &Rc<H>,
+    id: TopicIdPartition,
+) -> Result<Manifest, TieringError> {
+    let leader_epoch = host.partition_state(&id).ok_or(TieringError::Outdated)?.leader_epoch;
+    let manifest = catalog::send(host, id, Command::Describe).await.map_err(TieringError::Catalog)?;
+    manifest.filter(|manifest| manifest.leader_epoch >= leader_epoch).ok_or(TieringError::Outdated)
 }
 
 /// Verifies a replica's chunks. If one is damaged, writes a marker for the leader and fails with
-/// [`Failure::LastCopy`].
+/// [`TieringError::LastCopy`].
 async fn verify<H: RemoteHost>(
     host: &Rc<H>,
     replica: &ReassignedReplica,
     verified_end: &mut Offset,
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     let (id, remote) = (replica.id, host.remote());
     let manifest = opened_manifest(host, id).await?;
     let offsets = replica.offsets_in(&manifest);
     let offsets = offsets.start.max(*verified_end)..offsets.end;
     let overlaps = |extent: &&Extent| extent.end.min(offsets.end) > extent.start.max(offsets.start);
     for extent in manifest.extents.iter().filter(overlaps) {
-        probe::check_shared(&**host, &[]).map_err(|_| Failure::Outdated)?;
+        probe::check_shared(&**host, &[]).map_err(|_| TieringError::Outdated)?;
         for chunk in remote.downloads()?.chunks(id, extent).await?.iter().filter(overlaps) {
             match verify_chunk(&**host, id, chunk, offsets.start).await {
-                Err(Failure::Bucket(cause)) => {
+                Err(TieringError::Bucket(cause)) => {
                     follower::confirm_damage(&**host, id, chunk, &cause).await?;
                     if !follower::is_listed(&opened_manifest(host, id).await?, extent, chunk) {
-                        return Err(Failure::Outdated);
+                        return Err(TieringError::Outdated);
                     }
                     let marker = Marker { id, object: chunk.object, time_ms: 0 };
                     MarkerKind::Damaged.put(remote.bucket()?, &marker).await?;
-                    return Err(Failure::LastCopy(cause));
+                    return Err(TieringError::LastCopy(cause));
                 }
                 verified => verified?,
             }
@@ -127,12 +130,12 @@ async fn verify_chunk(
     id: TopicIdPartition,
     chunk: &Extent,
     start: Offset,
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     let remote = host.remote();
-    take_quota(host, &remote.settings.fetch_pace, chunk.bytes as usize).await;
+    acquire_quota(host, &remote.settings.fetch_quota, chunk.bytes as usize).await;
     let _transfer = remote.transfers.acquire().await;
     match host.is_closing() {
-        true => Err(Failure::Outdated),
+        true => Err(TieringError::Outdated),
         false => eviction::verify_chunk(host, id, chunk, start, true).await,
     }
 }

@@ -12,14 +12,14 @@ use std::rc::Rc;
 use coord::planted::PlantedBug;
 use coord::remote::Command;
 use storage::remote::{
-    Extent, FoundChunk, Identified, Manifest, Point, PointId, RemoteError, SavedLog, SavedLogs, cover,
+    Extent, FoundChunk, IdentifiedChunks, Manifest, Point, PointId, RemoteError, SavedLog, SavedLogs, cover,
     family_of,
 };
 use storage::{LeaderEpoch, MonotonicMs, Offset, TopicIdPartition};
 
 use super::backup::tail::{Tail, abort_transactions};
-use super::state::{Failure, is_own_object, name_of};
-use super::writer::Writer;
+use super::state::{TieringError, is_own_object, partition_name};
+use super::writer::ManifestWriter;
 use super::{RemoteHost, copy, pages, probe, rescue};
 
 const LOGGER: &str = "broker::remote";
@@ -30,25 +30,25 @@ const LISTING_TICKS: i64 = 5;
 const CACHE_TICKS: i64 = 60;
 
 /// The shard's logs in the newest restore point.
-struct Newest {
+struct LoadedPoint {
     backup: u64,
     point: Point,
     saved: SavedLogs,
 }
 
-struct Cached {
+struct CacheEntry {
     listed_ms: MonotonicMs,
     /// The shard's partitions when the point was loaded.
-    wanted: BTreeSet<TopicIdPartition>,
-    newest: Option<Rc<Newest>>,
+    partition_ids: BTreeSet<TopicIdPartition>,
+    newest: Option<Rc<LoadedPoint>>,
 }
 
 /// Caches the newest point, because many logs of a shard recover concurrently and reading its indexes takes
 /// many requests.
 #[derive(Default)]
-pub(super) struct State {
-    loading: tokio::sync::Mutex<()>,
-    cached: RefCell<Option<Cached>>,
+pub(super) struct PointCache {
+    load_lock: tokio::sync::Mutex<()>,
+    cached: RefCell<Option<CacheEntry>>,
 }
 
 /// Drops the cached point if no recovery has used it recently.
@@ -64,66 +64,71 @@ pub(super) fn tick(host: &impl RemoteHost) {
 async fn newest_point(
     host: &impl RemoteHost,
     id: TopicIdPartition,
-) -> Result<Option<Rc<Newest>>, RemoteError> {
+) -> Result<Option<Rc<LoadedPoint>>, RemoteError> {
     let (remote, state) = (host.remote(), &host.remote().recovery);
-    let _loading = state.loading.lock().await;
-    let known = state.cached.take().filter(|cached| cached.wanted.contains(&id));
+    let _guard = state.load_lock.lock().await;
+    let previous = state.cached.take().filter(|cached| cached.partition_ids.contains(&id));
     let is_fresh =
-        |cached: &Cached| host.now_ms() - cached.listed_ms < LISTING_TICKS * remote.settings.tick_ms;
-    let cached = match known {
+        |cached: &CacheEntry| host.now_ms() - cached.listed_ms < LISTING_TICKS * remote.settings.tick_ms;
+    let cached = match previous {
         Some(cached) if is_fresh(&cached) => cached,
-        known => load(host, known).await?,
+        previous => load(host, previous).await?,
     };
     Ok(state.cached.borrow_mut().insert(cached).newest.clone())
 }
 
-async fn load(host: &impl RemoteHost, known: Option<Cached>) -> Result<Cached, RemoteError> {
-    probe::check_right_bucket(host).await?;
-    let wanted = BTreeSet::from_iter(host.store().partitions());
+async fn load(host: &impl RemoteHost, previous: Option<CacheEntry>) -> Result<CacheEntry, RemoteError> {
+    probe::check_bucket_identity(host).await?;
+    let partition_ids = BTreeSet::from_iter(host.store().partitions());
     if let Some(backup) = host.image().backup().cloned() {
         let archive = host.remote().archive(backup.id)?;
-        for id in archive.points().await?.of(backup.owner).kept.into_iter().rev() {
-            if known
+        for id in archive.points().await?.for_owner(backup.owner).kept.into_iter().rev() {
+            if previous
                 .as_ref()
-                .and_then(|known| known.newest.as_ref())
+                .and_then(|previous| previous.newest.as_ref())
                 .is_some_and(|newest| newest.point.id == id)
             {
-                return Ok(Cached { listed_ms: host.now_ms(), ..known.expect("the cache entry was checked above") });
+                return Ok(CacheEntry {
+                    listed_ms: host.now_ms(),
+                    ..previous.expect("the cache entry was checked above")
+                });
             }
             let point = match archive.point(id).await {
                 Err(error) if error.is_damage() => continue,
                 point => point?,
             };
-            let saved = archive.logs(&point, |id| wanted.contains(id)).await?;
-            let newest = Some(Rc::new(Newest { backup: backup.id, point, saved }));
-            return Ok(Cached { listed_ms: host.now_ms(), wanted, newest });
+            let saved = archive.logs(&point, |id| partition_ids.contains(id)).await?;
+            let newest = Some(Rc::new(LoadedPoint { backup: backup.id, point, saved }));
+            return Ok(CacheEntry { listed_ms: host.now_ms(), partition_ids, newest });
         }
     }
-    Ok(Cached { listed_ms: host.now_ms(), wanted, newest: None })
+    Ok(CacheEntry { listed_ms: host.now_ms(), partition_ids, newest: None })
 }
 
 /// Rebuilds the catalog's manifest if it appears to be lost or stale. Returns the initial manifest to store
 /// if the catalog has none.
 pub(super) async fn check_catalog<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
-) -> Result<Manifest, Failure> {
+    writer: &ManifestWriter<H::Disk>,
+) -> Result<Manifest, TieringError> {
     let (log, tiering_epoch) = (&writer.log, writer.log.config().tiering_epoch);
-    let is_unopened = |known: &Manifest| known.leader_epoch == LeaderEpoch::UNKNOWN;
-    let known = writer.send(host, Command::Describe).await?;
-    let known = known.filter(|known| known.tiering_epoch >= tiering_epoch || is_unopened(known));
-    let last_unclean_epoch = host.partition_state(&log.id()).ok_or(Failure::Outdated)?.last_unclean_epoch;
+    let is_unopened = |existing: &Manifest| existing.leader_epoch == LeaderEpoch::UNKNOWN;
+    let existing = writer.send(host, Command::Describe).await?;
+    let existing =
+        existing.filter(|existing| existing.tiering_epoch >= tiering_epoch || is_unopened(existing));
+    let last_unclean_epoch =
+        host.partition_state(&log.id()).ok_or(TieringError::Outdated)?.last_unclean_epoch;
     let is_suspect = writer.has_lost_end()
-        || match &known {
+        || match &existing {
             None => {
                 log.local_start_offset() > Offset::ZERO || log.is_unverified() || log.manifest().is_some()
             }
-            Some(known) => {
-                known.end < log.local_start_offset()
-                    || log.manifest().is_some_and(|held| held.is_ahead_of(known))
+            Some(existing) => {
+                existing.end < log.local_start_offset()
+                    || log.manifest().is_some_and(|cached| cached.is_ahead_of(existing))
                     // This is the first leader after an unclean election. A clone starts in the same state,
                     // but has lost nothing.
-                    || log.is_unverified() && !is_unopened(known) && known.leader_epoch < last_unclean_epoch
+                    || log.is_unverified() && !is_unopened(existing) && existing.leader_epoch < last_unclean_epoch
             }
         };
     let empty = writer.new_manifest(&**host, Offset::ZERO);
@@ -131,14 +136,16 @@ pub(super) async fn check_catalog<H: RemoteHost>(
         return Ok(empty);
     }
     let _permit = host.remote().recoveries.acquire().await;
-    let Some(known) = known else { return Rebuild::new(host, writer, empty).run(false).await };
-    if known.leader_epoch > writer.epoch {
-        return Err(Failure::Outdated);
+    let Some(existing) = existing else {
+        return ManifestRebuilder::new(host, writer, empty).run(false).await;
+    };
+    if existing.leader_epoch > writer.epoch {
+        return Err(TieringError::Outdated);
     }
     // Keep the old leader epoch, so that the next attempt starts over if this one fails.
     let stored =
-        writer.fence_others(host, Manifest { leader_epoch: known.leader_epoch, ..empty.clone() }).await?;
-    let rebuilt = Rebuild::new(host, writer, stored.clone()).run(true).await?;
+        writer.fence_others(host, Manifest { leader_epoch: existing.leader_epoch, ..empty.clone() }).await?;
+    let rebuilt = ManifestRebuilder::new(host, writer, stored.clone()).run(true).await?;
     if rebuilt != stored {
         writer
             .send(host, Command::Update(Manifest { revision: stored.revision + 1, ..rebuilt }, Vec::new()))
@@ -147,9 +154,9 @@ pub(super) async fn check_catalog<H: RemoteHost>(
     Ok(empty)
 }
 
-struct Rebuild<'a, H: RemoteHost> {
+struct ManifestRebuilder<'a, H: RemoteHost> {
     host: &'a Rc<H>,
-    writer: &'a Writer<H::Disk>,
+    writer: &'a ManifestWriter<H::Disk>,
     manifest: Manifest,
     /// The generation to search for chunks beyond the manifest's end.
     generation: u64,
@@ -157,13 +164,13 @@ struct Rebuild<'a, H: RemoteHost> {
     may_lack_end: bool,
 }
 
-impl<'a, H: RemoteHost> Rebuild<'a, H> {
-    fn new(host: &'a Rc<H>, writer: &'a Writer<H::Disk>, manifest: Manifest) -> Self {
+impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
+    fn new(host: &'a Rc<H>, writer: &'a ManifestWriter<H::Disk>, manifest: Manifest) -> Self {
         let may_lack_end = writer.log.is_unverified() || writer.has_lost_end();
-        Rebuild { host, writer, generation: manifest.generation, manifest, may_lack_end }
+        ManifestRebuilder { host, writer, generation: manifest.generation, manifest, may_lack_end }
     }
 
-    async fn run(mut self, is_stored: bool) -> Result<Manifest, Failure> {
+    async fn run(mut self, is_stored: bool) -> Result<Manifest, TieringError> {
         let (log, original) = (&self.writer.log, self.manifest.clone());
         if self.host.replicas().planted().has(PlantedBug::CatalogGapTakenForDeletion) {
             self.manifest.raise_log_start(log.local_start_offset());
@@ -174,57 +181,57 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         let saved = newest.as_ref().and_then(|newest| newest.saved.logs.get(&log.id())).filter(|saved| {
             saved.manifest.as_ref().is_some_and(|manifest| manifest.tiering_epoch == original.tiering_epoch)
         });
-        let copies = [log.manifest().as_deref().cloned(), saved.and_then(|saved| self.manifest_of(saved))];
-        let mut is_known = is_stored;
+        let copies = [log.manifest().as_deref().cloned(), saved.and_then(|saved| self.saved_manifest(saved))];
+        let mut has_manifest = is_stored;
         for copy in copies.into_iter().flatten() {
-            if !std::mem::replace(&mut is_known, true) || copy.is_ahead_of(&self.manifest) {
-                self.take_over(copy);
+            if !std::mem::replace(&mut has_manifest, true) || copy.is_ahead_of(&self.manifest) {
+                self.adopt(copy);
             }
         }
         let inventory = objects.inventory(&self.manifest).await?;
         let (mut chunks, mut unlisted) = (inventory.chunks, inventory.unlisted);
-        let mut has_doubtful = false;
-        let (found, end) = if is_known {
+        let mut has_unverified_objects = false;
+        let (found, end) = if has_manifest {
             unlisted.retain(|object, _| object.generation == self.generation);
             let mut found = objects.identify(&unlisted, self.host.wall_clock_ms().0).await?;
-            has_doubtful =
+            has_unverified_objects =
                 found.has_unreadable || !unlisted.keys().all(|object| is_own_object(&**self.host, object));
             found.chunks.retain(|chunk| is_own_object(&**self.host, &chunk.extent.object));
             self.continuation(found.chunks)
         } else {
-            self.search().await?
+            self.discover_chunks().await?
         };
         // Retention may have deleted records before the first upload, or while uploads are disabled.
         let is_local_only = self.manifest.last_epoch.is_none()
             || log.config().tiering.is_some_and(|tiering| tiering.is_copy_disabled);
         if chunks.is_empty()
             && found.is_empty()
-            && !has_doubtful
+            && !has_unverified_objects
             && is_local_only
             && self.generation == self.manifest.generation
-            && is_known
+            && has_manifest
         {
             self.manifest.raise_log_start(log.local_start_offset());
         }
         let mut entries = cover(&found, self.manifest.end..end, self.generation, self.host.wall_clock_ms().0);
         for entry in &mut entries {
-            let fitted =
-                copy::fitted(&**self.host, (log.id(), &self.manifest), entry, entry.extent.end).await?;
-            entry.extent = fitted.ok_or(Failure::Outdated)?;
+            let clipped =
+                copy::clip(&**self.host, (log.id(), &self.manifest), entry, entry.extent.end).await?;
+            entry.extent = clipped.ok_or(TieringError::Outdated)?;
         }
         self.append(&mut chunks, entries);
         if let Some((newest, saved)) = newest.as_deref().zip(saved) {
-            let entries = self.tail(newest, saved, chunks.last()).await?;
+            let entries = self.upload_tail(newest, saved, chunks.last()).await?;
             self.append(&mut chunks, entries);
         }
         let is_rescued = self.may_lack_end
-            && !log.continues(self.manifest.end, self.manifest.last_epoch)
+            && !log.matches_remote_history(self.manifest.end, self.manifest.last_epoch)
             && rescue::upload_last_copies(self.host, self.writer, &self.manifest, &mut chunks).await?;
         if (is_rescued || self.manifest != original) && !chunks.is_empty() {
             let lost = chunks.iter().filter(|chunk| chunk.is_lost()).count();
             // A writer can list the chunks of other writers only through pages.
             self.manifest.extents = pages::write(&**self.host, log.id(), &self.manifest, &chunks).await?;
-            let (partition, tiered_end) = (name_of(log), self.manifest.end.0);
+            let (partition, tiered_end) = (partition_name(log), self.manifest.end.0);
             broker_log::warn!(
                 partition,
                 tiered_end,
@@ -237,7 +244,7 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
 
     /// Returns the manifest of a saved log. While uploads are disabled, that manifest ends at the cut, so its
     /// end is lowered to avoid hiding local records.
-    fn manifest_of(&self, saved: &SavedLog) -> Option<Manifest> {
+    fn saved_manifest(&self, saved: &SavedLog) -> Option<Manifest> {
         let (log, mut manifest) = (&self.writer.log, saved.manifest.clone()?);
         if manifest.last_epoch.is_none() && manifest.end <= log.offsets().log_end_offset {
             let uploaded = manifest.extents.last().map_or(Offset::ZERO, |last| last.end);
@@ -247,7 +254,7 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         Some(manifest)
     }
 
-    fn take_over(&mut self, copy: Manifest) {
+    fn adopt(&mut self, copy: Manifest) {
         let own = &mut self.manifest;
         own.inherit(copy.generations());
         own.log_start = own.log_start.max(copy.log_start);
@@ -258,12 +265,12 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
 
     /// Searches the bucket when no manifest is available. Accepts the chunks only if no clone, predecessor or
     /// earlier manifest can have written them.
-    async fn search(&mut self) -> Result<(Vec<FoundChunk>, Offset), Failure> {
+    async fn discover_chunks(&mut self) -> Result<(Vec<FoundChunk>, Offset), TieringError> {
         let (id, local_start) = (self.writer.log.id(), self.writer.log.local_start_offset());
         let objects = self.host.remote().objects(id)?;
         let mut generations = objects.generations().await?;
-        generations.retain(|generation| Manifest::is_of_epoch(*generation, self.manifest.tiering_epoch));
-        let Identified { chunks: found, has_unreadable } =
+        generations.retain(|generation| Manifest::matches_epoch(*generation, self.manifest.tiering_epoch));
+        let IdentifiedChunks { chunks: found, has_unreadable } =
             objects.identify(&objects.list(&generations).await?, self.host.wall_clock_ms().0).await?;
         let start = found.iter().map(|chunk| chunk.extent.start).min().unwrap_or(local_start);
         if !has_unreadable {
@@ -272,10 +279,10 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         }
         let generations = BTreeSet::from_iter(found.iter().map(|chunk| chunk.extent.object.generation));
         let image = self.host.image();
-        let is_alone = image.backup().is_none_or(|backup| PointId::restores_of(backup.owner) == 0)
+        let is_sole_writer = image.backup().is_none_or(|backup| PointId::restores_of(backup.owner) == 0)
             && image.topics().filter(|topic| family_of(topic.id) == family_of(id.topic_id)).count() == 1;
         let (mut found, end) = self.continuation(found);
-        match generations.first().filter(|_| is_alone && generations.len() == 1) {
+        match generations.first().filter(|_| is_sole_writer && generations.len() == 1) {
             Some(generation) => {
                 self.generation = *generation;
                 self.manifest.inherit([*generation]);
@@ -301,7 +308,7 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         end > self.manifest.end
             && Some(last_epoch) >= self.manifest.last_epoch
             && last_epoch <= self.writer.epoch
-            && (log.continues(end, Some(last_epoch))
+            && (log.matches_remote_history(end, Some(last_epoch))
                 || self.may_lack_end && Some(last_epoch) >= log.latest_leader_epoch())
     }
 
@@ -311,12 +318,12 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
     }
 
     /// Uploads the records that exist only in the point's packs as chunks.
-    async fn tail(
+    async fn upload_tail(
         &self,
-        newest: &Newest,
+        newest: &LoadedPoint,
         saved: &SavedLog,
         last_chunk: Option<&Extent>,
-    ) -> Result<Vec<FoundChunk>, Failure> {
+    ) -> Result<Vec<FoundChunk>, TieringError> {
         let log = &self.writer.log;
         if !self.may_lack_end
             || saved.end <= log.offsets().log_end_offset

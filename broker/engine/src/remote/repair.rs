@@ -18,12 +18,12 @@ use protocol::ErrorCode;
 use storage::remote::{Extent, FoundChunk, Inventory, Manifest, cover};
 use storage::{Offset, PartitionLog, TopicIdPartition};
 
-use super::backup::Refusal;
-use super::scrub::{Checked, check};
-use super::state::{Failure, name_of, new_nonce};
-use super::writer::Writer;
+use super::backup::BackupError;
+use super::scrub::{CheckResult, check};
+use super::state::{TieringError, new_nonce, partition_name};
+use super::writer::ManifestWriter;
 use super::{RemoteHost, copy, pages, probe, upload};
-use crate::repair::Loss;
+use crate::repair::LossRequest;
 
 const LOGGER: &str = "broker::remote";
 
@@ -49,22 +49,22 @@ pub struct RebuildOptions {
 }
 
 /// Pending changes to the chunks of a manifest. The caller must hold `edit_lock`.
-struct Edit<'a, H: RemoteHost> {
+struct ManifestEdit<'a, H: RemoteHost> {
     host: &'a Rc<H>,
-    writer: &'a Writer<H::Disk>,
+    writer: &'a ManifestWriter<H::Disk>,
     manifest: &'a Manifest,
     inventory: &'a Inventory,
     chunks: Vec<Extent>,
 }
 
-impl<'a, H: RemoteHost> Edit<'a, H> {
+impl<'a, H: RemoteHost> ManifestEdit<'a, H> {
     fn new(
         host: &'a Rc<H>,
-        writer: &'a Writer<H::Disk>,
+        writer: &'a ManifestWriter<H::Disk>,
         manifest: &'a Manifest,
         inventory: &'a Inventory,
     ) -> Self {
-        Edit { host, writer, manifest, inventory, chunks: inventory.chunks.clone() }
+        ManifestEdit { host, writer, manifest, inventory, chunks: inventory.chunks.clone() }
     }
 
     /// Replaces the entries within `offsets`.
@@ -74,7 +74,7 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
         self.chunks.splice(first..end, new);
     }
 
-    async fn commit(self) -> Result<(), Failure> {
+    async fn commit(self) -> Result<(), TieringError> {
         if self.chunks == self.inventory.chunks {
             return Ok(());
         }
@@ -91,7 +91,7 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
     }
 
     /// Returns the chunks of `generations` that the manifest does not list.
-    async fn unlisted(&self, generations: &[u64]) -> Result<Vec<FoundChunk>, Failure> {
+    async fn unlisted(&self, generations: &[u64]) -> Result<Vec<FoundChunk>, TieringError> {
         let objects = self.host.remote().objects(self.writer.log.id())?;
         let mut stored = objects.list(generations).await?;
         self.inventory.chunks.iter().for_each(|chunk| _ = stored.remove(&chunk.object));
@@ -107,10 +107,10 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
         let mut entries =
             vec![FoundChunk::lost(own_generation, hole.start.max(self.manifest.log_start)..hole.end, now_ms)];
         for generation in generations {
-            let own: Vec<_> =
+            let candidates: Vec<_> =
                 found.iter().copied().filter(|chunk| chunk.extent.object.generation == *generation).collect();
             let fill = |entry: &FoundChunk| match entry.extent.is_lost() {
-                true => cover(&own, entry.extent.start..entry.extent.end, own_generation, now_ms),
+                true => cover(&candidates, entry.extent.start..entry.extent.end, own_generation, now_ms),
                 false => vec![*entry],
             };
             entries = entries.iter().flat_map(fill).collect();
@@ -119,30 +119,32 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
     }
 
     /// Replaces the entries of `hole` with `entries`.
-    async fn fill(&mut self, hole: &Range<Offset>, entries: &[FoundChunk]) -> Result<(), Failure> {
+    async fn fill(&mut self, hole: &Range<Offset>, entries: &[FoundChunk]) -> Result<(), TieringError> {
         let mut new = Vec::new();
         for (entry, end) in
             entries.iter().zip(entries.iter().skip(1).map(|next| next.extent.start).chain([hole.end]))
         {
-            new.extend(copy::fitted(&**self.host, (self.writer.log.id(), self.manifest), entry, end).await?);
+            new.extend(copy::clip(&**self.host, (self.writer.log.id(), self.manifest), entry, end).await?);
         }
         self.splice(hole, new);
         Ok(())
     }
 
     /// Replaces a damaged entry with its intact part and the records in the local log.
-    async fn salvage(&mut self, old: &Extent) -> Result<(), Failure> {
-        if upload::write_again(self.host, &self.writer.log, old, || self.writer.check_leadership()).await? {
+    async fn salvage(&mut self, old: &Extent) -> Result<(), TieringError> {
+        if upload::reupload(self.host, &self.writer.log, old, || self.writer.check_leadership()).await? {
             return Ok(());
         }
         let mut next = self.writer.log.local_start_offset().clamp(old.start, old.end);
-        let is_whole = |damage: &storage::remote::RemoteDamage| {
+        let covers_whole_chunk = |damage: &storage::remote::RemoteDamage| {
             damage.extent == *old && damage.offsets == (old.start.max(self.manifest.log_start)..old.end)
         };
         let mut new = Vec::new();
-        if next > old.start && !self.inventory.damage.iter().any(is_whole) {
+        if next > old.start && !self.inventory.damage.iter().any(covers_whole_chunk) {
             new.extend(
-                copy::intact_part(&**self.host, (self.writer.log.id(), self.manifest), old, next).await?.0,
+                copy::upload_intact_part(&**self.host, (self.writer.log.id(), self.manifest), old, next)
+                    .await?
+                    .0,
             );
         }
         while next < old.end {
@@ -160,7 +162,7 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
 
 /// Returns the end offset, size and newest timestamp of `chunks`. These distinguish a true copy from a
 /// divergent history and from a less compacted version.
-fn summary(chunks: &[Extent]) -> (Option<Offset>, u64, Option<i64>) {
+fn fingerprint(chunks: &[Extent]) -> (Option<Offset>, u64, Option<i64>) {
     let newest = chunks.iter().map(|chunk| chunk.max_timestamp).max();
     (chunks.last().map(|last| last.end), chunks.iter().map(|chunk| chunk.bytes).sum(), newest)
 }
@@ -168,17 +170,17 @@ fn summary(chunks: &[Extent]) -> (Option<Offset>, u64, Option<i64>) {
 /// Performs the automatic repairs. Returns whether any chunk was replaced.
 pub(super) async fn replace_damaged<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     manifest: &Manifest,
     inventory: &Inventory,
-) -> Result<bool, Failure> {
+) -> Result<bool, TieringError> {
     let (mut edit, local_start) =
-        (Edit::new(host, writer, manifest, inventory), writer.log.local_start_offset());
+        (ManifestEdit::new(host, writer, manifest, inventory), writer.log.local_start_offset());
     let mut replaced = BTreeSet::new();
-    for of_chunk in inventory.damage.chunk_by(|a, b| a.extent == b.extent) {
-        if of_chunk[0].offsets.start >= local_start {
-            edit.salvage(&of_chunk[0].extent).await?;
-            replaced.insert(of_chunk[0].extent.object);
+    for chunk_damage in inventory.damage.chunk_by(|a, b| a.extent == b.extent) {
+        if chunk_damage[0].offsets.start >= local_start {
+            edit.salvage(&chunk_damage[0].extent).await?;
+            replaced.insert(chunk_damage[0].extent.object);
         }
     }
     let mut holes = edit.holes();
@@ -186,15 +188,15 @@ pub(super) async fn replace_damaged<H: RemoteHost>(
     let generations: Vec<_> = holes.iter().map(|(_, generation)| *generation).collect();
     let (found, mut count) = (edit.unlisted(&generations).await?, replaced.len());
     for (hole, generation) in holes {
-        let own: Vec<_> =
+        let candidates: Vec<_> =
             found.iter().copied().filter(|chunk| chunk.extent.object.generation == generation).collect();
-        let mut entries = cover(&own, hole.clone(), generation, 0);
+        let mut entries = cover(&candidates, hole.clone(), generation, 0);
         entries.retain(|entry| !entry.extent.is_lost());
         let old: Vec<_> = edit.chunks.iter().copied().filter(|chunk| hole.contains(&chunk.start)).collect();
         let new: Vec<_> = entries.iter().map(|entry| entry.extent).collect();
         if !old.iter().any(Extent::is_lost)
             && !entries.iter().any(|entry| entry.is_clipped)
-            && summary(&old) == summary(&new)
+            && fingerprint(&old) == fingerprint(&new)
         {
             edit.splice(&hole, new);
             count += 1;
@@ -202,20 +204,23 @@ pub(super) async fn replace_damaged<H: RemoteHost>(
     }
     edit.commit().await?;
     if count > 0 {
-        broker_log::warn!(partition = name_of(&writer.log), count, cause = %inventory.damage[0].cause, "replaced damaged chunks");
+        broker_log::warn!(partition = partition_name(&writer.log), count, cause = %inventory.damage[0].cause, "replaced damaged chunks");
     }
     Ok(count > 0)
 }
 
-fn leader<H: RemoteHost>(host: &H, id: TopicIdPartition) -> Result<Rc<Writer<H::Disk>>, Refusal> {
-    let log = host.store().partition(&id).filter(|log| log.led_in().is_some());
-    let log = log.ok_or(Refusal(
+fn leader_writer<H: RemoteHost>(
+    host: &H,
+    id: TopicIdPartition,
+) -> Result<Rc<ManifestWriter<H::Disk>>, BackupError> {
+    let log = host.store().partition(&id).filter(|log| log.leadership_epoch().is_some());
+    let log = log.ok_or(BackupError(
         ErrorCode::NOT_LEADER_OR_FOLLOWER,
         "This broker does not lead the partition.".to_owned(),
     ))?;
-    let writer = log.config().tiering.and_then(|_| Writer::of(host, &log));
+    let writer = log.config().tiering.and_then(|_| ManifestWriter::for_log(host, &log));
     probe::check_shared(host, &[])?;
-    writer.ok_or_else(|| Refusal::invalid("The topic is not tiered."))
+    writer.ok_or_else(|| BackupError::invalid("The topic is not tiered."))
 }
 
 /// Returns the offset ranges within `hole` that `entries` covers with placeholders (`is_lost`) or with
@@ -227,17 +232,17 @@ fn ranges(entries: &[FoundChunk], hole: &Range<Offset>, is_lost: bool) -> Vec<Ra
 }
 
 /// Returns all unlisted chunks, and the missing offsets that each generation can supply.
-async fn survey<H: RemoteHost>(
-    edit: &Edit<'_, H>,
-) -> Result<(Vec<FoundChunk>, BTreeMap<u64, Vec<Range<Offset>>>), Failure> {
+async fn find_candidates<H: RemoteHost>(
+    edit: &ManifestEdit<'_, H>,
+) -> Result<(Vec<FoundChunk>, BTreeMap<u64, Vec<Range<Offset>>>), TieringError> {
     let mut generations = edit.host.remote().objects(edit.writer.log.id())?.generations().await?;
     generations.retain(|generation| {
         edit.manifest.generations().contains(generation)
-            || Manifest::is_of_epoch(*generation, edit.manifest.tiering_epoch)
+            || Manifest::matches_epoch(*generation, edit.manifest.tiering_epoch)
     });
     let holes = edit.holes();
     let found = if holes.is_empty() { Vec::new() } else { edit.unlisted(&generations).await? };
-    let of = |generation: u64| {
+    let available_in = |generation: u64| {
         holes
             .iter()
             .flat_map(|(hole, _)| ranges(&edit.cover(&found, hole, &[generation]), hole, false))
@@ -245,7 +250,7 @@ async fn survey<H: RemoteHost>(
     };
     let available = generations
         .into_iter()
-        .map(|generation| (generation, of(generation)))
+        .map(|generation| (generation, available_in(generation)))
         .filter(|(_, ranges)| !ranges.is_empty())
         .collect();
     Ok((found, available))
@@ -257,18 +262,21 @@ pub async fn rebuild<H: RemoteHost>(
     host: Rc<H>,
     token: u64,
     options: RebuildOptions,
-) -> Result<Option<RebuildPlan>, Refusal> {
+) -> Result<Option<RebuildPlan>, BackupError> {
     let shard = Rc::clone(&host);
-    let job = |_| async move { rebuild_now(&shard, &options).await }.boxed_local();
+    let job = |_| async move { run_rebuild(&shard, &options).await }.boxed_local();
     Ok(host.remote().rebuilds.poll(&*host, token, job).await?.0)
 }
 
-async fn rebuild_now<H: RemoteHost>(host: &Rc<H>, options: &RebuildOptions) -> Result<RebuildPlan, Refusal> {
-    let writer = leader(&**host, options.id)?;
+async fn run_rebuild<H: RemoteHost>(
+    host: &Rc<H>,
+    options: &RebuildOptions,
+) -> Result<RebuildPlan, BackupError> {
+    let writer = leader_writer(&**host, options.id)?;
     let checked = check(host, &writer).await?;
-    let Checked { manifest, inventory, .. } = &checked;
-    let mut edit = Edit::new(host, &writer, manifest, inventory);
-    let (found, available) = survey(&edit).await?;
+    let CheckResult { manifest, inventory, .. } = &checked;
+    let mut edit = ManifestEdit::new(host, &writer, manifest, inventory);
+    let (found, available) = find_candidates(&edit).await?;
     let mut chosen = options.generations.clone();
     chosen.retain(|generation| available.contains_key(generation));
     let mut missing = Vec::new();
@@ -295,35 +303,35 @@ async fn rebuild_now<H: RemoteHost>(host: &Rc<H>, options: &RebuildOptions) -> R
 }
 
 /// Returns whether the offsets of a `log repair` request refer to tiered records.
-pub fn is_tiered_loss<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>, loss: &Loss) -> bool {
+pub fn is_tiered_loss<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>, loss: &LossRequest) -> bool {
     log.config().tiering.is_some() && loss.start < loss.end && loss.end <= log.local_start_offset()
         || super::missing_offsets(host, log).contains(&(loss.start..loss.end))
 }
 
 /// Fails if the records that `log repair` would declare lost are in chunks without known damage.
-pub fn check_bucket_lacks<H: RemoteHost>(
+pub fn check_not_in_bucket<H: RemoteHost>(
     host: &H,
     log: &PartitionLog<H::Disk>,
-    loss: &Loss,
-) -> Result<(), Refusal> {
+    loss: &LossRequest,
+) -> Result<(), BackupError> {
     let is_tiered = loss.start < loss.end && log.manifest().is_some_and(|manifest| loss.start < manifest.end);
     let overlaps = |missing: &Range<Offset>| missing.start < loss.end && loss.start < missing.end;
     if is_tiered && !loss.force && !super::missing_offsets(host, log).iter().any(overlaps) {
         let text = format!("The bucket has offset {}; the broker is repairing the log.", loss.start);
-        return Err(Refusal(ErrorCode::REPLICA_NOT_AVAILABLE, text));
+        return Err(BackupError(ErrorCode::REPLICA_NOT_AVAILABLE, text));
     }
     Ok(())
 }
 
 /// Accepts the loss of a damaged range, and of all other damaged ranges in the same chunk. Keeps the chunk's
 /// intact records.
-pub async fn accept_loss<H: RemoteHost>(host: Rc<H>, loss: Loss) -> Result<(), Refusal> {
-    let writer = leader(&*host, loss.id)?;
+pub async fn accept_loss<H: RemoteHost>(host: Rc<H>, loss: LossRequest) -> Result<(), BackupError> {
+    let writer = leader_writer(&*host, loss.id)?;
     let checked = check(&host, &writer).await?;
-    let Checked { manifest, inventory, .. } = &checked;
-    let mut edit = Edit::new(&host, &writer, manifest, inventory);
+    let CheckResult { manifest, inventory, .. } = &checked;
+    let mut edit = ManifestEdit::new(&host, &writer, manifest, inventory);
     let damage = writer
-        .condition
+        .damage_state
         .damage
         .borrow()
         .iter()
@@ -334,9 +342,9 @@ pub async fn accept_loss<H: RemoteHost>(host: Rc<H>, loss: Loss) -> Result<(), R
     let overlaps = |ranges: &Vec<Range<Offset>>| {
         ranges.iter().any(|range| range.start < loss.end && loss.start < range.end)
     };
-    if !loss.force && survey(&edit).await?.1.values().any(overlaps) {
+    if !loss.force && find_candidates(&edit).await?.1.values().any(overlaps) {
         let text = "Other chunks in the bucket have these offsets, possibly with other records. See 'brokerctl log rebuild', or add --force.";
-        return Err(Refusal(ErrorCode::REPLICA_NOT_AVAILABLE, text.to_owned()));
+        return Err(BackupError(ErrorCode::REPLICA_NOT_AVAILABLE, text.to_owned()));
     }
     if loss.validate_only {
         return Ok(());
@@ -344,7 +352,7 @@ pub async fn accept_loss<H: RemoteHost>(host: Rc<H>, loss: Loss) -> Result<(), R
     edit.salvage(&damage.extent).await?;
     edit.commit().await?;
     broker_log::warn!(
-        partition = name_of(&writer.log),
+        partition = partition_name(&writer.log),
         first_offset = loss.start.0,
         end_offset = loss.end.0,
         "an operator has accepted the loss of tiered records"

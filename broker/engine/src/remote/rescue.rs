@@ -7,24 +7,24 @@ use std::rc::Rc;
 use storage::Offset;
 use storage::remote::{Extent, FoundChunk, Manifest};
 
-use super::state::{Failure, new_nonce};
-use super::writer::Writer;
+use super::state::{TieringError, new_nonce};
+use super::writer::ManifestWriter;
 use super::{RemoteHost, copy, upload};
 
 /// Verifies the `chunks` that overlap the local log, and re-uploads the records of damaged ones. Returns
 /// whether any chunk was replaced.
 pub(super) async fn upload_last_copies<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     manifest: &Manifest,
     chunks: &mut Vec<Extent>,
-) -> Result<bool, Failure> {
+) -> Result<bool, TieringError> {
     let (log, objects) = (&writer.log, host.remote().objects(writer.log.id())?);
     let local = log.local_start_offset().max(manifest.log_start)..log.decided_end();
     let (mut listed, mut stored) = (Vec::new(), None);
     for chunk in chunks.iter() {
-        let shared = chunk.start.max(local.start)..chunk.end.min(local.end);
-        if shared.is_empty() {
+        let overlap = chunk.start.max(local.start)..chunk.end.min(local.end);
+        if overlap.is_empty() {
             listed.push(*chunk);
             continue;
         }
@@ -32,33 +32,35 @@ pub(super) async fn upload_last_copies<H: RemoteHost>(
             None => stored.insert(objects.list(&manifest.generations()).await?),
             Some(stored) => stored,
         };
-        let is_whole =
+        let has_full_size =
             !chunk.is_page && stored.get(&chunk.object).is_some_and(|size| *size >= chunk.object_bytes());
-        if is_whole
-            && objects.verify(chunk, shared.clone(), async |_| writer.check_leadership()).await?.is_empty()
+        if has_full_size
+            && objects.verify(chunk, overlap.clone(), async |_| writer.check_leadership()).await?.is_empty()
         {
             listed.push(*chunk);
             continue;
         }
-        let uploaded = upload_range(host, writer, manifest, shared.clone()).await?;
+        let uploaded = upload_range(host, writer, manifest, overlap.clone()).await?;
         let Some(end) = uploaded.last().map(|last| last.end) else {
             listed.push(*chunk);
             continue;
         };
-        let rest = async |offsets: Range<Offset>| match offsets.is_empty() {
+        let remainder = async |offsets: Range<Offset>| match offsets.is_empty() {
             true => Ok(None),
-            false if !is_whole => Ok(Some(Extent::lost(chunk.object.generation, offsets, chunk.created_ms))),
+            false if !has_full_size => {
+                Ok(Some(Extent::lost(chunk.object.generation, offsets, chunk.created_ms)))
+            }
             false => {
                 let part = FoundChunk {
                     is_clipped: true,
                     ..FoundChunk::new(Extent { start: offsets.start, ..*chunk }, writer.epoch)
                 };
-                copy::fitted(&**host, (log.id(), manifest), &part, offsets.end).await
+                copy::clip(&**host, (log.id(), manifest), &part, offsets.end).await
             }
         };
-        listed.extend(rest(chunk.start.max(manifest.log_start)..shared.start).await?);
+        listed.extend(remainder(chunk.start.max(manifest.log_start)..overlap.start).await?);
         listed.extend(uploaded);
-        listed.extend(rest(end..chunk.end).await?);
+        listed.extend(remainder(end..chunk.end).await?);
     }
     Ok(std::mem::replace(chunks, listed) != *chunks)
 }
@@ -66,10 +68,10 @@ pub(super) async fn upload_last_copies<H: RemoteHost>(
 /// Uploads the local records in `offsets`, up to the first missing range.
 async fn upload_range<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     manifest: &Manifest,
     mut offsets: Range<Offset>,
-) -> Result<Vec<Extent>, Failure> {
+) -> Result<Vec<Extent>, TieringError> {
     let missing = writer.log.damage().missing;
     let first_missing = missing.iter().find(|missing| missing.end > offsets.start);
     offsets.end = first_missing.map_or(offsets.end, |missing| missing.start.min(offsets.end));

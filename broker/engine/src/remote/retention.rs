@@ -5,13 +5,16 @@ use std::rc::Rc;
 
 use storage::remote::Manifest;
 
-use super::state::{Failure, proven_now_ms};
-use super::writer::Writer;
+use super::state::{TieringError, proven_now_ms};
+use super::writer::ManifestWriter;
 use super::{RemoteHost, probe};
 
 /// Deletes expired records, even while the bucket is unavailable.
-pub(super) async fn expire<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
-    let _editing = writer.editing.lock().await;
+pub(super) async fn expire<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &ManifestWriter<H::Disk>,
+) -> Result<(), TieringError> {
+    let _guard = writer.edit_lock.lock().await;
     let dropped = drop_chunks(host, writer).await;
     let (log, now_ms) = (&writer.log, proven_now_ms(&**host));
     let local_end = log.expired_end(now_ms).await.unwrap_or_default();
@@ -38,14 +41,17 @@ pub(super) async fn expire<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>
 }
 
 /// Turns the expired and deleted chunks into garbage.
-async fn drop_chunks<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
+async fn drop_chunks<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &ManifestWriter<H::Disk>,
+) -> Result<(), TieringError> {
     let mut manifest = writer.current().await?;
     let (log, config) = (&writer.log, writer.log.config());
     let has_limit = config.cleanup_delete && (config.retention_ms >= 0 || config.retention_bytes >= 0);
     while let Some(first) =
         manifest.extents.first().copied().filter(|first| has_limit || first.start < manifest.log_start)
     {
-        let is_lost = writer.condition.damage.borrow().iter().any(|damage| damage.extent == first);
+        let is_lost = writer.damage_state.damage.borrow().iter().any(|damage| damage.extent == first);
         let oldest = if !first.is_page {
             manifest.extents.iter().copied().take_while(|extent| !extent.is_page).collect()
         } else if probe::check_shared(&**host, &[]).is_err() || is_lost && first.end > manifest.log_start {
@@ -55,7 +61,7 @@ async fn drop_chunks<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> R
             match host.remote().downloads()?.chunks(log.id(), &first).await {
                 // The chunks of a lost page are deleted through the quarantine.
                 Err(_) if first.end <= manifest.log_start => {
-                    writer.abandon().await;
+                    writer.invalidate().await;
                     vec![first]
                 }
                 listed => listed?,

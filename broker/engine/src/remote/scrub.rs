@@ -15,9 +15,9 @@ use storage::remote::{Extent, Inventory, Manifest, Marker, MarkerKind, ObjectId,
 use storage::{MonotonicMs, Offset, PartitionLog, TopicIdPartition};
 use tokio::sync::{Mutex, MutexGuard};
 
-use super::backup::Refusal;
-use super::state::{Failure, name_of};
-use super::writer::Writer;
+use super::backup::BackupError;
+use super::state::{TieringError, partition_name};
+use super::writer::ManifestWriter;
 use super::{RemoteHost, collector, pages, probe, repair};
 
 const LOGGER: &str = "broker::remote";
@@ -36,7 +36,7 @@ const ALL_OFFSETS: Range<Offset> = Offset::ZERO..Offset(i64::MAX);
 
 /// A leader's record of its damaged and suspect chunks.
 #[derive(Default)]
-pub(super) struct Condition {
+pub(super) struct DamageState {
     /// The damage that the last check could not repair.
     pub damage: RefCell<Vec<RemoteDamage>>,
     /// The error of the last check, if it failed.
@@ -47,11 +47,11 @@ pub(super) struct Condition {
     markers: RefCell<Option<Vec<Marker>>>,
     /// The time of the last check. `None` if a check is due immediately.
     checked_ms: Cell<Option<MonotonicMs>>,
-    checking: Mutex<()>,
+    check_lock: Mutex<()>,
 }
 
 /// The result of a check. Holds the locks that keep it valid.
-pub(super) struct Checked<'a> {
+pub(super) struct CheckResult<'a> {
     pub manifest: Rc<Manifest>,
     pub inventory: Inventory,
     _locks: (MutexGuard<'a, ()>, Option<MutexGuard<'a, ()>>),
@@ -61,31 +61,31 @@ pub(super) struct Checked<'a> {
 /// leads the partition.
 pub fn missing_offsets<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> Vec<Range<Offset>> {
     let Some(writer) = host.remote().writers.borrow().get(&log.id()).cloned() else { return Vec::new() };
-    let damage = writer.condition.damage.borrow();
+    let damage = writer.damage_state.damage.borrow();
     damage.iter().map(|damage| damage.offsets.clone()).collect()
 }
 
 /// Marks an object as suspect after a failed read.
-pub(super) fn suspect(host: &impl RemoteHost, id: TopicIdPartition, error: &RemoteError) {
+pub(super) fn on_read_error(host: &impl RemoteHost, id: TopicIdPartition, error: &RemoteError) {
     let Some(writer) = host.remote().writers.borrow().get(&id).cloned() else { return };
     let (RemoteError::Corrupt(name, _) | RemoteError::Request { name, .. }) = error else { return };
-    let (condition, Some(object)) = (&writer.condition, ObjectId::parse_name(name)) else { return };
-    if condition.damage.borrow().iter().all(|known| known.extent.object != object) {
-        condition.suspect(object, error.is_damage());
+    let (state, Some(object)) = (&writer.damage_state, ObjectId::parse_name(name)) else { return };
+    if state.damage.borrow().iter().all(|known| known.extent.object != object) {
+        state.mark_suspect(object, error.is_damage());
     }
 }
 
-impl Condition {
+impl DamageState {
     /// Schedules a check if another broker wrote `marker` after the markers were loaded.
-    fn note(&self, marker: Marker) {
+    fn on_marker(&self, marker: Marker) {
         if let Some(known) = self.markers.borrow_mut().as_mut().filter(|known| !known.contains(&marker)) {
             known.push(marker);
-            self.suspect(marker.object, true);
+            self.mark_suspect(marker.object, true);
         }
     }
 
     /// Schedules a check. If only a request failed, the check merely confirms that the object is readable.
-    fn suspect(&self, object: ObjectId, is_corrupt: bool) {
+    fn mark_suspect(&self, object: ObjectId, is_corrupt: bool) {
         let mut suspects = self.suspects.borrow_mut();
         let offsets = suspects.entry(object).or_insert(Offset::ZERO..Offset::ZERO);
         if is_corrupt {
@@ -98,19 +98,19 @@ impl Condition {
 /// Returns whether this or an earlier leader has marked the chunk as suspect.
 pub(super) async fn is_suspect<H: RemoteHost>(
     host: &H,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     chunk: &Extent,
-) -> Result<bool, Failure> {
+) -> Result<bool, TieringError> {
     load_markers(host, writer).await?;
-    Ok(writer.condition.suspects.borrow().contains_key(&chunk.object))
+    Ok(writer.damage_state.suspects.borrow().contains_key(&chunk.object))
 }
 
-async fn load_markers<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Result<(), Failure> {
-    let condition = &writer.condition;
-    if condition.markers.borrow().is_none() {
+async fn load_markers<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> Result<(), TieringError> {
+    let state = &writer.damage_state;
+    if state.markers.borrow().is_none() {
         let markers = MarkerKind::Damaged.list(host.remote().bucket()?, Some(writer.log.id())).await?;
-        condition.suspects.borrow_mut().extend(markers.iter().map(|marker| (marker.object, ALL_OFFSETS)));
-        condition.markers.borrow_mut().get_or_insert(markers);
+        state.suspects.borrow_mut().extend(markers.iter().map(|marker| (marker.object, ALL_OFFSETS)));
+        state.markers.borrow_mut().get_or_insert(markers);
     }
     Ok(())
 }
@@ -121,8 +121,8 @@ pub(super) async fn run_checks<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     let (mut marked, mut marked_ms) = (BTreeSet::new(), None);
     while !host.is_closing() {
-        let is_due = |writer: &&Rc<Writer<H::Disk>>| {
-            let Condition { damage, failure, checked_ms, .. } = &writer.condition;
+        let is_due = |writer: &&Rc<ManifestWriter<H::Disk>>| {
+            let DamageState { damage, failure, checked_ms, .. } = &writer.damage_state;
             let has_objects = writer.log.manifest().is_some_and(|manifest| !manifest.extents.is_empty());
             let has_failed = failure.borrow().is_some();
             let interval_ms = settings.retention_interval_ms.min(if has_failed {
@@ -140,26 +140,30 @@ pub(super) async fn run_checks<H: RemoteHost>(host: Rc<H>) {
         {
             (marked, marked_ms) = (markers.iter().map(|marker| marker.id).collect(), Some(host.now_ms()));
             for marker in markers {
-                remote.writers.borrow().get(&marker.id).inspect(|writer| writer.condition.note(marker));
+                remote
+                    .writers
+                    .borrow()
+                    .get(&marker.id)
+                    .inspect(|writer| writer.damage_state.on_marker(marker));
             }
         }
         let due: Vec<_> = remote.writers.borrow().values().filter(is_due).cloned().collect();
         let next = due.into_iter().min_by_key(|writer| {
             let is_urgent =
-                marked.contains(&writer.log.id()) || !writer.condition.suspects.borrow().is_empty();
-            (writer.condition.checked_ms.get(), !is_urgent)
+                marked.contains(&writer.log.id()) || !writer.damage_state.suspects.borrow().is_empty();
+            (writer.damage_state.checked_ms.get(), !is_urgent)
         });
         let mut listed = 0;
         if let Some(writer) = next.filter(|_| probe::check_shared(&*host, &[]).is_ok()) {
             match Box::pin(check(&host, &writer)).await {
                 Ok(checked) => listed = checked.inventory.chunks.len() + checked.inventory.unlisted.len(),
-                Err(error @ (Failure::Bucket(_) | Failure::Log(_) | Failure::Batch(_))) => {
-                    let subject = format!("checking {}", name_of(&writer.log));
-                    remote.note_failure(host.now_ms(), &subject, &error);
-                    writer.condition.failure.replace(Some(format!("{subject}: {error}")));
-                    remote.probe_wanted.wake();
+                Err(error @ (TieringError::Bucket(_) | TieringError::Log(_) | TieringError::Batch(_))) => {
+                    let subject = format!("checking {}", partition_name(&writer.log));
+                    remote.record_failure(host.now_ms(), &subject, &error);
+                    writer.damage_state.failure.replace(Some(format!("{subject}: {error}")));
+                    remote.probe_signal.wake();
                 }
-                Err(_) => writer.condition.checked_ms.set(None),
+                Err(_) => writer.damage_state.checked_ms.set(None),
             }
         }
         host.sleep(settings.ticks(1 + (listed / OBJECTS_PER_TICK) as i64)).await;
@@ -169,44 +173,44 @@ pub(super) async fn run_checks<H: RemoteHost>(host: Rc<H>) {
 /// Compares the partition's objects with its manifest, and repairs what it can.
 pub(super) async fn check<'a, H: RemoteHost>(
     host: &Rc<H>,
-    writer: &'a Writer<H::Disk>,
-) -> Result<Checked<'a>, Failure> {
-    let checking = writer.condition.checking.lock().await;
-    writer.condition.checked_ms.set(Some(host.now_ms()));
+    writer: &'a ManifestWriter<H::Disk>,
+) -> Result<CheckResult<'a>, TieringError> {
+    let check_guard = writer.damage_state.check_lock.lock().await;
+    writer.damage_state.checked_ms.set(Some(host.now_ms()));
     load_markers(&**host, writer).await?;
-    let (mut editing, mut found) = (None, inspect(&**host, writer).await?);
-    if !found.1.damage.is_empty() {
+    let (mut edit_guard, mut inspection) = (None, inspect(&**host, writer).await?);
+    if !inspection.1.damage.is_empty() {
         // Inspect again under the lock, in case retention or compaction dropped the objects concurrently.
-        editing = Some(writer.editing.lock().await);
-        found = inspect(&**host, writer).await?;
-        probe::check_right_bucket(&**host).await?;
-        let repaired = repair::replace_damaged(host, writer, &found.0, &found.1).await;
+        edit_guard = Some(writer.edit_lock.lock().await);
+        inspection = inspect(&**host, writer).await?;
+        probe::check_bucket_identity(&**host).await?;
+        let repaired = repair::replace_damaged(host, writer, &inspection.0, &inspection.1).await;
         if matches!(repaired, Ok(true)) {
-            found = inspect(&**host, writer).await?;
+            inspection = inspect(&**host, writer).await?;
         } else if let Err(error) = repaired {
-            writer.abandon().await;
-            broker_log::warn!(partition = name_of(&writer.log), %error, "cannot replace a damaged chunk");
+            writer.invalidate().await;
+            broker_log::warn!(partition = partition_name(&writer.log), %error, "cannot replace a damaged chunk");
         }
     }
-    publish(&**host, writer, &found.1).await?;
-    writer.condition.failure.take();
-    Ok(Checked { manifest: found.0, inventory: found.1, _locks: (checking, editing) })
+    publish(&**host, writer, &inspection.1).await?;
+    writer.damage_state.failure.take();
+    Ok(CheckResult { manifest: inspection.0, inventory: inspection.1, _locks: (check_guard, edit_guard) })
 }
 
 async fn inspect<H: RemoteHost>(
     host: &H,
-    writer: &Writer<H::Disk>,
-) -> Result<(Rc<Manifest>, Inventory), Failure> {
+    writer: &ManifestWriter<H::Disk>,
+) -> Result<(Rc<Manifest>, Inventory), TieringError> {
     let (manifest, objects) = (writer.current().await?, host.remote().objects(writer.log.id())?);
     let (mut inventory, suspects) =
-        (objects.inventory(&manifest).await?, writer.condition.suspects.borrow().clone());
+        (objects.inventory(&manifest).await?, writer.damage_state.suspects.borrow().clone());
     let mut confirmed = BTreeMap::new();
     for (chunk, offsets) in
         inventory.chunks.iter().filter_map(|chunk| Some((chunk, suspects.get(&chunk.object)?)))
     {
         if inventory.damage.iter().all(|known| known.extent != *chunk) {
             let offsets = offsets.start.max(manifest.log_start)..offsets.end;
-            let mut damage = objects.verify(chunk, offsets, async |_| Ok::<_, Failure>(())).await?;
+            let mut damage = objects.verify(chunk, offsets, async |_| Ok::<_, TieringError>(())).await?;
             damage
                 .iter_mut()
                 .for_each(|damage| damage.offsets.start = damage.offsets.start.max(manifest.log_start));
@@ -221,7 +225,7 @@ async fn inspect<H: RemoteHost>(
         }
     }
     inventory.damage.sort_by_key(|damage| damage.offsets.start);
-    let mut current = writer.condition.suspects.borrow_mut();
+    let mut current = writer.damage_state.suspects.borrow_mut();
     current.retain(|object, offsets| suspects.get(object) != Some(offsets));
     confirmed.append(&mut current);
     *current = confirmed;
@@ -231,24 +235,24 @@ async fn inspect<H: RemoteHost>(
 /// Publishes the damage to the health check and to the other replicas.
 async fn publish<H: RemoteHost>(
     host: &H,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     inventory: &Inventory,
-) -> Result<(), Failure> {
-    let (condition, local_start) = (&writer.condition, writer.log.local_start_offset());
+) -> Result<(), TieringError> {
+    let (state, local_start) = (&writer.damage_state, writer.log.local_start_offset());
     let mut damage = inventory.damage.clone();
     for damage in damage.iter_mut().filter(|damage| damage.offsets.start < local_start) {
         damage.offsets.end = damage.offsets.end.min(local_start);
     }
-    for new in damage.iter().filter(|new| !condition.damage.borrow().contains(new)) {
+    for new in damage.iter().filter(|new| !state.damage.borrow().contains(new)) {
         let (first_offset, last_offset) = (new.offsets.start.0, new.offsets.end.0 - 1);
-        broker_log::error!(partition = name_of(&writer.log), first_offset, last_offset, cause = %new.cause, "tiered records cannot be read");
+        broker_log::error!(partition = partition_name(&writer.log), first_offset, last_offset, cause = %new.cause, "tiered records cannot be read");
     }
-    condition.damage.replace(damage);
+    state.damage.replace(damage);
 
-    let (bucket, mut suspects) = (host.remote().bucket()?, condition.suspects.borrow().clone());
+    let (bucket, mut suspects) = (host.remote().bucket()?, state.suspects.borrow().clone());
     suspects.retain(|_, offsets| !offsets.is_empty());
     suspects.extend(inventory.damage.iter().map(|damage| (damage.extent.object, ALL_OFFSETS)));
-    let known = condition.markers.borrow().clone().unwrap_or_default();
+    let known = state.markers.borrow().clone().unwrap_or_default();
     let (mut kept, obsolete): (Vec<_>, Vec<_>) =
         known.into_iter().partition(|marker| suspects.remove(&marker.object).is_some());
     for object in suspects.into_keys() {
@@ -260,7 +264,7 @@ async fn publish<H: RemoteHost>(
         obsolete.iter().map(|marker| MarkerKind::Damaged.name(marker)).collect(),
     )
     .await?;
-    condition.markers.replace(Some(kept));
+    state.markers.replace(Some(kept));
     Ok(())
 }
 
@@ -289,7 +293,7 @@ pub(super) async fn run_passes<H: RemoteHost>(host: Rc<H>) {
                     let is_retained =
                         writer.log.manifest().is_some_and(|manifest| chunk.end > manifest.log_start);
                     if is_retained && writer.check_leadership().is_ok() && !host.is_closing() {
-                        read(&*host, &writer, &chunk, async |bytes| pace(&*host, bytes).await).await;
+                        scrub_chunk(&*host, &writer, &chunk, async |bytes| pace(&*host, bytes).await).await;
                         pace(&*host, CHUNK_COST_BYTES.min(settings.block_bytes)).await;
                     }
                 }
@@ -306,9 +310,9 @@ fn rotated<T>(host: &impl RemoteHost, mut items: Vec<T>) -> Vec<T> {
 }
 
 /// Reads a chunk and returns whether it is intact. Schedules a check if it is not.
-async fn read<H: RemoteHost>(
+async fn scrub_chunk<H: RemoteHost>(
     host: &H,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     chunk: &Extent,
     pace: impl AsyncFn(usize),
 ) -> bool {
@@ -320,7 +324,7 @@ async fn read<H: RemoteHost>(
         async { host.remote().objects(writer.log.id())?.verify(chunk, ALL_OFFSETS, visit).await }.await;
     let is_intact = verified.as_ref().is_ok_and(Vec::is_empty);
     if !is_intact {
-        writer.condition.suspect(chunk.object, verified.is_ok());
+        writer.damage_state.mark_suspect(chunk.object, verified.is_ok());
     }
     is_intact
 }
@@ -331,8 +335,8 @@ pub async fn verify_from<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
     from: Offset,
-) -> Result<(Option<Offset>, bool), Refusal> {
-    let Some(writer) = log.config().tiering.and_then(|_| Writer::of(&**host, log)) else {
+) -> Result<(Option<Offset>, bool), BackupError> {
+    let Some(writer) = log.config().tiering.and_then(|_| ManifestWriter::for_log(&**host, log)) else {
         return Ok((None, false));
     };
     let manifest = writer.commit(host, |_| Some(Vec::new())).await?;
@@ -343,11 +347,11 @@ pub async fn verify_from<H: RemoteHost>(
     let chunks = pages::chunks(&**host, log.id(), &[*extent]).await.unwrap_or_default();
     let chunk = chunks.iter().find(|chunk| chunk.end > from);
     if let Some(chunk) = chunk
-        && read(&**host, &writer, chunk, async |_| ()).await
+        && scrub_chunk(&**host, &writer, chunk, async |_| ()).await
     {
         // Clear the recorded damage if the object has been restored.
         if writer
-            .condition
+            .damage_state
             .damage
             .borrow()
             .iter()

@@ -15,11 +15,11 @@ use storage::remote::{Archive, Bucket, Downloads, ObjectId, Objects, PointId, Re
 use storage::{MonotonicMs, Offset, ReadError, TopicIdPartition, WakeSignal};
 use tokio::sync::{Mutex, Semaphore};
 
-use super::writer::Writer;
+use super::writer::ManifestWriter;
 use crate::coordinators::Coordinators;
 use crate::node::BrokerInfo;
 use crate::replication::Host;
-use crate::replication::Pace;
+use crate::replication::RateLimiter;
 
 const LOGGER: &str = "broker::remote";
 
@@ -77,13 +77,13 @@ pub struct RemoteSettings {
     /// Whether the controller enables tiering for all topics.
     pub tiers_all_topics: bool,
     /// The node's quota for uploads.
-    pub copy_pace: Pace,
+    pub copy_quota: RateLimiter,
     /// The node's quota for downloads.
-    pub fetch_pace: Pace,
+    pub fetch_quota: RateLimiter,
 }
 
 impl RemoteSettings {
-    pub fn of(info: &BrokerInfo) -> Self {
+    pub fn for_broker(info: &BrokerInfo) -> Self {
         let (config, ms) = (&info.config, |ms: u64| ms.min(i64::MAX as u64 / 2) as i64);
         RemoteSettings {
             tick_ms: ms(config.log_retention_check_interval_ms).clamp(100, 1_000),
@@ -107,8 +107,8 @@ impl RemoteSettings {
             point_retention_ms: ms(config.restore_point_retention_ms),
             base_rounds: 360,
             tiers_all_topics: config.remote_tier_all_topics,
-            copy_pace: info.budgets.remote_copy.clone(),
-            fetch_pace: info.budgets.remote_fetch.clone(),
+            copy_quota: info.budgets.remote_copy.clone(),
+            fetch_quota: info.budgets.remote_fetch.clone(),
         }
     }
 
@@ -128,7 +128,7 @@ impl RemoteSettings {
 
 /// An error that keeps tiered storage from making progress.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum TieringError {
     #[error(transparent)]
     Bucket(#[from] RemoteError),
     #[error("the catalog (__remote_logs) responds with {}", .0.name())]
@@ -146,7 +146,7 @@ pub(super) enum Failure {
     #[error("the broker has not reached the bucket yet; try again")]
     NotProbed,
     #[error("the log has lost records below offset {0} that the bucket has; uploads have stopped")]
-    Forked(Offset),
+    Diverged(Offset),
     #[error("broker {0} has not written to this bucket; all nodes need the same remote_url")]
     NotShared(BrokerId),
     #[error(transparent)]
@@ -158,13 +158,13 @@ pub(super) enum Failure {
 }
 
 /// The tiered storage state of one shard.
-pub struct Remote<H: Host> {
+pub struct RemoteState<H: Host> {
     /// The partitions of `__remote_logs` that the shard leads.
     pub catalogs: Coordinators<H, Catalog>,
     pub(super) settings: RemoteSettings,
     pub(super) backup: super::backup::State<H::Disk>,
     pub(super) health: super::health::Health,
-    pub(super) recovery: super::recovery::State,
+    pub(super) recovery: super::recovery::PointCache,
     /// The time up to which eviction reads have consumed the scrub rate.
     pub(super) eviction_reads_ms: Cell<Option<MonotonicMs>>,
     pub(super) rebuilds: super::jobs::Jobs<super::repair::RebuildPlan>,
@@ -172,17 +172,17 @@ pub struct Remote<H: Host> {
     pub(super) packed_bytes: Counter,
     pub(super) compactions: Counter,
     pub(super) connection: OnceCell<(Rc<dyn Bucket>, Rc<Downloads>)>,
-    pub(super) writers: RefCell<BTreeMap<TopicIdPartition, Rc<Writer<H::Disk>>>>,
+    pub(super) writers: RefCell<BTreeMap<TopicIdPartition, Rc<ManifestWriter<H::Disk>>>>,
     /// The result of the last probe: the brokers that have written to the bucket. `None` before the first
     /// probe.
-    pub(super) probed: RefCell<Option<Result<BTreeSet<BrokerId>, RemoteError>>>,
-    pub(super) probe_wanted: Rc<WakeSignal>,
+    pub(super) probe_result: RefCell<Option<Result<BTreeSet<BrokerId>, RemoteError>>>,
+    pub(super) probe_signal: Rc<WakeSignal>,
     pub(super) upload_memory: Budget,
     pub(super) pacer: super::pacer::Pacer,
     pub(super) transfers: Semaphore,
     pub(super) commands: Semaphore,
     /// Held while the catalog's topic is being created.
-    pub(super) creation: Mutex<()>,
+    pub(super) catalog_creation_lock: Mutex<()>,
     pub(super) uploaded_bytes: Counter,
     pub(super) downloaded_bytes: Counter,
     pub(super) deleted_objects: Counter,
@@ -191,10 +191,10 @@ pub struct Remote<H: Host> {
     pub(super) is_used: Cell<bool>,
 }
 
-impl<H: Host> Remote<H> {
+impl<H: Host> RemoteState<H> {
     /// Creates the state. No work runs until tiered storage is [started](super::start).
     pub fn new(settings: RemoteSettings) -> Self {
-        Remote {
+        RemoteState {
             catalogs: Coordinators::default(),
             connection: OnceCell::new(),
             backup: Default::default(),
@@ -206,13 +206,13 @@ impl<H: Host> Remote<H> {
             packed_bytes: Counter::default(),
             compactions: Counter::default(),
             writers: RefCell::default(),
-            probed: RefCell::default(),
-            probe_wanted: WakeSignal::new(),
+            probe_result: RefCell::default(),
+            probe_signal: WakeSignal::new(),
             upload_memory: Budget::new((settings.memory_bytes / 4).max(settings.part_bytes) as u64),
             pacer: Default::default(),
             transfers: Semaphore::new(TRANSFERS_MAX),
             commands: Semaphore::new(COMMANDS_MAX),
-            creation: Mutex::new(()),
+            catalog_creation_lock: Mutex::new(()),
             uploaded_bytes: Counter::default(),
             downloaded_bytes: Counter::default(),
             deleted_objects: Counter::default(),
@@ -224,8 +224,8 @@ impl<H: Host> Remote<H> {
 
     /// Applies dynamic configs.
     pub fn set_quotas(&self, config: &broker_config::Config) {
-        self.settings.copy_pace.set_rate(config.remote_log_manager_copy_max_bytes_per_second);
-        self.settings.fetch_pace.set_rate(config.remote_log_manager_fetch_max_bytes_per_second);
+        self.settings.copy_quota.set_rate(config.remote_log_manager_copy_max_bytes_per_second);
+        self.settings.fetch_quota.set_rate(config.remote_log_manager_fetch_max_bytes_per_second);
     }
 
     pub(super) fn bucket(&self) -> Result<&dyn Bucket, RemoteError> {
@@ -244,7 +244,7 @@ impl<H: Host> Remote<H> {
         Ok(&self.connection.get().ok_or(RemoteError::NoBucket)?.1)
     }
 
-    pub(super) fn note_failure(&self, now_ms: MonotonicMs, subject: &str, error: &dyn std::fmt::Display) {
+    pub(super) fn record_failure(&self, now_ms: MonotonicMs, subject: &str, error: &dyn std::fmt::Display) {
         broker_log::warn!(subject, %error, "tiered storage has failed; retrying");
         self.failures.increment();
         self.health.last_failure.replace(Some((now_ms, format!("{subject}: {error}"))));
@@ -317,15 +317,15 @@ impl<H: Host> Remote<H> {
 }
 
 /// Waits until `quota` is available, then charges `bytes` to it.
-pub(super) async fn take_quota(host: &impl Host, pace: &Pace, bytes: usize) {
-    while let ms @ 1.. = pace.wait_ms(host.now_ms()) {
+pub(super) async fn acquire_quota(host: &impl Host, quota: &RateLimiter, bytes: usize) {
+    while let ms @ 1.. = quota.wait_ms(host.now_ms()) {
         // Recheck every second, in case the quota is raised.
         host.sleep(Duration::from_millis(ms.min(1_000))).await;
     }
-    pace.took(bytes);
+    quota.consume(bytes);
 }
 
-pub(super) fn name_of(log: &storage::PartitionLog<impl storage::disk::Disk>) -> String {
+pub(super) fn partition_name(log: &storage::PartitionLog<impl storage::disk::Disk>) -> String {
     format!("{}-{}", log.topic(), log.id().partition)
 }
 

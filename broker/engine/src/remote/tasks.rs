@@ -8,8 +8,8 @@ use storage::remote::{Bucket, DownloadHost, Downloads, RemoteError};
 use storage::{MonotonicMs, PartitionLog, TopicIdPartition};
 
 use super::follower::Followers;
-use super::state::{Failure, name_of, take_quota};
-use super::writer::Writer;
+use super::state::{TieringError, acquire_quota, partition_name};
+use super::writer::ManifestWriter;
 use super::{
     RemoteHost, backup, collector, eviction, health, probe, reassigned, recovery, retention, scrub, upload,
 };
@@ -37,7 +37,7 @@ pub fn start<H: RemoteHost>(host: &Rc<H>, bucket: Option<Rc<dyn Bucket>>) {
         host.spawn(Box::pin(scrub::run_checks(Rc::clone(host))));
         host.spawn(Box::pin(scrub::run_passes(Rc::clone(host))));
         if host.shard_id() == crate::controller::CONTROLLER_SHARD {
-            host.spawn(Box::pin(backup::duty::run(Rc::clone(host))));
+            host.spawn(Box::pin(backup::scheduler::run(Rc::clone(host))));
             host.spawn(Box::pin(backup::lease::run(Rc::clone(host))));
             host.spawn(Box::pin(backup::verify::scrub_packs(Rc::clone(host))));
             host.spawn(Box::pin(health::watch_points(Rc::clone(host))));
@@ -52,7 +52,7 @@ async fn run<H: RemoteHost>(host: Rc<H>) {
     let (mut followers, mut ticked_ms) = (Followers::default(), host.now_ms());
     while !host.is_closing() {
         let (logs, now_ms) = (host.store().tiered_logs(), host.now_ms());
-        followers.tick(&host, logs.iter().filter(|log| Writer::of(&*host, log).is_none()));
+        followers.tick(&host, logs.iter().filter(|log| ManifestWriter::for_log(&*host, log).is_none()));
         remote.writers.borrow_mut().retain(|id, writer| {
             writer.check_leadership().is_ok()
                 && host.store().partition(id).is_some_and(|log| log.is_same(&writer.log))
@@ -60,8 +60,8 @@ async fn run<H: RemoteHost>(host: Rc<H>) {
         let due: Vec<_> =
             remote.writers.borrow().values().filter(|writer| is_due(&*host, writer)).cloned().collect();
         for writer in due {
-            writer.resumes_ms.set(MonotonicMs::NEVER);
-            host.spawn(Box::pin(lead(Rc::clone(&host), writer)));
+            writer.resume_at_ms.set(MonotonicMs::NEVER);
+            host.spawn(Box::pin(run_leader_task(Rc::clone(&host), writer)));
         }
         if now_ms - ticked_ms >= remote.settings.tick_ms {
             ticked_ms = now_ms;
@@ -70,7 +70,7 @@ async fn run<H: RemoteHost>(host: Rc<H>) {
         }
         if remote.bucket().is_err() {
             let is_needed = logs.iter().any(|log| log.config().tiering.is_some());
-            remote.probed.replace(is_needed.then_some(Err(RemoteError::NoBucket)));
+            remote.probe_result.replace(is_needed.then_some(Err(RemoteError::NoBucket)));
         }
         remote.is_used.set(remote.is_used.get() || !logs.is_empty());
         drop(logs);
@@ -85,9 +85,9 @@ async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-fn is_due<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> bool {
+fn is_due<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> bool {
     let now_ms = host.now_ms();
-    now_ms >= writer.resumes_ms.get()
+    now_ms >= writer.resume_at_ms.get()
         && match writer.log.manifest() {
             _ if writer.log.config().tiering.is_none() => !writer.is_removed.get(),
             None => true,
@@ -103,27 +103,34 @@ fn is_due<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> bool {
         }
 }
 
-async fn lead<H: RemoteHost>(host: Rc<H>, writer: Rc<Writer<H::Disk>>) {
-    let (remote, result) = (host.remote(), work(&host, &writer).await);
+async fn run_leader_task<H: RemoteHost>(host: Rc<H>, writer: Rc<ManifestWriter<H::Disk>>) {
+    let (remote, result) = (host.remote(), maintain_log(&host, &writer).await);
     let failures = if result.is_ok() { 0 } else { writer.failures.get().saturating_add(1) };
     writer.failures.set(failures);
-    let pause_ticks =
-        if failures > TOLERATED_FAILURES && !matches!(result, Err(Failure::Catalog(_))) { 10 } else { 0 };
-    writer.resumes_ms.set(host.now_ms() + pause_ticks * remote.settings.tick_ms);
+    let backoff_ticks = if failures > TOLERATED_FAILURES && !matches!(result, Err(TieringError::Catalog(_))) {
+        10
+    } else {
+        0
+    };
+    writer.resume_at_ms.set(host.now_ms() + backoff_ticks * remote.settings.tick_ms);
     let Err(failure) = result else { return };
-    if matches!(failure, Failure::Bucket(_)) {
-        remote.probe_wanted.wake();
+    if matches!(failure, TieringError::Bucket(_)) {
+        remote.probe_signal.wake();
     }
-    if failures > TOLERATED_FAILURES || matches!(failure, Failure::Bucket(_) | Failure::Forked(_)) {
-        remote.note_failure(host.now_ms(), &name_of(&writer.log), &failure);
+    if failures > TOLERATED_FAILURES || matches!(failure, TieringError::Bucket(_) | TieringError::Diverged(_))
+    {
+        remote.record_failure(host.now_ms(), &partition_name(&writer.log), &failure);
     }
 }
 
-async fn work<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
+async fn maintain_log<H: RemoteHost>(
+    host: &Rc<H>,
+    writer: &ManifestWriter<H::Disk>,
+) -> Result<(), TieringError> {
     while writer.log.config().tiering.is_some() {
         if writer.log.manifest().is_some_and(|manifest| manifest.end < writer.log.local_start_offset()) {
             // Reopening the manifest searches the bucket for the records in the gap.
-            writer.abandon().await;
+            writer.invalidate().await;
         }
         writer.commit(host, |_| Some(Vec::new())).await?;
         eviction::evict_damaged(host, writer).await?;
@@ -168,18 +175,18 @@ impl<H: RemoteHost> DownloadHost for Downloader<H> {
     fn admit(&self, bytes: usize) -> LocalBoxFuture<'static, ()> {
         let host = self.host();
         host.remote().downloaded_bytes.add(bytes as u64);
-        Box::pin(async move { take_quota(&*host, &host.remote().settings.fetch_pace, bytes).await })
+        Box::pin(async move { acquire_quota(&*host, &host.remote().settings.fetch_quota, bytes).await })
     }
 
     fn wake(&self, id: TopicIdPartition) {
         self.host().store().partition(&id).iter().for_each(PartitionLog::wake_readers);
     }
 
-    fn failed(&self, id: TopicIdPartition, error: &RemoteError) {
+    fn on_failure(&self, id: TopicIdPartition, error: &RemoteError) {
         let host = self.host();
         if let Some(log) = host.store().partition(&id) {
-            host.remote().note_failure(host.now_ms(), &name_of(&log), error);
-            scrub::suspect(&*host, id, error);
+            host.remote().record_failure(host.now_ms(), &partition_name(&log), error);
+            scrub::on_read_error(&*host, id, error);
         }
     }
 }

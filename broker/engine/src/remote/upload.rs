@@ -9,14 +9,14 @@ use coord::remote::Catalog;
 use storage::remote::{ChunkBuilder, Extent, Manifest, ObjectId};
 use storage::{LeaderEpoch, Offset, PartitionLog};
 
-use super::output::Output;
-use super::state::{Failure, new_nonce, take_quota};
-use super::writer::Writer;
+use super::object_writer::ObjectWriter;
+use super::state::{TieringError, acquire_quota, new_nonce};
+use super::writer::ManifestWriter;
 use super::{RemoteHost, pages, probe};
 use crate::coordinators::CoordinatorHost;
 
 /// Returns the end offset of the records to upload, if an upload is due.
-pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Option<Offset> {
+pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> Option<Offset> {
     let (settings, log) = (&host.remote().settings, &writer.log);
     let (start, end) = (log.manifest()?.end, log.uploadable_end(host.wall_clock_ms().0));
     if start >= end || start < log.local_start_offset() {
@@ -28,7 +28,7 @@ pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Opti
     let since_ms = writer.waiting_since_ms.get().unwrap_or(host.now_ms());
     writer.waiting_since_ms.set(Some(since_ms));
     let waited_ms = host.now_ms() - since_ms;
-    let enough = if waited_ms >= settings.upload_interval_ms || log.is_cut() {
+    let min_bytes = if waited_ms >= settings.upload_interval_ms || log.is_cut() {
         settings.part_bytes
     } else {
         settings.chunk_bytes
@@ -36,7 +36,7 @@ pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Opti
     let is_due = log.needed_tiered_end() > start
         || waited_ms >= settings.upload_delay_max_ms
         || waited_ms >= span_max_ms(&log.config())
-        || log.available_bytes(start, end, enough).is_ok_and(|bytes| bytes >= enough);
+        || log.available_bytes(start, end, min_bytes).is_ok_and(|bytes| bytes >= min_bytes);
     is_due.then_some(end)
 }
 
@@ -51,14 +51,14 @@ fn span_max_ms(config: &storage::LogConfig) -> i64 {
 /// Uploads one chunk of the records below `end`, and adds it to the manifest.
 pub(super) async fn upload<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     manifest: &Manifest,
     end: Offset,
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     let transfer = host.remote().transfers.acquire().await;
     probe::check_shared(
         &**host,
-        &host.partition_state(&writer.log.id()).ok_or(Failure::Outdated)?.in_sync_replicas,
+        &host.partition_state(&writer.log.id()).ok_or(TieringError::Outdated)?.in_sync_replicas,
     )?;
     let mut added = add_chunk(host, writer, manifest, end).await;
     drop(transfer);
@@ -66,7 +66,7 @@ pub(super) async fn upload<H: RemoteHost>(
         added = pages::shorten(host, writer).await;
     }
     if added.is_err() {
-        writer.abandon().await;
+        writer.invalidate().await;
     }
     added
 }
@@ -75,11 +75,11 @@ pub(super) async fn upload<H: RemoteHost>(
 /// epoch of its last batch.
 pub(super) async fn write_chunk<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     object: ObjectId,
     offsets: Range<Offset>,
     max_bytes: u64,
-) -> Result<(Extent, LeaderEpoch), Failure> {
+) -> Result<(Extent, LeaderEpoch), TieringError> {
     let (extent, last_epoch, output) =
         stage_chunk(host, &writer.log, object, offsets, max_bytes, || writer.check_leadership()).await?;
     let finished = output.finish().await;
@@ -91,12 +91,12 @@ pub(super) async fn write_chunk<H: RemoteHost>(
 
 /// Re-uploads a damaged chunk under the same name, which also repairs it for clones and restore points.
 /// Returns false if the log does not yield an identical extent.
-pub(super) async fn write_again<H: RemoteHost>(
+pub(super) async fn reupload<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
     chunk: &Extent,
-    check: impl Fn() -> Result<(), Failure>,
-) -> Result<bool, Failure> {
+    check: impl Fn() -> Result<(), TieringError>,
+) -> Result<bool, TieringError> {
     let is_local = log.local_start_offset() <= chunk.start && chunk.end <= log.offsets().log_end_offset;
     if !is_local || chunk.is_page || chunk.is_lost() {
         return Ok(false);
@@ -118,18 +118,18 @@ async fn stage_chunk<'a, H: RemoteHost>(
     object: ObjectId,
     offsets: Range<Offset>,
     max_bytes: u64,
-    check: impl Fn() -> Result<(), Failure>,
-) -> Result<(Extent, LeaderEpoch, Output<'a, H>), Failure> {
+    check: impl Fn() -> Result<(), TieringError>,
+) -> Result<(Extent, LeaderEpoch, ObjectWriter<'a, H>), TieringError> {
     let (settings, Range { start, end }) = (&host.remote().settings, offsets);
     let mut chunk = ChunkBuilder::new(object, start, settings.block_bytes as u32, host.wall_clock_ms().0);
-    let (mut output, mut next) = (Output::new(&**host, object.name(log.id())), start);
+    let (mut output, mut next) = (ObjectWriter::new(&**host, object.name(log.id())), start);
     while next < end && !chunk.is_full(max_bytes) {
         check()?;
         let read = log.read_for_replica(next, end, settings.block_bytes, true).await?;
         if read.bytes == 0 {
             break;
         }
-        take_quota(&**host, &settings.copy_pace, read.bytes).await;
+        acquire_quota(&**host, &settings.copy_quota, read.bytes).await;
         next = read.next_offset;
         for batch in read.slices.iter().flat_map(|slice| protocol::records::iter_batches(slice)) {
             // Only replicas need leader epoch placeholders, and they never replicate from chunks.
@@ -143,7 +143,7 @@ async fn stage_chunk<'a, H: RemoteHost>(
         CoordinatorHost::<Catalog>::yield_now(&**host).await;
     }
     if chunk.extent().bytes == 0 {
-        return Err(Failure::Outdated);
+        return Err(TieringError::Outdated);
     }
     let last_epoch = chunk.last_epoch();
     let (extent, footer) = log.finish_chunk(chunk).await?;
@@ -153,17 +153,17 @@ async fn stage_chunk<'a, H: RemoteHost>(
 
 async fn add_chunk<H: RemoteHost>(
     host: &Rc<H>,
-    writer: &Writer<H::Disk>,
+    writer: &ManifestWriter<H::Disk>,
     manifest: &Manifest,
     end: Offset,
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     let (log, object, max_bytes) =
         (&writer.log, manifest.object(new_nonce(&**host)), host.remote().settings.chunk_bytes);
     let (extent, last_epoch) = write_chunk(host, writer, object, manifest.end..end, max_bytes as u64).await?;
     if host.image().is_deleted(log.id().topic_id) {
         // The catalog may have emptied the deleted topic's directory already.
         host.remote().bucket()?.delete(&[object.name(log.id())]).await?;
-        return Err(Failure::Outdated);
+        return Err(TieringError::Outdated);
     }
     writer.commit(host, |manifest| manifest.add(extent, last_epoch).map(|()| Vec::new())).await?;
     host.remote().uploaded_bytes.add(extent.bytes);

@@ -12,20 +12,20 @@ use storage::remote::{Manifest, ObjectId};
 use storage::{LeaderEpoch, MonotonicMs, Offset, PartitionLog};
 use tokio::sync::Mutex;
 
-use super::state::Failure;
+use super::state::TieringError;
 use super::{RemoteHost, catalog, recovery, scrub};
 
 const LOGGER: &str = "broker::remote";
 
 /// The tiering state of a partition's leader for one leader epoch.
-pub(super) struct Writer<D: Disk> {
+pub(super) struct ManifestWriter<D: Disk> {
     pub log: PartitionLog<D>,
     pub epoch: LeaderEpoch,
-    pub condition: scrub::Condition,
+    pub damage_state: scrub::DamageState,
     /// Held while a catalog command is in flight.
-    lock: Mutex<()>,
+    command_lock: Mutex<()>,
     /// Held while listed chunks are moved, replaced or removed.
-    pub editing: Mutex<()>,
+    pub edit_lock: Mutex<()>,
     pub next_compaction_ms: Cell<MonotonicMs>,
     /// The flushes that clones are waiting for, by token: the target offset and the start time.
     pub flushes: RefCell<BTreeMap<u64, (Offset, MonotonicMs)>>,
@@ -34,7 +34,7 @@ pub(super) struct Writer<D: Disk> {
     /// Whether tiering is disabled and the manifest's removal is complete.
     pub is_removed: Cell<bool>,
     /// The earliest time of the next leader task. `NEVER` while one is running.
-    pub resumes_ms: Cell<MonotonicMs>,
+    pub resume_at_ms: Cell<MonotonicMs>,
     /// The number of consecutive failures of the leader task.
     pub failures: Cell<u32>,
     pub next_retention_ms: Cell<MonotonicMs>,
@@ -44,27 +44,27 @@ pub(super) struct Writer<D: Disk> {
     pub waiting_since_ms: Cell<Option<MonotonicMs>>,
 }
 
-impl<D: Disk> Writer<D> {
+impl<D: Disk> ManifestWriter<D> {
     /// Returns the log's writer, creating it if necessary. `None` unless this broker is the leader.
-    pub fn of(host: &impl RemoteHost<Disk = D>, log: &PartitionLog<D>) -> Option<Rc<Self>> {
-        let (epoch, mut writers) = (log.led_in()?, host.remote().writers.borrow_mut());
-        if let Some(known) =
-            writers.get(&log.id()).filter(|known| known.epoch == epoch && known.log.is_same(log))
+    pub fn for_log(host: &impl RemoteHost<Disk = D>, log: &PartitionLog<D>) -> Option<Rc<Self>> {
+        let (epoch, mut writers) = (log.leadership_epoch()?, host.remote().writers.borrow_mut());
+        if let Some(existing) =
+            writers.get(&log.id()).filter(|existing| existing.epoch == epoch && existing.log.is_same(log))
         {
-            return Some(Rc::clone(known));
+            return Some(Rc::clone(existing));
         }
-        let writer = Rc::new(Writer {
+        let writer = Rc::new(ManifestWriter {
             log: log.clone(),
             epoch,
-            condition: scrub::Condition::default(),
+            damage_state: scrub::DamageState::default(),
             next_verification_ms: Cell::new(host.now_ms()),
-            lock: Mutex::new(()),
-            editing: Mutex::new(()),
+            command_lock: Mutex::new(()),
+            edit_lock: Mutex::new(()),
             next_compaction_ms: Cell::new(host.now_ms()),
             flushes: RefCell::default(),
             is_open: Cell::new(false),
             is_removed: Cell::new(false),
-            resumes_ms: Cell::new(host.now_ms()),
+            resume_at_ms: Cell::new(host.now_ms()),
             failures: Cell::new(0),
             next_retention_ms: Cell::new(host.now_ms()),
             waiting_since_ms: Cell::new(None),
@@ -73,8 +73,8 @@ impl<D: Disk> Writer<D> {
         Some(writer)
     }
 
-    pub fn check_leadership(&self) -> Result<(), Failure> {
-        (self.log.led_in() == Some(self.epoch)).then_some(()).ok_or(Failure::Outdated)
+    pub fn check_leadership(&self) -> Result<(), TieringError> {
+        (self.log.leadership_epoch() == Some(self.epoch)).then_some(()).ok_or(TieringError::Outdated)
     }
 
     /// Returns whether the log may have lost its tail and has no other replica.
@@ -93,10 +93,10 @@ impl<D: Disk> Writer<D> {
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
         command: Command,
-    ) -> Result<Option<Manifest>, Failure> {
+    ) -> Result<Option<Manifest>, TieringError> {
         self.check_leadership()?;
         self.is_open.set(false);
-        let manifest = catalog::send(host, self.log.id(), command).await.map_err(Failure::Catalog)?;
+        let manifest = catalog::send(host, self.log.id(), command).await.map_err(TieringError::Catalog)?;
         self.check_leadership().map(|()| manifest)
     }
 
@@ -119,57 +119,61 @@ impl<D: Disk> Writer<D> {
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
         initial: Manifest,
-    ) -> Result<Manifest, Failure> {
+    ) -> Result<Manifest, TieringError> {
         self.is_removed.set(false);
-        self.send(host, Command::Open(initial)).await?.ok_or(Failure::Outdated)
+        self.send(host, Command::Open(initial)).await?.ok_or(TieringError::Outdated)
     }
 
-    async fn open(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<Rc<Manifest>, Failure> {
+    async fn open(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<Rc<Manifest>, TieringError> {
         if let Some(manifest) = self.log.manifest().filter(|_| self.is_open.get()) {
             return Ok(manifest);
         }
         if host.remote().catalogs.topic().is_none() {
-            let _creating = host.remote().creation.lock().await;
-            host.create_catalog().await.map_err(Failure::Catalog)?;
+            let _guard = host.remote().catalog_creation_lock.lock().await;
+            host.create_catalog().await.map_err(TieringError::Catalog)?;
         }
         let initial = recovery::check_catalog(host, self).await?;
         let manifest = self.fence_others(host, initial).await?;
         if manifest.end < self.log.local_start_offset() {
             // The catalog has changed since it was checked.
-            return Err(Failure::Outdated);
+            return Err(TieringError::Outdated);
         }
         if self.log.is_unverified() {
-            self.verify(host, &manifest).await?;
+            self.reconcile(host, &manifest).await?;
         }
         if self.has_lost_end() && self.log.offsets().log_end_offset < manifest.end {
             // The only replica has lost its tail. The log stays marked incomplete, but regains the records in
             // the bucket.
             host.store().restart_with(&self.log.id(), manifest.end, &Seed::at_end_of(&manifest)).await?;
         }
-        if !self.log.continues(manifest.end, manifest.last_epoch) {
-            return Err(Failure::Forked(manifest.end));
+        if !self.log.matches_remote_history(manifest.end, manifest.last_epoch) {
+            return Err(TieringError::Diverged(manifest.end));
         }
         let manifest = self.install(manifest);
-        crate::replication::replicas::log_start_moved(host, &self.log.id());
+        crate::replication::replicas::on_log_start_changed(host, &self.log.id());
         Ok(manifest)
     }
 
     /// Reconciles the log with the bucket, which is authoritative after an unclean election. A log that lacks
     /// the tiered end restarts there.
-    async fn verify(&self, host: &Rc<impl RemoteHost<Disk = D>>, manifest: &Manifest) -> Result<(), Failure> {
+    async fn reconcile(
+        &self,
+        host: &Rc<impl RemoteHost<Disk = D>>,
+        manifest: &Manifest,
+    ) -> Result<(), TieringError> {
         let id = self.log.id();
-        let _pause = crate::replication::replicas::pause(host, id).ok_or(Failure::Outdated)?;
-        if !self.log.continues(manifest.end, manifest.last_epoch) {
+        let _pause = crate::replication::replicas::pause(host, id).ok_or(TieringError::Outdated)?;
+        if !self.log.matches_remote_history(manifest.end, manifest.last_epoch) {
             broker_log::info!(partition = %id, offset = manifest.end.0, "starting the log at the end of tiered storage");
             host.store().restart_with(&id, manifest.end, &Seed::at_end_of(manifest)).await?;
-            host.witness_loaded(&self.log).await;
+            host.on_log_loaded(&self.log).await;
         }
         self.check_leadership().map(|()| self.start_leading(host))
     }
 
     fn start_leading(&self, host: &Rc<impl RemoteHost<Disk = D>>) {
         self.log.set_verified();
-        crate::metadata::replicas::tell_again(host, self.log.id());
+        crate::metadata::replicas::refresh_partition(host, self.log.id());
     }
 
     /// Commits a change to the manifest. `change` returns the objects that it dropped, or `None` if it no
@@ -178,47 +182,47 @@ impl<D: Disk> Writer<D> {
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
         change: impl FnOnce(&mut Manifest) -> Option<Vec<ObjectId>>,
-    ) -> Result<Rc<Manifest>, Failure> {
-        let _lock = self.lock.lock().await;
+    ) -> Result<Rc<Manifest>, TieringError> {
+        let _lock = self.command_lock.lock().await;
         let old = Box::pin(self.open(host)).await?;
         let mut new = Manifest::clone(&old);
-        let garbage = change(&mut new).ok_or(Failure::Outdated)?;
+        let garbage = change(&mut new).ok_or(TieringError::Outdated)?;
         if new == *old {
             return Ok(old);
         }
         new.revision += 1;
-        Ok(self.install(self.send(host, Command::Update(new, garbage)).await?.ok_or(Failure::Outdated)?))
+        Ok(self.install(self.send(host, Command::Update(new, garbage)).await?.ok_or(TieringError::Outdated)?))
     }
 
     /// Returns the open manifest, which matches the catalog's unless a later leader has opened it.
-    pub async fn current(&self) -> Result<Rc<Manifest>, Failure> {
+    pub async fn current(&self) -> Result<Rc<Manifest>, TieringError> {
         if self.failures.get() > 0 && !self.is_open.get() {
-            return Err(Failure::Outdated);
+            return Err(TieringError::Outdated);
         }
-        let _lock = self.lock.lock().await;
+        let _lock = self.command_lock.lock().await;
         self.check_leadership()?;
-        self.log.manifest().filter(|_| self.is_open.get()).ok_or(Failure::Outdated)
+        self.log.manifest().filter(|_| self.is_open.get()).ok_or(TieringError::Outdated)
     }
 
     /// Forces the next command to reopen the manifest with a new writer number, which orphans uploaded
     /// objects that were not added.
-    pub async fn abandon(&self) {
-        let _lock = self.lock.lock().await;
+    pub async fn invalidate(&self) {
+        let _lock = self.command_lock.lock().await;
         self.is_open.set(false);
     }
 
     /// Deletes the remote part of a log whose tiering was disabled. Keeps the chunks unless the tiering epoch
     /// has increased, because the metadata may only be missing the record that enabled tiering.
-    pub async fn remove(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<(), Failure> {
-        let _lock = self.lock.lock().await;
+    pub async fn remove(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<(), TieringError> {
+        let _lock = self.command_lock.lock().await;
         self.log.set_manifest(None);
         if host.remote().catalogs.topic().is_some()
-            && let Some(known) = self.send(host, Command::Describe).await?
-            && (known.tiering_epoch < self.log.config().tiering_epoch || known.extents.is_empty())
+            && let Some(existing) = self.send(host, Command::Describe).await?
+            && (existing.tiering_epoch < self.log.config().tiering_epoch || existing.extents.is_empty())
         {
             let emptied = self.fence_others(host, self.new_manifest(&**host, Offset::ZERO)).await?;
             if !emptied.extents.is_empty() {
-                return Err(Failure::Outdated);
+                return Err(TieringError::Outdated);
             }
             self.send(host, Command::Remove(emptied)).await?;
         }
@@ -240,7 +244,7 @@ pub async fn delete_records<H: RemoteHost>(
     let mut before = if before.0 == -1 { high_watermark } else { before };
     let is_tiered = log.config().tiering.is_some() && (Offset::ZERO..=high_watermark).contains(&before);
     if is_tiered {
-        let writer = Writer::of(&**host, log).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let writer = ManifestWriter::for_log(&**host, log).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let raise = |manifest: &mut Manifest| {
             manifest.raise_log_start(before);
             Some(Vec::new())

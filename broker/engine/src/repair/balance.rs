@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coord::metadata::balance::{Placed, Plan, Racks, Room};
+use coord::metadata::balance::{DiskBudget, PartitionPlacement, Plan, Racks};
 use coord::metadata::decide::{
     Move, cancel_moves, is_settled, placement, racks, replace_replicas, start_moves,
 };
 use coord::types::BrokerId;
 use storage::MonotonicMs;
 
-use super::sizes::{self, Sizes};
+use super::sizes::{self, PartitionSizes};
 use crate::controller::{AutoRebalance, Controller, ControllerHost, millis};
 
 const LOGGER: &str = "broker::repair::balance";
@@ -20,7 +20,7 @@ const LOGGER: &str = "broker::repair::balance";
 /// The maximum interval between attempts to start new moves.
 const TICK: Duration = Duration::from_secs(1);
 /// The number of planner steps between yields to the shard's other tasks.
-const STEPS_AT_ONCE: usize = 8;
+const STEPS_PER_YIELD: usize = 8;
 const PLANNING_PAUSE: Duration = Duration::from_millis(1);
 
 /// The rebalancing state of the active controller, which is reset in each term.
@@ -28,7 +28,7 @@ const PLANNING_PAUSE: Duration = Duration::from_millis(1);
 struct Balancer {
     /// The time at which each broker was first observed as fenced, by broker id and epoch.
     fenced_since: BTreeMap<(BrokerId, i64), MonotonicMs>,
-    usage: Option<(Sizes, Room)>,
+    usage: Option<(PartitionSizes, DiskBudget)>,
     planned: VecDeque<Move>,
     next_plan_ms: MonotonicMs,
 }
@@ -56,7 +56,7 @@ impl Balancer {
         controller: &Controller<H>,
         settings: AutoRebalance,
     ) -> Option<()> {
-        let (fenced, full): (Vec<_>, BTreeSet<BrokerId>) = controller.look(|image, sessions| {
+        let (fenced, full): (Vec<_>, BTreeSet<BrokerId>) = controller.inspect(|image, sessions| {
             let fenced = image.brokers().filter(|broker| broker.fenced);
             (fenced.map(|broker| (broker.id, broker.broker_epoch)).collect(), sessions.full().brokers())
         })?;
@@ -68,31 +68,32 @@ impl Balancer {
         let dead: BTreeSet<BrokerId> = dead.map(|((id, _), _)| *id).collect();
         if !(full.is_empty() && dead.is_empty())
             && let (partitions @ 1.., _) =
-                controller.commit_view(|view| Ok(cancel_moves(view, &full))).await.ok()?
+                controller.commit_with_view(|view| Ok(cancel_moves(view, &full))).await.ok()?
         {
             broker_log::warn!(partitions, "canceled reassignments to brokers that are full or unregistered");
         }
         // Sizes are measured while no move is in progress. New moves are then deducted from the free space.
         let is_due = self.planned.is_empty() && now_ms >= self.next_plan_ms;
-        let racks = controller.look(|image, _| (is_due && is_settled(image)).then(|| racks(image)))?;
+        let racks = controller.inspect(|image, _| (is_due && is_settled(image)).then(|| racks(image)))?;
         // A new controller cannot wait for a long move before it replaces a dead broker.
         let is_urgent = is_due && self.usage.is_none() && !dead.is_empty();
         if racks.is_some() || is_urgent {
             self.next_plan_ms = now_ms + millis(settings.interval);
-            let up: Vec<BrokerId> = controller.look(|image, _| {
+            let unfenced: Vec<BrokerId> = controller.inspect(|image, _| {
                 image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
             })?;
-            self.usage = sizes::collect(shard, &up, settings.reserve_bytes).await;
+            self.usage = sizes::collect(shard, &unfenced, settings.reserve_bytes).await;
         }
-        let (sizes, room) = self.usage.as_mut()?;
-        let cordoned: Vec<BrokerId> = controller.look(|image, _| {
+        let (sizes, capacity) = self.usage.as_mut()?;
+        let cordoned: Vec<BrokerId> = controller.inspect(|image, _| {
             image.brokers().map(|broker| broker.id).filter(|id| image.is_cordoned(*id)).collect()
         })?;
-        full.iter().chain(&cordoned).for_each(|id| room.set(id.0, 0, 0, 0));
+        full.iter().chain(&cordoned).for_each(|id| capacity.set(id.0, 0, 0, 0));
         if !dead.is_empty() {
-            let size = |topic: &str, partition| sizes.of(topic, partition);
-            let replaced = controller
-                .commit_view(|view| Ok(replace_replicas(view, &dead, room, size, settings.moves_max)));
+            let size = |topic: &str, partition| sizes.get(topic, partition);
+            let replaced = controller.commit_with_view(|view| {
+                Ok(replace_replicas(view, &dead, capacity, size, settings.moves_max))
+            });
             if let (partitions @ 1.., _) = replaced.await.ok()? {
                 let brokers: Vec<i32> = dead.iter().map(|id| id.0).collect();
                 broker_log::warn!(
@@ -103,10 +104,12 @@ impl Balancer {
                 self.planned.clear();
                 return Some(());
             }
-            let is_on_dead = |placed: &Placed| placed.replicas.iter().any(|id| dead.contains(&BrokerId(*id)));
+            let is_on_dead = |partition: &PartitionPlacement| {
+                partition.replicas.iter().any(|id| dead.contains(&BrokerId(*id)))
+            };
             if racks.is_some()
                 && let partitions @ 1.. =
-                    controller.look(|image, _| placement(image).into_iter().filter(is_on_dead).count())?
+                    controller.inspect(|image, _| placement(image).into_iter().filter(is_on_dead).count())?
             {
                 broker_log::warn!(
                     partitions,
@@ -120,14 +123,14 @@ impl Balancer {
             return None;
         }
         if let Some(racks) = &racks {
-            let mut placed = controller.look(|image, _| placement(image))?;
-            placed.retain(|placed| placed.replicas.iter().all(|id| racks.contains_key(id)));
-            placed.iter_mut().for_each(|placed| placed.bytes = sizes.of(&placed.topic, placed.partition));
-            self.planned = plan(&**shard, placed, racks, room).await;
+            let mut placements = controller.inspect(|image, _| placement(image))?;
+            placements.retain(|entry| entry.replicas.iter().all(|id| racks.contains_key(id)));
+            placements.iter_mut().for_each(|entry| entry.bytes = sizes.get(&entry.topic, entry.partition));
+            self.planned = plan(&**shard, placements, racks, capacity).await;
         }
         if !self.planned.is_empty() {
-            let started =
-                controller.commit_view(|view| Ok(start_moves(view, &mut self.planned, settings.moves_max)));
+            let started = controller
+                .commit_with_view(|view| Ok(start_moves(view, &mut self.planned, settings.moves_max)));
             started.await.ok()?;
         }
         Some(())
@@ -136,16 +139,16 @@ impl Balancer {
 
 async fn plan(
     shard: &impl ControllerHost,
-    before: Vec<Placed>,
+    before: Vec<PartitionPlacement>,
     racks: &Racks,
-    room: &mut Room,
+    capacity: &mut DiskBudget,
 ) -> VecDeque<Move> {
-    let mut plan = Plan::new(&before, racks, room.clone());
-    while (0..STEPS_AT_ONCE).all(|_| plan.step()) {
+    let mut plan = Plan::new(&before, racks, capacity.clone());
+    while (0..STEPS_PER_YIELD).all(|_| plan.step()) {
         shard.sleep(PLANNING_PAUSE).await;
     }
     let after;
-    (after, *room) = plan.finish();
+    (after, *capacity) = plan.finish();
     let changes = before.into_iter().zip(after).filter(|(from, to)| from != to);
     let moves: VecDeque<Move> = changes.map(|(from, to)| Move { from, to: to.replicas }).collect();
     if !moves.is_empty() {

@@ -9,8 +9,8 @@
 //!
 //! Repairs need format version 2. Before that, damage is only detected.
 
-mod accept;
 mod balance;
+mod loss;
 mod peers;
 mod report;
 mod restore;
@@ -20,7 +20,7 @@ use std::rc::Rc;
 
 use crate::controller::{CONTROLLER_SHARD, ControllerHost};
 
-pub use accept::{Loss, accept_loss};
+pub use loss::{LossRequest, accept_loss};
 
 /// Reports the damage found while opening the logs, and starts the shard's repair tasks. Must precede the
 /// broker's first heartbeat, because a replica that has lost its tail may be an eligible leader until it is

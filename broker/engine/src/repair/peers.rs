@@ -15,12 +15,12 @@ use protocol::messages::read_replica::{ReadReplicaRequest, ReadReplicaResponse};
 use protocol::records::iter_batches;
 use protocol::wire::Records;
 use protocol::{ApiKey, ErrorCode, Message};
-use storage::partition::{Fetched, RecordSource};
+use storage::partition::{RecordSource, RepairFetch};
 use storage::{LeaderEpoch, Offset, PartitionLog, ReadError, TopicIdPartition};
 
 use super::sizes;
 use crate::controller::ControllerHost;
-use crate::links::asking::{AskedNodes, request_frame, response_in, serve_requests};
+use crate::links::rpc::{RpcClient, decode_response_frame, request_frame, serve_requests};
 
 const VERSION: i16 = 0;
 const READ_BYTES: usize = 1 << 20;
@@ -29,40 +29,45 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The other replicas of a log, for one attempt to repair it.
 pub(super) struct Peers<'a, H: ControllerHost> {
     shard: &'a Rc<H>,
-    links: &'a AskedNodes<H::PeerLink>,
+    links: &'a RpcClient<H::PeerLink>,
     log: &'a PartitionLog<H::Disk>,
     /// The peers that did not respond. They get no further requests.
-    silent: RefCell<BTreeSet<BrokerId>>,
+    unresponsive: RefCell<BTreeSet<BrokerId>>,
     /// The peers that returned an error, and may have the records.
     failed: RefCell<BTreeSet<BrokerId>>,
 }
 
 impl<'a, H: ControllerHost> Peers<'a, H> {
-    pub fn new(shard: &'a Rc<H>, links: &'a AskedNodes<H::PeerLink>, log: &'a PartitionLog<H::Disk>) -> Self {
-        Peers { shard, links, log, silent: RefCell::default(), failed: RefCell::default() }
+    pub fn new(shard: &'a Rc<H>, links: &'a RpcClient<H::PeerLink>, log: &'a PartitionLog<H::Disk>) -> Self {
+        Peers { shard, links, log, unresponsive: RefCell::default(), failed: RefCell::default() }
     }
 
     /// Returns the replicas that could not be read, and so may have the missing records.
     pub fn uncertain(&self) -> Vec<BrokerId> {
-        self.silent.borrow().union(&self.failed.borrow()).copied().collect()
+        self.unresponsive.borrow().union(&self.failed.borrow()).copied().collect()
     }
 
     /// Reads `offsets` from one peer. Returns `None` if `from_leader` is set and the intact leader's log ends
     /// before `offsets`.
-    async fn ask(&self, peer: BrokerId, offsets: &Range<Offset>, from_leader: bool) -> Option<Fetched> {
-        let unavailable = Some(Fetched::Unavailable { until: offsets.end });
+    async fn fetch_from(
+        &self,
+        peer: BrokerId,
+        offsets: &Range<Offset>,
+        from_leader: bool,
+    ) -> Option<RepairFetch> {
+        let unavailable = Some(RepairFetch::Unavailable { until: offsets.end });
         // A truncation may be waiting for this repair. Do not fetch the offsets that it will remove: the
         // leader's records there conflict with this log's epochs.
-        let asked = offsets.start..self.pending_truncation().map_or(offsets.end, |to| to.min(offsets.end));
-        if self.silent.borrow().contains(&peer) || asked.is_empty() {
+        let requested =
+            offsets.start..self.pending_truncation().map_or(offsets.end, |to| to.min(offsets.end));
+        if self.unresponsive.borrow().contains(&peer) || requested.is_empty() {
             return unavailable;
         }
-        let frame = self.exchange(peer, &asked).await;
-        let Some((frame, response)) = frame
-            .as_ref()
-            .and_then(|frame| Some((frame, response_in::<ReadReplicaResponse<'_>>(frame, VERSION).ok()?)))
-        else {
-            self.silent.borrow_mut().insert(peer);
+        let frame = self.send_request(peer, &requested).await;
+        let Some((frame, response)) = frame.as_ref().and_then(|frame| {
+            Some((frame, decode_response_frame::<ReadReplicaResponse<'_>>(frame, VERSION).ok()?))
+        }) else {
+            self.unresponsive.borrow_mut().insert(peer);
             return unavailable;
         };
         let next_offset = Offset(response.next_offset);
@@ -74,11 +79,11 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
                     Some(Records::Borrowed(bytes)) => frame.slice_ref(bytes),
                     _ => Bytes::new(),
                 };
-                Some(Fetched::Records { batches, next_offset })
+                Some(RepairFetch::Records { batches, next_offset })
             }
             ErrorCode::OFFSET_OUT_OF_RANGE if from_leader && response.is_intact_leader => None,
             ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => {
-                Some(Fetched::Unavailable { until: next_offset })
+                Some(RepairFetch::Unavailable { until: next_offset })
             }
             _ => {
                 self.failed.borrow_mut().insert(peer);
@@ -87,7 +92,7 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
         }
     }
 
-    async fn exchange(&self, peer: BrokerId, offsets: &Range<Offset>) -> Option<Bytes> {
+    async fn send_request(&self, peer: BrokerId, offsets: &Range<Offset>) -> Option<Bytes> {
         let TopicIdPartition { topic_id, partition } = self.log.id();
         let request = ReadReplicaRequest {
             topic_id,
@@ -97,7 +102,7 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
             ..Default::default()
         };
         let frame = request_frame(&request, VERSION).ok()?;
-        self.shard.timeout(TIMEOUT, self.links.ask(self.shard, peer, frame)).await?.ok()
+        self.shard.timeout(TIMEOUT, self.links.call(self.shard, peer, frame)).await?.ok()
     }
 
     fn pending_truncation(&self) -> Option<Offset> {
@@ -122,18 +127,19 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
 }
 
 impl<H: ControllerHost> RecordSource for Peers<'_, H> {
-    async fn fetch(&self, offsets: Range<Offset>) -> Fetched {
+    async fn fetch(&self, offsets: Range<Offset>) -> RepairFetch {
         let mut until = offsets.end;
         let Some(state) = self.shard.partition_state(&self.log.id()) else {
-            return Fetched::Unavailable { until };
+            return RepairFetch::Unavailable { until };
         };
         let mut peers: Vec<_> = state.replicas.iter().filter(|id| **id != self.shard.broker_id()).collect();
         // Prefer the leader, because a compacted log is eventually aligned with the leader's.
         peers.sort_by_key(|id| (**id != state.leader, !state.in_sync_replicas.contains(id)));
         let mut gap = None;
         for peer in peers {
-            match self.ask(*peer, &offsets, false).await.unwrap_or(Fetched::Unavailable { until }) {
-                Fetched::Unavailable { until: theirs } => until = until.min(theirs),
+            match self.fetch_from(*peer, &offsets, false).await.unwrap_or(RepairFetch::Unavailable { until })
+            {
+                RepairFetch::Unavailable { until: peer_until } => until = until.min(peer_until),
                 // Without compaction, a gap is a loss that this peer has accepted. Another peer may still
                 // have the records.
                 records if !self.log.config().cleanup_compact && begins_with_gap(&records, offsets.start) => {
@@ -142,33 +148,33 @@ impl<H: ControllerHost> RecordSource for Peers<'_, H> {
                 records => return records,
             }
         }
-        gap.unwrap_or(Fetched::Unavailable { until })
+        gap.unwrap_or(RepairFetch::Unavailable { until })
     }
 
-    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<Fetched> {
+    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<RepairFetch> {
         let leader = self.shard.partition_state(&self.log.id()).map(|state| state.leader);
         match leader.filter(|leader| leader.is_some() && *leader != self.shard.broker_id()) {
-            Some(leader) => self.ask(leader, &offsets, true).await,
-            None => Some(Fetched::Unavailable { until: offsets.end }),
+            Some(leader) => self.fetch_from(leader, &offsets, true).await,
+            None => Some(RepairFetch::Unavailable { until: offsets.end }),
         }
     }
 }
 
-fn begins_with_gap(fetched: &Fetched, start: Offset) -> bool {
-    matches!(fetched, Fetched::Records { batches, .. } if iter_batches(batches).flatten().next().is_none_or(|batch| batch.base_offset() > start.0))
+fn begins_with_gap(fetched: &RepairFetch, start: Offset) -> bool {
+    matches!(fetched, RepairFetch::Records { batches, .. } if iter_batches(batches).flatten().next().is_none_or(|batch| batch.base_offset() > start.0))
 }
 
 /// Serves the repair requests that arrive at this shard. All shards must have opened their logs.
 pub(super) fn serve<H: ControllerHost>(shard: &Rc<H>) {
-    let shard_of_links = Rc::downgrade(shard);
+    let weak_shard = Rc::downgrade(shard);
     shard.accept_links(Purpose::Repair, move |link| {
-        let Some(shard) = shard_of_links.upgrade() else { return };
+        let Some(shard) = weak_shard.upgrade() else { return };
         Rc::clone(&shard).spawn(Box::pin(async move {
             serve_requests(
                 link,
                 |task| shard.spawn(task),
                 Bytes::new(),
-                |frame| answer(Rc::clone(&shard), frame),
+                |frame| handle(Rc::clone(&shard), frame),
             )
             .await;
         }));
@@ -176,7 +182,7 @@ pub(super) fn serve<H: ControllerHost>(shard: &Rc<H>) {
 }
 
 /// Returns the encoded response, or nothing if the request cannot be decoded.
-async fn answer<H: ControllerHost>(shard: Rc<H>, frame: Bytes) -> Vec<Bytes> {
+async fn handle<H: ControllerHost>(shard: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
     if header.request_api_key == ApiKey::DescribeLogDirs as i16 {
         return sizes::describe(&shard).await.into_iter().collect();
@@ -201,20 +207,20 @@ async fn read(
     id: TopicIdPartition,
     offsets: Range<Offset>,
 ) -> ReadReplicaResponse<'static> {
-    let refusal = |code: ErrorCode, next: Offset| ReadReplicaResponse {
+    let error_response = |code: ErrorCode, next: Offset| ReadReplicaResponse {
         error_code: code.code(),
         next_offset: next.0,
         ..Default::default()
     };
-    let lacks = |until: Offset| refusal(ErrorCode::OFFSET_OUT_OF_RANGE, until.min(offsets.end));
+    let out_of_range = |until: Offset| error_response(ErrorCode::OFFSET_OUT_OF_RANGE, until.min(offsets.end));
     let Some(log) = shard.store().partition(&id) else {
-        return refusal(ErrorCode::NOT_LEADER_OR_FOLLOWER, offsets.end);
+        return error_response(ErrorCode::NOT_LEADER_OR_FOLLOWER, offsets.end);
     };
     let is_intact_leader = || {
         shard.partition_state(&id).is_some_and(|state| state.leader == shard.broker_id()) && !log.is_damaged()
     };
     if offsets.start >= log.offsets().log_end_offset {
-        return ReadReplicaResponse { is_intact_leader: is_intact_leader(), ..lacks(offsets.end) };
+        return ReadReplicaResponse { is_intact_leader: is_intact_leader(), ..out_of_range(offsets.end) };
     }
     let truncations = log.truncations();
     // Read past `offsets`, because only a later batch proves that a gap extends to their end.
@@ -222,15 +228,15 @@ async fn read(
     let read = match log.read_for_replica(offsets.start, upper, READ_BYTES, true).await {
         // After a truncation, the reported epoch might not match the records read.
         Ok(_) if log.truncations() != truncations => {
-            return refusal(ErrorCode::REPLICA_NOT_AVAILABLE, offsets.end);
+            return error_response(ErrorCode::REPLICA_NOT_AVAILABLE, offsets.end);
         }
         Ok(read) if read.next_offset > offsets.start => read,
-        Err(ReadError::Missing { last, .. }) => return lacks(last.next()),
+        Err(ReadError::Missing { last, .. }) => return out_of_range(last.next()),
         Err(ReadError::OffsetOutOfRange { log_start_offset, .. }) if offsets.start < log_start_offset => {
-            return lacks(log_start_offset);
+            return out_of_range(log_start_offset);
         }
-        Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => return lacks(offsets.end),
-        Err(error) => return refusal(error.code(), offsets.end),
+        Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => return out_of_range(offsets.end),
+        Err(error) => return error_response(error.code(), offsets.end),
     };
     let bytes = Bytes::from(read.slices.concat());
     let (mut length, mut next_offset) = (0, read.next_offset.min(offsets.end));
@@ -242,13 +248,14 @@ async fn read(
         length += batch.size();
     }
     if next_offset <= offsets.start {
-        return lacks(offsets.end);
+        return out_of_range(offsets.end);
     }
     let (state, me) = (shard.partition_state(&id), shard.broker_id());
     let is_in_sync = state.as_ref().is_some_and(|state| state.in_sync_replicas.contains(&me));
-    let leading = shard.replicas().get(&id).filter(|replica| matches!(replica.role(), Role::Leader { .. }));
+    let leader_replica =
+        shard.replicas().get(&id).filter(|replica| matches!(replica.role(), Role::Leader { .. }));
     ReadReplicaResponse {
-        current_leader_epoch: leading.map_or(LeaderEpoch::UNKNOWN, |replica| replica.leader_epoch()).0,
+        current_leader_epoch: leader_replica.map_or(LeaderEpoch::UNKNOWN, |replica| replica.leader_epoch()).0,
         next_offset: next_offset.0,
         leader_epoch: log.epoch_of_record(Offset(next_offset.0 - 1)).unwrap_or(LeaderEpoch::UNKNOWN).0,
         is_committed: is_in_sync && next_offset <= log.offsets().high_watermark,

@@ -11,11 +11,11 @@ use storage::data_dir::FormatVersion;
 
 use crate::controller::ControllerError;
 use crate::controller::ControllerHost;
-use crate::controller::commands::{self, submit_view};
+use crate::controller::commands::{self, submit_with_view};
 
 const LOGGER: &str = "broker::repair::report";
 
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// Some changes come without a notification: retention removes a damaged segment, or a report that timed out
 /// takes effect late.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -26,10 +26,10 @@ type Report = (TopicIdPartition, ReplicaCondition);
 
 /// Reports all damage to the active controller, retrying until it succeeds.
 pub(super) async fn at_startup<H: ControllerHost>(shard: &Rc<H>) {
-    for reports in differences(&**shard, true).chunks(REPORTS_MAX) {
+    for reports in pending_reports(&**shard, true).chunks(REPORTS_MAX) {
         while let Err(error) = commands::report_replicas(shard, reports).await {
             broker_log::warn!(%error, "cannot report damaged replicas to the active controller; retrying");
-            shard.sleep(RETRY_PAUSE).await;
+            shard.sleep(RETRY_BACKOFF).await;
         }
     }
 }
@@ -37,17 +37,17 @@ pub(super) async fn at_startup<H: ControllerHost>(shard: &Rc<H>) {
 /// Reports changes until the shard closes.
 pub(super) async fn run<H: ControllerHost>(shard: Rc<H>) {
     while !shard.is_closing() {
-        let known = shard.store().damage_changes();
-        let mut reports = differences(&*shard, false);
+        let seen_changes = shard.store().damage_changes();
+        let mut reports = pending_reports(&*shard, false);
         if reports.is_empty() {
-            shard.timeout(CHECK_INTERVAL, shard.store().damage_changed(known)).await;
+            shard.timeout(CHECK_INTERVAL, shard.store().damage_changed(seen_changes)).await;
             continue;
         }
         reports.truncate(REPORTS_MAX);
         if let Err(error) = send(&shard, reports).await {
             broker_log::debug!(%error, "cannot report damaged replicas to the active controller");
         }
-        shard.sleep(RETRY_PAUSE).await;
+        shard.sleep(RETRY_BACKOFF).await;
     }
 }
 
@@ -56,17 +56,17 @@ async fn send<H: ControllerHost>(shard: &Rc<H>, reports: Vec<Report>) -> Result<
         return commands::report_replicas(shard, &reports).await;
     }
     let (me, broker_epoch) = (shard.broker_id(), commands::broker_epoch(shard)?);
-    submit_view(shard, move |view| report_replicas(view, me, broker_epoch, &reports)).await
+    submit_with_view(shard, move |view| report_replicas(view, me, broker_epoch, &reports)).await
 }
 
 /// Returns the replicas whose condition differs from the metadata. Incomplete logs are detected only at
 /// startup.
-fn differences(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
+fn pending_reports(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
     let (image, store, me) = (shard.image(), shard.store(), shard.broker_id());
     if image.format_version() < FormatVersion::V2 {
         return Vec::new();
     }
-    let difference = |id: TopicIdPartition| {
+    let report_for = |id: TopicIdPartition| {
         let (log, state) = (store.partition(&id)?, image.topic_by_id(id.topic_id)?.partition(id.partition)?);
         let is_offline = log.offline_reason().is_some();
         let is_damaged = is_offline || log.is_damaged();
@@ -81,5 +81,5 @@ fn differences(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
         (state.replicas.contains(&me) && state.damaged_replicas.contains(&me) != is_damaged)
             .then_some((id, condition))
     };
-    store.partitions().into_iter().filter_map(difference).collect()
+    store.partitions().into_iter().filter_map(report_for).collect()
 }

@@ -11,23 +11,23 @@ use storage::{LeaderEpoch, PartitionLog, ReadError};
 
 use super::peers::Peers;
 use crate::controller::ControllerHost;
-use crate::links::asking::AskedNodes;
-use crate::replication::{replicas, storing};
+use crate::links::rpc::RpcClient;
+use crate::replication::{follower, replicas};
 
 const LOGGER: &str = "broker::repair::restore";
 
 /// The interval between repair attempts while a log is damaged.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Runs until the shard closes.
 pub(super) async fn run<H: ControllerHost>(shard: Rc<H>) {
-    let (store, links) = (shard.store(), AskedNodes::new(Purpose::Repair));
+    let (store, links) = (shard.store(), RpcClient::new(Purpose::Repair));
     while !shard.is_closing() {
-        let known = store.damage_changes();
+        let seen_changes = store.damage_changes();
         let logs = store.partitions().into_iter().filter_map(|id| store.partition(&id));
         let logs: Vec<_> = logs.filter(|log| needs_attention(&*shard, log)).collect();
         if logs.is_empty() {
-            store.damage_changed(known).await;
+            store.damage_changed(seen_changes).await;
         }
         for log in logs.iter().filter(|_| !shard.is_closing() && store.format_version() >= FormatVersion::V2)
         {
@@ -37,7 +37,7 @@ pub(super) async fn run<H: ControllerHost>(shard: Rc<H>) {
             }
         }
         if !logs.is_empty() {
-            shard.sleep(RETRY_PAUSE).await;
+            shard.sleep(RETRY_BACKOFF).await;
         }
     }
 }
@@ -53,15 +53,15 @@ fn needs_attention<H: ControllerHost>(shard: &H, log: &PartitionLog<H::Disk>) ->
 
 async fn restore<H: ControllerHost>(
     shard: &Rc<H>,
-    links: &AskedNodes<H::PeerLink>,
+    links: &RpcClient<H::PeerLink>,
     log: &PartitionLog<H::Disk>,
 ) -> Result<(), ReadError> {
     let (store, me) = (shard.store(), shard.broker_id());
     if !log.is_damaged() {
-        let is_whole = |state: &PartitionImage| {
+        let is_healthy = |state: &PartitionImage| {
             state.in_sync_replicas.contains(&me) && !state.damaged_replicas.contains(&me)
         };
-        return match shard.partition_state(&log.id()).filter(is_whole) {
+        return match shard.partition_state(&log.id()).filter(is_healthy) {
             None => Ok(()),
             Some(state) if state.last_unclean_epoch == LeaderEpoch::UNKNOWN => {
                 log.remove_damaged_files().await
@@ -79,14 +79,14 @@ async fn restore<H: ControllerHost>(
     }
     // The startup report removed this replica from the eligible leaders. Until another replica leads, its
     // salvaged records may be the only copy.
-    let follows = state.leader.is_some() && !state.is_complete(me);
-    if damage.is_incomplete && follows {
+    let is_follower = state.leader.is_some() && !state.is_complete(me);
+    if damage.is_incomplete && is_follower {
         store.mark_stale(log).await?;
         store.resume_incomplete(log).await?;
     }
     if !damage.missing.is_empty() {
         // Missing records beyond the leader's log end may not exist on any replica.
-        storing::drop_stale_tail(shard, &log.id());
+        follower::drop_stale_tail(shard, &log.id());
     }
     if log.damage() != before {
         // Followers may be waiting for the repaired records.

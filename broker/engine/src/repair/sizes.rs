@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use broker_transport::cluster::Purpose;
 use bytes::Bytes;
-use coord::metadata::balance::Room;
+use coord::metadata::balance::DiskBudget;
 use coord::types::BrokerId;
 use protocol::frame::encode_response;
 use protocol::messages::describe_log_dirs::{
@@ -15,18 +15,18 @@ use protocol::messages::describe_log_dirs::{
 };
 
 use crate::controller::ControllerHost;
-use crate::links::asking::{AskedNodes, request_frame, response_in};
+use crate::links::rpc::{RpcClient, decode_response_frame, request_frame};
 
 const VERSION: i16 = 4;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The size of each partition's largest replica.
 #[derive(Default)]
-pub(super) struct Sizes(BTreeMap<String, BTreeMap<i32, u64>>);
+pub(super) struct PartitionSizes(BTreeMap<String, BTreeMap<i32, u64>>);
 
-impl Sizes {
+impl PartitionSizes {
     /// Returns the partition's size in bytes, or 0 if it is unknown.
-    pub fn of(&self, topic: &str, partition: i32) -> u64 {
+    pub fn get(&self, topic: &str, partition: i32) -> u64 {
         self.0.get(topic).and_then(|topic| topic.get(&partition)).copied().unwrap_or_default()
     }
 }
@@ -37,37 +37,37 @@ pub(super) async fn collect<H: ControllerHost>(
     shard: &Rc<H>,
     brokers: &[BrokerId],
     reserve_bytes: u64,
-) -> Option<(Sizes, Room)> {
-    let (links, mut sizes) = (AskedNodes::new(Purpose::Repair), Sizes::default());
-    let mut room = Room::default();
+) -> Option<(PartitionSizes, DiskBudget)> {
+    let (links, mut sizes) = (RpcClient::new(Purpose::Repair), PartitionSizes::default());
+    let mut capacity = DiskBudget::default();
     let request =
         request_frame(&DescribeLogDirsRequest { topics: None, ..Default::default() }, VERSION).ok()?;
     for broker in brokers {
         let frame = match *broker == shard.broker_id() {
             true => describe(shard).await,
             false => {
-                shard.timeout(TIMEOUT, links.ask(shard, *broker, request.clone())).await.and_then(Result::ok)
+                shard.timeout(TIMEOUT, links.call(shard, *broker, request.clone())).await.and_then(Result::ok)
             }
         };
         links.close();
         let frame = frame?;
-        let response: DescribeLogDirsResponse<'_> = response_in(&frame, VERSION).ok()?;
+        let response: DescribeLogDirsResponse<'_> = decode_response_frame(&frame, VERSION).ok()?;
         for result in &response.results {
             let replicas = result.topics.iter().flat_map(|topic| &topic.partitions);
             let used = replicas.filter_map(|replica| u64::try_from(replica.partition_size).ok()).sum();
             if let Ok(free) = result.usable_bytes.try_into() {
-                room.set(broker.0, used, free, reserve_bytes);
+                capacity.set(broker.0, used, free, reserve_bytes);
             }
         }
         for topic in response.results.iter().flat_map(|result| &result.topics) {
-            let of_topic = sizes.0.entry(topic.name.to_string()).or_default();
+            let topic_sizes = sizes.0.entry(topic.name.to_string()).or_default();
             for partition in &topic.partitions {
-                let known = of_topic.entry(partition.partition_index).or_default();
-                *known = partition.partition_size.unsigned_abs().max(*known);
+                let size = topic_sizes.entry(partition.partition_index).or_default();
+                *size = partition.partition_size.unsigned_abs().max(*size);
             }
         }
     }
-    Some((sizes, room))
+    Some((sizes, capacity))
 }
 
 /// Encodes this broker's DescribeLogDirs response. All shards must have opened their logs.

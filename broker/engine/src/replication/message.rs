@@ -30,9 +30,9 @@ const KIND_REPLIES: u8 = 2;
 /// The kind and the partition count.
 const APPENDS_HEADER_BYTES: usize = 5;
 /// The per-partition overhead of an appends frame.
-pub const APPEND_HEAD_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 4 + 8 * 4 + 4;
+pub const PARTITION_HEADER_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 4 + 8 * 4 + 4;
 /// The partition index and length before each seed.
-pub const SEED_HEAD_BYTES: usize = 8;
+pub const SEED_HEADER_BYTES: usize = 8;
 /// The kind, the stored bytes and the partition count.
 const REPLIES_HEADER_BYTES: usize = 13;
 const REPLY_BYTES_MIN: usize = 16 + 4 + 8 + 4 + 1;
@@ -46,7 +46,7 @@ const BODY_LOG_START: u8 = 4;
 /// The error for a frame that cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed replication frame: {0}")]
-pub struct Malformed(pub &'static str);
+pub struct MalformedFrame(pub &'static str);
 
 /// One partition's part of a decoded appends frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub struct PartitionAppends {
     pub id: TopicIdPartition,
     pub append: Append,
     /// The first offset that consumers may read from the leader. May be in the middle of a batch.
-    pub consumers_from: Offset,
+    pub consumer_start_offset: Offset,
     /// Complete record batches, concatenated.
     pub batches: Bytes,
     /// The initial state for a replica of a tiered log that restarts with this message.
@@ -80,7 +80,7 @@ pub struct Replies {
 /// Builds an appends frame without copying the batches.
 #[derive(Debug, Default)]
 pub struct AppendsBuilder {
-    heads: BytesMut,
+    partition_headers: BytesMut,
     partitions: u32,
     batches: Vec<Bytes>,
     seeds: BytesMut,
@@ -93,21 +93,21 @@ impl AppendsBuilder {
         &mut self,
         id: TopicIdPartition,
         append: &Append,
-        consumers_from: Offset,
+        consumer_start_offset: Offset,
         batches: Few<Bytes>,
     ) {
         let length: usize = batches.iter().map(Bytes::len).sum();
-        let heads = &mut self.heads;
-        put_id(heads, &id);
-        heads.put_i32(append.leader_epoch.0);
-        heads.put_u32(append.round);
-        heads.put_i64(append.previous_end.0);
-        heads.put_i32(append.previous_epoch.0);
-        heads.put_i64(append.high_watermark.0);
-        heads.put_i64(append.log_start_offset.0);
-        heads.put_i64(append.log_end_offset.0);
-        heads.put_i64(consumers_from.0);
-        heads.put_u32(u32::try_from(length).expect("a frame is smaller than 4 GiB"));
+        let partition_headers = &mut self.partition_headers;
+        put_id(partition_headers, &id);
+        partition_headers.put_i32(append.leader_epoch.0);
+        partition_headers.put_u32(append.round);
+        partition_headers.put_i64(append.previous_end.0);
+        partition_headers.put_i32(append.previous_epoch.0);
+        partition_headers.put_i64(append.high_watermark.0);
+        partition_headers.put_i64(append.log_start_offset.0);
+        partition_headers.put_i64(append.log_end_offset.0);
+        partition_headers.put_i64(consumer_start_offset.0);
+        partition_headers.put_u32(u32::try_from(length).expect("a frame is smaller than 4 GiB"));
         self.partitions += 1;
         self.bytes += length;
         self.batches.extend(batches);
@@ -118,7 +118,7 @@ impl AppendsBuilder {
         self.seeds.put_u32(self.partitions - 1);
         self.seeds.put_u32(seed.len() as u32);
         self.seeds.extend_from_slice(seed);
-        self.bytes += SEED_HEAD_BYTES + seed.len();
+        self.bytes += SEED_HEADER_BYTES + seed.len();
     }
 
     pub fn is_empty(&self) -> bool {
@@ -127,15 +127,15 @@ impl AppendsBuilder {
 
     /// Returns the size of the encoded frame.
     pub fn bytes(&self) -> usize {
-        APPENDS_HEADER_BYTES + self.heads.len() + self.bytes
+        APPENDS_HEADER_BYTES + self.partition_headers.len() + self.bytes
     }
 
     /// Returns the frame as slices: the headers, the batches and any seeds.
     pub fn finish(self) -> Vec<Bytes> {
-        let mut header = BytesMut::with_capacity(APPENDS_HEADER_BYTES + self.heads.len());
+        let mut header = BytesMut::with_capacity(APPENDS_HEADER_BYTES + self.partition_headers.len());
         header.put_u8(KIND_APPENDS);
         header.put_u32(self.partitions);
-        header.extend_from_slice(&self.heads);
+        header.extend_from_slice(&self.partition_headers);
         std::iter::once(header.freeze())
             .chain(self.batches)
             .chain((!self.seeds.is_empty()).then(|| self.seeds.freeze()))
@@ -144,57 +144,57 @@ impl AppendsBuilder {
 }
 
 /// Decodes an appends frame. The batches are slices of `frame`.
-pub fn decode_appends(mut frame: Bytes) -> Result<Vec<PartitionAppends>, Malformed> {
-    let short = Malformed("truncated");
-    if frame.try_get_u8().map_err(|_| short)? != KIND_APPENDS {
-        return Err(Malformed("expected appends"));
+pub fn decode_appends(mut frame: Bytes) -> Result<Vec<PartitionAppends>, MalformedFrame> {
+    let truncated = MalformedFrame("truncated");
+    if frame.try_get_u8().map_err(|_| truncated)? != KIND_APPENDS {
+        return Err(MalformedFrame("expected appends"));
     }
-    let count = frame.try_get_u32().map_err(|_| short)? as usize;
-    let heads_bytes =
-        count.checked_mul(APPEND_HEAD_BYTES).filter(|bytes| *bytes <= frame.len()).ok_or(short)?;
-    let mut heads = frame.split_to(heads_bytes);
+    let count = frame.try_get_u32().map_err(|_| truncated)? as usize;
+    let headers_bytes =
+        count.checked_mul(PARTITION_HEADER_BYTES).filter(|bytes| *bytes <= frame.len()).ok_or(truncated)?;
+    let mut partition_headers = frame.split_to(headers_bytes);
     let mut appends = Vec::with_capacity(count);
     for _ in 0..count {
-        let id = get_id(&mut heads);
+        let id = get_id(&mut partition_headers);
         let append = Append {
-            leader_epoch: LeaderEpoch(heads.get_i32()),
-            round: heads.get_u32(),
-            previous_end: Offset(heads.get_i64()),
-            previous_epoch: LeaderEpoch(heads.get_i32()),
-            high_watermark: Offset(heads.get_i64()),
-            log_start_offset: Offset(heads.get_i64()),
-            log_end_offset: Offset(heads.get_i64()),
+            leader_epoch: LeaderEpoch(partition_headers.get_i32()),
+            round: partition_headers.get_u32(),
+            previous_end: Offset(partition_headers.get_i64()),
+            previous_epoch: LeaderEpoch(partition_headers.get_i32()),
+            high_watermark: Offset(partition_headers.get_i64()),
+            log_start_offset: Offset(partition_headers.get_i64()),
+            log_end_offset: Offset(partition_headers.get_i64()),
         };
-        let consumers_from = Offset(heads.get_i64());
-        let length = heads.get_u32() as usize;
+        let consumer_start_offset = Offset(partition_headers.get_i64());
+        let length = partition_headers.get_u32() as usize;
         let offsets =
             [append.previous_end, append.high_watermark, append.log_start_offset, append.log_end_offset];
         if offsets.iter().any(|offset| offset.0 < 0) || length > frame.len() {
-            return Err(Malformed("invalid offset or length"));
+            return Err(MalformedFrame("invalid offset or length"));
         }
         appends.push(PartitionAppends {
             id,
             append,
-            consumers_from,
+            consumer_start_offset,
             batches: frame.split_to(length),
             seed: None,
         });
     }
-    while frame.len() >= SEED_HEAD_BYTES {
+    while frame.len() >= SEED_HEADER_BYTES {
         let (index, length) = (frame.get_u32() as usize, frame.get_u32() as usize);
-        let seed = Seed::from_bytes(frame.get(..length).ok_or(short)?).ok();
-        let (partition, seed) = appends.get_mut(index).zip(seed).ok_or(Malformed("invalid seed"))?;
+        let seed = Seed::from_bytes(frame.get(..length).ok_or(truncated)?).ok();
+        let (partition, seed) = appends.get_mut(index).zip(seed).ok_or(MalformedFrame("invalid seed"))?;
         partition.seed = Some(Box::new(seed));
         frame.advance(length);
     }
     match frame.is_empty() {
         true => Ok(appends),
-        false => Err(Malformed("trailing bytes after the batches")),
+        false => Err(MalformedFrame("trailing bytes after the batches")),
     }
 }
 
 /// Returns how many replies are guaranteed to fit in a frame of this size, but at least 1.
-pub fn replies_in(frame_bytes: usize) -> usize {
+pub fn max_replies(frame_bytes: usize) -> usize {
     (frame_bytes.saturating_sub(REPLIES_HEADER_BYTES) / REPLY_BYTES_MAX).max(1)
 }
 
@@ -229,43 +229,43 @@ pub fn encode_replies(replies: &Replies) -> Bytes {
     out.freeze()
 }
 
-pub fn decode_replies(mut frame: Bytes) -> Result<Replies, Malformed> {
-    let short = |_| Malformed("truncated");
-    if frame.try_get_u8().map_err(short)? != KIND_REPLIES {
-        return Err(Malformed("expected replies"));
+pub fn decode_replies(mut frame: Bytes) -> Result<Replies, MalformedFrame> {
+    let truncated = |_| MalformedFrame("truncated");
+    if frame.try_get_u8().map_err(truncated)? != KIND_REPLIES {
+        return Err(MalformedFrame("expected replies"));
     }
-    let stored_bytes = frame.try_get_u64().map_err(short)?;
-    let count = frame.try_get_u32().map_err(short)? as usize;
+    let stored_bytes = frame.try_get_u64().map_err(truncated)?;
+    let count = frame.try_get_u32().map_err(truncated)? as usize;
     if count > frame.len() / REPLY_BYTES_MIN {
-        return Err(Malformed("truncated"));
+        return Err(MalformedFrame("truncated"));
     }
     let mut replies = Vec::with_capacity(count);
     for _ in 0..count {
         if frame.len() < REPLY_BYTES_MIN {
-            return Err(Malformed("truncated"));
+            return Err(MalformedFrame("truncated"));
         }
         let id = get_id(&mut frame);
         let (broker_epoch, leader_epoch) = (frame.get_i64(), LeaderEpoch(frame.get_i32()));
         let body = match frame.get_u8() {
-            BODY_DURABLE => ReplyBody::Durable { end: Offset(frame.try_get_i64().map_err(short)?) },
+            BODY_DURABLE => ReplyBody::Durable { end: Offset(frame.try_get_i64().map_err(truncated)?) },
             BODY_POSITION => {
-                let has_round = frame.try_get_u8().map_err(short)? != 0;
-                let round = frame.try_get_u32().map_err(short)?;
+                let has_round = frame.try_get_u8().map_err(truncated)? != 0;
+                let round = frame.try_get_u32().map_err(truncated)?;
                 ReplyBody::Position {
                     round: has_round.then_some(round),
-                    epoch: LeaderEpoch(frame.try_get_i32().map_err(short)?),
-                    end: Offset(frame.try_get_i64().map_err(short)?),
+                    epoch: LeaderEpoch(frame.try_get_i32().map_err(truncated)?),
+                    end: Offset(frame.try_get_i64().map_err(truncated)?),
                 }
             }
-            BODY_LOG_START => ReplyBody::LogStart { start: Offset(frame.try_get_i64().map_err(short)?) },
+            BODY_LOG_START => ReplyBody::LogStart { start: Offset(frame.try_get_i64().map_err(truncated)?) },
             BODY_STALE_LEADER => ReplyBody::StaleLeader,
-            _ => return Err(Malformed("unknown reply type")),
+            _ => return Err(MalformedFrame("unknown reply type")),
         };
         replies.push(PartitionReply { id, reply: Reply { broker_epoch, leader_epoch, body } });
     }
     match frame.is_empty() {
         true => Ok(Replies { stored_bytes, replies }),
-        false => Err(Malformed("trailing bytes after the replies")),
+        false => Err(MalformedFrame("trailing bytes after the replies")),
     }
 }
 
@@ -275,10 +275,10 @@ fn put_id(out: &mut BytesMut, id: &TopicIdPartition) {
 }
 
 /// The caller must have checked that `buffer` is long enough.
-fn get_id(from: &mut Bytes) -> TopicIdPartition {
+fn get_id(buffer: &mut Bytes) -> TopicIdPartition {
     let mut topic_id = [0; 16];
-    from.copy_to_slice(&mut topic_id);
-    TopicIdPartition::new(Uuid::from_bytes(topic_id), PartitionId(from.get_i32()))
+    buffer.copy_to_slice(&mut topic_id);
+    TopicIdPartition::new(Uuid::from_bytes(topic_id), PartitionId(buffer.get_i32()))
 }
 
 #[cfg(test)]
@@ -329,11 +329,11 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_back_as_they_were() {
+    fn frames_round_trip() {
         let appends = decode_appends(appends_frame()).unwrap();
         assert_eq!(appends.len(), 2);
         assert_eq!(
-            (appends[0].id, appends[0].append, appends[0].consumers_from),
+            (appends[0].id, appends[0].append, appends[0].consumer_start_offset),
             (id(1), append(7), Offset(9))
         );
         assert_eq!((&appends[0].batches[..], &appends[1].batches[..]), (&b"abc"[..], &b""[..]));
@@ -341,18 +341,18 @@ mod tests {
     }
 
     #[test]
-    fn as_many_replies_as_are_counted_fit_into_a_frame() {
+    fn max_replies_fit_in_a_frame() {
         let longest = replies().replies[1];
         for frame_bytes in [100, 1_000, 2_048] {
-            let replies = vec![longest; replies_in(frame_bytes)];
+            let replies = vec![longest; max_replies(frame_bytes)];
             let frame = encode_replies(&Replies { stored_bytes: 0, replies });
             assert!(frame.len() <= frame_bytes && frame.len() + REPLY_BYTES_MAX > frame_bytes);
         }
-        assert_eq!(replies_in(0), 1);
+        assert_eq!(max_replies(0), 1);
     }
 
     #[test]
-    fn frames_that_are_cut_or_go_on_or_lie_about_their_counts_are_refused() {
+    fn frames_with_missing_bytes_trailing_bytes_or_wrong_counts_are_rejected() {
         let (appends, replies) = (appends_frame(), encode_replies(&replies()));
         for len in 0..appends.len() {
             assert!(decode_appends(appends.slice(..len)).is_err(), "{len}");
@@ -363,11 +363,11 @@ mod tests {
         assert!(decode_appends(Bytes::from([&appends[..], b"x"].concat())).is_err());
         assert!(decode_replies(Bytes::from([&replies[..], b"x"].concat())).is_err());
         assert!(decode_appends(replies.clone()).is_err() && decode_replies(appends.clone()).is_err());
-        for (frame, count_at) in [(&appends, 1), (&replies, 9)] {
-            let mut many = frame.to_vec();
-            many[count_at..count_at + 4].fill(0xff);
-            let many = Bytes::from(many);
-            assert!(decode_appends(many.clone()).is_err() && decode_replies(many).is_err());
+        for (frame, count_position) in [(&appends, 1), (&replies, 9)] {
+            let mut inflated = frame.to_vec();
+            inflated[count_position..count_position + 4].fill(0xff);
+            let inflated = Bytes::from(inflated);
+            assert!(decode_appends(inflated.clone()).is_err() && decode_replies(inflated).is_err());
         }
     }
 }

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use broker_runtime::metrics::{Counter, Histogram, Samples};
-use coord::metadata::census::BrokerCensus;
+use coord::metadata::stats::BrokerPartitionStats;
 use coord::types::BrokerId;
 use storage::Offset;
 
@@ -22,7 +22,7 @@ pub struct ReplicationCounters {
     /// ISR proposals that the controller rejected, or whose outcome is unknown.
     pub failed_isr_updates: Counter,
     /// The time from an `acks=all` append until all in-sync replicas have it.
-    pub replicated: RefCell<Histogram>,
+    pub replication_time_us: RefCell<Histogram>,
     isr_shrinks: Counter,
     isr_expands: Counter,
 }
@@ -38,7 +38,7 @@ pub struct IsrChange {
 
 impl ReplicationCounters {
     /// Counts the outcome of an ISR proposal.
-    pub fn note_proposal(&self, is_accepted: bool, change: IsrChange) {
+    pub fn record_proposal(&self, is_accepted: bool, change: IsrChange) {
         if !is_accepted {
             return self.failed_isr_updates.increment();
         }
@@ -74,7 +74,7 @@ impl ReplicationCounters {
             "broker_replication_time_ms",
             "Time from an acks=all append until all in-sync replicas have it, in ms.",
             &[],
-            &self.replicated.borrow(),
+            &self.replication_time_us.borrow(),
             1e-3,
         );
     }
@@ -88,7 +88,7 @@ struct Lag {
 }
 
 /// Adds the broker-wide replica counts, which are derived from the metadata.
-pub fn collect_census(census: &BrokerCensus, samples: &mut Samples) {
+pub fn collect_census(census: &BrokerPartitionStats, samples: &mut Samples) {
     let gauges = [
         ("partition_count", "Replicas on this broker.", census.replicas),
         ("leader_count", "Partitions that this broker leads.", census.leaders),
@@ -121,20 +121,21 @@ pub fn collect_census(census: &BrokerCensus, samples: &mut Samples) {
 /// Adds the lags of a shard's replicas and of their followers.
 pub fn collect_lags(shard: &str, host: &impl Host, samples: &mut Samples) {
     let now_ms = host.now_ms();
-    let mut of_followers: BTreeMap<BrokerId, Lag> = BTreeMap::new();
-    let mut own = 0;
+    let mut follower_lags: BTreeMap<BrokerId, Lag> = BTreeMap::new();
+    let mut own_lag = 0;
     for hosted in host.replicas().all() {
         let (replica, end) = (hosted.replica.borrow(), hosted.log.offsets().log_end_offset);
         for status in replica.followers(now_ms) {
-            let lag = of_followers.entry(status.id).or_default();
+            let lag = follower_lags.entry(status.id).or_default();
             // A follower that has not replied in this epoch may be caught up.
             let records = status.durable_end.map_or(0, |durable_end| end.0 - durable_end.0);
             lag.records = lag.records.max(records);
-            lag.behind_ms = lag.behind_ms.max(status.behind_ms);
+            lag.behind_ms = lag.behind_ms.max(status.lag_ms);
         }
-        own = own.max(replica.leader_positions().map_or(0, |leader| behind(leader.log_end_offset, end)));
+        own_lag = own_lag
+            .max(replica.leader_positions().map_or(0, |leader| offset_lag(leader.log_end_offset, end)));
     }
-    for (id, lag) in of_followers {
+    for (id, lag) in follower_lags {
         let follower = id.0.to_string();
         let labels = [("follower", follower.as_str()), ("shard", shard)];
         samples.gauge(
@@ -154,13 +155,13 @@ pub fn collect_lags(shard: &str, host: &impl Host, samples: &mut Samples) {
         "kafka_server_replicafetchermanager_max_lag",
         "Maximum lag over the partitions that this broker follows, in records, as last reported by their leaders.",
         &[("shard", shard)],
-        own as f64,
+        own_lag as f64,
     );
 }
 
 /// Returns how many offsets `end` is behind `leader_end`.
-pub fn behind(leader: Offset, end: Offset) -> i64 {
-    (leader.0 - end.0).max(0)
+pub fn offset_lag(leader_end: Offset, end: Offset) -> i64 {
+    (leader_end.0 - end.0).max(0)
 }
 
 #[cfg(test)]
@@ -168,11 +169,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_accepted_proposal_counts_by_what_it_changes_and_a_refused_one_as_failed() {
+    fn accepted_proposals_count_as_shrinks_or_expansions_and_rejected_ones_as_failures() {
         let counters = ReplicationCounters::default();
-        counters.note_proposal(true, IsrChange { shrinks: true, expands: false });
-        counters.note_proposal(true, IsrChange { shrinks: true, expands: true });
-        counters.note_proposal(false, IsrChange { shrinks: true, expands: true });
+        counters.record_proposal(true, IsrChange { shrinks: true, expands: false });
+        counters.record_proposal(true, IsrChange { shrinks: true, expands: true });
+        counters.record_proposal(false, IsrChange { shrinks: true, expands: true });
         let counted = [&counters.isr_shrinks, &counters.isr_expands, &counters.failed_isr_updates];
         assert_eq!(counted.map(Counter::get), [2, 1, 1]);
     }

@@ -28,28 +28,28 @@
 //! link, and the leader resends everything in flight on the next one. A problem with one partition, such as
 //! an oversized or corrupt batch, affects only that partition: it falls out of sync, and the link stays up.
 
-mod aside;
+pub mod event;
+pub mod follower;
+mod former_log;
 mod frame_limit;
 pub(crate) mod host;
-mod hosted;
+mod hosted_replica;
 pub mod links;
 pub mod log_start;
 pub(crate) mod message;
 pub mod metrics;
 mod outbox;
-mod pace;
+mod rate_limiter;
 pub(crate) mod release;
 pub mod replicas;
 pub(crate) mod stale_leader;
-pub mod storing;
 #[cfg(test)]
 mod tests;
 pub mod throttle;
-pub mod witness;
 
 pub use host::{Host, LinkedHost, ReplicaLink, Route};
-pub use hosted::{CommitOutcome, Hosted};
+pub use hosted_replica::{CommitOutcome, HostedReplica};
 pub use message::{PartitionAppends, PartitionReply};
 pub use outbox::{FrameSizes, Outbox};
-pub use pace::Pace;
-pub use replicas::{LeadError, Replicas};
+pub use rate_limiter::RateLimiter;
+pub use replicas::{LeaderAppendError, Replicas};

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use ahash::AHashMap;
 use coord::planted::Planted;
-use coord::replica::{AlterRefusal, Effect, PartitionState, Replica, ReplicaConfig, Role};
+use coord::replica::{AlterPartitionError, Effect, PartitionState, Replica, ReplicaConfig, Role};
 use coord::types::BrokerId;
 use protocol::ErrorCode;
 use protocol::records::ValidatedBatch;
@@ -16,75 +16,75 @@ use storage::{
     AppendContext, AppendError, AppendOutcome, LeaderEpoch, MonotonicMs, TopicIdPartition, WakeSignal,
 };
 
-use super::host::{Heard, Host, Route};
-use super::hosted::{Hosted, Work};
+use super::event::ReplicaEvent;
+use super::host::{Host, LeaderContact, Route};
+use super::hosted_replica::{HostedReplica, Work};
 use super::message::PartitionReply;
 use super::metrics::ReplicationCounters;
 use super::outbox::{FrameSizes, Outbox};
-use super::pace::Pace;
-use super::witness::Seen;
-use super::{log_start, stale_leader, storing};
+use super::rate_limiter::RateLimiter;
+use super::{follower, log_start, stale_leader};
 
 /// The maximum size of `early_contacts`. On overflow, their links are closed so that the leaders probe again.
-const EARLY_MAX: usize = 50_000;
+const EARLY_CONTACTS_MAX: usize = 50_000;
 
 /// A shard's replicas and the outboxes of their followers.
 pub struct Replicas<D: Disk> {
     /// `None` until the broker is registered. No replica starts before that.
     config: Cell<Option<ReplicaConfig>>,
-    table: RefCell<AHashMap<TopicIdPartition, Rc<Hosted<D>>>>,
+    table: RefCell<AHashMap<TopicIdPartition, Rc<HostedReplica<D>>>>,
     /// Replicas that cannot start yet, with the states that they have missed.
     starting: RefCell<BTreeMap<TopicIdPartition, Vec<PartitionState>>>,
     /// Removed replicas whose last operation on the log is still in progress.
     stopping: RefCell<BTreeSet<TopicIdPartition>>,
     outboxes: RefCell<BTreeMap<BrokerId, Rc<Outbox>>>,
     /// The replicas that have pending timeouts.
-    watched: RefCell<Vec<TopicIdPartition>>,
+    tick_queue: RefCell<Vec<TopicIdPartition>>,
     /// Signaled when a tick becomes necessary.
-    watch_wanted: Rc<WakeSignal>,
+    tick_signal: Rc<WakeSignal>,
     replies: RefCell<BTreeMap<Route, Vec<PartitionReply>>>,
     /// Links whose batches were dropped because disk space is low.
-    dropped_from: RefCell<BTreeSet<Route>>,
+    resend_routes: RefCell<BTreeSet<Route>>,
     /// The leader contacts for partitions that have no replica here yet.
-    early: RefCell<AHashMap<TopicIdPartition, Heard>>,
+    early_contacts: RefCell<AHashMap<TopicIdPartition, LeaderContact>>,
     /// The unreachable brokers. Empty while this broker is in contact with an active controller.
     pub(super) unreachable: RefCell<BTreeSet<BrokerId>>,
-    pub(super) pace: Pace,
+    pub(super) catch_up_limiter: RateLimiter,
     /// The leader-side throttle, for out-of-sync followers of throttled partitions.
-    pub(super) throttle: Pace,
+    pub(super) throttle: RateLimiter,
     pub counters: ReplicationCounters,
     pub(super) sizes: FrameSizes,
 }
 
 impl<D: Disk> Replicas<D> {
     /// Creates an empty set. `catch_up` limits the rate at which followers are served from segments.
-    pub fn new(catch_up: Pace, sizes: FrameSizes) -> Self {
+    pub fn new(catch_up: RateLimiter, sizes: FrameSizes) -> Self {
         Replicas {
             config: Cell::new(None),
             table: RefCell::default(),
             starting: RefCell::default(),
             stopping: RefCell::default(),
             outboxes: RefCell::default(),
-            watched: RefCell::default(),
-            watch_wanted: WakeSignal::new(),
+            tick_queue: RefCell::default(),
+            tick_signal: WakeSignal::new(),
             replies: RefCell::default(),
-            dropped_from: RefCell::default(),
-            early: RefCell::default(),
+            resend_routes: RefCell::default(),
+            early_contacts: RefCell::default(),
             unreachable: RefCell::default(),
-            pace: catch_up,
-            throttle: Pace::default(),
+            catch_up_limiter: catch_up,
+            throttle: RateLimiter::default(),
             counters: ReplicationCounters::default(),
             sizes,
         }
     }
 
     /// Makes all outboxes refresh their throttled rates.
-    pub fn rates_changed(&self) {
-        self.outboxes.borrow().values().for_each(|outbox| outbox.rates_changed());
+    pub fn on_rates_changed(&self) {
+        self.outboxes.borrow().values().for_each(|outbox| outbox.on_rates_changed());
     }
 
     /// Enables replication once the broker is registered. Until then, [`on_state_changed`] has no effect.
-    pub fn begin(&self, config: ReplicaConfig) {
+    pub fn on_registered(&self, config: ReplicaConfig) {
         self.config.set(Some(config));
     }
 
@@ -99,18 +99,18 @@ impl<D: Disk> Replicas<D> {
     }
 
     /// Returns whether this broker can reach neither an active controller nor any of `others`.
-    pub fn is_cut_off_from(&self, mut others: impl Iterator<Item = BrokerId>) -> bool {
+    pub fn is_isolated_from(&self, mut others: impl Iterator<Item = BrokerId>) -> bool {
         let unreachable = self.unreachable.borrow();
         !unreachable.is_empty() && others.all(|id| unreachable.contains(&id))
     }
 
     /// Returns this shard's replica of a partition.
-    pub fn get(&self, id: &TopicIdPartition) -> Option<Rc<Hosted<D>>> {
+    pub fn get(&self, id: &TopicIdPartition) -> Option<Rc<HostedReplica<D>>> {
         self.table.borrow().get(id).cloned()
     }
 
     /// Returns all replicas, sorted by partition.
-    pub fn all(&self) -> Vec<Rc<Hosted<D>>> {
+    pub fn all(&self) -> Vec<Rc<HostedReplica<D>>> {
         let mut all: Vec<_> = self.table.borrow().values().cloned().collect();
         // Sort for determinism: the hash order differs between processes.
         all.sort_unstable_by_key(|hosted| hosted.id);
@@ -129,58 +129,58 @@ impl<D: Disk> Replicas<D> {
     /// Removes a replica, but keeps its leader contact. A broker that is catching up on metadata may add the
     /// replica again right away, after the leader has already sent its only probe.
     pub fn remove(&self, id: &TopicIdPartition) {
-        if let Some(heard) = self.forget(id) {
-            self.note_early(*id, heard);
+        if let Some(contact) = self.remove_permanently(id) {
+            self.record_early_contact(*id, contact);
         }
     }
 
     /// Removes a replica without keeping its leader contact, which is returned.
-    pub fn forget(&self, id: &TopicIdPartition) -> Option<Heard> {
+    pub fn remove_permanently(&self, id: &TopicIdPartition) -> Option<LeaderContact> {
         self.starting.borrow_mut().remove(id);
         let hosted = self.table.borrow_mut().remove(id)?;
         if hosted.is_busy.get() {
             self.stopping.borrow_mut().insert(*id);
         }
-        hosted.dismiss_waiters();
-        hosted.heard.get()
+        hosted.fail_waiters();
+        hosted.leader_contact.get()
     }
 
     /// Waits until a replica or a link needs a tick.
-    pub async fn watch(&self) {
-        while self.watched.borrow().is_empty() && self.dropped_from.borrow().is_empty() {
-            self.watch_wanted.wait().await;
+    pub async fn wait_for_tick_work(&self) {
+        while self.tick_queue.borrow().is_empty() && self.resend_routes.borrow().is_empty() {
+            self.tick_signal.wait().await;
         }
     }
 
     /// Records that batches from a link were dropped. [`tick`] closes the link once there is disk space, so
     /// that the leader resends them.
     pub(super) fn resend_when_writable(&self, route: Route) {
-        if self.dropped_from.borrow_mut().insert(route) {
-            self.watch_wanted.wake();
+        if self.resend_routes.borrow_mut().insert(route) {
+            self.tick_signal.wake();
         }
     }
 
     /// Records a leader's contact for a partition that has no replica here yet.
-    pub(super) fn note_early(&self, id: TopicIdPartition, heard: Heard) {
-        let mut early = self.early.borrow_mut();
-        if early.len() >= EARLY_MAX {
+    pub(super) fn record_early_contact(&self, id: TopicIdPartition, contact: LeaderContact) {
+        let mut early_contacts = self.early_contacts.borrow_mut();
+        if early_contacts.len() >= EARLY_CONTACTS_MAX {
             // A leader probes only once per link.
-            early.drain().for_each(|(_, heard)| self.resend_when_writable(heard.route));
+            early_contacts.drain().for_each(|(_, contact)| self.resend_when_writable(contact.route));
         }
-        if heard.supersedes(early.get(&id).copied()) {
-            early.insert(id, heard);
+        if contact.supersedes(early_contacts.get(&id).copied()) {
+            early_contacts.insert(id, contact);
         }
     }
 
     /// Removes and returns the early contact of a partition that turned out to belong to another shard.
-    pub fn forget_early(&self, id: &TopicIdPartition) -> Option<Heard> {
-        self.early.borrow_mut().remove(id)
+    pub fn take_early_contact(&self, id: &TopicIdPartition) -> Option<LeaderContact> {
+        self.early_contacts.borrow_mut().remove(id)
     }
 
-    fn keep_watching(&self, hosted: &Hosted<D>) {
-        if !hosted.is_watched.replace(true) {
-            self.watched.borrow_mut().push(hosted.id);
-            self.watch_wanted.wake();
+    fn schedule_tick(&self, hosted: &HostedReplica<D>) {
+        if !hosted.needs_tick.replace(true) {
+            self.tick_queue.borrow_mut().push(hosted.id);
+            self.tick_signal.wake();
         }
     }
 
@@ -190,36 +190,40 @@ impl<D: Disk> Replicas<D> {
         }
         let outbox = Rc::new(Outbox::new(follower, self.sizes));
         self.outboxes.borrow_mut().insert(follower, Rc::clone(&outbox));
-        host.follower_appeared(follower);
+        host.on_new_follower(follower);
         outbox
     }
 }
 
 /// Feeds an input to a replica's state machine and applies the effects.
-pub(super) fn input<H: Host>(
+pub(super) fn step<H: Host>(
     host: &Rc<H>,
-    hosted: &Rc<Hosted<H::Disk>>,
+    hosted: &Rc<HostedReplica<H::Disk>>,
     input: impl FnOnce(&mut Replica, MonotonicMs, &mut Vec<Effect>),
 ) {
     let mut effects = Vec::new();
     input(&mut hosted.replica.borrow_mut(), host.now_ms(), &mut effects);
-    carry_out(host, hosted, effects);
+    apply_effects(host, hosted, effects);
 }
 
 /// Applies a replica's effects. Replies are buffered until [`send_replies`].
-pub(super) fn carry_out<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, effects: Vec<Effect>) {
+pub(super) fn apply_effects<H: Host>(
+    host: &Rc<H>,
+    hosted: &Rc<HostedReplica<H::Disk>>,
+    effects: Vec<Effect>,
+) {
     let replicas = host.replicas();
     for effect in effects {
-        host.witness(hosted, Seen::Effect(&effect));
+        host.on_replica_event(hosted, ReplicaEvent::Effect(&effect));
         match effect {
             Effect::Replicate { to } => {
-                replicas.outbox_for(host, to).note(hosted.id);
-                replicas.keep_watching(hosted);
+                replicas.outbox_for(host, to).mark_ready(hosted.id);
+                replicas.schedule_tick(hosted);
             }
             Effect::Reply(addressed) => {
                 // Without a route, the reply is lost as on a broken link. The leader probes again on the next
                 // link.
-                let route = hosted.heard.get().map(|heard| heard.route);
+                let route = hosted.leader_contact.get().map(|contact| contact.route);
                 if let Some(route) = route.filter(|route| route.leader == addressed.to) {
                     let reply = PartitionReply { id: hosted.id, reply: addressed.reply };
                     replicas.replies.borrow_mut().entry(route).or_default().push(reply);
@@ -227,35 +231,35 @@ pub(super) fn carry_out<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, eff
             }
             Effect::HighWatermark(high_watermark) => {
                 hosted.log.advance_high_watermark(high_watermark);
-                hosted.answer_committed();
+                hosted.complete_committed();
                 // Send the high watermark to the followers, with the next batches or on its own.
                 for status in hosted.replica.borrow().followers(host.now_ms()) {
                     if let Some(outbox) = replicas.outbox(status.id) {
-                        outbox.note(hosted.id);
+                        outbox.mark_ready(hosted.id);
                     }
                 }
             }
             Effect::AlterPartition(proposal) => {
-                replicas.keep_watching(hosted);
+                replicas.schedule_tick(hosted);
                 host.propose(hosted.id, proposal);
             }
             Effect::RoleChanged(_) => {
                 hosted.is_stale_leader.set(stale_leader::is_stale_leader(replicas, hosted));
-                replicas.keep_watching(hosted);
-                tell_role(host, hosted);
+                replicas.schedule_tick(hosted);
+                notify_role_changed(host, hosted);
             }
-            Effect::MetadataBehind(epoch) => stale_leader::heard_of_later_epoch(host, hosted, epoch),
+            Effect::MetadataBehind(epoch) => stale_leader::on_later_epoch(host, hosted, epoch),
         }
     }
 }
 
 /// Notifies the waiters, the host and the readers that the replica's client-visible role has changed.
-pub(super) fn tell_role<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>) {
+pub(super) fn notify_role_changed<H: Host>(host: &Rc<H>, hosted: &HostedReplica<H::Disk>) {
     let role = hosted.role();
     if !matches!(role, Role::Leader { .. }) {
-        hosted.dismiss_waiters();
+        hosted.fail_waiters();
     }
-    host.role_changed(hosted.id, role);
+    host.on_role_changed(hosted.id, role);
     // Wake pending fetches, so that they observe the leader change.
     hosted.log.wake_readers();
 }
@@ -269,10 +273,10 @@ pub(super) fn send_replies<H: Host>(host: &Rc<H>) {
 
 /// Applies a partition state from the controller, starting the replica if necessary. The log must exist on
 /// this shard.
-pub fn state_changed<H: Host>(host: &Rc<H>, id: &TopicIdPartition, state: PartitionState) {
+pub fn on_state_changed<H: Host>(host: &Rc<H>, id: &TopicIdPartition, state: PartitionState) {
     let replicas = host.replicas();
     if let Some(hosted) = replicas.get(id) {
-        storing::enqueue(host, &hosted, Work::State(state));
+        follower::enqueue(host, &hosted, Work::State(state));
         send_replies(host);
     } else {
         replicas.starting.borrow_mut().entry(*id).or_default().push(state);
@@ -291,60 +295,60 @@ fn start<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
     }
     let offsets = log.offsets();
     if offsets.durable_end_offset < offsets.log_end_offset {
-        let (durable, later) = (host.store().all_durable(), Rc::clone(host));
+        let (durable, task_host) = (host.store().all_durable(), Rc::clone(host));
         return host.spawn(Box::pin(async move {
             if durable.await.is_ok() {
-                start(&later, id);
+                start(&task_host, id);
             }
         }));
     }
-    let hosted = Hosted::new(config, log);
-    hosted.heard.set(replicas.early.borrow_mut().remove(&id));
+    let hosted = HostedReplica::new(config, log);
+    hosted.leader_contact.set(replicas.early_contacts.borrow_mut().remove(&id));
     replicas.table.borrow_mut().insert(id, Rc::clone(&hosted));
     let states = replicas.starting.borrow_mut().remove(&id).unwrap_or_default();
-    states.into_iter().for_each(|state| storing::enqueue(host, &hosted, Work::State(state)));
+    states.into_iter().for_each(|state| follower::enqueue(host, &hosted, Work::State(state)));
     send_replies(host);
 }
 
 /// Called when a replica's work queue is empty. If the replica has been removed, starts its successor.
-pub(super) fn work_ended<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
+pub(super) fn on_work_drained<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
     if host.replicas().stopping.borrow_mut().remove(&id) {
         start(host, id);
     }
 }
 
 /// Prevents a partition's replica from starting until dropped.
-pub(crate) struct Pause<'a, H: Host>(&'a Rc<H>, TopicIdPartition);
+pub(crate) struct PauseGuard<'a, H: Host>(&'a Rc<H>, TopicIdPartition);
 
 /// Blocks the start of a partition's replica. Returns `None` if a replica can still change the log.
-pub(crate) fn pause<H: Host>(host: &Rc<H>, id: TopicIdPartition) -> Option<Pause<'_, H>> {
+pub(crate) fn pause<H: Host>(host: &Rc<H>, id: TopicIdPartition) -> Option<PauseGuard<'_, H>> {
     (host.replicas().get(&id).is_none() && host.replicas().stopping.borrow_mut().insert(id))
-        .then(|| Pause(host, id))
+        .then(|| PauseGuard(host, id))
 }
 
-impl<H: Host> Drop for Pause<'_, H> {
+impl<H: Host> Drop for PauseGuard<'_, H> {
     fn drop(&mut self) {
-        work_ended(self.0, self.1);
+        on_work_drained(self.0, self.1);
     }
 }
 
 /// The error of an append on a leader.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum LeadError {
+pub enum LeaderAppendError {
     /// Replication rejected the append with NOT_LEADER_OR_FOLLOWER or NOT_ENOUGH_REPLICAS.
     #[error("{0}")]
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
     /// The log rejected the append.
     #[error(transparent)]
     Log(#[from] AppendError),
 }
 
-impl LeadError {
+impl LeaderAppendError {
     /// Returns the Kafka error code.
     pub fn code(&self) -> ErrorCode {
         match self {
-            LeadError::Refused(code) => *code,
-            LeadError::Log(error) => error.code(),
+            LeaderAppendError::Rejected(code) => *code,
+            LeaderAppendError::Log(error) => error.code(),
         }
     }
 }
@@ -353,20 +357,20 @@ impl LeadError {
 /// `min.insync.replicas`. The replica's leader epoch overrides the epoch in `context`.
 pub fn append<H: Host>(
     host: &Rc<H>,
-    hosted: &Rc<Hosted<H::Disk>>,
+    hosted: &Rc<HostedReplica<H::Disk>>,
     batch: &[u8],
     validated: &ValidatedBatch,
     context: AppendContext,
     acks_all: bool,
-) -> Result<AppendOutcome, LeadError> {
-    hosted.check_append(acks_all).map_err(LeadError::Refused)?;
+) -> Result<AppendOutcome, LeaderAppendError> {
+    hosted.check_append(acks_all).map_err(LeaderAppendError::Rejected)?;
     let context = AppendContext { leader_epoch: hosted.leader_epoch(), ..context };
     let outcome = hosted.log.append(batch, validated, context)?;
     if !outcome.duplicate {
-        host.witness(hosted, Seen::Appended { batch, base_offset: outcome.base_offset });
+        host.on_replica_event(hosted, ReplicaEvent::Appended { batch, base_offset: outcome.base_offset });
         let end_offset = outcome.last_offset.next();
-        input(host, hosted, |replica, now_ms, effects| {
-            replica.appended(outcome.base_offset, end_offset, now_ms, effects);
+        step(host, hosted, |replica, now_ms, effects| {
+            replica.on_leader_append(outcome.base_offset, end_offset, now_ms, effects);
         });
     }
     Ok(outcome)
@@ -378,7 +382,7 @@ pub fn on_commit<H: Host>(host: &Rc<H>, event: CommitEvent<'_>) {
     match event {
         CommitEvent::Readable => {
             for outbox in replicas.outboxes.borrow().values() {
-                outbox.readable();
+                outbox.on_readable();
             }
         }
         CommitEvent::Done(_) => {}
@@ -386,9 +390,9 @@ pub fn on_commit<H: Host>(host: &Rc<H>, event: CommitEvent<'_>) {
             for (id, end) in logs {
                 let Some(hosted) = replicas.get(id) else { continue };
                 let generation = hosted.generation.get();
-                input(host, &hosted, |replica, _, effects| replica.synced(generation, *end, effects));
+                step(host, &hosted, |replica, _, effects| replica.on_synced(generation, *end, effects));
                 // The log's high watermark may have been waiting for these records to become durable.
-                hosted.answer_committed();
+                hosted.complete_committed();
             }
             send_replies(host);
         }
@@ -396,10 +400,10 @@ pub fn on_commit<H: Host>(host: &Rc<H>, event: CommitEvent<'_>) {
 }
 
 /// Handles a follower's replies.
-pub fn replied<H: Host>(host: &Rc<H>, from: BrokerId, replies: &[PartitionReply]) {
+pub fn on_replies<H: Host>(host: &Rc<H>, from: BrokerId, replies: &[PartitionReply]) {
     for PartitionReply { id, reply } in replies {
         if let Some(hosted) = host.replicas().get(id) {
-            host.witness(&hosted, Seen::Replied { from, reply });
+            host.on_replica_event(&hosted, ReplicaEvent::Replied { from, reply });
             if matches!(reply.body, coord::replica::ReplyBody::Position { .. }) {
                 let manifest = hosted.log.manifest().filter(|manifest| manifest.last_epoch.is_some());
                 hosted
@@ -408,8 +412,8 @@ pub fn replied<H: Host>(host: &Rc<H>, from: BrokerId, replies: &[PartitionReply]
                     .set_tiered_end(manifest.map_or(storage::Offset::ZERO, |manifest| manifest.end));
             }
             let was_waiting = hosted.replica.borrow().awaits_verification();
-            input(host, &hosted, |replica, now_ms, effects| replica.replied(from, reply, now_ms, effects));
-            hosted.answer_deleted();
+            step(host, &hosted, |replica, now_ms, effects| replica.on_reply(from, reply, now_ms, effects));
+            hosted.complete_deletions();
             if !was_waiting && hosted.replica.borrow().awaits_verification() {
                 hosted.log.wake_tiering();
             }
@@ -424,36 +428,36 @@ pub(crate) fn awaits_verification(host: &impl Host, id: &TopicIdPartition) -> bo
 }
 
 /// Notifies the leader that the chunks of its local records are intact.
-pub(crate) fn chunks_verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
+pub(crate) fn on_chunks_verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
     if let Some(hosted) = host.replicas().get(id) {
-        input(host, &hosted, |replica, now_ms, effects| replica.chunks_verified(now_ms, effects));
+        step(host, &hosted, |replica, now_ms, effects| replica.on_chunks_verified(now_ms, effects));
     }
 }
 
 /// Handles a new link to `follower`. Messages in flight on the previous link are lost.
-pub fn link_opened<H: Host>(host: &Rc<H>, follower: BrokerId) {
+pub fn on_link_opened<H: Host>(host: &Rc<H>, follower: BrokerId) {
     if let Some(outbox) = host.replicas().outbox(follower) {
-        outbox.forget();
+        outbox.reset();
     }
     for hosted in host.replicas().all() {
-        input(host, &hosted, |replica, _, effects| {
+        step(host, &hosted, |replica, _, effects| {
             if matches!(replica.role(), Role::Leader { .. }) {
-                replica.channel_opened(follower, effects);
+                replica.on_channel_opened(follower, effects);
             }
         });
     }
 }
 
 /// Handles the controller's rejection of an ISR proposal.
-pub fn refused<H: Host>(
+pub fn on_alter_rejected<H: Host>(
     host: &Rc<H>,
     id: &TopicIdPartition,
     (leader_epoch, partition_epoch): (LeaderEpoch, i32),
-    refusal: AlterRefusal,
+    reason: AlterPartitionError,
 ) {
     if let Some(hosted) = host.replicas().get(id) {
-        input(host, &hosted, |replica, now_ms, effects| {
-            replica.alter_refused(leader_epoch, partition_epoch, refusal, now_ms, effects);
+        step(host, &hosted, |replica, now_ms, effects| {
+            replica.on_alter_partition_rejected(leader_epoch, partition_epoch, reason, now_ms, effects);
         });
     }
 }
@@ -463,55 +467,55 @@ pub fn refused<H: Host>(
 pub fn tick<H: Host>(host: &Rc<H>) {
     let replicas = host.replicas();
     if host.store().writable().is_ok() {
-        for route in replicas.dropped_from.take() {
-            host.break_link(route);
+        for route in replicas.resend_routes.take() {
+            host.close_link(route);
         }
     }
-    for id in replicas.watched.take() {
+    for id in replicas.tick_queue.take() {
         let Some(hosted) = replicas.get(&id) else { continue };
-        hosted.is_watched.set(false);
-        input(host, &hosted, |replica, now_ms, effects| replica.tick(now_ms, effects));
+        hosted.needs_tick.set(false);
+        step(host, &hosted, |replica, now_ms, effects| replica.tick(now_ms, effects));
         let is_settled = {
             let replica = hosted.replica.borrow();
             let mut followers = replica.followers(host.now_ms());
-            !replica.awaits_controller()
+            !replica.has_pending_isr_change()
                 && !replica.awaits_log_start()
-                && followers.all(|status| status.is_in_sync && status.behind_ms == 0)
+                && followers.all(|status| status.is_in_sync && status.lag_ms == 0)
         };
         if !is_settled {
-            replicas.keep_watching(&hosted);
+            replicas.schedule_tick(&hosted);
         }
     }
 }
 
 /// Propagates the log start offsets of all logs, which retention may have advanced.
-pub fn log_starts_moved<H: Host>(host: &Rc<H>) {
+pub fn on_log_starts_changed<H: Host>(host: &Rc<H>) {
     for hosted in host.replicas().all() {
-        follow_log_start(&hosted);
-        log_start::require(host, &hosted);
+        update_log_start_if_idle(&hosted);
+        log_start::require_on_followers(host, &hosted);
     }
 }
 
 /// Propagates the log start offset of one log.
-pub fn log_start_moved<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
+pub fn on_log_start_changed<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
     if let Some(hosted) = host.replicas().get(id) {
-        follow_log_start(&hosted);
-        log_start::require(host, &hosted);
+        update_log_start_if_idle(&hosted);
+        log_start::require_on_followers(host, &hosted);
     }
 }
 
 /// Updates the state machine's log start offset, unless an operation on the log is in progress.
-pub(super) fn follow_log_start<D: Disk>(hosted: &Hosted<D>) {
+pub(super) fn update_log_start_if_idle<D: Disk>(hosted: &HostedReplica<D>) {
     if !hosted.is_busy.get() {
         update_log_start(hosted);
     }
 }
 
 /// Like [`update_log_start_if_idle`], for callers that know that the log is not being modified.
-pub(super) fn update_log_start<D: Disk>(hosted: &Hosted<D>) {
+pub(super) fn update_log_start<D: Disk>(hosted: &HostedReplica<D>) {
     let mut replica = hosted.replica.borrow_mut();
     let start = hosted.log.first_batch_offset();
     if start > replica.log().start() {
-        replica.log_start_advanced(start);
+        replica.on_log_start_advanced(start);
     }
 }

@@ -21,8 +21,8 @@ use storage::{LeaderEpoch, MonotonicMs};
 
 use super::Replicas;
 use super::host::Host;
-use super::hosted::Hosted;
-use super::replicas::tell_role;
+use super::hosted_replica::HostedReplica;
+use super::replicas::notify_role_changed;
 
 /// Sets the brokers that are unreachable. The set must be empty while an active controller is reachable.
 pub fn set_unreachable<H: Host>(host: &Rc<H>, brokers: BTreeSet<BrokerId>) {
@@ -32,30 +32,30 @@ pub fn set_unreachable<H: Host>(host: &Rc<H>, brokers: BTreeSet<BrokerId>) {
     }
     replicas.unreachable.replace(brokers);
     for hosted in replicas.all() {
-        review(host, &hosted);
+        update_staleness(host, &hosted);
     }
 }
 
 /// Handles a peer's report of a leader epoch that the local metadata has not reached yet.
-pub(super) fn heard_of_later_epoch<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, epoch: LeaderEpoch) {
-    hosted.later_epoch.set(hosted.later_epoch.get().max(epoch));
-    review(host, hosted);
+pub(super) fn on_later_epoch<H: Host>(host: &Rc<H>, hosted: &Rc<HostedReplica<H::Disk>>, epoch: LeaderEpoch) {
+    hosted.highest_seen_epoch.set(hosted.highest_seen_epoch.get().max(epoch));
+    update_staleness(host, hosted);
 }
 
-pub(super) fn is_stale_leader<D: Disk>(replicas: &Replicas<D>, hosted: &Hosted<D>) -> bool {
+pub(super) fn is_stale_leader<D: Disk>(replicas: &Replicas<D>, hosted: &HostedReplica<D>) -> bool {
     let replica = hosted.replica.borrow();
     if !matches!(replica.role(), Role::Leader { .. }) {
         return false;
     }
     let unreachable = replicas.unreachable.borrow();
     let mut in_sync = replica.followers(MonotonicMs::default()).filter(|status| status.is_in_sync);
-    hosted.later_epoch.get() > replica.leader_epoch()
+    hosted.highest_seen_epoch.get() > replica.leader_epoch()
         || in_sync.any(|status| unreachable.contains(&status.id))
 }
 
-fn review<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
+fn update_staleness<H: Host>(host: &Rc<H>, hosted: &Rc<HostedReplica<H::Disk>>) {
     let is_stale_leader = is_stale_leader(host.replicas(), hosted);
     if hosted.is_stale_leader.replace(is_stale_leader) != is_stale_leader {
-        tell_role(host, hosted);
+        notify_role_changed(host, hosted);
     }
 }

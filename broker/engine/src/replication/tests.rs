@@ -11,11 +11,11 @@ use bytes::Bytes;
 use coord::config::TopicDefaults;
 use coord::metadata::decide::{
     ClusterView, CreateTopicsOptions, NewTopic, RegisterBroker, alter_partitions, create_topics,
-    fence_broker, register_replica_broker, relieve_full_brokers, unfence_broker,
+    fence_broker, move_leaders_off_full_disks, register_replica_broker, unfence_broker,
 };
-use coord::metadata::{DecideContext, InSyncProposal, MetadataImage, MetadataRecord};
+use coord::metadata::{DecideContext, IsrProposal, MetadataImage, MetadataRecord};
 use coord::planted::Planted;
-use coord::replica::{AlterPartition, AlterRefusal, PartitionState, ReplicaConfig, Role};
+use coord::replica::{AlterPartition, AlterPartitionError, PartitionState, ReplicaConfig, Role};
 use coord::types::BrokerId;
 use futures::FutureExt;
 use futures::channel::oneshot;
@@ -33,16 +33,16 @@ use storage::{
 };
 use uuid::Uuid;
 
-use super::hosted::CommitOutcome;
+use super::hosted_replica::CommitOutcome;
 use super::message::{PartitionReply, Replies, decode_appends, decode_replies, encode_replies};
-use super::throttle::Ends;
-use super::{FrameSizes, Host, LeadError, Replicas, Route, replicas, storing};
+use super::throttle::ThrottleSides;
+use super::{FrameSizes, Host, LeaderAppendError, Replicas, Route, follower, replicas};
 use crate::data::append_queue::AppendQueue;
 use crate::rejections::Rejections;
 
 mod append_queue;
-mod aside;
-mod large;
+mod former_log;
+mod large_batches;
 mod low_space;
 mod removed;
 mod stale_leader;
@@ -55,9 +55,9 @@ const NODES: i32 = 3;
 const THROTTLED: BrokerId = BrokerId(2);
 
 /// An action that a node has requested from the test harness.
-enum Wish {
+enum Action {
     Reply(Route, Vec<PartitionReply>),
-    Break(Route),
+    CloseLink(Route),
     Propose(TopicIdPartition, AlterPartition),
 }
 
@@ -67,16 +67,16 @@ struct TestHost {
     now_ms: Rc<Cell<i64>>,
     spawner: LocalSpawner,
     sleepers: RefCell<Vec<(i64, oneshot::Sender<()>)>>,
-    wishes: RefCell<Vec<Wish>>,
+    actions: RefCell<Vec<Action>>,
     roles: RefCell<BTreeMap<TopicIdPartition, Role>>,
-    throttled: Cell<Ends<bool>>,
-    rates: Cell<Ends<u64>>,
+    throttled: Cell<ThrottleSides<bool>>,
+    rates: Cell<ThrottleSides<u64>>,
     /// Set when the test has stopped the disk, so a fatal error is expected.
     may_fail: Cell<bool>,
     append_queue: AppendQueue<TestHost>,
     append_rejections: Rejections,
     /// Whether `spawn` polls the task immediately, as a shard does.
-    polls_at_once: Cell<bool>,
+    polls_on_spawn: Cell<bool>,
 }
 
 impl Host for TestHost {
@@ -99,7 +99,7 @@ impl Host for TestHost {
     }
 
     fn spawn(&self, mut task: LocalBoxFuture<'static, ()>) {
-        if self.polls_at_once.get() && (&mut task).now_or_never().is_some() {
+        if self.polls_on_spawn.get() && (&mut task).now_or_never().is_some() {
             return;
         }
         self.spawner.spawn_local(task).unwrap();
@@ -111,30 +111,30 @@ impl Host for TestHost {
         woken.map(|_| ()).boxed_local()
     }
 
-    fn throttled(&self, _: &TopicIdPartition, follower: BrokerId) -> Ends<bool> {
+    fn throttled_sides(&self, _: &TopicIdPartition, follower: BrokerId) -> ThrottleSides<bool> {
         let throttled = self.throttled.get();
-        Ends { follower: throttled.follower && follower == THROTTLED, ..throttled }
+        ThrottleSides { follower: throttled.follower && follower == THROTTLED, ..throttled }
     }
 
-    fn throttled_rates(&self, _: BrokerId) -> Ends<u64> {
+    fn throttled_rates(&self, _: BrokerId) -> ThrottleSides<u64> {
         self.rates.get()
     }
 
     fn reply(&self, route: Route, replies: Vec<PartitionReply>) {
-        self.wishes.borrow_mut().push(Wish::Reply(route, replies));
+        self.actions.borrow_mut().push(Action::Reply(route, replies));
     }
 
-    fn break_link(&self, route: Route) {
-        self.wishes.borrow_mut().push(Wish::Break(route));
+    fn close_link(&self, route: Route) {
+        self.actions.borrow_mut().push(Action::CloseLink(route));
     }
 
     fn propose(self: &Rc<Self>, id: TopicIdPartition, proposal: AlterPartition) {
-        self.wishes.borrow_mut().push(Wish::Propose(id, proposal));
+        self.actions.borrow_mut().push(Action::Propose(id, proposal));
     }
 
-    fn follower_appeared(self: &Rc<Self>, _: BrokerId) {}
+    fn on_new_follower(self: &Rc<Self>, _: BrokerId) {}
 
-    fn role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role) {
+    fn on_role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role) {
         self.roles.borrow_mut().insert(id, role);
     }
 
@@ -144,12 +144,12 @@ impl Host for TestHost {
 }
 
 /// A running broker process.
-struct Life {
+struct Process {
     pool: LocalPool,
     host: Rc<TestHost>,
 }
 
-impl Life {
+impl Process {
     /// Runs all tasks until they stall. Does nothing if `is_slow` is set.
     fn run(&mut self, is_slow: bool) {
         if !is_slow {
@@ -162,7 +162,7 @@ struct Node {
     id: BrokerId,
     disk: SimDisk,
     /// `None` while the node is down.
-    life: Option<Life>,
+    process: Option<Process>,
 }
 
 struct Cluster {
@@ -217,9 +217,9 @@ impl Cluster {
         };
         for id in 0..NODES {
             let disk = SimDisk::new(seed * 10 + id as u64);
-            cluster.nodes.push(Node { id: BrokerId(id), disk, life: None });
+            cluster.nodes.push(Node { id: BrokerId(id), disk, process: None });
         }
-        (0..NODES as usize).for_each(|at| cluster.start(at));
+        (0..NODES as usize).for_each(|index| cluster.start(index));
         let ids: Vec<BrokerId> = (0..NODES).map(BrokerId).collect();
         let rotated = |p: i32| {
             let mut replicas = ids.clone();
@@ -244,11 +244,12 @@ impl Cluster {
         let created = create_topics(&cluster.image, &[topic], options, &mut context).unwrap();
         cluster.replay(created.records);
         cluster.topic_id = cluster.image.topic("orders").unwrap().id;
-        for at in 0..cluster.nodes.len() {
-            let Some(life) = &mut cluster.nodes[at].life else { continue };
+        for index in 0..cluster.nodes.len() {
+            let Some(process) = &mut cluster.nodes[index].process else { continue };
             for spec in specs(cluster.topic_id) {
-                let host = life.host.clone();
-                life.pool
+                let host = process.host.clone();
+                process
+                    .pool
                     .run_until(async move { host.store.create_partition(spec).await.map(drop) })
                     .unwrap();
             }
@@ -284,27 +285,27 @@ impl Cluster {
             let state = PartitionState::new(state, min, broker);
             let id = TopicIdPartition::new(topic.id, partition);
             for node in self.nodes.iter_mut().filter(|node| nodes.contains(&node.id.0)) {
-                if let Some(life) = &mut node.life {
+                if let Some(process) = &mut node.process {
                     let is_adding_compacted =
                         self.adding_compacted == Some(node.id) && !state.is_eligible(node.id);
-                    let follows_gap = life.host.replicas.get(&id).is_none();
+                    let follows_gap = process.host.replicas.get(&id).is_none();
                     let state = PartitionState { is_adding_compacted, follows_gap, ..state.clone() };
-                    replicas::state_changed(&life.host, &id, state);
-                    life.pool.run_until_stalled();
+                    replicas::on_state_changed(&process.host, &id, state);
+                    process.pool.run_until_stalled();
                 }
             }
         }
     }
 
     /// Starts a node, which recovers, registers and joins replication.
-    fn start(&mut self, at: usize) {
-        let node = &self.nodes[at];
+    fn start(&mut self, index: usize) {
+        let node = &self.nodes[index];
         let (id, disk) = (node.id, node.disk.clone());
         let mut pool = LocalPool::new();
-        let wanted = if self.topic_id.is_nil() { Vec::new() } else { specs(self.topic_id) };
+        let partitions = if self.topic_id.is_nil() { Vec::new() } else { specs(self.topic_id) };
         let opening = async move {
             disk.create_dir_all(Path::new("/data")).await?;
-            ShardStore::open(disk, store_config(), wanted, MonotonicMs(NOW_MS)).await
+            ShardStore::open(disk, store_config(), partitions, MonotonicMs(NOW_MS)).await
         };
         let (store, report) = pool.run_until(opening).unwrap();
         assert!(report.offline.is_empty(), "{report:?}");
@@ -313,18 +314,18 @@ impl Cluster {
         }
         let host = Rc::new(TestHost {
             store,
-            replicas: Replicas::new(super::Pace::new(self.catch_up_bytes_per_second), self.sizes),
+            replicas: Replicas::new(super::RateLimiter::new(self.catch_up_bytes_per_second), self.sizes),
             now_ms: self.now_ms.clone(),
             spawner: pool.spawner(),
             sleepers: RefCell::default(),
-            wishes: RefCell::default(),
+            actions: RefCell::default(),
             roles: RefCell::default(),
             throttled: Cell::default(),
             rates: Cell::default(),
             may_fail: Cell::default(),
             append_queue: AppendQueue::default(),
             append_rejections: Rejections::default(),
-            polls_at_once: Cell::default(),
+            polls_on_spawn: Cell::default(),
         });
         let weak = Rc::downgrade(&host);
         host.store.observe_commits(move |event| {
@@ -344,8 +345,8 @@ impl Cluster {
         let registered = register_replica_broker(self.view(), command, true, true).unwrap();
         let broker_epoch = registered.reply;
         self.replay(registered.records);
-        host.replicas.begin(ReplicaConfig {
-            me: id,
+        host.replicas.on_registered(ReplicaConfig {
+            broker_id: id,
             broker_epoch,
             replica_lag_time_max_ms: 2_000,
             slow_replica_time_max_ms: 500,
@@ -355,7 +356,7 @@ impl Cluster {
         });
         let unfenced = unfence_broker(self.view(), id, broker_epoch).unwrap();
         self.replay(unfenced.records);
-        self.nodes[at].life = Some(Life { pool, host });
+        self.nodes[index].process = Some(Process { pool, host });
         for other in 0..NODES {
             self.open_link(BrokerId(other), id);
             self.open_link(id, BrokerId(other));
@@ -364,9 +365,9 @@ impl Cluster {
     }
 
     /// Simulates a power failure, after which the controller fences the node.
-    fn crash(&mut self, at: usize, survival: Survival, seed: u64) {
-        let node = &mut self.nodes[at];
-        drop(node.life.take());
+    fn crash(&mut self, index: usize, survival: Survival, seed: u64) {
+        let node = &mut self.nodes[index];
+        drop(node.process.take());
         node.disk = node.disk.crash(survival, seed);
         let (id, epoch) = (node.id, self.image.broker(node.id).unwrap().broker_epoch);
         let fenced = fence_broker(self.view(), id, epoch).unwrap();
@@ -376,101 +377,101 @@ impl Cluster {
 
     fn open_link(&mut self, leader: BrokerId, follower: BrokerId) {
         *self.links.entry((leader, follower)).or_default() += 1;
-        if let Some(life) = self.nodes.get(leader.0 as usize).and_then(|node| node.life.as_ref()) {
-            replicas::link_opened(&life.host, follower);
+        if let Some(process) = self.nodes.get(leader.0 as usize).and_then(|node| node.process.as_ref()) {
+            replicas::on_link_opened(&process.host, follower);
         }
     }
 
     /// Transfers one frame from a leader to a follower. A lost frame also breaks the link.
-    fn carry(&mut self, leader: usize, follower: usize, is_lost: bool) {
+    fn transfer_frame(&mut self, leader: usize, follower: usize, is_lost: bool) {
         let (from, to) = (self.nodes[leader].id, self.nodes[follower].id);
         let Some(frame) = self.next_frame(leader, follower) else { return };
-        if is_lost || self.nodes[follower].life.is_none() {
+        if is_lost || self.nodes[follower].process.is_none() {
             return self.open_link(from, to);
         }
         let bytes = frame.len() as u64;
-        self.arrive(leader, follower, frame);
-        if let Some(life) = &mut self.nodes[leader].life {
-            life.host.replicas.outbox(to).unwrap().stored(bytes);
+        self.receive_frame(leader, follower, frame);
+        if let Some(process) = &mut self.nodes[leader].process {
+            process.host.replicas.outbox(to).unwrap().on_credit(bytes);
         }
     }
 
     /// Builds the leader's next frame for the follower.
     fn next_frame(&mut self, leader: usize, follower: usize) -> Option<Bytes> {
         let (is_slow, to) = (self.is_slow, self.nodes[follower].id);
-        let life = self.nodes[leader].life.as_mut()?;
-        let outbox = life.host.replicas.outbox(to)?;
-        life.run(is_slow);
+        let process = self.nodes[leader].process.as_mut()?;
+        let outbox = process.host.replicas.outbox(to)?;
+        process.run(is_slow);
         if outbox.is_full() {
             return None;
         }
-        let host = life.host.clone();
-        let (frame, _) = life.pool.run_until(outbox.gather(&host));
+        let host = process.host.clone();
+        let (frame, _) = process.pool.run_until(outbox.build_frame(&host));
         Some(Bytes::from(frame?.concat()))
     }
 
-    fn arrive(&mut self, leader: usize, follower: usize, frame: Bytes) {
+    fn receive_frame(&mut self, leader: usize, follower: usize, frame: Bytes) {
         let link = self.links[&(self.nodes[leader].id, self.nodes[follower].id)];
-        self.arrive_over(leader, follower, frame, link);
+        self.receive_frame_on_link(leader, follower, frame, link);
     }
 
     /// Delivers a frame on the link with the given number.
-    fn arrive_over(&mut self, leader: usize, follower: usize, frame: Bytes, link: u64) {
+    fn receive_frame_on_link(&mut self, leader: usize, follower: usize, frame: Bytes, link: u64) {
         let (from, is_slow) = (self.nodes[leader].id, self.is_slow);
-        let life = self.nodes[follower].life.as_mut().unwrap();
-        let route = Route { leader: from, home: 0, link };
-        let taken = storing::receive(&life.host, route, decode_appends(frame).unwrap().into());
+        let process = self.nodes[follower].process.as_mut().unwrap();
+        let route = Route { leader: from, shard: 0, link };
+        let processed = follower::receive(&process.host, route, decode_appends(frame).unwrap().into());
         // Credit is returned without waiting, because the follower's backlog stays small in these tests.
-        drop(taken);
+        drop(processed);
         match is_slow {
             // The message is accepted but not yet on disk.
-            true => drop(life.pool.try_run_one()),
-            false => life.pool.run_until_stalled(),
+            true => drop(process.pool.try_run_one()),
+            false => process.pool.run_until_stalled(),
         }
     }
 
     /// Applies the actions that the nodes have requested. Drops all replies if `loses_replies` is set.
-    fn grant(&mut self, loses_replies: bool) {
+    fn apply_actions(&mut self, loses_replies: bool) {
         let is_slow = self.is_slow;
-        for at in 0..self.nodes.len() {
-            let me = self.nodes[at].id;
-            let Some(life) = &mut self.nodes[at].life else { continue };
-            life.run(is_slow);
-            for wish in life.host.wishes.take() {
-                match wish {
-                    Wish::Break(route) => self.open_link(route.leader, me),
-                    Wish::Reply(route, _) if loses_replies => self.open_link(route.leader, me),
-                    Wish::Reply(route, replies) => self.deliver(me, route, replies),
-                    Wish::Propose(id, proposal) => self.alter(me, id, &proposal),
+        for index in 0..self.nodes.len() {
+            let me = self.nodes[index].id;
+            let Some(process) = &mut self.nodes[index].process else { continue };
+            process.run(is_slow);
+            for action in process.host.actions.take() {
+                match action {
+                    Action::CloseLink(route) => self.open_link(route.leader, me),
+                    Action::Reply(route, _) if loses_replies => self.open_link(route.leader, me),
+                    Action::Reply(route, replies) => self.deliver_replies(me, route, replies),
+                    Action::Propose(id, proposal) => self.alter(me, id, &proposal),
                 }
             }
         }
     }
 
-    fn deliver(&mut self, from: BrokerId, route: Route, replies: Vec<PartitionReply>) {
+    fn deliver_replies(&mut self, from: BrokerId, route: Route, replies: Vec<PartitionReply>) {
         let is_slow = self.is_slow;
         if self.links[&(route.leader, from)] != route.link {
             return;
         }
         let frame = encode_replies(&Replies { stored_bytes: 0, replies });
-        if let Some(life) = &mut self.nodes[route.leader.0 as usize].life {
-            replicas::replied(&life.host, from, &decode_replies(frame).unwrap().replies);
-            life.run(is_slow);
+        if let Some(process) = &mut self.nodes[route.leader.0 as usize].process {
+            replicas::on_replies(&process.host, from, &decode_replies(frame).unwrap().replies);
+            process.run(is_slow);
         }
     }
 
     fn alter(&mut self, from: BrokerId, id: TopicIdPartition, proposal: &AlterPartition) {
         let (leader_epoch, partition_epoch) = (proposal.leader_epoch, proposal.partition_epoch);
-        let asked = InSyncProposal {
+        let request = IsrProposal {
             sender: from,
             leader_epoch,
             partition_epoch,
             in_sync_replicas: &proposal.in_sync_replicas,
         };
-        let Some(life) = &self.nodes[from.0 as usize].life else { return };
-        let broker_epoch = life.host.replicas.broker_epoch().unwrap();
-        let decided = alter_partitions(self.view(), broker_epoch, &[(id, asked)]);
-        let refusal = match decided {
+        let Some(process) = &self.nodes[from.0 as usize].process else { return };
+        let broker_epoch = process.host.replicas.broker_epoch().unwrap();
+        let result = alter_partitions(self.view(), broker_epoch, &[(id, request)]);
+        let rejection = match result {
             Ok(decision) => {
                 let outcome = decision.reply.into_iter().next().unwrap();
                 self.replay(decision.records);
@@ -478,45 +479,49 @@ impl Cluster {
             }
             Err(error) => Some(error),
         };
-        match refusal {
+        match rejection {
             None => self.publish(),
             Some(error) => {
-                let refusal = match error.code() {
-                    ErrorCode::INELIGIBLE_REPLICA => AlterRefusal::Ineligible,
-                    _ => AlterRefusal::Outdated,
+                let rejection = match error.code() {
+                    ErrorCode::INELIGIBLE_REPLICA => AlterPartitionError::Ineligible,
+                    _ => AlterPartitionError::Outdated,
                 };
-                let host = self.nodes[from.0 as usize].life.as_ref().unwrap().host.clone();
-                replicas::refused(&host, &id, (leader_epoch, partition_epoch), refusal);
+                let host = self.nodes[from.0 as usize].process.as_ref().unwrap().host.clone();
+                replicas::on_alter_rejected(&host, &id, (leader_epoch, partition_epoch), rejection);
             }
         }
     }
 
-    fn pass_time(&mut self, ms: i64) {
+    fn advance_time(&mut self, ms: i64) {
         self.now_ms.set(self.now_ms.get() + ms);
         for node in &mut self.nodes {
-            let Some(life) = &mut node.life else { continue };
+            let Some(process) = &mut node.process else { continue };
             let now_ms = self.now_ms.get();
-            life.host.sleepers.borrow_mut().retain(|(at, wake)| *at > now_ms && !wake.is_canceled());
-            replicas::tick(&life.host);
-            life.pool.run_until_stalled();
+            process
+                .host
+                .sleepers
+                .borrow_mut()
+                .retain(|(deadline_ms, wake)| *deadline_ms > now_ms && !wake.is_canceled());
+            replicas::tick(&process.host);
+            process.pool.run_until_stalled();
         }
     }
 
     /// Restarts crashed nodes and runs the cluster without faults for 1.2 s of simulated time.
     fn settle(&mut self) {
-        for at in 0..self.nodes.len() {
-            if self.nodes[at].life.is_none() {
-                self.start(at);
+        for index in 0..self.nodes.len() {
+            if self.nodes[index].process.is_none() {
+                self.start(index);
             }
         }
         for _ in 0..60 {
             for leader in 0..self.nodes.len() {
                 for follower in 0..self.nodes.len() {
-                    self.carry(leader, follower, false);
+                    self.transfer_frame(leader, follower, false);
                 }
             }
-            self.grant(false);
-            self.pass_time(20);
+            self.apply_actions(false);
+            self.advance_time(20);
         }
     }
 
@@ -527,14 +532,14 @@ impl Cluster {
     }
 
     /// Returns the bytes of a node's log below its high watermark.
-    fn content(&mut self, at: usize, partition: i32) -> Vec<u8> {
+    fn content(&mut self, index: usize, partition: i32) -> Vec<u8> {
         let id = self.id(partition);
-        let life = self.nodes[at].life.as_mut().unwrap();
-        let log = life.host.store.partition(&id).unwrap();
+        let process = self.nodes[index].process.as_mut().unwrap();
+        let log = process.host.store.partition(&id).unwrap();
         let (mut next, end) = (log.offsets().log_start_offset, log.offsets().high_watermark);
         let mut bytes = Vec::new();
         while next < end {
-            let read = life.pool.run_until(log.read(next, end, 10_000, true)).unwrap();
+            let read = process.pool.run_until(log.read(next, end, 10_000, true)).unwrap();
             read.slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
             assert!(read.next_offset > next);
             next = read.next_offset;
@@ -544,13 +549,13 @@ impl Cluster {
 
     fn append(
         &mut self,
-        at: usize,
+        index: usize,
         partition: i32,
         batch: &[u8],
-    ) -> Result<LocalBoxFuture<'static, CommitOutcome>, LeadError> {
+    ) -> Result<LocalBoxFuture<'static, CommitOutcome>, LeaderAppendError> {
         let id = self.id(partition);
-        let not_leader = LeadError::Refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        let host = self.nodes[at].life.as_ref().ok_or(not_leader.clone())?.host.clone();
+        let not_leader = LeaderAppendError::Rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        let host = self.nodes[index].process.as_ref().ok_or(not_leader.clone())?.host.clone();
         let hosted = host.replicas.get(&id).ok_or(not_leader)?;
         let limits = ValidationLimits { max_message_bytes: 1 << 20, ..ValidationLimits::default() };
         let validated = validate(batch, &limits, NOW_MS).unwrap();
@@ -591,43 +596,44 @@ fn batch(producer_id: i64, sequence: i32, value_bytes: usize) -> Vec<u8> {
 struct Producer {
     acknowledged: i32,
     /// The sequence number and pending response of each batch. `None` if the batch must be sent.
-    under_way: Vec<(i32, Option<LocalBoxFuture<'static, CommitOutcome>>)>,
+    in_flight: Vec<(i32, Option<LocalBoxFuture<'static, CommitOutcome>>)>,
     sent_to: Option<usize>,
-    most_acknowledged_at_once: usize,
+    max_acks_per_run: usize,
 }
 
 impl Producer {
     fn run(&mut self, cluster: &mut Cluster, partition: i32, value_bytes: usize) {
         let mut acknowledged = 0;
-        for (_, answer) in &mut self.under_way {
-            let Some(future) = answer else { break };
+        for (_, response) in &mut self.in_flight {
+            let Some(future) = response else { break };
             match future.now_or_never() {
                 Some(CommitOutcome::Committed) => acknowledged += 1,
-                Some(CommitOutcome::NotLeader) => *answer = None,
+                Some(CommitOutcome::NotLeader) => *response = None,
                 None => break,
             }
         }
-        self.most_acknowledged_at_once = self.most_acknowledged_at_once.max(acknowledged);
-        self.under_way.drain(..acknowledged);
+        self.max_acks_per_run = self.max_acks_per_run.max(acknowledged);
+        self.in_flight.drain(..acknowledged);
         self.acknowledged += acknowledged as i32;
         let leader = cluster.leader(partition);
         if leader != self.sent_to {
             self.sent_to = leader;
-            self.under_way.iter_mut().for_each(|(_, answer)| *answer = None);
+            self.in_flight.iter_mut().for_each(|(_, response)| *response = None);
         }
         let Some(leader) = leader else { return };
-        let next = self.acknowledged + self.under_way.len() as i32;
-        if self.under_way.len() < 5 {
-            self.under_way.push((next, None));
+        let next = self.acknowledged + self.in_flight.len() as i32;
+        if self.in_flight.len() < 5 {
+            self.in_flight.push((next, None));
         }
-        let first_unsent = self.under_way.iter().position(|(_, answer)| answer.is_none());
+        let first_unsent = self.in_flight.iter().position(|(_, response)| response.is_none());
         // Resending a batch also resends all later ones.
-        let again = first_unsent.unwrap_or(self.under_way.len());
-        for (sequence, answer) in &mut self.under_way[again..] {
+        let resend_from = first_unsent.unwrap_or(self.in_flight.len());
+        for (sequence, response) in &mut self.in_flight[resend_from..] {
             let bytes = batch(i64::from(partition) + 7, *sequence, value_bytes);
             match cluster.append(leader, partition, &bytes) {
-                Ok(committed) => *answer = Some(committed),
-                Err(LeadError::Refused(_)) | Err(LeadError::Log(AppendError::NotWritable(_))) => return,
+                Ok(committed) => *response = Some(committed),
+                Err(LeaderAppendError::Rejected(_))
+                | Err(LeaderAppendError::Log(AppendError::NotWritable(_))) => return,
                 Err(other) => panic!("partition {partition}, sequence {sequence}: {other}"),
             }
         }
@@ -652,22 +658,25 @@ fn check(cluster: &mut Cluster, producers: &[Producer], context: &str) {
     for (partition, producer) in producers.iter().enumerate() {
         let partition = partition as i32;
         let first = cluster.content(0, partition);
-        for at in 1..cluster.nodes.len() {
-            let other = cluster.content(at, partition);
-            assert!(other == first, "{context}: partition {partition} differs on node {at}");
+        for index in 1..cluster.nodes.len() {
+            let other = cluster.content(index, partition);
+            assert!(other == first, "{context}: partition {partition} differs on node {index}");
         }
         let batches = iter_batches(&first).map(|batch| batch.unwrap().base_sequence());
         let sequences: Vec<i32> = batches.collect();
         let expected: Vec<i32> = (0..sequences.len() as i32).collect();
         assert_eq!(sequences, expected, "{context}: partition {partition}");
-        assert!(sequences.len() as i32 >= producer.acknowledged, "{context}: partition {partition} lost acknowledged batches");
+        assert!(
+            sequences.len() as i32 >= producer.acknowledged,
+            "{context}: partition {partition} lost acknowledged batches"
+        );
         let in_sync = &cluster.image.topic("orders").unwrap().partition(PartitionId(partition)).unwrap();
         assert_eq!(in_sync.in_sync_replicas.len(), NODES as usize, "{context}: partition {partition}");
     }
 }
 
 #[test]
-fn what_all_have_is_committed_and_everybody_has_it() {
+fn batches_are_committed_and_replicated_to_all_nodes() {
     let mut cluster = Cluster::new(1, "2");
     let mut producers = [Producer::default(), Producer::default()];
     for _ in 0..50 {
@@ -675,10 +684,10 @@ fn what_all_have_is_committed_and_everybody_has_it() {
             producer.run(&mut cluster, partition as i32, 100);
         }
         for (leader, follower) in [(0, 1), (0, 2), (1, 0), (1, 2)] {
-            cluster.carry(leader, follower, false);
+            cluster.transfer_frame(leader, follower, false);
         }
-        cluster.grant(false);
-        cluster.pass_time(1);
+        cluster.apply_actions(false);
+        cluster.advance_time(1);
     }
     cluster.settle();
     for (partition, producer) in producers.iter_mut().enumerate() {
@@ -690,7 +699,7 @@ fn what_all_have_is_committed_and_everybody_has_it() {
 }
 
 #[test]
-fn a_follower_that_was_away_catches_up_from_segments_at_the_rate_that_is_allowed() {
+fn a_restarted_follower_catches_up_from_segments_with_a_rate_limit_set() {
     let mut cluster = Cluster::new(2, "1");
     cluster.catch_up_bytes_per_second = 100_000;
     // The rate applies only to processes that start after this point.
@@ -703,15 +712,15 @@ fn a_follower_that_was_away_catches_up_from_segments_at_the_rate_that_is_allowed
             producer.run(&mut cluster, partition as i32, 1000);
         }
         for (leader, follower) in [(0, 1), (1, 0)] {
-            cluster.carry(leader, follower, false);
+            cluster.transfer_frame(leader, follower, false);
         }
-        cluster.grant(false);
-        cluster.pass_time(1);
+        cluster.apply_actions(false);
+        cluster.advance_time(1);
         if round % 10 == 0 {
             for node in &mut cluster.nodes {
-                let Some(life) = &mut node.life else { continue };
-                let host = life.host.clone();
-                life.pool.run_until(async move { host.store.flush().await }).unwrap();
+                let Some(process) = &mut node.process else { continue };
+                let host = process.host.clone();
+                process.pool.run_until(async move { host.store.flush().await }).unwrap();
             }
         }
     }
@@ -719,41 +728,43 @@ fn a_follower_that_was_away_catches_up_from_segments_at_the_rate_that_is_allowed
         cluster.settle();
     }
     check(&mut cluster, &producers, "after catching up");
-    let cold_reads: u64 =
-        cluster.nodes[..2].iter().map(|node| node.life.as_ref().unwrap().host.store.stats().cold_reads).sum();
+    let cold_reads: u64 = cluster.nodes[..2]
+        .iter()
+        .map(|node| node.process.as_ref().unwrap().host.store.stats().cold_reads)
+        .sum();
     assert!(cold_reads > 0, "the follower was served from segments");
 }
 
 #[test]
-fn a_replica_is_held_to_the_rate_of_its_throttled_leader_until_it_is_in_sync() {
-    catches_up_at_a_rate(|of_one| Ends { leader: of_one, follower: 0 });
+fn the_leader_throttle_applies_until_the_follower_is_in_sync() {
+    assert_catch_up_is_throttled(|rate| ThrottleSides { leader: rate, follower: 0 });
 }
 
 #[test]
-fn a_throttled_replica_is_held_to_its_own_rate_until_it_is_in_sync() {
-    catches_up_at_a_rate(|of_one| Ends { leader: 0, follower: of_one });
+fn the_follower_throttle_applies_until_the_follower_is_in_sync() {
+    assert_catch_up_is_throttled(|rate| ThrottleSides { leader: 0, follower: rate });
 }
 
 #[test]
-fn the_lower_of_two_rates_counts() {
-    catches_up_at_a_rate(|of_one| Ends { leader: 10 * of_one, follower: of_one });
-    catches_up_at_a_rate(|of_one| Ends { leader: of_one, follower: 10 * of_one });
+fn the_lower_of_two_throttles_applies() {
+    assert_catch_up_is_throttled(|rate| ThrottleSides { leader: 10 * rate, follower: rate });
+    assert_catch_up_is_throttled(|rate| ThrottleSides { leader: rate, follower: 10 * rate });
 }
 
-fn catches_up_at_a_rate(rates: fn(u64) -> Ends<u64>) {
+fn assert_catch_up_is_throttled(rates: fn(u64) -> ThrottleSides<u64>) {
     const RATE: u64 = 4096;
     let mut cluster = Cluster::new(5, "1");
     cluster.crash(2, Survival::Everything, 1);
     for sequence in 0..20 {
         drop(cluster.append(0, 0, &batch(1, sequence, 1000)).unwrap());
-        cluster.carry(0, 1, false);
-        cluster.grant(false);
+        cluster.transfer_frame(0, 1, false);
+        cluster.apply_actions(false);
     }
-    let leader = cluster.nodes[0].life.as_ref().unwrap().host.clone();
-    leader.throttled.set(Ends { leader: true, follower: true });
+    let leader = cluster.nodes[0].process.as_ref().unwrap().host.clone();
+    leader.throttled.set(ThrottleSides { leader: true, follower: true });
     leader.rates.set(rates(RATE));
     // Let the cached rates expire.
-    cluster.pass_time(1_000);
+    cluster.advance_time(1_000);
     let before = leader.replicas.counters.bytes_out.get();
     cluster.start(2);
     let is_in_sync = |cluster: &Cluster| {
@@ -768,10 +779,10 @@ fn catches_up_at_a_rate(rates: fn(u64) -> Ends<u64>) {
         assert!(sent <= allowed, "{sent} bytes after {rounds} rounds");
         assert!(rounds < 1000, "the follower never joined the ISR");
         for (from, to) in [(0, 2), (1, 2), (1, 0), (0, 1)] {
-            cluster.carry(from, to, false);
+            cluster.transfer_frame(from, to, false);
         }
-        cluster.grant(false);
-        cluster.pass_time(20);
+        cluster.apply_actions(false);
+        cluster.advance_time(20);
         rounds += 1;
     }
     assert!(rounds > 75, "22 kB were replicated in only {rounds} rounds of 20 ms");
@@ -781,14 +792,14 @@ fn catches_up_at_a_rate(rates: fn(u64) -> Ends<u64>) {
 fn without_enough_replicas_nothing_is_appended_for_acks_all() {
     let mut cluster = Cluster::new(3, "3");
     cluster.crash(2, Survival::Nothing, 1);
-    let refused = cluster.append(0, 0, &batch(1, 0, 10)).err().unwrap();
-    assert_eq!(refused.code(), ErrorCode::NOT_ENOUGH_REPLICAS);
+    let error = cluster.append(0, 0, &batch(1, 0, 10)).err().unwrap();
+    assert_eq!(error.code(), ErrorCode::NOT_ENOUGH_REPLICAS);
     cluster.settle();
     assert!(cluster.append(cluster.leader(0).unwrap(), 0, &batch(1, 0, 10)).is_ok());
 }
 
 #[test]
-fn producers_of_a_deposed_leader_are_told() {
+fn producers_get_not_leader_when_the_leader_is_fenced() {
     let mut cluster = Cluster::new(4, "1");
     let waiting = cluster.append(0, 0, &batch(1, 0, 10)).unwrap();
     // The controller fences node 0, which then receives the metadata.
@@ -797,40 +808,40 @@ fn producers_of_a_deposed_leader_are_told() {
     cluster.replay(fenced.records);
     cluster.publish();
     assert_eq!(waiting.now_or_never(), Some(CommitOutcome::NotLeader));
-    let refused = cluster.append(0, 0, &batch(1, 0, 10)).err().unwrap();
-    assert_eq!(refused.code(), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let error = cluster.append(0, 0, &batch(1, 0, 10)).err().unwrap();
+    assert_eq!(error.code(), ErrorCode::NOT_LEADER_OR_FOLLOWER);
 }
 
 #[test]
-fn what_a_former_leader_still_says_does_not_take_the_replies_away_from_the_new_one() {
+fn a_late_message_from_a_former_leader_does_not_redirect_replies() {
     let mut cluster = Cluster::new(6, "1");
     cluster.settle();
     cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
-    cluster.carry(0, 1, false);
-    cluster.grant(false);
+    cluster.transfer_frame(0, 1, false);
+    cluster.apply_actions(false);
     let late = cluster.next_frame(0, 2).expect("the batch");
     let full = full_disk_of_broker_0();
-    let moved = relieve_full_brokers(cluster.view(), &full).records;
+    let moved = move_leaders_off_full_disks(cluster.view(), &full).records;
     cluster.replay(moved);
     cluster.publish();
     assert_eq!(cluster.leader(0), Some(1));
 
     // The former leader's frame arrives after the new leader's message is accepted, but before it is durable.
-    let host = cluster.nodes[2].life.as_ref().unwrap().host.clone();
-    let batches = || host.replicas.counters.bytes_in.get();
-    let before = batches();
+    let host = cluster.nodes[2].process.as_ref().unwrap().host.clone();
+    let bytes_in = || host.replicas.counters.bytes_in.get();
+    let before = bytes_in();
     cluster.is_slow = true;
     for _ in 0..1000 {
-        cluster.nodes[1].life.as_mut().unwrap().run(false);
-        cluster.carry(1, 2, false);
-        cluster.grant(false);
-        if batches() > before {
+        cluster.nodes[1].process.as_mut().unwrap().run(false);
+        cluster.transfer_frame(1, 2, false);
+        cluster.apply_actions(false);
+        if bytes_in() > before {
             break;
         }
-        cluster.nodes[2].life.as_mut().unwrap().pool.try_run_one();
+        cluster.nodes[2].process.as_mut().unwrap().pool.try_run_one();
     }
-    assert!(batches() > before, "the batch arrived from the new leader");
-    cluster.arrive(0, 2, late);
+    assert!(bytes_in() > before, "the batch arrived from the new leader");
+    cluster.receive_frame(0, 2, late);
     cluster.is_slow = false;
     cluster.settle();
     let in_sync = &cluster.image.topic("orders").unwrap().partitions[0].in_sync_replicas;
@@ -839,17 +850,17 @@ fn what_a_former_leader_still_says_does_not_take_the_replies_away_from_the_new_o
 }
 
 #[test]
-fn a_replica_that_went_and_is_wanted_again_answers_the_leader_that_had_asked_the_one_before() {
+fn a_readded_replica_replies_to_the_leader_that_probed_its_predecessor() {
     let mut cluster = Cluster::new(8, "1");
     cluster.settle();
-    let moved = relieve_full_brokers(cluster.view(), &full_disk_of_broker_0()).records;
+    let moved = move_leaders_off_full_disks(cluster.view(), &full_disk_of_broker_0()).records;
     cluster.replay(moved);
     // Node 2 receives the new leader's probe before the metadata.
     cluster.publish_to(0..2);
-    cluster.carry(1, 2, false);
-    cluster.grant(false);
+    cluster.transfer_frame(1, 2, false);
+    cluster.apply_actions(false);
     let id = cluster.id(0);
-    cluster.nodes[2].life.as_ref().unwrap().host.replicas.remove(&id);
+    cluster.nodes[2].process.as_ref().unwrap().host.replicas.remove(&id);
     cluster.publish();
     cluster.append(1, 0, &batch(1, 0, 10)).map(drop).unwrap();
     cluster.settle();
@@ -860,18 +871,18 @@ fn a_replica_that_went_and_is_wanted_again_answers_the_leader_that_had_asked_the
 }
 
 #[test]
-fn what_comes_late_over_a_link_that_broke_does_not_take_the_replies_away_from_the_next_one() {
+fn a_late_message_on_a_broken_link_does_not_redirect_replies() {
     let mut cluster = Cluster::new(7, "1");
     cluster.settle();
     cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
     let late = cluster.next_frame(0, 2).expect("the batch");
     cluster.open_link(BrokerId(0), BrokerId(2));
-    cluster.carry(0, 2, false);
-    cluster.grant(false);
+    cluster.transfer_frame(0, 2, false);
+    cluster.apply_actions(false);
     // The follower accepts the first link after the second, when the leader has already abandoned it.
-    let taken_late = cluster.links[&(BrokerId(0), BrokerId(2))] + 1;
-    cluster.arrive_over(0, 2, late, taken_late);
-    cluster.grant(false);
+    let late_link = cluster.links[&(BrokerId(0), BrokerId(2))] + 1;
+    cluster.receive_frame_on_link(0, 2, late, late_link);
+    cluster.apply_actions(false);
     cluster.append(0, 0, &batch(1, 1, 10)).map(drop).unwrap();
     // Run long enough for a follower whose replies are lost to leave the ISR.
     cluster.settle();
@@ -882,10 +893,10 @@ fn what_comes_late_over_a_link_that_broke_does_not_take_the_replies_away_from_th
 }
 
 #[test]
-fn readers_who_wait_at_a_follower_hear_of_what_is_committed_and_of_another_leader() {
+fn readers_on_a_follower_are_woken_by_commits_and_leader_changes() {
     let mut cluster = Cluster::new(5, "1");
     let id = cluster.id(0);
-    let log = cluster.nodes[1].life.as_ref().unwrap().host.store.partition(&id).unwrap();
+    let log = cluster.nodes[1].process.as_ref().unwrap().host.store.partition(&id).unwrap();
     let signal = WakeSignal::new();
     log.subscribe(&signal);
     assert_eq!(signal.wait().now_or_never(), None);
@@ -915,36 +926,37 @@ fn nothing_acknowledged_is_lost_when_nodes_crash_and_links_break() {
             cluster.is_slow = random.below(4) > 0;
             match random.below(60) {
                 0 => {
-                    let at = random.below(NODES as u64) as usize;
+                    let index = random.below(NODES as u64) as usize;
                     let survival = [Survival::Nothing, Survival::AnySubset][random.below(2) as usize];
-                    let up = cluster.nodes.iter().filter(|node| node.life.is_some()).count();
+                    let running_count = cluster.nodes.iter().filter(|node| node.process.is_some()).count();
                     if random.below(3) == 0 {
                         // All nodes lose power.
                         let first = random.below(NODES as u64) as usize;
                         let order = (0..NODES as usize).map(|n| (first + n) % NODES as usize);
                         let running: Vec<usize> =
-                            order.filter(|at| cluster.nodes[*at].life.is_some()).collect();
+                            order.filter(|index| cluster.nodes[*index].process.is_some()).collect();
                         // They stop simultaneously, but the controller fences them one by one.
-                        let lives: Vec<_> = running.iter().map(|at| cluster.nodes[*at].life.take()).collect();
-                        drop(lives);
-                        for at in running {
-                            cluster.crash(at, survival, seed + random.below(1000));
+                        let processes: Vec<_> =
+                            running.iter().map(|index| cluster.nodes[*index].process.take()).collect();
+                        drop(processes);
+                        for index in running {
+                            cluster.crash(index, survival, seed + random.below(1000));
                         }
-                    } else if up == NODES as usize || random.below(3) == 0 {
-                        cluster.crash(at, survival, seed + random.below(1000));
+                    } else if running_count == NODES as usize || random.below(3) == 0 {
+                        cluster.crash(index, survival, seed + random.below(1000));
                     }
                 }
                 1..=3 => {
-                    let at = random.below(NODES as u64) as usize;
-                    if cluster.nodes[at].life.is_none() {
-                        cluster.start(at);
+                    let index = random.below(NODES as u64) as usize;
+                    if cluster.nodes[index].process.is_none() {
+                        cluster.start(index);
                     }
                 }
                 4 => {
-                    let at = random.below(NODES as u64) as usize;
-                    if let Some(life) = &mut cluster.nodes[at].life {
-                        let host = life.host.clone();
-                        life.pool.run_until(async move { host.store.flush().await }).unwrap();
+                    let index = random.below(NODES as u64) as usize;
+                    if let Some(process) = &mut cluster.nodes[index].process {
+                        let host = process.host.clone();
+                        process.pool.run_until(async move { host.store.flush().await }).unwrap();
                     }
                 }
                 5..=20 => {
@@ -955,10 +967,10 @@ fn nothing_acknowledged_is_lost_when_nodes_crash_and_links_break() {
                 21..=50 => {
                     let (leader, follower) =
                         (random.below(NODES as u64) as usize, random.below(NODES as u64) as usize);
-                    cluster.carry(leader, follower, random.below(40) == 0);
+                    cluster.transfer_frame(leader, follower, random.below(40) == 0);
                 }
-                51..=56 => cluster.grant(random.below(40) == 0),
-                _ => cluster.pass_time(random.below(60) as i64),
+                51..=56 => cluster.apply_actions(random.below(40) == 0),
+                _ => cluster.advance_time(random.below(60) as i64),
             }
         }
         cluster.is_slow = false;

@@ -19,7 +19,7 @@ use storage::TopicIdPartition;
 
 /// One value for each side of a replication throttle.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Ends<T> {
+pub struct ThrottleSides<T> {
     /// The sending side.
     pub leader: T,
     /// The receiving side.
@@ -28,59 +28,66 @@ pub struct Ends<T> {
 
 /// Returns one shard's share of the leader rate of `leader` and of the follower rate of `follower`, in bytes
 /// per second. 0 means unlimited. `shards` is the leader's shard count.
-pub fn rates(image: &MetadataImage, leader: BrokerId, follower: BrokerId, shards: usize) -> Ends<u64> {
+pub fn rates(
+    image: &MetadataImage,
+    leader: BrokerId,
+    follower: BrokerId,
+    shards: usize,
+) -> ThrottleSides<u64> {
     let (leader_rate, follower_rate) =
         (rate(image, LEADER_RATE, leader), rate(image, FOLLOWER_RATE, follower));
     if leader_rate.is_none() && follower_rate.is_none() {
-        return Ends::default();
+        return ThrottleSides::default();
     }
-    let mut sending: Ends<BTreeSet<_>> = Ends { leader: BTreeSet::new(), follower: BTreeSet::new() };
+    let mut sending_shards: ThrottleSides<BTreeSet<_>> =
+        ThrottleSides { leader: BTreeSet::new(), follower: BTreeSet::new() };
     let mut leaders = BTreeSet::new();
     let log_dirs = image.broker(leader).map(|broker| broker.log_dirs.clone()).unwrap_or_default();
-    let names_replicas = |topic: &TopicImage| {
+    let has_throttled_replicas = |topic: &TopicImage| {
         [LEADER_REPLICAS, FOLLOWER_REPLICAS].iter().any(|config| topic.configs.contains_key(*config))
     };
-    for topic in image.topics().filter(|topic| names_replicas(topic)) {
+    for topic in image.topics().filter(|topic| has_throttled_replicas(topic)) {
         for (index, partition) in topic.indexed_partitions() {
             let id = TopicIdPartition::new(topic.id, index);
             let shard = || log_dirs.owner(&id, partition, leader, shards);
-            let is_behind = |id: &BrokerId| !partition.in_sync_replicas.contains(id);
+            let is_out_of_sync = |id: &BrokerId| !partition.in_sync_replicas.contains(id);
             let is_led = partition.leader == leader;
             if is_led
                 && is_leader_throttled(&topic.configs, index, leader)
-                && partition.replicas.iter().any(is_behind)
+                && partition.replicas.iter().any(is_out_of_sync)
             {
-                sending.leader.insert(shard());
+                sending_shards.leader.insert(shard());
             }
             if partition.replicas.contains(&follower)
-                && is_behind(&follower)
+                && is_out_of_sync(&follower)
                 && is_follower_throttled(&topic.configs, index, follower)
             {
                 leaders.insert(partition.leader);
                 if is_led {
-                    sending.follower.insert(shard());
+                    sending_shards.follower.insert(shard());
                 }
             }
         }
     }
-    Ends {
-        leader: leader_rate.map_or(0, |rate| share(rate, sending.leader.len())),
-        follower: follower_rate.map_or(0, |rate| share(share(rate, leaders.len()), sending.follower.len())),
+    ThrottleSides {
+        leader: leader_rate.map_or(0, |rate| split_rate(rate, sending_shards.leader.len())),
+        follower: follower_rate
+            .map_or(0, |rate| split_rate(split_rate(rate, leaders.len()), sending_shards.follower.len())),
     }
 }
 
 /// Returns the broker's configured rate, or else the cluster-wide default.
 pub(crate) fn rate(image: &MetadataImage, config: &str, broker: BrokerId) -> Option<u64> {
-    let own = image.resource_configs(ConfigResourceType::Broker, &broker.to_string());
-    let set = own
+    let broker_configs = image.resource_configs(ConfigResourceType::Broker, &broker.to_string());
+    let value = broker_configs
         .get(config)
         .or_else(|| image.resource_configs(ConfigResourceType::Broker, ALL_BROKERS).get(config));
-    set?.parse().ok()
+    value?.parse().ok()
 }
 
 /// Splits a rate evenly. Returns at least 1, because 0 means unlimited.
-fn share(rate: u64, among: usize) -> u64 {
-    (rate / among.max(1) as u64).max(1)
+fn split_rate(rate: u64, senders: usize) -> u64 {
+    (rate / senders.max(1) as u64).max(1)
 }
 
 #[cfg(test)]
@@ -89,7 +96,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use broker_config::testing::set_at_run_time;
+    use broker_config::testing::set_dynamic_config;
 
     const SHARDS: usize = 4;
 
@@ -120,10 +127,10 @@ mod tests {
     }
 
     fn set(image: &mut MetadataImage, broker: &str, config: &str, rate: &str) {
-        set_at_run_time(image, ConfigResourceType::Broker, broker, config, rate);
+        set_dynamic_config(image, ConfigResourceType::Broker, broker, config, rate);
     }
 
-    fn shards_of(partitions: &[i32]) -> u64 {
+    fn shard_count(partitions: &[i32]) -> u64 {
         let id = |index| TopicIdPartition::new(Uuid::from_u128(7), storage::PartitionId(index));
         let shards = partitions
             .iter()
@@ -132,41 +139,43 @@ mod tests {
     }
 
     #[test]
-    fn without_a_rate_nothing_is_limited_and_the_brokers_own_beats_that_of_all() {
+    fn rates_default_to_unlimited_and_a_broker_config_overrides_the_cluster_default() {
         let mut image = image("*", "*");
-        let of = |image: &MetadataImage| rates(image, BrokerId(2), BrokerId(3), SHARDS);
-        assert_eq!(of(&image), Ends { leader: 0, follower: 0 });
+        let rates_for = |image: &MetadataImage| rates(image, BrokerId(2), BrokerId(3), SHARDS);
+        assert_eq!(rates_for(&image), ThrottleSides { leader: 0, follower: 0 });
         set(&mut image, ALL_BROKERS, LEADER_RATE, "1000");
         set(&mut image, "3", LEADER_RATE, "1");
-        assert_eq!(of(&image), Ends { leader: 1000, follower: 0 });
+        assert_eq!(rates_for(&image), ThrottleSides { leader: 1000, follower: 0 });
         set(&mut image, "2", LEADER_RATE, "10");
         set(&mut image, "2", FOLLOWER_RATE, "1");
         set(&mut image, "3", FOLLOWER_RATE, "2000");
-        assert_eq!(of(&image), Ends { leader: 10, follower: 1000 });
+        assert_eq!(rates_for(&image), ThrottleSides { leader: 10, follower: 1000 });
     }
 
     #[test]
-    fn a_rate_is_shared_out_among_those_who_send() {
+    fn a_rate_is_split_among_the_senders() {
         let mut image = image("0:1,1:1,2:1,4:1,3:2", "0:3,1:3,3:3");
         set(&mut image, ALL_BROKERS, LEADER_RATE, "120000");
         set(&mut image, ALL_BROKERS, FOLLOWER_RATE, "240000");
         // Two leaders; partition 2 is not throttled on the follower's side, and 4 is in sync.
-        let expected =
-            Ends { leader: 120_000 / shards_of(&[0, 1, 2]), follower: 120_000 / shards_of(&[0, 1]) };
+        let expected = ThrottleSides {
+            leader: 120_000 / shard_count(&[0, 1, 2]),
+            follower: 120_000 / shard_count(&[0, 1]),
+        };
         assert_eq!(rates(&image, BrokerId(1), BrokerId(3), SHARDS), expected);
         assert_eq!(
             rates(&image, BrokerId(2), BrokerId(3), SHARDS),
-            Ends { leader: 120_000, follower: 120_000 }
+            ThrottleSides { leader: 120_000, follower: 120_000 }
         );
         // Broker 2 receives no throttled traffic.
         assert_eq!(rates(&image, BrokerId(1), BrokerId(2), SHARDS).follower, 240_000);
     }
 
     #[test]
-    fn a_share_of_next_to_nothing_is_a_limit_still() {
+    fn a_tiny_share_does_not_become_unlimited() {
         let mut image = image("*", "*");
         set(&mut image, ALL_BROKERS, LEADER_RATE, "0");
         set(&mut image, ALL_BROKERS, FOLLOWER_RATE, "1");
-        assert_eq!(rates(&image, BrokerId(1), BrokerId(3), SHARDS), Ends { leader: 1, follower: 1 });
+        assert_eq!(rates(&image, BrokerId(1), BrokerId(3), SHARDS), ThrottleSides { leader: 1, follower: 1 });
     }
 }

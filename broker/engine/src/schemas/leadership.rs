@@ -24,9 +24,9 @@ use protocol::messages::offset_for_leader_epoch::{
 use storage::LeaderEpoch;
 use tokio::sync::Mutex;
 
-use super::{SchemaHost, led_partition, topic_in};
+use super::{SchemaHost, led_partition, schemas_topic};
 use crate::controller::commands::sync_metadata;
-use crate::data::partitions::{self, HeldPartition};
+use crate::data::partitions::{self, LocalPartition};
 use crate::share::peers::detached;
 use crate::transactions::peers;
 
@@ -43,7 +43,7 @@ pub(super) struct Probes(RefCell<BTreeMap<BrokerId, Arc<Mutex<()>>>>);
 /// few nodes respond.
 pub(super) async fn is_confirmed<H: SchemaHost>(host: &Rc<H>, epoch: LeaderEpoch) -> Result<bool, ErrorCode> {
     let image = host.image();
-    let partitions = &topic_in(&image)?.partitions;
+    let partitions = &schemas_topic(&image)?.partitions;
     let others =
         partitions.iter().flat_map(|partition| &partition.replicas).filter(|id| **id != host.broker_id());
     let by_replicas = try_join_all(others.map(async |replica| probe(host, *replica, epoch).await.ok_or(())));
@@ -63,31 +63,33 @@ pub(super) async fn is_confirmed<H: SchemaHost>(host: &Rc<H>, epoch: LeaderEpoch
 async fn probe<H: SchemaHost>(host: &Rc<H>, replica: BrokerId, epoch: LeaderEpoch) -> Option<()> {
     let lock = Arc::clone(host.schema_leader().probes.0.borrow_mut().entry(replica).or_default());
     let (guard, shard) = (lock.lock_owned().await, Rc::clone(host));
-    let asked = async move {
+    let pending = async move {
         let _guard = guard;
         let partitions =
             vec![OffsetForLeaderPartition { current_leader_epoch: epoch.0, ..Default::default() }];
         let topics =
             vec![OffsetForLeaderTopic { topic: SCHEMAS_TOPIC.into(), partitions, ..Default::default() }];
         let request = OffsetForLeaderEpochRequest { topics, ..Default::default() };
-        let read = |response: OffsetForLeaderEpochResponse<'_>| {
+        let decode = |response: OffsetForLeaderEpochResponse<'_>| {
             (response.topics.first()?.partitions.first()?.error_code == ErrorCode::NONE.0).then_some(())
         };
-        peers::ask(&shard, replica, &request, VERSION, read).await.ok()?
+        peers::send_request(&shard, replica, &request, VERSION, decode).await.ok()?
     };
-    detached(&**host, Box::pin(asked)).await
+    detached(&**host, Box::pin(pending)).await
 }
 
 /// Responds to a probe, with `FENCED_LEADER_EPOCH` if this node's replica has seen a later epoch.
-pub(super) async fn answer<H: SchemaHost>(
+pub(super) async fn handle<H: SchemaHost>(
     host: &Rc<H>,
     request: &OffsetForLeaderEpochRequest<'_>,
 ) -> OffsetForLeaderEpochResponse<'static> {
-    let asked = request.topics.first().filter(|topic| topic.topic == SCHEMAS_TOPIC);
-    let code = match (asked.and_then(|topic| topic.partitions.first()), latest_epoch(host).await) {
+    let requested_topic = request.topics.first().filter(|topic| topic.topic == SCHEMAS_TOPIC);
+    let code = match (requested_topic.and_then(|topic| topic.partitions.first()), latest_epoch(host).await) {
         (None, _) => ErrorCode::INVALID_REQUEST,
         (_, Err(code)) => code,
-        (Some(asked), Ok(latest)) if latest.0 > asked.current_leader_epoch => ErrorCode::FENCED_LEADER_EPOCH,
+        (Some(requested), Ok(latest)) if latest.0 > requested.current_leader_epoch => {
+            ErrorCode::FENCED_LEADER_EPOCH
+        }
         _ => ErrorCode::NONE,
     };
     let partitions = vec![EpochEndOffset { error_code: code.0, ..Default::default() }];
@@ -99,13 +101,13 @@ pub(super) async fn answer<H: SchemaHost>(
 /// Returns the highest epoch in the metadata, the replica and the log. The replica can be ahead of the
 /// metadata, and after a restart the log can be ahead of both.
 async fn latest_epoch<H: SchemaHost>(host: &Rc<H>) -> Result<LeaderEpoch, ErrorCode> {
-    let HeldPartition { id, leader_epoch, owner, .. } =
-        partitions::find_held(host, topic_in(&host.image())?, 0)?;
+    let LocalPartition { id, leader_epoch, owner, .. } =
+        partitions::find_local_partition(host, schemas_topic(&host.image())?, 0)?;
     let latest = move |host: &H| {
         let log = host.store().partition(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         log.check_readable().map_err(|error| error.code())?;
-        let heard = host.replicas().get(&id).map(|replica| replica.leader_epoch());
-        Ok(heard.into_iter().chain(log.latest_leader_epoch()).fold(leader_epoch, Ord::max))
+        let replica_epoch = host.replicas().get(&id).map(|replica| replica.leader_epoch());
+        Ok(replica_epoch.into_iter().chain(log.latest_leader_epoch()).fold(leader_epoch, Ord::max))
     };
     host.call(owner, move |host| ready(latest(host))).await
 }

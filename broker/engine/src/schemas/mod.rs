@@ -20,10 +20,10 @@ use protocol::{ApiKey, ErrorCode, Message};
 use storage::disk::Disk;
 use storage::{MonotonicMs, Offset, PartitionId, PartitionLog, TopicIdPartition};
 
-use crate::data::append::{AppendRules, PartitionAppend, append_now, refusal_code};
+use crate::data::append::{AppendOptions, PartitionAppend, ack_error_code, append_now};
 use crate::data::append_queue::AppendQueue;
-use crate::data::led_log::LedLog;
-use crate::data::partitions::{self, LedPartition, TopicName};
+use crate::data::leader_log::LeaderLog;
+use crate::data::partitions::{self, LeaderPartition, TopicName};
 use crate::remote::{RemoteHost, catalog};
 use crate::share::peers::{detached, leader_of};
 use crate::transactions::peers;
@@ -32,10 +32,10 @@ const VERSION: i16 = 0;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 1 << 20;
 /// How long a node that lost a compare-and-set keeps its position in the writer queue.
-const PLACE_MS: i64 = 100;
+const WRITER_QUEUE_TIMEOUT_MS: i64 = 100;
 
 /// The result of a request. After an error, its batch may still be committed.
-pub type Outcome = Result<SchemaLogResponse<'static>, ErrorCode>;
+pub type SchemaLogResult = Result<SchemaLogResponse<'static>, ErrorCode>;
 
 /// A shard that can lead the registry's log.
 pub trait SchemaHost: RemoteHost {
@@ -45,40 +45,43 @@ pub trait SchemaHost: RemoteHost {
 /// The state that the log's leader keeps between requests.
 #[derive(Debug, Default)]
 pub struct SchemaLeader {
-    writers: Writers,
+    writers: WriterQueue,
     probes: leadership::Probes,
 }
 
 /// Admits nodes to append in FIFO order. Otherwise the leader's own node, which sees each commit first, would
 /// always win.
 #[derive(Debug, Default)]
-struct Writers(RefCell<VecDeque<(i32, MonotonicMs)>>);
+struct WriterQueue(RefCell<VecDeque<(i32, MonotonicMs)>>);
 
-impl Writers {
+impl WriterQueue {
     fn admit(&self, writer: i32, now_ms: MonotonicMs) -> bool {
         let mut waiting = self.0.borrow_mut();
-        waiting.retain(|(_, refused_ms)| now_ms - *refused_ms < PLACE_MS);
+        waiting.retain(|(_, rejected_ms)| now_ms - *rejected_ms < WRITER_QUEUE_TIMEOUT_MS);
         waiting.is_empty() || waiting.pop_front_if(|(first, _)| *first == writer).is_some()
     }
 
-    fn refused(&self, writer: i32, now_ms: MonotonicMs) {
+    fn on_rejected(&self, writer: i32, now_ms: MonotonicMs) {
         let mut waiting = self.0.borrow_mut();
-        match waiting.iter_mut().find(|(known, _)| *known == writer) {
-            Some((_, refused_ms)) => *refused_ms = now_ms,
+        match waiting.iter_mut().find(|(queued, _)| *queued == writer) {
+            Some((_, rejected_ms)) => *rejected_ms = now_ms,
             None => waiting.push_back((writer, now_ms)),
         }
     }
 }
 
 /// Sends a request to the log's leader.
-pub async fn exchange<H: SchemaHost>(host: &Rc<H>, request: SchemaLogRequest<'static>) -> Outcome {
-    let topic_id = topic_in(&host.image())?.id;
+pub async fn send_to_leader<H: SchemaHost>(
+    host: &Rc<H>,
+    request: SchemaLogRequest<'static>,
+) -> SchemaLogResult {
+    let topic_id = schemas_topic(&host.image())?.id;
     let node = leader_of(&**host, TopicIdPartition::new(topic_id, PartitionId(0)))
         .ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
     if node == host.broker_id() {
         return submit(host, request).await;
     }
-    let read = |response: SchemaLogResponse<'_>| match ErrorCode(response.error_code) {
+    let decode = |response: SchemaLogResponse<'_>| match ErrorCode(response.error_code) {
         ErrorCode::NONE => {
             let SchemaLogResponse {
                 is_appended,
@@ -104,31 +107,32 @@ pub async fn exchange<H: SchemaHost>(host: &Rc<H>, request: SchemaLogRequest<'st
         code => Err(code),
     };
     let shard = Rc::clone(host);
-    let sent = Box::pin(async move { peers::ask(&shard, node, &request, VERSION, read).await.ok() });
-    detached(&**host, sent).await.ok_or(ErrorCode::NETWORK_EXCEPTION)?
+    let pending =
+        Box::pin(async move { peers::send_request(&shard, node, &request, VERSION, decode).await.ok() });
+    detached(&**host, pending).await.ok_or(ErrorCode::NETWORK_EXCEPTION)?
 }
 
 /// Handles another node's registry request, and passes other requests to [`catalog::handle`].
-pub async fn answer<H: SchemaHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
+pub async fn handle<H: SchemaHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
     let version = header.request_api_version;
     match ApiKey::from_i16(header.request_api_key) {
         Some(ApiKey::SchemaLog) => {
             let Ok(request) = SchemaLogRequest::decode(&mut body, version) else { return Vec::new() };
-            peers::respond(&response_of(submit(&host, owned(&request)).await), VERSION)
+            peers::respond(&into_response(submit(&host, to_owned_request(&request)).await), VERSION)
         }
         Some(ApiKey::OffsetForLeaderEpoch) => {
             let Ok(request) = OffsetForLeaderEpochRequest::decode(&mut body, version) else {
                 return Vec::new();
             };
-            peers::respond(&leadership::answer(&host, &request).await, version)
+            peers::respond(&leadership::handle(&host, &request).await, version)
         }
-        _ => catalog::answer(host, frame.clone()).await,
+        _ => catalog::handle(host, frame.clone()).await,
     }
 }
 
 /// Copies a request, so that it can outlive its frame.
-pub fn owned(request: &SchemaLogRequest<'_>) -> SchemaLogRequest<'static> {
+pub fn to_owned_request(request: &SchemaLogRequest<'_>) -> SchemaLogRequest<'static> {
     let SchemaLogRequest { topic_id, next_offset, last_epoch, writer, .. } = *request;
     SchemaLogRequest {
         topic_id,
@@ -141,22 +145,22 @@ pub fn owned(request: &SchemaLogRequest<'_>) -> SchemaLogRequest<'static> {
 }
 
 /// Converts a result to its wire form.
-pub fn response_of(outcome: Outcome) -> SchemaLogResponse<'static> {
+pub fn into_response(outcome: SchemaLogResult) -> SchemaLogResponse<'static> {
     outcome.unwrap_or_else(|code| SchemaLogResponse { error_code: code.0, ..Default::default() })
 }
 
-fn topic_in(image: &MetadataImage) -> Result<&TopicImage, ErrorCode> {
+fn schemas_topic(image: &MetadataImage) -> Result<&TopicImage, ErrorCode> {
     partitions::find_topic(image, TopicName::Name(SCHEMAS_TOPIC))
 }
 
-fn led_partition(host: &Rc<impl SchemaHost>) -> Result<LedPartition, ErrorCode> {
-    partitions::find_led(host, topic_in(&host.image())?, 0)
+fn led_partition(host: &Rc<impl SchemaHost>) -> Result<LeaderPartition, ErrorCode> {
+    partitions::find_leader_partition(host, schemas_topic(&host.image())?, 0)
 }
 
-async fn submit<H: SchemaHost>(host: &Rc<H>, request: SchemaLogRequest<'static>) -> Outcome {
+async fn submit<H: SchemaHost>(host: &Rc<H>, request: SchemaLogRequest<'static>) -> SchemaLogResult {
     let submitted = host.call(led_partition(host)?.owner, move |host| {
-        let begun = AppendQueue::call(host, move |host| begin(host, request));
-        async move { begun.await?.await }
+        let started = AppendQueue::call(host, move |host| start_request(host, request));
+        async move { started.await?.await }
     });
     submitted.await
 }
@@ -167,16 +171,16 @@ fn epoch_before<D: Disk>(log: &PartitionLog<D>, offset: Offset) -> i32 {
 
 /// Compares and appends without yielding. The returned future waits until all possibly acknowledged records
 /// are committed, and then reads the log.
-fn begin<H: SchemaHost>(
+fn start_request<H: SchemaHost>(
     host: &Rc<H>,
     request: SchemaLogRequest<'static>,
-) -> Result<impl Future<Output = Outcome> + use<H>, ErrorCode> {
-    let LedPartition { id, leader_epoch, .. } = led_partition(host)?;
+) -> Result<impl Future<Output = SchemaLogResult> + use<H>, ErrorCode> {
+    let LeaderPartition { id, leader_epoch, .. } = led_partition(host)?;
     let is_same_topic = request.topic_id == id.topic_id;
-    let is_deposed = is_same_topic && request.last_epoch > leader_epoch.0;
-    let log = host.store().partition(&id).filter(|_| !is_deposed).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let is_fenced = is_same_topic && request.last_epoch > leader_epoch.0;
+    let log = host.store().partition(&id).filter(|_| !is_fenced).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     log.check_readable().map_err(|error| error.code())?;
-    let led = LedLog::of(&**host, log.clone()).map_err(|error| error.code())?;
+    let led = LeaderLog::new(&**host, log.clone()).map_err(|error| error.code())?;
     let (next, end, planted) =
         (Offset(request.next_offset), log.offsets().log_end_offset, host.replicas().planted());
     let continues = next == Offset::ZERO
@@ -192,12 +196,12 @@ fn begin<H: SchemaHost>(
                 id,
                 leader_epoch,
                 records: request.batch.into_owned().into(),
-                verdict: None,
+                validation: None,
             };
-            append_now(host, &[append], AppendRules::replicated(COMMIT_TIMEOUT))
+            append_now(host, &[append], AppendOptions::replicated(COMMIT_TIMEOUT))
         });
     let (host, offsets) = (Rc::clone(host), log.offsets());
-    let (tail, end) = match led.tail() {
+    let (tail, end) = match led.uncommitted_tail() {
         // Only this leader could have acknowledged the records above the high watermark, and it has not. A
         // read need not wait for them, which could take long with too few in-sync replicas.
         Some(_) if writer.is_none() && log.epoch_of_record(offsets.high_watermark) == Some(leader_epoch) => {
@@ -206,15 +210,15 @@ fn begin<H: SchemaHost>(
         tail => (tail, offsets.log_end_offset),
     };
     let from = if continues { next } else { Offset::ZERO };
-    let lacks_replicas = host.replicas().get(&id).is_some_and(|replica| !replica.has_enough_in_sync());
+    let is_under_min_isr = host.replicas().get(&id).is_some_and(|replica| !replica.has_min_isr());
     Ok(async move {
-        if writer.is_none() && tail.is_some() && lacks_replicas {
+        if writer.is_none() && tail.is_some() && is_under_min_isr {
             // A node appends only after it has read all earlier batches, so only the last one can be
             // uncommitted.
             let committed = batch_before(&log, end).await?;
-            host.transactions().coordinators.resumed().await;
+            host.transactions().coordinators.wait_until_resumed().await;
             let read = read(&log, from, committed).await?;
-            return partial(SchemaLogResponse { starts_over: !continues, ..read }, from);
+            return partial_read(SchemaLogResponse { starts_over: !continues, ..read }, from);
         }
         let is_appended = appending.is_some();
         if let Some(appending) = appending {
@@ -224,22 +228,22 @@ fn begin<H: SchemaHost>(
                 .try_for_each(|result| result.map(drop))
                 .map_err(|failure| failure.code)?;
         } else if let Some(tail) = tail {
-            tail.acknowledged(&host, COMMIT_TIMEOUT).await.map_err(|why| refusal_code(&why))?;
+            tail.acknowledged(&host, COMMIT_TIMEOUT).await.map_err(|reason| ack_error_code(&reason))?;
         } else if log.offsets().high_watermark < end {
             host.store().all_durable().await.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
         }
         // A restore point cuts this log first. The other logs must not get records with a newer schema id
         // until they are cut too.
-        host.transactions().coordinators.resumed().await;
+        host.transactions().coordinators.wait_until_resumed().await;
         if log.offsets().high_watermark < end {
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
         }
         let response =
             SchemaLogResponse { is_appended, starts_over: !continues, ..read(&log, from, end).await? };
         match writer {
-            Some(writer) if !is_appended => host.schema_leader().writers.refused(writer, host.now_ms()),
+            Some(writer) if !is_appended => host.schema_leader().writers.on_rejected(writer, host.now_ms()),
             None if response.is_at_end && !leadership::is_confirmed(&host, leader_epoch).await? => {
-                return partial(response, from);
+                return partial_read(response, from);
             }
             _ => {}
         }
@@ -249,7 +253,7 @@ fn begin<H: SchemaHost>(
 
 /// Marks a read as incomplete, for a leader that cannot determine the end of the committed log. Returns
 /// `NOT_ENOUGH_REPLICAS` if the read made no progress.
-fn partial(response: SchemaLogResponse<'static>, from: Offset) -> Outcome {
+fn partial_read(response: SchemaLogResponse<'static>, from: Offset) -> SchemaLogResult {
     match response.starts_over || response.next_offset > from.0 {
         true => Ok(SchemaLogResponse { is_at_end: false, ..response }),
         false => Err(ErrorCode::NOT_ENOUGH_REPLICAS),
@@ -264,7 +268,7 @@ async fn batch_before<D: Disk>(log: &PartitionLog<D>, end: Offset) -> Result<Off
     Ok(Offset(batch.base_offset()))
 }
 
-async fn read<D: Disk>(log: &PartitionLog<D>, from: Offset, end: Offset) -> Outcome {
+async fn read<D: Disk>(log: &PartitionLog<D>, from: Offset, end: Offset) -> SchemaLogResult {
     let (mut next, mut batches) = (from.max(log.offsets().log_start_offset), Vec::new());
     if next < end {
         let read = log.read(next, end, READ_BYTES, true).await.map_err(|error| error.code())?;

@@ -24,25 +24,26 @@ pub fn apply<H: ShareHost>(
 ) -> impl Future<Output = Result<(), ErrorCode>> + use<H> {
     let applied =
         host.queues().get(&holder.group, &id).filter(|queue| queue.refresh(&**host)).and_then(|queue| {
-            let write = queue.change(&**host, |core| {
+            let write = queue.update(&**host, |core| {
                 core.acknowledge(holder.id, acks, host.now_ms()).map(|()| core.last_write())
             })?;
             Some(write.map(|write| (queue, write)))
         });
-    let is_immediate = acks.only_renew() || host.replicas().planted().has(PlantedBug::ShareAckBeforeDurable);
+    let is_immediate =
+        acks.is_renew_only() || host.replicas().planted().has(PlantedBug::ShareAckBeforeDurable);
     let host = Rc::clone(host);
     async move {
         let (queue, write) = applied.ok_or(ErrorCode::INVALID_RECORD_STATE)??;
         let is_durable = || is_immediate || queue.confirmed_write.get() >= write;
-        let ended = queue.written.wait_until(|| is_durable() || queue.is_closed.get());
-        host.timeout(TIMEOUT, ended).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+        let completed = queue.written.wait_until(|| is_durable() || queue.is_closed.get());
+        host.timeout(TIMEOUT, completed).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         if is_durable() { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
 }
 
 /// Releases the records that a closed session holds on this shard.
 pub fn release_all(host: &impl ShareHost, holder: &Holder) {
-    for queue in host.queues().of_group(&holder.group) {
+    for queue in host.queues().for_group(&holder.group) {
         queue.remove_holder(host, holder);
     }
 }

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use coord::config::group::share::ShareConfig;
-use coord::group::share::state::Cause;
+use coord::group::share::state::ArchiveCause;
 use protocol::client::isolation::AbortedTransactions;
 use protocol::records::{self, BatchBuilder, BatchError, BatchOptions, Record, RecordHeader, RecordIter};
 use storage::ReadOutcome;
@@ -33,7 +33,7 @@ pub(super) struct DeadLetters {
     pub topic: String,
     pub partition: i32,
     /// The offset ranges to dead-letter, each with its delivery count and cause.
-    pub due: Vec<(Range<i64>, i16, Cause)>,
+    pub due: Vec<(Range<i64>, i16, ArchiveCause)>,
     /// Retention has deleted the due records below this offset.
     pub read_from: i64,
     pub read: ReadOutcome,
@@ -56,7 +56,7 @@ impl DeadLetters {
         let mut aborted = self.aborted.clone();
         for batch in self.read.slices.iter().flat_map(|slice| records::iter_batches(slice)) {
             let batch = batch?;
-            let is_aborted = aborted.has(&batch);
+            let is_aborted = aborted.is_aborted(&batch);
             // Due offsets before the batch have no record.
             while let Some(letter) = due.next_if(|(offset, ..)| *offset < batch.base_offset()) {
                 if !self.add(&mut builder, letter, None, max_bytes) {
@@ -77,16 +77,16 @@ impl DeadLetters {
             for record in RecordIter::new(&batch, &payload) {
                 let record = record?;
                 while let Some(letter) = due.next_if(|(offset, ..)| *offset <= record.offset) {
-                    let own = Some(&record)
+                    let source_record = Some(&record)
                         .filter(|record| record.offset == letter.0 && record.offset >= self.read_from);
-                    if !self.add(&mut builder, letter, own, max_bytes) {
+                    if !self.add(&mut builder, letter, source_record, max_bytes) {
                         return Ok((builder, letter.0));
                     }
                 }
             }
         }
-        let left_out = due.find(|letter| !self.add(&mut builder, *letter, None, max_bytes));
-        Ok((builder, left_out.map_or(end, |(offset, ..)| offset)))
+        let first_omitted = due.find(|letter| !self.add(&mut builder, *letter, None, max_bytes));
+        Ok((builder, first_omitted.map_or(end, |(offset, ..)| offset)))
     }
 
     /// Adds a dead letter, or returns false if the batch is full. If it does not fit even in an empty batch,
@@ -94,16 +94,16 @@ impl DeadLetters {
     fn add(
         &self,
         builder: &mut BatchBuilder,
-        (offset, deliveries, cause): (i64, i16, Cause),
+        (offset, deliveries, cause): (i64, i16, ArchiveCause),
         record: Option<&Record<'_>>,
         max_bytes: usize,
     ) -> bool {
         let message = match cause {
-            Cause::Rejected => "Offset rejected by client.",
+            ArchiveCause::Rejected => "Offset rejected by client.",
             // A gap in a compacted batch.
             _ if record.is_none() && offset >= self.read_from => return true,
-            Cause::Exhausted => "Offset delivery count exceeded the threshold.",
-            Cause::Expired => "Record is older than share.record.ttl.ms.",
+            ArchiveCause::Exhausted => "Offset delivery count exceeded the threshold.",
+            ArchiveCause::Expired => "Record is older than share.record.ttl.ms.",
         };
         let values: [&str; 6] = [
             &self.topic,
@@ -121,14 +121,15 @@ impl DeadLetters {
             Some(_) => &[(true, None), (true, Some("too large")), (false, Some("too large"))],
         };
         for &(keeps_headers, incomplete) in attempts {
-            let own = record.filter(|_| keeps_headers).into_iter().flat_map(|record| record.headers.clone());
+            let source_headers =
+                record.filter(|_| keeps_headers).into_iter().flat_map(|record| record.headers.clone());
             let added = HEADERS.into_iter().zip(values).chain(incomplete.map(|cause| (INCOMPLETE, cause)));
             let added =
                 added.map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) });
-            let own = own
+            let source_headers = source_headers
                 .filter(|header| !header.key.starts_with(b"__dlq.errors."))
                 .take(max_bytes / HEADER_OVERHEAD + 1);
-            let headers: Vec<_> = own.chain(added).collect();
+            let headers: Vec<_> = source_headers.chain(added).collect();
             let (key, value) = record
                 .filter(|_| incomplete.is_none())
                 .map_or((None, None), |record| (record.key, record.value));
@@ -160,12 +161,12 @@ mod tests {
             group: "g".into(),
             topic: "t".into(),
             partition: 0,
-            due: vec![(0..5, 0, Cause::Expired)],
+            due: vec![(0..5, 0, ArchiveCause::Expired)],
             read_from: 2,
             read: ReadOutcome { slices: Default::default(), bytes: 0, next_offset: storage::Offset(5) },
             aborted: AbortedTransactions::default(),
             last_stable_offset: 5,
-            config: ShareConfig::of(&Default::default(), &Default::default()),
+            config: ShareConfig::from_configs(&Default::default(), &Default::default()),
             timestamp_ms: 1,
         };
         let (batch, end) = letters.build(1 << 20).unwrap();

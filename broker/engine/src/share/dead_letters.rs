@@ -8,7 +8,7 @@ use std::time::Duration;
 use coord::config::group::dead_letter_owner::DeadLetterOwner;
 use coord::config::group::share::{DEAD_LETTERS_ENABLED, ShareConfig};
 use coord::config::is_true;
-use coord::group::share::state::Cause;
+use coord::group::share::state::ArchiveCause;
 use coord::planted::PlantedBug;
 use coord::share::{SHARE_VERSION, SharePartition};
 use protocol::ErrorCode;
@@ -37,12 +37,12 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
     loop {
         queue
             .written
-            .wait_until(|| queue.look(|core| core.dead_letters().next().is_some()) != Some(false))
+            .wait_until(|| queue.inspect(|core| core.dead_letters().next().is_some()) != Some(false))
             .await;
         if !queue.refresh(&*host) {
             return;
         }
-        let reason = match Box::pin(write_some(&host, &queue)).await {
+        let reason = match Box::pin(write_batch(&host, &queue)).await {
             Ok(Progress::Archived) => {
                 backoff = RETRY_BACKOFF_MIN;
                 continue;
@@ -64,23 +64,23 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         host.sleep(backoff).await;
         backoff = (2 * backoff).min(RETRY_BACKOFF_MAX);
         // A reset may have made the records available again.
-        let write = queue.change(&*host, SharePartition::force_write).unwrap_or(0);
+        let write = queue.update(&*host, SharePartition::force_write).unwrap_or(0);
         queue.written.wait_until(|| queue.confirmed_write.get() >= write || queue.is_closed.get()).await;
     }
 }
 
 /// Writes one batch. If the operator has unset the group's dead-letter topic, archives the records without a
 /// copy.
-async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Progress, String> {
+async fn write_batch<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Progress, String> {
     let Some((due, config)) =
-        queue.look(|core| (core.dead_letters().collect::<Vec<_>>(), core.config().clone()))
+        queue.inspect(|core| (core.dead_letters().collect::<Vec<_>>(), core.config().clone()))
     else {
         return Ok(Progress::Archived);
     };
     let archive_below = |end: i64| {
         let ranges =
             due.iter().map(|(range, ..)| range.start..range.end.min(end)).filter(|range| !range.is_empty());
-        queue.change(&**host, |core: &mut SharePartition| ranges.for_each(|range| core.archive(range)));
+        queue.update(&**host, |core: &mut SharePartition| ranges.for_each(|range| core.archive(range)));
     };
     let Some(name) = config.dead_letter_topic.clone() else {
         archive_below(i64::MAX);
@@ -91,13 +91,13 @@ async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Resul
     let (target, mut max_bytes) = find_target(&**host, &name, queue.log.id())?;
     loop {
         let budget = &host.queues().dead_letter_budget;
-        let building = budget.acquire(2 * READ_BYTES).await;
+        let build_permit = budget.acquire(2 * READ_BYTES).await;
         let letters = read_letters(&**host, queue, due.clone(), config.clone()).await?;
         let (builder, end) =
             host.offload(move || letters.build(max_bytes)).await.map_err(|error| error.to_string())?;
         let (count, bytes) = (builder.record_count(), builder.uncompressed_size());
         // The append may wait for seconds, and needs only the batch.
-        let _appending = building.at_most(bytes);
+        let _append_permit = build_permit.shrink_to(bytes);
         if count > 0 {
             match peers::append(host, target, builder.build().map_err(|error| error.to_string())?).await {
                 Ok(()) => host.queues().dead_letters.add(count as u64),
@@ -125,13 +125,13 @@ async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Resul
 async fn read_letters<H: ShareHost>(
     host: &H,
     queue: &Queue<H::Disk>,
-    due: Vec<(Range<i64>, i16, Cause)>,
+    due: Vec<(Range<i64>, i16, ArchiveCause)>,
     config: ShareConfig,
 ) -> Result<DeadLetters, String> {
     let offsets = queue.log.offsets();
     let from = Offset(due[0].0.start).max(offsets.log_start_offset);
     if queue.log.is_downloading(from) {
-        host.timeout(RETRY_BACKOFF_MAX, queue.log.downloaded(from))
+        host.timeout(RETRY_BACKOFF_MAX, queue.log.wait_for_download(from))
             .await
             .ok_or("timed out reading the records from tiered storage")?;
     }
@@ -157,7 +157,7 @@ async fn read_letters<H: ShareHost>(
         due,
         read_from: from.0,
         read,
-        aborted: AbortedTransactions::of(Some(&aborted.collect::<Vec<_>>())),
+        aborted: AbortedTransactions::new(Some(&aborted.collect::<Vec<_>>())),
         last_stable_offset: offsets.last_stable_offset.0,
         config,
         timestamp_ms: host.wall_clock_ms().0,

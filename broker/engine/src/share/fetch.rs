@@ -10,7 +10,7 @@ use broker_runtime::budget::Permit;
 use bytes::Bytes;
 use coord::coordinator::Now;
 use coord::group::GroupCoordinator;
-use coord::share::{Acquired, Batch, Demand, SharePartition};
+use coord::share::{AcquiredRange, Batch, FetchBudget, SharePartition};
 use protocol::ErrorCode;
 use protocol::records::iter_batches;
 use protocol::wire::Few;
@@ -21,8 +21,8 @@ use super::ShareHost;
 use super::queue::Queue;
 use super::queues::attach;
 use crate::coordinators::CoordinatorHost;
-use crate::data::partitions::LedPartition;
-use crate::data::read::BUDGET_WAIT;
+use crate::data::partitions::LeaderPartition;
+use crate::data::read::BUDGET_TIMEOUT;
 use crate::node::share_sessions::Holder;
 
 /// The maximum number of reads per partition and pass. Redeliveries may be scattered, and the number of
@@ -37,7 +37,7 @@ const DOWNLOAD_WAIT: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub struct Delivery {
     /// The locked records.
-    pub acquired: Vec<Acquired>,
+    pub acquired: Vec<AcquiredRange>,
     /// The batches that contain them.
     pub slices: Few<Bytes>,
     /// Identifies the load of the share partition. Locks do not outlive it.
@@ -48,7 +48,7 @@ pub struct Delivery {
 #[derive(Debug)]
 pub struct ShareFetch {
     holder: Arc<Holder>,
-    demand: Demand,
+    demand: FetchBudget,
     bytes_left: usize,
     /// The partitions with records or an error.
     pub results: Vec<(TopicIdPartition, Result<Delivery, ErrorCode>)>,
@@ -65,7 +65,7 @@ struct Read {
 }
 
 impl ShareFetch {
-    /// See [`Demand`] for the limits. The first batch may exceed `max_bytes`.
+    /// See [`FetchBudget`] for the limits. The first batch may exceed `max_bytes`.
     pub fn new(
         holder: Arc<Holder>,
         records: i32,
@@ -73,7 +73,7 @@ impl ShareFetch {
         batch_size: i32,
         max_bytes: usize,
     ) -> Self {
-        let demand = Demand {
+        let demand = FetchBudget {
             holder: holder.id,
             records: records.into(),
             is_strict,
@@ -89,11 +89,11 @@ impl ShareFetch {
     }
 
     /// Acquires records from this shard's partitions, in order.
-    pub async fn acquire<H: ShareHost>(mut self, host: Rc<H>, partitions: Few<LedPartition>) -> Self {
+    pub async fn acquire<H: ShareHost>(mut self, host: Rc<H>, partitions: Few<LeaderPartition>) -> Self {
         for led in partitions {
             let mut delivery = Delivery::default();
             let outcome = match attach(&host, &self.holder, led) {
-                Ok(queue) if queue.wanted(0).is_some() => {
+                Ok(queue) if queue.next_acquirable(0).is_some() => {
                     self.acquire_from(&*host, &queue, &mut delivery).await
                 }
                 other => other.map(drop),
@@ -116,11 +116,11 @@ impl ShareFetch {
         if self.is_full() || !queue.admits(&self.holder) {
             return Ok(());
         }
-        let _reading = queue.reading.lock().await;
+        let _guard = queue.read_lock.lock().await;
         let mut from = 0;
         delivery.token = queue.token.get();
         for _ in 0..READS_MAX {
-            let Some(run) = queue.wanted(from).filter(|_| !self.is_full()) else { break };
+            let Some(run) = queue.next_acquirable(from).filter(|_| !self.is_full()) else { break };
             let read = match self.read(host, queue, run).await {
                 Ok(Some(read)) if queue.refresh(host) && queue.admits(&self.holder) => read,
                 // Retention may have deleted the records. The update below skips them.
@@ -128,12 +128,12 @@ impl ShareFetch {
                 Err(error) => return Err(error.code()),
             };
             from = read.outcome.next_offset.0;
-            queue.is_dry.set(from == read.from);
+            queue.last_read_was_empty.set(from == read.from);
             if let Some(core) = queue.core.borrow_mut().as_mut() {
                 self.offer(core, read, delivery, CoordinatorHost::<GroupCoordinator>::now(host));
             }
         }
-        queue.change(host, |_| queue.handoff_until.set(None));
+        queue.update(host, |_| queue.handoff_until.set(None));
         Ok(())
     }
 
@@ -147,16 +147,16 @@ impl ShareFetch {
     ) -> Result<Option<Read>, ReadError> {
         let start = Offset(run.start);
         if queue.log.is_downloading(start)
-            && host.timeout(DOWNLOAD_WAIT, queue.log.downloaded(start)).await.is_none()
+            && host.timeout(DOWNLOAD_WAIT, queue.log.wait_for_download(start)).await.is_none()
         {
             return Ok(None);
         }
         let reserve = async |bytes| match host.response_budget().try_acquire(bytes) {
-            None => host.timeout(BUDGET_WAIT, host.response_budget().acquire(bytes)).await,
+            None => host.timeout(BUDGET_TIMEOUT, host.response_budget().acquire(bytes)).await,
             permit => permit,
         };
         let Some((end, is_read_committed)) =
-            queue.look(|core| (queue.readable_end(core.config()), core.config().is_read_committed))
+            queue.inspect(|core| (queue.readable_end(core.config()), core.config().is_read_committed))
         else {
             return Ok(None);
         };
@@ -193,15 +193,15 @@ impl ShareFetch {
             for batch in iter_batches(slice) {
                 let batch = batch.expect("the log returns whole batches");
                 let offsets = batch.base_offset()..batch.last_offset() + 1;
-                let is_own = |transaction: &AbortedTransaction| {
+                let contains_batch = |transaction: &AbortedTransaction| {
                     transaction.producer_id.0 == batch.producer_id()
                         && transaction.first_offset.0 < offsets.end
                 };
                 let is_skipped = batch.is_control()
                     || batch.record_count() == 0
-                    || batch.is_transactional() && aborted.iter().any(is_own);
+                    || batch.is_transactional() && aborted.iter().any(contains_batch);
                 if batch.is_control() {
-                    aborted.retain(|transaction| !is_own(transaction));
+                    aborted.retain(|transaction| !contains_batch(transaction));
                 }
                 core.skip(from..if is_skipped { offsets.end } else { offsets.start });
                 from = offsets.end;
@@ -221,7 +221,7 @@ impl ShareFetch {
 
 /// Loads a partition that a session has added. This resolves `latest` even if no fetch has capacity for its
 /// records yet.
-pub fn preload<H: ShareHost>(host: &Rc<H>, holder: &Holder, led: LedPartition) {
+pub fn preload<H: ShareHost>(host: &Rc<H>, holder: &Holder, led: LeaderPartition) {
     // A fetch reports the error.
     let _ = attach(host, holder, led);
 }
@@ -231,7 +231,7 @@ pub fn preload<H: ShareHost>(host: &Rc<H>, holder: &Holder, led: LedPartition) {
 pub async fn wait<H: ShareHost>(
     host: Rc<H>,
     holder: Arc<Holder>,
-    partitions: Few<LedPartition>,
+    partitions: Few<LeaderPartition>,
     min_bytes: usize,
 ) {
     let signal = WakeSignal::new();
@@ -239,7 +239,7 @@ pub async fn wait<H: ShareHost>(
         let mut bytes = 0;
         for led in &partitions {
             let Ok(queue) = attach(&host, &holder, *led) else { return };
-            if let Some(run) = queue.wanted(0).filter(|_| queue.admits(&holder)) {
+            if let Some(run) = queue.next_acquirable(0).filter(|_| queue.admits(&holder)) {
                 let end = queue.log.offsets().high_watermark;
                 bytes +=
                     queue.log.available_bytes(Offset(run.start), end, min_bytes).unwrap_or(min_bytes).max(1);

@@ -21,9 +21,9 @@ use storage::{PartitionId, TopicIdPartition};
 use tokio::sync::oneshot;
 
 use super::ShareHost;
-use crate::coordinators::ask;
-use crate::coordinators::home::home_of;
-use crate::data::append::{AppendRules, PartitionAppend, append_all};
+use crate::coordinators::location::locate_coordinator;
+use crate::coordinators::operations;
+use crate::data::append::{AppendOptions, PartitionAppend, append_all};
 use crate::data::partitions::{self, TopicName};
 use crate::transactions::peers::{self, respond};
 
@@ -47,18 +47,18 @@ pub(crate) async fn detached<R: 'static>(
 }
 
 /// Loads or writes a share partition's state. On success, the state is durable.
-pub(super) async fn ask_coordinator<H: ShareHost>(
+pub(super) async fn send_to_coordinator<H: ShareHost>(
     host: &Rc<H>,
     group: &Arc<str>,
     id: TopicIdPartition,
     request: StateRequest,
 ) -> Result<ShareState, ErrorCode> {
     let topic = host.groups().coordinators.topic().ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let home = home_of::<_, GroupCoordinator>(&**host, group)?;
-    let node = leader_of(&**host, TopicIdPartition::new(topic.id, PartitionId(home.partition)))
+    let location = locate_coordinator::<_, GroupCoordinator>(&**host, group)?;
+    let node = leader_of(&**host, TopicIdPartition::new(topic.id, PartitionId(location.partition)))
         .ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
     if node == host.broker_id() {
-        return coordinate(host, Arc::clone(group), id, request).await;
+        return submit_local(host, Arc::clone(group), id, request).await;
     }
     let (state, checked_epoch, epoch_end) = match &request {
         StateRequest::Load { initial, checked_epoch, epoch_end } => {
@@ -76,26 +76,31 @@ pub(super) async fn ask_coordinator<H: ShareHost>(
         epoch_end,
         ..Default::default()
     };
-    let read = |response: ShareStateResponse<'_>| match ErrorCode(response.error_code) {
+    let parse = |response: ShareStateResponse<'_>| match ErrorCode(response.error_code) {
         ErrorCode::NONE => decode(&response.state).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE),
         code => Err(code),
     };
-    let asked =
-        detached(&**host, Box::pin(async move { peers::ask(&shard, node, &request, 0, read).await.ok() }));
-    asked.await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?
+    let pending = detached(
+        &**host,
+        Box::pin(async move { peers::send_request(&shard, node, &request, 0, parse).await.ok() }),
+    );
+    pending.await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?
 }
 
-async fn coordinate<H: ShareHost>(
+async fn submit_local<H: ShareHost>(
     host: &Rc<H>,
     group: Arc<str>,
     id: TopicIdPartition,
     request: StateRequest,
 ) -> Result<ShareState, ErrorCode> {
-    let home = home_of::<_, GroupCoordinator>(&**host, &group)?;
+    let location = locate_coordinator::<_, GroupCoordinator>(&**host, &group)?;
     let decision = move |coordinator: &mut GroupCoordinator, now, token| {
         coordinator.share_state((&group, id), request, now, token)
     };
-    match host.call(home.owner, move |host| ask::submit(host, home.partition, None, decision)).await? {
+    match host
+        .call(location.owner, move |host| operations::submit(host, location.partition, None, decision))
+        .await?
+    {
         GroupReply::ShareState(reply) => reply,
         other => unreachable!("{other:?} is not a reply to a state request"),
     }
@@ -109,45 +114,45 @@ pub(super) async fn append<H: ShareHost>(
 ) -> Result<(), ErrorCode> {
     let (node, shard) = (leader_of(&**host, id).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?, Rc::clone(host));
     if node == host.broker_id() {
-        return append_here(host, id, batch).await;
+        return append_local(host, id, batch).await;
     }
-    let asked = detached(&**host, async move {
+    let pending = detached(&**host, async move {
         let request = AppendDeadLettersRequest {
             topic_id: id.topic_id,
             partition: id.partition.0,
             batch: batch[..].into(),
             ..Default::default()
         };
-        peers::ask(&shard, node, &request, 0, |response: AppendDeadLettersResponse<'_>| {
+        peers::send_request(&shard, node, &request, 0, |response: AppendDeadLettersResponse<'_>| {
             ErrorCode(response.error_code)
         })
         .await
         .ok()
     });
-    match asked.await.unwrap_or(ErrorCode::NETWORK_EXCEPTION) {
+    match pending.await.unwrap_or(ErrorCode::NETWORK_EXCEPTION) {
         ErrorCode::NONE => Ok(()),
         code => Err(code),
     }
 }
 
-async fn append_here<H: ShareHost>(
+async fn append_local<H: ShareHost>(
     host: &Rc<H>,
     id: TopicIdPartition,
     records: Bytes,
 ) -> Result<(), ErrorCode> {
-    let led = partitions::find_led(
+    let led = partitions::find_leader_partition(
         host,
         partitions::find_topic(&host.image(), TopicName::Id(id.topic_id))?,
         id.partition.0,
     )?;
-    let rules = AppendRules::replicated(TIMEOUT);
-    let append = Few::one(PartitionAppend { id, leader_epoch: led.leader_epoch, records, verdict: None });
+    let rules = AppendOptions::replicated(TIMEOUT);
+    let append = Few::one(PartitionAppend { id, leader_epoch: led.leader_epoch, records, validation: None });
     let results = host.call(led.owner, move |host| append_all(host, append, rules)).await;
     results.into_iter().try_for_each(|result| result.map(drop).map_err(|failure| failure.code))
 }
 
 /// Handles another node's request for share groups or transactions.
-pub async fn answer<H: ShareHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
+pub async fn handle<H: ShareHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
     let version = header.request_api_version;
     match ApiKey::from_i16(header.request_api_key) {
@@ -165,7 +170,7 @@ pub async fn answer<H: ShareHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
                 }
                 Some(changes) => StateRequest::Write(changes),
             };
-            let response = match coordinate(
+            let response = match submit_local(
                 &host,
                 group_id.into(),
                 TopicIdPartition::new(topic_id, PartitionId(partition)),
@@ -181,13 +186,13 @@ pub async fn answer<H: ShareHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
         Some(ApiKey::AppendDeadLetters) => {
             let Ok(request) = AppendDeadLettersRequest::decode(&mut body, version) else { return Vec::new() };
             let id = TopicIdPartition::new(request.topic_id, PartitionId(request.partition));
-            let error_code = append_here(&host, id, frame.slice_ref(&request.batch))
+            let error_code = append_local(&host, id, frame.slice_ref(&request.batch))
                 .await
                 .err()
                 .map_or(0, ErrorCode::code);
             respond(&AppendDeadLettersResponse { error_code, ..Default::default() }, version)
         }
-        _ => peers::answer(host, frame.clone()).await,
+        _ => peers::handle(host, frame.clone()).await,
     }
 }
 

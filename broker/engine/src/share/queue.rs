@@ -41,20 +41,20 @@ pub(super) struct Queue<D: Disk> {
     /// Nothing is delivered while acknowledgements cannot be stored.
     pub is_write_failing: Cell<bool>,
     /// Whether the last read found nothing below the end of the log. Cleared when the timer task next runs.
-    pub is_dry: Cell<bool>,
-    /// For each session, its [assignment](Holder::assignment) and the write that proves that no reset
+    pub last_read_was_empty: Cell<bool>,
+    /// For each session, its [assignment](Holder::assignment_version) and the write that proves that no reset
     /// preceded the assignment.
     holders: RefCell<BTreeMap<HolderId, (usize, u64)>>,
     waiters: RefCell<VecDeque<Weak<WakeSignal>>>,
     /// The deadline for the last woken fetch to acquire records.
     pub handoff_until: Cell<Option<MonotonicMs>>,
     /// Serializes the reads of fetches.
-    pub reading: tokio::sync::Mutex<()>,
+    pub read_lock: tokio::sync::Mutex<()>,
     /// The last durable write. Outlives `core` for the sake of pending acknowledgements.
     pub confirmed_write: Cell<u64>,
     /// Notified when a write succeeds or the queue is closed.
     pub written: Notify,
-    pub write_wanted: WakeSignal,
+    pub write_signal: WakeSignal,
     pub timer: Rc<WakeSignal>,
     /// When the timer task wakes next.
     pub timer_at: Cell<MonotonicMs>,
@@ -74,14 +74,14 @@ impl<D: Disk> Queue<D> {
             token: Cell::default(),
             is_closed: Cell::default(),
             is_write_failing: Cell::default(),
-            is_dry: Cell::default(),
+            last_read_was_empty: Cell::default(),
             holders: RefCell::default(),
             waiters: RefCell::default(),
             handoff_until: Cell::default(),
-            reading: tokio::sync::Mutex::default(),
+            read_lock: tokio::sync::Mutex::default(),
             confirmed_write: Cell::default(),
             written: Notify::default(),
-            write_wanted: WakeSignal::default(),
+            write_signal: WakeSignal::default(),
             timer: WakeSignal::new(),
             timer_at: Cell::new(MonotonicMs::NEVER),
             configured_for: Cell::default(),
@@ -89,21 +89,21 @@ impl<D: Disk> Queue<D> {
         }
     }
 
-    pub fn look<R>(&self, look: impl FnOnce(&SharePartition) -> R) -> Option<R> {
-        self.core.borrow().as_ref().map(look)
+    pub fn inspect<R>(&self, inspect: impl FnOnce(&SharePartition) -> R) -> Option<R> {
+        self.core.borrow().as_ref().map(inspect)
     }
 
     /// Updates the state, and wakes the tasks and fetches that can then proceed. Returns `None` if no state
     /// is loaded.
-    pub fn change<R>(
+    pub fn update<R>(
         &self,
         host: &impl ShareHost,
-        change: impl FnOnce(&mut SharePartition) -> R,
+        update: impl FnOnce(&mut SharePartition) -> R,
     ) -> Option<R> {
         let (mut core, now) = (self.core.borrow_mut(), host.now_ms());
         let mut deadline = MonotonicMs::NEVER;
         let result = core.as_mut().map(|core| {
-            let result = change(core);
+            let result = update(core);
             deadline = core.tick(now);
             core.skip_deleted(self.log.offsets().log_start_offset.0);
             host.queues()
@@ -113,12 +113,12 @@ impl<D: Disk> Queue<D> {
                 .for_each(|(counter, count)| counter.add(count));
             self.confirmed_write.set(core.durable_write());
             if core.last_write() > core.durable_write() {
-                self.write_wanted.wake();
+                self.write_signal.wake();
             }
             result
         });
         drop(core);
-        self.account(host);
+        self.update_memory_usage(host);
         deadline = deadline.min(self.wake_one(now));
         if deadline < self.timer_at.get() {
             self.timer_at.set(deadline);
@@ -127,14 +127,14 @@ impl<D: Disk> Queue<D> {
         result
     }
 
-    fn account(&self, host: &impl ShareHost) {
+    fn update_memory_usage(&self, host: &impl ShareHost) {
         let bytes = match self.is_closed.get() {
             true => 0,
             false => {
                 QUEUE_BYTES
                     + self.group.len()
                     + HOLDER_BYTES * self.holders.borrow().len()
-                    + self.look(SharePartition::bytes).unwrap_or(0)
+                    + self.inspect(SharePartition::bytes).unwrap_or(0)
             }
         };
         host.queues().bytes.update(|total| total + bytes - self.bytes.replace(bytes));
@@ -143,7 +143,7 @@ impl<D: Disk> Queue<D> {
     /// Wakes the longest-waiting fetch if there are records for it. Returns when to try the next one.
     fn wake_one(&self, now: MonotonicMs) -> MonotonicMs {
         let mut waiters = self.waiters.borrow_mut();
-        if waiters.is_empty() || self.wanted(0).is_none() {
+        if waiters.is_empty() || self.next_acquirable(0).is_none() {
             return MonotonicMs::NEVER;
         }
         if self.handoff_until.get().is_none_or(|until| until <= now) {
@@ -174,9 +174,9 @@ impl<D: Disk> Queue<D> {
     }
 
     /// Returns the first range at or above `from` that can be acquired now.
-    pub fn wanted(&self, from: i64) -> Option<Range<i64>> {
-        let run = self.look(|core| core.wanted(from..self.readable_end(core.config())))?;
-        run.filter(|_| !self.is_write_failing.get() && !self.is_dry.get())
+    pub fn next_acquirable(&self, from: i64) -> Option<Range<i64>> {
+        let run = self.inspect(|core| core.next_acquirable(from..self.readable_end(core.config())))?;
+        run.filter(|_| !self.is_write_failing.get() && !self.last_read_was_empty.get())
     }
 
     /// Whether the session may acquire records.
@@ -186,18 +186,18 @@ impl<D: Disk> Queue<D> {
     }
 
     pub fn add_holder(&self, host: &impl ShareHost, holder: &Holder) {
-        let assignment = holder.assignment();
+        let assignment = holder.assignment_version();
         if !holder.is_closed()
-            && self.holders.borrow().get(&holder.id).is_none_or(|known| known.0 != assignment)
+            && self.holders.borrow().get(&holder.id).is_none_or(|entry| entry.0 != assignment)
         {
-            let write = self.change(host, SharePartition::force_write).unwrap_or(0);
+            let write = self.update(host, SharePartition::force_write).unwrap_or(0);
             self.holders.borrow_mut().insert(holder.id, (assignment, write));
         }
     }
 
     pub fn remove_holder(&self, host: &impl ShareHost, holder: &Holder) {
         if self.holders.borrow_mut().remove(&holder.id).is_some() {
-            self.change(host, |core| core.release_all(holder.id, host.now_ms()));
+            self.update(host, |core| core.release_all(holder.id, host.now_ms()));
         }
     }
 
@@ -206,7 +206,8 @@ impl<D: Disk> Queue<D> {
     }
 
     pub fn config(&self, host: &impl ShareHost) -> ShareConfig {
-        let mut config = ShareConfig::of(host.image().group_configs(&self.group), host.groups().config());
+        let mut config =
+            ShareConfig::from_configs(host.image().group_configs(&self.group), host.groups().config());
         if host.queues().is_full() {
             config.max_unfinished = config.max_unfinished.min(UNFINISHED_WHEN_FULL);
         }
@@ -217,7 +218,7 @@ impl<D: Disk> Queue<D> {
     pub fn refresh(&self, host: &impl ShareHost<Disk = D>) -> bool {
         let (image, id) = (host.image(), self.log.id());
         let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
-        let leads = state
+        let is_leader = state
             .is_some_and(|state| (state.leader, state.leader_epoch) == (host.broker_id(), self.leader_epoch))
             && host.store().partition(&id).is_some_and(|log| log.is_same(&self.log))
             && (!self.log.is_replicated()
@@ -225,12 +226,12 @@ impl<D: Disk> Queue<D> {
                     let is_unfenced = host.replicas().planted().has(PlantedBug::ShareWriterNotFenced);
                     matches!(replica.role(), Role::Leader { .. }) || is_unfenced
                 }));
-        if !leads || host.is_closing() {
+        if !is_leader || host.is_closing() {
             self.close(host);
         }
         let basis = Some((image.next_offset(), host.queues().is_full()));
         if self.configured_for.replace(basis) != basis {
-            self.change(host, |core| core.set_config(self.config(host), host.now_ms()));
+            self.update(host, |core| core.set_config(self.config(host), host.now_ms()));
         }
         !self.is_closed.get()
     }
@@ -242,10 +243,10 @@ impl<D: Disk> Queue<D> {
         }
         host.queues().remove(&self.group, &self.log.id());
         self.core.take();
-        self.account(host);
+        self.update_memory_usage(host);
         self.wake_all();
         self.written.notify_all();
-        self.write_wanted.wake();
+        self.write_signal.wake();
         self.timer.wake();
     }
 }

@@ -14,7 +14,7 @@ use storage::disk::Disk;
 
 use super::queue::Queue;
 use super::{ShareHost, tasks};
-use crate::data::partitions::LedPartition;
+use crate::data::partitions::LeaderPartition;
 use crate::node::share_sessions::Holder;
 
 const LOGGER: &str = "broker::share";
@@ -23,11 +23,11 @@ const MEMORY_FRACTION: u64 = 16;
 /// Dead letters in flight may use 1/N of a shard's memory.
 const DEAD_LETTER_MEMORY_FRACTION: u64 = 64;
 
-type OfGroup<D> = BTreeMap<TopicIdPartition, Rc<Queue<D>>>;
+type GroupQueues<D> = BTreeMap<TopicIdPartition, Rc<Queue<D>>>;
 
 /// The share partitions that a shard has loaded.
 pub struct Queues<D: Disk> {
-    groups: RefCell<BTreeMap<Arc<str>, OfGroup<D>>>,
+    groups: RefCell<BTreeMap<Arc<str>, GroupQueues<D>>>,
     pub(super) bytes: Cell<usize>,
     bytes_max: usize,
     /// Separate from the request budget, so that a slow dead-letter topic does not stall other clients.
@@ -65,7 +65,7 @@ impl<D: Disk> Queues<D> {
         self.groups.borrow().get(group)?.get(id).cloned()
     }
 
-    pub(super) fn of_group(&self, group: &str) -> Vec<Rc<Queue<D>>> {
+    pub(super) fn for_group(&self, group: &str) -> Vec<Rc<Queue<D>>> {
         self.groups.borrow().get(group).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
@@ -103,7 +103,7 @@ impl<D: Disk> Queues<D> {
         }
         let groups = self.groups.borrow();
         let queues = || groups.values().flat_map(BTreeMap::values);
-        let unfinished: i64 = queues().filter_map(|queue| queue.look(|core| core.unfinished())).sum();
+        let unfinished: i64 = queues().filter_map(|queue| queue.inspect(|core| core.unfinished())).sum();
         for (name, help, value) in [
             ("broker_share_partitions", "Share partitions that are loaded.", queues().count() as f64),
             (
@@ -126,7 +126,7 @@ impl<D: Disk> Queues<D> {
 pub(super) fn attach<H: ShareHost>(
     host: &Rc<H>,
     holder: &Holder,
-    led: LedPartition,
+    led: LeaderPartition,
 ) -> Result<Rc<Queue<H::Disk>>, ErrorCode> {
     let queues = host.queues();
     let queue = match queues.get(&holder.group, &led.id).filter(|queue| queue.refresh(&**host)) {

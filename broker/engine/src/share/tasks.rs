@@ -93,7 +93,7 @@ async fn load<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Shar
         let epoch_end = found.map_or(log.offsets().log_end_offset, |(_, end)| end).0;
         let initial =
             ShareState { token: 0, leader_epoch: queue.leader_epoch.0, records: Ranges::new(start) };
-        let state = peers::ask_coordinator(
+        let state = peers::send_to_coordinator(
             host,
             &queue.group,
             log.id(),
@@ -112,9 +112,9 @@ async fn load<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Shar
 /// began.
 async fn write_changes<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
     while !queue.is_closed.get() {
-        let begun = queue.core.borrow_mut().as_mut().and_then(SharePartition::begin_write);
-        let Some(changes) = begun else {
-            queue.write_wanted.wait().await;
+        let pending = queue.core.borrow_mut().as_mut().and_then(SharePartition::begin_write);
+        let Some(changes) = pending else {
+            queue.write_signal.wait().await;
             continue;
         };
         let request = StateRequest::Write(ShareState {
@@ -122,17 +122,17 @@ async fn write_changes<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
             leader_epoch: queue.leader_epoch.0,
             records: changes.clone(),
         });
-        let outcome = peers::ask_coordinator(&host, &queue.group, queue.log.id(), request).await;
+        let outcome = peers::send_to_coordinator(&host, &queue.group, queue.log.id(), request).await;
         queue.is_write_failing.set(outcome.is_err());
         match outcome {
             Ok(_) => {
-                queue.change(&*host, SharePartition::write_succeeded);
+                queue.update(&*host, SharePartition::write_succeeded);
                 queue.written.notify_all();
             }
             Err(ErrorCode::FENCED_STATE_EPOCH) => queue.close(&*host),
             Err(code) => {
                 report_failure(&*host, &queue, code);
-                queue.change(&*host, |core| core.write_failed(&changes));
+                queue.update(&*host, |core| core.write_failed(&changes));
                 host.sleep(RETRY_BACKOFF).await;
             }
         }
@@ -147,8 +147,8 @@ async fn run_timers<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         let now = host.now_ms();
         queue.log.subscribe(&queue.timer);
         queue.timer_at.set(now + CHECK_INTERVAL_MS);
-        queue.is_dry.set(false);
-        let is_unused = queue.change(&*host, |core| {
+        queue.last_read_was_empty.set(false);
+        let is_unused = queue.update(&*host, |core| {
             if now - validated_at >= VALIDATION_INTERVAL_MS {
                 validated_at = now;
                 core.force_write();

@@ -20,16 +20,16 @@ use super::host::TransactionHost;
 use super::request::request;
 
 /// A leader adds a partition only on behalf of clients that use version 2 of the transaction protocol.
-const VERSION_OF_LEADERS: i16 = 2;
+const LEADER_TRANSACTION_VERSION: i16 = 2;
 
 /// Handles a request of version 4 or later: adds partitions to each transaction, or only verifies that they
 /// were added.
-pub async fn add<H: TransactionHost>(
+pub async fn add_partitions<H: TransactionHost>(
     host: &Rc<H>,
     request: &AddPartitionsToTxnRequest<'_>,
 ) -> AddPartitionsToTxnResponse<'static> {
     let results = request.transactions.iter().map(|transaction| async move {
-        let code = add_to_one(host, transaction).await.err().unwrap_or(ErrorCode::NONE);
+        let code = add_to_transaction(host, transaction).await.err().unwrap_or(ErrorCode::NONE);
         AddPartitionsToTxnResult {
             transactional_id: transaction.transactional_id.to_string().into(),
             topic_results: results(&transaction.topics, |_, _| code),
@@ -39,17 +39,17 @@ pub async fn add<H: TransactionHost>(
     AddPartitionsToTxnResponse { results_by_transaction: join_all(results).await, ..Default::default() }
 }
 
-async fn add_to_one<H: TransactionHost>(
+async fn add_to_transaction<H: TransactionHost>(
     host: &Rc<H>,
     transaction: &AddPartitionsToTxnTransaction<'_>,
 ) -> Result<(), ErrorCode> {
     let producer = Producer { id: transaction.producer_id, epoch: transaction.producer_epoch };
-    let partitions = partitions_of(&transaction.topics);
-    let asked = match transaction.verify_only {
+    let partitions = requested_partitions(&transaction.topics);
+    let coordinator_request = match transaction.verify_only {
         true => Request::Verify { producer, partitions },
-        false => Request::Add { producer, partitions, version: VERSION_OF_LEADERS },
+        false => Request::Add { producer, partitions, version: LEADER_TRANSACTION_VERSION },
     };
-    request(host, &transaction.transactional_id, asked).await.map(drop)
+    request(host, &transaction.transactional_id, coordinator_request).await.map(drop)
 }
 
 /// Returns whether a transaction may write to the topic. The only internal topic allowed is
@@ -58,7 +58,7 @@ pub fn may_be_in_transaction(topic: &str) -> bool {
     !is_internal(topic) || topic == GROUP_METADATA_TOPIC
 }
 
-pub fn partitions_of(topics: &[AddPartitionsToTxnTopic<'_>]) -> Partitions {
+pub fn requested_partitions(topics: &[AddPartitionsToTxnTopic<'_>]) -> Partitions {
     let mut partitions = Partitions::new();
     for topic in topics {
         partitions.entry(topic.name.to_string()).or_default().extend(&topic.partitions);
@@ -72,14 +72,14 @@ pub fn results(
     code: impl Fn(&str, i32) -> ErrorCode,
 ) -> Vec<AddPartitionsToTxnTopicResult<'static>> {
     let result = |topic: &AddPartitionsToTxnTopic<'_>| {
-        let rows = topic.partitions.iter().map(|index| AddPartitionsToTxnPartitionResult {
+        let partition_results = topic.partitions.iter().map(|index| AddPartitionsToTxnPartitionResult {
             partition_index: *index,
             partition_error_code: code(&topic.name, *index).code(),
             ..Default::default()
         });
         AddPartitionsToTxnTopicResult {
             name: topic.name.to_string().into(),
-            results_by_partition: rows.collect(),
+            results_by_partition: partition_results.collect(),
             ..Default::default()
         }
     };

@@ -11,9 +11,9 @@ use protocol::records::BatchView;
 use protocol::wire::Few;
 use storage::{ProducerId, TopicIdPartition};
 
-use super::admission::{self, Membership, NotAdmitted};
+use super::admission::{self, AdmissionError, AdmissionRequest};
 use super::host::TransactionHost;
-use crate::data::append::{self, AppendResult, AppendRules, PartitionAppend};
+use crate::data::append::{self, AppendOptions, AppendResult, PartitionAppend};
 use crate::rejections::AppendFailure;
 
 /// The client of a transactional Produce request.
@@ -30,7 +30,7 @@ pub fn append_all<H: TransactionHost>(
     host: &Rc<H>,
     client: &TransactionalClient,
     appends: Few<PartitionAppend>,
-    rules: AppendRules,
+    rules: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
     let results = appends.into_iter().map(|append| append_one(host, client, append, rules));
     let results: Vec<_> = results.collect();
@@ -41,7 +41,7 @@ fn append_one<H: TransactionHost>(
     host: &Rc<H>,
     client: &TransactionalClient,
     append: PartitionAppend,
-    rules: AppendRules,
+    rules: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
     let batch = BatchView::parse(&append.records).ok().filter(BatchView::is_transactional);
     let header = batch.map(|batch| {
@@ -51,19 +51,19 @@ fn append_one<H: TransactionHost>(
     let Some((producer, sequence)) = header else {
         return Either::Left(append::append_all(host, Few::one(append), rules));
     };
-    let membership = Membership {
+    let request = AdmissionRequest {
         transactional_id: client.transactional_id.clone(),
         producer,
         version: rules.transaction_version,
         partition: append.id,
     };
     let not_in_transaction = client.not_in_transaction;
-    let begun = admission::run(host, membership, move |host, verdict| {
+    let started = admission::run(host, request, move |host, verdict| {
         let key = (append.id, producer);
         let lowest_sequences = &host.transactions().lowest_sequences;
         let may_start_anywhere = rules.transaction_version < EPOCH_PER_TRANSACTION
-            && !matches!(verdict, Err(NotAdmitted::Fenced(_)))
-            && !is_known(&**host, key);
+            && !matches!(verdict, Err(AdmissionError::Fenced(_)))
+            && !has_producer_state(&**host, key);
         let lowest = match may_start_anywhere {
             true => lowest_sequences.borrow_mut().observe(key, sequence, host.now_ms()),
             false => sequence,
@@ -71,29 +71,32 @@ fn append_one<H: TransactionHost>(
         let failure = match verdict {
             Ok(()) if sequence == lowest => {
                 let appended = append::append_now(host, &[append], rules);
-                if may_start_anywhere && is_known(&**host, key) {
-                    lowest_sequences.borrow_mut().forget(key);
+                if may_start_anywhere && has_producer_state(&**host, key) {
+                    lowest_sequences.borrow_mut().remove(key);
                 }
                 return Either::Left(appended);
             }
-            Ok(()) => AppendFailure::explained(
+            Ok(()) => AppendFailure::with_message(
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
                 format!("Producer {} sent sequence {sequence}, expected {lowest}.", producer.id),
             ),
             // This is the only error that all clients simply retry.
-            Err(NotAdmitted::Later) => AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS),
-            Err(NotAdmitted::NotInTransaction) => AppendFailure::new(not_in_transaction),
-            Err(NotAdmitted::Fenced(code)) => AppendFailure::new(code),
+            Err(AdmissionError::Retriable) => AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS),
+            Err(AdmissionError::NotInTransaction) => AppendFailure::new(not_in_transaction),
+            Err(AdmissionError::Fenced(code)) => AppendFailure::new(code),
         };
         let rejected =
             host.append_rejections().guard(append.id, &append.records, || host.now_ms(), || Err(failure));
         Either::Right(ready(Few::one(rejected)))
     });
-    Either::Right(async move { begun.await.await })
+    Either::Right(async move { started.await.await })
 }
 
 /// Returns whether the log has state for the producer id, and so checks its sequence numbers.
-fn is_known<H: TransactionHost>(host: &H, (partition, producer): (TopicIdPartition, Producer)) -> bool {
+fn has_producer_state<H: TransactionHost>(
+    host: &H,
+    (partition, producer): (TopicIdPartition, Producer),
+) -> bool {
     host.store()
         .partition(&partition)
         .is_some_and(|log| log.producer_epoch(ProducerId(producer.id)).is_some())

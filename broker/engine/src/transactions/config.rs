@@ -17,7 +17,7 @@ pub fn transaction_config(config: &Config) -> TransactionConfig {
 
 /// Like `transaction_config`, with memory limits: 1/8 of the shard's memory for transactional ids, and 1/16
 /// for the partitions of their transactions.
-pub fn transaction_config_within(config: &Config, shard_memory_bytes: u64) -> TransactionConfig {
+pub fn transaction_config_with_limits(config: &Config, shard_memory_bytes: u64) -> TransactionConfig {
     let bytes = usize::try_from(shard_memory_bytes).unwrap_or(usize::MAX);
     TransactionConfig {
         memory_max: Memory { ids: bytes / 8, partitions: bytes / 16 },

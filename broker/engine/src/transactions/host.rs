@@ -33,7 +33,7 @@ pub trait TransactionHost:
 
     /// Sends a request to another node, where [`handle`](super::peers::handle) processes it. After an error,
     /// the request may still have been executed.
-    fn ask_node(
+    fn send_to_node(
         self: &Rc<Self>,
         node: BrokerId,
         request: Bytes,

@@ -23,7 +23,7 @@ use storage::PartitionId;
 use super::host::TransactionHost;
 use super::{peers, write};
 use crate::coordinators::decide;
-use crate::coordinators::messages::Sender;
+use crate::coordinators::messages::CoordinatorId;
 
 const LOGGER: &str = "broker::transactions::markers";
 
@@ -31,96 +31,96 @@ const LOGGER: &str = "broker::transactions::markers";
 const VERSION: i16 = 2;
 
 /// The initial retry backoff, which doubles with each failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Sends markers to the leaders of their partitions. The transactions' outcomes must already be committed.
-pub fn send<H: TransactionHost>(host: &Rc<H>, sender: Sender, markers: Vec<Marker>) {
+pub fn send<H: TransactionHost>(host: &Rc<H>, sender: CoordinatorId, markers: Vec<Marker>) {
     for marker in markers {
-        send_one(host, sender, marker, FIRST_PAUSE);
+        send_one(host, sender, marker, RETRY_BACKOFF_MIN);
     }
 }
 
-fn send_one<H: TransactionHost>(host: &Rc<H>, sender: Sender, marker: Marker, pause: Duration) {
-    let (by_leader, gone) = sort(&**host, &marker.partitions);
-    report(host, sender, &marker, gone, TransactionCoordinator::marked);
+fn send_one<H: TransactionHost>(host: &Rc<H>, sender: CoordinatorId, marker: Marker, backoff: Duration) {
+    let (by_leader, deleted) = group_by_leader(&**host, &marker.partitions);
+    report(host, sender, &marker, deleted, TransactionCoordinator::on_markers_written);
     for (leader, partitions) in by_leader {
         let marker = Marker { partitions, ..marker.clone() };
-        host.spawn(deliver(Rc::clone(host), sender, marker, leader, pause).boxed_local());
+        host.spawn(deliver(Rc::clone(host), sender, marker, leader, backoff).boxed_local());
     }
 }
 
 /// Groups partitions by leader. Also returns the partitions of deleted topics.
-fn sort<H: TransactionHost>(
+fn group_by_leader<H: TransactionHost>(
     host: &H,
     partitions: &Partitions,
 ) -> (BTreeMap<BrokerId, Partitions>, Partitions) {
     let image = host.image();
-    let (mut by_leader, mut gone) = (BTreeMap::<BrokerId, Partitions>::new(), Partitions::new());
+    let (mut by_leader, mut deleted) = (BTreeMap::<BrokerId, Partitions>::new(), Partitions::new());
     for (name, indexes) in partitions {
         let topic = image.topic(name);
         for index in indexes {
             let found = topic.and_then(|topic| topic.partition(PartitionId(*index)));
             let list = match found {
                 Some(partition) => by_leader.entry(partition.leader).or_default(),
-                None => &mut gone,
+                None => &mut deleted,
             };
             list.entry(name.clone()).or_default().insert(*index);
         }
     }
-    (by_leader, gone)
+    (by_leader, deleted)
 }
 
 /// Sends a marker to one leader. Retries the failed partitions after `backoff`, at their current leaders.
 async fn deliver<H: TransactionHost>(
     host: Rc<H>,
-    sender: Sender,
+    sender: CoordinatorId,
     marker: Marker,
     leader: BrokerId,
-    pause: Duration,
+    backoff: Duration,
 ) {
-    let answer = match leader.is_some() {
-        true => ask(&host, sender, &marker, leader).await,
-        false => Answer::default(),
+    let outcome = match leader.is_some() {
+        true => send_to_leader(&host, sender, &marker, leader).await,
+        false => MarkerOutcome::default(),
     };
-    if let Some(code) = answer.fenced.filter(|_| pause == FIRST_PAUSE) {
+    if let Some(code) = outcome.fenced.filter(|_| backoff == RETRY_BACKOFF_MIN) {
         broker_log::info!(
             transactional_id = marker.transactional_id, producer_id = marker.producer.id, %code,
             "transaction marker rejected; retrying while this broker is the coordinator"
         );
     }
-    if !answer.superseded.is_empty() {
+    if !outcome.superseded.is_empty() {
         broker_log::warn!(
-            transactional_id = marker.transactional_id, producer_id = marker.producer.id, partitions = ?answer.superseded,
+            transactional_id = marker.transactional_id, producer_id = marker.producer.id, partitions = ?outcome.superseded,
             "partitions have a later producer epoch than the coordinator; retiring the producer id"
         );
     }
-    let missing = without(&without(&marker.partitions, &answer.written), &answer.superseded);
-    report(&host, sender, &marker, answer.superseded, TransactionCoordinator::superseded);
-    report(&host, sender, &marker, answer.written, TransactionCoordinator::marked);
+    let missing = difference(&difference(&marker.partitions, &outcome.written), &outcome.superseded);
+    report(&host, sender, &marker, outcome.superseded, TransactionCoordinator::on_markers_fenced);
+    report(&host, sender, &marker, outcome.written, TransactionCoordinator::on_markers_written);
     if missing.is_empty() {
         return;
     }
-    host.sleep(pause).await;
+    host.sleep(backoff).await;
     if !host.is_closing() && sender.partition::<_, TransactionCoordinator>(&*host).is_some() {
         let marker = Marker { partitions: missing, ..marker };
-        send_one(&host, sender, marker, (2 * pause).min(LONGEST_PAUSE));
+        send_one(&host, sender, marker, (2 * backoff).min(RETRY_BACKOFF_MAX));
     }
 }
 
 /// Returns the partitions that are not in `others`.
-fn without(partitions: &Partitions, others: &Partitions) -> Partitions {
+fn difference(partitions: &Partitions, others: &Partitions) -> Partitions {
     let rest = partitions.iter().map(|(topic, indexes)| {
         let others = others.get(topic);
-        let is_left = |index: &&i32| others.is_none_or(|others| !others.contains(index));
-        (topic.clone(), indexes.iter().filter(is_left).copied().collect::<BTreeSet<i32>>())
+        let is_remaining = |index: &&i32| others.is_none_or(|others| !others.contains(index));
+        (topic.clone(), indexes.iter().filter(is_remaining).copied().collect::<BTreeSet<i32>>())
     });
     rest.filter(|(_, indexes)| !indexes.is_empty()).collect()
 }
 
 /// The outcome of sending a marker to one leader.
 #[derive(Debug, Default, PartialEq)]
-struct Answer {
+struct MarkerOutcome {
     /// The partitions that have written the marker.
     written: Partitions,
     /// The partitions that have seen a later producer epoch, and have no open transaction for the marker to
@@ -131,18 +131,23 @@ struct Answer {
     fenced: Option<ErrorCode>,
 }
 
-async fn ask<H: TransactionHost>(host: &Rc<H>, sender: Sender, marker: &Marker, leader: BrokerId) -> Answer {
-    let request = request_of(sender, marker);
+async fn send_to_leader<H: TransactionHost>(
+    host: &Rc<H>,
+    sender: CoordinatorId,
+    marker: &Marker,
+    leader: BrokerId,
+) -> MarkerOutcome {
+    let request = build_request(sender, marker);
     if leader == host.broker_id() {
-        return read(write::write_for_coordinator(host, &request).await);
+        return parse_response(write::write_for_coordinator(host, &request).await);
     }
-    peers::ask(host, leader, &request, VERSION, read).await.unwrap_or_else(|error| {
+    peers::send_request(host, leader, &request, VERSION, parse_response).await.unwrap_or_else(|error| {
         broker_log::debug!(node = leader.0, %error, "cannot send transaction markers to the leader");
-        Answer::default()
+        MarkerOutcome::default()
     })
 }
 
-fn request_of(sender: Sender, marker: &Marker) -> WriteTxnMarkersRequest<'_> {
+fn build_request(sender: CoordinatorId, marker: &Marker) -> WriteTxnMarkersRequest<'_> {
     let topics = marker.partitions.iter().map(|(name, partitions)| WritableTxnMarkerTopic {
         name: name.into(),
         partition_indexes: partitions.iter().copied().collect(),
@@ -161,46 +166,50 @@ fn request_of(sender: Sender, marker: &Marker) -> WriteTxnMarkersRequest<'_> {
     WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() }
 }
 
-fn read(response: WriteTxnMarkersResponse<'_>) -> Answer {
-    let mut answer = Answer::default();
+fn parse_response(response: WriteTxnMarkersResponse<'_>) -> MarkerOutcome {
+    let mut outcome = MarkerOutcome::default();
     for topic in response.markers.into_iter().flat_map(|marker| marker.topics) {
-        for row in topic.partitions {
-            match ErrorCode(row.error_code) {
+        for result in topic.partitions {
+            match ErrorCode(result.error_code) {
                 ErrorCode::NONE => {
-                    answer.written.entry(topic.name.to_string()).or_default().insert(row.partition_index);
+                    outcome.written.entry(topic.name.to_string()).or_default().insert(result.partition_index);
                 }
                 ErrorCode::PRODUCER_FENCED => {
-                    answer.superseded.entry(topic.name.to_string()).or_default().insert(row.partition_index);
+                    outcome
+                        .superseded
+                        .entry(topic.name.to_string())
+                        .or_default()
+                        .insert(result.partition_index);
                 }
                 code @ (ErrorCode::TRANSACTION_COORDINATOR_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH) => {
-                    answer.fenced = Some(code);
+                    outcome.fenced = Some(code);
                 }
                 code => {
-                    broker_log::debug!(topic = &*topic.name, partition = row.partition_index, %code, "transaction marker not written yet")
+                    broker_log::debug!(topic = &*topic.name, partition = result.partition_index, %code, "transaction marker not written yet")
                 }
             }
         }
     }
-    answer
+    outcome
 }
 
 /// Reports the partitions that no longer need the marker to the coordinator, through `callback`.
 fn report<H: TransactionHost>(
     host: &Rc<H>,
-    sender: Sender,
+    sender: CoordinatorId,
     marker: &Marker,
     partitions: Partitions,
-    news: fn(&mut TransactionCoordinator, &str, Producer, &Partitions, Now) -> Output,
+    callback: fn(&mut TransactionCoordinator, &str, Producer, &Partitions, Now) -> Output,
 ) {
     if partitions.is_empty() {
         return;
     }
     let Some(partition) = sender.partition::<_, TransactionCoordinator>(&**host) else { return };
     let (id, producer) = (marker.transactional_id.clone(), marker.producer);
-    let marked = move |coordinator: &mut TransactionCoordinator, now| {
-        news(coordinator, &id, producer, &partitions, now)
+    let notification = move |coordinator: &mut TransactionCoordinator, now| {
+        callback(coordinator, &id, producer, &partitions, now)
     };
-    decide::tell(host, partition, Box::new(marked));
+    decide::enqueue_event(host, partition, Box::new(notification));
 }
 
 #[cfg(test)]
@@ -215,32 +224,32 @@ mod tests {
     }
 
     #[test]
-    fn partitions_that_have_the_marker_are_not_asked_again() {
+    fn partitions_that_have_the_marker_are_not_retried() {
         let all = partitions(&[("a", &[0, 1]), ("b", &[0])]);
-        assert_eq!(without(&all, &partitions(&[("a", &[1]), ("b", &[0])])), partitions(&[("a", &[0])]));
-        assert_eq!(without(&all, &Partitions::new()), all);
+        assert_eq!(difference(&all, &partitions(&[("a", &[1]), ("b", &[0])])), partitions(&[("a", &[0])]));
+        assert_eq!(difference(&all, &Partitions::new()), all);
     }
 
     #[test]
-    fn an_answer_tells_who_has_the_marker_and_whether_the_coordinator_is_fenced() {
-        let answer = |codes: &[ErrorCode]| {
-            let rows = (0..).zip(codes).map(|(partition_index, code)| WritableTxnMarkerPartitionResult {
+    fn a_response_reports_written_partitions_and_coordinator_fencing() {
+        let outcome = |codes: &[ErrorCode]| {
+            let results = (0..).zip(codes).map(|(partition_index, code)| WritableTxnMarkerPartitionResult {
                 partition_index,
                 error_code: code.code(),
                 ..Default::default()
             });
             let topic = WritableTxnMarkerTopicResult {
                 name: "t".into(),
-                partitions: rows.collect(),
+                partitions: results.collect(),
                 ..Default::default()
             };
             let marker = WritableTxnMarkerResult { topics: vec![topic], ..Default::default() };
-            read(WriteTxnMarkersResponse { markers: vec![marker], ..Default::default() })
+            parse_response(WriteTxnMarkersResponse { markers: vec![marker], ..Default::default() })
         };
-        let moved = answer(&[ErrorCode::NONE, ErrorCode::NOT_LEADER_OR_FOLLOWER]);
-        assert_eq!(moved, Answer { written: partitions(&[("t", &[0])]), ..Answer::default() });
-        assert_eq!(answer(&[ErrorCode::PRODUCER_FENCED]).superseded, partitions(&[("t", &[0])]));
-        let fenced = answer(&[ErrorCode::TRANSACTION_COORDINATOR_FENCED]);
+        let moved = outcome(&[ErrorCode::NONE, ErrorCode::NOT_LEADER_OR_FOLLOWER]);
+        assert_eq!(moved, MarkerOutcome { written: partitions(&[("t", &[0])]), ..MarkerOutcome::default() });
+        assert_eq!(outcome(&[ErrorCode::PRODUCER_FENCED]).superseded, partitions(&[("t", &[0])]));
+        let fenced = outcome(&[ErrorCode::TRANSACTION_COORDINATOR_FENCED]);
         assert_eq!(fenced.fenced, Some(ErrorCode::TRANSACTION_COORDINATOR_FENCED));
     }
 }

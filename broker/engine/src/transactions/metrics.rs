@@ -14,7 +14,7 @@ impl<H: Host> Transactions<H> {
     pub fn collect(&self, missing: usize, samples: &mut Samples) {
         // Include every state, so that unused ones are reported as 0.
         let mut ids = TransactionState::ALL.map(|state| (state, 0));
-        let states = self.coordinators.survey(|coordinator| {
+        let states = self.coordinators.visit_and_count(|coordinator| {
             for state in coordinator.states() {
                 ids[state as usize].1 += 1;
             }
@@ -39,7 +39,7 @@ impl<H: Host> Transactions<H> {
             &format!("{PREFIX}_append_refused_total"),
             "Transaction state changes that could not be appended.",
             &[],
-            self.coordinators.metrics.refused_appends.get(),
+            self.coordinators.metrics.rejected_appends.get(),
         );
     }
 }

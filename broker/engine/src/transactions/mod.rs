@@ -118,7 +118,7 @@ pub fn log_loaded<H: CoordinatorHost<TransactionCoordinator>>(
         ids,
         records = report.records,
         bytes = report.bytes,
-        duration_ms = report.took.as_millis() as u64,
+        duration_ms = report.duration.as_millis() as u64,
         "transactional ids loaded"
     );
 }

@@ -8,10 +8,10 @@ use coord::group::{GroupCoordinator, GroupReply, Output};
 use coord::transaction::Producer;
 use protocol::ErrorCode;
 
-use super::admission::{self, Membership, NotAdmitted};
+use super::admission::{self, AdmissionError, AdmissionRequest};
 use super::host::TransactionHost;
-use crate::coordinators::ask;
 use crate::coordinators::host::CoordinatorHost;
+use crate::coordinators::operations;
 
 /// The client of a TxnOffsetCommit request.
 #[derive(Debug, Clone)]
@@ -31,16 +31,16 @@ pub async fn commit<H: TransactionHost>(
     host: Rc<H>,
     partition: i32,
     client: OffsetsClient,
-    refusal: impl FnOnce(NotAdmitted) -> ErrorCode + 'static,
+    map_error: impl FnOnce(AdmissionError) -> ErrorCode + 'static,
     decision: impl FnOnce(&mut GroupCoordinator, Now, ReplyToken) -> Output + 'static,
 ) -> Result<GroupReply, ErrorCode> {
     let coordinators = CoordinatorHost::<GroupCoordinator>::coordinators(&*host);
     let log = coordinators.partition(partition)?.log.log().id();
     let OffsetsClient { transactional_id, producer, version } = client;
-    let membership = Membership { transactional_id, producer, version, partition: log };
-    let decided = admission::run(&host, membership, move |host, verdict| {
-        verdict.map_err(refusal)?;
-        Ok::<_, ErrorCode>(ask::submit_now(host, partition, decision))
+    let request = AdmissionRequest { transactional_id, producer, version, partition: log };
+    let submitted = admission::run(&host, request, move |host, verdict| {
+        verdict.map_err(map_error)?;
+        Ok::<_, ErrorCode>(operations::submit_now(host, partition, decision))
     });
-    decided.await?.await
+    submitted.await?.await
 }

@@ -6,15 +6,15 @@ use coord::coordinator::Now;
 use coord::metadata::MetadataImage;
 use coord::security::Principal;
 use coord::transaction::api::Output;
-use coord::transaction::{Answer, Producer, Request, TransactionCoordinator};
+use coord::transaction::{Producer, Request, TransactionCoordinator, TransactionReply};
 use coord::types::BrokerId;
 use protocol::ErrorCode;
 use protocol::partitioner::partition_of_group;
 use storage::PartitionId;
 
 use super::host::TransactionHost;
-use crate::coordinators::ask;
-use crate::coordinators::home::home_of;
+use crate::coordinators::location::locate_coordinator;
+use crate::coordinators::operations;
 use crate::data::partitions;
 
 /// Submits a request to the coordinator, which must be on this node, and allocates a producer id if it needs
@@ -42,30 +42,34 @@ pub async fn request_as<H: TransactionHost>(
     mut request: Request,
 ) -> Result<Producer, ErrorCode> {
     loop {
-        let home = home_of::<_, TransactionCoordinator>(&**host, transactional_id)?;
-        let (id, asked, principal) = (transactional_id.to_owned(), request.clone(), principal.cloned());
-        let answer = host.call(home.owner, move |host: &Rc<H>| {
+        let location = locate_coordinator::<_, TransactionCoordinator>(&**host, transactional_id)?;
+        let (id, attempt, principal) = (transactional_id.to_owned(), request.clone(), principal.cloned());
+        let response = host.call(location.owner, move |host: &Rc<H>| {
             let shard = Rc::clone(host);
             let decision = move |coordinator: &mut TransactionCoordinator, now: Now, token| {
-                if adds_unknown_partition(&shard.image(), &asked) {
-                    return Output::reply(token, Answer::Refused(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+                if adds_unknown_partition(&shard.image(), &attempt) {
+                    return Output::reply(
+                        token,
+                        TransactionReply::Rejected(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+                    );
                 }
-                let output = coordinator.request_as(principal, &id, asked, token, now);
-                if output.replies.contains(&(token, Answer::Refused(ErrorCode::POLICY_VIOLATION))) {
+                let output = coordinator.request_as(principal, &id, attempt, token, now);
+                if output.replies.contains(&(token, TransactionReply::Rejected(ErrorCode::POLICY_VIOLATION)))
+                {
                     shard.transactions().log_limit(&id, now.monotonic);
                 }
                 output
             };
             // The coordinator responds within about a second, so there is no need to check for a client
             // disconnect.
-            ask::submit(host, home.partition, None, decision)
+            operations::submit(host, location.partition, None, decision)
         });
-        match answer.await? {
-            Answer::WantsProducerId => {
+        match response.await? {
+            TransactionReply::NeedsProducerId => {
                 request = request.with_producer_id(host.next_producer_id().await?);
             }
-            Answer::Refused(code) => return Err(code),
-            Answer::Done(producer) => return Ok(producer),
+            TransactionReply::Rejected(code) => return Err(code),
+            TransactionReply::Done(producer) => return Ok(producer),
         }
     }
 }
@@ -81,7 +85,7 @@ fn adds_unknown_partition(image: &MetadataImage, request: &Request) -> bool {
 /// is one.
 pub fn coordinator_of<H: TransactionHost>(host: &H, transactional_id: &str) -> Option<BrokerId> {
     let topic = host.transactions().coordinators.topic()?;
-    let partition = PartitionId(partition_of_group(transactional_id, topic.partitions));
+    let partition = PartitionId(partition_of_group(transactional_id, topic.partition_count));
     let image = host.image();
     let leader = image.topic_by_id(topic.id)?.partition(partition)?.leader;
     leader.is_some().then_some(leader)

@@ -47,7 +47,7 @@ impl LowestSequences {
     }
 
     /// Removes a producer once the log checks its sequence numbers.
-    pub fn forget(&mut self, key: Key) {
+    pub fn remove(&mut self, key: Key) {
         self.current.remove(&key);
         self.previous.remove(&key);
     }

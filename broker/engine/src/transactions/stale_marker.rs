@@ -30,7 +30,7 @@ pub(super) struct ProducerView {
 }
 
 impl ProducerView {
-    pub fn of<H: TransactionHost>(host: &H, partition: TopicIdPartition, producer_id: i64) -> Option<Self> {
+    pub fn load<H: TransactionHost>(host: &H, partition: TopicIdPartition, producer_id: i64) -> Option<Self> {
         let (log, id) = (host.store().partition(&partition)?, ProducerId(producer_id));
         Some(ProducerView { epoch: log.producer_epoch(id)?, open: log.open_transaction(id) })
     }
@@ -48,7 +48,7 @@ pub(super) async fn resolve<H: TransactionHost>(
     is_commit: bool,
     transaction_version: i16,
 ) -> Result<ProducerView, ErrorCode> {
-    let view = ProducerView::of(host, partition, producer.id).ok_or(ErrorCode::INVALID_PRODUCER_EPOCH)?;
+    let view = ProducerView::load(host, partition, producer.id).ok_or(ErrorCode::INVALID_PRODUCER_EPOCH)?;
     let may_be_written = match view.open {
         None if view.epoch <= producer.epoch => return Err(ErrorCode::INVALID_PRODUCER_EPOCH),
         None => is_commit,

@@ -23,13 +23,15 @@ use super::add::may_be_in_transaction;
 use super::host::TransactionHost;
 use super::stale_marker::{self, ProducerView};
 use crate::coordinators::marker;
-use crate::data::append::refusal_code;
+use crate::data::append::ack_error_code;
 use crate::data::append_queue::AppendQueue;
-use crate::data::led_log::{Appended, Awaited, LedLog};
-use crate::data::partitions::{LedPartition, TopicName, by_owner, find_led, find_topic};
+use crate::data::leader_log::{Appended, LeaderLog, PendingAcks};
+use crate::data::partitions::{
+    LeaderPartition, TopicName, find_leader_partition, find_topic, group_by_owner,
+};
 
 /// How long to wait for replication before returning a retriable error to the coordinator.
-const REPLICAS_TIMEOUT: Duration = Duration::from_secs(5);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One marker for one partition.
 #[derive(Debug, Clone, Copy)]
@@ -38,7 +40,7 @@ struct MarkerAppend {
     producer_epoch: i16,
     marker: EndTxnMarker,
     transaction_version: i16,
-    partition: LedPartition,
+    partition: LeaderPartition,
 }
 
 /// The sender of a WriteTxnMarkers request.
@@ -51,7 +53,7 @@ enum Source {
 }
 
 /// Writes a client's markers, and responds once they are committed.
-pub async fn write<H: TransactionHost>(
+pub async fn write_for_client<H: TransactionHost>(
     host: &Rc<H>,
     request: &WriteTxnMarkersRequest<'_>,
 ) -> WriteTxnMarkersResponse<'static> {
@@ -73,26 +75,29 @@ async fn write_from<H: TransactionHost>(
     source: Source,
 ) -> WriteTxnMarkersResponse<'static> {
     let (mut codes, appends) = route(host, request, source);
-    let calls = by_owner(appends).into_iter().map(|(owner, group)| {
-        let (places, appends): (Vec<usize>, Vec<MarkerAppend>) = group.into_iter().unzip();
-        let answer = host.call(owner, move |host: &Rc<H>| append_all(host, appends, source));
-        async move { (places, answer.await) }
+    let calls = group_by_owner(appends).into_iter().map(|(owner, group)| {
+        let (positions, appends): (Vec<usize>, Vec<MarkerAppend>) = group.into_iter().unzip();
+        let pending = host.call(owner, move |host: &Rc<H>| append_all(host, appends, source));
+        async move { (positions, pending.await) }
     });
-    for (places, answers) in join_all(calls.collect::<Vec<_>>()).await {
-        places.into_iter().zip(answers).for_each(|(place, code)| codes[place] = code);
+    for (positions, results) in join_all(calls.collect::<Vec<_>>()).await {
+        positions.into_iter().zip(results).for_each(|(position, code)| codes[position] = code);
     }
-    respond(request, codes)
+    build_response(request, codes)
 }
 
 /// Builds a response that fails every partition with `error`.
-pub fn refused(request: &WriteTxnMarkersRequest<'_>, error: ErrorCode) -> WriteTxnMarkersResponse<'static> {
+pub fn error_response(
+    request: &WriteTxnMarkersRequest<'_>,
+    error: ErrorCode,
+) -> WriteTxnMarkersResponse<'static> {
     let topics = request.markers.iter().flat_map(|marker| &marker.topics);
     let partitions = topics.map(|topic| topic.partition_indexes.len()).sum();
-    respond(request, vec![error; partitions])
+    build_response(request, vec![error; partitions])
 }
 
 /// The owning shard, and a marker with its position in the request.
-type Routed = (ShardId, (usize, MarkerAppend));
+type RoutedMarker = (ShardId, (usize, MarkerAppend));
 
 /// Returns a preliminary error code for each partition in request order, and the markers for the partitions
 /// that this broker leads.
@@ -100,7 +105,7 @@ fn route<H: TransactionHost>(
     host: &Rc<H>,
     request: &WriteTxnMarkersRequest<'_>,
     source: Source,
-) -> (Vec<ErrorCode>, Vec<Routed>) {
+) -> (Vec<ErrorCode>, Vec<RoutedMarker>) {
     let image = host.image();
     let (mut codes, mut appends) = (Vec::new(), Vec::new());
     for marker in &request.markers {
@@ -113,7 +118,7 @@ fn route<H: TransactionHost>(
                 Source::Coordinator => Err(ErrorCode::NONE),
             };
             for index in &topic.partition_indexes {
-                let led = found.and_then(|topic| find_led(host, topic, *index));
+                let led = found.and_then(|topic| find_leader_partition(host, topic, *index));
                 if let Ok(partition) = led {
                     appends.push((partition.owner, (codes.len(), MarkerAppend::new(marker, partition))));
                 }
@@ -125,7 +130,7 @@ fn route<H: TransactionHost>(
 }
 
 impl MarkerAppend {
-    fn new(marker: &WritableTxnMarker<'_>, partition: LedPartition) -> Self {
+    fn new(marker: &WritableTxnMarker<'_>, partition: LeaderPartition) -> Self {
         MarkerAppend {
             producer_id: marker.producer_id,
             producer_epoch: marker.producer_epoch,
@@ -151,28 +156,30 @@ fn append_all<H: TransactionHost>(
     });
     let host = Rc::clone(host);
     async move {
-        let mut awaited = Awaited::new();
+        let mut pending_acks = PendingAcks::new();
         let (mut codes, mut stale) = (Vec::new(), Vec::new());
-        let mut note = |place, appended| match appended {
+        let mut track = |position, appended| match appended {
             Ok(appended) => {
                 if !host.replicas().planted().has(PlantedBug::MarkerNotAwaited) {
-                    awaited.add(place, appended, true);
+                    pending_acks.add(position, appended, true);
                 }
                 ErrorCode::NONE
             }
             Err(code) => code,
         };
-        for (place, (append, appended)) in appended.await.into_iter().enumerate() {
-            codes.push(note(place, appended));
-            if source == Source::Coordinator && codes[place] == ErrorCode::INVALID_PRODUCER_EPOCH {
-                stale.push((place, append));
+        for (position, (append, appended)) in appended.await.into_iter().enumerate() {
+            codes.push(track(position, appended));
+            if source == Source::Coordinator && codes[position] == ErrorCode::INVALID_PRODUCER_EPOCH {
+                stale.push((position, append));
             }
         }
-        for (place, append) in stale {
-            codes[place] = note(place, append_stale(&host, append).await);
+        for (position, append) in stale {
+            codes[position] = track(position, append_stale(&host, append).await);
         }
-        match awaited.acknowledged(&host, REPLICAS_TIMEOUT).await {
-            Ok(refused) => refused.into_iter().for_each(|(place, why)| codes[place] = refusal_code(&why)),
+        match pending_acks.acknowledged(&host, REPLICATION_TIMEOUT).await {
+            Ok(failures) => {
+                failures.into_iter().for_each(|(position, reason)| codes[position] = ack_error_code(&reason))
+            }
             Err(_) => codes.fill(ErrorCode::KAFKA_STORAGE_ERROR),
         }
         codes
@@ -190,7 +197,7 @@ async fn append_stale<H: TransactionHost>(
         stale_marker::resolve(&**host, id, producer, append.marker.committed, append.transaction_version)
             .await?;
     let appended = AppendQueue::call(host, move |host| {
-        if ProducerView::of(&**host, id, producer.id) != Some(view) {
+        if ProducerView::load(&**host, id, producer.id) != Some(view) {
             return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
         }
         // Markers of version 0 end a transaction of their own epoch.
@@ -205,8 +212,8 @@ fn append_one<H: TransactionHost>(
     append: &MarkerAppend,
     now_ms: WallClockMs,
 ) -> Result<Appended<H::Disk>, ErrorCode> {
-    let LedPartition { id, leader_epoch, .. } = append.partition;
-    host.transactions().admissions.withdraw(id, append.producer_id);
+    let LeaderPartition { id, leader_epoch, .. } = append.partition;
+    host.transactions().admissions.revoke(id, append.producer_id);
     let batch = end_txn_marker(append.producer_id, append.producer_epoch, append.marker, now_ms.0);
     let limits = ValidationLimits { origin: Origin::Coordinator, ..ValidationLimits::default() };
     let validated = records::validate(&batch, &limits, now_ms.0).expect("a locally built marker is valid");
@@ -216,21 +223,24 @@ fn append_one<H: TransactionHost>(
         origin: Origin::Coordinator,
         transaction_version: append.transaction_version,
     };
-    let is_of_groups =
+    let is_offsets_topic =
         host.image().topic_by_id(id.topic_id).is_some_and(|topic| *topic.name == *GroupCoordinator::TOPIC);
-    if is_of_groups {
+    if is_offsets_topic {
         return marker::append::<_, GroupCoordinator>(host, id.partition.0, &batch, &validated, context);
     }
     let log = host.store().partition(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-    let log = LedLog::of(&**host, log).map_err(|error| error.code())?;
+    let log = LeaderLog::new(&**host, log).map_err(|error| error.code())?;
     log.append(host, &batch, &validated, context, true).map_err(|error| error.code())
 }
 
-fn respond(request: &WriteTxnMarkersRequest<'_>, codes: Vec<ErrorCode>) -> WriteTxnMarkersResponse<'static> {
+fn build_response(
+    request: &WriteTxnMarkersRequest<'_>,
+    codes: Vec<ErrorCode>,
+) -> WriteTxnMarkersResponse<'static> {
     let mut codes = codes.into_iter();
     let markers = request.markers.iter().map(|marker| {
         let topics = marker.topics.iter().map(|topic| {
-            let rows = topic.partition_indexes.iter().map(|partition_index| {
+            let results = topic.partition_indexes.iter().map(|partition_index| {
                 let code = codes.next().expect("each partition has an error code");
                 WritableTxnMarkerPartitionResult {
                     partition_index: *partition_index,
@@ -238,7 +248,7 @@ fn respond(request: &WriteTxnMarkersRequest<'_>, codes: Vec<ErrorCode>) -> Write
                     ..Default::default()
                 }
             });
-            let partitions = rows.collect();
+            let partitions = results.collect();
             WritableTxnMarkerTopicResult {
                 name: topic.name.to_string().into(),
                 partitions,

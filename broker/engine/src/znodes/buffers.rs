@@ -9,7 +9,7 @@ use std::rc::{Rc, Weak};
 
 use coord::znode::ConnectionId;
 
-use super::front::Front;
+use super::connection::ZnodeConnection;
 
 const LOGGER: &str = "broker::znodes::buffers";
 
@@ -22,7 +22,7 @@ pub struct Buffers {
     limit_bytes: Cell<usize>,
     used_bytes: Cell<usize>,
     /// Includes connections that are closed and still sending.
-    fronts: RefCell<BTreeMap<ConnectionId, Weak<Front>>>,
+    connections: RefCell<BTreeMap<ConnectionId, Weak<ZnodeConnection>>>,
 }
 
 impl Buffers {
@@ -36,21 +36,21 @@ impl Buffers {
     }
 
     /// Whether connections should wait for their responses before they are read again.
-    pub fn is_short(&self) -> bool {
+    pub fn is_under_pressure(&self) -> bool {
         self.used_bytes.get() > self.limit_bytes() / 2
     }
 
-    pub(super) fn add(&self, connection: ConnectionId, front: &Rc<Front>) {
-        self.fronts.borrow_mut().insert(connection, Rc::downgrade(front));
+    pub(super) fn add(&self, id: ConnectionId, connection: &Rc<ZnodeConnection>) {
+        self.connections.borrow_mut().insert(id, Rc::downgrade(connection));
     }
 
-    pub(super) fn remove(&self, connection: ConnectionId, held_bytes: usize) {
-        self.fronts.borrow_mut().remove(&connection);
+    pub(super) fn remove(&self, id: ConnectionId, held_bytes: usize) {
+        self.connections.borrow_mut().remove(&id);
         self.resize(held_bytes, 0);
     }
 
-    pub(super) fn resize(&self, former_bytes: usize, bytes: usize) {
-        self.used_bytes.set(self.used_bytes.get() - former_bytes + bytes);
+    pub(super) fn resize(&self, old_bytes: usize, bytes: usize) {
+        self.used_bytes.set(self.used_bytes.get() - old_bytes + bytes);
     }
 
     /// Closes connections until the total is within the limit. A single connection may exceed it, so that a
@@ -58,11 +58,11 @@ impl Buffers {
     pub(super) fn enforce(&self) {
         while self.used_bytes.get() > self.limit_bytes() {
             let largest = self
-                .fronts
+                .connections
                 .borrow()
                 .values()
                 .filter_map(Weak::upgrade)
-                .max_by_key(|front| front.held_bytes());
+                .max_by_key(|connection| connection.held_bytes());
             let Some(largest) = largest else { return };
             if self.used_bytes.get() - largest.held_bytes() <= self.limit_bytes() / 2 {
                 return;

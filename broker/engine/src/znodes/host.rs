@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use coord::znode::words::{Addressee, Facts};
-use coord::znode::{Asked, ConnectionId, Delivery, ZnodeCoordinator};
+use coord::znode::words::{ServerInfo, TargetServer};
+use coord::znode::{AdminRequest, ConnectionId, Delivery, ZnodeCoordinator};
 
 use super::Znodes;
 use crate::coordinators::host::CoordinatorHost;
@@ -13,12 +13,12 @@ pub trait ZnodeHost: CoordinatorHost<ZnodeCoordinator> {
     fn znodes(&self) -> &Znodes<Self>;
 
     /// Sends responses and events to a client.
-    fn hand_out(self: &Rc<Self>, connection: ConnectionId, delivery: Delivery);
+    fn deliver_to_client(self: &Rc<Self>, connection: ConnectionId, delivery: Delivery);
 
     /// Returns the server information for a four-letter command.
-    fn facts(&self, asked: Addressee) -> Facts;
+    fn server_info(&self, target: TargetServer) -> ServerInfo;
 
     /// Executes a cluster command that a client issued through znodes, and reports the result to
     /// [`super::leader::on_cluster_response`].
-    fn ask_cluster(self: &Rc<Self>, connection: ConnectionId, asked: Asked);
+    fn submit_cluster_command(self: &Rc<Self>, connection: ConnectionId, command: AdminRequest);
 }

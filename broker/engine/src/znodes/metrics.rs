@@ -10,7 +10,7 @@ impl<H: CoordinatorHost<ZnodeCoordinator>> Znodes<H> {
     /// Adds this shard's metrics.
     pub fn collect(&self, shard: &str, missing: usize, samples: &mut Samples) {
         let labels = [("shard", shard)];
-        let connections = self.fronts.len() as f64;
+        let connections = self.connections.len() as f64;
         samples.gauge(
             "broker_zookeeper_connections",
             "Open ZooKeeper client connections.",
@@ -21,27 +21,27 @@ impl<H: CoordinatorHost<ZnodeCoordinator>> Znodes<H> {
             "broker_zookeeper_connections_accepted_total",
             "ZooKeeper client connections accepted.",
             &labels,
-            self.fronts.accepted.get(),
+            self.connections.accepted.get(),
         );
         samples.counter(
             "broker_zookeeper_connections_refused_total",
             "ZooKeeper client connections rejected because of the per-address limit.",
             &labels,
-            self.fronts.refused.get(),
+            self.connections.refused.get(),
         );
-        self.coordinators.survey(|tree| {
-            let figures = tree.figures();
+        self.coordinators.visit_and_count(|tree| {
+            let stats = tree.stats();
             let mut gauge = |name, help, value: usize| samples.gauge(name, help, &[], value as f64);
-            gauge("broker_znodes", "Znodes in the tree.", figures.nodes);
-            gauge("broker_znode_bytes", "Estimated memory used by the znode tree, in bytes.", figures.bytes);
-            gauge("broker_znode_sessions", "Sessions.", figures.sessions);
-            gauge("broker_znode_ephemeral", "Ephemeral znodes.", figures.ephemeral);
-            gauge("broker_znode_watches", "Watches.", figures.watches);
+            gauge("broker_znodes", "Znodes in the tree.", stats.nodes);
+            gauge("broker_znode_bytes", "Estimated memory used by the znode tree, in bytes.", stats.bytes);
+            gauge("broker_znode_sessions", "Sessions.", stats.sessions);
+            gauge("broker_znode_ephemeral", "Ephemeral znodes.", stats.ephemeral);
+            gauge("broker_znode_watches", "Watches.", stats.watches);
             samples.counter(
                 "broker_znode_requests_total",
                 "ZooKeeper requests processed.",
                 &[],
-                figures.requests,
+                stats.requests,
             );
         });
         if missing > 0 {

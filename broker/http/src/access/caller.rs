@@ -32,18 +32,18 @@ impl Port {
 
 /// The kinds of requests that are throttled separately, as the connections of Kafka clients are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Traffic {
+pub(crate) enum TrafficClass {
     Produce,
     Consume,
     Other,
 }
 
-impl Traffic {
-    pub fn of(request: &Request) -> Traffic {
+impl TrafficClass {
+    pub fn from_request(request: &Request) -> TrafficClass {
         match (request.method.as_str(), &Request::segments(&request.path)[..]) {
-            ("GET", ["v1", "topics", _, "records", ..] | ["kafka", .., "records"]) => Traffic::Consume,
-            ("POST", [.., "records"] | ["topics", ..] | ["kafka", "topics", ..]) => Traffic::Produce,
-            _ => Traffic::Other,
+            ("GET", ["v1", "topics", _, "records", ..] | ["kafka", .., "records"]) => TrafficClass::Consume,
+            ("POST", [.., "records"] | ["topics", ..] | ["kafka", "topics", ..]) => TrafficClass::Produce,
+            _ => TrafficClass::Other,
         }
     }
 }
@@ -51,7 +51,7 @@ impl Traffic {
 /// The authenticated client of a request.
 #[derive(Clone)]
 pub struct Caller {
-    pub(crate) traffic: Traffic,
+    pub(crate) traffic: TrafficClass,
     /// The client's principal and address.
     pub session: Session,
     pub(crate) port: Port,
@@ -62,9 +62,9 @@ pub struct Caller {
 impl Caller {
     /// Whether ACLs allow the operation. Denials are not logged, so this is suitable for filtering lists.
     pub fn may(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
-        self.policy
-            .as_ref()
-            .is_none_or(|policy| policy.authority(&self.session).shows(operation, resource_type, name))
+        self.policy.as_ref().is_none_or(|policy| {
+            policy.authority(&self.session).allows_unaudited(operation, resource_type, name)
+        })
     }
 
     /// [`Caller::may`] for the cluster resource.
@@ -73,13 +73,13 @@ impl Caller {
     }
 
     /// Whether the caller may describe the topic.
-    pub fn sees_topic(&self, name: &str) -> bool {
+    pub fn may_describe_topic(&self, name: &str) -> bool {
         self.may(Operation::Describe, ResourceType::Topic, name)
     }
 
     /// Whether the caller may describe the subject's topic.
-    pub fn sees_subject(&self, subject: &str) -> bool {
-        self.sees_topic(schemas::registry::subject::topic_of(subject))
+    pub fn may_describe_subject(&self, subject: &str) -> bool {
+        self.may_describe_topic(schemas::registry::subject::topic_of(subject))
     }
 
     /// Like [`Caller::may`], but a denial returns status 403 and is written to the audit log.

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
-use broker_runtime::mesh::Outside;
+use broker_runtime::mesh::MeshHandle;
 use broker_runtime::{RecentMap, random_bits};
-use broker_server::access::http::{Policy, Proof, Verified, authenticate, has_expired};
+use broker_server::access::http::{AuthenticatedUser, HttpCredential, Policy, authenticate, has_expired};
 use broker_server::shard::Shard;
 use broker_server::shard::http::HttpLink;
 use coord::security::{Principal, ScramCredential};
@@ -21,10 +21,10 @@ use super::caller::{Caller, Port};
 use crate::http::{Request, Response};
 use crate::limits::{LOGINS, Tenant};
 
-const PASSWORD_MS: i64 = 3_600_000;
+const PASSWORD_CACHE_TTL_MS: i64 = 3_600_000;
 /// How long a token outlives the removal of its signing key.
-const TOKEN_MS: i64 = 60_000;
-const SESSION_MS: i64 = 12 * 3_600_000;
+const TOKEN_CACHE_TTL_MS: i64 = 60_000;
+const SESSION_TTL_MS: i64 = 12 * 3_600_000;
 /// At this limit, a new session evicts the user's oldest.
 const SESSIONS_PER_USER: usize = 100;
 const UNPOISONED: &str = "a panic ends the process";
@@ -45,12 +45,12 @@ fn credentials_of<'a>(
     policy: &'a Policy,
     principal: &'a Principal,
 ) -> impl Iterator<Item = &'a ScramCredential> {
-    policy.security.credentials.of(principal.name()).map(|(_, credential)| credential)
+    policy.security.credentials.for_user(principal.name()).map(|(_, credential)| credential)
 }
 
 impl Cache {
     fn get(&self, key: &[u8; 32], policy: &Policy) -> Option<Principal> {
-        self.0.lock().expect(UNPOISONED).get(key)?.as_ref()?.if_valid(policy)
+        self.0.lock().expect(UNPOISONED).get(key)?.as_ref()?.principal_if_valid(policy)
     }
 
     fn set(&self, key: &[u8; 32], login: Option<Login>) {
@@ -59,7 +59,7 @@ impl Cache {
 }
 
 impl Login {
-    fn if_valid(&self, policy: &Policy) -> Option<Principal> {
+    fn principal_if_valid(&self, policy: &Policy) -> Option<Principal> {
         let Login { principal, credentials, expires_ms } = self;
         (monotonic_ms().0 < *expires_ms && credentials_of(policy, principal).eq(credentials))
             .then(|| principal.clone())
@@ -73,7 +73,7 @@ impl Login {
 
 /// Verifies credentials, and keeps the console's sessions.
 pub struct Logins {
-    shards: Outside<Shard>,
+    shards: MeshHandle<Shard>,
     link: Arc<HttpLink>,
     policy: Mutex<Option<(u64, Arc<Policy>)>>,
     secret: String,
@@ -90,15 +90,16 @@ fn unauthorized(message: &str) -> Response {
     Response::error(401, message)
 }
 
-fn password(authorization: &str) -> Option<Proof> {
+fn parse_basic_auth(authorization: &str) -> Option<HttpCredential> {
     let (_, encoded) =
         authorization.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
     let text = String::from_utf8(from_base64(encoded.trim())?).ok()?;
-    text.split_once(':').map(|(user, password)| Proof::Password(user.to_owned(), password.to_owned()))
+    text.split_once(':')
+        .map(|(user, password)| HttpCredential::Password(user.to_owned(), password.to_owned()))
 }
 
 impl Logins {
-    pub(crate) fn new(shards: Outside<Shard>, link: Arc<HttpLink>) -> Logins {
+    pub(crate) fn new(shards: MeshHandle<Shard>, link: Arc<HttpLink>) -> Logins {
         let (policy, verified, sessions) = Default::default();
         Logins { shards, link, policy, secret: random_token(), verified, sessions }
     }
@@ -106,19 +107,24 @@ impl Logins {
     /// The current users, ACLs and quotas.
     pub async fn policy(&self) -> Arc<Policy> {
         let version = self.link.policy_version();
-        if let Some((_, policy)) =
-            self.policy.lock().expect(UNPOISONED).as_ref().filter(|(known, _)| *known == version)
+        if let Some((_, policy)) = self
+            .policy
+            .lock()
+            .expect(UNPOISONED)
+            .as_ref()
+            .filter(|(cached_version, _)| *cached_version == version)
         {
             return Arc::clone(policy);
         }
-        let policy =
-            Arc::new(self.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(Policy::of(shard))).await);
+        let policy = Arc::new(
+            self.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(Policy::snapshot(shard))).await,
+        );
         *self.policy.lock().expect(UNPOISONED) = Some((version, Arc::clone(&policy)));
         policy
     }
 
     /// Whether passwords and tokens are accepted on this request's connection.
-    pub fn is_private(policy: &Policy, request: &Request) -> bool {
+    pub fn accepts_credentials(policy: &Policy, request: &Request) -> bool {
         request.channel.is_encrypted || request.peer.ip().is_loopback() || policy.allows_cleartext
     }
 
@@ -133,11 +139,13 @@ impl Logins {
                 return Err(unauthorized("the TLS client certificate has expired"));
             }
             _ if policy.requires_login => self.log_in(request, &mut policy).await?,
-            Some(der) => self.verify(der, Proof::Certificate(Arc::clone(der)), request, &mut policy).await?,
+            Some(der) => {
+                self.verify(der, HttpCredential::Certificate(Arc::clone(der)), request, &mut policy).await?
+            }
             None => Principal::anonymous(),
         };
         Ok(Caller {
-            traffic: super::Traffic::of(request),
+            traffic: super::TrafficClass::from_request(request),
             session: policy.session(principal, request.peer.ip()),
             port,
             policy: Some(policy),
@@ -145,7 +153,7 @@ impl Logins {
     }
 
     async fn log_in(&self, request: &Request, policy: &mut Arc<Policy>) -> Result<Principal, Response> {
-        if !Logins::is_private(policy, request) {
+        if !Logins::accepts_credentials(policy, request) {
             let remedy = if self.link.tls().is_some() {
                 "use https://"
             } else {
@@ -158,12 +166,13 @@ impl Logins {
                 .lock()
                 .expect(UNPOISONED)
                 .get(&self.key("session", token.as_bytes()))?
-                .if_valid(policy)
+                .principal_if_valid(policy)
         }) {
             return Ok(principal);
         }
         let authorization = request.header(header::AUTHORIZATION).unwrap_or_default();
-        let proof = password(authorization).or_else(|| Some(Proof::Token(request.token()?.to_owned())));
+        let proof = parse_basic_auth(authorization)
+            .or_else(|| Some(HttpCredential::Token(request.token()?.to_owned())));
         let proof = proof.ok_or_else(|| {
             unauthorized("authentication is required; send a user name and password, or a bearer token")
         })?;
@@ -175,28 +184,29 @@ impl Logins {
     async fn verify(
         &self,
         credential: &[u8],
-        proof: Proof,
+        proof: HttpCredential,
         request: &Request,
         policy: &mut Arc<Policy>,
     ) -> Result<Principal, Response> {
         // The cache key includes the address, so that each address appears in the audit log.
-        let kind = if matches!(proof, Proof::Certificate(_)) { "certificate" } else { "header" };
+        let kind = if matches!(proof, HttpCredential::Certificate(_)) { "certificate" } else { "header" };
         let key = self.key(&format!("{kind} from {} ", request.peer.ip()), credential);
         if let Some(principal) = self.verified.get(&key, policy) {
             return Ok(principal);
         }
         let (user, address) =
-            (if let Proof::Password(user, _) = &proof { user } else { "" }, request.peer.ip());
-        let permit = Box::pin(LOGINS.wait(Tenant::of_login(address, user, &key), 1)).await?;
+            (if let HttpCredential::Password(user, _) = &proof { user } else { "" }, request.peer.ip());
+        let permit = Box::pin(LOGINS.wait(Tenant::for_login(address, user, &key), 1)).await?;
         // The shard holds the permit, because the check continues if the client disconnects.
         let checked = Box::pin(self.shards.call(CONTROLLER_SHARD, move |shard| {
             authenticate(shard, proof, address).inspect(|_| drop(permit))
         }));
-        let Verified { principal, expires_ms, policy: current } =
+        let AuthenticatedUser { principal, expires_ms, policy: current } =
             checked.await.ok_or_else(|| unauthorized("authentication failed: invalid credentials"))?;
         *policy = current;
-        let lifetime_ms = expires_ms
-            .map_or(PASSWORD_MS, |at_ms| at_ms.saturating_sub(wall_clock_ms().0).clamp(0, TOKEN_MS));
+        let lifetime_ms = expires_ms.map_or(PASSWORD_CACHE_TTL_MS, |at_ms| {
+            at_ms.saturating_sub(wall_clock_ms().0).clamp(0, TOKEN_CACHE_TTL_MS)
+        });
         self.verified.set(&key, Some(Login::new(&principal, policy, lifetime_ms)));
         Ok(principal)
     }
@@ -209,15 +219,17 @@ impl Logins {
         let (token, user, now_ms) = (random_token(), &caller.session.principal, monotonic_ms().0);
         let mut sessions = self.sessions.lock().expect(UNPOISONED);
         sessions.retain(|_, login| now_ms < login.expires_ms);
-        let own: Vec<_> = sessions
+        let user_sessions: Vec<_> = sessions
             .iter()
             .filter(|(_, login)| login.principal == *user)
             .map(|(key, login)| (login.expires_ms, *key))
             .collect();
-        if let Some((_, oldest)) = own.iter().min().filter(|_| own.len() >= SESSIONS_PER_USER) {
+        if let Some((_, oldest)) =
+            user_sessions.iter().min().filter(|_| user_sessions.len() >= SESSIONS_PER_USER)
+        {
             sessions.remove(oldest);
         }
-        sessions.insert(self.key("session", token.as_bytes()), Login::new(user, policy, SESSION_MS));
+        sessions.insert(self.key("session", token.as_bytes()), Login::new(user, policy, SESSION_TTL_MS));
         Some(token)
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_runtime::RecentMap;
-use broker_runtime::mesh::Outside;
+use broker_runtime::mesh::MeshHandle;
 use broker_server::access::quotas;
 use broker_server::shard::Shard;
 use coord::security::quotas::QuotaKey;
@@ -29,45 +29,46 @@ pub fn quota_exceeded(wait: Duration) -> String {
 }
 
 fn with_retry_after(response: Response, wait: Duration) -> Response {
-    response.with(header::RETRY_AFTER, &retry_seconds(wait).to_string())
+    response.with_header(header::RETRY_AFTER, &retry_seconds(wait).to_string())
 }
 
 /// Delays the requests of callers who exceed a quota.
 pub struct Throttles {
-    shards: Outside<Shard>,
+    shards: MeshHandle<Shard>,
     until: Mutex<RecentMap<Key, Option<Instant>>>,
 }
 
 /// The key includes the user's quota values, so that changing a quota ends the throttling.
-type Key = (Port, super::Traffic, String, [Option<u64>; 4]);
+type Key = (Port, super::TrafficClass, String, [Option<u64>; 4]);
 
 fn key(caller: &Caller) -> Option<Key> {
-    let (all, user) = (&caller.policy.as_ref()?.security.quotas, &caller.session.principal);
-    (!all.is_empty()).then(|| {
+    let (configured, user) = (&caller.policy.as_ref()?.security.quotas, &caller.session.principal);
+    (!configured.is_empty()).then(|| {
         let keys = [
             QuotaKey::ProducerByteRate,
             QuotaKey::ConsumerByteRate,
             QuotaKey::RequestPercentage,
             QuotaKey::ControllerMutationRate,
         ];
-        let quotas =
-            keys.map(|key| Some(all.find(all.user_of(user), caller.port.client_id(), key)?.1.to_bits()));
+        let quotas = keys.map(|key| {
+            Some(configured.find(configured.quota_user(user), caller.port.client_id(), key)?.1.to_bits())
+        });
         (caller.port, caller.traffic, user.to_string(), quotas)
     })
 }
 
 impl Throttles {
-    pub(crate) fn new(shards: Outside<Shard>) -> Throttles {
+    pub(crate) fn new(shards: MeshHandle<Shard>) -> Throttles {
         Throttles { shards, until: Mutex::default() }
     }
 
     /// Records the throttle time of a response.
-    pub fn note(&self, caller: &Caller, time_ms: i64) {
+    pub fn record(&self, caller: &Caller, time_ms: i64) {
         if time_ms > 0
             && let Some(key) = key(caller)
         {
-            let mut all = self.until.lock().expect("a panic ends the process");
-            let until = all.get_or_default(&key);
+            let mut deadlines = self.until.lock().expect("a panic ends the process");
+            let until = deadlines.get_or_default(&key);
             *until = Some(Instant::now() + Duration::from_millis(time_ms.unsigned_abs())).max(*until);
         }
     }
@@ -116,13 +117,16 @@ impl Throttles {
     async fn charge(&self, caller: &Caller, busy: Duration) {
         let (key, client_id, session) =
             (QuotaKey::RequestPercentage, caller.port.client_id(), caller.session.clone());
-        let all = caller.policy.as_ref().map(|policy| &policy.security.quotas);
-        if all.and_then(|all| all.find(all.user_of(&session.principal), client_id, key)).is_some() {
+        let configured = caller.policy.as_ref().map(|policy| &policy.security.quotas);
+        if configured
+            .and_then(|configured| configured.find(configured.quota_user(&session.principal), client_id, key))
+            .is_some()
+        {
             let percent = busy.as_secs_f64() * 100.0;
             let charged = self.shards.call(CONTROLLER_SHARD, move |shard| {
                 std::future::ready(quotas::charge(shard, &session, client_id, key, percent))
             });
-            self.note(caller, charged.await);
+            self.record(caller, charged.await);
         }
     }
 }

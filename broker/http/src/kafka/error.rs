@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::access::Caller;
 use crate::http::Response;
-use crate::limits::Shortage;
+use crate::limits::LimitError;
 
 /// The response for a Kafka error code. Without a `message`, it uses the code's default message.
 fn error_response(code: ErrorCode, message: Option<&str>) -> Response {
@@ -28,13 +28,13 @@ fn error_response(code: ErrorCode, message: Option<&str>) -> Response {
 }
 
 /// The error for a Kafka response that does not fit into the memory budget.
-pub(super) fn no_memory(shortage: Shortage) -> ClientError {
+pub(super) fn no_memory(shortage: LimitError) -> ClientError {
     let code = match shortage {
-        Shortage::Exhausted(_) => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
-        Shortage::TooLarge { .. } => ErrorCode::RECORD_LIST_TOO_LARGE,
+        LimitError::Exhausted(_) => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
+        LimitError::TooLarge { .. } => ErrorCode::RECORD_LIST_TOO_LARGE,
     };
     let message = Some(format!("cannot read the broker's response: {shortage}"));
-    ClientError::Refused { what: "reading a response".to_owned(), code, message }
+    ClientError::Rejected { action: "reading a response".to_owned(), code, message }
 }
 
 /// Authorizes an operation early. A denial has the error code that the Kafka request would return.
@@ -68,7 +68,7 @@ impl From<ClientError> for Response {
     fn from(error: ClientError) -> Response {
         let text = error.to_string();
         match error {
-            ClientError::Refused { code, message, .. } => error_response(code, message.as_deref()),
+            ClientError::Rejected { code, message, .. } => error_response(code, message.as_deref()),
             ClientError::NoSuchTopic { .. } => {
                 error_response(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(&text))
             }
@@ -109,8 +109,11 @@ mod tests {
             (ErrorCode::TOPIC_ALREADY_EXISTS, 409),
             (ErrorCode::NOT_COORDINATOR, 503),
         ] {
-            let error =
-                ClientError::Refused { what: "testing".to_owned(), code, message: Some("Text.".to_owned()) };
+            let error = ClientError::Rejected {
+                action: "testing".to_owned(),
+                code,
+                message: Some("Text.".to_owned()),
+            };
             assert_eq!(status_and_body(error), (status, json!({ "error": "Text.", "code": code.name() })));
         }
     }
@@ -119,7 +122,7 @@ mod tests {
     fn other_errors_have_a_status_and_the_code_that_caused_them() {
         let address = || "node 2".to_owned();
         let offline =
-            |topic| ClientError::NoLeader { partition: TopicPartition::new(topic, 0), why: String::new() };
+            |topic| ClientError::NoLeader { partition: TopicPartition::new(topic, 0), reason: String::new() };
         for (error, status, code) in [
             (
                 ClientError::NoSuchGroup { name: "g".to_owned(), nearest: None },

@@ -18,7 +18,7 @@ use super::error::no_memory;
 use super::transport::Client;
 use crate::access::{THROTTLE_WAIT_MAX, quota_exceeded};
 use crate::kafka::Operator;
-use crate::limits::{self, FETCHES, Share, Shortage, account};
+use crate::limits::{self, FETCHES, LimitError, Share, account};
 
 /// Small enough that a shard can send the response to another node without delaying its clients. A larger
 /// batch is still returned whole.
@@ -31,7 +31,7 @@ const SLOW_FETCH: Duration = Duration::from_secs(1);
 pub const BATCH_TOO_LARGE: ErrorCode = ErrorCode::RECORD_LIST_TOO_LARGE;
 
 /// One partition of a fetch response.
-pub struct Fetched {
+pub struct FetchedBatches {
     pub partition: i32,
     /// The other fields are only valid without an error. [`BATCH_TOO_LARGE`] means that the next batch
     /// exceeds the limit.
@@ -47,20 +47,24 @@ pub struct Fetched {
     pub memory: Share,
 }
 
-impl Fetched {
+impl FetchedBatches {
     /// `free_bytes` is the response's remaining uncharged allowance.
-    fn new(partition: i32, data: &PartitionData<'_>, free_bytes: &mut usize) -> Result<Fetched, Shortage> {
+    fn new(
+        partition: i32,
+        data: &PartitionData<'_>,
+        free_bytes: &mut usize,
+    ) -> Result<FetchedBatches, LimitError> {
         let batches = data.records.as_ref().map(Records::contiguous).unwrap_or_default();
         let charged = batches.len().saturating_sub(*free_bytes);
         *free_bytes -= batches.len() - charged;
-        Ok(Fetched {
+        Ok(FetchedBatches {
             memory: account::take(charged)?,
             partition,
             error: ErrorCode(data.error_code),
             log_start_offset: data.log_start_offset,
             last_stable_offset: data.last_stable_offset,
             high_watermark: data.high_watermark,
-            aborted: AbortedTransactions::of(data.aborted_transactions.as_deref()),
+            aborted: AbortedTransactions::new(data.aborted_transactions.as_deref()),
             batches: batches.to_vec(),
         })
     }
@@ -90,7 +94,7 @@ pub async fn fetch(
     isolation_level: i8,
     max_wait_ms: i32,
     is_queued: &Cell<bool>,
-) -> Result<Vec<Fetched>, ClientError> {
+) -> Result<Vec<FetchedBatches>, ClientError> {
     if max_wait_ms > 0 {
         // A long poll waits without a reservation.
         match request(
@@ -135,7 +139,7 @@ pub async fn fetch(
                     last_stable_offset: i64::MAX,
                     ..Default::default()
                 };
-                fetched.push(Fetched::new(*partition, &data, &mut 0).map_err(no_memory)?);
+                fetched.push(FetchedBatches::new(*partition, &data, &mut 0).map_err(no_memory)?);
             }
             (Err(error), [_, _, ..]) if error.code() == Some(BATCH_TOO_LARGE) => {
                 let (first, second) = part.split_at(part.len() / 2);
@@ -154,7 +158,7 @@ async fn request(
     positions: &[(i32, i64)],
     isolation_level: i8,
     max_wait_ms: i32,
-) -> Result<Vec<Fetched>, ClientError> {
+) -> Result<Vec<FetchedBatches>, ClientError> {
     let limits =
         FetchLimits { partition_max_bytes: 256 << 10, max_bytes: RESPONSE_BYTES as i32, max_wait_ms };
     let positions: Vec<_> = positions
@@ -164,7 +168,7 @@ async fn request(
     let (mut fetched, mut throttled, mut free_bytes) = (Vec::new(), Duration::ZERO, account::FREE_BYTES);
     loop {
         let visit = |partition: &TopicPartition, data: &PartitionData<'_>| {
-            fetched.push(Fetched::new(partition.partition, data, &mut free_bytes));
+            fetched.push(FetchedBatches::new(partition.partition, data, &mut free_bytes));
         };
         // This Fetch version identifies topics by name, so it needs no topic ids.
         let throttle_ms =
@@ -178,7 +182,11 @@ async fn request(
         if throttled > THROTTLE_WAIT_MAX {
             let message = Some(quota_exceeded(wait));
             let what = format!("fetching from broker {leader}");
-            return Err(ClientError::Refused { what, code: ErrorCode::THROTTLING_QUOTA_EXCEEDED, message });
+            return Err(ClientError::Rejected {
+                action: what,
+                code: ErrorCode::THROTTLING_QUOTA_EXCEEDED,
+                message,
+            });
         }
         tokio::time::sleep(wait).await;
     }

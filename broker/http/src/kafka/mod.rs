@@ -17,7 +17,7 @@ mod transport;
 mod view;
 
 pub use error::{require, topic_error};
-pub use fetched::{BATCH_TOO_LARGE, Fetched, fetch};
+pub use fetched::{BATCH_TOO_LARGE, FetchedBatches, fetch};
 pub use operator::Operator;
 pub use payload::{Payload, PayloadError};
 pub use positions::Positions;
@@ -26,4 +26,4 @@ pub use routing::{
     require_leader, selected_partitions,
 };
 pub use transport::Client;
-pub use view::View;
+pub use view::MetadataView;

@@ -6,7 +6,7 @@ use std::ops::Deref;
 use protocol::compression::{Compression, Decompressor};
 use protocol::records::{BatchError, BatchView};
 
-use crate::limits::{self, Share, Shortage, account};
+use crate::limits::{self, LimitError, Share, account};
 
 /// Why a batch cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -14,7 +14,7 @@ pub enum PayloadError {
     #[error(transparent)]
     Corrupt(#[from] BatchError),
     #[error(transparent)]
-    Memory(#[from] Shortage),
+    Memory(#[from] LimitError),
 }
 
 /// The uncompressed records of a batch.
@@ -25,7 +25,7 @@ pub struct Payload<'a> {
 
 impl<'a> Payload<'a> {
     /// Decompresses `batch` if necessary.
-    pub fn of(batch: &BatchView<'a>) -> Result<Payload<'a>, PayloadError> {
+    pub fn decompress(batch: &BatchView<'a>) -> Result<Payload<'a>, PayloadError> {
         let codec = batch.compression()?;
         if codec == Compression::None {
             return Ok(Payload { bytes: Cow::Borrowed(batch.payload()), _memory: None });

@@ -17,14 +17,14 @@ impl Positions {
             let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
             (partition >= 0 && offset >= 0).then_some((partition, offset))
         };
-        let read: Option<BTreeMap<i32, i64>> = text.split(',').map(position).collect();
-        let wrong = || {
+        let parsed: Option<BTreeMap<i32, i64>> = text.split(',').map(position).collect();
+        let invalid = || {
             Response::error(
                 400,
                 format!("invalid positions {text:?}; expected PARTITION:OFFSET pairs such as 0:15,1:20"),
             )
         };
-        read.map(Positions).ok_or_else(wrong)
+        parsed.map(Positions).ok_or_else(invalid)
     }
 
     /// The offset of a partition.
@@ -57,13 +57,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_are_read_as_they_are_written_and_nothing_else_is() {
+    fn positions_round_trip_and_invalid_text_is_rejected() {
         let positions: Positions = [(3, i64::MAX), (0, 15)].into_iter().collect();
         let text = positions.to_string();
         assert_eq!(text, "0:15,3:9223372036854775807");
         assert_eq!(Positions::parse(&text), Ok(positions));
-        for wrong in ["", "0", "0:", ":1", "0:-1", "-1:0", "0:1,", "0:99999999999999999999", "a:b"] {
-            assert_eq!(Positions::parse(wrong).expect_err(wrong).status, 400);
+        for invalid in ["", "0", "0:", ":1", "0:-1", "-1:0", "0:1,", "0:99999999999999999999", "a:b"] {
+            assert_eq!(Positions::parse(invalid).expect_err(invalid).status, 400);
         }
     }
 }

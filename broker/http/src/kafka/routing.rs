@@ -8,7 +8,7 @@ use coord::types::BrokerId;
 use kafka_client::{PartitionsByBroker, TopicPartition};
 
 use crate::http::{Query, Response};
-use crate::kafka::View;
+use crate::kafka::MetadataView;
 
 /// The indexes of a topic's partitions.
 pub fn partition_indexes(topic: &TopicImage) -> std::ops::Range<i32> {
@@ -61,7 +61,7 @@ pub fn leaders_in(topic: &TopicImage, partitions: impl IntoIterator<Item = i32>)
 
 /// The leaders of `partitions`.
 pub fn leaders<'a>(
-    view: &View,
+    view: &MetadataView,
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
 ) -> PartitionsByBroker {
     by_leader(partitions.into_iter().filter_map(|partition| {
@@ -71,7 +71,7 @@ pub fn leaders<'a>(
 }
 
 /// The leaders of all partitions in the cluster.
-pub fn all_leaders(view: &View) -> PartitionsByBroker {
+pub fn all_leaders(view: &MetadataView) -> PartitionsByBroker {
     by_leader(
         view.topics
             .iter()

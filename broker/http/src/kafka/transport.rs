@@ -22,7 +22,7 @@ use protocol::wire::Few;
 use super::error::no_memory;
 use crate::access::Port;
 use crate::kafka::Operator;
-use crate::limits::{self, FETCHES, Share, Shortage, Tenant, account};
+use crate::limits::{self, FETCHES, LimitError, Share, Tenant, account};
 
 /// The timeout that is sent in requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -186,14 +186,14 @@ impl NodeStream<'_> {
     }
 
     /// Sends a request and awaits its response. The inner error is the reason that the response was dropped.
-    async fn exchange(&self, request: Bytes) -> Result<Result<Arrived, Shortage>, String> {
+    async fn exchange(&self, request: Bytes) -> Result<Result<ResponseFrame, LimitError>, String> {
         static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
         let Operator { admin, caller } = self.operator;
         let (node, is_local) = (self.node, self.node == self.operator.node_id());
         let (reservation, tenant) = (self.reservation.clone(), account::tenant().on_node(node.0));
         let session = caller.session.clone();
         let shard = match caller.port {
-            Port::Proxy => ShardId(NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % admin.broker.shards()),
+            Port::Proxy => ShardId(NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % admin.broker.shard_count()),
             _ => CONTROLLER_SHARD,
         };
         let response = admin.shards.call(shard, move |shard| {
@@ -203,10 +203,10 @@ impl NodeStream<'_> {
                     return Err("this node is still starting".to_owned());
                 }
                 let segments = match is_local {
-                    true => operator_links::answer_here(&shard, session, request).await,
-                    false => peers::answer_there(&shard, node, &session, request).await,
+                    true => operator_links::handle_locally(&shard, session, request).await,
+                    false => peers::forward_to_node(&shard, node, &session, request).await,
                 }?;
-                Ok(Arrived::new(segments, reservation, tenant))
+                Ok(ResponseFrame::new(segments, reservation, tenant))
             }
         });
         response.await
@@ -214,35 +214,35 @@ impl NodeStream<'_> {
 }
 
 /// A response in transit from a shard to an HTTP thread.
-struct Arrived {
+struct ResponseFrame {
     segments: Vec<Bytes>,
     bytes: usize,
     _share: Option<Arc<Share>>,
 }
 
-impl Arrived {
+impl ResponseFrame {
     fn new(
         segments: Vec<Bytes>,
         reservation: Option<Weak<Share>>,
         tenant: Tenant,
-    ) -> Result<Arrived, Shortage> {
+    ) -> Result<ResponseFrame, LimitError> {
         let bytes = limits::check_item(segments.iter().map(Bytes::len).sum())?;
         let share = reservation.filter(|_| bytes > account::FREE_BYTES).map(|reservation| {
             // The largest reservation is half of the largest response.
             let reserved = reservation.upgrade().filter(|share| bytes <= 2 * share.amount());
             reserved.or_else(|| FETCHES.try_take(tenant, bytes).map(Arc::new)).ok_or_else(|| {
                 // A long poll never had a reservation, and is retried with one.
-                let shortage = Shortage::Exhausted(FETCHES.name);
+                let shortage = LimitError::Exhausted(FETCHES.name);
                 if reservation.ptr_eq(&Weak::new()) { shortage } else { FETCHES.reject(shortage) }
             })
         });
-        Ok(Arrived { segments, bytes, _share: share.transpose()? })
+        Ok(ResponseFrame { segments, bytes, _share: share.transpose()? })
     }
 }
 
 impl Stream for NodeStream<'_> {
     fn throttled(&mut self, time_ms: i32) {
-        self.operator.admin.throttles.note(self.operator.caller, time_ms.into());
+        self.operator.admin.throttles.record(self.operator.caller, time_ms.into());
     }
 
     async fn send(&mut self, frame: Few<Bytes>) -> Result<(), ClientError> {
@@ -254,8 +254,8 @@ impl Stream for NodeStream<'_> {
         let request = self.request.take().ok_or_else(|| self.error("no request is pending"))?;
         let is_fetch = request.starts_with(&(ApiKey::Fetch as i16).to_be_bytes());
         match tokio::time::timeout(timeout + RESPONSE_GRACE, self.exchange(request)).await {
-            Ok(Ok(arrived)) => {
-                let Arrived { segments, bytes, _share } = arrived.map_err(no_memory)?;
+            Ok(Ok(frame)) => {
+                let ResponseFrame { segments, bytes, _share } = frame.map_err(no_memory)?;
                 // Readers fetch in a loop, and charge their batches themselves.
                 if !is_fetch && bytes > account::FREE_BYTES {
                     account::charge(RESPONSE_COPIES * bytes).map_err(no_memory)?;
@@ -263,8 +263,8 @@ impl Stream for NodeStream<'_> {
                 Ok(frame_body(&segments))
             }
             // Every release rejects an unknown kind of request with this message.
-            Ok(Err(reason)) if reason.ends_with("earlier version") => Err(ClientError::Refused {
-                what: self.peer(),
+            Ok(Err(reason)) if reason.ends_with("earlier version") => Err(ClientError::Rejected {
+                action: self.peer(),
                 code: protocol::ErrorCode::UNSUPPORTED_VERSION,
                 message: Some(format!(
                     "{} must be upgraded before it can serve the HTTP requests of users",
@@ -292,12 +292,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dropped_response_counts_as_a_rejection_unless_its_fetch_is_repeated() {
+    fn a_dropped_response_counts_as_a_rejection_unless_its_fetch_is_retried() {
         let (tenant, bytes) = (Tenant::named("reader").on_node(1), 1 << 20);
         let _all: Vec<_> = std::iter::from_fn(|| FETCHES.try_take(tenant, bytes)).collect();
-        let ended = Arc::downgrade(&Arc::new(FETCHES.empty(tenant)));
-        for (reservation, rejections) in [(Weak::new(), 0), (ended, 1)] {
-            assert!(Arrived::new(vec![vec![0; bytes].into()], Some(reservation), tenant).is_err());
+        let released = Arc::downgrade(&Arc::new(FETCHES.empty(tenant)));
+        for (reservation, rejections) in [(Weak::new(), 0), (released, 1)] {
+            assert!(ResponseFrame::new(vec![vec![0; bytes].into()], Some(reservation), tenant).is_err());
             assert_eq!(FETCHES.usage().rejections, rejections);
         }
     }

@@ -19,13 +19,13 @@ use crate::http::Response;
 use crate::kafka::Operator;
 use crate::state::Topics;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of topics per shard call, which is limited so as not to stall the shard.
-const TOPICS_AT_ONCE: usize = 500;
+const TOPIC_BATCH_SIZE: usize = 500;
 
 /// A snapshot of the cluster metadata.
-pub struct View {
+pub struct MetadataView {
     pub cluster_id: Uuid,
     /// The active controller, if one is known.
     pub controller: Option<BrokerId>,
@@ -40,7 +40,7 @@ pub struct View {
     /// The cluster's format version.
     pub format: FormatVersion,
     /// The reason that this broker rejects produce requests, if it does.
-    pub produce_refusal: Option<String>,
+    pub produce_rejection: Option<String>,
     offset: i64,
 }
 
@@ -50,41 +50,47 @@ fn starting() -> Response {
 
 impl Operator<'_> {
     /// Returns this node's cluster metadata, with the topics that the caller may describe.
-    pub async fn view(&self) -> Result<View, Response> {
+    pub async fn view(&self) -> Result<MetadataView, Response> {
         let view = self.admin.shards.call(CONTROLLER_SHARD, |shard| {
             let image = shard.image();
             let leader = shard.metadata.quorum().map(|quorum| quorum.status().leader);
             let cordoned = |broker: &BrokerRegistration| {
-                (0..broker.log_dirs.count()).filter(|at| image.is_directory_cordoned(broker.id, *at)).count()
+                (0..broker.log_dirs.count())
+                    .filter(|index| image.is_directory_cordoned(broker.id, *index))
+                    .count()
             };
-            std::future::ready(View {
+            std::future::ready(MetadataView {
                 cluster_id: image.cluster_id(),
                 controller: leader.filter(|leader| leader.is_some()),
                 brokers: image.brokers().cloned().collect(),
                 cordoned_dirs: image.brokers().map(cordoned).collect(),
                 topics: Topics::default(),
-                defaults: shard.live().topic_defaults.clone(),
+                defaults: shard.live_config().topic_defaults.clone(),
                 format: shard.image().format_version(),
-                produce_refusal: shard.produce_refusal(),
+                produce_rejection: shard.produce_rejection_reason(),
                 offset: image.next_offset(),
             })
         });
-        let mut view = timeout(PATIENCE, view).await.map_err(|_| starting())?;
+        let mut view = timeout(SHARD_TIMEOUT, view).await.map_err(|_| starting())?;
         if view.cluster_id.is_nil() {
             return Err(starting());
         }
-        let known = &self.admin.topics;
-        view.topics = match known.get(view.offset) {
+        let cache = &self.admin.topics;
+        view.topics = match cache.get(view.offset) {
             Some(topics) => topics,
             None => {
-                let topics = timeout(PATIENCE, self.all_topics()).await.map_err(|_| starting())?.into();
-                known.insert(view.offset, &topics);
+                let topics = timeout(SHARD_TIMEOUT, self.all_topics()).await.map_err(|_| starting())?.into();
+                cache.insert(view.offset, &topics);
                 topics
             }
         };
         if !self.caller.is_super_user() {
-            view.topics =
-                view.topics.iter().filter(|topic| self.caller.sees_topic(&topic.name)).cloned().collect();
+            view.topics = view
+                .topics
+                .iter()
+                .filter(|topic| self.caller.may_describe_topic(&topic.name))
+                .cloned()
+                .collect();
         }
         Ok(view)
     }
@@ -93,15 +99,15 @@ impl Operator<'_> {
         let mut topics: Vec<Arc<TopicImage>> = Vec::new();
         loop {
             let last = topics.last().map(|topic| Arc::clone(&topic.name));
-            let more = self.admin.shards.call(CONTROLLER_SHARD, move |shard| {
+            let batch = self.admin.shards.call(CONTROLLER_SHARD, move |shard| {
                 let (image, last) = (shard.image(), last.unwrap_or_default());
-                let behind = image.topics_from(&last).filter(|topic| topic.name != last);
-                std::future::ready(behind.take(TOPICS_AT_ONCE).cloned().collect::<Vec<_>>())
+                let following = image.topics_from(&last).filter(|topic| topic.name != last);
+                std::future::ready(following.take(TOPIC_BATCH_SIZE).cloned().collect::<Vec<_>>())
             });
-            let more = more.await;
-            let is_all = more.len() < TOPICS_AT_ONCE;
-            topics.extend(more);
-            if is_all {
+            let batch = batch.await;
+            let is_last_batch = batch.len() < TOPIC_BATCH_SIZE;
+            topics.extend(batch);
+            if is_last_batch {
                 return topics;
             }
         }
@@ -110,12 +116,12 @@ impl Operator<'_> {
     /// Looks up a topic, which the caller must be allowed to describe.
     pub async fn topic(&self, name: &str) -> Result<Arc<TopicImage>, Response> {
         self.caller.require(Operation::Describe, ResourceType::Topic, name)?;
-        let found = timeout(PATIENCE, self.admin.topic(name)).await.map_err(|_| starting())?;
+        let found = timeout(SHARD_TIMEOUT, self.admin.topic(name)).await.map_err(|_| starting())?;
         found.ok_or_else(|| ClientError::NoSuchTopic { name: name.to_owned(), nearest: None }.into())
     }
 }
 
-impl View {
+impl MetadataView {
     /// The unfenced brokers.
     pub fn active(&self) -> Vec<BrokerId> {
         self.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
@@ -128,6 +134,6 @@ impl View {
 
     /// Counts the unhealthy partitions of a topic.
     pub fn problems(&self, topic: &TopicImage) -> PartitionProblems {
-        PartitionProblems::of_topic(topic, &self.defaults, self.format)
+        PartitionProblems::for_topic(topic, &self.defaults, self.format)
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::{FairPool, MEMORY, Share, Shortage, Tenant, heap};
+use super::{FairPool, LimitError, MEMORY, Share, Tenant, heap};
 
 /// A step may use this much without a charge, so small requests succeed while the budget is exhausted.
 pub(crate) const FREE_BYTES: usize = 16 << 10;
@@ -26,10 +26,10 @@ struct State {
     /// Also identifies the tenant.
     memory: Share,
     /// The bytes of this step. `memory` covers them once they exceed [`FREE_BYTES`].
-    owed: usize,
+    step_bytes: usize,
     ticket: Option<Share>,
     /// The ticket, after a stream or a large response has taken it.
-    lent: Weak<Share>,
+    shared_ticket: Weak<Share>,
     /// Whether a handler is running, with or without a ticket.
     is_handling: bool,
     last_used: Instant,
@@ -37,20 +37,21 @@ struct State {
 
 impl State {
     fn has_ticket(&self) -> bool {
-        self.ticket.is_some() || self.lent.strong_count() > 0
+        self.ticket.is_some() || self.shared_ticket.strong_count() > 0
     }
 
-    fn lend_ticket(&mut self) -> Option<Ticket> {
-        let own = self.ticket.take().map(Arc::new).inspect(|ticket| self.lent = Arc::downgrade(ticket));
-        own.or_else(|| self.lent.upgrade())
+    fn share_ticket(&mut self) -> Option<Ticket> {
+        let taken =
+            self.ticket.take().map(Arc::new).inspect(|ticket| self.shared_ticket = Arc::downgrade(ticket));
+        taken.or_else(|| self.shared_ticket.upgrade())
     }
 
-    fn charge(&mut self, bytes: usize) -> Result<(), Shortage> {
-        let owed = self.owed + bytes;
-        if owed > FREE_BYTES {
-            self.memory.resize(owed)?;
+    fn charge(&mut self, bytes: usize) -> Result<(), LimitError> {
+        let step_bytes = self.step_bytes + bytes;
+        if step_bytes > FREE_BYTES {
+            self.memory.resize(step_bytes)?;
         }
-        self.owed = owed;
+        self.step_bytes = step_bytes;
         Ok(())
     }
 }
@@ -62,9 +63,9 @@ impl Account {
         let (memory, last_used) = (MEMORY.empty(tenant), Instant::now());
         Arc::new(Account(Mutex::new(State {
             memory,
-            owed: 0,
+            step_bytes: 0,
             ticket: None,
-            lent: Weak::new(),
+            shared_ticket: Weak::new(),
             is_handling: false,
             last_used,
         })))
@@ -99,19 +100,19 @@ pub(crate) fn current() -> Arc<Account> {
     CURRENT.get()
 }
 
-fn with<R>(change: impl FnOnce(&mut State) -> R) -> Option<R> {
+fn with_state<R>(change: impl FnOnce(&mut State) -> R) -> Option<R> {
     CURRENT.try_with(|account| change(&mut account.lock())).ok()
 }
 
 /// The tenant on whose behalf the current task runs.
 pub fn tenant() -> Tenant {
-    with(|state| state.memory.tenant()).unwrap_or_default()
+    with_state(|state| state.memory.tenant()).unwrap_or_default()
 }
 
 /// Assigns the current request to a tenant and takes a ticket from `pool`. May be called again for the same
 /// request.
-pub(crate) fn admit(pool: &'static FairPool, tenant: Tenant) -> Result<(), Shortage> {
-    let admitted = with(|state| {
+pub(crate) fn admit(pool: &'static FairPool, tenant: Tenant) -> Result<(), LimitError> {
+    let admitted = with_state(|state| {
         if state.memory.tenant() != tenant {
             let mut memory = MEMORY.empty(tenant);
             memory.resize(state.memory.amount())?;
@@ -127,12 +128,12 @@ pub(crate) fn admit(pool: &'static FairPool, tenant: Tenant) -> Result<(), Short
 
 /// Protects a health check's connection from eviction, if `pool` has a free permit.
 pub(crate) fn protect(pool: &'static FairPool) {
-    with(|state| state.ticket = pool.try_take(state.memory.tenant(), 1));
+    with_state(|state| state.ticket = pool.try_take(state.memory.tenant(), 1));
 }
 
 /// Begins a request, and charges its URL and headers.
-pub(crate) fn begin(head_bytes: usize) -> Result<(), Shortage> {
-    let charged = with(|state| {
+pub(crate) fn begin(head_bytes: usize) -> Result<(), LimitError> {
+    let charged = with_state(|state| {
         state.is_handling = true;
         state.charge(head_bytes)
     });
@@ -140,12 +141,12 @@ pub(crate) fn begin(head_bytes: usize) -> Result<(), Shortage> {
 }
 
 /// Charges memory until the end of the step.
-pub fn charge(bytes: usize) -> Result<(), Shortage> {
-    with(|state| state.charge(bytes)).unwrap_or(Ok(())).inspect(|()| prepare(bytes))
+pub fn charge(bytes: usize) -> Result<(), LimitError> {
+    with_state(|state| state.charge(bytes)).unwrap_or(Ok(())).inspect(|()| prepare(bytes))
 }
 
 /// Like [`charge`], but waits for memory.
-pub async fn reserve(bytes: usize) -> Result<(), Shortage> {
+pub async fn reserve(bytes: usize) -> Result<(), LimitError> {
     if bytes <= FREE_BYTES {
         return charge(bytes);
     }
@@ -153,8 +154,8 @@ pub async fn reserve(bytes: usize) -> Result<(), Shortage> {
 }
 
 /// Like [`take`], but waits for memory.
-pub(crate) async fn wait_for(bytes: usize) -> Result<Share, Shortage> {
-    let share = match with(|state| state.memory.amount()).filter(|held| *held > FREE_BYTES) {
+pub(crate) async fn wait_for(bytes: usize) -> Result<Share, LimitError> {
+    let share = match with_state(|state| state.memory.amount()).filter(|held| *held > FREE_BYTES) {
         Some(held) => Box::pin(MEMORY.wait_for_more(tenant(), held, bytes)).await,
         None => Box::pin(MEMORY.wait(tenant(), bytes)).await,
     };
@@ -164,17 +165,17 @@ pub(crate) async fn wait_for(bytes: usize) -> Result<Share, Shortage> {
 /// Keeps a share of the current tenant until the end of the step.
 pub(crate) fn adopt(share: Share) {
     let bytes = share.amount();
-    with(|state| {
-        state.owed += bytes;
+    with_state(|state| {
+        state.step_bytes += bytes;
         state.memory.merge(share);
     });
     prepare(bytes);
 }
 
 /// A share for memory that may outlive the step. It comes out of the step's charge as far as possible.
-pub(crate) fn transfer(bytes: usize) -> Result<Share, Shortage> {
-    let share = with(|state| {
-        state.owed = state.owed.saturating_sub(bytes);
+pub(crate) fn transfer(bytes: usize) -> Result<Share, LimitError> {
+    let share = with_state(|state| {
+        state.step_bytes = state.step_bytes.saturating_sub(bytes);
         state.memory.split(bytes)
     });
     let mut share = share.unwrap_or_else(|| MEMORY.empty(Tenant::default()));
@@ -182,7 +183,7 @@ pub(crate) fn transfer(bytes: usize) -> Result<Share, Shortage> {
 }
 
 /// A share for memory that is released before the step ends, or in a loop.
-pub fn take(bytes: usize) -> Result<Share, Shortage> {
+pub fn take(bytes: usize) -> Result<Share, LimitError> {
     MEMORY.take(tenant(), bytes).inspect(|_| prepare(bytes))
 }
 
@@ -194,31 +195,31 @@ fn prepare(bytes: usize) {
 
 /// The ticket of the current request, for a stream to keep.
 pub(crate) fn ticket() -> Option<Ticket> {
-    with(State::lend_ticket).flatten()
+    with_state(State::share_ticket).flatten()
 }
 
-struct Charged {
+struct ChargedBytes {
     bytes: Bytes,
     _memory: Share,
     _ticket: Option<Ticket>,
 }
 
-impl AsRef<[u8]> for Charged {
+impl AsRef<[u8]> for ChargedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
 /// Ends the step. A large output keeps its charge until the returned bytes are dropped.
-pub(crate) fn settle(bytes: Bytes) -> Result<Bytes, Shortage> {
-    let ended = with(|state| {
-        (state.owed, state.is_handling, state.last_used) = (0, false, Instant::now());
+pub(crate) fn finish_step(bytes: Bytes) -> Result<Bytes, LimitError> {
+    let finished = with_state(|state| {
+        (state.step_bytes, state.is_handling, state.last_used) = (0, false, Instant::now());
         let memory = state.memory.split(usize::MAX);
-        let kept = (bytes.len() > FREE_BYTES).then(|| (memory, state.lend_ticket()));
+        let retained = (bytes.len() > FREE_BYTES).then(|| (memory, state.share_ticket()));
         state.ticket = None;
-        kept
+        retained
     });
-    let Some((mut memory, ticket)) = ended.flatten() else { return Ok(bytes) };
+    let Some((mut memory, ticket)) = finished.flatten() else { return Ok(bytes) };
     memory.resize(bytes.len())?;
-    Ok(Bytes::from_owner(Charged { bytes, _memory: memory, _ticket: ticket }))
+    Ok(Bytes::from_owner(ChargedBytes { bytes, _memory: memory, _ticket: ticket }))
 }

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use tokio::task::AbortHandle;
 
 use super::account::Account;
-use super::{FairPool, Share, Shortage, Tenant};
+use super::{FairPool, LimitError, Share, Tenant};
 
 struct Connection {
     /// The tenant of this share is the client's address.
@@ -41,7 +41,7 @@ impl Connections {
 
     /// Counts a connection that is closed at a limit.
     pub fn count_rejection(&self) {
-        self.pool.reject(Shortage::Exhausted(self.pool.name));
+        self.pool.reject(LimitError::Exhausted(self.pool.name));
     }
 
     /// Closes the longest idle connection of the address that has the most idle ones. Returns false if none
@@ -65,8 +65,8 @@ impl Connections {
         loop {
             tokio::time::sleep(timeout / 3).await;
             let (mut open, now) = (self.open.borrow_mut(), Instant::now());
-            open.extract_if(.., |_, it| it.account.idle_time(now) >= timeout)
-                .for_each(|(_, it)| it.task.abort());
+            open.extract_if(.., |_, connection| connection.account.idle_time(now) >= timeout)
+                .for_each(|(_, connection)| connection.task.abort());
         }
     }
 

@@ -13,7 +13,7 @@ mod heap;
 mod pool;
 mod tenant;
 
-pub use pool::{FairPool, Share, Shortage, Usage};
+pub use pool::{FairPool, LimitError, Share, Usage};
 pub use tenant::Tenant;
 
 const LOGGER: &str = "broker::admin::server";
@@ -78,12 +78,12 @@ pub fn item_bytes_max() -> usize {
 }
 
 /// The error for an item that exceeds [`item_bytes_max`].
-pub fn item_too_large() -> Shortage {
-    Shortage::TooLarge { limit: item_bytes_max() }
+pub fn item_too_large() -> LimitError {
+    LimitError::TooLarge { limit: item_bytes_max() }
 }
 
 /// Fails if `bytes` exceeds [`item_bytes_max`].
-pub fn check_item(bytes: usize) -> Result<usize, Shortage> {
+pub fn check_item(bytes: usize) -> Result<usize, LimitError> {
     if bytes <= item_bytes_max() { Ok(bytes) } else { Err(MEMORY.reject(item_too_large())) }
 }
 

@@ -20,7 +20,7 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a share is not granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Shortage {
+pub enum LimitError {
     /// A retry may succeed.
     #[error("the HTTP limit on {0} is reached; retry later")]
     Exhausted(&'static str),
@@ -32,9 +32,9 @@ pub enum Shortage {
     },
 }
 
-impl Shortage {
+impl LimitError {
     pub fn status(self) -> u16 {
-        if matches!(self, Shortage::Exhausted(_)) { 429 } else { 413 }
+        if matches!(self, LimitError::Exhausted(_)) { 429 } else { 413 }
     }
 }
 
@@ -55,7 +55,7 @@ struct Waiter {
     held_per_free: usize,
     /// The queue position at each tenant level, from when that level joined the queue or was last served. The
     /// lowest goes first.
-    turns: [i64; 3],
+    positions: [i64; 3],
     grant: oneshot::Sender<Share>,
 }
 
@@ -70,7 +70,7 @@ struct State {
     used: usize,
     held: BTreeMap<u64, usize>,
     waiters: Vec<Waiter>,
-    turn: i64,
+    sequence: i64,
 }
 
 /// A limited resource that serves waiting tenants round-robin.
@@ -96,7 +96,7 @@ impl FairPool {
     }
 
     const fn new(name: &'static str, capacity: usize, has_reserve: bool) -> FairPool {
-        let state = Mutex::new(State { used: 0, held: BTreeMap::new(), waiters: Vec::new(), turn: 0 });
+        let state = Mutex::new(State { used: 0, held: BTreeMap::new(), waiters: Vec::new(), sequence: 0 });
         FairPool {
             name,
             has_reserve,
@@ -123,10 +123,10 @@ impl FairPool {
     }
 
     /// Counts and logs a rejection.
-    pub(crate) fn reject(&self, shortage: Shortage) -> Shortage {
+    pub(crate) fn reject(&self, error: LimitError) -> LimitError {
         self.rejections.fetch_add(1, Relaxed);
         broker_log::warn!(pool = self.name, "an HTTP limit is reached; see docs/http-limits.md");
-        shortage
+        error
     }
 
     fn fits(&self, state: &State, tenant: Tenant, amount: usize, held_per_free: usize) -> bool {
@@ -153,21 +153,21 @@ impl FairPool {
     }
 
     /// Fails if `amount` would not fit into the empty pool.
-    fn check_size(&self, amount: usize, held_per_free: usize) -> Result<(), Shortage> {
+    fn check_size(&self, amount: usize, held_per_free: usize) -> Result<(), LimitError> {
         let limit = self.capacity() / (held_per_free + 1) * held_per_free;
         if self.has_reserve && amount > limit {
-            Err(self.reject(Shortage::TooLarge { limit }))
+            Err(self.reject(LimitError::TooLarge { limit }))
         } else {
             Ok(())
         }
     }
 
     /// Fails if one tenant could never hold `amount`.
-    fn check_total(&self, amount: usize) -> Result<(), Shortage> {
+    fn check_total(&self, amount: usize) -> Result<(), LimitError> {
         self.check_size(amount, HELD_PER_FREE)
     }
 
-    fn allot(&'static self, state: &mut State, tenant: Tenant, amount: usize) -> Share {
+    fn allocate(&'static self, state: &mut State, tenant: Tenant, amount: usize) -> Share {
         if amount > 0 {
             state.used += amount;
             *state.held.entry(tenant.key()).or_default() += amount;
@@ -183,17 +183,17 @@ impl FairPool {
     /// Like [`FairPool::take`], but a failure does not count as a rejection.
     pub fn try_take(&'static self, tenant: Tenant, amount: usize) -> Option<Share> {
         let mut state = self.lock();
-        self.fits(&state, tenant, amount, HELD_PER_FREE).then(|| self.allot(&mut state, tenant, amount))
+        self.fits(&state, tenant, amount, HELD_PER_FREE).then(|| self.allocate(&mut state, tenant, amount))
     }
 
     /// Takes a share without waiting.
-    pub fn take(&'static self, tenant: Tenant, amount: usize) -> Result<Share, Shortage> {
+    pub fn take(&'static self, tenant: Tenant, amount: usize) -> Result<Share, LimitError> {
         let mut share = self.empty(tenant);
         share.grow(amount).map(|()| share)
     }
 
     /// Waits up to 10 s for a share.
-    pub async fn wait(&'static self, tenant: Tenant, amount: usize) -> Result<Share, Shortage> {
+    pub async fn wait(&'static self, tenant: Tenant, amount: usize) -> Result<Share, LimitError> {
         self.wait_within(tenant, 0, amount, HELD_PER_FREE_AT_START).await
     }
 
@@ -203,9 +203,9 @@ impl FairPool {
         &'static self,
         tenant: Tenant,
         held: usize,
-        more: usize,
-    ) -> Result<Share, Shortage> {
-        self.wait_within(tenant, held, more, HELD_PER_FREE).await
+        additional: usize,
+    ) -> Result<Share, LimitError> {
+        self.wait_within(tenant, held, additional, HELD_PER_FREE).await
     }
 
     async fn wait_within(
@@ -214,13 +214,13 @@ impl FairPool {
         held: usize,
         amount: usize,
         held_per_free: usize,
-    ) -> Result<Share, Shortage> {
+    ) -> Result<Share, LimitError> {
         self.check_size(held + amount, held_per_free)?;
         let granted = match self.take_or_enqueue(tenant, held, amount, held_per_free) {
             Ok(share) => return Ok(share),
             Err(granted) => tokio::time::timeout(QUEUE_TIMEOUT, granted).await,
         };
-        granted.ok().and_then(Result::ok).ok_or_else(|| self.reject(Shortage::Exhausted(self.name)))
+        granted.ok().and_then(Result::ok).ok_or_else(|| self.reject(LimitError::Exhausted(self.name)))
     }
 
     fn take_or_enqueue(
@@ -232,20 +232,21 @@ impl FairPool {
     ) -> Result<Share, oneshot::Receiver<Share>> {
         let mut state = self.lock();
         if self.fits(&state, tenant, amount, held_per_free) {
-            return Ok(self.allot(&mut state, tenant, amount));
+            return Ok(self.allocate(&mut state, tenant, amount));
         }
         state.waiters.retain(|waiter| !waiter.grant.is_closed());
-        state.turn += 1;
+        state.sequence += 1;
         // A client can create subdivisions for free, so the newest goes first. Otherwise a burst of them
         // would delay all later ones.
-        let ((grant, granted), mut turns) = (oneshot::channel(), [state.turn, -state.turn, -state.turn]);
+        let ((grant, granted), mut positions) =
+            (oneshot::channel(), [state.sequence, -state.sequence, -state.sequence]);
         for waiter in &state.waiters {
             let levels = waiter.common_levels(tenant);
-            turns[..levels].copy_from_slice(&waiter.turns[..levels]);
+            positions[..levels].copy_from_slice(&waiter.positions[..levels]);
         }
         // Dropping `grant` rejects the request.
         if held == 0 || !self.would_deadlock(&state, tenant, held + amount, held_per_free) {
-            state.waiters.push(Waiter { tenant, held, amount, held_per_free, turns, grant });
+            state.waiters.push(Waiter { tenant, held, amount, held_per_free, positions, grant });
         }
         Err(granted)
     }
@@ -266,16 +267,18 @@ impl FairPool {
     }
 
     fn next_grant(&'static self, state: &mut State) -> Option<(oneshot::Sender<Share>, Share)> {
-        let fitting = state.waiters.iter().enumerate();
-        let fitting = fitting.filter(|(_, it)| self.fits(state, it.tenant, it.amount, it.held_per_free));
-        let (index, _) = fitting.min_by_key(|(_, waiter)| waiter.turns)?;
+        let eligible = state.waiters.iter().enumerate();
+        let eligible = eligible.filter(|(_, candidate)| {
+            self.fits(state, candidate.tenant, candidate.amount, candidate.held_per_free)
+        });
+        let (index, _) = eligible.min_by_key(|(_, waiter)| waiter.positions)?;
         let Waiter { tenant, amount, grant, .. } = state.waiters.remove(index);
-        state.turn += 1;
+        state.sequence += 1;
         for waiter in &mut state.waiters {
             let levels = waiter.common_levels(tenant);
-            waiter.turns[..levels].fill(state.turn);
+            waiter.positions[..levels].fill(state.sequence);
         }
-        Some((grant, self.allot(state, tenant, amount)))
+        Some((grant, self.allocate(state, tenant, amount)))
     }
 }
 
@@ -292,32 +295,32 @@ impl Share {
     }
 
     /// Grows the share without waiting.
-    pub fn grow(&mut self, more: usize) -> Result<(), Shortage> {
-        if more == 0 {
+    pub fn grow(&mut self, additional: usize) -> Result<(), LimitError> {
+        if additional == 0 {
             return Ok(());
         }
-        self.pool.check_total(self.amount + more)?;
-        let added = self.pool.try_take(self.tenant, more);
-        self.merge(added.ok_or_else(|| self.pool.reject(Shortage::Exhausted(self.pool.name)))?);
+        self.pool.check_total(self.amount + additional)?;
+        let added = self.pool.try_take(self.tenant, additional);
+        self.merge(added.ok_or_else(|| self.pool.reject(LimitError::Exhausted(self.pool.name)))?);
         Ok(())
     }
 
     /// Grows the share to at least `amount`, waiting if necessary, for a request body that is being received.
-    pub(crate) async fn cover_body(&mut self, amount: usize) -> Result<(), Shortage> {
+    pub(crate) async fn reserve_for_body(&mut self, amount: usize) -> Result<(), LimitError> {
         if amount > self.amount {
-            let more = self.pool.wait_within(
+            let additional = self.pool.wait_within(
                 self.tenant,
                 self.amount,
                 amount - self.amount,
                 HELD_PER_FREE_FOR_BODIES,
             );
-            self.merge(Box::pin(more).await?);
+            self.merge(Box::pin(additional).await?);
         }
         Ok(())
     }
 
     /// Shrinking always succeeds.
-    pub fn resize(&mut self, amount: usize) -> Result<(), Shortage> {
+    pub fn resize(&mut self, amount: usize) -> Result<(), LimitError> {
         if amount > self.amount {
             return self.grow(amount - self.amount);
         }
@@ -363,7 +366,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_that_could_only_wait_for_other_waiters_is_rejected_at_once() {
+    fn a_request_that_would_deadlock_is_rejected_immediately() {
         static POOL: FairPool = FairPool::with_reserve("test", 100);
         let tenant = Tenant::default();
         let [_waiting, rejected] = [35, 35].map(|amount| POOL.take(tenant, amount).unwrap());
@@ -375,32 +378,36 @@ mod tests {
     }
 
     #[test]
-    fn each_tenant_leaves_a_part_for_the_next() {
+    fn each_tenant_leaves_capacity_for_the_next() {
         static POOL: FairPool = FairPool::with_reserve("test", 256);
-        let all = |name| std::iter::from_fn(|| POOL.take(Tenant::named(name), 1).ok()).collect::<Vec<_>>();
-        let shares = ["a", "b", "c"].map(all);
+        let take_all =
+            |name| std::iter::from_fn(|| POOL.take(Tenant::named(name), 1).ok()).collect::<Vec<_>>();
+        let shares = ["a", "b", "c"].map(take_all);
         assert_eq!(shares.each_ref().map(Vec::len), [192, 48, 12]);
         assert_eq!((POOL.usage().used, POOL.usage().rejections), (252, 3));
         drop(shares);
-        assert_eq!(POOL.take(Tenant::default(), 193).unwrap_err(), Shortage::TooLarge { limit: 192 });
+        assert_eq!(POOL.take(Tenant::default(), 193).unwrap_err(), LimitError::TooLarge { limit: 192 });
         assert!(POOL.usage().used == 0 && POOL.lock().held.is_empty());
     }
 
     #[test]
-    fn waiters_take_turns_by_address_then_by_user_then_by_credential() {
+    fn waiters_are_served_round_robin_by_address_then_user_then_credential() {
         static POOL: FairPool = FairPool::permits("test", 1);
         let mut held = POOL.take(Tenant::default(), 1).unwrap();
         let logins =
             [(1, "a", "x"), (1, "a", "x"), (1, "a", "x"), (1, "a", "y"), (1, "b", "x"), (2, "a", "x")];
         let mut queue = logins.map(|(host, user, password)| {
-            let tenant = Tenant::of_login([10, 0, 0, host].into(), user, password.as_bytes());
+            let tenant = Tenant::for_login([10, 0, 0, host].into(), user, password.as_bytes());
             POOL.take_or_enqueue(tenant, 0, 1, 1).unwrap_err()
         });
         drop(POOL.take_or_enqueue(Tenant::named("disconnected"), 0, 1, 1));
         let mut order = Vec::new();
         for _ in logins {
             drop(held);
-            let granted = queue.iter_mut().enumerate().find_map(|(at, it)| Some((at, it.try_recv().ok()?)));
+            let granted = queue
+                .iter_mut()
+                .enumerate()
+                .find_map(|(position, receiver)| Some((position, receiver.try_recv().ok()?)));
             let (index, share) = granted.unwrap();
             order.push(index);
             held = share;

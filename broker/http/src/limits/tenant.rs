@@ -31,21 +31,21 @@ impl Tenant {
     }
 
     /// A client that has not authenticated.
-    pub fn of_address(address: IpAddr) -> Tenant {
+    pub fn for_address(address: IpAddr) -> Tenant {
         Tenant::named(network(address))
     }
 
     /// A user, subdivided by address. Anonymous clients count as their address.
-    pub fn of_user(principal: &Principal, address: IpAddr) -> Tenant {
+    pub fn for_user(principal: &Principal, address: IpAddr) -> Tenant {
         match principal.as_str() {
-            "User:ANONYMOUS" => Tenant::of_address(address),
+            "User:ANONYMOUS" => Tenant::for_address(address),
             name => Tenant([HASHER.hash_one(name), HASHER.hash_one(network(address)), 0]),
         }
     }
 
     /// An address, subdivided by the claimed user and then by credential, because clients behind a load
     /// balancer have one address.
-    pub fn of_login(address: IpAddr, user: &str, credential: &[u8]) -> Tenant {
+    pub fn for_login(address: IpAddr, user: &str, credential: &[u8]) -> Tenant {
         Tenant([HASHER.hash_one(network(address)), HASHER.hash_one(user), HASHER.hash_one(credential)])
     }
 

@@ -8,7 +8,7 @@ use coord::metadata::TopicImage;
 use coord::security::{Operation, ResourceType};
 use protocol::records::{Part, SchemaId};
 use schemas::json::Json;
-use schemas::registry::{Deleted, Selector, Version};
+use schemas::registry::{DeletedFilter, Selector, Version};
 use serde_json::json;
 
 use super::producer::{Delivery, NewRecord, Producer};
@@ -71,7 +71,7 @@ pub async fn parse_json(body: &[u8]) -> Result<(Json, Option<Share>), Response> 
 /// An optional integer member.
 pub fn integer<T: std::str::FromStr>(json: &Json, key: &str) -> Result<Option<T>, Response> {
     let read = |value: &Json| value.number().or_else(|| value.as_str()?.parse().ok());
-    json.given(key)
+    json.get_non_null(key)
         .map(|value| read(value).ok_or_else(|| Response::error(400, format!("{key} must be an integer"))))
         .transpose()
 }
@@ -112,7 +112,7 @@ impl Context {
             .admin
             .topic(name)
             .await
-            .ok_or_else(|| Response::coded(40401, &format!("topic '{name:.300}' does not exist")))
+            .ok_or_else(|| Response::confluent_error(40401, &format!("topic '{name:.300}' does not exist")))
     }
 
     /// A missing topic is created as it would be for a Kafka producer.
@@ -147,7 +147,7 @@ impl Context {
         let subject = call.subject(subject);
         match choice {
             SchemaChoice::Id(id) => Ok(admin.schemas.find(caller, SchemaId::Number(id), &subject).await?),
-            SchemaChoice::Version(selector) => call.version(&subject, selector, Deleted::Hidden),
+            SchemaChoice::Version(selector) => call.version(&subject, selector, DeletedFilter::Hidden),
             SchemaChoice::Text(kind, text) => {
                 call.register(&subject, &json!({ "schemaType": kind, "schema": text })).await
             }
@@ -172,7 +172,7 @@ impl Context {
             slots.into_iter().zip(self.proxy.admin.schemas.encode(version, operation, texts).await?)
         {
             let invalid = |error| {
-                Response::coded(
+                Response::confluent_error(
                     42203,
                     &format!(
                         "the {} of record {number} does not conform to schema {}: {error}",

@@ -20,7 +20,7 @@ pub fn recreated(topic: &TopicImage) -> Response {
     Response::error(409, format!("the cursor belongs to another topic, or '{}' was recreated", topic.name))
 }
 
-pub fn print(topic: &TopicImage, offsets: &Offsets) -> String {
+pub fn encode(topic: &TopicImage, offsets: &Offsets) -> String {
     format!(
         "{}.{}",
         tag(topic),
@@ -29,13 +29,13 @@ pub fn print(topic: &TopicImage, offsets: &Offsets) -> String {
 }
 
 pub fn parse(topic: &TopicImage, text: &str) -> Result<Offsets, Response> {
-    let (given, positions) = text.split_once('.').unzip();
+    let (cursor_tag, positions) = text.split_once('.').unzip();
     let positions = if positions == Some("") {
         Positions::default()
     } else {
         Positions::parse(positions.unwrap_or(text))?
     };
-    if given.is_some_and(|given| given != tag(topic)) {
+    if cursor_tag.is_some_and(|cursor_tag| cursor_tag != tag(topic)) {
         return Err(recreated(topic));
     }
     positions.iter().map(|(partition, offset)| Ok((check_partition(topic, partition)?, offset))).collect()

@@ -14,7 +14,7 @@ pub fn not_found() -> Response {
 }
 
 pub fn partition_number(text: &str) -> Result<i32, Response> {
-    text.parse().map_err(|_| Response::coded(40402, "a partition must be an integer"))
+    text.parse().map_err(|_| Response::confluent_error(40402, "a partition must be an integer"))
 }
 
 /// Handles a GET request. The cluster id in `path` has already been checked.
@@ -22,7 +22,15 @@ pub async fn describe(context: &Context, path: &[&str]) -> Result<Value, Respons
     let cluster = |id: &str| json!({ "kind": "KafkaCluster", "cluster_id": id });
     let topics = async || {
         Ok::<Vec<_>, Response>(
-            context.operator().view().await?.topics.iter().filter(|it| !it.is_internal()).cloned().collect(),
+            context
+                .operator()
+                .view()
+                .await?
+                .topics
+                .iter()
+                .filter(|image| !image.is_internal())
+                .cloned()
+                .collect(),
         )
     };
     Ok(match path {

@@ -19,4 +19,4 @@ mod v2_body;
 mod v3;
 
 pub use context::Proxy;
-pub use routes::answer;
+pub use routes::handle;

@@ -100,12 +100,14 @@ async fn next_events(reader: &mut Reader, request: &Request) -> Result<String, R
     offsets.extend(page.records.iter().rev().map(|(partition, offset, _)| (*partition, *offset)));
     let mut text = match page.skipped {
         0 => String::new(),
-        count => format!("id: {}\nevent: skipped\ndata: {count}\n\n", cursor::print(&reader.topic, &offsets)),
+        count => {
+            format!("id: {}\nevent: skipped\ndata: {count}\n\n", cursor::encode(&reader.topic, &offsets))
+        }
     };
     for (index, (partition, offset, json)) in page.records.iter().enumerate() {
         offsets.insert(*partition, offset + 1);
         if offsets.len() <= PARTITIONS_PER_ID_MAX || index + 1 == page.records.len() {
-            text.extend(["id: ", &cursor::print(&reader.topic, &offsets), "\n"]);
+            text.extend(["id: ", &cursor::encode(&reader.topic, &offsets), "\n"]);
         }
         text.extend(["data: ", json, "\n\n"]);
     }

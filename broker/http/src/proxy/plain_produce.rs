@@ -1,6 +1,6 @@
 //! `POST /v1/topics/TOPIC/records`: the body is a value, or one value per line.
 
-use kafka_client::Appended;
+use kafka_client::AppendInfo;
 use protocol::records::Part;
 use schemas::registry::Selector;
 use serde_json::{Value, json};
@@ -39,7 +39,7 @@ pub async fn produce(context: &Context, request: &mut Request, name: &str) -> Re
         [(Part::Key, "key_schema", None), (Part::Value, "schema", query.get("message"))]
     {
         let choice =
-            match query.given(parameter) {
+            match query.get_raw(parameter) {
                 None => continue,
                 Some("latest") => SchemaChoice::Version(Selector::Latest),
                 Some(id) => SchemaChoice::Id(id.parse().map_err(|_| {
@@ -53,7 +53,8 @@ pub async fn produce(context: &Context, request: &mut Request, name: &str) -> Re
     }
     let deliveries = context.send(&topic, records).await?;
     // The common case needs no JSON tree.
-    if let ([Ok((partition, Appended { offset: Some(offset), .. }))], false) = (&deliveries[..], has_lines) {
+    if let ([Ok((partition, AppendInfo { offset: Some(offset), .. }))], false) = (&deliveries[..], has_lines)
+    {
         let body = format!("{{\"offset\":{offset},\"partition\":{partition}}}\n");
         return Ok(Response::new(200, "application/json", body));
     }
@@ -82,7 +83,7 @@ fn template(query: &Query) -> Result<NewRecord, Response> {
     if query.all("key").chain(query.all("header")).any(|text| text.contains(char::REPLACEMENT_CHARACTER)) {
         return Err(Response::error(400, "key and header must be UTF-8; the v3 API takes binary ones"));
     }
-    let (key, headers) = (query.given("key").map(Vec::from), query.all("header").map(header).collect());
+    let (key, headers) = (query.get_raw("key").map(Vec::from), query.all("header").map(header).collect());
     Ok(NewRecord { partition: query.number("partition")?, timestamp, key, value: None, headers })
 }
 

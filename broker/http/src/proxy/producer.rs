@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use broker_runtime::clock::wall_clock_ms;
 use coord::metadata::TopicImage;
-use kafka_client::{Appended, ClientError, ProduceBatch, RETRY_BACKOFF};
+use kafka_client::{AppendInfo, ClientError, ProduceBatch, RETRY_BACKOFF};
 use protocol::ErrorCode;
 use protocol::partitioner::{partition_for_key, partition_without_key};
 use protocol::records::{BatchBuilder, BatchOptions, RecordHeader, sequence_after};
@@ -26,7 +26,7 @@ use crate::state::Admin;
 
 const BATCH_BYTES: usize = 256 << 10;
 /// Each idle queue takes about 2 KiB.
-const IDLE_LANES_MAX: usize = 8192;
+const IDLE_QUEUES_MAX: usize = 8192;
 /// The copies that are charged: the record and its batch.
 const COPIES: usize = 2;
 /// The memory of a record's result while the response is built and sent.
@@ -62,9 +62,9 @@ impl NewRecord {
 }
 
 /// The partition and offset of a produced record.
-pub type Delivery = Result<(i32, Appended), Response>;
+pub type Delivery = Result<(i32, AppendInfo), Response>;
 
-struct Pending {
+struct PendingRecord {
     record: NewRecord,
     deadline: Instant,
     result: oneshot::Sender<Delivery>,
@@ -73,17 +73,17 @@ struct Pending {
 }
 
 /// Every input of ACL checks (node flag, principal names, address), then the topic id and partition.
-type LaneKey = (bool, Vec<String>, IpAddr, Uuid, i32);
+type QueueKey = (bool, Vec<String>, IpAddr, Uuid, i32);
 
-struct Lane {
+struct PartitionQueue {
     caller: RefCell<Caller>,
-    queue: RefCell<VecDeque<Pending>>,
+    pending: RefCell<VecDeque<PendingRecord>>,
     wake: Notify,
 }
 
 #[derive(Default)]
 pub struct Producer {
-    lanes: RefCell<HashMap<LaneKey, Rc<Lane>>>,
+    queues: RefCell<HashMap<QueueKey, Rc<PartitionQueue>>>,
     requests: Cell<usize>,
 }
 
@@ -91,7 +91,10 @@ pub struct Producer {
 pub fn check_partition(topic: &TopicImage, partition: i32) -> Result<i32, Response> {
     match kafka::partition_indexes(topic).contains(&partition) {
         true => Ok(partition),
-        false => Err(Response::coded(40402, &format!("topic '{}' has no partition {partition}", topic.name))),
+        false => Err(Response::confluent_error(
+            40402,
+            &format!("topic '{}' has no partition {partition}", topic.name),
+        )),
     }
 }
 
@@ -108,9 +111,10 @@ impl Producer {
         let bytes: usize = records.iter().map(NewRecord::memory_bytes).sum();
         let memory = Rc::new(account::transfer(COPIES * bytes)?);
         let (count, deadline) = (topic.partitions.len() as u32, Instant::now() + DELIVERY_TIMEOUT);
-        let turn = self.requests.replace(self.requests.get().wrapping_add(1));
-        let keyless =
-            partition_without_key(turn, count, |partition| kafka::leader(topic, partition as i32).is_some());
+        let request_index = self.requests.replace(self.requests.get().wrapping_add(1));
+        let keyless = partition_without_key(request_index, count, |partition| {
+            kafka::leader(topic, partition as i32).is_some()
+        });
         let mut receivers = Vec::new();
         for record in records {
             let by_key = || record.key.as_deref().map_or(keyless, |key| partition_for_key(key, count)) as i32;
@@ -121,12 +125,12 @@ impl Producer {
                 drop(result.send(Err(error)));
                 continue;
             }
-            let lane = self.lane(admin, caller, topic, partition);
-            if lane.queue.borrow().is_empty() {
-                lane.caller.replace(caller.clone());
-                lane.wake.notify_one();
+            let queue = self.queue(admin, caller, topic, partition);
+            if queue.pending.borrow().is_empty() {
+                queue.caller.replace(caller.clone());
+                queue.wake.notify_one();
             }
-            lane.queue.borrow_mut().push_back(Pending {
+            queue.pending.borrow_mut().push_back(PendingRecord {
                 record,
                 deadline,
                 result,
@@ -140,13 +144,13 @@ impl Producer {
         Ok(deliveries)
     }
 
-    fn lane(
+    fn queue(
         self: &Rc<Self>,
         admin: &'static Admin,
         caller: &Caller,
         topic: &TopicImage,
         partition: i32,
-    ) -> Rc<Lane> {
+    ) -> Rc<PartitionQueue> {
         let session = &caller.session;
         let key = (
             session.is_node,
@@ -155,36 +159,37 @@ impl Producer {
             topic.id,
             partition,
         );
-        let start = |key: &LaneKey| {
-            let lane = Rc::new(Lane {
+        let start = |key: &QueueKey| {
+            let queue = Rc::new(PartitionQueue {
                 caller: caller.clone().into(),
-                queue: RefCell::default(),
+                pending: RefCell::default(),
                 wake: Notify::new(),
             });
             let sender =
                 Sender { admin, topic: Arc::clone(&topic.name), topic_id: topic.id, partition, next: None };
-            spawn(Rc::clone(self).run(key.clone(), Rc::clone(&lane), sender));
-            lane
+            spawn(Rc::clone(self).run(key.clone(), Rc::clone(&queue), sender));
+            queue
         };
-        Rc::clone(self.lanes.borrow_mut().entry(key).or_insert_with_key(start))
+        Rc::clone(self.queues.borrow_mut().entry(key).or_insert_with_key(start))
     }
 
-    async fn run(self: Rc<Self>, key: LaneKey, lane: Rc<Lane>, mut sender: Sender) {
+    async fn run(self: Rc<Self>, key: QueueKey, queue: Rc<PartitionQueue>, mut sender: Sender) {
         loop {
             let mut bytes = 0;
             let next = || {
-                lane.queue
+                queue
+                    .pending
                     .borrow_mut()
                     .pop_front_if(|_| bytes < BATCH_BYTES)
-                    .inspect(|it| bytes += it.record.memory_bytes())
+                    .inspect(|pending| bytes += pending.record.memory_bytes())
             };
-            let (batch, caller): (Vec<Pending>, _) =
-                (std::iter::from_fn(next).collect(), lane.caller.borrow().clone());
+            let (batch, caller): (Vec<PendingRecord>, _) =
+                (std::iter::from_fn(next).collect(), queue.caller.borrow().clone());
             if batch.is_empty() {
-                let is_crowded = self.lanes.borrow().len() > IDLE_LANES_MAX;
-                if is_crowded
-                    || tokio::time::timeout(IDLE_TIMEOUT, lane.wake.notified()).await.is_err()
-                        && lane.queue.borrow().is_empty()
+                let is_over_limit = self.queues.borrow().len() > IDLE_QUEUES_MAX;
+                if is_over_limit
+                    || tokio::time::timeout(IDLE_TIMEOUT, queue.wake.notified()).await.is_err()
+                        && queue.pending.borrow().is_empty()
                 {
                     break;
                 }
@@ -192,7 +197,7 @@ impl Producer {
             }
             Box::pin(sender.deliver(&caller, batch)).await;
         }
-        self.lanes.borrow_mut().remove(&key);
+        self.queues.borrow_mut().remove(&key);
     }
 }
 
@@ -206,7 +211,7 @@ struct Sender {
 }
 
 /// The HTTP status of an error that an individual record can cause.
-fn status_of_records(error: &ClientError) -> Option<u16> {
+fn record_error_status(error: &ClientError) -> Option<u16> {
     match error.code()? {
         ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => Some(413),
         ErrorCode::INVALID_RECORD | ErrorCode::INVALID_TIMESTAMP => Some(422),
@@ -216,7 +221,7 @@ fn status_of_records(error: &ClientError) -> Option<u16> {
 
 impl Sender {
     /// A rejected batch is split, so that one record does not fail those of other requests.
-    async fn deliver(&mut self, caller: &Caller, batch: Vec<Pending>) {
+    async fn deliver(&mut self, caller: &Caller, batch: Vec<PendingRecord>) {
         let mut parts = vec![batch];
         while let Some(mut part) = parts.pop() {
             let outcome = self.send(Operator { admin: self.admin, caller }, &part).await;
@@ -225,14 +230,18 @@ impl Sender {
                 continue;
             }
             for (pending, index) in part.into_iter().zip(0..) {
-                let own =
-                    |batch: Appended| Appended { offset: batch.offset.map(|base| base + index), ..batch };
-                drop(pending.result.send(outcome.clone().map(|batch| (self.partition, own(batch)))));
+                let for_record =
+                    |batch: AppendInfo| AppendInfo { offset: batch.offset.map(|base| base + index), ..batch };
+                drop(pending.result.send(outcome.clone().map(|batch| (self.partition, for_record(batch)))));
             }
         }
     }
 
-    async fn send(&mut self, operator: Operator<'_>, records: &[Pending]) -> Result<Appended, Response> {
+    async fn send(
+        &mut self,
+        operator: Operator<'_>,
+        records: &[PendingRecord],
+    ) -> Result<AppendInfo, Response> {
         // Unless the outcome is certain, the next batch gets a new producer id.
         let options = match self.next.take() {
             Some(options) => options,
@@ -265,7 +274,7 @@ impl Sender {
                         cause = Some(error);
                     }
                     Err(error) => {
-                        let Some(status) = status_of_records(&error) else { return Err(error.into()) };
+                        let Some(status) = record_error_status(&error) else { return Err(error.into()) };
                         self.next = Some(options).filter(|_| cause.is_none());
                         return Err(Response { status, ..error.into() });
                     }
@@ -283,9 +292,9 @@ impl Sender {
         ))
     }
 
-    fn build(&self, options: BatchOptions, records: &[Pending]) -> Result<ProduceBatch, Response> {
+    fn build(&self, options: BatchOptions, records: &[PendingRecord]) -> Result<ProduceBatch, Response> {
         let (mut builder, now_ms) = (BatchBuilder::new(options), wall_clock_ms().0);
-        for Pending { record, .. } in records {
+        for PendingRecord { record, .. } in records {
             let headers: Vec<_> = record
                 .headers
                 .iter()

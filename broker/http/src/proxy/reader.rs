@@ -21,8 +21,8 @@ use super::context::{Context, RECORDS_MAX};
 use super::cursor::{self, Offsets};
 use crate::access::quota_exceeded;
 use crate::http::{Query, Response};
-use crate::kafka::{self, Fetched, Payload, PayloadError};
-use crate::limits::{self, FETCHES, READERS, Share, Shortage, account};
+use crate::kafka::{self, FetchedBatches, Payload, PayloadError};
+use crate::limits::{self, FETCHES, LimitError, READERS, Share, account};
 use crate::schema_store::Decoded;
 
 const DEFAULT_LIMIT: usize = 500;
@@ -55,7 +55,11 @@ pub struct Page {
 impl Page {
     /// Ends the page before a record that exceeds a memory limit. Only an empty page fails, so that the
     /// preceding records can be read.
-    fn end_before(&mut self, position: std::fmt::Arguments<'_>, shortage: Shortage) -> Result<(), Response> {
+    fn end_before(
+        &mut self,
+        position: std::fmt::Arguments<'_>,
+        shortage: LimitError,
+    ) -> Result<(), Response> {
         self.is_behind = true;
         match self.records.is_empty() {
             true => Err(Response::error(shortage.status(), format!("cannot read {position}: {shortage}"))),
@@ -92,11 +96,11 @@ impl Reader {
         context: &Context,
         name: &str,
         query: &Query,
-        resumed: Option<&str>,
+        resume_cursor: Option<&str>,
     ) -> Result<Reader, Response> {
         let topic = context.topic(Operation::Read, name).await?;
         let slot = READERS.take(account::tenant(), 1)?;
-        let (mut offsets, spec) = match resumed.or(query.get("from")).unwrap_or("earliest") {
+        let (mut offsets, spec) = match resume_cursor.or(query.get("from")).unwrap_or("earliest") {
             "earliest" => (Offsets::new(), OffsetSpec::Earliest),
             "latest" => (Offsets::new(), OffsetSpec::LatestCommitted),
             text => (cursor::parse(&topic, text)?, OffsetSpec::Earliest),
@@ -167,7 +171,7 @@ impl Reader {
     }
 
     pub fn cursor(&self) -> String {
-        cursor::print(&self.topic, &self.offsets)
+        cursor::encode(&self.topic, &self.offsets)
     }
 
     /// The next records. An unavailable partition is reported only if no partition has any.
@@ -177,32 +181,32 @@ impl Reader {
             let before = self.offsets.clone();
             page.error = self.refresh(OffsetSpec::Earliest).await.err();
             if !self.offsets.is_empty() {
-                self.round(&mut page, fetch_wait).await;
+                self.fetch_round(&mut page, fetch_wait).await;
             }
             let was_queued = std::mem::take(&mut page.was_queued);
             let is_unfinished = std::mem::take(&mut page.is_behind) || was_queued || page.error.is_some();
-            let left = if is_unfinished { wait.max(UNAVAILABLE_TIMEOUT) } else { wait }
+            let remaining = if is_unfinished { wait.max(UNAVAILABLE_TIMEOUT) } else { wait }
                 .saturating_sub(started.elapsed());
             match page.error.take() {
                 Some(error) if !is_transient(&error) => return Err(error),
                 _ if !page.records.is_empty() => return Ok(page),
-                Some(error) if left.is_zero() || error.status == 429 => {
+                Some(error) if remaining.is_zero() || error.status == 429 => {
                     return if page.skipped == 0 { Err(error) } else { Ok(page) };
                 }
-                None if left.is_zero() && was_queued && page.skipped == 0 => {
-                    return Err(FETCHES.reject(Shortage::Exhausted(FETCHES.name)).into());
+                None if remaining.is_zero() && was_queued && page.skipped == 0 => {
+                    return Err(FETCHES.reject(LimitError::Exhausted(FETCHES.name)).into());
                 }
-                None if left.is_zero() => return Ok(page),
+                None if remaining.is_zero() => return Ok(page),
                 Some(_) => tokio::time::sleep(RETRY_BACKOFF).await,
                 None => {}
             }
-            fetch_wait = if self.offsets == before { left.min(FETCH_WAIT) } else { Duration::ZERO };
+            fetch_wait = if self.offsets == before { remaining.min(FETCH_WAIT) } else { Duration::ZERO };
         }
     }
 
     /// Fetches from all leaders. It starts at a random partition, so that a busy one does not starve the
     /// others.
-    async fn round(&mut self, page: &mut Page, wait: Duration) {
+    async fn fetch_round(&mut self, page: &mut Page, wait: Duration) {
         let mut positions: Vec<(i32, i64)> = self.offsets.clone().into_iter().collect();
         positions.rotate_left(broker_runtime::random_bits() as usize % self.offsets.len());
         let mut by_leader: BTreeMap<i32, LeaderFetch> = BTreeMap::new();
@@ -224,7 +228,7 @@ impl Reader {
         while let Some((leader, outcome)) = next {
             pending.retain(|other| *other != leader);
             fetched.extend(outcome.map_err(|error| page.fail(error.into())).into_iter().flatten());
-            if !wait.is_zero() && fetched.iter().any(|data: &Fetched| !data.batches.is_empty()) {
+            if !wait.is_zero() && fetched.iter().any(|data: &FetchedBatches| !data.batches.is_empty()) {
                 break;
             }
             next = tokio::time::timeout(STRAGGLER_TIMEOUT, fetches.next()).await.unwrap_or_else(|_| {
@@ -240,13 +244,13 @@ impl Reader {
         }
         fetched.sort_by_key(|data| (data.partition < positions[0].0, data.partition));
         for data in fetched {
-            if let Err(error) = self.take(data, page).await {
+            if let Err(error) = self.append_records(data, page).await {
                 page.fail(error);
             }
         }
     }
 
-    async fn take(&mut self, mut data: Fetched, page: &mut Page) -> Result<(), Response> {
+    async fn append_records(&mut self, mut data: FetchedBatches, page: &mut Page) -> Result<(), Response> {
         let (name, partition) = (&self.topic.name, data.partition);
         let Some(next) = self.offsets.get_mut(&partition) else { return Ok(()) };
         match data.error {
@@ -272,18 +276,18 @@ impl Reader {
             code if code.is_retriable() => {
                 return Err(Response::error(503, format!("{name}-{partition}: {}", code.message())));
             }
-            code => return Err(ClientError::Refused { what: String::new(), code, message: None }.into()),
+            code => return Err(ClientError::Rejected { action: String::new(), code, message: None }.into()),
         }
-        let decodes = self.query.flag("decode");
+        let should_decode = self.query.flag("decode");
         let corrupt = |error: BatchError| Response::error(500, format!("{name}-{partition}: {error}"));
-        for batch in iter_batches(&data.batches).tolerate_cut_tail() {
+        for batch in iter_batches(&data.batches).allow_truncated_tail() {
             let batch = batch.and_then(|batch| batch.checked()).map_err(corrupt)?;
-            let (room, mut bytes) = (self.limit - page.records.len(), page.bytes);
-            if room == 0 || bytes >= PAGE_BYTES {
+            let (records_left, mut bytes) = (self.limit - page.records.len(), page.bytes);
+            if records_left == 0 || bytes >= PAGE_BYTES {
                 break;
             }
-            if !data.aborted.has(&batch) && !batch.is_control() {
-                let (payload, from) = match Payload::of(&batch) {
+            if !data.aborted.is_aborted(&batch) && !batch.is_control() {
+                let (payload, from) = match Payload::decompress(&batch) {
                     Ok(payload) => (payload, *next),
                     Err(PayloadError::Corrupt(error)) => return Err(corrupt(error)),
                     Err(PayloadError::Memory(shortage)) => {
@@ -295,21 +299,23 @@ impl Reader {
                     }
                 };
                 let mut unread = RecordIter::new(&batch, &payload)
-                    .filter(|it| !it.as_ref().is_ok_and(|record| record.offset < from))
+                    .filter(|item| !item.as_ref().is_ok_and(|record| record.offset < from))
                     .peekable();
                 let mut records = Vec::new();
-                while let Some(record) = unread.next_if(|_| records.len() < room && bytes < PAGE_BYTES) {
+                while let Some(record) =
+                    unread.next_if(|_| records.len() < records_left && bytes < PAGE_BYTES)
+                {
                     records.push(record.inspect(|record| bytes += record.size).map_err(corrupt)?);
                 }
                 let (schemas, mut decoded) = (&self.context.proxy.admin.schemas, Vec::new().into_iter());
                 for (index, record) in records.iter().enumerate() {
-                    if decodes && page.bytes >= PAGE_BYTES {
+                    if should_decode && page.bytes >= PAGE_BYTES {
                         page.is_behind = true;
                         return Ok(());
                     }
-                    if decodes && decoded.len() == 0 {
+                    if should_decode && decoded.len() == 0 {
                         decoded = schemas
-                            .decode_some(&self.context.caller, name, &records[index..])
+                            .decode_prefix(&self.context.caller, name, &records[index..])
                             .await
                             .into_iter();
                     }
@@ -350,10 +356,10 @@ fn member(name: &str, bytes: Option<&[u8]>) -> String {
 /// An upper bound on the size of [`record_json`].
 fn json_bytes(record: &Record<'_>, decoded: &[Option<Decoded>; 2]) -> usize {
     let size = |bytes: Option<&[u8]>| bytes.map_or(0, limits::json_bytes);
-    let part = |(part, decoded): (Part, &Option<Decoded>)| match decoded.as_ref().map(|it| &it.json) {
+    let part = |(part, decoded): (Part, &Option<Decoded>)| match decoded.as_ref().map(|item| &item.json) {
         Some(Ok(text)) => text.len(),
-        Some(Err(error)) => size(part.of(record)) + size(Some(error.message.as_bytes())),
-        None => size(part.of(record)),
+        Some(Err(error)) => size(part.get(record)) + size(Some(error.message.as_bytes())),
+        None => size(part.get(record)),
     };
     let headers = record.headers.clone().map(|header| 40 + size(Some(header.key)) + size(header.value));
     256 + Part::BOTH.into_iter().zip(decoded).map(part).sum::<usize>() + headers.sum::<usize>()
@@ -367,8 +373,8 @@ fn record_json(
     let mut json =
         format!(r#"{{"partition":{partition},"offset":{},"timestamp":{},"#, record.offset, record.timestamp);
     for (part, decoded) in Part::BOTH.into_iter().zip(decoded) {
-        let (name, raw) = (part.name(), || member(part.name(), part.of(record)));
-        let _ = match decoded.map(|it| (it.id, it.json)) {
+        let (name, raw) = (part.name(), || member(part.name(), part.get(record)));
+        let _ = match decoded.map(|item| (item.id, item.json)) {
             None => write!(json, "{},", raw()),
             Some((SchemaId::Number(id), Ok(text))) => {
                 write!(json, r#""{name}":{text},"{name}_schema_id":{id},"#)

@@ -12,7 +12,7 @@ use crate::guard;
 use crate::http::{Reply, Request, Response};
 
 /// Handles a request to the proxy's port.
-pub async fn answer(proxy: Rc<Proxy>, request: Request) -> Reply {
+pub async fn handle(proxy: Rc<Proxy>, request: Request) -> Reply {
     let (admin, path) = (proxy.admin, request.path.clone());
     let (path, wants_events) = (Request::segments(&path), plain_consume::wants_events(&request));
     let last_event_id =
@@ -25,15 +25,15 @@ pub async fn answer(proxy: Rc<Proxy>, request: Request) -> Reply {
             let handler = route(&context, request, path).map(|outcome| outcome.unwrap_or_else(Reply::from));
             admin.throttles.run(&context.caller, handler.boxed_local()).await
         }
-        Err(refusal) => refusal.into(),
+        Err(rejection) => rejection.into(),
     };
     let response = match path.first() {
         Some(&"v1") if wants_events && reader::is_transient(&response) => {
             plain_consume::failed_stream(&response, last_event_id.as_deref())
         }
         Some(&"v1") => response.into_plain(),
-        Some(&"v3") => response.into_coded(),
-        _ => Response { content_type: "application/vnd.kafka.v2+json", ..response.into_coded() },
+        Some(&"v3") => response.into_confluent(),
+        _ => Response { content_type: "application/vnd.kafka.v2+json", ..response.into_confluent() },
     };
     Reply { response, stream }
 }

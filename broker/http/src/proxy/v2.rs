@@ -39,8 +39,8 @@ pub async fn produce(
     let topic = context.writable_topic(name).await?;
     super::producer::check_partition(&topic, partition.unwrap_or(0))?;
     let text = request.body.read_all().await?;
-    let (others, texts) = v2_body::split(&text);
-    let body = schema_fields(&others, texts.len()).await?;
+    let (envelope, texts) = v2_body::split(&text);
+    let body = schema_fields(&envelope, texts.len()).await?;
     NewRecord::reserve(texts.len(), NewRecord::OVERHEAD_BYTES).await?;
     let mut records = Vec::with_capacity(texts.len());
     for text in texts {
@@ -56,7 +56,7 @@ pub async fn produce(
                 continue;
             }
             _ => {
-                return Err(Response::coded(
+                return Err(Response::confluent_error(
                     42201 + part as u32,
                     &format!("the request needs {text_key} or {id_key}"),
                 ));
@@ -64,7 +64,11 @@ pub async fn produce(
         };
         let version = context.schema(&part.subject(name), choice).await;
         let version = version.map_err(|error| {
-            if matches!(error.status, 404 | 422) { Response::coded(42205, &error.message()) } else { error }
+            if matches!(error.status, 404 | 422) {
+                Response::confluent_error(42205, &error.message())
+            } else {
+                error
+            }
         })?;
         context.encode(&version, Operation::EncodeStandard, part, &mut records).await?;
         response[id_key] = version.id.into();
@@ -90,10 +94,10 @@ pub async fn produce(
 async fn schema_fields(text: &[u8], records: usize) -> Result<Json, Response> {
     let (body, _memory) = parse_json(text).await?;
     check_count(body.get("records").and_then(Json::as_array).map_or(0, |_| records))?;
-    let is_kept = |(key, value): &&(String, Json)| {
+    let is_schema_field = |(key, value): &&(String, Json)| {
         SCHEMA_FIELDS.contains(&&**key) && !matches!(value, Json::Array(_) | Json::Object(_))
     };
-    Ok(Json::Object(body.members().iter().filter(is_kept).cloned().collect()))
+    Ok(Json::Object(body.members().iter().filter(is_schema_field).cloned().collect()))
 }
 
 async fn parse_record(text: &[u8], is_binary: bool, partition: Option<i32>) -> Result<NewRecord, Response> {
@@ -104,7 +108,7 @@ async fn parse_record(text: &[u8], is_binary: bool, partition: Option<i32>) -> R
         return Err(Response::error(422, "each record must be an object with only key, value and partition"));
     }
     let bytes = |key| {
-        json.given(key)
+        json.get_non_null(key)
             .map(|data| if is_binary { base64(data) } else { Ok(data.to_string().into()) })
             .transpose()
     };

@@ -8,35 +8,35 @@ use super::context::RECORDS_MAX;
 /// Returns the body with an emptied `records` array, and the text of that array's elements, up to one more
 /// than the limit.
 pub fn split(body: &[u8]) -> (Vec<u8>, Vec<&[u8]>) {
-    let (mut others, mut records, mut scanner) = (Vec::new(), Vec::new(), Scanner::default());
+    let (mut envelope, mut records, mut scanner) = (Vec::new(), Vec::new(), Scanner::default());
     // `start` is the first byte that is in neither result yet. `member_start` follows the last bracket or
     // comma of the outer object.
     let (mut start, mut member_start) = (0, 0);
     let (mut depth, mut is_in_records) = (0, false);
-    for (at, &byte) in body.iter().enumerate().filter(|(_, byte)| scanner.is_structural(**byte)) {
+    for (index, &byte) in body.iter().enumerate().filter(|(_, byte)| scanner.is_structural(**byte)) {
         depth += i64::from(matches!(byte, b'{' | b'['));
         match (depth, byte) {
-            (1, b'{' | b',') => member_start = at + 1,
-            (2, b'[') if is_records_key(&body[std::mem::replace(&mut member_start, at)..at]) => {
-                others.extend(&body[start..=at]);
-                (start, is_in_records) = (at + 1, true);
+            (1, b'{' | b',') => member_start = index + 1,
+            (2, b'[') if is_records_key(&body[std::mem::replace(&mut member_start, index)..index]) => {
+                envelope.extend(&body[start..=index]);
+                (start, is_in_records) = (index + 1, true);
                 records.clear();
             }
             (2, b',' | b']') if is_in_records => {
                 let is_empty_array =
-                    byte == b']' && records.is_empty() && body[start..at].trim_ascii().is_empty();
+                    byte == b']' && records.is_empty() && body[start..index].trim_ascii().is_empty();
                 if !is_empty_array && records.len() <= RECORDS_MAX {
-                    records.push(&body[start..at]);
+                    records.push(&body[start..index]);
                 }
                 is_in_records = byte == b',';
-                start = at + usize::from(is_in_records);
+                start = index + usize::from(is_in_records);
             }
             _ => {}
         }
         depth -= i64::from(matches!(byte, b'}' | b']'));
     }
-    others.extend(&body[start..]);
-    (others, records)
+    envelope.extend(&body[start..]);
+    (envelope, records)
 }
 
 fn is_records_key(text: &[u8]) -> bool {
@@ -53,8 +53,8 @@ mod tests {
 
     /// The records of a body; `None` if the envelope or any record is invalid.
     fn records(body: &[u8]) -> Option<Vec<Json>> {
-        let (others, records) = split(body);
-        let has_array = Json::parse(&others).ok()?.get("records").and_then(Json::as_array).is_some();
+        let (envelope, records) = split(body);
+        let has_array = Json::parse(&envelope).ok()?.get("records").and_then(Json::as_array).is_some();
         let records = records.into_iter().map(|text| Json::parse(text).ok()).collect::<Option<_>>()?;
         Some(if has_array { records } else { Vec::new() })
     }
@@ -64,11 +64,11 @@ mod tests {
         let body =
             br#"{"a":[1,{"records":[2]}], "records" : [ {"value":["],\"",{}]}, 3 ,[4]],"b":"[", "c":[]}"#;
         assert_eq!(split(body).1.len(), 3);
-        for (at, copies) in (0..body.len()).flat_map(|at| [(at, 0), (at, 2)]) {
-            let changed = [&body[..at], &body[at..=at].repeat(copies), &body[at + 1..]].concat();
-            let whole = Json::parse(&changed).ok();
+        for (index, copies) in (0..body.len()).flat_map(|index| [(index, 0), (index, 2)]) {
+            let changed = [&body[..index], &body[index..=index].repeat(copies), &body[index + 1..]].concat();
+            let parsed = Json::parse(&changed).ok();
             let expected =
-                whole.map(|it| it.get("records").and_then(Json::as_array).unwrap_or_default().to_vec());
+                parsed.map(|json| json.get("records").and_then(Json::as_array).unwrap_or_default().to_vec());
             assert_eq!(records(&changed), expected, "{}", changed.escape_ascii());
         }
     }

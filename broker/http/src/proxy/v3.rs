@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::context::{Context, SchemaChoice, base64, integer, parse_json};
 use super::producer::NewRecord;
-use crate::body::{self, Received};
+use crate::body::{self, BodyBuffer};
 use crate::http::{Reply, Request, Response};
 use crate::limits::account;
 use crate::schema_store::Operation;
@@ -65,7 +65,7 @@ struct Upload {
     cluster_id: String,
     topic: String,
     splitter: Splitter,
-    received: Received,
+    buffer: BodyBuffer,
 }
 
 /// `POST /v3/clusters/CLUSTER/topics/TOPIC/records`
@@ -77,12 +77,12 @@ pub async fn produce(
 ) -> Result<Reply, Response> {
     context.writable_topic(topic).await?;
     let (context, cluster_id, topic) = (context.clone(), cluster_id.to_owned(), topic.to_owned());
-    let (splitter, received) = (Splitter::default(), Received::new(&request.body));
-    let mut upload = Upload { context, request, cluster_id, topic, splitter, received };
+    let (splitter, buffer) = (Splitter::default(), BodyBuffer::new(&request.body));
+    let mut upload = Upload { context, request, cluster_id, topic, splitter, buffer };
     // A non-streaming client may not read the response until it has sent the whole request.
     if (account::FREE_BYTES..=body::BYTES_MAX).contains(&upload.request.body.known_length()) {
         let deadline = Instant::now() + body::TIMEOUT;
-        while upload.received.read_chunk(&mut upload.request.body, deadline).await? {}
+        while upload.buffer.read_chunk(&mut upload.request.body, deadline).await? {}
     }
     // Reading before the response begins unblocks a client that waits for "100 Continue".
     let first = upload.next().await?.ok_or_else(|| Response::error(422, "the request has no records"))?;
@@ -99,7 +99,7 @@ pub async fn produce(
 
 fn line(outcome: Result<Value, Response>) -> String {
     let json = outcome.map_or_else(
-        |error| String::from_utf8_lossy(&error.into_coded().body).trim_end().to_owned(),
+        |error| String::from_utf8_lossy(&error.into_confluent().body).trim_end().to_owned(),
         |json| json.to_string(),
     );
     json + "\r\n"
@@ -121,7 +121,7 @@ impl Upload {
     async fn next(&mut self) -> Result<Option<String>, Response> {
         let objects = self.read().await?;
         let Some(last) = objects.last() else { return Ok(None) };
-        let text = self.received.take(last.end).await?;
+        let text = self.buffer.take(last.end).await?;
         account::reserve(OBJECT_BYTES * objects.len()).await?;
         self.context.readmit(&self.request).await?;
         let (topic, mut records, mut outcomes) =
@@ -151,18 +151,18 @@ impl Upload {
     async fn read(&mut self) -> Result<Vec<Range<usize>>, Response> {
         let mut deadline = Instant::now() + IDLE_TIMEOUT;
         loop {
-            let objects = self.splitter.split(self.received.bytes());
+            let objects = self.splitter.split(self.buffer.bytes());
             if !objects.is_empty() {
                 return Ok(objects);
             }
             if self.splitter.depth > 0 {
                 deadline = deadline.min(Instant::now() + body::TIMEOUT);
             }
-            if self.received.bytes().len() > body::BYTES_MAX {
+            if self.buffer.bytes().len() > body::BYTES_MAX {
                 return Err(body::too_large().into());
             }
-            if !self.received.read_chunk(&mut self.request.body, deadline).await? {
-                return if self.received.bytes().trim_ascii().is_empty() {
+            if !self.buffer.read_chunk(&mut self.request.body, deadline).await? {
+                return if self.buffer.bytes().trim_ascii().is_empty() {
                     Ok(Vec::new())
                 } else {
                     Err(invalid("the body does not end with a complete JSON object"))
@@ -174,7 +174,7 @@ impl Upload {
     async fn prepare(&self, object: &[u8]) -> Result<(NewRecord, Value), Response> {
         let (json, _memory) = parse_json(object).await?;
         check_fields(&json, &["partition_id", "headers", "key", "value", "timestamp"])?;
-        let (timestamp, time) = timestamp(json.given("timestamp"))
+        let (timestamp, time) = timestamp(json.get_non_null("timestamp"))
             .ok_or_else(|| invalid("timestamp must be an RFC 3339 time from 1970 on"))?;
         let mut record = NewRecord {
             partition: integer(&json, "partition_id")?,
@@ -182,7 +182,7 @@ impl Upload {
             ..NewRecord::default()
         };
         for header in json
-            .given("headers")
+            .get_non_null("headers")
             .map_or(Some(&[][..]), Json::as_array)
             .ok_or_else(|| invalid("headers must be an array"))?
         {
@@ -190,12 +190,12 @@ impl Upload {
                 .get("name")
                 .and_then(Json::as_str)
                 .ok_or_else(|| invalid("each header needs a name"))?;
-            record.headers.push((name.to_owned(), header.given("value").map(base64).transpose()?));
+            record.headers.push((name.to_owned(), header.get_non_null("value").map(base64).transpose()?));
         }
         let mut response = json!({ "error_code": 200, "cluster_id": self.cluster_id, "topic_name": self.topic, "timestamp": time });
         for (part, slot) in [(Part::Key, &mut record.key), (Part::Value, &mut record.value)] {
-            if let Some(given) = json.given(part.name()) {
-                (*slot, response[part.name()]) = self.serialize(part, given).await?;
+            if let Some(field) = json.get_non_null(part.name()) {
+                (*slot, response[part.name()]) = self.serialize(part, field).await?;
                 response[part.name()]["size"] = slot.as_ref().map_or(0, Vec::len).into();
             }
         }
@@ -203,16 +203,18 @@ impl Upload {
         Ok((record, response))
     }
 
-    async fn serialize(&self, part: Part, given: &Json) -> Result<(Option<Vec<u8>>, Value), Response> {
+    async fn serialize(&self, part: Part, field: &Json) -> Result<(Option<Vec<u8>>, Value), Response> {
         const SCHEMA_FIELDS: [&str; 5] =
             ["subject", "subject_name_strategy", "schema_id", "schema_version", "schema"];
-        check_fields(given, &[&["type", "data"][..], &SCHEMA_FIELDS].concat())?;
+        check_fields(field, &[&["type", "data"][..], &SCHEMA_FIELDS].concat())?;
         let (kind, data) = (
-            given.get("type").and_then(Json::as_str).unwrap_or_default().to_uppercase(),
-            given.given("data"),
+            field.get("type").and_then(Json::as_str).unwrap_or_default().to_uppercase(),
+            field.get_non_null("data"),
         );
         let bytes = match &*kind {
-            "BINARY" | "STRING" | "JSON" if SCHEMA_FIELDS.iter().any(|key| given.given(key).is_some()) => {
+            "BINARY" | "STRING" | "JSON"
+                if SCHEMA_FIELDS.iter().any(|key| field.get_non_null(key).is_some()) =>
+            {
                 return Err(invalid(format!("type {kind} cannot have a schema")));
             }
             "BINARY" => data.map(base64).transpose()?,
@@ -221,7 +223,7 @@ impl Upload {
                 .transpose()?,
             "JSON" => data.map(|data| data.to_string().into()),
             "AVRO" | "PROTOBUF" | "JSONSCHEMA" | "" => {
-                return self.encode(part, given, kind.trim_end_matches("SCHEMA")).await;
+                return self.encode(part, field, kind.trim_end_matches("SCHEMA")).await;
             }
             _ => return Err(invalid("type must be BINARY, STRING, JSON, AVRO, PROTOBUF or JSONSCHEMA")),
         };
@@ -231,21 +233,21 @@ impl Upload {
     async fn encode(
         &self,
         part: Part,
-        given: &Json,
+        field: &Json,
         kind: &str,
     ) -> Result<(Option<Vec<u8>>, Value), Response> {
         let choice = match (
-            integer(given, "schema_id")?,
-            integer(given, "schema_version")?,
-            given.get("schema").and_then(Json::as_str),
+            integer(field, "schema_id")?,
+            integer(field, "schema_version")?,
+            field.get("schema").and_then(Json::as_str),
         ) {
             (Some(id), None, None) => SchemaChoice::Id(id),
             (None, number, None) => SchemaChoice::Version(number.map_or(Selector::Latest, Selector::Number)),
             (None, None, Some(text)) => SchemaChoice::Text(kind, text),
             _ => return Err(invalid("only one of schema_id, schema_version and schema is allowed")),
         };
-        let version = self.context.schema(&self.subject(part, given, &choice).await?, choice).await?;
-        let texts = given.given("data").map(|data| data.to_string().into()).into_iter().collect();
+        let version = self.context.schema(&self.subject(part, field, &choice).await?, choice).await?;
+        let texts = field.get_non_null("data").map(|data| data.to_string().into()).into_iter().collect();
         let encoded = self
             .context
             .proxy
@@ -266,8 +268,8 @@ impl Upload {
         ))
     }
 
-    async fn subject(&self, part: Part, given: &Json, choice: &SchemaChoice<'_>) -> Result<String, Response> {
-        let text = |key| given.get(key).and_then(Json::as_str);
+    async fn subject(&self, part: Part, field: &Json, choice: &SchemaChoice<'_>) -> Result<String, Response> {
+        let text = |key| field.get(key).and_then(Json::as_str);
         match (text("subject"), text("subject_name_strategy"), choice) {
             (Some(subject), ..) => Ok(subject.to_owned()),
             (_, None | Some("TOPIC_NAME"), _) | (.., SchemaChoice::Id(_)) => Ok(part.subject(&self.topic)),
@@ -289,8 +291,8 @@ impl Upload {
 }
 
 /// Returns the given time, or else the current one, in ms since the epoch and as RFC 3339 text.
-fn timestamp(given: Option<&Json>) -> Option<(i64, String)> {
-    let ms = match given {
+fn timestamp(field: Option<&Json>) -> Option<(i64, String)> {
+    let ms = match field {
         Some(text) => {
             (OffsetDateTime::parse(text.as_str()?, &Rfc3339).ok()?.unix_timestamp_nanos() / 1_000_000) as i64
         }

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use coord::security::{Operation, ResourceType};
-use schemas::registry::{Deleted, Error, Selector, Version, subject};
+use schemas::registry::{DeletedFilter, Error, Selector, Version, subject};
 use serde_json::Value;
 
 use crate::access::Caller;
 use crate::http::{Query, Response};
 use crate::state::Admin;
 
-pub type Outcome = Result<Value, Response>;
+pub type HandlerResult = Result<Value, Response>;
 
 impl From<Error> for Response {
     fn from(error: Error) -> Response {
-        Response::coded(error.code as u32, &error.message)
+        Response::confluent_error(error.code as u32, &error.message)
     }
 }
 
@@ -36,7 +36,7 @@ impl Call<'_> {
     /// describe it.
     pub fn subject(&self, name: &str) -> String {
         let subject = self.qualify(name);
-        if self.caller.sees_subject(&subject) {
+        if self.caller.may_describe_subject(&subject) {
             self.admin.schemas.read(|state| state.resolve_alias(&subject))
         } else {
             subject
@@ -48,11 +48,11 @@ impl Call<'_> {
         self.caller.require(operation, ResourceType::Topic, subject::topic_of(subject))
     }
 
-    pub fn deleted(&self) -> Deleted {
+    pub fn deleted(&self) -> DeletedFilter {
         match (self.query.flag("deletedOnly"), self.query.flag("deleted")) {
-            (true, _) => Deleted::Only,
-            (_, true) => Deleted::Included,
-            _ => Deleted::Hidden,
+            (true, _) => DeletedFilter::Only,
+            (_, true) => DeletedFilter::Included,
+            _ => DeletedFilter::Hidden,
         }
     }
 
@@ -61,7 +61,7 @@ impl Call<'_> {
         &self,
         subject: &str,
         selector: Selector,
-        deleted: Deleted,
+        deleted: DeletedFilter,
     ) -> Result<Arc<Version>, Response> {
         let found = self.admin.schemas.read(|state| state.version(subject, selector, deleted).cloned());
         if !found.as_ref().is_ok_and(|version| self.admin.schemas.is_readable(self.caller, version)) {
@@ -77,7 +77,7 @@ impl Call<'_> {
     }
 
     /// Deduplicates a sorted list and returns the requested page.
-    pub fn page(&self, mut items: Vec<Value>) -> Outcome {
+    pub fn page(&self, mut items: Vec<Value>) -> HandlerResult {
         let (offset, limit) = self.window()?;
         items.dedup();
         Ok(items.into_iter().skip(offset).take(limit).collect())
@@ -87,5 +87,5 @@ impl Call<'_> {
 /// The latest version of a subject, or of its alias target, if the caller may read it.
 pub fn latest_version(admin: &Admin, caller: &Caller, name: &str) -> Result<Arc<Version>, Response> {
     let call = Call { admin, caller, query: &Query::default(), context: "" };
-    call.version(&call.subject(name), Selector::Latest, Deleted::Hidden)
+    call.version(&call.subject(name), Selector::Latest, DeletedFilter::Hidden)
 }

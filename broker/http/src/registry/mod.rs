@@ -17,4 +17,4 @@ mod validation;
 pub(crate) use call::Call;
 pub use call::latest_version;
 pub use routes::{boxed_route, is_change};
-pub(crate) use service::{answer, keep_current, serve_shards};
+pub(crate) use service::{handle, keep_current, serve_shards};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use coord::security::Operation::Describe;
 use protocol::records::SchemaId;
 use schemas::Format;
-use schemas::registry::{Code, Deleted, Selector, Version, subject};
+use schemas::registry::{Code, DeletedFilter, Selector, Version, subject};
 use serde_json::{Value, json};
 
-use super::call::{Call, Outcome};
+use super::call::{Call, HandlerResult};
 use super::strict_clients;
 use crate::http::{Reply, Response};
 use crate::limits::account;
@@ -24,15 +24,15 @@ const PIECE_BYTES: usize = 1 << 10;
 fn pieces(version: Arc<Version>, is_strict: bool) -> impl Iterator<Item = String> {
     let mut json = version.to_json();
     json.as_object_mut().and_then(|members| members.remove("schema"));
-    let mut others = json.to_string();
+    let mut other_fields = json.to_string();
     if is_strict {
-        others = String::from_utf8_lossy(&strict_clients::with_only(
-            others.as_bytes(),
-            strict_clients::OF_VERSION,
+        other_fields = String::from_utf8_lossy(&strict_clients::retain_fields(
+            other_fields.as_bytes(),
+            strict_clients::VERSION_FIELDS,
         ))
         .into();
     }
-    let head = split(format!(r#"{},"schema":""#, &others[..others.len() - 1]), String::as_str);
+    let head = split(format!(r#"{},"schema":""#, &other_fields[..other_fields.len() - 1]), String::as_str);
     let text = split(version, |version| &version.schema.text).map(|piece| {
         let quoted = schemas::json::quoted(&piece);
         quoted[1..quoted.len() - 1].to_owned()
@@ -53,19 +53,19 @@ fn split<T>(owner: T, text: fn(&T) -> &str) -> impl Iterator<Item = String> {
 
 impl Call<'_> {
     /// Renders a version, with its schema in the requested `format`.
-    pub(super) async fn show(&self, version: &Version) -> Outcome {
-        self.show_as(version, self.query.get("format")).await
+    pub(super) async fn render(&self, version: &Version) -> HandlerResult {
+        self.render_as(version, self.query.get("format")).await
     }
 
     /// The response to a registration. Clients cache its schema in place of their own, so a descriptor gets a
     /// descriptor.
-    pub(super) async fn show_registered(&self, version: &Version, body: &Value) -> Outcome {
+    pub(super) async fn render_registered(&self, version: &Version, body: &Value) -> HandlerResult {
         let is_descriptor = |text: &str| !text.is_empty() && version.schema.format.is_descriptor(text);
         let default = body["schema"].as_str().is_some_and(is_descriptor).then_some("serialized");
-        self.show_as(version, self.query.get("format").or(default)).await
+        self.render_as(version, self.query.get("format").or(default)).await
     }
 
-    async fn show_as(&self, version: &Version, format: Option<&str>) -> Outcome {
+    async fn render_as(&self, version: &Version, format: Option<&str>) -> HandlerResult {
         let (mut json, store) = (version.to_json(), &self.admin.schemas);
         let operation = match (version.schema.format, format) {
             (Format::Protobuf, Some("serialized")) => Operation::Serialize,
@@ -84,9 +84,9 @@ impl Call<'_> {
         Ok(self.admin.schemas.find(self.caller, id, &self.named_subject()).await?)
     }
 
-    pub(super) async fn by_id(&self, id: SchemaId) -> Outcome {
+    pub(super) async fn by_id(&self, id: SchemaId) -> HandlerResult {
         let version = self.find(id).await?;
-        let mut json = self.show(&version).await?;
+        let mut json = self.render(&version).await?;
         if self.query.flag("fetchMaxId") {
             self.admin.schemas.sync(Freshness::Current).await?;
             json["maxId"] = self.admin.schemas.read(|state| state.last_used_id(version.context())).into();
@@ -95,11 +95,11 @@ impl Call<'_> {
     }
 
     /// Lists the uses of a schema. `list` is `subjects`, `versions` or `ids`.
-    pub(super) async fn uses_of(&self, id: SchemaId, list: &str) -> Outcome {
+    pub(super) async fn uses_of(&self, id: SchemaId, list: &str) -> HandlerResult {
         let (store, subject) = (&self.admin.schemas, self.named_subject());
         store.sync(Freshness::Current).await?;
         store.find(self.caller, id, &subject).await?;
-        let versions = store.versions(id, &subject).into_iter().filter(|version| self.lists(version));
+        let versions = store.versions(id, &subject).into_iter().filter(|version| self.is_listed(version));
         let items = versions.map(|version| match list {
             "subjects" => json!(*version.subject),
             "versions" => json!({ "subject": *version.subject, "version": version.number }),
@@ -108,29 +108,32 @@ impl Call<'_> {
         self.page(items.collect())
     }
 
-    fn lists(&self, version: &Version) -> bool {
-        self.deleted().admits(version) && self.caller.sees_subject(&version.subject)
+    fn is_listed(&self, version: &Version) -> bool {
+        self.deleted().admits(version) && self.caller.may_describe_subject(&version.subject)
     }
 
     /// The versions that `subjectPrefix` selects.
     fn selected(&self, default: &str) -> Vec<Arc<Version>> {
-        let given = self.query.given("subjectPrefix").unwrap_or(default);
-        let (in_all, prefix) = (given.strip_prefix(subject::ALL_CONTEXTS), self.qualify(given));
-        let is_selected = |version: &&Arc<Version>| match in_all {
+        let requested = self.query.get_raw("subjectPrefix").unwrap_or(default);
+        let (all_contexts_prefix, prefix) =
+            (requested.strip_prefix(subject::ALL_CONTEXTS), self.qualify(requested));
+        let is_selected = |version: &&Arc<Version>| match all_contexts_prefix {
             Some(name) => subject::split(&version.subject).1.starts_with(name),
             None => version.context() == subject::context_of(&prefix),
         };
         self.admin.schemas.read(|state| {
-            let candidates = state.with_prefix(if in_all.is_some() { self.context } else { &prefix });
-            candidates.filter(is_selected).filter(|version| self.lists(version)).cloned().collect()
+            let candidates =
+                state.with_prefix(if all_contexts_prefix.is_some() { self.context } else { &prefix });
+            candidates.filter(is_selected).filter(|version| self.is_listed(version)).cloned().collect()
         })
     }
 
-    pub(super) fn list_subjects(&self) -> Outcome {
+    pub(super) fn list_subjects(&self) -> HandlerResult {
         let mut versions = self.selected(subject::ALL_CONTEXTS);
-        if self.deleted() == Deleted::Only {
+        if self.deleted() == DeletedFilter::Only {
             self.admin.schemas.read(|state| {
-                versions.retain(|it| state.versions_of(&it.subject, Deleted::Hidden).next().is_none())
+                versions
+                    .retain(|entry| state.versions_of(&entry.subject, DeletedFilter::Hidden).next().is_none())
             });
         }
         // `page` would do this too, but only after a name is copied for each version.
@@ -141,46 +144,52 @@ impl Call<'_> {
     pub(super) fn list_schemas(&self, is_strict: bool) -> Result<Reply, Response> {
         let (versions, (offset, limit), latest_only) =
             (self.selected(""), self.window()?, self.query.flag("latestOnly"));
-        let shown = versions.chunk_by(|a, b| latest_only && a.subject == b.subject).filter_map(<[_]>::last);
-        let shown: Vec<_> = shown.skip(offset).take(limit.min(SCHEMAS_MAX)).cloned().collect();
-        if shown.iter().map(|version| version.memory_bytes()).sum::<usize>() < STREAM_BYTES_MIN {
+        let page = versions.chunk_by(|a, b| latest_only && a.subject == b.subject).filter_map(<[_]>::last);
+        let page: Vec<_> = page.skip(offset).take(limit.min(SCHEMAS_MAX)).cloned().collect();
+        if page.iter().map(|version| version.memory_bytes()).sum::<usize>() < STREAM_BYTES_MIN {
             return Ok(
-                Response::json(&shown.iter().map(|version| version.to_json()).collect::<Value>()).into()
+                Response::json(&page.iter().map(|version| version.to_json()).collect::<Value>()).into()
             );
         }
         // A reader holds a copy of one version's other fields. Once the status is sent, a charge must not
         // fail.
-        let largest = shown.iter().map(|version| version.memory_bytes() - version.schema.text.len()).max();
+        let largest = page.iter().map(|version| version.memory_bytes() - version.schema.text.len()).max();
         let memory = account::take(largest.filter(|bytes| *bytes > account::FREE_BYTES).unwrap_or(0))?;
         let element = move |(index, version)| {
-            let _kept = &memory;
+            let _charge = &memory;
             [if index == 0 { "[" } else { "," }.to_owned()].into_iter().chain(pieces(version, is_strict))
         };
-        let text = shown.into_iter().enumerate().flat_map(element).chain(["]\n".to_owned()]);
+        let text = page.into_iter().enumerate().flat_map(element).chain(["]\n".to_owned()]);
         Ok(Reply::streamed("application/json", text))
     }
 
-    pub(super) fn list_contexts(&self) -> Outcome {
+    pub(super) fn list_contexts(&self) -> HandlerResult {
         self.page(self.admin.schemas.read(|state| {
             let is_visible = |prefix: &str| {
                 prefix.is_empty()
                     || self.caller.may_on_cluster(Describe)
-                    || state.with_prefix(prefix).any(|version| self.caller.sees_subject(&version.subject))
+                    || state
+                        .with_prefix(prefix)
+                        .any(|version| self.caller.may_describe_subject(&version.subject))
             };
             state.contexts().filter(|(_, prefix)| is_visible(prefix)).map(|(name, _)| name.into()).collect()
         }))
     }
 
-    pub(super) fn versions(&self, subject: &str, deleted: Deleted) -> Vec<Arc<Version>> {
+    pub(super) fn versions(&self, subject: &str, deleted: DeletedFilter) -> Vec<Arc<Version>> {
         self.admin.schemas.read(|state| state.versions_of(subject, deleted).cloned().collect())
     }
 
-    pub(super) fn list_versions(&self, subject: &str) -> Outcome {
+    pub(super) fn list_versions(&self, subject: &str) -> HandlerResult {
         self.require(Describe, subject)?;
         self.version(
             subject,
             Selector::Latest,
-            if self.deleted() == Deleted::Hidden { Deleted::Hidden } else { Deleted::Included },
+            if self.deleted() == DeletedFilter::Hidden {
+                DeletedFilter::Hidden
+            } else {
+                DeletedFilter::Included
+            },
         )?;
         self.page(
             self.versions(subject, self.deleted()).iter().map(|version| version.number.into()).collect(),
@@ -200,19 +209,18 @@ impl Call<'_> {
             .versions(subject, self.deleted())
             .into_iter()
             .rfind(matches)
-            .ok_or_else(|| Code::SchemaNotFound.because("Schema not found"))?)
+            .ok_or_else(|| Code::SchemaNotFound.with_message("Schema not found"))?)
     }
 
-    pub(super) fn referrers(&self, subject: &str, selector: Selector) -> Outcome {
+    pub(super) fn referrers(&self, subject: &str, selector: Selector) -> HandlerResult {
         let version = self.version(
             subject,
             selector,
-            if selector == Selector::Latest { Deleted::Hidden } else { Deleted::Included },
+            if selector == Selector::Latest { DeletedFilter::Hidden } else { DeletedFilter::Included },
         )?;
-        let mut ids: Vec<i32> = self
-            .admin
-            .schemas
-            .read(|state| state.referrers_of(&version).filter(|it| self.lists(it)).map(|it| it.id).collect());
+        let mut ids: Vec<i32> = self.admin.schemas.read(|state| {
+            state.referrers_of(&version).filter(|entry| self.is_listed(entry)).map(|entry| entry.id).collect()
+        });
         ids.sort_unstable();
         self.page(ids.into_iter().map(Value::from).collect())
     }
@@ -225,26 +233,26 @@ impl Call<'_> {
         Ok(scope == self.context || self.query.flag("defaultToGlobal"))
     }
 
-    pub(super) fn config(&self, scope: &str) -> Outcome {
+    pub(super) fn config(&self, scope: &str) -> HandlerResult {
         let inherits = self.inherits(scope)?;
         let config = self.admin.schemas.read(|state| {
             if inherits { Some(state.config(scope)) } else { state.own_config(scope).cloned() }
         });
         Ok(config
             .ok_or_else(|| {
-                Code::ConfigNotFound.because(format!("Subject '{scope}' has no config of its own"))
+                Code::ConfigNotFound.with_message(format!("Subject '{scope}' has no config of its own"))
             })?
             .into())
     }
 
-    pub(super) fn mode(&self, scope: &str) -> Outcome {
+    pub(super) fn mode(&self, scope: &str) -> HandlerResult {
         let inherits = self.inherits(scope)?;
         let mode = self
             .admin
             .schemas
             .read(|state| if inherits { Some(state.mode(scope)) } else { state.own_mode(scope) });
         Ok(
-            json!({ "mode": mode.ok_or_else(|| Code::ModeNotFound.because(format!("Subject '{scope}' has no mode of its own")))?.name() }),
+            json!({ "mode": mode.ok_or_else(|| Code::ModeNotFound.with_message(format!("Subject '{scope}' has no mode of its own")))?.name() }),
         )
     }
 }

@@ -7,23 +7,23 @@ use coord::security::Operation;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use schemas::registry::{
-    Code, Compatibility, Config, Deleted, Error, Fingerprint, Mode, Placement, Schema, Selector, State,
+    Code, Compatibility, Config, DeletedFilter, Error, Fingerprint, Mode, Placement, Schema, Selector, State,
     Version, object_bytes, subject,
 };
-use schemas::{Format, Invalid, SCHEMA_BYTES_MAX, Source};
+use schemas::{Format, SCHEMA_BYTES_MAX, SchemaError, Source};
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
-use super::call::{Call, Outcome};
+use super::call::{Call, HandlerResult};
 use crate::http::Response;
 use crate::limits::account;
 use crate::schema_store::Inspection;
 
 /// The maximum number of attempts to register while the subject changes concurrently.
-const ATTEMPTS: usize = 100;
+const ATTEMPTS_MAX: usize = 100;
 
 /// A snapshot of all the state that the checks of a registration depend on.
-struct Basis {
+struct SubjectSnapshot {
     live: Vec<Arc<Version>>,
     /// The highest version number, which may be soft-deleted; 0 if there is none.
     last_number: i32,
@@ -34,10 +34,10 @@ struct Basis {
     inspection: OnceCell<Inspection>,
 }
 
-impl Basis {
-    fn of(state: &State, subject: &str, schema: &Schema) -> Result<Basis, Error> {
-        Ok(Basis {
-            live: state.versions_of(subject, Deleted::Hidden).cloned().collect(),
+impl SubjectSnapshot {
+    fn new(state: &State, subject: &str, schema: &Schema) -> Result<SubjectSnapshot, Error> {
+        Ok(SubjectSnapshot {
+            live: state.versions_of(subject, DeletedFilter::Hidden).cloned().collect(),
             last_number: state.last_number(subject),
             config: state.config(subject),
             mode: state.mode(subject),
@@ -46,7 +46,7 @@ impl Basis {
         })
     }
 
-    fn is_same(&self, other: &Basis) -> bool {
+    fn is_same(&self, other: &SubjectSnapshot) -> bool {
         self.live.iter().map(Arc::as_ptr).eq(other.live.iter().map(Arc::as_ptr))
             && (self.last_number, &self.config, self.mode) == (other.last_number, &other.config, other.mode)
             && self.source.references == other.source.references
@@ -68,16 +68,17 @@ fn check_size(schema: &Schema) -> Result<(), Error> {
     let bytes = schema.text.len().max(schema.metadata.to_string().len() + schema.rule_set.to_string().len());
     if bytes > SCHEMA_BYTES_MAX {
         return Err(Code::TooLarge
-            .because(format!("The schema has {bytes} bytes, but the limit is {SCHEMA_BYTES_MAX}")));
+            .with_message(format!("The schema has {bytes} bytes, but the limit is {SCHEMA_BYTES_MAX}")));
     }
     Ok(())
 }
 
 impl Call<'_> {
-    fn read_schema(&self, subject: &str, body: &Value) -> Result<(Schema, Basis), Response> {
+    fn read_schema(&self, subject: &str, body: &Value) -> Result<(Schema, SubjectSnapshot), Response> {
         let only_annotates = body["schema"].as_str().is_none_or(str::is_empty)
             && (body["metadata"].is_object() || body["ruleSet"].is_object());
-        let mut schema = match self.versions(subject, Deleted::Hidden).last().filter(|_| only_annotates) {
+        let mut schema = match self.versions(subject, DeletedFilter::Hidden).last().filter(|_| only_annotates)
+        {
             None => Schema::from_json(body)?,
             Some(latest) => {
                 let mut json = latest.schema.to_json();
@@ -90,8 +91,8 @@ impl Call<'_> {
             let target = subject::qualify(&reference.subject, subject::context_of(subject));
             // A reference makes its target readable, so the caller must be able to read it already.
             let found = match reference.version {
-                -1 => self.version(&target, Selector::Latest, Deleted::Hidden),
-                number => self.version(&target, Selector::Number(number), Deleted::Included),
+                -1 => self.version(&target, Selector::Latest, DeletedFilter::Hidden),
+                number => self.version(&target, Selector::Number(number), DeletedFilter::Included),
             };
             match found {
                 Ok(version) => reference.version = version.number,
@@ -99,33 +100,34 @@ impl Call<'_> {
                 Err(_) => {}
             }
         }
-        let basis = self.admin.schemas.read(|state| Basis::of(state, subject, &schema))?;
+        let snapshot = self.admin.schemas.read(|state| SubjectSnapshot::new(state, subject, &schema))?;
         // The config's metadata and rules are copied once more, into the schema.
-        account::charge(2 * object_bytes(&basis.config))?;
-        Ok((schema, basis))
+        account::charge(2 * object_bytes(&snapshot.config))?;
+        Ok((schema, snapshot))
     }
 
-    async fn inspect<'b>(&self, basis: &'b Basis) -> Result<&'b Inspection, Error> {
+    async fn inspect<'b>(&self, snapshot: &'b SubjectSnapshot) -> Result<&'b Inspection, Error> {
         let normalize =
-            self.query.flag("normalize") || basis.config.get("normalize") == Some(&Value::Bool(true));
-        basis.inspection.get_or_try_init(|| self.admin.schemas.inspect(&basis.source, normalize)).await
+            self.query.flag("normalize") || snapshot.config.get("normalize") == Some(&Value::Bool(true));
+        snapshot.inspection.get_or_try_init(|| self.admin.schemas.inspect(&snapshot.source, normalize)).await
     }
 
     /// The text to store. A subject that was imported with a defect may keep it.
-    async fn valid_text(&self, basis: &Basis) -> Result<String, Error> {
-        let (Inspection { text, defect, .. }, store) = (self.inspect(basis).await?, &self.admin.schemas);
-        let Some(defect) =
-            defect.as_ref().filter(|_| basis.config.get("validateNewSchemas") != Some(&Value::Bool(false)))
+    async fn valid_text(&self, snapshot: &SubjectSnapshot) -> Result<String, Error> {
+        let (Inspection { text, defect, .. }, store) = (self.inspect(snapshot).await?, &self.admin.schemas);
+        let Some(defect) = defect
+            .as_ref()
+            .filter(|_| snapshot.config.get("validateNewSchemas") != Some(&Value::Bool(false)))
         else {
             return Ok(text.clone());
         };
-        match basis.live.last() {
+        match snapshot.live.last() {
             Some(latest)
                 if store.inspect(&store.source(latest)?, false).await?.defect.as_ref() == Some(defect) =>
             {
                 Ok(text.clone())
             }
-            _ => Err(Invalid::new(format!(
+            _ => Err(SchemaError::new(format!(
                 "{defect}. To accept it, set \"validateNewSchemas\": false with PUT /config or PUT /config/SUBJECT"
             ))
             .into()),
@@ -133,34 +135,34 @@ impl Call<'_> {
     }
 
     /// The latest of `versions` with the same text, or else with an equivalent one.
-    async fn equivalent(
+    async fn find_equivalent(
         &self,
         versions: &[Arc<Version>],
         schema: &Schema,
-        basis: &Basis,
+        snapshot: &SubjectSnapshot,
         is_lookup: bool,
     ) -> Result<Option<Arc<Version>>, Error> {
-        let completed = basis.complete(schema);
+        let completed = snapshot.complete(schema);
         let is_candidate =
             |version: &&Arc<Version>| version.schema.matches_apart_from_text(schema, &completed);
         let candidates: Vec<_> = versions.iter().rev().filter(is_candidate).collect();
         let with_text = |text: &str| {
-            let same = candidates
-                .iter()
-                .find(|it| it.schema.text == text && it.schema.references == schema.references);
+            let same = candidates.iter().find(|candidate| {
+                candidate.schema.text == text && candidate.schema.references == schema.references
+            });
             same.copied().cloned()
         };
         if candidates.is_empty() || with_text(&schema.text).is_some() {
             return Ok(with_text(&schema.text));
         }
-        let inspection = self.inspect(basis).await?;
+        let inspection = self.inspect(snapshot).await?;
         if let Some(version) = with_text(&inspection.text) {
             return Ok(Some(version));
         }
         // Java's serializers move maps before nested messages, which changes their positions only as protoc
         // counts them.
-        let parts_min = if is_lookup { 1 } else { 2 + usize::from(basis.source.is_descriptor()) };
-        self.closest(&candidates, basis, parts_min).await
+        let parts_min = if is_lookup { 1 } else { 2 + usize::from(snapshot.source.is_descriptor()) };
+        self.closest(&candidates, snapshot, parts_min).await
     }
 
     /// The first of the versions that share the most parts of their [identity](schemas::Parsed::identity)
@@ -168,17 +170,17 @@ impl Call<'_> {
     async fn closest(
         &self,
         versions: &[&Arc<Version>],
-        basis: &Basis,
+        snapshot: &SubjectSnapshot,
         mut parts_min: usize,
     ) -> Result<Option<Arc<Version>>, Error> {
-        let (wanted, mut closest) = (self.inspect(basis).await?.fingerprint, None);
+        let (target, mut closest) = (self.inspect(snapshot).await?.fingerprint, None);
         for version in versions {
-            let Some(known) = self.fingerprint(version).await? else { continue };
-            let parts = known.iter().zip(&wanted).take_while(|(known, wanted)| known == wanted).count();
+            let Some(stored) = self.fingerprint(version).await? else { continue };
+            let parts = stored.iter().zip(&target).take_while(|(stored, target)| stored == target).count();
             if parts >= parts_min {
                 (closest, parts_min) = (Some(Arc::clone(version)), parts + 1);
             }
-            if parts == wanted.len() {
+            if parts == target.len() {
                 break;
             }
         }
@@ -187,7 +189,12 @@ impl Call<'_> {
 
     /// An equivalent form of a checked schema that already has an id in the subject's context, or else the
     /// schema itself.
-    async fn known_spelling(&self, subject: &str, schema: &Schema, basis: &Basis) -> Result<Schema, Error> {
+    async fn known_spelling(
+        &self,
+        subject: &str,
+        schema: &Schema,
+        snapshot: &SubjectSnapshot,
+    ) -> Result<Schema, Error> {
         let store = &self.admin.schemas;
         let known = store.read(|state| state.possible_spellings(subject::context_of(subject), schema));
         // An imported text may contain comments that the caller did not submit and must not see.
@@ -199,7 +206,7 @@ impl Call<'_> {
         };
         let candidates: Vec<_> = known.iter().filter(may_see).collect();
         // The clients of another subject may count positions in either way.
-        let closest = self.closest(&candidates, basis, Fingerprint::default().len()).await?;
+        let closest = self.closest(&candidates, snapshot, Fingerprint::default().len()).await?;
         Ok(closest.map_or_else(|| schema.clone(), |version| version.schema.clone()))
     }
 
@@ -219,20 +226,20 @@ impl Call<'_> {
     /// the level selects.
     async fn problems(
         &self,
-        basis: &Basis,
+        snapshot: &SubjectSnapshot,
         schema: &Schema,
         only: Option<&Arc<Version>>,
     ) -> Result<Vec<String>, Error> {
         let (store, name) =
-            (&self.admin.schemas, basis.config[Compatibility::KEY].as_str().unwrap_or_default());
+            (&self.admin.schemas, snapshot.config[Compatibility::KEY].as_str().unwrap_or_default());
         let (level, group) =
-            (Compatibility::parse(name)?, basis.config.get("compatibilityGroup").and_then(Value::as_str));
+            (Compatibility::parse(name)?, snapshot.config.get("compatibilityGroup").and_then(Value::as_str));
         let is_in_group = |old: &&Arc<Version>| {
             group.is_none_or(|key| {
                 old.schema.metadata["properties"][key] == schema.metadata["properties"][key]
             })
         };
-        let versions = only.map_or(&basis.live[..], std::slice::from_ref).iter().rev().filter(is_in_group);
+        let versions = only.map_or(&snapshot.live[..], std::slice::from_ref).iter().rev().filter(is_in_group);
         for old in versions.take(if level.is_transitive {
             usize::MAX
         } else {
@@ -242,21 +249,21 @@ impl Call<'_> {
             let directions = [
                 (
                     level.is_backward,
-                    &basis.source,
+                    &snapshot.source,
                     &source,
                     format!("the new schema cannot read data of version {number}"),
                 ),
                 (
                     level.is_forward,
                     &source,
-                    &basis.source,
+                    &snapshot.source,
                     format!("version {number} cannot read data of the new schema"),
                 ),
             ];
             for (_, reader, writer, text) in directions.into_iter().filter(|(applies, ..)| *applies) {
                 let found = store.problems(reader, writer).await;
                 let found = found.map_err(|error| {
-                    error.code.because(format!("Cannot compare with version {number}. {error}"))
+                    error.code.with_message(format!("Cannot compare with version {number}. {error}"))
                 })?;
                 problems.extend(found.iter().map(|problem| format!("{name}: {text}: {problem}")));
             }
@@ -273,28 +280,32 @@ impl Call<'_> {
         if versions.is_empty() || body["schema"].as_str().is_none_or(str::is_empty) {
             self.version(subject, Selector::Latest, self.deleted())?;
         }
-        let (schema, basis) = self.read_schema(subject, body)?;
+        let (schema, snapshot) = self.read_schema(subject, body)?;
         Ok(self
-            .equivalent(&versions, &schema, &basis, true)
+            .find_equivalent(&versions, &schema, &snapshot, true)
             .await?
-            .ok_or_else(|| Code::SchemaNotFound.because("Schema not found"))?)
+            .ok_or_else(|| Code::SchemaNotFound.with_message("Schema not found"))?)
     }
 
-    pub(super) async fn check(&self, subject: &str, selector: Option<Selector>, body: &Value) -> Outcome {
+    pub(super) async fn check(
+        &self,
+        subject: &str,
+        selector: Option<Selector>,
+        body: &Value,
+    ) -> HandlerResult {
         self.require(Operation::Describe, subject)?;
-        let (schema, basis) = self.read_schema(subject, body)?;
-        let only =
-            match selector {
-                Some(Selector::Number(number)) => {
-                    let found = basis.live.iter().find(|version| version.number == number);
-                    Some(found.ok_or_else(|| {
-                        Code::VersionNotFound.because(format!("Version {number} not found."))
-                    })?)
-                }
-                latest => latest.and(basis.live.last()),
-            };
-        self.valid_text(&basis).await?;
-        let problems = self.problems(&basis, &basis.complete(&schema), only).await?;
+        let (schema, snapshot) = self.read_schema(subject, body)?;
+        let only = match selector {
+            Some(Selector::Number(number)) => {
+                let found = snapshot.live.iter().find(|version| version.number == number);
+                Some(found.ok_or_else(|| {
+                    Code::VersionNotFound.with_message(format!("Version {number} not found."))
+                })?)
+            }
+            latest => latest.and(snapshot.live.last()),
+        };
+        self.valid_text(&snapshot).await?;
+        let problems = self.problems(&snapshot, &snapshot.complete(&schema), only).await?;
         let mut json = json!({ "is_compatible": problems.is_empty() });
         if self.query.flag("verbose") {
             json["messages"] = problems.into();
@@ -310,7 +321,7 @@ impl Call<'_> {
     ) -> LocalBoxFuture<'a, Result<Arc<Version>, Response>> {
         async move {
             subject::check(subject)?;
-            let wanted = Placement::from_json(body)?;
+            let placement = Placement::from_json(body)?;
             // Protobuf serializers register every import, including shared ones that their user may only
             // read.
             if !self.caller.may(
@@ -318,18 +329,20 @@ impl Call<'_> {
                 coord::security::ResourceType::Topic,
                 subject::topic_of(subject),
             ) && subject.ends_with(".proto")
-                && wanted.id.is_none()
+                && placement.id.is_none()
                 && let Ok(version) = Box::pin(self.look_up(subject, body)).await
             {
                 return Ok(version);
             }
             self.require(Operation::Write, subject)?;
-            for _ in 0..ATTEMPTS {
-                if let Some(version) = self.try_register(subject, body, wanted).await? {
+            for _ in 0..ATTEMPTS_MAX {
+                if let Some(version) = self.try_register(subject, body, placement).await? {
                     return Ok(version);
                 }
             }
-            Err(Code::Overloaded.because(format!("Subject '{subject}' keeps changing; retry later")).into())
+            Err(Code::Overloaded
+                .with_message(format!("Subject '{subject}' keeps changing; retry later"))
+                .into())
         }
         .boxed_local()
     }
@@ -339,32 +352,39 @@ impl Call<'_> {
         &self,
         subject: &str,
         body: &Value,
-        wanted: Placement,
+        placement: Placement,
     ) -> Result<Option<Arc<Version>>, Response> {
-        let (schema, basis) = self.read_schema(subject, body)?;
-        let fits = |it: &&Arc<Version>| {
-            wanted.id.is_none_or(|id| id == it.id) && wanted.version.is_none_or(|number| number == it.number)
+        let (schema, snapshot) = self.read_schema(subject, body)?;
+        let matches_placement = |candidate: &&Arc<Version>| {
+            placement.id.is_none_or(|id| id == candidate.id)
+                && placement.version.is_none_or(|number| number == candidate.number)
         };
         if let Some(version) = self
-            .equivalent(&basis.live.iter().filter(fits).cloned().collect::<Vec<_>>(), &schema, &basis, false)
+            .find_equivalent(
+                &snapshot.live.iter().filter(matches_placement).cloned().collect::<Vec<_>>(),
+                &schema,
+                &snapshot,
+                false,
+            )
             .await?
         {
             return Ok(Some(version));
         }
         self.admin.schemas.read(|state| state.check_writable(subject))?;
-        let stored = if basis.mode == Mode::Import {
-            self.imported(schema.clone(), &basis).await?
+        let stored = if snapshot.mode == Mode::Import {
+            self.prepare_import(schema.clone(), &snapshot).await?
         } else {
-            self.known_spelling(subject, &self.checked(subject, &schema, &basis).await?, &basis).await?
+            self.known_spelling(subject, &self.validate(subject, &schema, &snapshot).await?, &snapshot)
+                .await?
         };
         self.caller.log_registration(subject);
         let mut registered = None;
         let mut decide = |state: &State| {
             registered = None;
-            if !Basis::of(state, subject, &schema)?.is_same(&basis) {
+            if !SubjectSnapshot::new(state, subject, &schema)?.is_same(&snapshot) {
                 return Ok(Vec::new());
             }
-            let (version, records) = state.register(subject, &stored, wanted)?;
+            let (version, records) = state.register(subject, &stored, placement)?;
             registered = Some(version);
             Ok(records)
         };
@@ -373,33 +393,38 @@ impl Call<'_> {
     }
 
     /// Keeps the text, unless it is a descriptor.
-    async fn imported(&self, schema: Schema, basis: &Basis) -> Result<Schema, Response> {
+    async fn prepare_import(&self, schema: Schema, snapshot: &SubjectSnapshot) -> Result<Schema, Response> {
         self.caller.require_on_cluster(Operation::AlterConfigs)?;
-        let text = self.inspect(basis).await?.text.clone();
-        Ok(if basis.source.is_descriptor() { Schema { text, ..schema } } else { schema })
+        let text = self.inspect(snapshot).await?.text.clone();
+        Ok(if snapshot.source.is_descriptor() { Schema { text, ..schema } } else { schema })
     }
 
-    async fn checked(&self, subject: &str, schema: &Schema, basis: &Basis) -> Result<Schema, Error> {
+    async fn validate(
+        &self,
+        subject: &str,
+        schema: &Schema,
+        snapshot: &SubjectSnapshot,
+    ) -> Result<Schema, Error> {
         if !self.admin.schemas.read(State::is_imported)
             && self.admin.topic(FOREIGN_SCHEMAS_TOPIC).await.is_some()
         {
-            return Err(Code::NotPermitted.because(format!(
+            return Err(Code::NotPermitted.with_message(format!(
                 "New ids could collide with those in the topic {FOREIGN_SCHEMAS_TOPIC}. Stop the other registry, then run \
                  'brokerctl schema import --topic {FOREIGN_SCHEMAS_TOPIC}' or 'brokerctl migrate finish'."
             )));
         }
-        let schema = Schema { text: self.valid_text(basis).await?, ..basis.complete(schema) };
+        let schema = Schema { text: self.valid_text(snapshot).await?, ..snapshot.complete(schema) };
         check_size(&schema)?;
         // A descriptor can express schemas that have no valid text form, so parse the generated text too.
         if schema.format == Format::Protobuf {
             self.admin
                 .schemas
-                .inspect(&Source { text: schema.text.clone(), ..basis.source.clone() }, false)
+                .inspect(&Source { text: schema.text.clone(), ..snapshot.source.clone() }, false)
                 .await?;
         }
-        match self.problems(basis, &schema, None).await?.join("; ") {
-            none if none.is_empty() => Ok(schema),
-            problems => Err(Code::Incompatible.because(format!(
+        match self.problems(snapshot, &schema, None).await?.join("; ") {
+            joined if joined.is_empty() => Ok(schema),
+            problems => Err(Code::Incompatible.with_message(format!(
                 "Schema being registered is incompatible with an earlier schema for subject \"{subject}\", details: {problems}"
             ))),
         }

@@ -3,10 +3,10 @@
 use coord::security::{Operation, ResourceType};
 use hyper::Method;
 use protocol::records::SchemaId;
-use schemas::registry::{Code, Deleted, Selector, subject};
+use schemas::registry::{Code, DeletedFilter, Selector, subject};
 use serde_json::{Value, json};
 
-use super::call::{Call, Outcome};
+use super::call::{Call, HandlerResult};
 use crate::access::Caller;
 use crate::body::{self, Body};
 use crate::http::{Reply, Request, Response};
@@ -63,7 +63,8 @@ pub async fn route(
             } else {
                 id.parse().ok().map(SchemaId::Guid)
             };
-            let id = parsed.ok_or_else(|| Code::SchemaNotFound.because(format!("Schema {id} not found")))?;
+            let id =
+                parsed.ok_or_else(|| Code::SchemaNotFound.with_message(format!("Schema {id} not found")))?;
             match rest {
                 [] if call.query.get("format").is_none() && !call.query.flag("fetchMaxId") => {
                     return Ok(
@@ -92,7 +93,7 @@ pub async fn route(
                 body = Box::pin(read_body(&mut request.body)).await?;
             }
             if method == "PUT" {
-                request.note_object(&body);
+                request.set_audit_object(&body);
             }
             Box::pin(route_current(call, method, path, &body)).await?
         }
@@ -114,12 +115,12 @@ fn authorize(call: Call<'_>, method: &str, path: &[&str]) -> Result<(), Response
         ("POST", ["subjects", name, rest @ ..] | ["compatibility", "subjects", name, rest @ ..]) => {
             let subject = call.qualify(name);
             let is_referenced = || {
-                let versions = call.versions(&subject, Deleted::Included);
+                let versions = call.versions(&subject, DeletedFilter::Included);
                 versions.iter().any(|version| call.admin.schemas.is_readable(call.caller, version))
             };
             let may_write =
                 || call.caller.may(Operation::Write, ResourceType::Topic, subject::topic_of(&subject));
-            if call.caller.sees_subject(&subject) || may_write() || is_referenced() {
+            if call.caller.may_describe_subject(&subject) || may_write() || is_referenced() {
                 return Ok(());
             }
             let is_registration = path[0] == "subjects" && !rest.is_empty();
@@ -143,25 +144,27 @@ fn is_known_version(call: Call<'_>, path: &[&str]) -> bool {
     version.is_some_and(|version| store.is_readable(call.caller, &version))
 }
 
-async fn route_current(call: Call<'_>, method: &str, path: &[&str], body: &Value) -> Outcome {
+async fn route_current(call: Call<'_>, method: &str, path: &[&str], body: &Value) -> HandlerResult {
     let scope = || call.qualify(path.get(1).unwrap_or(&""));
     match (method, path) {
         ("GET", ["subjects"]) => call.list_subjects(),
         ("GET", ["contexts"]) => call.list_contexts(),
         ("GET", ["subjects", name, "versions"]) => call.list_versions(&call.subject(name)),
         ("GET", ["subjects", name, "metadata"]) => {
-            call.show(&*call.latest_with_metadata(&call.subject(name))?).await
+            call.render(&*call.latest_with_metadata(&call.subject(name))?).await
         }
         (
             "GET",
             ["subjects", name, "versions", version] | ["subjects", name, "versions", version, "schema"],
-        ) => call.show(&*call.version(&call.subject(name), Selector::parse(version)?, call.deleted())?).await,
+        ) => {
+            call.render(&*call.version(&call.subject(name), Selector::parse(version)?, call.deleted())?).await
+        }
         ("GET", ["subjects", name, "versions", version, "referencedby"]) => {
             call.referrers(&call.subject(name), Selector::parse(version)?)
         }
-        ("POST", ["subjects", name]) => call.show(&*call.look_up(&call.subject(name), body).await?).await,
+        ("POST", ["subjects", name]) => call.render(&*call.look_up(&call.subject(name), body).await?).await,
         ("POST", ["subjects", name, "versions"]) => {
-            call.show_registered(&*call.register(&call.subject(name), body).await?, body).await
+            call.render_registered(&*call.register(&call.subject(name), body).await?, body).await
         }
         ("POST", ["compatibility", "subjects", name, "versions", version @ ..]) if version.len() < 2 => {
             call.check(
@@ -189,13 +192,13 @@ async fn route_current(call: Call<'_>, method: &str, path: &[&str], body: &Value
 
 /// Serializers probe for newer routes, and continue only after a 404.
 fn not_found() -> Response {
-    Response::coded(404, "HTTP 404 Not Found")
+    Response::confluent_error(404, "HTTP 404 Not Found")
 }
 
 async fn read_body(body: &mut Body) -> Result<Value, Response> {
     body::parse_json(&body.read_all().await?).map_err(|error| match error {
-        (413, message) => Code::TooLarge.because(message).into(),
-        (400, message) => Response::coded(400, &message),
+        (413, message) => Code::TooLarge.with_message(message).into(),
+        (400, message) => Response::confluent_error(400, &message),
         error => error.into(),
     })
 }

@@ -22,10 +22,10 @@ const READY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Handles a request to the registry's port.
-pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
+pub async fn handle(admin: &Admin, mut request: Request) -> Reply {
     let mut reply = match guard::admit(admin, &request, Port::Registry).await {
-        Ok(caller) => answer_as(admin, &caller, &mut request).await,
-        Err(refusal) => refusal.into_coded().into(),
+        Ok(caller) => handle_as(admin, &caller, &mut request).await,
+        Err(rejection) => rejection.into_confluent().into(),
     };
     reply.response = super::strict_clients::adapt(&request, reply.response);
     let wants_plain = request
@@ -37,7 +37,7 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
     reply
 }
 
-async fn answer_as(admin: &Admin, caller: &Caller, request: &mut Request) -> Reply {
+async fn handle_as(admin: &Admin, caller: &Caller, request: &mut Request) -> Reply {
     let path = request.path.clone();
     let path = Request::segments(&path);
     let log = routes::is_change(&request.method, &path).then(|| caller.log_change(request));
@@ -47,10 +47,10 @@ async fn answer_as(admin: &Admin, caller: &Caller, request: &mut Request) -> Rep
     if let Some(log) = log {
         log.finish(&response);
     }
-    Reply { response: response.into_coded(), stream }
+    Reply { response: response.into_confluent(), stream }
 }
 
-async fn answer_call(admin: &Admin, call: RegistryCall) -> Result<Response, Response> {
+async fn handle_call(admin: &Admin, call: RegistryCall) -> Result<Response, Response> {
     let request = hyper::Request::builder()
         .method(&*call.method)
         .uri(call.target)
@@ -59,13 +59,13 @@ async fn answer_call(admin: &Admin, call: RegistryCall) -> Result<Response, Resp
     let mut request =
         Request::new(request, SocketAddr::new(call.session.client_address, 0), Channel::default())?;
     let caller = Caller {
-        traffic: crate::access::Traffic::Other,
+        traffic: crate::access::TrafficClass::Other,
         session: (*call.session).clone(),
         port: Port::Registry,
         policy: Some(admin.logins.policy().await),
     };
-    let response = answer_as(admin, &caller, &mut request).await.collect().await?;
-    Ok(Response { body: account::settle(response.body)?, ..response })
+    let response = handle_as(admin, &caller, &mut request).await.collect().await?;
+    Ok(Response { body: account::finish_step(response.body)?, ..response })
 }
 
 /// Runs the shards' jobs, if this thread owns their queue.
@@ -75,9 +75,9 @@ pub async fn serve_shards(admin: &'static Admin, jobs: Option<RegistryJobs>) {
         match job {
             RegistryJob::Call(call, result) => {
                 let account =
-                    Account::new(Tenant::of_user(&call.session.principal, call.session.client_address));
+                    Account::new(Tenant::for_user(&call.session.principal, call.session.client_address));
                 spawn(account.run(async move {
-                    let response = answer_call(admin, call).await.unwrap_or_else(Response::into_coded);
+                    let response = handle_call(admin, call).await.unwrap_or_else(Response::into_confluent);
                     drop(result.send((response.status, response.body)));
                 }));
             }

@@ -9,8 +9,8 @@ use crate::http::{Request, Response};
 /// Confluent's clients send it from version 8 on.
 const ACCEPTS_UNKNOWN: &str = "confluent-accept-unknown-properties";
 
-const OF_SCHEMA: &[&str] = &["schema", "schemaType", "references", "metadata", "ruleSet", "maxId"];
-pub(super) const OF_VERSION: &[&str] =
+const SCHEMA_FIELDS: &[&str] = &["schema", "schemaType", "references", "metadata", "ruleSet", "maxId"];
+pub(super) const VERSION_FIELDS: &[&str] =
     &["subject", "version", "id", "schema", "schemaType", "references", "metadata", "ruleSet"];
 
 /// Whether the sender of `request` may fail on unknown fields.
@@ -29,48 +29,48 @@ pub(super) fn adapt(request: &Request, response: Response) -> Response {
     let path = Request::segments(&request.path);
     let path = if let ["contexts", _, rest @ ..] = &path[..] { rest } else { &path[..] };
     let fields = match (request.method.as_str(), path) {
-        ("GET", ["schemas", "ids", _]) => OF_SCHEMA,
+        ("GET", ["schemas", "ids", _]) => SCHEMA_FIELDS,
         ("GET", ["schemas"] | ["subjects", _, "metadata"] | ["subjects", _, "versions", _])
-        | ("POST", ["subjects", _]) => OF_VERSION,
+        | ("POST", ["subjects", _]) => VERSION_FIELDS,
         // Serializers learn from this response which rules the registry has added to their schema.
         ("POST", ["subjects", _, "versions"]) if has_any(&response.body, &["metadata", "ruleSet"]) => {
-            &OF_VERSION[1..]
+            &VERSION_FIELDS[1..]
         }
         ("POST", ["subjects", _, "versions"]) => &["id"],
         _ => return response,
     };
-    Response { body: with_only(&response.body, fields).into(), ..response }
+    Response { body: retain_fields(&response.body, fields).into(), ..response }
 }
 
 fn has_any(object: &[u8], fields: &[&str]) -> bool {
-    !with_only(object, fields).starts_with(b"{}")
+    !retain_fields(object, fields).starts_with(b"{}")
 }
 
 /// Filters the members of an object, or of each object in an array. The JSON has no whitespace, and is not
 /// parsed because it can be large.
-pub(super) fn with_only(json: &[u8], fields: &[&str]) -> Vec<u8> {
+pub(super) fn retain_fields(json: &[u8], fields: &[&str]) -> Vec<u8> {
     let is_kept = |member: &[u8]| {
         let name = member.split(|byte| *byte == b'"').nth(1).unwrap_or_default();
         fields.iter().any(|field| field.as_bytes() == name) && member != br#""schemaType":"AVRO""#
     };
     let members_depth = if json.starts_with(b"[") { 2 } else { 1 };
-    let (mut kept, mut scanner, mut depth, mut start) =
+    let (mut output, mut scanner, mut depth, mut start) =
         (Vec::with_capacity(json.len()), Scanner::default(), 0, 0);
-    for (at, &byte) in json.iter().enumerate().filter(|(_, byte)| scanner.is_structural(**byte)) {
+    for (index, &byte) in json.iter().enumerate().filter(|(_, byte)| scanner.is_structural(**byte)) {
         depth += i32::from(matches!(byte, b'{' | b'['));
         if depth == members_depth {
-            let passed = &json[start..at];
+            let segment = &json[start..index];
             if byte == b'{' {
-                kept.extend(passed);
-            } else if is_kept(passed) {
-                kept.extend((kept.last() != Some(&b'{')).then_some(b','));
-                kept.extend(passed);
+                output.extend(segment);
+            } else if is_kept(segment) {
+                output.extend((output.last() != Some(&b'{')).then_some(b','));
+                output.extend(segment);
             }
-            kept.extend((byte != b',').then_some(byte));
-            start = at + 1;
+            output.extend((byte != b',').then_some(byte));
+            start = index + 1;
         }
         depth -= i32::from(matches!(byte, b'}' | b']'));
     }
-    kept.extend(&json[start..]);
-    kept
+    output.extend(&json[start..]);
+    output
 }

@@ -11,11 +11,11 @@ use protocol::records::{BatchView, Part, Record, RecordError, RecordErrors, Reco
 use schemas::registry::{Code, Error, Version, subject};
 
 use crate::kafka::{Payload, PayloadError};
-use crate::limits::Shortage;
+use crate::limits::LimitError;
 use crate::schema_store::{Freshness, Operation, SchemaStore, group_by_id};
 use crate::state::Admin;
 
-const RECORDS_AT_ONCE: usize = 4096;
+const CHUNK_RECORDS: usize = 4096;
 
 struct Validator<'a> {
     store: &'a SchemaStore,
@@ -25,20 +25,20 @@ struct Validator<'a> {
     syncs: std::array::IntoIter<Freshness, 2>,
 }
 
-pub fn overloaded(shortage: Shortage) -> AppendFailure {
+pub fn overloaded(shortage: LimitError) -> AppendFailure {
     let code = match shortage {
-        Shortage::Exhausted(_) => ErrorCode::NOT_ENOUGH_REPLICAS,
-        Shortage::TooLarge { .. } => ErrorCode::MESSAGE_TOO_LARGE,
+        LimitError::Exhausted(_) => ErrorCode::NOT_ENOUGH_REPLICAS,
+        LimitError::TooLarge { .. } => ErrorCode::MESSAGE_TOO_LARGE,
     };
-    AppendFailure::explained(code, format!("Cannot validate the batch: {shortage}."))
+    AppendFailure::with_message(code, format!("Cannot validate the batch: {shortage}."))
 }
 
 pub async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), AppendFailure> {
     // The only error that every client simply retries.
-    let retriable = |error: Error| AppendFailure::explained(ErrorCode::NOT_ENOUGH_REPLICAS, error);
+    let retriable = |error: Error| AppendFailure::with_message(ErrorCode::NOT_ENOUGH_REPLICAS, error);
     admin.schemas.sync(Freshness::Recent).await.map_err(retriable)?;
     let batch = BatchView::parse(&check.records)?;
-    let payload = Payload::of(&batch).map_err(|error| match error {
+    let payload = Payload::decompress(&batch).map_err(|error| match error {
         PayloadError::Corrupt(error) => error.into(),
         PayloadError::Memory(shortage) => overloaded(shortage),
     })?;
@@ -50,8 +50,8 @@ pub async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), AppendFailur
     };
     let (mut records, mut record_errors) = (RecordIter::new(&batch, &payload).peekable(), Vec::new());
     while records.peek().is_some() && record_errors.len() < RecordErrors::MAX_LISTED {
-        let some: Vec<Record<'_>> = records.by_ref().take(RECORDS_AT_ONCE).collect::<Result<_, _>>()?;
-        let problems = some.iter().zip(validator.problems(&some).await.map_err(retriable)?);
+        let chunk: Vec<Record<'_>> = records.by_ref().take(CHUNK_RECORDS).collect::<Result<_, _>>()?;
+        let problems = chunk.iter().zip(validator.problems(&chunk).await.map_err(retriable)?);
         record_errors.extend(problems.filter_map(|(record, problem)| {
             Some(RecordError { batch_index: record.offset as i32, message: problem? })
         }));
@@ -95,7 +95,7 @@ impl Validator<'_> {
         id: Option<SchemaId>,
         payloads: Vec<Vec<u8>>,
     ) -> Result<Vec<Option<String>>, Error> {
-        let id = id.ok_or_else(|| Code::SchemaNotFound.because("it has no schema id"))?;
+        let id = id.ok_or_else(|| Code::SchemaNotFound.with_message("it has no schema id"))?;
         let version = loop {
             match self.live_version(part, strategy, id).await {
                 Ok(version) => break version,
@@ -134,7 +134,7 @@ impl Validator<'_> {
     fn redact(&self, version: &Version, error: Error) -> Error {
         match error.code.is_transient() || self.is_visible(version) {
             true => error,
-            false => error.code.because(format!("schema {} cannot be applied", version.id)),
+            false => error.code.with_message(format!("schema {} cannot be applied", version.id)),
         }
     }
 
@@ -165,9 +165,9 @@ impl Validator<'_> {
         id: SchemaId,
     ) -> Result<Arc<Version>, Error> {
         let (topic, versions) = (&self.check.topic, self.store.versions(id, scope));
-        let any = versions
+        let first_version = versions
             .first()
-            .ok_or_else(|| Code::SchemaNotFound.because(format!("schema {id} does not exist")))?;
+            .ok_or_else(|| Code::SchemaNotFound.with_message(format!("schema {id} does not exist")))?;
         let (subjects, expected) = match strategy {
             SubjectStrategy::Topic => {
                 (vec![part.subject(topic)], format!("subject '{}'", part.subject(topic)))
@@ -175,8 +175,8 @@ impl Validator<'_> {
             _ => {
                 let prefix =
                     if strategy == SubjectStrategy::Record { String::new() } else { format!("{topic}-") };
-                let inspected = async { self.store.inspect(&self.store.source(any)?, false).await };
-                let names = inspected.await.map_err(|error| self.redact(any, error))?.record_names;
+                let inspected = async { self.store.inspect(&self.store.source(first_version)?, false).await };
+                let names = inspected.await.map_err(|error| self.redact(first_version, error))?.record_names;
                 (
                     names.iter().map(|name| format!("{prefix}{name}")).collect(),
                     format!("the subject {prefix}RECORD_NAME"),
@@ -185,8 +185,9 @@ impl Validator<'_> {
         };
         // Another context must not be a way around the subject's compatibility level.
         let is_shadowed = |name| {
-            self.store
-                .read(|state| state.versions_of(name, schemas::registry::Deleted::Included).next().is_some())
+            self.store.read(|state| {
+                state.versions_of(name, schemas::registry::DeletedFilter::Included).next().is_some()
+            })
         };
         let found = versions.iter().find(|version| {
             let (_, name) = subject::split(&version.subject);
@@ -196,7 +197,7 @@ impl Validator<'_> {
                 })
         });
         found.cloned().ok_or_else(|| {
-            Code::SchemaNotFound.because(format!("schema {id} is not a version of {expected}"))
+            Code::SchemaNotFound.with_message(format!("schema {id} is not a version of {expected}"))
         })
     }
 }
@@ -227,8 +228,8 @@ mod tests {
             let scopes: Vec<_> = scopes.iter().map(|scope| scope.to_string()).collect();
             let find = async |scope: &str| match scope {
                 "found" => Ok(()),
-                "busy" => Err(Code::Overloaded.because(scope)),
-                _ => Err(Code::SchemaNotFound.because(scope)),
+                "busy" => Err(Code::Overloaded.with_message(scope)),
+                _ => Err(Code::SchemaNotFound.with_message(scope)),
             };
             first_found(&scopes, find).now_or_never().unwrap().map_err(|error| error.message)
         };

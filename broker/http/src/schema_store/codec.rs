@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use protocol::records::{Part, Record, SchemaId};
 use schemas::registry::{Code, Error, Version};
-use schemas::{Invalid, Source};
+use schemas::{SchemaError, Source};
 
 use super::job::{self, Inspection, Operation, Output};
 use super::store::{Freshness, SchemaStore};
@@ -16,7 +16,7 @@ use crate::limits::{self, account};
 
 /// The input size at which a job is closed. It keeps ordinary jobs far below the workers' limits.
 const JOB_BYTES: usize = 256 << 10;
-const DECODED_AT_ONCE: usize = 512;
+const DECODE_BATCH_SIZE: usize = 512;
 
 /// A key or value that starts with a schema id.
 #[derive(Clone)]
@@ -36,8 +36,8 @@ type Payloads = (Vec<usize>, Vec<Vec<u8>>);
 /// Groups one part of `records` by its schema id. Nulls are omitted.
 pub fn group_by_id(records: &[Record<'_>], part: Part) -> BTreeMap<Option<SchemaId>, Payloads> {
     let mut groups: BTreeMap<_, Payloads> = BTreeMap::new();
-    for (index, record) in records.iter().enumerate().filter(|(_, record)| part.of(record).is_some()) {
-        let (id, payload) = SchemaId::of(record, part).unzip();
+    for (index, record) in records.iter().enumerate().filter(|(_, record)| part.get(record).is_some()) {
+        let (id, payload) = SchemaId::from_record(record, part).unzip();
         let (indexes, payloads) = groups.entry(id).or_default();
         indexes.push(index);
         payloads.push(payload.unwrap_or_default().into_owned());
@@ -56,19 +56,19 @@ impl SchemaStore {
 
     /// Whether the caller may read a version, directly or as a reference.
     pub fn is_readable(&self, caller: &Caller, version: &Version) -> bool {
-        self.read(|state| state.is_used_by(version, &|subject| caller.sees_subject(subject)))
+        self.read(|state| state.is_used_by(version, &|subject| caller.may_describe_subject(subject)))
     }
 
     fn readable(&self, caller: &Caller, id: SchemaId, subject: &str) -> Result<Arc<Version>, Error> {
         let mut versions = self.versions(id, subject);
         if versions.is_empty() {
-            return Err(Code::SchemaNotFound.because(format!("Schema {id} not found")));
+            return Err(Code::SchemaNotFound.with_message(format!("Schema {id} not found")));
         }
-        let own = versions.iter().position(|version| *version.subject == *subject);
-        versions.swap(0, own.unwrap_or(0));
+        let subject_index = versions.iter().position(|version| *version.subject == *subject);
+        versions.swap(0, subject_index.unwrap_or(0));
         let found = versions.into_iter().find(|version| self.is_readable(caller, version));
         found.ok_or_else(|| {
-            Code::Forbidden.because(format!(
+            Code::Forbidden.with_message(format!(
                 "Schema {id} needs the permission DESCRIBE on the topic of one of its subjects"
             ))
         })
@@ -78,15 +78,15 @@ impl SchemaStore {
     pub async fn find(&self, caller: &Caller, id: SchemaId, subject: &str) -> Result<Arc<Version>, Error> {
         self.sync(Freshness::Recent).await?;
         // In another context, a schema that this node lacks may have the same id.
-        let is_meant = |version: &Arc<Version>| {
+        let matches_subject = |version: &Arc<Version>| {
             let name = schemas::registry::subject::split(subject).1;
             name.is_empty() || schemas::registry::subject::split(&version.subject).1 == name
         };
-        let meant = || self.readable(caller, id, subject).ok().filter(is_meant);
-        if let Some(version) = meant() {
+        let find_match = || self.readable(caller, id, subject).ok().filter(matches_subject);
+        if let Some(version) = find_match() {
             return Ok(version);
         }
-        Box::pin(self.sync_or(&|| meant().is_some())).await?;
+        Box::pin(self.sync_or(&|| find_match().is_some())).await?;
         if let Ok(version) = self.readable(caller, id, subject) {
             return Ok(version);
         }
@@ -111,7 +111,7 @@ impl SchemaStore {
     ) -> LocalBoxFuture<'a, Result<String, Error>> {
         async move {
             let output = self.schema_workers.run(&operation, source, vec![input]).await?.remove(0)?;
-            Ok(String::from_utf8(output).map_err(Invalid::new)?)
+            Ok(String::from_utf8(output).map_err(SchemaError::new)?)
         }
         .boxed_local()
     }
@@ -120,7 +120,7 @@ impl SchemaStore {
         Ok(serde_json::from_slice(
             self.run(Operation::Inspect(normalize), source, Vec::new()).await?.as_bytes(),
         )
-        .map_err(Invalid::new)?)
+        .map_err(SchemaError::new)?)
     }
 
     /// Why `reader` cannot read the data of `writer`.
@@ -128,7 +128,7 @@ impl SchemaStore {
         Ok(serde_json::from_slice(
             self.run(Operation::CheckReads, reader, job::to_json(writer)).await?.as_bytes(),
         )
-        .map_err(Invalid::new)?)
+        .map_err(SchemaError::new)?)
     }
 
     /// Runs an operation on each input.
@@ -151,16 +151,17 @@ impl SchemaStore {
             let mut output_bytes = 0;
             while inputs.peek().is_some() {
                 let mut bytes = 0;
-                let some = std::iter::from_fn(|| {
+                let job_inputs = std::iter::from_fn(|| {
                     inputs.next_if(|_| bytes < JOB_BYTES).inspect(|input| bytes += input.len() + 32)
                 });
-                let some: Vec<_> = some.collect();
-                queued_bytes -= some.iter().map(Vec::len).sum::<usize>();
+                let job_inputs: Vec<_> = job_inputs.collect();
+                queued_bytes -= job_inputs.iter().map(Vec::len).sum::<usize>();
                 memory.resize(queued_bytes + output_bytes)?;
-                let more = pool.run(&operation, &source, some).await?;
-                output_bytes =
-                    limits::check_item(output_bytes + more.iter().flatten().map(Vec::len).sum::<usize>())?;
-                outputs.extend(more);
+                let job_outputs = pool.run(&operation, &source, job_inputs).await?;
+                output_bytes = limits::check_item(
+                    output_bytes + job_outputs.iter().flatten().map(Vec::len).sum::<usize>(),
+                )?;
+                outputs.extend(job_outputs);
             }
             Ok(outputs)
         }
@@ -180,14 +181,15 @@ impl SchemaStore {
 
     /// Decodes the keys and values that have a schema id, for a non-empty prefix of `records` that fits into
     /// memory.
-    pub async fn decode_some(
+    pub async fn decode_prefix(
         &self,
         caller: &Caller,
         topic: &str,
         records: &[Record<'_>],
     ) -> Vec<[Option<Decoded>; 2]> {
-        let is_too_large = |it: &Decoded| it.json.as_ref().is_err_and(|error| error.code == Code::TooLarge);
-        let mut count = records.len().min(DECODED_AT_ONCE);
+        let is_too_large =
+            |part: &Decoded| part.json.as_ref().is_err_and(|error| error.code == Code::TooLarge);
+        let mut count = records.len().min(DECODE_BATCH_SIZE);
         loop {
             let decoded = self.decode(caller, topic, &records[..count]).await;
             if count <= 1 || !decoded.iter().flatten().flatten().any(is_too_large) {
@@ -227,7 +229,7 @@ impl SchemaStore {
                         outputs.as_ref().map_err(Error::clone).and_then(|outputs| match &outputs[position] {
                             Ok(json) => Ok(String::from_utf8_lossy(json).into_owned()),
                             Err(error) => Err(Code::InvalidSchema
-                                .because(format!("Cannot decode with schema {id}: {error}"))),
+                                .with_message(format!("Cannot decode with schema {id}: {error}"))),
                         });
                     decoded[index][part as usize] = Some(Decoded { id, json });
                 }

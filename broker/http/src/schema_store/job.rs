@@ -9,7 +9,7 @@
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
-use schemas::Invalid;
+use schemas::SchemaError;
 use schemas::registry::Fingerprint;
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +47,7 @@ pub(crate) struct Inspection {
     pub defect: Option<String>,
 }
 
-pub type Output = Result<Vec<u8>, Invalid>;
+pub type Output = Result<Vec<u8>, SchemaError>;
 
 pub fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("it has no maps")
@@ -61,28 +61,28 @@ pub fn pack(output: Output) -> Vec<u8> {
 }
 
 pub fn unpack(mut part: Vec<u8>) -> Output {
-    if part.pop() == Some(0) { Ok(part) } else { Err(Invalid::new(String::from_utf8_lossy(&part))) }
+    if part.pop() == Some(0) { Ok(part) } else { Err(SchemaError::new(String::from_utf8_lossy(&part))) }
 }
 
-pub fn send(to: &mut dyn Write, parts: &[Vec<u8>]) -> io::Result<()> {
-    let mut to = io::BufWriter::with_capacity(64 << 10, to);
-    to.write_all(&(parts.len() as u32).to_be_bytes())?;
+pub fn send(writer: &mut dyn Write, parts: &[Vec<u8>]) -> io::Result<()> {
+    let mut writer = io::BufWriter::with_capacity(64 << 10, writer);
+    writer.write_all(&(parts.len() as u32).to_be_bytes())?;
     for part in parts {
-        to.write_all(&(part.len() as u32).to_be_bytes())?;
-        to.write_all(part)?;
+        writer.write_all(&(part.len() as u32).to_be_bytes())?;
+        writer.write_all(part)?;
     }
-    to.flush()
+    writer.flush()
 }
 
-pub fn receive(from: &mut dyn Read) -> io::Result<Vec<Vec<u8>>> {
-    let number = |from: &mut dyn Read| {
+pub fn receive(reader: &mut dyn Read) -> io::Result<Vec<Vec<u8>>> {
+    let read_length = |reader: &mut dyn Read| {
         let mut bytes = [0; 4];
-        from.read_exact(&mut bytes).map(|()| u32::from_be_bytes(bytes) as usize)
+        reader.read_exact(&mut bytes).map(|()| u32::from_be_bytes(bytes) as usize)
     };
     let mut parts = Vec::new();
-    for _ in 0..number(from)? {
-        let mut part = vec![0; number(from)?];
-        from.read_exact(&mut part)?;
+    for _ in 0..read_length(reader)? {
+        let mut part = vec![0; read_length(reader)?];
+        reader.read_exact(&mut part)?;
         parts.push(part);
     }
     Ok(parts)

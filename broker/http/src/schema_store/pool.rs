@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use schemas::registry::{Code, Error};
-use schemas::{Invalid, Source};
+use schemas::{SchemaError, Source};
 
 use super::job::{self, CPU_TIME_MAX, MEMORY_BYTES_MAX, Operation, Output};
 use super::worker::OUTPUT_BYTES_MAX;
-use crate::limits::{self, FairPool, Shortage, account};
+use crate::limits::{self, FairPool, LimitError, account};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -53,13 +53,14 @@ pub struct Pool {
 }
 
 fn failed(error: impl std::fmt::Display) -> Error {
-    Code::Storage.because(format!("The schema worker failed: {error}"))
+    Code::Storage.with_message(format!("The schema worker failed: {error}"))
 }
 
-impl From<Shortage> for Error {
-    fn from(shortage: Shortage) -> Error {
-        let code = if matches!(shortage, Shortage::Exhausted(_)) { Code::Overloaded } else { Code::TooLarge };
-        code.because(format!("Cannot process the request: {shortage}"))
+impl From<LimitError> for Error {
+    fn from(shortage: LimitError) -> Error {
+        let code =
+            if matches!(shortage, LimitError::Exhausted(_)) { Code::Overloaded } else { Code::TooLarge };
+        code.with_message(format!("Cannot process the request: {shortage}"))
     }
 }
 
@@ -109,7 +110,7 @@ impl Pool {
                 self.idle().push(worker);
                 if parts.len() < inputs {
                     return Err(Code::TooLarge
-                        .because(format!("The records together exceed {OUTPUT_BYTES_MAX} bytes")));
+                        .with_message(format!("The records together exceed {OUTPUT_BYTES_MAX} bytes")));
                 }
                 return Ok(parts.into_iter().map(job::unpack).collect());
             }
@@ -120,7 +121,7 @@ impl Pool {
                 _ if !is_new => continue,
                 // The caller retries with fewer records, so that one of them does not fail the others.
                 Some(libc::SIGABRT | libc::SIGSEGV) if is_decode && inputs > 1 => {
-                    return Err(Code::TooLarge.because("The records together need too much memory"));
+                    return Err(Code::TooLarge.with_message("The records together need too much memory"));
                 }
                 Some(libc::SIGABRT | libc::SIGSEGV) => {
                     format!(
@@ -130,7 +131,7 @@ impl Pool {
                 }
                 _ => return Err(failed(status)),
             };
-            return Ok(vec![Err(Invalid::new(cause)); inputs]);
+            return Ok(vec![Err(SchemaError::new(cause)); inputs]);
         }
     }
 }

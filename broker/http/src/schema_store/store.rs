@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::node::BrokerInfo;
-use broker_engine::schemas::Outcome;
+use broker_engine::schemas::SchemaLogResult;
 use broker_runtime::clock::wall_clock_ms;
-use broker_runtime::mesh::Outside;
+use broker_runtime::mesh::MeshHandle;
 use broker_server::api::exchange_schema_log;
 use broker_server::shard::Shard;
 use futures::FutureExt;
@@ -25,8 +25,8 @@ use super::pool::Pool;
 const LOGGER: &str = "broker::admin::server";
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
-const TURN_BACKOFF: Duration = Duration::from_millis(2);
-const RECENT: Duration = Duration::from_secs(1);
+const CONTENTION_BACKOFF: Duration = Duration::from_millis(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const RECENT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Limits the writes that lookups of unknown ids cause.
 const PROOF_INTERVAL: Duration = Duration::from_millis(250);
@@ -45,7 +45,7 @@ pub enum Freshness {
     Proven,
 }
 
-enum Exchanged {
+enum ExchangeOutcome {
     Appended,
     CaughtUp,
     Behind,
@@ -57,7 +57,7 @@ pub type Decision<'a> = dyn FnMut(&State) -> Result<Vec<Record>, Error> + 'a;
 
 /// This node's copy of the registry's state.
 pub struct SchemaStore {
-    shards: Outside<Shard>,
+    shards: MeshHandle<Shard>,
     node_id: i32,
     is_clustered: bool,
     /// The limit on the size of the state.
@@ -79,13 +79,13 @@ pub struct SchemaStore {
 }
 
 impl SchemaStore {
-    pub(crate) fn new(broker: &BrokerInfo, shards: Outside<Shard>) -> SchemaStore {
+    pub(crate) fn new(broker: &BrokerInfo, shards: MeshHandle<Shard>) -> SchemaStore {
         SchemaStore {
             shards,
             node_id: broker.config.node_id,
             is_clustered: broker.cluster.is_some(),
-            memory_bytes_max: (broker.shard_memory_bytes * broker.shards() as u64 / 8).min(MEMORY_BYTES_MAX)
-                as usize,
+            memory_bytes_max: (broker.shard_memory_bytes * broker.shard_count() as u64 / 8)
+                .min(MEMORY_BYTES_MAX) as usize,
             replica: RwLock::default(),
             current_at: Default::default(),
             reading: Default::default(),
@@ -153,7 +153,7 @@ impl SchemaStore {
 
     fn begin_refresh(&self) -> bool {
         let mut refreshed_at = self.refreshed_at.lock().expect(UNPOISONED);
-        let is_due = refreshed_at.is_none_or(|at| at.elapsed() >= RECENT);
+        let is_due = refreshed_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
         if is_due {
             *refreshed_at = Some(Instant::now());
         }
@@ -162,7 +162,7 @@ impl SchemaStore {
 
     /// Concurrent callers share one request.
     async fn catch_up(&self, freshness: Freshness) -> Result<(), Error> {
-        let asked_at = Some(Instant::now());
+        let requested_at = Some(Instant::now());
         self.follow(freshness).await?;
         if freshness != Freshness::Proven || !self.is_clustered || self.replica().next_offset() == 0 {
             return Ok(());
@@ -170,7 +170,7 @@ impl SchemaStore {
         let proven_at = *self.proven_at.lock().await;
         sleep(proven_at.map_or(Duration::ZERO, |at| PROOF_INTERVAL.saturating_sub(at.elapsed()))).await;
         let mut proven_at = self.proven_at.lock().await;
-        while *proven_at < asked_at {
+        while *proven_at < requested_at {
             let request = self.request(&self.replica(), &[Record::Noop])?;
             self.append(&mut proven_at, request).await?;
         }
@@ -179,22 +179,22 @@ impl SchemaStore {
 
     /// Reads everything that was committed before this call.
     async fn follow(&self, freshness: Freshness) -> Result<(), Error> {
-        let asked_at = Some(Instant::now());
+        let requested_at = Some(Instant::now());
         // All callers that a read satisfies wake together. Handing the lock on would cost one event loop
         // iteration per caller.
         let mut current_at = self.current_at.subscribe();
-        let is_current = pin!(current_at.wait_for(|at| *at >= asked_at).map(drop));
+        let is_current = pin!(current_at.wait_for(|at| *at >= requested_at).map(drop));
         let Either::Right((_reading, _)) = select(is_current, pin!(self.reading.lock())).await else {
             return Ok(());
         };
-        while *self.current_at.borrow() < asked_at {
+        while *self.current_at.borrow() < requested_at {
             let (sent_at, request) = (Some(Instant::now()), self.request(&self.replica(), &[])?);
             match self.exchange(request).await? {
-                Exchanged::CaughtUp => {
+                ExchangeOutcome::CaughtUp => {
                     self.current_at.send_replace(sent_at);
                     self.is_failing.store(false, Ordering::Relaxed);
                 }
-                Exchanged::Failed => {
+                ExchangeOutcome::Failed => {
                     self.is_failing.store(true, Ordering::Relaxed);
                     if self.may_be_stale(freshness) {
                         break;
@@ -236,8 +236,8 @@ impl SchemaStore {
                 }
             };
             match self.append(&mut proven_at, request).await? {
-                Exchanged::Appended => return Ok(()),
-                exchanged => is_in_doubt |= matches!(exchanged, Exchanged::Failed),
+                ExchangeOutcome::Appended => return Ok(()),
+                outcome => is_in_doubt |= matches!(outcome, ExchangeOutcome::Failed),
             }
         }
     }
@@ -247,14 +247,14 @@ impl SchemaStore {
         &self,
         proven_at: &mut Option<Instant>,
         request: SchemaLogRequest<'static>,
-    ) -> Result<Exchanged, Error> {
-        let (sent_at, exchanged) = (Some(Instant::now()), self.exchange(request).await?);
-        match exchanged {
-            Exchanged::Appended => *proven_at = sent_at,
-            Exchanged::CaughtUp => {}
-            Exchanged::Behind | Exchanged::Failed => self.follow(Freshness::Current).await?,
+    ) -> Result<ExchangeOutcome, Error> {
+        let (sent_at, outcome) = (Some(Instant::now()), self.exchange(request).await?);
+        match outcome {
+            ExchangeOutcome::Appended => *proven_at = sent_at,
+            ExchangeOutcome::CaughtUp => {}
+            ExchangeOutcome::Behind | ExchangeOutcome::Failed => self.follow(Freshness::Current).await?,
         }
-        Ok(exchanged)
+        Ok(outcome)
     }
 
     fn within_limit(&self, state: &State, records: Vec<Record>) -> Result<Vec<Record>, Error> {
@@ -267,14 +267,14 @@ impl SchemaStore {
         let cause = match overflow {
             Overflow::Contexts => {
                 let message = "The registry has had too many contexts. Use an existing one, or raise the setting memory";
-                return Err(Code::TooLarge.because(message));
+                return Err(Code::TooLarge.with_message(message));
             }
             Overflow::Registry => "The registry is full".to_owned(),
             Overflow::Topic(topic) => {
                 format!("The subjects of topic '{topic}' have used their share of the registry")
             }
         };
-        Err(Code::TooLarge.because(format!(
+        Err(Code::TooLarge.with_message(format!(
             "{cause}. It has {} MiB (an eighth of the setting memory, at most 256 MiB). Delete configs, or delete \
              schemas permanently; the broker's log names the largest subjects",
             self.memory_bytes_max >> 20
@@ -285,53 +285,53 @@ impl SchemaStore {
         replica.request(self.node_id, records, wall_clock_ms().0)
     }
 
-    async fn exchange(&self, request: SchemaLogRequest<'static>) -> Result<Exchanged, Error> {
-        let (is_write, mut position) = (!request.batch.is_empty(), Position::of(&request));
+    async fn exchange(&self, request: SchemaLogRequest<'static>) -> Result<ExchangeOutcome, Error> {
+        let (is_write, mut position) = (!request.batch.is_empty(), Position::from_request(&request));
         let mut response = match self.send(request).await {
             Ok(response) => response,
             Err(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
-                return Err(Code::TooLarge.because("The change does not fit into one record batch"));
+                return Err(Code::TooLarge.with_message("The change does not fit into one record batch"));
             }
             Err(ErrorCode::KAFKA_STORAGE_ERROR) => {
-                return Err(Code::Storage.because(
+                return Err(Code::Storage.with_message(
                     "The disk of the registry's leader is full or has failed; see 'brokerctl cluster'",
                 ));
             }
             Err(ErrorCode::UNSUPPORTED_VERSION) => {
-                return Err(Code::NotPermitted.because(
+                return Err(Code::NotPermitted.with_message(
                     "The schema registry needs format version 2; run 'brokerctl cluster finalize'",
                 ));
             }
             Err(code) => {
                 *self.last_error.lock().expect(UNPOISONED) = code;
                 if code == ErrorCode::NOT_ENOUGH_REPLICAS && !is_write {
-                    self.loaded_up_to(position);
+                    self.mark_loaded_up_to(position);
                 }
                 sleep(RETRY_BACKOFF).await;
-                return Ok(Exchanged::Failed);
+                return Ok(ExchangeOutcome::Failed);
             }
         };
         *self.last_error.lock().expect(UNPOISONED) = ErrorCode::REQUEST_TIMED_OUT;
         // The leader reads the next part of the log while this one is replayed.
         while !is_write && !response.is_at_end {
             let after = Replica::request_after(&response, self.node_id);
-            let from = std::mem::replace(&mut position, Position::of(&after));
+            let from = std::mem::replace(&mut position, Position::from_request(&after));
             let (next, applied) = join(self.send(after), async { self.apply(from, &response) }).await;
-            let (true, Ok(next)) = (applied?, next) else { return Ok(Exchanged::Behind) };
+            let (true, Ok(next)) = (applied?, next) else { return Ok(ExchangeOutcome::Behind) };
             response = next;
         }
         let is_at_end = self.apply(position, &response)? && response.is_at_end;
         if response.is_appended {
-            return Ok(Exchanged::Appended);
+            return Ok(ExchangeOutcome::Appended);
         }
         // The leader is holding the next append for another node.
         if is_write && response.batches.is_empty() {
-            sleep(TURN_BACKOFF).await;
+            sleep(CONTENTION_BACKOFF).await;
         }
-        Ok(if is_at_end { Exchanged::CaughtUp } else { Exchanged::Behind })
+        Ok(if is_at_end { ExchangeOutcome::CaughtUp } else { ExchangeOutcome::Behind })
     }
 
-    async fn send(&self, request: SchemaLogRequest<'static>) -> Outcome {
+    async fn send(&self, request: SchemaLogRequest<'static>) -> SchemaLogResult {
         self.shards.call(CONTROLLER_SHARD, move |shard| exchange_schema_log(shard, request)).await
     }
 
@@ -348,7 +348,7 @@ impl SchemaStore {
 
     /// Marks the copy as loaded when the leader cannot determine whether anything after `position` is
     /// committed. Earlier ids can be served.
-    fn loaded_up_to(&self, position: Position) {
+    fn mark_loaded_up_to(&self, position: Position) {
         let mut replica = self.replica.write().expect(UNPOISONED);
         if replica.position() == position {
             replica.set_loaded();
@@ -356,7 +356,7 @@ impl SchemaStore {
     }
 
     fn unavailable(&self, code: Code, text: &str) -> Error {
-        code.because(format!(
+        code.with_message(format!(
             "{text}: {} on {}; check its replicas and the metadata quorum",
             self.last_error.lock().expect(UNPOISONED).name(),
             coord::names::SCHEMAS_TOPIC

@@ -6,7 +6,7 @@ use std::io;
 use std::rc::Rc;
 
 use protocol::crypto::sha256;
-use schemas::{Invalid, Parsed, RECORD_BYTES_MAX};
+use schemas::{ParsedSchema, RECORD_BYTES_MAX, SchemaError};
 
 use super::job::{self, CPU_TIME_MAX, Inspection, MEMORY_BYTES_MAX, Operation, Output};
 
@@ -17,19 +17,19 @@ pub(super) const OUTPUT_BYTES_MAX: usize = 2 * RECORD_BYTES_MAX;
 
 #[derive(Default)]
 struct Cache {
-    schemas: BTreeMap<Vec<u8>, Rc<Parsed>>,
+    schemas: BTreeMap<Vec<u8>, Rc<ParsedSchema>>,
     bytes: usize,
 }
 
 impl Cache {
-    fn get(&mut self, source: &[u8]) -> Result<Rc<Parsed>, Invalid> {
-        if let Some(known) = self.schemas.get(source) {
-            return Ok(Rc::clone(known));
+    fn get(&mut self, source: &[u8]) -> Result<Rc<ParsedSchema>, SchemaError> {
+        if let Some(cached) = self.schemas.get(source) {
+            return Ok(Rc::clone(cached));
         }
         if self.bytes > CACHE_BYTES {
             *self = Cache::default();
         }
-        let parsed = Rc::new(Parsed::new(&serde_json::from_slice(source).map_err(Invalid::new)?)?);
+        let parsed = Rc::new(ParsedSchema::new(&serde_json::from_slice(source).map_err(SchemaError::new)?)?);
         self.bytes += source.len() + CACHE_ENTRY_BYTES;
         self.schemas.insert(source.to_vec(), Rc::clone(&parsed));
         Ok(parsed)
@@ -56,7 +56,7 @@ pub fn run_schema_worker() -> io::Result<()> {
     Ok(())
 }
 
-fn perform(operation: &Operation, schema: &Parsed, input: &[u8], cache: &mut Cache) -> Output {
+fn perform(operation: &Operation, schema: &ParsedSchema, input: &[u8], cache: &mut Cache) -> Output {
     Ok(match operation {
         Operation::Inspect(normalize) => job::to_json(&Inspection {
             text: schema.text(*normalize)?,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use broker_engine::node::BrokerInfo;
-use broker_runtime::mesh::Outside;
+use broker_runtime::mesh::MeshHandle;
 use broker_server::client_metrics::Collector;
 use broker_server::security::Session;
 use broker_server::shard::Shard;
@@ -25,7 +25,7 @@ pub struct Admin {
     /// This node's identity and settings.
     pub broker: Arc<BrokerInfo>,
     /// Calls into the shards.
-    pub shards: Outside<Shard>,
+    pub shards: MeshHandle<Shard>,
     /// The metrics that clients push.
     pub client_metrics: Arc<Collector>,
     /// All topics, as of a recent metadata offset.
@@ -56,19 +56,24 @@ impl Admin {
     /// The state of a node that is not ready yet.
     pub fn new(
         broker: Arc<BrokerInfo>,
-        shards: Outside<Shard>,
+        shards: MeshHandle<Shard>,
         client_metrics: Arc<Collector>,
         link: Arc<HttpLink>,
     ) -> Admin {
-        limits::set_memory(broker.shard_memory_bytes * broker.shards() as u64);
+        limits::set_memory(broker.shard_memory_bytes * broker.shard_count() as u64);
         link.memory_bytes.get_or_init(|| limits::used_bytes);
         let session =
-            Session::of_operator(std::net::Ipv4Addr::LOCALHOST.into(), broker.main_listener().name.clone());
+            Session::for_operator(std::net::Ipv4Addr::LOCALHOST.into(), broker.main_listener().name.clone());
         Admin {
             logins: Logins::new(shards.clone(), Arc::clone(&link)),
             throttles: Throttles::new(shards.clone()),
             schemas: SchemaStore::new(&broker, shards.clone()),
-            node: Caller { traffic: crate::access::Traffic::Other, session, port: Port::Admin, policy: None },
+            node: Caller {
+                traffic: crate::access::TrafficClass::Other,
+                session,
+                port: Port::Admin,
+                policy: None,
+            },
             responses: Default::default(),
             invalid_batches: AtomicU64::new(0),
             link,
@@ -85,12 +90,12 @@ impl Admin {
 
     /// A topic's metadata, without an authorization check.
     pub(crate) async fn topic(&self, name: &str) -> Option<Arc<coord::metadata::TopicImage>> {
-        let (version, wanted) = (self.link.policy_version(), name.to_owned());
-        if let Some(known) = self.recent_topics.get(version, name) {
-            return Some(known);
+        let (version, owned_name) = (self.link.policy_version(), name.to_owned());
+        if let Some(cached) = self.recent_topics.get(version, name) {
+            return Some(cached);
         }
         let find =
-            move |shard: &std::rc::Rc<Shard>| std::future::ready(shard.image().topic(&wanted).cloned());
+            move |shard: &std::rc::Rc<Shard>| std::future::ready(shard.image().topic(&owned_name).cloned());
         self.shards
             .call(broker_engine::controller::CONTROLLER_SHARD, find)
             .await

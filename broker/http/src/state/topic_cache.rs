@@ -56,13 +56,13 @@ pub struct RecentTopics(Mutex<(u64, ByName)>);
 
 impl RecentTopics {
     pub fn get(&self, version: u64, name: &str) -> Option<Arc<TopicImage>> {
-        let (known, topics) = &*self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        topics.get(name).filter(|_| *known == version).cloned()
+        let (cached_version, topics) = &*self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        topics.get(name).filter(|_| *cached_version == version).cloned()
     }
 
     pub fn insert(&self, version: u64, topic: &Arc<TopicImage>) {
-        let (known, topics) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if std::mem::replace(known, version) != version {
+        let (cached_version, topics) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(cached_version, version) != version {
             topics.clear();
         }
         topics.insert(Arc::clone(&topic.name), Arc::clone(topic));

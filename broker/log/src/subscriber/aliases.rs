@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_setting_of_the_first_release_reaches_the_module_where_it_is_now() {
+    fn a_former_logger_name_also_selects_the_current_one() {
         assert_eq!(
             resolved("info,broker::groups=debug"),
             "info,broker::groups=debug,broker::coordinators=debug"

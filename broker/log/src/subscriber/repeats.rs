@@ -22,26 +22,26 @@ const LOGGER: &str = "broker::process::logging::repeats";
 /// The period during which duplicates of a line are suppressed.
 const WINDOW: Duration = Duration::from_secs(60);
 /// The maximum number of lines per call site and window.
-const TEXTS_MAX: usize = 100;
+const DISTINCT_LINES_MAX: usize = 100;
 
 /// Recent lines by call site. The map is `None` while suppression is disabled.
 #[derive(Debug, Default)]
-pub struct Repeats {
-    places: Mutex<Option<HashMap<Identifier, Place>>>,
+pub struct RepeatFilter {
+    callsites: Mutex<Option<HashMap<Identifier, CallsiteWindow>>>,
 }
 
 /// The current window of one call site.
 #[derive(Debug)]
-struct Place {
-    since: Instant,
+struct CallsiteWindow {
+    started: Instant,
     /// Hashes of the lines that were written.
     written: Vec<u64>,
-    left_out: LeftOut,
+    suppressed: SuppressedLines,
 }
 
 /// A summary of the suppressed lines of one call site.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeftOut {
+pub struct SuppressedLines {
     pub level: Level,
     pub logger: &'static str,
     /// The message of the window's first line, without its fields.
@@ -50,31 +50,35 @@ pub struct LeftOut {
     pub lines: u64,
 }
 
-impl Repeats {
+impl RepeatFilter {
     /// Enables suppression. Until then, as during startup, every line is written.
     pub fn begin(&self) {
         self.lock().get_or_insert_default();
     }
 
     /// Disables suppression and returns the pending summaries.
-    pub fn end(&self) -> Vec<LeftOut> {
-        let places = self.lock().take().unwrap_or_default();
-        places.into_values().map(|place| place.left_out).filter(|left_out| left_out.lines > 0).collect()
+    pub fn end(&self) -> Vec<SuppressedLines> {
+        let callsites = self.lock().take().unwrap_or_default();
+        callsites
+            .into_values()
+            .map(|window| window.suppressed)
+            .filter(|suppressed| suppressed.lines > 0)
+            .collect()
     }
 
     /// Removes the expired windows and returns their summaries.
-    pub fn take(&self, now: Instant) -> Vec<LeftOut> {
-        let mut told = Vec::new();
-        if let Some(places) = &mut *self.lock() {
-            places.retain(|_, place| {
-                let is_over = now.saturating_duration_since(place.since) >= WINDOW;
-                if is_over && place.left_out.lines > 0 {
-                    told.push(place.left_out.clone());
+    pub fn take_expired(&self, now: Instant) -> Vec<SuppressedLines> {
+        let mut summaries = Vec::new();
+        if let Some(callsites) = &mut *self.lock() {
+            callsites.retain(|_, window| {
+                let is_expired = now.saturating_duration_since(window.started) >= WINDOW;
+                if is_expired && window.suppressed.lines > 0 {
+                    summaries.push(window.suppressed.clone());
                 }
-                !is_over
+                !is_expired
             });
         }
-        told
+        summaries
     }
 
     /// Records the event and returns whether to write it.
@@ -84,32 +88,37 @@ impl Repeats {
         {
             return true;
         }
-        let mut places = self.lock();
-        let Some(places) = &mut *places else { return true };
-        let mut text = Text::default();
-        event.record(&mut text);
-        let (hash, message) = (text.hash.finish(), text.message);
-        let place = places.entry(metadata.callsite()).or_insert_with(|| Place {
-            since: now,
+        let mut callsites = self.lock();
+        let Some(callsites) = &mut *callsites else { return true };
+        let mut digest = EventDigest::default();
+        event.record(&mut digest);
+        let (hash, message) = (digest.hash.finish(), digest.message);
+        let window = callsites.entry(metadata.callsite()).or_insert_with(|| CallsiteWindow {
+            started: now,
             written: Vec::new(),
-            left_out: LeftOut { level: *metadata.level(), logger: metadata.target(), message, lines: 0 },
+            suppressed: SuppressedLines {
+                level: *metadata.level(),
+                logger: metadata.target(),
+                message,
+                lines: 0,
+            },
         });
-        let is_written = place.written.len() < TEXTS_MAX && !place.written.contains(&hash);
+        let is_written = window.written.len() < DISTINCT_LINES_MAX && !window.written.contains(&hash);
         match is_written {
-            true => place.written.push(hash),
-            false => place.left_out.lines += 1,
+            true => window.written.push(hash),
+            false => window.suppressed.lines += 1,
         }
         is_written
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<HashMap<Identifier, Place>>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, Option<HashMap<Identifier, CallsiteWindow>>> {
+        self.callsites.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Logs one line for each summary.
-pub fn tell(left_out: Vec<LeftOut>) {
-    for LeftOut { level, logger, message, lines } in left_out {
+pub fn report(suppressed: Vec<SuppressedLines>) {
+    for SuppressedLines { level, logger, message, lines } in suppressed {
         let text = "suppressed repeated log lines";
         match level {
             Level::INFO => crate::info!(logger, lines, like = message, "{text}"),
@@ -119,9 +128,9 @@ pub fn tell(left_out: Vec<LeftOut>) {
 }
 
 /// The subscriber layer that drops repeated events.
-pub struct LeaveOut(pub Arc<Repeats>);
+pub struct SuppressionLayer(pub Arc<RepeatFilter>);
 
-impl<S: Subscriber> Layer<S> for LeaveOut {
+impl<S: Subscriber> Layer<S> for SuppressionLayer {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         self.0.admits(event, Instant::now())
     }
@@ -129,16 +138,16 @@ impl<S: Subscriber> Layer<S> for LeaveOut {
 
 /// An event's message, and a hash of all its fields.
 #[derive(Default)]
-struct Text {
+struct EventDigest {
     message: String,
     hash: DefaultHasher,
 }
 
-impl Visit for Text {
+impl Visit for EventDigest {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         field.name().hash(&mut self.hash);
         // Writes to a hasher or a string cannot fail.
-        let _ = write!(Hashed(&mut self.hash), "{value:?}");
+        let _ = write!(HashWriter(&mut self.hash), "{value:?}");
         if field.name() == "message" {
             let _ = write!(self.message, "{value:?}");
         }
@@ -146,9 +155,9 @@ impl Visit for Text {
 }
 
 /// Adapts a hasher to `fmt::Write`.
-struct Hashed<'a>(&'a mut DefaultHasher);
+struct HashWriter<'a>(&'a mut DefaultHasher);
 
-impl Write for Hashed<'_> {
+impl Write for HashWriter<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         self.0.write(text.as_bytes());
         Ok(())
@@ -164,9 +173,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Written(Arc<Mutex<Vec<u8>>>);
+    struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
-    impl io::Write for Written {
+    impl io::Write for CapturedOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().unwrap().write(bytes)
         }
@@ -176,48 +185,49 @@ mod tests {
         }
     }
 
-    impl Written {
-        fn take(&self) -> usize {
+    impl CapturedOutput {
+        fn take_line_count(&self) -> usize {
             String::from_utf8(std::mem::take(&mut *self.0.lock().unwrap())).unwrap().lines().count()
         }
     }
 
     #[test]
     fn a_line_that_repeats_is_written_once_and_then_counted() {
-        let (repeats, written) = (Arc::new(Repeats::default()), Written::default());
-        let to = written.clone();
-        let lines = tracing_subscriber::fmt().with_ansi(false).with_writer(move || to.clone()).finish();
-        let refuse = |partition: usize| tracing::warn!(partition, "refused");
-        tracing::subscriber::with_default(lines.with(LeaveOut(Arc::clone(&repeats))), || {
-            (0..3).for_each(|_| refuse(1));
-            assert_eq!(written.take(), 3, "nothing is suppressed before begin");
+        let (repeats, written) = (Arc::new(RepeatFilter::default()), CapturedOutput::default());
+        let writer = written.clone();
+        let subscriber =
+            tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
+        let log_rejection = |partition: usize| tracing::warn!(partition, "refused");
+        tracing::subscriber::with_default(subscriber.with(SuppressionLayer(Arc::clone(&repeats))), || {
+            (0..3).for_each(|_| log_rejection(1));
+            assert_eq!(written.take_line_count(), 3, "nothing is suppressed before begin");
             repeats.begin();
-            (0..1000).for_each(|_| refuse(1));
-            assert_eq!(written.take(), 1);
-            (0..1000).for_each(refuse);
-            assert_eq!(written.take(), TEXTS_MAX - 1, "distinct lines, up to a limit");
+            (0..1000).for_each(|_| log_rejection(1));
+            assert_eq!(written.take_line_count(), 1);
+            (0..1000).for_each(log_rejection);
+            assert_eq!(written.take_line_count(), DISTINCT_LINES_MAX - 1, "distinct lines, up to a limit");
             tracing::warn!("another place in the code");
-            assert_eq!(written.take(), 1);
+            assert_eq!(written.take_line_count(), 1);
             (0..1000).for_each(|_| crate::audit_change!(status = 200, "changed"));
-            assert_eq!(written.take(), 1000);
+            assert_eq!(written.take_line_count(), 1000);
 
             let now = Instant::now();
-            assert_eq!(repeats.take(now), []);
-            let left_out = repeats.take(now + WINDOW);
-            let expected = LeftOut {
+            assert_eq!(repeats.take_expired(now), []);
+            let suppressed = repeats.take_expired(now + WINDOW);
+            let expected = SuppressedLines {
                 level: Level::WARN,
                 logger: module_path!(),
                 message: "refused".to_owned(),
-                lines: 2000 - TEXTS_MAX as u64,
+                lines: 2000 - DISTINCT_LINES_MAX as u64,
             };
-            assert_eq!(left_out, [expected]);
-            tell(left_out);
-            refuse(1);
-            assert_eq!(written.take(), 2, "the summary, and the first line of a new window");
-            refuse(1);
+            assert_eq!(suppressed, [expected]);
+            report(suppressed);
+            log_rejection(1);
+            assert_eq!(written.take_line_count(), 2, "the summary, and the first line of a new window");
+            log_rejection(1);
             assert_eq!(repeats.end().len(), 1);
-            refuse(1);
-            assert_eq!(written.take(), 1, "nothing is suppressed after end");
+            log_rejection(1);
+            assert_eq!(written.take_line_count(), 1, "nothing is suppressed after end");
         });
     }
 }

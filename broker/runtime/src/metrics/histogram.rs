@@ -22,7 +22,7 @@ impl Default for Histogram {
 }
 
 #[inline]
-fn bucket_of(value: u64) -> usize {
+fn bucket_index(value: u64) -> usize {
     let magnitude = (64 - (value >> SUB_BUCKET_BITS).leading_zeros()) as usize;
     if magnitude <= 1 {
         return value as usize;
@@ -43,28 +43,32 @@ fn upper_bound(bucket: usize) -> u64 {
 impl Histogram {
     #[inline]
     pub fn record(&mut self, value: u64) {
-        self.counts[bucket_of(value)] += 1;
+        self.counts[bucket_index(value)] += 1;
         self.count += 1;
         self.sum += value;
     }
 
     /// Adds the counts of another histogram.
     pub fn merge(&mut self, other: &Histogram) {
-        self.counts.iter_mut().zip(other.counts.iter()).for_each(|(mine, theirs)| *mine += theirs);
+        self.counts
+            .iter_mut()
+            .zip(other.counts.iter())
+            .for_each(|(count, other_count)| *count += other_count);
         self.count += other.count;
         self.sum += other.sum;
     }
 
     /// Returns the values recorded since the snapshot `earlier`.
     pub fn since(&self, earlier: &Histogram) -> Histogram {
-        let mut new = self.clone();
-        new.counts
+        let mut delta = self.clone();
+        delta
+            .counts
             .iter_mut()
             .zip(earlier.counts.iter())
-            .for_each(|(now, then)| *now = now.saturating_sub(*then));
-        new.count = self.count.saturating_sub(earlier.count);
-        new.sum = self.sum.saturating_sub(earlier.sum);
-        new
+            .for_each(|(current, previous)| *current = current.saturating_sub(*previous));
+        delta.count = self.count.saturating_sub(earlier.count);
+        delta.sum = self.sum.saturating_sub(earlier.sum);
+        delta
     }
 
     pub fn count(&self) -> u64 {
@@ -78,10 +82,10 @@ impl Histogram {
     /// Returns the upper bound of the bucket that contains the quantile, or 0 if the histogram is empty.
     pub fn quantile(&self, quantile: f64) -> u64 {
         let rank = ((self.count as f64 * quantile).ceil() as u64).clamp(1, self.count.max(1));
-        let mut seen = 0;
+        let mut cumulative = 0;
         for (bucket, count) in self.counts.iter().enumerate() {
-            seen += count;
-            if seen >= rank {
+            cumulative += count;
+            if cumulative >= rank {
                 return upper_bound(bucket);
             }
         }
@@ -94,18 +98,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_value_lies_in_a_bucket_whose_bound_is_at_most_a_sixteenth_off() {
+    fn the_relative_error_is_at_most_a_sixteenth() {
         for shift in 0..40 {
             for value in [1u64 << shift, (1 << shift) + 1, (1 << shift) * 3 / 2, (2 << shift) - 1] {
-                let bound = upper_bound(bucket_of(value));
+                let bound = upper_bound(bucket_index(value));
                 assert!(bound >= value && bound - value <= value / 16, "{value} → {bound}");
             }
         }
-        assert_eq!(bucket_of(u64::MAX), BUCKETS - 1);
+        assert_eq!(bucket_index(u64::MAX), BUCKETS - 1);
     }
 
     #[test]
-    fn quantiles_of_a_uniform_spread_are_where_they_belong() {
+    fn quantiles_of_a_uniform_distribution_are_accurate() {
         let mut histogram = Histogram::default();
         (1..=1000).for_each(|value| histogram.record(value));
         let mut merged = Histogram::default();

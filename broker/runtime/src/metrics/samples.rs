@@ -76,9 +76,9 @@ impl Samples {
     pub fn merge(&mut self, other: Samples) {
         for (name, family) in other.families {
             let Family { kind, help, values } = family;
-            let mine =
+            let merged =
                 self.families.entry(name).or_insert_with(|| Family { kind, help, values: BTreeMap::new() });
-            values.into_iter().for_each(|(labels, value)| mine.merge(labels, value));
+            values.into_iter().for_each(|(labels, value)| merged.merge(labels, value));
         }
     }
 
@@ -132,14 +132,14 @@ impl Family {
             (Entry::Vacant(slot), value) => {
                 slot.insert(value);
             }
-            (Entry::Occupied(mut slot), Value::Number(theirs)) => {
-                if let Value::Number(mine) = slot.get_mut() {
-                    *mine += theirs;
+            (Entry::Occupied(mut slot), Value::Number(other)) => {
+                if let Value::Number(merged) = slot.get_mut() {
+                    *merged += other;
                 }
             }
-            (Entry::Occupied(mut slot), Value::Summary { histogram: theirs, .. }) => {
+            (Entry::Occupied(mut slot), Value::Summary { histogram: other, .. }) => {
                 if let Value::Summary { histogram, .. } = slot.get_mut() {
-                    histogram.merge(&theirs);
+                    histogram.merge(&other);
                 }
             }
         }
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_of_all_shards_are_added_up_and_those_with_a_shard_label_stay_apart() {
+    fn merging_sums_values_with_equal_labels_and_keeps_others_separate() {
         let shard = |n: &str| {
             let mut samples = Samples::default();
             let mut histogram = Histogram::default();

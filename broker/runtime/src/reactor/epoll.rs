@@ -9,7 +9,7 @@ use ahash::AHashMap;
 /// Events per `epoll_wait` call.
 const EVENTS: usize = 256;
 /// Reported whether or not they were requested.
-const FAILURES: u32 = (libc::EPOLLERR | libc::EPOLLHUP) as u32;
+const ERROR_EVENTS: u32 = (libc::EPOLLERR | libc::EPOLLHUP) as u32;
 
 pub(super) struct Epoll {
     descriptor: OwnedFd,
@@ -89,7 +89,8 @@ impl Epoll {
         let (socket, generation) = (token as RawFd, (token >> 32) as u32);
         let current = self.interests.get_mut(&socket).filter(|interest| interest.generation == generation);
         let Some(interest) = current else { return };
-        for (slot, _) in interest.waiters.extract_if(.., |(_, wanted)| events & (*wanted | FAILURES) != 0) {
+        for (slot, _) in interest.waiters.extract_if(.., |(_, wanted)| events & (*wanted | ERROR_EVENTS) != 0)
+        {
             complete(slot, events as i32);
         }
         if !interest.waiters.is_empty()
@@ -137,25 +138,25 @@ mod tests {
 
     #[test]
     fn a_reader_and_a_writer_of_one_socket_complete_separately_and_once() {
-        let (mut epoll, (here, mut there)) = (Epoll::new().unwrap(), UnixStream::pair().unwrap());
-        epoll.add(here.as_raw_fd(), 1, libc::EPOLLIN as u32).unwrap();
-        epoll.add(here.as_raw_fd(), 2, libc::EPOLLOUT as u32).unwrap();
+        let (mut epoll, (local, mut peer)) = (Epoll::new().unwrap(), UnixStream::pair().unwrap());
+        epoll.add(local.as_raw_fd(), 1, libc::EPOLLIN as u32).unwrap();
+        epoll.add(local.as_raw_fd(), 2, libc::EPOLLOUT as u32).unwrap();
         assert_eq!(ready(&mut epoll), [2]);
-        there.write_all(&[0]).unwrap();
+        peer.write_all(&[0]).unwrap();
         assert_eq!(ready(&mut epoll), [1]);
         assert!(ready(&mut epoll).is_empty());
     }
 
     #[test]
-    fn a_socket_that_moved_away_does_not_wake_the_next_one_with_its_number() {
+    fn a_moved_socket_does_not_wake_the_socket_that_reuses_its_descriptor() {
         let (mut epoll, (old, mut old_peer)) = (Epoll::new().unwrap(), UnixStream::pair().unwrap());
-        let (number, _moved, (new, mut new_peer)) =
+        let (fd, _moved, (new, mut new_peer)) =
             (old.as_raw_fd(), old.try_clone(), UnixStream::pair().unwrap());
-        epoll.add(number, 1, libc::EPOLLIN as u32).unwrap();
-        epoll.remove(number, 1);
+        epoll.add(fd, 1, libc::EPOLLIN as u32).unwrap();
+        epoll.remove(fd, 1);
         // SAFETY: `old` owns the descriptor before and after the call.
-        assert_eq!(unsafe { libc::dup2(new.as_raw_fd(), number) }, number);
-        epoll.add(number, 2, libc::EPOLLIN as u32).unwrap();
+        assert_eq!(unsafe { libc::dup2(new.as_raw_fd(), fd) }, fd);
+        epoll.add(fd, 2, libc::EPOLLIN as u32).unwrap();
         old_peer.write_all(&[0]).unwrap();
         assert!(ready(&mut epoll).is_empty());
         new_peer.write_all(&[0]).unwrap();

@@ -5,6 +5,6 @@
 //!   that is unavailable.
 
 mod epoll;
+pub(crate) mod event_loop;
 pub(crate) mod ring;
 pub(crate) mod timer;
-pub(crate) mod turns;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use super::turns::{self, Turns};
+use super::event_loop::{self, EventLoop};
 
 /// Caps durations, which could otherwise overflow an [`Instant`]. No process runs this long.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
@@ -18,42 +18,42 @@ type Key = (Instant, u64);
 /// The pending timers of a shard.
 #[derive(Default)]
 pub(crate) struct Timers {
-    waiting: RefCell<BTreeMap<Key, Waker>>,
-    count: Cell<u64>,
+    pending: RefCell<BTreeMap<Key, Waker>>,
+    next_id: Cell<u64>,
 }
 
 impl Timers {
-    pub fn next(&self) -> Option<Instant> {
-        self.waiting.borrow().first_key_value().map(|((due, _), _)| *due)
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.pending.borrow().first_key_value().map(|((deadline, _), _)| *deadline)
     }
 
-    pub fn wake_due(&self, now: Instant) {
-        let mut waiting = self.waiting.borrow_mut();
-        while let Some(first) = waiting.first_entry().filter(|first| first.key().0 <= now) {
+    pub fn wake_expired(&self, now: Instant) {
+        let mut pending = self.pending.borrow_mut();
+        while let Some(first) = pending.first_entry().filter(|first| first.key().0 <= now) {
             first.remove().wake();
         }
     }
 
     pub fn wake_all(&self) {
-        self.waiting.take().into_values().for_each(Waker::wake);
+        self.pending.take().into_values().for_each(Waker::wake);
     }
 }
 
 /// A future that completes after a duration, but never before the shard has polled its ring. A zero duration
 /// thus lets other tasks process new I/O events.
 pub struct Timer {
-    turns: Rc<Turns>,
+    event_loop: Rc<EventLoop>,
     key: Key,
 }
 
 impl Timer {
     /// Starts a timer on this thread's executor.
     pub fn after(duration: Duration) -> Timer {
-        let turns = turns::current();
-        let Timers { waiting, count } = &turns.timers;
-        let key = (Instant::now() + duration.min(NEVER), count.replace(count.get() + 1));
-        waiting.borrow_mut().insert(key, Waker::noop().clone());
-        Timer { turns, key }
+        let event_loop = event_loop::current();
+        let Timers { pending, next_id } = &event_loop.timers;
+        let key = (Instant::now() + duration.min(NEVER), next_id.replace(next_id.get() + 1));
+        pending.borrow_mut().insert(key, Waker::noop().clone());
+        Timer { event_loop, key }
     }
 }
 
@@ -61,8 +61,8 @@ impl Future for Timer {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let mut waiting = self.turns.timers.waiting.borrow_mut();
-        let Some(waker) = waiting.get_mut(&self.key) else { return Poll::Ready(()) };
+        let mut pending = self.event_loop.timers.pending.borrow_mut();
+        let Some(waker) = pending.get_mut(&self.key) else { return Poll::Ready(()) };
         waker.clone_from(cx.waker());
         Poll::Pending
     }
@@ -70,6 +70,6 @@ impl Future for Timer {
 
 impl Drop for Timer {
     fn drop(&mut self) {
-        self.turns.timers.waiting.borrow_mut().remove(&self.key);
+        self.event_loop.timers.pending.borrow_mut().remove(&self.key);
     }
 }

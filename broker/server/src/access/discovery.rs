@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use broker_config::authorizer::{AuthorizerSettings, RecordedSettings, is_plaintext_only, rules_in_force};
+use broker_config::authorizer::{AuthorizerSettings, RecordedSettings, effective_rules, is_plaintext_only};
 use broker_engine::controller::commands::submit;
-use broker_engine::controller::duties::enter_first_users;
+use broker_engine::controller::tasks::create_bootstrap_users;
 use broker_engine::node::BrokerInfo;
 use broker_runtime as runtime;
 use broker_runtime::join_all;
@@ -36,7 +36,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 /// Bounds the wait for bootstrap users, which a controller of an older release never requests.
-const FIRST_USERS_TIMEOUT: Duration = Duration::from_secs(10);
+const BOOTSTRAP_USERS_TIMEOUT: Duration = Duration::from_secs(10);
 const DESCRIBE_ACLS_VERSION: i16 = 3;
 const DESCRIBE_CONFIGS_VERSION: i16 = 4;
 const SUPER_USERS: &str = "super.users";
@@ -53,10 +53,10 @@ pub struct NodeSecurity {
 }
 
 impl NodeSecurity {
-    pub fn of(info: &BrokerInfo, image: &MetadataImage) -> NodeSecurity {
-        let users = info.first_users.iter().filter(|_| image.security().credentials.is_empty());
+    pub fn local(info: &BrokerInfo, image: &MetadataImage) -> NodeSecurity {
+        let users = info.bootstrap_users.iter().filter(|_| image.security().credentials.is_empty());
         NodeSecurity {
-            authorizer: AuthorizerSettings::of(&info.config),
+            authorizer: AuthorizerSettings::from_config(&info.config),
             bootstrap_users: users.map(UserLine::to_string).collect(),
         }
     }
@@ -66,9 +66,10 @@ impl NodeSecurity {
 pub async fn run(shard: Rc<Shard>) {
     let mut retry_at: BTreeMap<(BrokerId, i64), Instant> = BTreeMap::new();
     while !shard.is_closing.get() {
-        let next_entry = shard.metadata.applied.reach(shard.metadata.applied.index() + 1);
+        let next_entry = shard.metadata.applied.wait_for(shard.metadata.applied.index() + 1);
         retry_at.retain(|_, at| *at > Instant::now());
-        let mut missing = if shard.metadata.is_active() { unrecorded(&shard.image()) } else { Vec::new() };
+        let mut missing =
+            if shard.metadata.is_active() { unrecorded_brokers(&shard.image()) } else { Vec::new() };
         missing.retain(|registration| !retry_at.contains_key(registration));
         let outcomes = join_all(missing.iter().map(|(broker, epoch)| record(&shard, *broker, *epoch))).await;
         for ((broker, epoch), outcome) in missing.into_iter().zip(outcomes) {
@@ -87,7 +88,7 @@ pub async fn run(shard: Rc<Shard>) {
 
 /// Returns the authorizer rules for a forwarded request. They are the sender's, so that the result does not
 /// depend on which controller is active. Runs on shard 0.
-pub async fn rules_of_sender(shard: &Rc<Shard>, sender: BrokerId) -> Option<Rules> {
+pub async fn sender_rules(shard: &Rc<Shard>, sender: BrokerId) -> Option<Rules> {
     let recorded = RecordedSettings::current(&shard.image(), sender);
     let settings = match recorded {
         Some(settings) => Some(settings),
@@ -95,7 +96,7 @@ pub async fn rules_of_sender(shard: &Rc<Shard>, sender: BrokerId) -> Option<Rule
     };
     let image = shard.image();
     let settings = settings.or_else(|| Some(RecordedSettings::read(&image, sender)?.settings));
-    let Some(settings) = settings else { return rules_in_force(shard.config(), &image) };
+    let Some(settings) = settings else { return effective_rules(shard.config(), &image) };
     let is_broker = image.broker(sender).is_some();
     settings
         .rules(sender, &image)
@@ -106,28 +107,28 @@ pub async fn rules_of_sender(shard: &Rc<Shard>, sender: BrokerId) -> Option<Rule
 
 /// If this broker has bootstrap users, waits until the cluster has users, so that they can log in once the
 /// broker is ready. Runs on shard 0.
-pub async fn wait_for_first_users(shard: &Shard) {
+pub async fn wait_for_bootstrap_users(shard: &Shard) {
     let is_pending = |image: &MetadataImage| {
         // The active controller creates the users before it records the broker's settings.
         image.security().credentials.is_empty()
             && image.broker(shard.broker_id()).is_some_and(|broker| needs_record(image, broker))
     };
-    if shard.broker.cluster.is_none() || shard.broker.first_users.is_empty() {
+    if shard.broker.cluster.is_none() || shard.broker.bootstrap_users.is_empty() {
         return;
     }
     let applied = &shard.metadata.applied;
     let created = async {
         while is_pending(&shard.image()) {
-            applied.reach(applied.index() + 1).await;
+            applied.wait_for(applied.index() + 1).await;
         }
     };
-    if runtime::timeout(FIRST_USERS_TIMEOUT, created).await.is_none() {
+    if runtime::timeout(BOOTSTRAP_USERS_TIMEOUT, created).await.is_none() {
         broker_log::warn!("the active controller has not created the users of bootstrap_users_file yet");
     }
 }
 
 /// The running brokers whose current settings are not recorded, with their epochs.
-fn unrecorded(image: &MetadataImage) -> Vec<(BrokerId, i64)> {
+fn unrecorded_brokers(image: &MetadataImage) -> Vec<(BrokerId, i64)> {
     let missing = image.brokers().filter(|broker| !broker.fenced && needs_record(image, broker));
     missing.map(|broker| (broker.id, broker.broker_epoch)).collect()
 }
@@ -141,10 +142,10 @@ fn needs_record(image: &MetadataImage, broker: &BrokerRegistration) -> bool {
 
 async fn record(shard: &Rc<Shard>, broker: BrokerId, broker_epoch: i64) -> Result<(), String> {
     let NodeSecurity { authorizer, bootstrap_users } = fetch(shard, broker).await?;
-    let users = UserLine::read_all(&bootstrap_users.join("\n"))?;
+    let users = UserLine::parse_all(&bootstrap_users.join("\n"))?;
     if !users.is_empty() {
         // Controller-only nodes need no copy of the file.
-        match submit(shard, |image, _| enter_first_users(image, users)).await {
+        match submit(shard, |image, _| create_bootstrap_users(image, users)).await {
             Ok(0) => {}
             Ok(users) => {
                 broker_log::info!(broker = broker.0, users, "created the users of bootstrap_users_file")
@@ -160,10 +161,10 @@ async fn record(shard: &Rc<Shard>, broker: BrokerId, broker_epoch: i64) -> Resul
 
 async fn fetch(shard: &Rc<Shard>, node: BrokerId) -> Result<NodeSecurity, String> {
     if node == shard.broker_id() {
-        return Ok(NodeSecurity::of(&shard.broker, &shard.image()));
+        return Ok(NodeSecurity::local(&shard.broker, &shard.image()));
     }
     let fetched = runtime::timeout(REQUEST_TIMEOUT, async {
-        match security_of(shard, node).await? {
+        match request_security(shard, node).await? {
             Some(security) => Ok(security),
             None => {
                 let authorizer = describe_settings(shard, node).await?;
@@ -219,7 +220,7 @@ async fn call<'q, Q: Request<'q>, R>(
 ) -> Result<R, String> {
     let segments = encode_request(0, None, request, version).map_err(|error| error.to_string())?;
     let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
-    let response = peers::answer_there(shard, node, &Session::of_node(), frame).await?.concat();
+    let response = peers::forward_to_node(shard, node, &Session::for_node(), frame).await?.concat();
     let body = response.get(LENGTH_BYTES..).unwrap_or_default();
     let (_, response) =
         decode_response::<Q::Response<'_>>(body, version).map_err(|error| error.to_string())?;
@@ -227,7 +228,7 @@ async fn call<'q, Q: Request<'q>, R>(
 }
 
 /// Requests another node's security settings. Returns `None` if its release does not support the request.
-async fn security_of(shard: &Rc<Shard>, node: BrokerId) -> Result<Option<NodeSecurity>, String> {
-    let Ok(answer) = peers::ask(shard, node, peers::SECURITY, &[]).await? else { return Ok(None) };
-    serde_json::from_slice(&answer).map(Some).map_err(|error| error.to_string())
+async fn request_security(shard: &Rc<Shard>, node: BrokerId) -> Result<Option<NodeSecurity>, String> {
+    let Ok(response) = peers::send_request(shard, node, peers::SECURITY, &[]).await? else { return Ok(None) };
+    serde_json::from_slice(&response).map(Some).map_err(|error| error.to_string())
 }

@@ -13,11 +13,11 @@ use coord::metadata::SecurityImage;
 use coord::security::{Principal, Rules};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use kafka_tls::subject::{Subject, ends_s};
+use kafka_tls::subject::{Subject, expires_at_s};
 use protocol::sasl::{bearer, plain};
 
 use super::login;
-use crate::security::{Authority, Session};
+use crate::security::{Session, SessionAuthorizer};
 use crate::shard::Shard;
 
 /// A snapshot of the security settings.
@@ -38,7 +38,7 @@ pub struct Policy {
     pub allows_cleartext: bool,
     listener: Arc<str>,
     /// This node's `super.users`, for when ACLs are not enforced.
-    own_rules: Rules,
+    local_rules: Rules,
 }
 
 fn listener(shard: &Shard) -> &ClientListener {
@@ -47,26 +47,26 @@ fn listener(shard: &Shard) -> &ClientListener {
 
 fn has_mechanism(shard: &Shard, prefix: &str) -> bool {
     let protocol = listener(shard).protocol;
-    let offered = shard.live().listeners[shard.http.listener].offered_mechanisms(protocol);
+    let offered = shard.live_config().listeners[shard.http.listener].offered_mechanisms(protocol);
     protocol.has_sasl() && offered.iter().any(|name| name.starts_with(prefix))
 }
 
 impl Policy {
-    pub fn of(shard: &Shard) -> Policy {
-        let (live, protocol) = (shard.live(), listener(shard).protocol);
-        let own = &live.listeners[shard.http.listener];
+    pub fn snapshot(shard: &Shard) -> Policy {
+        let (live, protocol) = (shard.live_config(), listener(shard).protocol);
+        let settings = &live.listeners[shard.http.listener];
         Policy {
             security: Arc::clone(shard.image().security()),
             rules: live.authorizer.clone(),
-            own_rules: Rules {
+            local_rules: Rules {
                 super_users: shard.config().super_users.0.iter().cloned().collect(),
                 ..Rules::default()
             },
             requires_login: protocol.has_sasl(),
-            requires_certificate: protocol.has_tls() && own.ssl_client_auth == ClientAuth::Required,
+            requires_certificate: protocol.has_tls() && settings.ssl_client_auth == ClientAuth::Required,
             accepts_passwords: has_mechanism(shard, "SCRAM") || has_mechanism(shard, plain::NAME),
             accepts_tokens: has_mechanism(shard, bearer::NAME),
-            allows_cleartext: own.sasl_plain_without_tls && !protocol.has_tls(),
+            allows_cleartext: settings.sasl_plain_without_tls && !protocol.has_tls(),
             listener: Arc::clone(&listener(shard).name),
         }
     }
@@ -74,22 +74,29 @@ impl Policy {
     /// The session of an HTTP client.
     pub fn session(&self, principal: Principal, client_address: IpAddr) -> Session {
         let listener = Arc::clone(&self.listener);
-        Session { principal, client_address, listener, is_node: false, may_have_tokens: false, ends: None }
+        Session {
+            principal,
+            client_address,
+            listener,
+            is_node: false,
+            may_create_tokens: false,
+            expires_at: None,
+        }
     }
 
     /// Whether a user is in `super.users`.
     pub fn is_super_user(&self, principal: &Principal) -> bool {
-        self.rules.as_deref().unwrap_or(&self.own_rules).is_super_user(principal)
+        self.rules.as_deref().unwrap_or(&self.local_rules).is_super_user(principal)
     }
 
     /// The authorizer for a session.
-    pub fn authority<'a>(&'a self, session: &'a Session) -> Authority<'a> {
-        Authority { rules: self.rules.as_ref(), acls: &self.security.acls, session }
+    pub fn authority<'a>(&'a self, session: &'a Session) -> SessionAuthorizer<'a> {
+        SessionAuthorizer { rules: self.rules.as_ref(), acls: &self.security.acls, session }
     }
 }
 
 /// The credential that an HTTP client presents.
-pub enum Proof {
+pub enum HttpCredential {
     /// A user name and a password.
     Password(String, String),
     /// An OAuth token.
@@ -99,10 +106,10 @@ pub enum Proof {
 }
 
 /// A principal and the expiry time of its credential, in ms since the epoch.
-type Proved = (Principal, Option<i64>);
+type PrincipalAndExpiry = (Principal, Option<i64>);
 
 /// A successful login.
-pub struct Verified {
+pub struct AuthenticatedUser {
     pub principal: Principal,
     /// The expiry time of the credential, in ms since the epoch.
     pub expires_ms: Option<i64>,
@@ -113,71 +120,77 @@ pub struct Verified {
 /// Whether a certificate in DER has expired. TLS does not check that for an open connection or a resumed
 /// session.
 pub fn has_expired(certificate: &[u8]) -> bool {
-    ends_s(certificate).is_some_and(|ends_s| ends_s < wall_clock_ms().0 / 1000)
+    expires_at_s(certificate).is_some_and(|ends_s| ends_s < wall_clock_ms().0 / 1000)
 }
 
 /// Verifies a credential, and writes the outcome to the audit log.
 pub fn authenticate(
     shard: &Rc<Shard>,
-    proof: Proof,
+    credential: HttpCredential,
     client_address: IpAddr,
-) -> LocalBoxFuture<'static, Option<Verified>> {
+) -> LocalBoxFuture<'static, Option<AuthenticatedUser>> {
     let shard = Rc::clone(shard);
-    let checked = async move {
-        let (mechanism, outcome) = match proof {
-            Proof::Password(user, password) => ("HTTP Basic", check_password(&shard, &user, &password).await),
-            Proof::Token(token) => ("HTTP Bearer", check_token(&shard, &token).await),
-            Proof::Certificate(der) => ("HTTP certificate", map_certificate(&shard, &der)),
+    let authentication = async move {
+        let (mechanism, outcome) = match credential {
+            HttpCredential::Password(user, password) => {
+                ("HTTP Basic", check_password(&shard, &user, &password).await)
+            }
+            HttpCredential::Token(token) => ("HTTP Bearer", check_token(&shard, &token).await),
+            HttpCredential::Certificate(der) => ("HTTP certificate", map_certificate(&shard, &der)),
         };
         let listener = &listener(&shard).name;
         let reason = match outcome {
             Ok((principal, _)) if login::is_too_long(&principal) => "the user name is too long".to_owned(),
             Ok((principal, expires_ms)) => {
                 broker_log::info!(target: "audit", %principal, %client_address, %listener, mechanism, "authenticated");
-                shard.metrics.logins.increment();
-                return Some(Verified { principal, expires_ms, policy: Arc::new(Policy::of(&shard)) });
+                shard.metrics.successful_authentications.increment();
+                return Some(AuthenticatedUser {
+                    principal,
+                    expires_ms,
+                    policy: Arc::new(Policy::snapshot(&shard)),
+                });
             }
             Err(reason) => reason,
         };
         broker_log::info!(target: "audit", %client_address, %listener, mechanism, reason, "authentication failed");
-        shard.metrics.failed_logins.increment();
+        shard.metrics.failed_authentications.increment();
         broker_runtime::sleep(Duration::from_millis(
             shard.config().connection_failed_authentication_delay_ms.into(),
         ))
         .await;
         None
     };
-    checked.boxed_local()
+    authentication.boxed_local()
 }
 
-async fn check_password(shard: &Rc<Shard>, user: &str, password: &str) -> Result<Proved, String> {
+async fn check_password(shard: &Rc<Shard>, user: &str, password: &str) -> Result<PrincipalAndExpiry, String> {
     if user.contains('\0') {
         return Err("invalid user name".to_owned());
     }
-    let (live, message) = (shard.live(), format!("\0{user}\0{password}"));
-    let configured = &live.listeners[shard.http.listener].sasl_jaas_config;
+    let (live, message) = (shard.live_config(), format!("\0{user}\0{password}"));
+    let jaas_users = &live.listeners[shard.http.listener].sasl_jaas_config;
     let has_plain = has_mechanism(shard, plain::NAME);
-    if !has_plain || login::configured_login(configured, message.as_bytes()).is_err() {
-        if !(has_mechanism(shard, "SCRAM") || has_plain && configured.0.is_empty()) {
+    if !has_plain || login::jaas_login(jaas_users, message.as_bytes()).is_err() {
+        if !(has_mechanism(shard, "SCRAM") || has_plain && jaas_users.0.is_empty()) {
             return Err(format!("wrong password or unknown user {user:?}"));
         }
-        let checked = login::plain_login(shard, shard.http.listener, message.as_bytes()).await;
-        checked.map_err(|error| error.to_string())?;
+        let result = login::plain_login(shard, shard.http.listener, message.as_bytes()).await;
+        result.map_err(|error| error.to_string())?;
     }
     Ok((Principal::user(user), None))
 }
 
-async fn check_token(shard: &Shard, token: &str) -> Result<Proved, String> {
+async fn check_token(shard: &Shard, token: &str) -> Result<PrincipalAndExpiry, String> {
     if !has_mechanism(shard, bearer::NAME) {
         return Err("unknown token, and the listener does not have OAUTHBEARER".to_owned());
     }
     let bearer = login::bearer_login(shard, format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes()).await?;
-    Ok((Principal::user(&bearer.user), Some(bearer.ends_s.saturating_mul(1000))))
+    Ok((Principal::user(&bearer.user), Some(bearer.expires_at_s.saturating_mul(1000))))
 }
 
-fn map_certificate(shard: &Shard, der: &[u8]) -> Result<Proved, String> {
-    let subject = Subject::of(der);
-    let principal = login::principal_of(&subject, &shard.live().subject_mapping);
+fn map_certificate(shard: &Shard, der: &[u8]) -> Result<PrincipalAndExpiry, String> {
+    let subject = Subject::from_der(der);
+    let principal = login::certificate_principal(&subject, &shard.live_config().subject_mapping);
     Ok((
         principal
             .ok_or_else(|| format!("no rule in ssl.principal.mapping.rules matches {}", subject.name))?,

@@ -10,8 +10,8 @@ pub(crate) async fn step(
     exchange: &mut Option<Box<ServerExchange>>,
     message: &[u8],
 ) -> Result<Step, String> {
-    let (mut taken, message) = (exchange.take().ok_or("Kerberos is not configured")?, message.to_vec());
-    let (step, taken) = background.run(move || (taken.step(&message), taken)).await;
-    *exchange = matches!(step, Ok(Step::Challenge(_))).then_some(taken);
+    let (mut state, message) = (exchange.take().ok_or("Kerberos is not configured")?, message.to_vec());
+    let (step, state) = background.run(move || (state.step(&message), state)).await;
+    *exchange = matches!(step, Ok(Step::Challenge(_))).then_some(state);
     step
 }

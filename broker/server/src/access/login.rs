@@ -22,7 +22,7 @@ use broker_runtime::{self as runtime, random_bits};
 use coord::metadata::SecurityImage;
 use coord::security::decoy::Decoy;
 use coord::security::mapping::SubjectMapping;
-use coord::security::sasl::{LoginError, ScramExchange, Step, Surroundings};
+use coord::security::sasl::{LoginError, ScramContext, ScramExchange, Step};
 use coord::security::{Principal, ScramCredential, UserLine};
 use kafka_tls::subject::Subject;
 use protocol::ErrorCode;
@@ -33,27 +33,27 @@ use storage::clock::MonotonicMs;
 use super::{kerberos, passwords, tokens};
 use crate::net::Connection;
 use crate::security::Session;
-use crate::security::login::{Exchange, Method, TokenInUse};
+use crate::security::login::{MechanismState, PresentedToken, SaslExchange};
 use crate::shard::Shard;
 
 /// Returns the users to create in a cluster that has none.
 ///
 /// # Errors
 /// `bootstrap_users_file` is unreadable or malformed.
-pub fn first_users(config: &Config) -> Result<Vec<UserLine>, String> {
+pub fn load_bootstrap_users(config: &Config) -> Result<Vec<UserLine>, String> {
     let Some(file) = &config.bootstrap_users_file else {
         let users = config.bootstrap_users.0.iter();
         let lines = users.flat_map(|(user, password)| {
-            ScramMechanism::ALL.map(|mechanism| hashed(user, password.reveal(), mechanism))
+            ScramMechanism::ALL.map(|mechanism| hash_user(user, password.reveal(), mechanism))
         });
         return Ok(lines.collect());
     };
     let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
-    let users = text.and_then(|text| UserLine::read_all(&text));
+    let users = text.and_then(|text| UserLine::parse_all(&text));
     users.map_err(|error| format!("bootstrap_users_file {}: {error}", file.display()))
 }
 
-fn hashed(user: &str, password: &str, mechanism: ScramMechanism) -> UserLine {
+fn hash_user(user: &str, password: &str, mechanism: ScramMechanism) -> UserLine {
     let salt = [random_bits(), random_bits()].map(u64::to_be_bytes).concat();
     let keys = mechanism.keys(&mechanism.salt_password(password, &salt, ITERATIONS_MIN));
     UserLine {
@@ -71,17 +71,17 @@ pub(super) fn is_too_long(principal: &Principal) -> bool {
 }
 
 /// The result of a successful SASL exchange.
-struct Proved {
+struct Identity {
     principal: Principal,
     mechanism: &'static str,
     /// The expiry time of the credential, in ms since the epoch.
-    ends_ms: Option<i64>,
-    by_token: bool,
+    expires_ms: Option<i64>,
+    used_delegation_token: bool,
 }
 
 /// The server's reply in a SASL exchange: a challenge, or the final message on success.
 #[derive(Debug)]
-pub struct Answer {
+pub struct SaslReply {
     /// The mechanism's message.
     pub message: Vec<u8>,
     /// The session lifetime; 0 means unlimited.
@@ -89,17 +89,17 @@ pub struct Answer {
 }
 
 /// The error message for every failed authentication.
-pub const REFUSAL: &str = "Authentication failed: invalid credentials";
+pub const AUTH_FAILED_MESSAGE: &str = "Authentication failed: invalid credentials";
 
 /// The mechanism name that is logged for mutual TLS.
-pub const CERTIFICATE: &str = "certificate";
+pub const CERTIFICATE_MECHANISM: &str = "certificate";
 
 /// Counts a failed authentication and writes it to the audit log.
-pub fn note_refusal(shard: &Shard, connection: &Connection, mechanism: &str, reason: &str) {
+pub fn record_auth_failure(shard: &Shard, connection: &Connection, mechanism: &str, reason: &str) {
     let client_address = connection.peer.ip().to_canonical();
     let listener = &listener(shard, connection).name;
     broker_log::info!(target: "audit", %client_address, %listener, mechanism, reason, "authentication failed");
-    shard.metrics.failed_logins.increment();
+    shard.metrics.failed_authentications.increment();
 }
 
 /// Returns the session of a connection, or `None` if it is unauthenticated. Without SASL, the first call
@@ -115,32 +115,31 @@ pub fn session(shard: &Shard, connection: &Connection) -> Option<Arc<Session>> {
     }
     let principal = match &login.subject {
         None => Principal::anonymous(),
-        Some(subject) => {
-            principal_of(subject, &shard.live().subject_mapping).filter(|one| !is_too_long(one))?
-        }
+        Some(subject) => certificate_principal(subject, &shard.live_config().subject_mapping)
+            .filter(|mapped| !is_too_long(mapped))?,
     };
-    let session = Arc::new(session_of(listener, connection, principal));
+    let session = Arc::new(new_session(listener, connection, principal));
     login.session = Some(Arc::clone(&session));
     Some(session)
 }
 
 /// Maps each spelling of a subject, because rules written for Kafka or for an earlier release may match only
 /// one of them.
-pub(super) fn principal_of(subject: &Subject, mapping: &SubjectMapping) -> Option<Principal> {
+pub(super) fn certificate_principal(subject: &Subject, mapping: &SubjectMapping) -> Option<Principal> {
     let names = subject.spellings().map(|spelling| mapping.name(spelling).filter(|name| !name.is_empty()));
     Principal::user_with_aliases(names.iter().flatten().map(String::as_str))
 }
 
 /// Explains why a connection that sent an ordinary request has no session. A certificate that maps to no
 /// valid principal is recorded as a failed authentication.
-pub fn why_unknown(shard: &Shard, connection: &Connection) -> String {
+pub fn unauthenticated_reason(shard: &Shard, connection: &Connection) -> String {
     match &connection.login.borrow().subject {
         Some(subject) if !listener(shard, connection).protocol.has_sasl() => {
-            let reason = match principal_of(subject, &shard.live().subject_mapping) {
+            let reason = match certificate_principal(subject, &shard.live_config().subject_mapping) {
                 None => format!("no rule in ssl.principal.mapping.rules matches {}", subject.name),
                 Some(_) => format!("the certificate's subject is longer than {NAMES_BYTES_MAX} bytes"),
             };
-            note_refusal(shard, connection, CERTIFICATE, &reason);
+            record_auth_failure(shard, connection, CERTIFICATE_MECHANISM, &reason);
             reason
         }
         _ => "the listener requires SASL".to_owned(),
@@ -148,18 +147,18 @@ pub fn why_unknown(shard: &Shard, connection: &Connection) -> String {
 }
 
 /// An anonymous session for the requests that precede authentication.
-pub fn stranger(shard: &Shard, connection: &Connection) -> Arc<Session> {
-    Arc::new(session_of(listener(shard, connection), connection, Principal::anonymous()))
+pub fn unauthenticated_session(shard: &Shard, connection: &Connection) -> Arc<Session> {
+    Arc::new(new_session(listener(shard, connection), connection, Principal::anonymous()))
 }
 
-fn session_of(listener: &ClientListener, connection: &Connection, principal: Principal) -> Session {
+fn new_session(listener: &ClientListener, connection: &Connection, principal: Principal) -> Session {
     Session {
-        may_have_tokens: principal != Principal::anonymous(),
+        may_create_tokens: principal != Principal::anonymous(),
         principal,
         client_address: connection.peer.ip().to_canonical(),
         listener: Arc::clone(&listener.name),
         is_node: false,
-        ends: None,
+        expires_at: None,
     }
 }
 
@@ -170,7 +169,7 @@ fn listener<'s>(shard: &'s Shard, connection: &Connection) -> &'s ClientListener
 /// The SASL mechanisms that a connection's listener offers. They depend on its protocol, because passwords
 /// and tokens sent without TLS can be intercepted.
 pub fn mechanisms(shard: &Shard, connection: &Connection) -> Vec<&'static str> {
-    shard.live().listeners[usize::from(connection.listener.0)]
+    shard.live_config().listeners[usize::from(connection.listener.0)]
         .offered_mechanisms(listener(shard, connection).protocol)
 }
 
@@ -179,34 +178,36 @@ pub fn mechanisms(shard: &Shard, connection: &Connection) -> Vec<&'static str> {
 /// # Errors
 /// The error code to send before closing the connection.
 pub fn begin(shard: &Shard, connection: &Connection, mechanism: &str, is_raw: bool) -> Result<(), ErrorCode> {
-    let is_again = connection.login.borrow().session.is_some();
-    if !listener(shard, connection).protocol.has_sasl() || (is_again && is_raw) {
+    let is_reauthentication = connection.login.borrow().session.is_some();
+    if !listener(shard, connection).protocol.has_sasl() || (is_reauthentication && is_raw) {
         return Err(ErrorCode::ILLEGAL_SASL_STATE);
     }
     let enabled = mechanisms(shard, connection).into_iter().find(|enabled| *enabled == mechanism);
     let mechanism = enabled.ok_or(ErrorCode::UNSUPPORTED_SASL_MECHANISM)?;
     let method = match ScramMechanism::from_name(mechanism) {
-        Some(scram) => Method::Scram(ScramExchange::new(scram)),
-        None if mechanism == bearer::NAME => Method::Bearer,
+        Some(scram) => MechanismState::Scram(ScramExchange::new(scram)),
+        None if mechanism == bearer::NAME => MechanismState::OAuthBearer,
         None if mechanism == kafka_kerberos::NAME => {
-            let service = shard.live().listeners[usize::from(connection.listener.0)].kerberos_service();
-            Method::Kerberos(service.map(kafka_kerberos::ServerExchange::new).map(Box::new))
+            let service =
+                shard.live_config().listeners[usize::from(connection.listener.0)].kerberos_service();
+            MechanismState::Kerberos(service.map(kafka_kerberos::ServerExchange::new).map(Box::new))
         }
-        None => Method::Plain,
+        None => MechanismState::Plain,
     };
-    connection.login.borrow_mut().exchange = Some(Exchange { mechanism, method, token: None, is_raw });
+    connection.login.borrow_mut().exchange =
+        Some(SaslExchange { mechanism, state: method, token: None, is_raw });
     Ok(())
 }
 
 /// Whether a connection has logged in as a SCRAM user who no longer exists.
-pub(crate) fn is_of_deleted_user(shard: &Shard, connection: &Connection) -> bool {
+pub(crate) fn is_user_deleted(shard: &Shard, connection: &Connection) -> bool {
     let login = connection.login.borrow();
     let (Some(session), Some(mechanism)) = (&login.session, login.mechanism) else { return false };
     let has_configured_users =
-        !shard.live().listeners[usize::from(connection.listener.0)].sasl_jaas_config.0.is_empty();
+        !shard.live_config().listeners[usize::from(connection.listener.0)].sasl_jaas_config.0.is_empty();
     let is_scram_user =
         ScramMechanism::from_name(mechanism).is_some() || mechanism == plain::NAME && !has_configured_users;
-    is_scram_user && shard.image().security().credentials.of(session.principal.name()).next().is_none()
+    is_scram_user && shard.image().security().credentials.for_user(session.principal.name()).next().is_none()
 }
 
 /// Whether the next frame is a raw SASL message without a request header, as after SaslHandshake v0.
@@ -223,65 +224,70 @@ pub async fn step(
     shard: &Rc<Shard>,
     connection: &Rc<Connection>,
     message: &[u8],
-) -> Result<Answer, ErrorCode> {
+) -> Result<SaslReply, ErrorCode> {
     let exchange = connection.login.borrow_mut().exchange.take();
     let Some(mut exchange) = exchange else { return Err(ErrorCode::ILLEGAL_SASL_STATE) };
     let mechanism = exchange.mechanism;
-    let mut ends_ms = None;
-    let live = shard.live();
+    let mut expires_ms = None;
+    let live = shard.live_config();
     let configured_users = &live.listeners[usize::from(connection.listener.0)].sasl_jaas_config;
-    let outcome = match &mut exchange.method {
-        Method::Scram(scram) => {
-            if !scram.has_begun() {
-                exchange.token = named_token(shard, mechanism, message).await;
+    let outcome = match &mut exchange.state {
+        MechanismState::Scram(scram) => {
+            if !scram.has_started() {
+                exchange.token = lookup_delegation_token(shard, mechanism, message).await;
             }
             let decoy_key = decoy_key(shard).await;
             let image = shard.image();
-            let users = Users { image: image.security(), token: exchange.token.as_ref(), decoy_key };
+            let users =
+                CredentialLookup { image: image.security(), token: exchange.token.as_ref(), decoy_key };
             scram.step(message, &users).map_err(|error| error.to_string())
         }
-        Method::Kerberos(kerberos) => match kerberos::step(&shard.background, kerberos, message).await {
-            Ok(kafka_kerberos::Step::Challenge(message)) => {
-                connection.login.borrow_mut().exchange = Some(exchange);
-                return Ok(Answer { message, lifetime_ms: 0 });
+        MechanismState::Kerberos(kerberos) => {
+            match kerberos::step(&shard.background, kerberos, message).await {
+                Ok(kafka_kerberos::Step::Challenge(message)) => {
+                    connection.login.borrow_mut().exchange = Some(exchange);
+                    return Ok(SaslReply { message, lifetime_ms: 0 });
+                }
+                Ok(kafka_kerberos::Step::Done { principal, user }) => {
+                    user.map(|user| Step::Done { user, message: String::new() }).ok_or_else(|| {
+                        format!("no rule in sasl.kerberos.principal.to.local.rules maps {principal}")
+                    })
+                }
+                Err(reason) => Err(reason),
             }
-            Ok(kafka_kerberos::Step::Done { principal, user }) => user
-                .map(|user| Step::Done { user, message: String::new() })
-                .ok_or_else(|| format!("no rule in sasl.kerberos.principal.to.local.rules maps {principal}")),
-            Err(reason) => Err(reason),
-        },
-        Method::Plain if !configured_users.0.is_empty() => {
-            configured_login(configured_users, message).map_err(|error| error.to_string())
         }
-        Method::Plain => {
+        MechanismState::Plain if !configured_users.0.is_empty() => {
+            jaas_login(configured_users, message).map_err(|error| error.to_string())
+        }
+        MechanismState::Plain => {
             plain_login(shard, connection.listener.0.into(), message).await.map_err(|error| error.to_string())
         }
-        Method::Bearer => bearer_login(shard, message).await.map(|bearer| {
-            ends_ms = Some(bearer.ends_s.saturating_mul(1000));
+        MechanismState::OAuthBearer => bearer_login(shard, message).await.map(|bearer| {
+            expires_ms = Some(bearer.expires_at_s.saturating_mul(1000));
             Step::Done { user: bearer.user, message: String::new() }
         }),
     };
-    let refused = match outcome {
+    let failure = match outcome {
         Ok(Step::Challenge(message)) => {
             connection.login.borrow_mut().exchange = Some(exchange);
-            return Ok(Answer { message: message.into_bytes(), lifetime_ms: 0 });
+            return Ok(SaslReply { message: message.into_bytes(), lifetime_ms: 0 });
         }
         Ok(Step::Done { user, message }) => {
             let token = exchange.token.as_ref();
-            let proved = Proved {
+            let identity = Identity {
                 principal: token.map_or_else(|| Principal::user(&user), |token| token.owner.clone()),
                 mechanism,
-                ends_ms: ends_ms.or(token.map(|token| token.ends_ms)),
-                by_token: token.is_some(),
+                expires_ms: expires_ms.or(token.map(|token| token.expires_at_ms)),
+                used_delegation_token: token.is_some(),
             };
-            match let_in(shard, connection, proved) {
-                Ok(lifetime_ms) => return Ok(Answer { message: message.into_bytes(), lifetime_ms }),
-                Err(problem) => problem,
+            match establish_session(shard, connection, identity) {
+                Ok(lifetime_ms) => return Ok(SaslReply { message: message.into_bytes(), lifetime_ms }),
+                Err(reason) => reason,
             }
         }
-        Err(problem) => problem,
+        Err(reason) => reason,
     };
-    note_refusal(shard, connection, mechanism, &refused);
+    record_auth_failure(shard, connection, mechanism, &failure);
     // Slows down password guessing.
     runtime::sleep(Duration::from_millis(shard.config().connection_failed_authentication_delay_ms.into()))
         .await;
@@ -290,49 +296,53 @@ pub async fn step(
 
 /// Sets the connection's session and returns its lifetime in ms, or 0 if unlimited. A session never outlives
 /// the token that authenticated it.
-fn let_in(shard: &Shard, connection: &Connection, proved: Proved) -> Result<i64, String> {
-    let Proved { principal, mechanism, ends_ms, by_token } = proved;
+fn establish_session(shard: &Shard, connection: &Connection, identity: Identity) -> Result<i64, String> {
+    let Identity { principal, mechanism, expires_ms, used_delegation_token } = identity;
     if is_too_long(&principal) {
         return Err(format!("the user name is longer than {NAMES_BYTES_MAX} bytes"));
     }
     let mut login = connection.login.borrow_mut();
-    if let Some(former) = &login.session
-        && (former.principal != principal || login.mechanism != Some(mechanism))
+    if let Some(previous) = &login.session
+        && (previous.principal != principal || login.mechanism != Some(mechanism))
     {
         return Err(format!(
             "re-authentication cannot change the mechanism or the principal (from {} to {principal})",
-            former.principal
+            previous.principal
         ));
     }
-    let longest_ms = i64::try_from(shard.config().connections_max_reauth_ms).unwrap_or(i64::MAX);
-    let longest_ms = (longest_ms > 0).then_some(longest_ms);
-    let left_ms = ends_ms.map(|ends_ms| ends_ms.saturating_sub(wall_clock_ms().0).max(1));
-    let lifetime_ms = longest_ms.into_iter().chain(left_ms).min().unwrap_or(0);
-    let ends = (lifetime_ms > 0).then(|| MonotonicMs(monotonic_ms().0.saturating_add(lifetime_ms)));
-    let session = session_of(listener(shard, connection), connection, principal);
-    let session = Session { ends, may_have_tokens: session.may_have_tokens && !by_token, ..session };
+    let max_lifetime_ms = i64::try_from(shard.config().connections_max_reauth_ms).unwrap_or(i64::MAX);
+    let max_lifetime_ms = (max_lifetime_ms > 0).then_some(max_lifetime_ms);
+    let remaining_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(wall_clock_ms().0).max(1));
+    let lifetime_ms = max_lifetime_ms.into_iter().chain(remaining_ms).min().unwrap_or(0);
+    let expires_at = (lifetime_ms > 0).then(|| MonotonicMs(monotonic_ms().0.saturating_add(lifetime_ms)));
+    let session = new_session(listener(shard, connection), connection, principal);
+    let session = Session {
+        expires_at,
+        may_create_tokens: session.may_create_tokens && !used_delegation_token,
+        ..session
+    };
     let Session { principal, client_address, listener, .. } = &session;
     broker_log::info!(target: "audit", %principal, %client_address, %listener, mechanism, "authenticated");
-    shard.metrics.logins.increment();
+    shard.metrics.successful_authentications.increment();
     login.session = Some(Arc::new(session));
     login.mechanism = Some(mechanism);
-    connection.let_in();
+    connection.set_authenticated();
     Ok(lifetime_ms)
 }
 
 fn parse_plain(message: &[u8]) -> Result<plain::Login<'_>, LoginError> {
     let login = plain::Login::parse(message)?;
     if !login.authorization_id.is_empty() && login.authorization_id != login.user {
-        return Err(LoginError::ActsForAnother { user: login.user.to_owned() });
+        return Err(LoginError::AuthorizationIdMismatch { user: login.user.to_owned() });
     }
     Ok(login)
 }
 
 /// PLAIN with the users of `sasl.jaas.config`. As in Kafka, there are no others on such a listener.
-pub(super) fn configured_login(users: &secrets::Users, message: &[u8]) -> Result<Step, LoginError> {
+pub(super) fn jaas_login(users: &secrets::Users, message: &[u8]) -> Result<Step, LoginError> {
     let login = parse_plain(message)?;
-    let (user, known) = (login.user.to_owned(), users.0.get(login.user).map(Password::reveal));
-    match is_same_secret(login.password, known.unwrap_or_default()) && known.is_some() {
+    let (user, expected) = (login.user.to_owned(), users.0.get(login.user).map(Password::reveal));
+    match is_same_secret(login.password, expected.unwrap_or_default()) && expected.is_some() {
         true => Ok(Step::Done { user, message: String::new() }),
         false => Err(LoginError::WrongPassword { user }),
     }
@@ -358,34 +368,35 @@ pub(super) fn bearer_login(
     shard: &Shard,
     message: &[u8],
 ) -> impl Future<Output = Result<Bearer, String>> + use<> {
-    let begun = bearer::parse(message).map_err(|error| error.to_string()).and_then(|(token, acts_as)| {
-        let keys = shard.token_keys.get().ok_or("OAuth tokens are no longer accepted")?;
-        let (token, acts_as) = (token.to_owned(), acts_as.to_owned());
-        let token_keys = Arc::clone(&shard.token_keys);
-        Ok(shard.background.run(move || {
-            let bearer = keys.check(&token, wall_clock_ms().0 / 1000).map_err(|error| {
-                if error == BearerError::UnknownKey {
-                    token_keys.note_unknown_key();
+    let task =
+        bearer::parse(message).map_err(|error| error.to_string()).and_then(|(token, authorization_id)| {
+            let keys = shard.token_keys.get().ok_or("OAuth tokens are no longer accepted")?;
+            let (token, authorization_id) = (token.to_owned(), authorization_id.to_owned());
+            let token_keys = Arc::clone(&shard.token_keys);
+            Ok(shard.background.run(move || {
+                let bearer = keys.check(&token, wall_clock_ms().0 / 1000).map_err(|error| {
+                    if error == BearerError::UnknownKey {
+                        token_keys.on_unknown_key();
+                    }
+                    error.to_string()
+                })?;
+                match authorization_id.is_empty() || authorization_id == bearer.user {
+                    true => Ok(bearer),
+                    false => Err(LoginError::AuthorizationIdMismatch { user: bearer.user }.to_string()),
                 }
-                error.to_string()
-            })?;
-            match acts_as.is_empty() || acts_as == bearer.user {
-                true => Ok(bearer),
-                false => Err(LoginError::ActsForAnother { user: bearer.user }.to_string()),
-            }
-        }))
-    });
-    async move { begun?.await }
+            }))
+        });
+    async move { task?.await }
 }
 
 /// Looks up the delegation token named in a SCRAM client-first message. Returns `None` for an ordinary login,
 /// or an unknown or expired token.
-fn named_token(
+fn lookup_delegation_token(
     shard: &Shard,
     mechanism: &'static str,
     message: &[u8],
-) -> impl Future<Output = Option<TokenInUse>> + use<> {
-    let begun = (|| {
+) -> impl Future<Output = Option<PresentedToken>> + use<> {
+    let task = (|| {
         let first = ClientFirst::parse(message).ok().filter(|first| first.is_token)?;
         let mechanism = ScramMechanism::from_name(mechanism)?;
         let key = shard.broker.token_key.clone()?;
@@ -395,14 +406,14 @@ fn named_token(
             return None;
         }
         let token = token.clone();
-        Some(shard.background.run(move || TokenInUse {
+        Some(shard.background.run(move || PresentedToken {
             credential: tokens::credential(&key, &token.id, mechanism),
             owner: token.owner,
-            ends_ms: token.expires_ms,
+            expires_at_ms: token.expires_ms,
             id: token.id,
         }))
     })();
-    async move { Some(begun?.await) }
+    async move { Some(task?.await) }
 }
 
 /// The key for [`Decoy`]s: unknown to clients, equal on all brokers and stable across restarts. A standalone
@@ -411,19 +422,19 @@ async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
     if let Some(cluster) = &shard.broker.cluster {
         return cluster.secret.proof("scram decoy", &[]).to_vec();
     }
-    let directory_id = |there: &Rc<Shard>| std::future::ready(there.metadata.directory_id());
+    let directory_id = |controller: &Rc<Shard>| std::future::ready(controller.metadata.directory_id());
     shard.mesh.call(CONTROLLER_SHARD, directory_id).await.as_bytes().to_vec()
 }
 
 /// The credentials for a SCRAM exchange: the users in the metadata, and the delegation token that the client
 /// named.
-struct Users<'a> {
+struct CredentialLookup<'a> {
     image: &'a SecurityImage,
-    token: Option<&'a TokenInUse>,
+    token: Option<&'a PresentedToken>,
     decoy_key: Vec<u8>,
 }
 
-impl Surroundings for Users<'_> {
+impl ScramContext for CredentialLookup<'_> {
     fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<ScramCredential> {
         self.image.credentials.get(user, mechanism).cloned()
     }
@@ -438,6 +449,6 @@ impl Surroundings for Users<'_> {
     }
 
     fn decoy(&self, user: &str, mechanism: ScramMechanism) -> Decoy {
-        Decoy::of_user(&self.image.credentials, &self.decoy_key, user, mechanism)
+        Decoy::for_user(&self.image.credentials, &self.decoy_key, user, mechanism)
     }
 }

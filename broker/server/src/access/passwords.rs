@@ -12,20 +12,24 @@ use crate::shard::Shard;
 
 /// The SCRAM mechanisms of a listener, or else those of the node's other listeners.
 fn enabled_mechanisms(shard: &Shard, listener: usize) -> Vec<Mechanism> {
-    let live = shard.live();
+    let live = shard.live_config();
     let offers = |index: usize, mechanism: Mechanism| {
         let protocol = shard.broker.listeners[index].protocol;
         protocol.has_sasl() && live.listeners[index].offered_mechanisms(protocol).contains(&mechanism.name())
     };
-    let of = |listeners: std::ops::Range<usize>| -> Vec<Mechanism> {
+    let offered_by = |listeners: std::ops::Range<usize>| -> Vec<Mechanism> {
         let is_offered = |mechanism: &Mechanism| listeners.clone().any(|index| offers(index, *mechanism));
         Mechanism::ALL.into_iter().filter(is_offered).collect()
     };
-    let own = of(listener..listener + 1);
-    if own.is_empty() { of(0..shard.broker.listeners.len()) } else { own }
+    let mechanisms = offered_by(listener..listener + 1);
+    if mechanisms.is_empty() { offered_by(0..shard.broker.listeners.len()) } else { mechanisms }
 }
 
-fn credentials_of(shard: &Shard, user: &str, mechanisms: &[Mechanism]) -> Vec<(Mechanism, ScramCredential)> {
+fn user_credentials(
+    shard: &Shard,
+    user: &str,
+    mechanisms: &[Mechanism],
+) -> Vec<(Mechanism, ScramCredential)> {
     let image = shard.image();
     let credentials = &image.security().credentials;
     mechanisms
@@ -48,29 +52,29 @@ pub(super) async fn is_valid(
     let must_match_all = enabled.is_empty();
     let mechanisms = if must_match_all { Mechanism::ALL.to_vec() } else { enabled };
     loop {
-        let credentials = credentials_of(shard, user, &mechanisms);
+        let credentials = user_credentials(shard, user, &mechanisms);
         let decoys = Decoy::cost(&shard.image().security().credentials, decoy_key, user, &mechanisms);
-        let (checked, password) = (credentials.clone(), password.to_owned());
+        let (candidates, password) = (credentials.clone(), password.to_owned());
         let check = shard.background.run(move || {
             // Hash for unknown users too, so that timing does not reveal them.
-            if checked.is_empty() {
+            if candidates.is_empty() {
                 for (mechanism, iterations) in decoys {
                     std::hint::black_box(mechanism.salt_password(&password, b"decoy", iterations));
                 }
                 return false;
             }
             let mut matches =
-                checked.iter().map(|(mechanism, ScramCredential { salt, iterations, keys })| {
-                    keys.are_of(*mechanism, &mechanism.salt_password(&password, salt, *iterations))
+                candidates.iter().map(|(mechanism, ScramCredential { salt, iterations, keys })| {
+                    keys.matches_password(*mechanism, &mechanism.salt_password(&password, salt, *iterations))
                 });
             match must_match_all {
-                true => matches.filter(|is_match| *is_match).count() == checked.len(),
+                true => matches.filter(|is_match| *is_match).count() == candidates.len(),
                 false => matches.any(|is_match| is_match),
             }
         });
         let is_match = check.await;
         // The credentials may have changed while the check was queued.
-        if credentials == credentials_of(shard, user, &mechanisms) {
+        if credentials == user_credentials(shard, user, &mechanisms) {
             return is_match;
         }
     }

@@ -9,7 +9,7 @@ use broker_engine::node::BrokerInfo;
 use broker_runtime as runtime;
 use broker_transport::net::listener::ListenerId;
 
-use crate::security::jwks::{KeysInUse, Source};
+use crate::security::jwks::{JwksCache, Source};
 use crate::security::tls::{
     Fingerprint, ListenerTls, all_listeners, fingerprint, listener_fingerprint, load,
 };
@@ -21,25 +21,25 @@ const LOGGER: &str = "broker::security::tls";
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Fingerprints of the files as they were last read, whether or not they were valid.
-struct Watched {
+struct WatchedFiles {
     listeners: Vec<(ListenerId, Listener, Fingerprint)>,
     /// None before the first check.
     key_set: Option<Fingerprint>,
 }
 
-impl Watched {
+impl WatchedFiles {
     /// Reloads the changed files. Listeners are independent, so that an invalid file of one does not delay
     /// the CRL of another.
     fn reload(
         &mut self,
         info: &BrokerInfo,
-        keys: &KeysInUse,
+        keys: &JwksCache,
     ) -> (Vec<(ListenerId, ListenerTls)>, Vec<String>) {
         let (mut reloaded, mut errors) = (Vec::new(), Vec::new());
-        for (id, listener, known) in &mut self.listeners {
-            let Ok(own) = info.config.for_listener(&listener.name) else { continue };
-            let current = listener_fingerprint(&own);
-            if std::mem::replace(known, current) != current {
+        for (id, listener, previous) in &mut self.listeners {
+            let Ok(listener_config) = info.config.for_listener(&listener.name) else { continue };
+            let current = listener_fingerprint(&listener_config);
+            if std::mem::replace(previous, current) != current {
                 match load(&info.config, listener) {
                     Ok(tls) => reloaded.extend(tls.map(|tls| (*id, tls))),
                     Err(error) => errors.push(error),
@@ -48,7 +48,7 @@ impl Watched {
         }
         let current = Some(fingerprint(&Source::file(&info.config)));
         if std::mem::replace(&mut self.key_set, current) != current {
-            errors.extend(keys.read_again(&info.config).err());
+            errors.extend(keys.reload_file(&info.config).err());
         }
         (reloaded, errors)
     }
@@ -60,7 +60,7 @@ pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>
     let listeners = all_listeners(shard.config()).into_iter().zip(loaded).zip(0..);
     let listeners =
         listeners.filter_map(|((listener, tls), id)| Some((ListenerId(id), listener, tls?.fingerprint)));
-    let mut watched = Watched { listeners: listeners.collect(), key_set: None };
+    let mut watched = WatchedFiles { listeners: listeners.collect(), key_set: None };
     if watched.listeners.is_empty() && Source::file(shard.config()).is_none() {
         return;
     }
@@ -73,7 +73,7 @@ pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>
             shard.background.run(move || (watched.reload(&info, &keys), watched)).await;
         for error in errors {
             broker_log::error!(error, "cannot reload certificates or keys; keeping the previous ones");
-            shard.metrics.failed_certificates.increment();
+            shard.metrics.failed_certificate_reloads.increment();
         }
         if !reloaded.is_empty() {
             install(&shard, reloaded.into()).await;

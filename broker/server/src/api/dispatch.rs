@@ -14,7 +14,7 @@ use protocol::ApiKey;
 use protocol::frame::decode_request_header;
 use protocol::wire::Few;
 
-use super::call::{AnsweredBy, Call, Refusal, RulesSource, Served, is_served_here};
+use super::call::{ApiSpec, Call, FatalRequestError, HandledBy, RulesSource, is_served_here};
 use super::security::sasl_authenticate;
 use super::{forward, table};
 use crate::access::{discovery, login, quotas};
@@ -32,9 +32,8 @@ pub fn dispatch(
     connection: &Rc<Connection>,
     frame: Bytes,
 ) -> LocalBoxFuture<'static, DispatchOutcome> {
-    route(shard, connection, frame).unwrap_or_else(|refusal| {
-        std::future::ready(DispatchOutcome::Close(refusal.to_string())).boxed_local()
-    })
+    route(shard, connection, frame)
+        .unwrap_or_else(|error| std::future::ready(DispatchOutcome::Close(error.to_string())).boxed_local())
 }
 
 /// Finds the handler. As in Kafka, an unsupported API or version closes the connection, except for an unknown
@@ -43,45 +42,51 @@ fn route(
     shard: &Rc<Shard>,
     connection: &Rc<Connection>,
     frame: Bytes,
-) -> Result<LocalBoxFuture<'static, DispatchOutcome>, Refusal> {
+) -> Result<LocalBoxFuture<'static, DispatchOutcome>, FatalRequestError> {
     if login::awaits_raw_message(connection) {
         return Ok(
-            sasl_authenticate::answer_raw(Rc::clone(shard), Rc::clone(connection), frame).boxed_local()
+            sasl_authenticate::handle_raw(Rc::clone(shard), Rc::clone(connection), frame).boxed_local()
         );
     }
     let (header, body) =
-        decode_request_header(&frame).map_err(|error| Refusal::malformed("header", error))?;
+        decode_request_header(&frame).map_err(|error| FatalRequestError::malformed("header", error))?;
     let (key, version) = (header.request_api_key, header.request_api_version);
-    let served = table::find(key)
-        .filter(|served| served.is_offered(shard.config()))
-        .ok_or_else(|| Refusal::new(format!("request type {} ({key}) is not supported", name_of(key))))?;
-    if !is_served_here(shard, served) {
-        let name = served.key.name();
-        return Err(Refusal::new(format!("{name} is not supported on a controller-only node")));
+    let api = table::find(key).filter(|api| api.is_advertised(shard.config())).ok_or_else(|| {
+        FatalRequestError::new(format!("request type {} ({key}) is not supported", name_of(key)))
+    })?;
+    if !is_served_here(shard, api) {
+        let name = api.key.name();
+        return Err(FatalRequestError::new(format!("{name} is not supported on a controller-only node")));
     }
-    let is_known_version = (served.min_version..=served.max_version).contains(&version);
-    if !is_known_version && served.key != ApiKey::ApiVersions {
-        return Err(Refusal::new(format!("version {version} of {} is not supported", served.key.name())));
+    let is_known_version = (api.min_version..=api.max_version).contains(&version);
+    if !is_known_version && api.key != ApiKey::ApiVersions {
+        return Err(FatalRequestError::new(format!(
+            "version {version} of {} is not supported",
+            api.key.name()
+        )));
     }
-    let session = session(shard, connection, served)?;
+    let session = session(shard, connection, api)?;
     // As in Kafka, SASL requests are never throttled: their responses have no throttle time.
-    let throttle_time_ms = match served.key {
+    let throttle_time_ms = match api.key {
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => 0,
-        _ => {
-            quotas::note_request(shard, connection, &session, header.client_id.as_deref().unwrap_or_default())
-        }
+        _ => quotas::charge_request_time(
+            shard,
+            connection,
+            &session,
+            header.client_id.as_deref().unwrap_or_default(),
+        ),
     };
-    let mut call = Call::new(shard, session, served, &header, &frame, body.remaining());
+    let mut call = Call::new(shard, session, api, &header, &frame, body.remaining());
     call.throttle_time_ms.set(throttle_time_ms);
-    call.rules = rules_for(shard, connection, served);
+    call.rules = rules_for(shard, connection, api);
     call.connection = Some(Rc::clone(connection));
-    Ok(carry_out(call))
+    Ok(execute(call))
 }
 
 /// Until the first broker registers, a controller-only node cannot know whether the cluster will be secured.
 /// It denies changes from other hosts, because a password set now would remain valid in the secured cluster.
-fn rules_for(shard: &Shard, connection: &Connection, served: &Served) -> RulesSource {
-    if served.answered_by == AnsweredBy::Broker || served.only_describes() {
+fn rules_for(shard: &Shard, connection: &Connection, api: &ApiSpec) -> RulesSource {
+    if api.handled_by == HandledBy::Broker || api.only_describes() {
         return RulesSource::Local;
     }
     match rules_before_first_broker(shard.config(), &shard.image()) {
@@ -89,22 +94,22 @@ fn rules_for(shard: &Shard, connection: &Connection, served: &Served) -> RulesSo
             broker_log::info!(
                 target: "audit",
                 client_address = %connection.peer.ip(),
-                request = served.key.name(),
+                request = api.key.name(),
                 "no broker has registered yet, so only super users may change the cluster from another host"
             );
-            RulesSource::Given(Some(Arc::new(rules)))
+            RulesSource::Explicit(Some(Arc::new(rules)))
         }
         _ => RulesSource::Local,
     }
 }
 
 /// Runs the request's handler, or forwards the request to the active controller.
-pub(super) fn carry_out(call: Call) -> LocalBoxFuture<'static, DispatchOutcome> {
-    let served = call.served;
-    if call.shard.broker.cluster.is_some() && forward::is_for_controller(served, &call) {
+pub(super) fn execute(call: Call) -> LocalBoxFuture<'static, DispatchOutcome> {
+    let api = call.spec;
+    if call.shard.broker.cluster.is_some() && forward::is_for_controller(api, &call) {
         return forward::handle(call).boxed_local();
     }
-    (served.handler)(call)
+    (api.handler)(call)
 }
 
 /// The requests that are allowed before authentication.
@@ -112,47 +117,46 @@ const LOGIN_REQUESTS: [ApiKey; 3] = [ApiKey::ApiVersions, ApiKey::SaslHandshake,
 
 /// Returns the session for a request. Fails if the connection is unauthenticated or its session has expired,
 /// except for login requests.
-fn session(shard: &Shard, connection: &Connection, served: &Served) -> Result<Arc<Session>, Refusal> {
-    let is_login = LOGIN_REQUESTS.contains(&served.key);
-    let name = served.key.name();
+fn session(shard: &Shard, connection: &Connection, api: &ApiSpec) -> Result<Arc<Session>, FatalRequestError> {
+    let is_login = LOGIN_REQUESTS.contains(&api.key);
+    let name = api.key.name();
     match login::session(shard, connection) {
-        Some(session) if is_login || session.ends.is_none_or(|end| clock::monotonic_ms() < end) => {
+        Some(session) if is_login || session.expires_at.is_none_or(|end| clock::monotonic_ms() < end) => {
             Ok(session)
         }
-        Some(_) => Err(Refusal::new(format!(
+        Some(_) => Err(FatalRequestError::new(format!(
             "received {name} after the session expired (connections.max.reauth.ms)"
         ))),
-        None if is_login => Ok(login::stranger(shard, connection)),
+        None if is_login => Ok(login::unauthenticated_session(shard, connection)),
         None => {
-            let why = login::why_unknown(shard, connection);
-            Err(Refusal::new(format!("received {name} before authentication ({why})")))
+            let reason = login::unauthenticated_reason(shard, connection);
+            Err(FatalRequestError::new(format!("received {name} before authentication ({reason})")))
         }
     }
 }
 
 /// Handles a request that a broker, possibly this one, has forwarded to this node as the active controller.
 /// Returns `None` if the request is invalid, is not for the controller, or produces no response.
-pub async fn answer_for(shard: &Rc<Shard>, received_by: BrokerId, frame: Bytes) -> Option<Few<Bytes>> {
+pub async fn handle_forwarded(shard: &Rc<Shard>, received_by: BrokerId, frame: Bytes) -> Option<Few<Bytes>> {
     let (session, frame) = match Session::split_off(&frame) {
-        Some(of_client) => of_client,
+        Some(parts) => parts,
         // A malformed client session must not be mistaken for a node's own request.
         None if frame.ends_with(b"SESS") => return None,
-        None => (Session::of_node(), frame),
+        None => (Session::for_node(), frame),
     };
     let rules = match session.is_node || received_by == shard.broker_id() {
         true => RulesSource::Local,
-        false => RulesSource::Given(discovery::rules_of_sender(shard, received_by).await.map(Arc::new)),
+        false => RulesSource::Explicit(discovery::sender_rules(shard, received_by).await.map(Arc::new)),
     };
     let (header, body) = decode_request_header(&frame).ok()?;
     let (key, version) = (header.request_api_key, header.request_api_version);
-    let served =
-        table::find(key).filter(|served| (served.min_version..=served.max_version).contains(&version))?;
-    let mut call = Call::new(shard, Arc::new(session), served, &header, &frame, body.remaining());
+    let api = table::find(key).filter(|api| (api.min_version..=api.max_version).contains(&version))?;
+    let mut call = Call::new(shard, Arc::new(session), api, &header, &frame, body.remaining());
     (call.received_by, call.rules) = (received_by, rules);
-    if !forward::is_for_controller(served, &call) {
+    if !forward::is_for_controller(api, &call) {
         return None;
     }
-    match (served.handler)(call).await {
+    match (api.handler)(call).await {
         DispatchOutcome::Respond(segments) => Some(segments),
         _ => None,
     }

@@ -5,7 +5,7 @@
 //! stale. Anything that this node denies is not forwarded, because a controller of an older release may have
 //! no authorizer.
 
-use broker_engine::controller::control::{PATIENCE, ask};
+use broker_engine::controller::control::{CONTROLLER_TIMEOUT, forward_request};
 use broker_transport::net::LENGTH_BYTES;
 use bytes::Bytes;
 use coord::config::ConfigResourceType;
@@ -16,7 +16,7 @@ use protocol::messages::{self, IncrementalAlterConfigsRequest};
 use protocol::{ApiKey, Message, Request};
 use storage::data_dir::FormatVersion;
 
-use super::call::{AnsweredBy, Call, Refusal, Served};
+use super::call::{ApiSpec, Call, FatalRequestError, HandledBy};
 use super::config::{alter_configs, incremental_alter_configs};
 use super::security::tokens;
 use super::topics::{create_partitions, create_topics, delete_topics};
@@ -25,13 +25,13 @@ use crate::net::DispatchOutcome;
 const LOGGER: &str = "broker::api::forward";
 
 /// Whether the active controller handles this request.
-pub fn is_for_controller(served: &Served, call: &Call) -> bool {
+pub fn is_for_controller(api: &ApiSpec, call: &Call) -> bool {
     // Each broker manages its own log levels.
-    served.answered_by == AnsweredBy::ActiveController
-        && !(served.key == ApiKey::IncrementalAlterConfigs && is_about_loggers(call))
+    api.handled_by == HandledBy::ActiveController
+        && !(api.key == ApiKey::IncrementalAlterConfigs && targets_only_loggers(call))
 }
 
-fn is_about_loggers(call: &Call) -> bool {
+fn targets_only_loggers(call: &Call) -> bool {
     call.decode::<IncrementalAlterConfigsRequest<'_>>().is_ok_and(|request| {
         let loggers = ConfigResourceType::BrokerLogger.wire();
         !request.resources.is_empty()
@@ -44,15 +44,15 @@ fn is_about_loggers(call: &Call) -> bool {
 pub async fn handle(call: Call) -> DispatchOutcome {
     match authorize_and_forward(&call).await {
         Ok(Some(outcome)) => outcome,
-        Ok(None) => (call.served.handler)(call).await,
-        Err(refusal) => DispatchOutcome::Close(refusal.to_string()),
+        Ok(None) => (call.spec.handler)(call).await,
+        Err(error) => DispatchOutcome::Close(error.to_string()),
     }
 }
 
 /// The controller's response, or `None` if the request was not delivered.
-type Forwarded = Result<Option<DispatchOutcome>, Refusal>;
+type ForwardResult = Result<Option<DispatchOutcome>, FatalRequestError>;
 
-async fn authorize_and_forward(call: &Call) -> Forwarded {
+async fn authorize_and_forward(call: &Call) -> ForwardResult {
     /// For a request that is allowed or denied as a whole.
     macro_rules! whole {
         ($request:ident) => {{
@@ -122,18 +122,21 @@ async fn authorize_and_forward(call: &Call) -> Forwarded {
         }
         ApiKey::AddRaftVoter => whole!(AddRaftVoterRequest),
         ApiKey::RemoveRaftVoter => whole!(RemoveRaftVoterRequest),
-        key => Err(Refusal::new(format!("{} has no authorization rule for forwarding", key.name()))),
+        key => {
+            Err(FatalRequestError::new(format!("{} has no authorization rule for forwarding", key.name())))
+        }
     }
 }
 
 /// Whether the client has every cluster permission that the API table lists for the request.
 fn has_cluster_permissions(call: &Call) -> bool {
-    let mut needed = call.served.needs.iter().filter(|right| right.resource_type == ResourceType::Cluster);
-    needed.all(|right| call.shows(right.operation, ResourceType::Cluster, CLUSTER_NAME))
+    let mut required =
+        call.spec.permissions.iter().filter(|permission| permission.resource_type == ResourceType::Cluster);
+    required.all(|permission| call.is_visible(permission.operation, ResourceType::Cluster, CLUSTER_NAME))
 }
 
 /// Clients need no permission for tokens of their own (KIP-373).
-fn may_create_token(call: &Call) -> Result<bool, Refusal> {
+fn may_create_token(call: &Call) -> Result<bool, FatalRequestError> {
     let request: messages::CreateDelegationTokenRequest<'_> = call.decode()?;
     let Some(name) = request.owner_principal_name.as_deref().filter(|name| !name.is_empty()) else {
         return Ok(true);
@@ -141,7 +144,7 @@ fn may_create_token(call: &Call) -> Result<bool, Refusal> {
     let owner = tokens::principal(request.owner_principal_type.as_deref().unwrap_or_default(), name);
     Ok(owner.is_ok_and(|owner| {
         owner == call.session.principal
-            || call.shows(Operation::CreateTokens, ResourceType::User, owner.as_str())
+            || call.is_visible(Operation::CreateTokens, ResourceType::User, owner.as_str())
     }))
 }
 
@@ -149,28 +152,28 @@ fn may_create_token(call: &Call) -> Result<bool, Refusal> {
 /// The controller's throttle time applies to the client's connection.
 async fn forward<'q, Q: Request<'q>>(
     call: &Call,
-    changed: Option<(&Q, i16)>,
+    rewritten: Option<(&Q, i16)>,
     complete: impl for<'r> FnOnce(&mut Q::Response<'r>),
-) -> Forwarded {
+) -> ForwardResult {
     let name = call.key.name();
-    let frame = match changed {
+    let frame = match rewritten {
         None => call.frame(),
         Some((request, version)) => {
             let encoded = encode_request(call.correlation_id, Some(&call.client_id()), request, version);
-            let segments = encoded.map_err(|error| Refusal::malformed(name, error))?;
+            let segments = encoded.map_err(|error| FatalRequestError::malformed(name, error))?;
             Bytes::from(segments.concat()).slice(LENGTH_BYTES..)
         }
     };
-    let answered = match ask(&call.shard, call.session.added_to(&frame), PATIENCE).await {
-        Ok(answered) => answered,
+    let reply = match forward_request(&call.shard, call.session.append_to(&frame), CONTROLLER_TIMEOUT).await {
+        Ok(reply) => reply,
         Err(error) => {
             broker_log::debug!(request = name, %error, "cannot forward request: no active controller is reachable");
             return Ok(None);
         }
     };
-    let body = answered.response.get(LENGTH_BYTES..).unwrap_or_default();
+    let body = reply.response.get(LENGTH_BYTES..).unwrap_or_default();
     let (_, mut response) = decode_response::<Q::Response<'_>>(body, call.version).map_err(|error| {
-        Refusal::new(format!("invalid {name} response from the active controller: {error}"))
+        FatalRequestError::new(format!("invalid {name} response from the active controller: {error}"))
     })?;
     complete(&mut response);
     call.pause(response.throttle_time_ms());

@@ -9,8 +9,8 @@ use futures::future::LocalBoxFuture;
 use protocol::frame::decode_request_header;
 use protocol::wire::Few;
 
-use super::call::{Call, Refusal, is_served_here};
-use super::dispatch::carry_out;
+use super::call::{Call, FatalRequestError, is_served_here};
+use super::dispatch::execute;
 use super::table;
 use crate::net::DispatchOutcome;
 use crate::security::Session;
@@ -20,30 +20,32 @@ use crate::shard::Shard;
 ///
 /// # Errors
 /// Any failure that would close a client's connection.
-pub fn answer<'a>(
+pub fn handle<'a>(
     shard: &'a Rc<Shard>,
     session: Session,
     frame: Bytes,
-) -> LocalBoxFuture<'a, Result<Few<Bytes>, Refusal>> {
+) -> LocalBoxFuture<'a, Result<Few<Bytes>, FatalRequestError>> {
     Box::pin(async move {
         let (header, body) =
-            decode_request_header(&frame).map_err(|error| Refusal::malformed("header", error))?;
+            decode_request_header(&frame).map_err(|error| FatalRequestError::malformed("header", error))?;
         let (key, version) = (header.request_api_key, header.request_api_version);
-        let served = table::find(key)
-            .filter(|served| (served.min_version..=served.max_version).contains(&version))
-            .filter(|served| served.is_offered(shard.config()))
+        let api = table::find(key)
+            .filter(|api| (api.min_version..=api.max_version).contains(&version))
+            .filter(|api| api.is_advertised(shard.config()))
             .ok_or_else(|| {
-                Refusal::new(format!("version {version} of request {key} is not supported on this node"))
+                FatalRequestError::new(format!(
+                    "version {version} of request {key} is not supported on this node"
+                ))
             })?;
-        if !is_served_here(shard, served) {
-            let name = served.key.name();
-            return Err(Refusal::new(format!("{name} is not supported on a controller-only node")));
+        if !is_served_here(shard, api) {
+            let name = api.key.name();
+            return Err(FatalRequestError::new(format!("{name} is not supported on a controller-only node")));
         }
-        let call = Call::new(shard, Arc::new(session), served, &header, &frame, body.remaining());
-        match carry_out(call).await {
+        let call = Call::new(shard, Arc::new(session), api, &header, &frame, body.remaining());
+        match execute(call).await {
             DispatchOutcome::Respond(segments) => Ok(segments),
-            DispatchOutcome::Close(reason) => Err(Refusal::new(reason)),
-            _ => Err(Refusal::new(format!("{} returned no response", served.key.name()))),
+            DispatchOutcome::Close(reason) => Err(FatalRequestError::new(reason)),
+            _ => Err(FatalRequestError::new(format!("{} returned no response", api.key.name()))),
         }
     })
 }

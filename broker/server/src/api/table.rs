@@ -7,7 +7,7 @@
 use coord::security::{Operation, ResourceType};
 use protocol::ApiKey;
 
-use super::call::{AnsweredBy, Right, Served, boxed};
+use super::call::{ApiSpec, HandledBy, RequiredPermission, boxed};
 
 macro_rules! handler {
     (record_path::$module:ident) => {
@@ -18,15 +18,15 @@ macro_rules! handler {
     };
 }
 
-macro_rules! served {
+macro_rules! supported_apis {
     ($($(#[doc = $doc:literal])+ $key:ident $min:literal..=$max:literal by $subject:ident::$module:ident on $node:ident needs [$($resource:ident $operation:ident),*] $(, $unstable:ident)?;)*) => {
         /// All supported APIs, sorted by key.
-        pub static SERVED: &[Served] = &[$(Served {
+        pub static SUPPORTED_APIS: &[ApiSpec] = &[$(ApiSpec {
             key: ApiKey::$key,
             min_version: $min,
             max_version: $max,
-            answered_by: AnsweredBy::$node,
-            needs: &[$(Right { operation: Operation::$operation, resource_type: ResourceType::$resource }),*],
+            handled_by: HandledBy::$node,
+            permissions: &[$(RequiredPermission { operation: Operation::$operation, resource_type: ResourceType::$resource }),*],
             is_stable: {
                 let marks: &[&str] = &[$(stringify!($unstable))?];
                 marks.is_empty()
@@ -36,7 +36,7 @@ macro_rules! served {
     };
 }
 
-served! {
+supported_apis! {
     /// Legacy message sets up to v2, record batches from v3. If the minimum were 3, librdkafka before 2.11
     /// would disable compression.
     Produce 0..=13 by record_path::produce on Broker needs [Topic Write, TransactionalId Write];
@@ -219,9 +219,9 @@ served! {
 }
 
 /// Looks up a supported API by key.
-pub fn find(api_key: i16) -> Option<&'static Served> {
-    let index = SERVED.binary_search_by(|served| (served.key as i16).cmp(&api_key)).ok()?;
-    Some(&SERVED[index])
+pub fn find(api_key: i16) -> Option<&'static ApiSpec> {
+    let index = SUPPORTED_APIS.binary_search_by(|api| (api.key as i16).cmp(&api_key)).ok()?;
+    Some(&SUPPORTED_APIS[index])
 }
 
 #[cfg(test)]
@@ -229,12 +229,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted_and_has_no_key_that_belongs_between_brokers() {
-        assert!(SERVED.windows(2).all(|pair| (pair[0].key as i16) < (pair[1].key as i16)));
+    fn the_table_is_sorted_and_has_no_inter_broker_api() {
+        assert!(SUPPORTED_APIS.windows(2).all(|pair| (pair[0].key as i16) < (pair[1].key as i16)));
         let internal = [52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82];
-        for served in SERVED {
-            assert!(served.min_version <= served.max_version);
-            assert!(!internal.contains(&(served.key as i16)), "{}", served.key.name());
+        for api in SUPPORTED_APIS {
+            assert!(api.min_version <= api.max_version);
+            assert!(!internal.contains(&(api.key as i16)), "{}", api.key.name());
         }
     }
 
@@ -243,8 +243,8 @@ mod tests {
         for (key, version) in
             [(ApiKey::FindCoordinator, 0), (ApiKey::InitProducerId, 0), (ApiKey::Metadata, 0)]
         {
-            let served = find(key as i16).unwrap();
-            assert!((served.min_version..=served.max_version).contains(&version), "{}", key.name());
+            let api = find(key as i16).unwrap();
+            assert!((api.min_version..=api.max_version).contains(&version), "{}", key.name());
         }
     }
 }

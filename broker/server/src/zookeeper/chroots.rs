@@ -19,9 +19,9 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker_engine::znodes::front::Front;
+use broker_engine::znodes::connection::ZnodeConnection;
 use broker_runtime::{self as runtime, TcpStream};
-use broker_transport::net::send::Outgoing;
+use broker_transport::net::send::SendQueue;
 use broker_transport::net::socket;
 use bytes::Bytes;
 use coord::znode::{Delivery, path};
@@ -30,8 +30,8 @@ use protocol::zookeeper::{
     Writer, xid,
 };
 
+use super::client_socket::receive;
 use super::mounts::Mounts;
-use super::wire::receive;
 
 const LOGGER: &str = "broker::znodes::chroots";
 
@@ -62,15 +62,15 @@ pub(super) struct Router {
 
 /// Receives the responses and events of all clusters.
 struct Client {
-    front: Rc<Front>,
+    front: Rc<ZnodeConnection>,
     /// The mounts to add to the response of the outstanding request.
     mounts: RefCell<Option<Mounts>>,
 }
 
 impl Client {
-    fn take(&self, mut delivery: Delivery) {
-        self.mounts.borrow_mut().take_if(|mounts| mounts.complete(&mut delivery));
-        self.front.take(delivery);
+    fn deliver(&self, mut delivery: Delivery) {
+        self.mounts.borrow_mut().take_if(|mounts| mounts.patch(&mut delivery));
+        self.front.enqueue(delivery);
     }
 }
 
@@ -80,7 +80,7 @@ impl Router {
         directory: &Path,
         own_chroot: &str,
         connect_request: &[u8],
-        front: &Rc<Front>,
+        front: &Rc<ZnodeConnection>,
     ) -> Option<Router> {
         let running = fs::read_dir(directory).ok()?.filter_map(|entry| {
             let path = entry.ok()?.path();
@@ -102,7 +102,7 @@ impl Router {
     /// The sink for the responses of this cluster's own tree.
     pub fn sink(&self) -> Rc<dyn Fn(Delivery)> {
         let client = Rc::clone(&self.client);
-        Rc::new(move |delivery| client.take(delivery))
+        Rc::new(move |delivery| client.deliver(delivery))
     }
 
     /// Forwards a request for another cluster, or rejects one that spans several. Returns false if it is for
@@ -117,30 +117,30 @@ impl Router {
             Request::GetEphemerals { prefix } => self.owner(prefix),
             _ => request.path().and_then(|path| self.owner(path)),
         };
-        self.client.mounts.replace(Mounts::of(xid, &request, |path| self.mounts_below(path)));
+        self.client.mounts.replace(Mounts::for_request(xid, &request, |path| self.mounts_below(path)));
         // Clients send no pings while they are busy, but all their sessions must stay alive.
-        let for_others = match kind {
-            OpCode::AUTH => unanswered(&request),
-            OpCode::CLOSE => unanswered(&Request::Close),
-            _ => unanswered(&Request::Ping),
+        let broadcast = match kind {
+            OpCode::AUTH => internal_frame(&request),
+            OpCode::CLOSE => internal_frame(&Request::Close),
+            _ => internal_frame(&Request::Ping),
         };
         if kind == OpCode::AUTH && self.preamble.len() < PREAMBLE_BYTES_MAX {
-            self.preamble.extend_from_slice(&for_others);
+            self.preamble.extend_from_slice(&broadcast);
         }
         if let Some(port) = target.filter(|port| !self.sessions.contains_key(port)) {
             let stream = TcpStream::connect(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), TIMEOUT).await?;
-            socket::set_up(&stream)?;
+            socket::configure(&stream)?;
             let stream = Rc::new(RefCell::new(stream));
             send(&stream, self.preamble.clone().into()).await?;
-            runtime::spawn(pass_responses(Rc::clone(&stream), Rc::clone(&self.client)));
+            runtime::spawn(relay_responses(Rc::clone(&stream), Rc::clone(&self.client)));
             self.sessions.insert(port, stream);
         }
-        self.client.front.unanswered.update(|count| count + usize::from(target.is_some()));
+        self.client.front.pending_requests.update(|count| count + usize::from(target.is_some()));
         for (port, stream) in &self.sessions {
-            send(stream, if target == Some(*port) { frame } else { &for_others }.clone()).await?;
+            send(stream, if target == Some(*port) { frame } else { &broadcast }.clone()).await?;
         }
         let Some(bytes) = rejection else { return Ok(target.is_some()) };
-        self.client.take(Delivery { bytes, ..Delivery::default() });
+        self.client.deliver(Delivery { bytes, ..Delivery::default() });
         Ok(true)
     }
 
@@ -152,9 +152,9 @@ impl Router {
     /// The children of `parent` that lead to the chroot of a cluster other than the one that owns `parent`.
     fn mounts_below(&self, parent: &str) -> Vec<String> {
         let others = self.ports.iter().filter(|(_, port)| **port != self.owner(parent));
-        let steps = others.flat_map(|(chroot, _)| path::upwards(chroot).filter_map(path::split));
+        let steps = others.flat_map(|(chroot, _)| path::ancestors(chroot).filter_map(path::split));
         let names: BTreeSet<_> =
-            steps.filter_map(|(above, name)| (above == parent).then_some(name)).collect();
+            steps.filter_map(|(ancestor, name)| (ancestor == parent).then_some(name)).collect();
         names.into_iter().map(str::to_owned).collect()
     }
 
@@ -162,13 +162,13 @@ impl Router {
     fn rejection(&self, xid: i32, request: &Request<'_>) -> Option<Vec<u8>> {
         let (Request::Multi(ops) | Request::MultiRead(ops)) = request else { return None };
         let first = ops.first()?.path();
-        let at = ops.iter().map(Op::path).position(|path| self.owner(path) != self.owner(first))?;
+        let failed_index = ops.iter().map(Op::path).position(|path| self.owner(path) != self.owner(first))?;
         broker_log::warn!(
             first,
-            other = ops[at].path(),
+            other = ops[failed_index].path(),
             "rejected a multi whose paths belong to different clusters; send one for each chroot"
         );
-        let error = |index: usize| match (request, index.cmp(&at)) {
+        let error = |index: usize| match (request, index.cmp(&failed_index)) {
             (Request::Multi(_), Ordering::Less) => ErrorCode::OK,
             (Request::Multi(_), Ordering::Greater) => ErrorCode::RUNTIME_INCONSISTENCY,
             _ => ErrorCode::BAD_ARGUMENTS,
@@ -182,22 +182,25 @@ impl Router {
 
 impl Drop for Router {
     fn drop(&mut self) {
-        self.sessions.values().for_each(|stream| socket::end_connection(&*stream.borrow()));
+        self.sessions.values().for_each(|stream| socket::shutdown(&*stream.borrow()));
     }
 }
 
 /// The xid of requests whose responses are not for the client.
-const OWN_XID: i32 = i32::MIN;
-const OWN_CLOSE_XID: i32 = OWN_XID + 1;
+const INTERNAL_XID: i32 = i32::MIN;
+const INTERNAL_CLOSE_XID: i32 = INTERNAL_XID + 1;
 
-fn unanswered(request: &Request<'_>) -> Bytes {
+fn internal_frame(request: &Request<'_>) -> Bytes {
     let mut writer = Writer::frame();
-    request.write(if matches!(request, Request::Close) { OWN_CLOSE_XID } else { OWN_XID }, &mut writer);
+    request.write(
+        if matches!(request, Request::Close) { INTERNAL_CLOSE_XID } else { INTERNAL_XID },
+        &mut writer,
+    );
     writer.into_frame().into()
 }
 
 async fn send(stream: &RefCell<TcpStream>, bytes: Bytes) -> io::Result<()> {
-    let mut outgoing = Outgoing::default();
+    let mut outgoing = SendQueue::default();
     outgoing.push([bytes]);
     while outgoing.bytes() > 0 {
         let sent = poll_fn(|cx| outgoing.poll_send_copied(&mut stream.borrow_mut(), usize::MAX, cx));
@@ -207,29 +210,29 @@ async fn send(stream: &RefCell<TcpStream>, bytes: Bytes) -> io::Result<()> {
 }
 
 /// Relays responses and events to the client. Closes its connection if the session is lost.
-async fn pass_responses(stream: Rc<RefCell<TcpStream>>, client: Rc<Client>) {
+async fn relay_responses(stream: Rc<RefCell<TcpStream>>, client: Rc<Client>) {
     let mut buffer = Vec::new();
     let _connect_response = next_frame(&stream, &mut buffer).await;
     while let Some(frame) = next_frame(&stream, &mut buffer).await {
         let mut reader = Reader::new(&frame);
         match ReplyHeader::read(&mut reader) {
-            Ok(ReplyHeader { xid: OWN_XID, error: ErrorCode::OK, .. }) => {}
-            Ok(ReplyHeader { xid: OWN_CLOSE_XID, .. }) => return,
-            Ok(ReplyHeader { xid: OWN_XID, .. }) | Err(_) => break,
+            Ok(ReplyHeader { xid: INTERNAL_XID, error: ErrorCode::OK, .. }) => {}
+            Ok(ReplyHeader { xid: INTERNAL_CLOSE_XID, .. }) => return,
+            Ok(ReplyHeader { xid: INTERNAL_XID, .. }) | Err(_) => break,
             Ok(header) => {
                 // The zxids of two trees cannot be compared.
                 let mut writer = Writer::frame();
                 ReplyHeader { zxid: -1, ..header }.write(&mut writer);
                 writer.bytes.extend_from_slice(&frame[frame.len() - reader.remaining()..]);
-                client.take(Delivery {
+                client.deliver(Delivery {
                     bytes: writer.into_frame(),
-                    answers: usize::from(header.xid != xid::EVENT),
-                    is_end: false,
+                    responses: usize::from(header.xid != xid::EVENT),
+                    should_close: false,
                 });
             }
         }
     }
-    client.front.end();
+    client.front.close();
 }
 
 async fn next_frame(stream: &RefCell<TcpStream>, buffer: &mut Vec<u8>) -> Option<Vec<u8>> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use coord::types::BrokerId;
-use coord::znode::Asked;
+use coord::znode::AdminRequest;
 use protocol::ErrorCode as KafkaError;
 use protocol::messages::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource, AlterableConfig};
@@ -22,7 +22,7 @@ use protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use protocol::zookeeper::ErrorCode;
 
-use crate::api::own_requests::{Outcomes, ask};
+use crate::api::internal_requests::{Outcomes, send};
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::znodes::commands";
@@ -30,16 +30,16 @@ const LOGGER: &str = "broker::znodes::commands";
 const TIMEOUT_MS: i32 = 10_000;
 
 /// Executes a command. ZooKeeper errors carry no message, so the reason for a rejection is logged.
-pub async fn carry_out(shard: &Rc<Shard>, asked: &Asked) -> Result<(), ErrorCode> {
-    let (code, reason) = match outcome(shard, asked).await {
-        Ok(refused) => match refused.into_iter().find(|(code, _)| *code != 0) {
+pub async fn execute(shard: &Rc<Shard>, command: &AdminRequest) -> Result<(), ErrorCode> {
+    let (code, reason) = match send_request(shard, command).await {
+        Ok(results) => match results.into_iter().find(|(code, _)| *code != 0) {
             None => return Ok(()),
             Some((code, reason)) => (KafkaError(code), reason.unwrap_or_default()),
         },
         Err(reason) => (KafkaError::UNKNOWN_SERVER_ERROR, reason),
     };
     broker_log::warn!(
-        ?asked,
+        asked = ?command,
         code = code.name(),
         reason,
         "rejected a metadata change requested through a znode"
@@ -51,14 +51,14 @@ pub async fn carry_out(shard: &Rc<Shard>, asked: &Asked) -> Result<(), ErrorCode
     })
 }
 
-fn said(code: i16, message: &Option<Cow<'_, str>>) -> (i16, Option<String>) {
+fn to_outcome(code: i16, message: &Option<Cow<'_, str>>) -> (i16, Option<String>) {
     (code, message.as_ref().map(ToString::to_string))
 }
 
-async fn outcome(shard: &Rc<Shard>, asked: &Asked) -> Result<Outcomes, String> {
+async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outcomes, String> {
     let ids = |replicas: &[BrokerId]| replicas.iter().map(|id| id.0).collect::<Vec<i32>>();
-    match asked {
-        Asked::CreateTopic { topic, assignment, configs } => {
+    match command {
+        AdminRequest::CreateTopic { topic, assignment, configs } => {
             let replicas =
                 (0..).zip(assignment).map(|(partition_index, replicas)| CreatableReplicaAssignment {
                     partition_index,
@@ -80,12 +80,16 @@ async fn outcome(shard: &Rc<Shard>, asked: &Asked) -> Result<Outcomes, String> {
             };
             let request =
                 CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
-            ask(shard, &request, 7, |response| {
-                response.topics.iter().map(|topic| said(topic.error_code, &topic.error_message)).collect()
+            send(shard, &request, 7, |response| {
+                response
+                    .topics
+                    .iter()
+                    .map(|topic| to_outcome(topic.error_code, &topic.error_message))
+                    .collect()
             })
             .await
         }
-        Asked::CreatePartitions { topic, count, assignment } => {
+        AdminRequest::CreatePartitions { topic, count, assignment } => {
             let replicas = assignment.iter().map(|replicas| CreatePartitionsAssignment {
                 broker_ids: ids(replicas),
                 ..Default::default()
@@ -98,21 +102,29 @@ async fn outcome(shard: &Rc<Shard>, asked: &Asked) -> Result<Outcomes, String> {
             };
             let request =
                 CreatePartitionsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
-            ask(shard, &request, 3, |response| {
-                response.results.iter().map(|topic| said(topic.error_code, &topic.error_message)).collect()
+            send(shard, &request, 3, |response| {
+                response
+                    .results
+                    .iter()
+                    .map(|topic| to_outcome(topic.error_code, &topic.error_message))
+                    .collect()
             })
             .await
         }
-        Asked::DeleteTopic { topic } => {
+        AdminRequest::DeleteTopic { topic } => {
             let topic = DeleteTopicState { name: Some(topic.into()), ..Default::default() };
             let request =
                 DeleteTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
-            ask(shard, &request, 6, |response| {
-                response.responses.iter().map(|topic| said(topic.error_code, &topic.error_message)).collect()
+            send(shard, &request, 6, |response| {
+                response
+                    .responses
+                    .iter()
+                    .map(|topic| to_outcome(topic.error_code, &topic.error_message))
+                    .collect()
             })
             .await
         }
-        Asked::AlterConfigs { kind, name, configs } => {
+        AdminRequest::AlterConfigs { kind, name, configs } => {
             let configs = configs.iter().map(|(name, value)| AlterableConfig {
                 name: name.into(),
                 value: Some(value.into()),
@@ -125,12 +137,16 @@ async fn outcome(shard: &Rc<Shard>, asked: &Asked) -> Result<Outcomes, String> {
                 ..Default::default()
             };
             let request = AlterConfigsRequest { resources: vec![resource], ..Default::default() };
-            ask(shard, &request, 2, |response| {
-                response.responses.iter().map(|one| said(one.error_code, &one.error_message)).collect()
+            send(shard, &request, 2, |response| {
+                response
+                    .responses
+                    .iter()
+                    .map(|result| to_outcome(result.error_code, &result.error_message))
+                    .collect()
             })
             .await
         }
-        Asked::AlterQuotas { entity, quotas } => {
+        AdminRequest::AlterQuotas { entity, quotas } => {
             let entity = entity.parts().map(|(kind, name)| EntityData {
                 entity_type: kind.into(),
                 entity_name: name.map(Into::into),
@@ -144,12 +160,16 @@ async fn outcome(shard: &Rc<Shard>, asked: &Asked) -> Result<Outcomes, String> {
             });
             let entry = EntryData { entity: entity.collect(), ops: ops.collect(), ..Default::default() };
             let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
-            ask(shard, &request, 1, |response| {
-                response.entries.iter().map(|one| said(one.error_code, &one.error_message)).collect()
+            send(shard, &request, 1, |response| {
+                response
+                    .entries
+                    .iter()
+                    .map(|result| to_outcome(result.error_code, &result.error_message))
+                    .collect()
             })
             .await
         }
-        Asked::Reassign { partitions } => {
+        AdminRequest::Reassign { partitions } => {
             let mut topics: BTreeMap<&str, Vec<ReassignablePartition<'_>>> = BTreeMap::new();
             for (topic, partition_index, replicas) in partitions {
                 let partition = ReassignablePartition {
@@ -169,16 +189,17 @@ async fn outcome(shard: &Rc<Shard>, asked: &Asked) -> Result<Outcomes, String> {
                 topics: topics.collect(),
                 ..Default::default()
             };
-            ask(shard, &request, 0, |response| {
+            send(shard, &request, 0, |response| {
                 let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-                let partitions = partitions.map(|one| said(one.error_code, &one.error_message));
-                std::iter::once(said(response.error_code, &response.error_message))
+                let partitions =
+                    partitions.map(|result| to_outcome(result.error_code, &result.error_message));
+                std::iter::once(to_outcome(response.error_code, &response.error_message))
                     .chain(partitions)
                     .collect()
             })
             .await
         }
-        Asked::Elect { partitions } => {
+        AdminRequest::Elect { partitions } => {
             let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
             for (topic, partition) in partitions {
                 topics.entry(topic).or_default().push(*partition);
@@ -193,12 +214,13 @@ async fn outcome(shard: &Rc<Shard>, asked: &Asked) -> Result<Outcomes, String> {
                 timeout_ms: TIMEOUT_MS,
                 ..Default::default()
             };
-            ask(shard, &request, 2, |response| {
+            send(shard, &request, 2, |response| {
                 let partitions =
                     response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
                 // The preferred replica already leads, which counts as success.
-                let outcome = |code| if code == KafkaError::ELECTION_NOT_NEEDED.0 { 0 } else { code };
-                let partitions = partitions.map(|one| said(outcome(one.error_code), &one.error_message));
+                let normalize = |code| if code == KafkaError::ELECTION_NOT_NEEDED.0 { 0 } else { code };
+                let partitions =
+                    partitions.map(|result| to_outcome(normalize(result.error_code), &result.error_message));
                 std::iter::once((response.error_code, None)).chain(partitions).collect()
             })
             .await

@@ -11,8 +11,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use broker_engine::znodes::Buffers;
-use broker_engine::znodes::front::{Front, Sink};
-use broker_engine::znodes::home::Incoming;
+use broker_engine::znodes::connection::{Sink, ZnodeConnection};
+use broker_engine::znodes::leader::ConnectionEvent;
 use broker_runtime::placement::ShardId;
 use broker_runtime::{self as runtime, TcpStream};
 use broker_transport::net::listener::ListenerId;
@@ -22,38 +22,38 @@ use bytes::Bytes;
 use coord::znode::ConnectionId;
 use protocol::zookeeper::{ConnectRequest, LENGTH_BYTES, Reader, Word};
 
-use super::gate::{Gate, split_frame};
-use super::locate::{self, Place};
-use super::wire::Wire;
+use super::client_socket::ClientSocket;
+use super::filter::{RequestFilter, split_frame};
+use super::location::{self, TreeLocation};
 use super::{login, relay, words};
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::znodes::connection";
 
 /// The limit on in-flight requests per connection.
-const UNANSWERED_MAX: usize = 1_000;
+const IN_FLIGHT_MAX: usize = 1_000;
 /// The limit on their total size. A single larger request is allowed.
-const UNANSWERED_BYTES_MAX: usize = 8 << 20;
+const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 /// Reading pauses when more than this is queued for sending.
 const OUTGOING_BYTES_MAX: usize = 4 << 20;
 /// The time limit for sending the connect request or a four-letter word, and for completing a required login.
-const FIRST_BYTES: Duration = Duration::from_secs(30);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit for the tree's host to respond to a four-letter word.
-const WORD_ANSWER: Duration = Duration::from_secs(10);
+const WORD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait after the last response for the client to close the connection.
-const FAREWELL: Duration = Duration::from_secs(2);
-const REDIAL_PAUSE: Duration = Duration::from_millis(100);
+const CLOSE_LINGER: Duration = Duration::from_secs(2);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 
 #[derive(Debug, thiserror::Error)]
-enum End {
+enum CloseReason {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("frame of {0} bytes exceeds the limit of {1} (zookeeper_frame_bytes_max)")]
     TooLarge(u32, u32),
     #[error("the znode tree has no leader")]
-    NoTree,
+    NoLeader,
     #[error("timed out waiting for the client")]
-    Silent,
+    TimedOut,
     #[error("closed by the client")]
     Closed,
 }
@@ -63,31 +63,33 @@ pub enum Upstream {
     /// A shard of this node.
     Shard(ShardId),
     /// Another node.
-    Node(relay::Upward),
+    Node(relay::RelayHandle),
 }
 
 impl Upstream {
     /// Connects to the tree. The metadata names a failed leader until that is fenced, so a failed dial is
     /// retried.
     pub async fn connect(shard: &Rc<Shard>, timeout: Duration) -> Option<Self> {
-        let began = Instant::now();
-        let left = || timeout.checked_sub(began.elapsed()).filter(|_| !*shard.is_draining.borrow());
+        let started = Instant::now();
+        let remaining = || timeout.checked_sub(started.elapsed()).filter(|_| !*shard.is_draining.borrow());
         loop {
-            match locate::find(shard, left()?).await? {
-                Place::Here(owner) => return Some(Upstream::Shard(owner)),
-                Place::There(node) => match runtime::timeout(left()?, relay::to(shard, node)).await? {
-                    Some(upward) => return Some(Upstream::Node(upward)),
-                    None => runtime::sleep(REDIAL_PAUSE).await,
-                },
+            match location::find(shard, remaining()?).await? {
+                TreeLocation::Local(owner) => return Some(Upstream::Shard(owner)),
+                TreeLocation::Remote(node) => {
+                    match runtime::timeout(remaining()?, relay::connect(shard, node)).await? {
+                        Some(relay_link) => return Some(Upstream::Node(relay_link)),
+                        None => runtime::sleep(RECONNECT_BACKOFF).await,
+                    }
+                }
             }
         }
     }
 
     /// Forwards a connection's event to the tree.
-    pub fn tell(&self, shard: &Rc<Shard>, connection: ConnectionId, incoming: Incoming) {
+    pub fn send(&self, shard: &Rc<Shard>, connection: ConnectionId, incoming: ConnectionEvent) {
         match self {
             Upstream::Shard(owner) => shard.send_to_znode_tree(*owner, connection, incoming),
-            Upstream::Node(upward) => upward.tell(connection, incoming),
+            Upstream::Node(relay_link) => relay_link.send(connection, incoming),
         }
     }
 }
@@ -100,190 +102,192 @@ pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr, is_pri
     if tls.is_none() && shard.config().zookeeper_security_protocol.has_tls() {
         return;
     }
-    let id = shard.znodes.fronts.next_id(shard.id);
-    let (stream, buffers) = (Rc::new(RefCell::new(stream)), &shard.znodes.fronts.buffers);
-    buffers.set_limit(shard.znodes.settings.memory_bytes / shard.count());
-    let front = Front::new(id, Rc::clone(&stream), buffers);
-    let wire = Rc::new(Wire::new(stream, Rc::clone(&front), tls));
-    shard.znodes.fronts.open(id, Sink::Socket(Rc::clone(&front)));
+    let id = shard.znodes.connections.next_id(shard.id);
+    let (stream, buffers) = (Rc::new(RefCell::new(stream)), &shard.znodes.connections.buffers);
+    buffers.set_limit(shard.znodes.settings.memory_bytes / shard.shard_count());
+    let front = ZnodeConnection::new(id, Rc::clone(&stream), buffers);
+    let client = Rc::new(ClientSocket::new(stream, Rc::clone(&front), tls));
+    shard.znodes.connections.register(id, Sink::Socket(Rc::clone(&front)));
     // A client that stalls for the maximum session timeout has lost its session anyway.
-    let send_timeout = Duration::from_millis(config_timeout_ms(&shard, i32::MAX));
-    runtime::spawn(send_all(Rc::clone(&wire), send_timeout));
-    let mut gate = None;
-    let end = receive_all(&shard, &wire, id, peer, is_private, &mut gate).await;
-    match end {
-        Err(End::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
-            login::note_failure(&shard, peer, &error.to_string())
+    let send_timeout = Duration::from_millis(negotiated_timeout_ms(&shard, i32::MAX));
+    runtime::spawn(send_loop(Rc::clone(&client), send_timeout));
+    let mut filter = None;
+    let result = receive_loop(&shard, &client, id, peer, is_private, &mut filter).await;
+    match result {
+        Err(CloseReason::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
+            login::record_auth_failure(&shard, peer, &error.to_string())
         }
-        Err(error @ (End::TooLarge(..) | End::NoTree)) => {
+        Err(error @ (CloseReason::TooLarge(..) | CloseReason::NoLeader)) => {
             broker_log::warn!(%peer, %error, "ZooKeeper connection closed")
         }
         Err(error) => broker_log::debug!(%peer, %error, "ZooKeeper connection closed"),
         Ok(()) => {}
     }
-    if let Some(gate) = gate {
-        gate.close();
+    if let Some(filter) = filter {
+        filter.close();
     }
-    shard.znodes.fronts.close(id);
-    front.end();
+    shard.znodes.connections.unregister(id);
+    front.close();
     // The connection counts against the per-address limit until its send queue is empty.
     while front.outgoing.borrow().bytes() > 0 {
-        front.room.wait().await;
+        front.capacity_signal.wait().await;
     }
 }
 
 /// Writes queued responses and events until the connection ends.
-async fn send_all(wire: Rc<Wire>, timeout: Duration) {
-    let (front, mut is_closing) = (&wire.front, false);
+async fn send_loop(client: Rc<ClientSocket>, timeout: Duration) {
+    let (front, mut is_closing) = (&client.front, false);
     loop {
-        while wire.has_unsent() {
-            if !matches!(runtime::timeout(timeout, poll_fn(|cx| wire.poll_send(cx))).await, Some(Ok(_))) {
+        while client.has_unsent() {
+            if !matches!(runtime::timeout(timeout, poll_fn(|cx| client.poll_send(cx))).await, Some(Ok(_))) {
                 return front.abort();
             }
-            front.recount();
-            front.room.wake();
+            front.update_memory_usage();
+            front.capacity_signal.wake();
         }
         if is_closing {
             // Half-close, so that sent data is still delivered, and give the client a limited time to close
             // its side.
-            socket::end_sending(&*wire.stream.borrow());
-            runtime::sleep(FAREWELL).await;
-            return socket::end_connection(&*wire.stream.borrow());
+            socket::shutdown_write(&*client.stream.borrow());
+            runtime::sleep(CLOSE_LINGER).await;
+            return socket::shutdown(&*client.stream.borrow());
         }
-        is_closing = front.is_ended.get();
-        if is_closing { wire.close_session() } else { front.to_send.wait().await }
+        is_closing = front.is_closing.get();
+        if is_closing { client.close_session() } else { front.send_signal.wait().await }
     }
 }
 
-async fn receive_all(
+async fn receive_loop(
     shard: &Rc<Shard>,
-    wire: &Wire,
+    client: &ClientSocket,
     id: ConnectionId,
     peer: SocketAddr,
     is_private: bool,
-    gate: &mut Option<Gate>,
-) -> Result<(), End> {
-    let front = &wire.front;
+    filter: &mut Option<RequestFilter>,
+) -> Result<(), CloseReason> {
+    let front = &client.front;
     let mut buffer: Vec<u8> = Vec::new();
-    let accepted = Instant::now();
-    let first = runtime::timeout(FIRST_BYTES, async {
+    let accepted_at = Instant::now();
+    let first = runtime::timeout(HANDSHAKE_TIMEOUT, async {
         while buffer.len() < LENGTH_BYTES {
-            receive(wire, &mut buffer).await?;
+            receive(client, &mut buffer).await?;
         }
-        Ok::<_, End>(())
+        Ok::<_, CloseReason>(())
     });
-    first.await.ok_or(End::Silent)??;
+    first.await.ok_or(CloseReason::TimedOut)??;
     if let Some(word) = buffer.first_chunk().and_then(|first| Word::parse(*first)) {
-        words::answer(shard, id, front, word).await;
+        words::handle(shard, id, front, word).await;
         // `echo ruok | nc` closes its side before the response is ready.
-        let answered = runtime::timeout(WORD_ANSWER, async {
-            while !front.is_ended.get() {
-                front.room.wait().await;
+        let responded = runtime::timeout(WORD_TIMEOUT, async {
+            while !front.is_closing.get() {
+                front.capacity_signal.wait().await;
             }
         });
-        answered.await.ok_or(End::NoTree)?;
-        return drain(wire, &mut buffer).await;
+        responded.await.ok_or(CloseReason::NoLeader)?;
+        return drain(client, &mut buffer).await;
     }
     let frame_bytes_max = shard.config().zookeeper_frame_bytes_max;
     loop {
-        if front.is_ended.get() {
+        if front.is_closing.get() {
             buffer = Vec::new();
-            return drain(wire, &mut buffer).await;
+            return drain(client, &mut buffer).await;
         }
-        let whole = whole_frames(&buffer, frame_bytes_max)?;
-        if whole.bytes == 0 {
+        let complete = complete_frames(&buffer, frame_bytes_max)?;
+        if complete.bytes == 0 {
             front.partial_bytes.set(buffer.len());
-            front.recount();
-            let received = receive(wire, &mut buffer);
-            match gate.as_ref().filter(|gate| !gate.awaits_login()) {
+            front.update_memory_usage();
+            let received = receive(client, &mut buffer);
+            match filter.as_ref().filter(|filter| !filter.awaits_login()) {
                 // Once the session is established, its timeout closes a stalled connection.
                 Some(_) => received.await?,
                 None => {
-                    let left = FIRST_BYTES.saturating_sub(accepted.elapsed());
-                    runtime::timeout(left, received).await.ok_or(End::Silent)??;
+                    let remaining = HANDSHAKE_TIMEOUT.saturating_sub(accepted_at.elapsed());
+                    runtime::timeout(remaining, received).await.ok_or(CloseReason::TimedOut)??;
                 }
             }
             continue;
         }
-        let rest = buffer.split_off(whole.bytes);
-        let (mut frames, mut count) = (Bytes::from(std::mem::replace(&mut buffer, rest)), whole.count);
+        let rest = buffer.split_off(complete.bytes);
+        let (mut frames, mut count) = (Bytes::from(std::mem::replace(&mut buffer, rest)), complete.count);
         front.partial_bytes.set(buffer.len());
-        let gate = match gate {
-            Some(gate) => gate,
+        let filter = match filter {
+            Some(filter) => filter,
             None => {
-                let gate = gate.insert(Gate::new(
+                let filter = filter.insert(RequestFilter::new(
                     shard,
                     id,
                     peer,
                     front,
                     find_tree(shard, &frames[LENGTH_BYTES..]).await?,
                 ));
-                gate.connect(split_frame(&mut frames), wire.certificate().as_deref(), is_private);
+                filter.connect(split_frame(&mut frames), client.certificate().as_deref(), is_private);
                 count -= 1;
-                gate
+                filter
             }
         };
-        gate.pass(frames, count).await;
-        while !front.is_ended.get() && has_enough(front, &shard.znodes.fronts.buffers) {
-            front.room.wait().await;
+        filter.handle_frames(frames, count).await;
+        while !front.is_closing.get() && should_pause(front, &shard.znodes.connections.buffers) {
+            front.capacity_signal.wait().await;
         }
     }
 }
 
 /// Whether to stop reading from the client (backpressure).
-fn has_enough(front: &Front, buffers: &Buffers) -> bool {
-    front.unanswered.get() >= UNANSWERED_MAX
-        || (buffers.is_short() && (front.unanswered.get() > 0 || front.outgoing.borrow().bytes() > 0))
-        || front.unanswered_bytes.get() > UNANSWERED_BYTES_MAX
+fn should_pause(front: &ZnodeConnection, buffers: &Buffers) -> bool {
+    front.pending_requests.get() >= IN_FLIGHT_MAX
+        || (buffers.is_under_pressure()
+            && (front.pending_requests.get() > 0 || front.outgoing.borrow().bytes() > 0))
+        || front.pending_request_bytes.get() > IN_FLIGHT_BYTES_MAX
         || front.outgoing.borrow().bytes() > OUTGOING_BYTES_MAX
 }
 
 /// The complete frames at the start of a buffer.
-struct Whole {
+struct CompleteFrames {
     bytes: usize,
     count: usize,
 }
 
-fn whole_frames(buffer: &[u8], bytes_max: u32) -> Result<Whole, End> {
-    let mut whole = Whole { bytes: 0, count: 0 };
-    while let Some(length) = buffer[whole.bytes..].first_chunk::<LENGTH_BYTES>() {
+fn complete_frames(buffer: &[u8], bytes_max: u32) -> Result<CompleteFrames, CloseReason> {
+    let mut complete = CompleteFrames { bytes: 0, count: 0 };
+    while let Some(length) = buffer[complete.bytes..].first_chunk::<LENGTH_BYTES>() {
         let length = u32::from_be_bytes(*length);
         if length > bytes_max {
-            return Err(End::TooLarge(length, bytes_max));
+            return Err(CloseReason::TooLarge(length, bytes_max));
         }
-        let end = whole.bytes + LENGTH_BYTES + length as usize;
+        let end = complete.bytes + LENGTH_BYTES + length as usize;
         if end > buffer.len() {
             break;
         }
-        whole = Whole { bytes: end, count: whole.count + 1 };
+        complete = CompleteFrames { bytes: end, count: complete.count + 1 };
     }
-    Ok(whole)
+    Ok(complete)
 }
 
 /// Connects a new client to the tree. Waits a third of the session timeout, after which the client tries
 /// another server.
-async fn find_tree(shard: &Rc<Shard>, first: &[u8]) -> Result<Upstream, End> {
-    let asked_ms = ConnectRequest::read(&mut Reader::new(first)).map_or(0, |request| request.timeout_ms);
-    let granted_ms = config_timeout_ms(shard, asked_ms);
-    Upstream::connect(shard, Duration::from_millis(granted_ms / 3)).await.ok_or(End::NoTree)
+async fn find_tree(shard: &Rc<Shard>, connect_request: &[u8]) -> Result<Upstream, CloseReason> {
+    let requested_ms =
+        ConnectRequest::read(&mut Reader::new(connect_request)).map_or(0, |request| request.timeout_ms);
+    let granted_ms = negotiated_timeout_ms(shard, requested_ms);
+    Upstream::connect(shard, Duration::from_millis(granted_ms / 3)).await.ok_or(CloseReason::NoLeader)
 }
 
-fn config_timeout_ms(shard: &Shard, asked_ms: i32) -> u64 {
+fn negotiated_timeout_ms(shard: &Shard, requested_ms: i32) -> u64 {
     let granted =
-        broker_config::settings::zookeeper::znode_settings(shard.config()).granted_timeout_ms(asked_ms);
+        broker_config::settings::zookeeper::znode_settings(shard.config()).granted_timeout_ms(requested_ms);
     u64::try_from(granted).unwrap_or(0)
 }
 
 /// Discards input until the client disconnects. Closing earlier could make it lose the last response.
-async fn drain(wire: &Wire, buffer: &mut Vec<u8>) -> Result<(), End> {
+async fn drain(client: &ClientSocket, buffer: &mut Vec<u8>) -> Result<(), CloseReason> {
     loop {
         buffer.clear();
-        receive(wire, buffer).await?;
+        receive(client, buffer).await?;
     }
 }
 
-async fn receive(wire: &Wire, buffer: &mut Vec<u8>) -> Result<(), End> {
-    if wire.receive(buffer).await? { Ok(()) } else { Err(End::Closed) }
+async fn receive(client: &ClientSocket, buffer: &mut Vec<u8>) -> Result<(), CloseReason> {
+    if client.receive(buffer).await? { Ok(()) } else { Err(CloseReason::Closed) }
 }
 
 #[cfg(test)]
@@ -291,11 +295,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_taken_when_they_are_whole_and_large_ones_are_refused_at_once() {
+    fn only_complete_frames_are_counted_and_oversized_ones_are_rejected_early() {
         let frames = [&[0, 0, 0, 2, 1, 2][..], &[0, 0, 0, 0], &[0, 0, 0, 9, 1]].concat();
-        let whole = whole_frames(&frames, 100).unwrap();
-        assert_eq!((whole.bytes, whole.count), (10, 2));
-        assert!(matches!(whole_frames(&[0, 0, 1, 0], 255), Err(End::TooLarge(256, 255))));
-        assert_eq!(whole_frames(&[0, 0], 255).unwrap().bytes, 0);
+        let complete = complete_frames(&frames, 100).unwrap();
+        assert_eq!((complete.bytes, complete.count), (10, 2));
+        assert!(matches!(complete_frames(&[0, 0, 1, 0], 255), Err(CloseReason::TooLarge(256, 255))));
+        assert_eq!(complete_frames(&[0, 0], 255).unwrap().bytes, 0);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use broker_config::{Config, HostPort};
 use broker_engine::node::Error;
 use broker_runtime::{self as runtime, TcpListener, descriptors};
-use broker_transport::net::listener::{Accepting, Listeners, accept, bind, bind_at_once};
+use broker_transport::net::listener::{ListenerHandle, Listeners, accept, bind, try_bind};
 use broker_transport::net::{resolver, socket};
 use socket2::Socket;
 
@@ -25,12 +25,12 @@ const LOGGER: &str = "broker::znodes::listener";
 ///
 /// # Errors
 /// An explicitly configured port cannot be bound.
-pub fn listen_for(config: &Config, shards: usize) -> Result<Option<Listeners>, Error> {
-    let Some((address, is_asked_for)) = config.zookeeper_address() else { return Ok(None) };
-    if is_asked_for {
+pub fn bind_sockets(config: &Config, shards: usize) -> Result<Option<Listeners>, Error> {
+    let Some((address, is_required)) = config.zookeeper_address() else { return Ok(None) };
+    if is_required {
         return bind(&address, shards).map(Some).map_err(|e| Error::listen("zookeeper_listen", &address, e));
     }
-    match bind_at_once(&address, shards) {
+    match try_bind(&address, shards) {
         Ok(listeners) => Ok(Some(listeners)),
         Err(error) => {
             broker_log::warn!(
@@ -45,26 +45,28 @@ pub fn listen_for(config: &Config, shards: usize) -> Result<Option<Listeners>, E
 }
 
 /// The interval between attempts to bind a port that is in use.
-const TAKE_OVER_PAUSE: Duration = Duration::from_secs(1);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps trying to bind an implicit port that was in use at startup, so that this broker serves its clients
 /// once the current holder stops. Runs on one shard.
-pub async fn take_over(shard: Rc<Shard>) {
+pub async fn bind_when_free(shard: Rc<Shard>) {
     let Some((address, false)) = shard.config().zookeeper_address() else { return };
     while shard.broker.zookeeper_address.get().is_none() && !shard.is_closing.get() {
-        runtime::sleep(TAKE_OVER_PAUSE).await;
+        runtime::sleep(BIND_RETRY_INTERVAL).await;
         // Binding to a name would resolve it on the shard's thread.
         let Ok(resolved) = resolver::resolve(&address.host, address.port).await else { continue };
-        let numeric = |one: &SocketAddr| HostPort { host: one.ip().to_string(), port: one.port() };
-        let bound = resolved.iter().find_map(|one| bind_at_once(&numeric(one), shard.count()).ok());
+        let numeric =
+            |candidate: &SocketAddr| HostPort { host: candidate.ip().to_string(), port: candidate.port() };
+        let bound =
+            resolved.iter().find_map(|candidate| try_bind(&numeric(candidate), shard.shard_count()).ok());
         let Some(listeners) = bound else { continue };
         let address = listeners.address;
-        let (sockets, held) = listeners.into_parts();
-        shard.znodes.hold(held);
+        let (sockets, reservation) = listeners.into_parts();
+        shard.znodes.reserve_port(reservation);
         let _ = shard.broker.zookeeper_address.set(address);
         for (target, socket) in shard.mesh.shards().zip(sockets) {
-            shard.mesh.tell(target, move |there| {
-                if let Err(error) = listen(there, socket) {
+            shard.mesh.send(target, move |target_shard| {
+                if let Err(error) = listen(target_shard, socket) {
                     broker_log::warn!(%error, "cannot listen for ZooKeeper clients");
                 }
             });
@@ -91,27 +93,27 @@ pub fn listen_privately(shard: &Rc<Shard>, registry: &Path) -> io::Result<File> 
 fn listen_as(shard: &Rc<Shard>, socket: StdListener, is_private: bool) -> io::Result<()> {
     let socket = Socket::from(socket);
     let listener = TcpListener::listen(socket.try_clone()?, shard.config().socket_listen_backlog_size)?;
-    runtime::spawn(accept_all(Rc::clone(shard), listener, is_private));
-    shard.znodes.listening(Accepting::new(socket));
+    runtime::spawn(accept_loop(Rc::clone(shard), listener, is_private));
+    shard.znodes.add_listener(ListenerHandle::new(socket));
     Ok(())
 }
 
-async fn accept_all(shard: Rc<Shard>, mut listener: TcpListener, is_private: bool) {
+async fn accept_loop(shard: Rc<Shard>, mut listener: TcpListener, is_private: bool) {
     while let Some((stream, peer)) = accept(&mut listener).await {
-        shard.pulse.turn();
+        shard.pulse.record_progress();
         let address = peer.ip().to_canonical();
         let max = shard.config().zookeeper_max_connections_per_address;
-        if descriptors::is_reserved(&stream) || socket::set_up(&stream).is_err() {
+        if descriptors::is_reserved(&stream) || socket::configure(&stream).is_err() {
             continue;
         }
-        if !shard.znodes.fronts.admit(address, max) {
+        if !shard.znodes.connections.admit(address, max) {
             broker_log::debug!(%peer, "too many connections from one address (zookeeper_max_connections_per_address)");
             continue;
         }
         let shard = Rc::clone(&shard);
         runtime::spawn(async move {
             serve(Rc::clone(&shard), stream, peer, is_private).await;
-            shard.znodes.fronts.left(address);
+            shard.znodes.connections.release(address);
         });
     }
 }

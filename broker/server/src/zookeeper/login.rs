@@ -10,7 +10,7 @@ use broker_runtime::clock::wall_clock_ms;
 use broker_runtime::{self as runtime, random_bits};
 use coord::znode::Identity;
 use kafka_kerberos::{ServerExchange, Step};
-use kafka_tls::subject::{Subject, ends_s};
+use kafka_tls::subject::{Subject, expires_at_s};
 use protocol::sasl::digest_md5::{self, Response};
 
 use crate::access::kerberos;
@@ -36,16 +36,16 @@ impl Sasl {
     /// Processes a client's token. If authentication fails, returns `None` after the configured delay.
     pub async fn step(&mut self, shard: &Shard, peer: SocketAddr, token: &[u8]) -> Option<Progress> {
         let client_address = peer.ip().to_canonical();
-        match self.advance(shard, &shard.live().zookeeper, token).await {
+        match self.advance(shard, &shard.live_config().zookeeper, token).await {
             Ok((token, Some(user))) => {
                 broker_log::info!(target: "audit", principal = user, %client_address, listener = "ZOOKEEPER", "authenticated");
-                shard.metrics.logins.increment();
+                shard.metrics.successful_authentications.increment();
                 *self = Sasl::Authenticated;
                 Some((token, Some(Identity { scheme: "sasl", id: user })))
             }
             Ok((token, None)) => Some((token, None)),
             Err(reason) => {
-                note_failure(shard, peer, &reason);
+                record_auth_failure(shard, peer, &reason);
                 runtime::sleep(Duration::from_millis(
                     shard.config().connection_failed_authentication_delay_ms.into(),
                 ))
@@ -73,11 +73,11 @@ impl Sasl {
             }
             Sasl::Digest { nonce } => {
                 let response = Response::parse(token, nonce).map_err(|error| error.to_string())?;
-                let known = config.sasl_jaas_config.0.get(response.user());
+                let stored = config.sasl_jaas_config.0.get(response.user());
                 // Hash for unknown users too, so that timing does not reveal them.
                 let proof = response
-                    .verify(known.map_or("", |password| password.reveal()))
-                    .filter(|_| known.is_some());
+                    .verify(stored.map_or("", |password| password.reveal()))
+                    .filter(|_| stored.is_some());
                 let proof =
                     proof.ok_or_else(|| format!("unknown user {:?} or wrong password", response.user()))?;
                 Ok((Some(proof.into()), Some(response.user().to_owned())))
@@ -101,16 +101,16 @@ impl Sasl {
 pub fn requires_login(shard: &Shard) -> bool {
     let protocol = shard.config().zookeeper_security_protocol;
     protocol.has_sasl()
-        || protocol.has_tls() && shard.live().zookeeper.ssl_client_auth == ClientAuth::Required
+        || protocol.has_tls() && shard.live_config().zookeeper.ssl_client_auth == ClientAuth::Required
 }
 
 /// Returns `None` if the certificate has expired, which a resumed TLS session does not check.
-pub(super) fn identity_of(certificate: &[u8]) -> Option<Identity> {
-    let is_valid = ends_s(certificate)? >= wall_clock_ms().0 / 1000;
-    is_valid.then(|| Identity { scheme: "x509", id: Subject::of(certificate).name })
+pub(super) fn certificate_identity(certificate: &[u8]) -> Option<Identity> {
+    let is_valid = expires_at_s(certificate)? >= wall_clock_ms().0 / 1000;
+    is_valid.then(|| Identity { scheme: "x509", id: Subject::from_der(certificate).name })
 }
 
-pub(super) fn note_failure(shard: &Shard, peer: SocketAddr, reason: &str) {
+pub(super) fn record_auth_failure(shard: &Shard, peer: SocketAddr, reason: &str) {
     broker_log::info!(target: "audit", client_address = %peer.ip().to_canonical(), listener = "ZOOKEEPER", reason, "authentication failed");
-    shard.metrics.failed_logins.increment();
+    shard.metrics.failed_authentications.increment();
 }

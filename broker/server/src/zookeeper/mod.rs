@@ -9,16 +9,16 @@
 //! - `internal_session`: the console's sessions.
 
 pub mod chroots;
+mod client_socket;
 pub(crate) mod commands;
 mod connection;
-mod gate;
-pub mod inner;
+mod filter;
+pub mod internal_session;
 pub mod listener;
-mod locate;
+mod location;
 mod login;
 mod mounts;
 pub mod relay;
-mod wire;
 pub(crate) mod words;
 
 pub use login::requires_login;

@@ -23,28 +23,32 @@ impl Mounts {
     ///
     /// `exists` is not patched: a client that sees an ancestor as existing would not create it before
     /// creating a child.
-    pub fn of(xid: i32, request: &Request<'_>, below: impl Fn(&str) -> Vec<String>) -> Option<Mounts> {
+    pub fn for_request(
+        xid: i32,
+        request: &Request<'_>,
+        mounts_below: impl Fn(&str) -> Vec<String>,
+    ) -> Option<Mounts> {
         let children = match request {
             Request::GetChildren { path, .. }
             | Request::GetData { path, .. }
             | Request::GetAcl { path }
-            | Request::DescribeNode { path } => vec![below(path)],
-            Request::MultiRead(ops) => ops.iter().map(Op::path).map(below).collect(),
+            | Request::DescribeNode { path } => vec![mounts_below(path)],
+            Request::MultiRead(ops) => ops.iter().map(Op::path).map(mounts_below).collect(),
             _ => return None,
         };
         children.iter().any(|names| !names.is_empty()).then(|| Mounts { xid, kind: request.kind(), children })
     }
 
     /// Patches the response if it is among the frames of `delivery`, and returns whether it was found.
-    pub fn complete(&self, delivery: &mut Delivery) -> bool {
+    pub fn patch(&self, delivery: &mut Delivery) -> bool {
         let mut start = 0;
         while let Some((length, rest)) = delivery.bytes[start..].split_first_chunk::<LENGTH_BYTES>() {
             let Some(frame) = rest.get(..u32::from_be_bytes(*length) as usize) else { break };
             let (end, mut reader) = (start + LENGTH_BYTES + frame.len(), Reader::new(frame));
             if let Some(header) = ReplyHeader::read(&mut reader).ok().filter(|header| header.xid == self.xid)
             {
-                if let Some(completed) = self.completed(header, &mut reader) {
-                    delivery.bytes.splice(start..end, completed);
+                if let Some(patched) = self.patched(header, &mut reader) {
+                    delivery.bytes.splice(start..end, patched);
                 }
                 return true;
             }
@@ -53,7 +57,7 @@ impl Mounts {
         false
     }
 
-    fn completed(&self, header: ReplyHeader, body: &mut Reader<'_>) -> Option<Vec<u8>> {
+    fn patched(&self, header: ReplyHeader, body: &mut Reader<'_>) -> Option<Vec<u8>> {
         let mut reply = match (header.error, self.kind) {
             (ErrorCode::OK, kind) => Reply::read(kind, body).ok()?,
             // The parent of a chroot such as /kafka/b.
@@ -110,17 +114,18 @@ mod tests {
     #[test]
     fn only_the_response_among_events_gets_the_missing_children() {
         let request = Request::MultiRead(vec![Op::GetChildren { path: "/a" }, Op::GetChildren { path: "/" }]);
-        let below = |path: &str| if path == "/" { vec!["a".to_owned(), "b".to_owned()] } else { Vec::new() };
-        let mounts = Mounts::of(7, &request, below).unwrap();
+        let mounts_below =
+            |path: &str| if path == "/" { vec!["a".to_owned(), "b".to_owned()] } else { Vec::new() };
+        let mounts = Mounts::for_request(7, &request, mounts_below).unwrap();
         let event = frame(xid::EVENT, &Reply::Path("/a".into()));
         let frames = |root: &[&'static str]| {
             let lists = [&["x"], root]
                 .map(|names| OpResult::Children(names.iter().map(|&name| name.into()).collect()));
             [event.clone(), frame(7, &Reply::Multi(lists.into())), event.clone()].concat()
         };
-        assert!(!mounts.complete(&mut Delivery { bytes: event.clone(), ..Delivery::default() }));
+        assert!(!mounts.patch(&mut Delivery { bytes: event.clone(), ..Delivery::default() }));
         let mut delivery = Delivery { bytes: frames(&["a"]), ..Delivery::default() };
-        assert!(mounts.complete(&mut delivery));
+        assert!(mounts.patch(&mut delivery));
         assert_eq!(delivery.bytes, frames(&["a", "b"]));
     }
 }

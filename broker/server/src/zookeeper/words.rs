@@ -4,19 +4,19 @@
 use std::rc::Rc;
 
 use broker_config::settings::zookeeper::znode_settings;
-use broker_engine::controller::{CONTROLLER_SHARD, contact};
-use broker_engine::znodes::front::Front;
-use broker_engine::znodes::home::Incoming;
+use broker_engine::controller::{CONTROLLER_SHARD, connectivity};
+use broker_engine::znodes::connection::ZnodeConnection;
+use broker_engine::znodes::leader::ConnectionEvent;
 use broker_runtime::limits;
 use coord::health::PartitionProblems;
 use coord::names::ZNODES_TOPIC;
-use coord::znode::words::{Addressee, Facts};
+use coord::znode::words::{ServerInfo, TargetServer};
 use coord::znode::{ConnectionId, Delivery, ZnodeCoordinator};
 use protocol::zookeeper::Word;
 use time::OffsetDateTime;
 
 use super::connection::Upstream;
-use super::locate::{self, Place};
+use super::location::{self, TreeLocation};
 use super::relay;
 use crate::shard::Shard;
 
@@ -37,24 +37,28 @@ fn version() -> String {
 }
 
 /// Collects the server information that four-letter words report.
-pub fn facts(shard: &Shard, asked: Addressee) -> Facts {
+pub fn server_info(shard: &Shard, addressee: TargetServer) -> ServerInfo {
     let config = shard.config();
     let settings = znode_settings(config);
     let port = shard.broker.zookeeper_address.get().map_or(0, |address| address.port());
     let data_dir = config.data_dir.display().to_string();
     let topic = shard.znodes.coordinators.topic();
     let sizes = shard.store.get().map(|store| store.sizes().into_iter());
-    let of_tree =
+    let tree_logs =
         sizes.into_iter().flatten().filter(|(id, _)| Some(id.topic_id) == topic.map(|topic| topic.id));
     let image = shard.image();
-    let up = || image.brokers().filter(|broker| !broker.fenced);
+    let live_brokers = || image.brokers().filter(|broker| !broker.fenced);
     let state = topic.and_then(|topic| image.topic_by_id(topic.id)?.partitions.first());
-    let lags =
+    let is_lagging =
         |id| state.is_some_and(|state| state.replicas.contains(&id) && !state.in_sync_replicas.contains(&id));
-    Facts {
+    ServerInfo {
         version: version(),
-        asked,
-        servers: (image.brokers().len(), up().count(), up().filter(|broker| !lags(broker.id)).count()),
+        target: addressee,
+        servers: (
+            image.brokers().len(),
+            live_brokers().count(),
+            live_brokers().filter(|broker| !is_lagging(broker.id)).count(),
+        ),
         settings: vec![
             ("clientPort", port.to_string()),
             ("dataDir", data_dir.clone()),
@@ -71,28 +75,33 @@ pub fn facts(shard: &Shard, asked: Addressee) -> Facts {
             ("os.name", std::env::consts::OS.to_owned()),
             ("os.arch", std::env::consts::ARCH.to_owned()),
         ],
-        disk_bytes: of_tree.map(|(_, bytes)| bytes).sum(),
+        disk_bytes: tree_logs.map(|(_, bytes)| bytes).sum(),
     }
 }
 
 /// False while the node is isolated from its cluster, no broker leads the tree, or the tree cannot commit
 /// changes.
 async fn is_serving(shard: &Rc<Shard>) -> bool {
-    let exclusion = shard.mesh.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(shard)));
+    let exclusion =
+        shard.mesh.call(CONTROLLER_SHARD, |shard| std::future::ready(connectivity::exclusion(shard)));
     exclusion.await.is_none()
-        && (shard.znodes.coordinators.topic().is_none() || locate::place(shard).is_some())
+        && (shard.znodes.coordinators.topic().is_none() || location::current(shard).is_some())
         && shard.image().topic(ZNODES_TOPIC).is_none_or(|topic| {
-            PartitionProblems::of_topic(topic, &shard.live().topic_defaults, shard.image().format_version())
-                .under_min_isr
+            PartitionProblems::for_topic(
+                topic,
+                &shard.live_config().topic_defaults,
+                shard.image().format_version(),
+            )
+            .under_min_isr
                 == 0
         })
 }
 
 /// Responds to a four-letter word, and closes the connection.
-pub async fn answer(shard: &Rc<Shard>, id: ConnectionId, front: &Front, word: Word) {
+pub async fn handle(shard: &Rc<Shard>, id: ConnectionId, front: &ZnodeConnection, word: Word) {
     if !shard.config().zookeeper_words.0.contains(&word) {
         let text = format!("{} is not executed because it is not in the whitelist.\n", word.text());
-        return front.take(Delivery { bytes: text.into_bytes(), answers: 0, is_end: true });
+        return front.enqueue(Delivery { bytes: text.into_bytes(), responses: 0, should_close: true });
     }
     if !matches!(word, Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk) && !is_serving(shard).await {
         let text = if word == Word::Isro {
@@ -100,33 +109,34 @@ pub async fn answer(shard: &Rc<Shard>, id: ConnectionId, front: &Front, word: Wo
         } else {
             "This ZooKeeper instance is not currently serving requests\n"
         };
-        return front.take(Delivery { bytes: text.into(), answers: 0, is_end: true });
+        return front.enqueue(Delivery { bytes: text.into(), responses: 0, should_close: true });
     }
-    let place = locate::place(shard);
+    let tree_location = location::current(shard);
     // The tree has no leader until the first client creates it, but monitoring tools always expect one.
-    let first = shard.image().brokers().find(|broker| !broker.fenced).map(|broker| broker.id);
-    let mode = match place {
+    let first_broker = shard.image().brokers().find(|broker| !broker.fenced).map(|broker| broker.id);
+    let mode = match tree_location {
         _ if shard.broker.cluster.is_none() => "standalone",
-        Some(Place::Here(_)) => "leader",
-        None if first == Some(shard.broker_id()) => "leader",
+        Some(TreeLocation::Local(_)) => "leader",
+        None if first_broker == Some(shard.broker_id()) => "leader",
         _ => "follower",
     };
     let uptime_ms = u64::try_from(shard.broker.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let asked = Addressee { server: None, mode, descriptors: limits::open_files(), uptime_ms };
+    let addressee = TargetServer { server: None, mode, descriptors: limits::open_files(), uptime_ms };
     let is_local = matches!(
         word,
         Word::Ruok | Word::Isro | Word::Conf | Word::Envi | Word::Gtmk | Word::Stmk | Word::Hash
     );
-    let upstream = match place.filter(|_| !is_local) {
-        Some(Place::Here(owner)) => Some(Upstream::Shard(owner)),
-        Some(Place::There(node)) => relay::to(shard, node).await.map(Upstream::Node),
+    let upstream = match tree_location.filter(|_| !is_local) {
+        Some(TreeLocation::Local(owner)) => Some(Upstream::Shard(owner)),
+        Some(TreeLocation::Remote(node)) => relay::connect(shard, node).await.map(Upstream::Node),
         None => None,
     };
     match upstream {
-        Some(upstream) => upstream.tell(shard, id, Incoming::Word(word, asked)),
+        Some(upstream) => upstream.send(shard, id, ConnectionEvent::FourLetterWord(word, addressee)),
         None => {
-            let text = ZnodeCoordinator::new(Rc::default(), [0; 32]).word(word, &facts(shard, asked));
-            front.take(Delivery { bytes: text.into_bytes(), answers: 0, is_end: true });
+            let text =
+                ZnodeCoordinator::new(Rc::default(), [0; 32]).word(word, &server_info(shard, addressee));
+            front.enqueue(Delivery { bytes: text.into_bytes(), responses: 0, should_close: true });
         }
     }
 }

@@ -9,12 +9,12 @@ use coord::security::rate::Admission;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 
-use super::call::{Call, Right, RulesSource};
+use super::call::{Call, RequiredPermission, RulesSource};
 use super::quotas::{self, MutationQuota};
-use crate::security::authorize::Authority;
+use crate::security::authorize::SessionAuthorizer;
 
 /// The error code for denied access to a resource type.
-pub fn refusal(resource_type: ResourceType) -> ErrorCode {
+pub fn authorization_error(resource_type: ResourceType) -> ErrorCode {
     match resource_type {
         ResourceType::Topic => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
         ResourceType::Group => ErrorCode::GROUP_AUTHORIZATION_FAILED,
@@ -28,48 +28,48 @@ pub fn refusal(resource_type: ResourceType) -> ErrorCode {
 
 impl Call {
     /// Runs a closure with the authorizer for this request.
-    pub fn ask<R>(&self, ask: impl FnOnce(Authority<'_>) -> R) -> R {
-        let (live, image) = (self.shard.live(), self.shard.image());
+    pub fn with_authorizer<R>(&self, with_authorizer: impl FnOnce(SessionAuthorizer<'_>) -> R) -> R {
+        let (live, image) = (self.shard.live_config(), self.shard.image());
         let rules = match &self.rules {
             RulesSource::Local => live.authorizer.as_ref(),
-            RulesSource::Given(rules) => rules.as_ref(),
+            RulesSource::Explicit(rules) => rules.as_ref(),
         };
-        ask(Authority { rules, acls: &image.security().acls, session: &self.session })
+        with_authorizer(SessionAuthorizer { rules, acls: &image.security().acls, session: &self.session })
     }
 
     /// Authorizes an operation. A denial returns the error code of the resource type.
-    pub fn check(
+    pub fn authorize(
         &self,
         operation: Operation,
         resource_type: ResourceType,
         name: &str,
     ) -> Result<(), ErrorCode> {
-        self.note_right(operation, resource_type);
+        self.assert_permission_declared(operation, resource_type);
         let request = self.key.name();
-        let is_allowed = self.ask(|authority| match &self.connection {
+        let is_allowed = self.with_authorizer(|authorizer| match &self.connection {
             Some(connection) => {
-                let allowed = &mut connection.allowed.borrow_mut();
-                authority.still_allows(allowed, request, operation, resource_type, name)
+                let allowed = &mut connection.authorization_cache.borrow_mut();
+                authorizer.allows_cached(allowed, request, operation, resource_type, name)
             }
-            None => authority.allows(request, operation, resource_type, name),
+            None => authorizer.allows(request, operation, resource_type, name),
         });
-        is_allowed.then_some(()).ok_or_else(|| refusal(resource_type))
+        is_allowed.then_some(()).ok_or_else(|| authorization_error(resource_type))
     }
 
     /// Authorizes an operation on the cluster resource.
-    pub fn check_cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
-        self.check(operation, ResourceType::Cluster, CLUSTER_NAME)
+    pub fn authorize_cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
+        self.authorize(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
     /// Whether to include a resource in a listing. Denials are not logged.
-    pub fn shows(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
-        self.note_right(operation, resource_type);
-        self.ask(|authority| authority.shows(operation, resource_type, name))
+    pub fn is_visible(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+        self.assert_permission_declared(operation, resource_type);
+        self.with_authorizer(|authorizer| authorizer.allows_unaudited(operation, resource_type, name))
     }
 
     /// The client's authorized operations on a resource, as a bit field.
-    pub fn operations(&self, resource_type: ResourceType, name: &str) -> i32 {
-        self.ask(|authority| authority.operations(resource_type, name))
+    pub fn authorized_operations(&self, resource_type: ResourceType, name: &str) -> i32 {
+        self.with_authorizer(|authorizer| authorizer.authorized_operations(resource_type, name))
     }
 
     /// Records usage against a quota, and pauses the connection if the quota is exceeded. Returns the
@@ -78,15 +78,15 @@ impl Call {
         if !self.has_quotas() {
             return 0;
         }
-        let wait_ms = quotas::charge(&self.shard, &self.session, &self.client_id(), key, amount);
-        self.pause(i32::try_from(wait_ms).unwrap_or(i32::MAX));
+        let throttle_ms = quotas::charge(&self.shard, &self.session, &self.client_id(), key, amount);
+        self.pause(i32::try_from(throttle_ms).unwrap_or(i32::MAX));
         self.throttle_time_ms.get()
     }
 
     /// The largest fetch response that the client's quota allows.
-    pub fn most_at_once(&self) -> usize {
+    pub fn max_fetch_bytes(&self) -> usize {
         match self.has_quotas() {
-            true => quotas::most_at_once(&self.shard, &self.session, &self.client_id()),
+            true => quotas::max_fetch_bytes(&self.shard, &self.session, &self.client_id()),
             false => usize::MAX,
         }
     }
@@ -132,12 +132,12 @@ impl Call {
     ) -> Result<&'i TopicImage, ErrorCode> {
         match name {
             TopicName::Name(text) => {
-                self.check(operation, ResourceType::Topic, text)?;
+                self.authorize(operation, ResourceType::Topic, text)?;
                 partitions::find_topic(image, name)
             }
             TopicName::Id(_) => {
                 let topic = partitions::find_topic(image, name)?;
-                self.check(operation, ResourceType::Topic, &topic.name)?;
+                self.authorize(operation, ResourceType::Topic, &topic.name)?;
                 Ok(topic)
             }
         }
@@ -159,9 +159,9 @@ impl Call {
     }
 
     /// Asserts that the request table lists the permission that the handler checks.
-    fn note_right(&self, operation: Operation, resource_type: ResourceType) {
+    fn assert_permission_declared(&self, operation: Operation, resource_type: ResourceType) {
         debug_assert!(
-            self.served.needs.contains(&Right { operation, resource_type }),
+            self.spec.permissions.contains(&RequiredPermission { operation, resource_type }),
             "the row of {} lacks {operation} on {resource_type}",
             self.key.name()
         );

@@ -26,7 +26,7 @@ const LOGGER: &str = "broker::api::call";
 
 /// The kind of node that handles a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AnsweredBy {
+pub enum HandledBy {
     /// The receiving broker. Controller-only nodes do not serve the request, because they host no partitions
     /// or groups.
     Broker,
@@ -39,29 +39,29 @@ pub enum AnsweredBy {
 
 /// An ACL operation on a type of resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Right {
+pub struct RequiredPermission {
     pub operation: Operation,
     pub resource_type: ResourceType,
 }
 
 /// One row of the table of supported requests.
-pub struct Served {
+pub struct ApiSpec {
     pub key: ApiKey,
     /// The lowest advertised version.
     pub min_version: i16,
     /// The highest advertised version.
     pub max_version: i16,
-    pub answered_by: AnsweredBy,
+    pub handled_by: HandledBy,
     /// The permissions that the handler checks, as documented in `docs/protocol.md`.
-    pub needs: &'static [Right],
+    pub permissions: &'static [RequiredPermission],
     /// Whether the API is fully supported. If not, it is advertised only with `unstable_api_versions_enable`.
     pub is_stable: bool,
     pub handler: fn(Call) -> LocalBoxFuture<'static, DispatchOutcome>,
 }
 
-impl Served {
+impl ApiSpec {
     /// Whether a node with this configuration advertises the API.
-    pub fn is_offered(&self, config: &Config) -> bool {
+    pub fn is_advertised(&self, config: &Config) -> bool {
         match self.is_telemetry() {
             true => config.client_metrics_enable,
             false => self.is_stable || config.unstable_api_versions_enable,
@@ -75,15 +75,15 @@ impl Served {
 
     /// Whether the API needs only Describe or DescribeConfigs permissions.
     pub fn only_describes(&self) -> bool {
-        self.needs
-            .iter()
-            .all(|right| matches!(right.operation, Operation::Describe | Operation::DescribeConfigs))
+        self.permissions.iter().all(|permission| {
+            matches!(permission.operation, Operation::Describe | Operation::DescribeConfigs)
+        })
     }
 }
 
 /// Whether this node's roles allow it to serve the API.
-pub fn is_served_here(shard: &Shard, served: &Served) -> bool {
-    shard.config().process_roles.broker() || served.answered_by != AnsweredBy::Broker
+pub fn is_served_here(shard: &Shard, spec: &ApiSpec) -> bool {
+    shard.config().process_roles.broker() || spec.handled_by != HandledBy::Broker
 }
 
 /// A request that has been routed to its handler.
@@ -97,7 +97,7 @@ pub struct Call {
     /// The client's authenticated identity.
     pub session: Arc<Session>,
     /// The request's row in the request table.
-    pub served: &'static Served,
+    pub spec: &'static ApiSpec,
     pub key: ApiKey,
     /// The API version of the request and its response.
     pub version: i16,
@@ -107,7 +107,7 @@ pub struct Call {
     /// The longest pause of the connection that this request has caused; the response reports at least this.
     pub throttle_time_ms: Cell<i32>,
     pub(super) frame: Bytes,
-    pub(super) body_at: usize,
+    pub(super) body_offset: usize,
 }
 
 /// The source of the authorizer rules for a request.
@@ -115,18 +115,20 @@ pub enum RulesSource {
     /// This node's rules.
     Local,
     /// Explicit rules, such as those of the forwarding node. `None` if ACLs are not enforced.
-    Given(Option<Arc<Rules>>),
+    Explicit(Option<Arc<Rules>>),
 }
 
-pub type Answer = Result<DispatchOutcome, Refusal>;
+pub type HandlerResult = Result<DispatchOutcome, FatalRequestError>;
 
 /// Boxes a handler's future for the connection to poll. An error closes the connection.
-pub fn boxed(handler: impl Future<Output = Answer> + 'static) -> LocalBoxFuture<'static, DispatchOutcome> {
-    Box::pin(handler.map(outcome))
+pub fn boxed(
+    handler: impl Future<Output = HandlerResult> + 'static,
+) -> LocalBoxFuture<'static, DispatchOutcome> {
+    Box::pin(handler.map(into_outcome))
 }
 
-fn outcome(answer: Answer) -> DispatchOutcome {
-    answer.unwrap_or_else(|refusal| DispatchOutcome::Close(refusal.to_string()))
+fn into_outcome(result: HandlerResult) -> DispatchOutcome {
+    result.unwrap_or_else(|error| DispatchOutcome::Close(error.to_string()))
 }
 
 impl Call {
@@ -135,7 +137,7 @@ impl Call {
     pub fn new(
         shard: &Rc<Shard>,
         session: Arc<Session>,
-        served: &'static Served,
+        spec: &'static ApiSpec,
         header: &RequestHeader<'_>,
         frame: &Bytes,
         body_bytes: usize,
@@ -145,21 +147,22 @@ impl Call {
             connection: None,
             received_by: shard.broker_id(),
             session,
-            served,
-            key: served.key,
+            spec,
+            key: spec.key,
             version: header.request_api_version,
             correlation_id: header.correlation_id,
             rules: RulesSource::Local,
             throttle_time_ms: Cell::new(0),
             frame: frame.clone(),
-            body_at: frame.len() - body_bytes,
+            body_offset: frame.len() - body_bytes,
         }
     }
 
     /// Decodes the request body, borrowing from the frame. Trailing bytes are ignored, as in Kafka.
-    pub fn decode<'a, M: Request<'a>>(&'a self) -> Result<M, Refusal> {
-        let mut body = Decoder::new(&self.frame[self.body_at..]);
-        M::decode(&mut body, self.version).map_err(|error| Refusal::malformed(self.key.name(), error))
+    pub fn decode<'a, M: Request<'a>>(&'a self) -> Result<M, FatalRequestError> {
+        let mut body = Decoder::new(&self.frame[self.body_offset..]);
+        M::decode(&mut body, self.version)
+            .map_err(|error| FatalRequestError::malformed(self.key.name(), error))
     }
 
     /// The client id in the request header, or an empty string.
@@ -179,7 +182,7 @@ impl Call {
     }
 
     /// The local listener that the client connected to, or the main listener if there is no connection.
-    pub fn own_listener(&self) -> &ClientListener {
+    pub fn local_listener(&self) -> &ClientListener {
         let broker = &self.shard.broker;
         self.connection
             .as_ref()
@@ -188,9 +191,9 @@ impl Call {
 
     /// Records that the request needs the shard `owner`. A connection may move to the shard that serves most
     /// of its requests.
-    pub fn note_call(&self, owner: ShardId) {
+    pub fn record_affinity(&self, owner: ShardId) {
         if let Some(connection) = &self.connection {
-            connection.note_call(owner, self.shard.count());
+            connection.record_affinity(owner, self.shard.shard_count());
         }
     }
 
@@ -205,28 +208,28 @@ impl Call {
 
     /// The request body, which can outlive the call or move to another shard.
     pub fn body(&self) -> Bytes {
-        self.frame.slice(self.body_at..)
+        self.frame.slice(self.body_offset..)
     }
 
     /// Converts a slice borrowed by [`Call::decode`] into `Bytes`, which can outlive the call or move to
     /// another shard.
-    pub fn share(&self, part: &[u8]) -> Bytes {
+    pub fn slice_ref(&self, part: &[u8]) -> Bytes {
         self.frame.slice_ref(part)
     }
 
     /// Drops this call's reference to the request buffer. The request cannot be decoded afterwards.
-    pub fn let_go_of_frame(&mut self) {
+    pub fn release_frame(&mut self) {
         self.frame = Bytes::new();
-        self.body_at = 0;
+        self.body_offset = 0;
     }
 
     /// Encodes the response in the request's version.
-    pub fn respond<'a, M: Message<'a>>(&self, response: &M) -> Answer {
+    pub fn respond<'a, M: Message<'a>>(&self, response: &M) -> HandlerResult {
         self.respond_in_version(response, self.version)
     }
 
     /// Encodes the response in the given version. Only ApiVersions needs one that differs from the request's.
-    pub fn respond_in_version<'a, M: Message<'a>>(&self, response: &M, version: i16) -> Answer {
+    pub fn respond_in_version<'a, M: Message<'a>>(&self, response: &M, version: i16) -> HandlerResult {
         let throttled = match self.throttle_time_ms.get() > response.throttle_time_ms() {
             true => response.with_throttle_time_ms(self.throttle_time_ms.get()),
             false => None,
@@ -235,7 +238,10 @@ impl Call {
             Ok(segments) => Ok(DispatchOutcome::Respond(segments)),
             Err(error) => {
                 broker_log::error!(request = self.key.name(), version, %error, "cannot encode response");
-                Err(Refusal::new(format!("cannot encode the {} response: {error}", self.key.name())))
+                Err(FatalRequestError::new(format!(
+                    "cannot encode the {} response: {error}",
+                    self.key.name()
+                )))
             }
         }
     }
@@ -243,20 +249,20 @@ impl Call {
 
 /// An error that closes the connection without a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal(String);
+pub struct FatalRequestError(String);
 
-impl Refusal {
+impl FatalRequestError {
     /// `reason` is logged.
     pub fn new(reason: impl Into<String>) -> Self {
-        Refusal(reason.into())
+        FatalRequestError(reason.into())
     }
 
-    pub fn malformed(what: &str, error: impl fmt::Display) -> Self {
-        Refusal(format!("malformed request ({what}): {error}"))
+    pub fn malformed(context: &str, error: impl fmt::Display) -> Self {
+        FatalRequestError(format!("malformed request ({context}): {error}"))
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for FatalRequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }

@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use broker_engine::coordinators::home::home_of;
-use broker_engine::coordinators::{CoordinatorHost, ask};
-use broker_engine::data::partitions::by_owner;
+use broker_engine::coordinators::location::locate_coordinator;
+use broker_engine::coordinators::{CoordinatorHost, operations};
+use broker_engine::data::partitions::group_by_owner;
 use broker_runtime::join_all;
 use broker_runtime::placement::ShardId;
 use bytes::Bytes;
@@ -18,9 +18,9 @@ use protocol::wire::Few;
 use protocol::{Decoder, Encoder, ErrorCode, Request};
 use tokio::sync::oneshot;
 
-use crate::api::call::{Call, Refusal};
+use crate::api::call::{Call, FatalRequestError};
 use crate::security::Session;
-use crate::security::authorize::Authority;
+use crate::security::authorize::SessionAuthorizer;
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::api::coordinate";
@@ -35,7 +35,7 @@ pub struct CoordinatorRequest {
 }
 
 impl CoordinatorRequest {
-    pub fn of(call: &Call) -> Self {
+    pub fn from_call(call: &Call) -> Self {
         CoordinatorRequest {
             body: call.body(),
             version: call.version,
@@ -45,23 +45,23 @@ impl CoordinatorRequest {
     }
 
     /// Like `from_call`, with `message` replacing the original body.
-    pub fn changed<'a>(call: &Call, message: &impl Request<'a>) -> Result<Self, Refusal> {
+    pub fn with_body<'a>(call: &Call, message: &impl Request<'a>) -> Result<Self, FatalRequestError> {
         let mut encoder = Encoder::new();
         let encoded = message.encode(&mut encoder, call.version);
-        encoded.map_err(|error| Refusal::malformed(call.key.name(), error))?;
-        Ok(CoordinatorRequest { body: encoder.finish_contiguous(), ..CoordinatorRequest::of(call) })
+        encoded.map_err(|error| FatalRequestError::malformed(call.key.name(), error))?;
+        Ok(CoordinatorRequest { body: encoder.finish_contiguous(), ..CoordinatorRequest::from_call(call) })
     }
 
     /// Calls `decide` with the request's context. `shard` is the coordinator's shard.
-    pub fn decided_by<R>(
+    pub fn with_context<R>(
         &self,
         shard: &Shard,
         now: Now,
         token: ReplyToken,
         decide: impl FnOnce(&RequestContext<'_>) -> R,
     ) -> R {
-        let (live, image) = (shard.live(), shard.image());
-        let authority = Authority {
+        let (live, image) = (shard.live_config(), shard.image());
+        let authorizer = SessionAuthorizer {
             rules: live.authorizer.as_ref(),
             acls: &image.security().acls,
             session: &self.session,
@@ -70,7 +70,7 @@ impl CoordinatorRequest {
             api_version: self.version,
             client_id: &self.client_id,
             client_host: &java_address(self.session.client_address),
-            rights: authority.rights(),
+            rights: authorizer.access_rights(),
             now,
             token,
         })
@@ -85,11 +85,11 @@ impl CoordinatorRequest {
 
 /// Whether a reply may have to wait for other members of the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Patience {
+pub enum ReplyMode {
     /// The reply is part of the coordinator's first output.
-    None,
+    Immediate,
     /// The reply may come later, or never if the client disconnects first.
-    UntilAnswered,
+    Deferred,
 }
 
 /// Submits a request to the coordinator of `key`, such as a group id. The reply reflects only durable state.
@@ -97,7 +97,7 @@ pub enum Patience {
 pub async fn submit<C: Coordinator, F>(
     call: &Call,
     key: &str,
-    patience: Patience,
+    mode: ReplyMode,
     request: CoordinatorRequest,
     decision: F,
 ) -> Result<C::Reply, ErrorCode>
@@ -105,40 +105,45 @@ where
     Shard: CoordinatorHost<C>,
     F: FnOnce(&mut C, &RequestContext<'_>, &CoordinatorRequest) -> OutputOf<C> + Send + 'static,
 {
-    let home = home_of::<_, C>(&*call.shard, key)?;
+    let location = locate_coordinator::<_, C>(&*call.shard, key)?;
     // The sender is dropped with this future when the client disconnects.
-    let (_client, client_is_gone) = match patience {
-        Patience::None => (None, None),
-        Patience::UntilAnswered => {
-            let (here, there) = oneshot::channel::<()>();
-            (Some(here), Some(there))
+    let (_disconnect_guard, disconnected) = match mode {
+        ReplyMode::Immediate => (None, None),
+        ReplyMode::Deferred => {
+            let (sender, receiver) = oneshot::channel::<()>();
+            (Some(sender), Some(receiver))
         }
     };
     let coordinate = move |shard: &Rc<Shard>| {
-        let here = Rc::clone(shard);
-        ask::submit::<_, C, _>(shard, home.partition, client_is_gone, move |coordinator, now, token| {
-            request.decided_by(&here, now, token, |context| decision(coordinator, context, &request))
-        })
+        let owner = Rc::clone(shard);
+        operations::submit::<_, C, _>(
+            shard,
+            location.partition,
+            disconnected,
+            move |coordinator, now, token| {
+                request.with_context(&owner, now, token, |context| decision(coordinator, context, &request))
+            },
+        )
     };
-    call.note_call(home.owner);
-    call.shard.mesh.call(home.owner, coordinate).await
+    call.record_affinity(location.owner);
+    call.shard.mesh.call(location.owner, coordinate).await
 }
 
 /// Runs a read-only query on the coordinator of `key`.
 pub async fn read<C: Coordinator, R: Send + 'static>(
     call: &Call,
     key: &str,
-    look: fn(&C, &str) -> R,
+    query: fn(&C, &str) -> R,
 ) -> Result<R, ErrorCode>
 where
     Shard: CoordinatorHost<C>,
 {
-    let (home, key) = (home_of::<_, C>(&*call.shard, key)?, key.to_owned());
+    let (location, key) = (locate_coordinator::<_, C>(&*call.shard, key)?, key.to_owned());
     let read = move |shard: &Rc<Shard>| {
         let shard = Rc::clone(shard);
-        async move { ask::read(&shard, home.partition, |coordinator| look(coordinator, &key)).await }
+        async move { operations::read(&shard, location.partition, |coordinator| query(coordinator, &key)).await }
     };
-    call.shard.mesh.call(home.owner, read).await
+    call.shard.mesh.call(location.owner, read).await
 }
 
 /// Queries the coordinators of many keys, each coordinator once, and returns one result per key.
@@ -147,7 +152,7 @@ where
 pub async fn read_keys<C: Coordinator, R, F>(
     call: &Call,
     keys: &[Cow<'_, str>],
-    look: F,
+    query: F,
 ) -> Vec<Result<R, ErrorCode>>
 where
     Shard: CoordinatorHost<C>,
@@ -157,52 +162,53 @@ where
     let shard = &call.shard;
     let mut rows: Vec<Result<R, ErrorCode>> =
         keys.iter().map(|_| Err(ErrorCode::UNKNOWN_SERVER_ERROR)).collect();
-    let mut by_home: BTreeMap<i32, (ShardId, Vec<usize>)> = BTreeMap::new();
-    for (place, key) in keys.iter().enumerate() {
-        match home_of::<_, C>(&**shard, key) {
-            Ok(home) => {
-                by_home.entry(home.partition).or_insert((home.owner, Vec::new())).1.push(place);
+    let mut by_partition: BTreeMap<i32, (ShardId, Vec<usize>)> = BTreeMap::new();
+    for (index, key) in keys.iter().enumerate() {
+        match locate_coordinator::<_, C>(&**shard, key) {
+            Ok(location) => {
+                by_partition.entry(location.partition).or_insert((location.owner, Vec::new())).1.push(index);
             }
-            Err(code) => rows[place] = Err(code),
+            Err(code) => rows[index] = Err(code),
         }
     }
-    let homes = by_home.into_iter().map(|(partition, (owner, places))| (owner, (partition, places)));
-    let calls = by_owner(homes).into_iter().map(|(owner, homes)| {
-        let look = look.clone();
-        shard.mesh.call(owner, move |shard| read_homes::<C, _>(Rc::clone(shard), homes, look))
+    let partitions =
+        by_partition.into_iter().map(|(partition, (owner, indexes))| (owner, (partition, indexes)));
+    let calls = group_by_owner(partitions).into_iter().map(|(owner, partitions)| {
+        let query = query.clone();
+        shard.mesh.call(owner, move |shard| read_partitions::<C, _>(Rc::clone(shard), partitions, query))
     });
-    for (places, found) in join_all(calls.collect::<Vec<_>>()).await.into_iter().flatten() {
-        match found {
-            Ok(found) => places.into_iter().zip(found).for_each(|(place, row)| rows[place] = Ok(row)),
-            Err(code) => places.into_iter().for_each(|place| rows[place] = Err(code)),
+    for (indexes, results) in join_all(calls.collect::<Vec<_>>()).await.into_iter().flatten() {
+        match results {
+            Ok(results) => indexes.into_iter().zip(results).for_each(|(index, row)| rows[index] = Ok(row)),
+            Err(code) => indexes.into_iter().for_each(|index| rows[index] = Err(code)),
         }
     }
     rows
 }
 
 /// The key indexes that belong to one coordinator, and its result for them.
-type FoundAt<R> = (Vec<usize>, Result<Vec<R>, ErrorCode>);
+type IndexedRows<R> = (Vec<usize>, Result<Vec<R>, ErrorCode>);
 
-async fn read_homes<C: Coordinator, R>(
+async fn read_partitions<C: Coordinator, R>(
     shard: Rc<Shard>,
-    homes: Few<(i32, Vec<usize>)>,
-    look: impl Fn(&C, &[usize]) -> Vec<R>,
-) -> Vec<FoundAt<R>>
+    partitions: Few<(i32, Vec<usize>)>,
+    query: impl Fn(&C, &[usize]) -> Vec<R>,
+) -> Vec<IndexedRows<R>>
 where
     Shard: CoordinatorHost<C>,
 {
-    let mut found = Vec::with_capacity(homes.len());
-    for (partition, places) in homes {
-        let rows = ask::read(&shard, partition, |coordinator| look(coordinator, &places)).await;
-        found.push((places, rows));
+    let mut results = Vec::with_capacity(partitions.len());
+    for (partition, indexes) in partitions {
+        let rows = operations::read(&shard, partition, |coordinator| query(coordinator, &indexes)).await;
+        results.push((indexes, rows));
         broker_runtime::yield_now().await;
     }
-    found
+    results
 }
 
 /// Queries all coordinators on this broker, and returns the results in partition order. Fails if any of them
 /// is unavailable.
-pub async fn read_everywhere<C: Coordinator, R, F>(shard: &Rc<Shard>, look: F) -> Result<Vec<R>, ErrorCode>
+pub async fn read_all<C: Coordinator, R, F>(shard: &Rc<Shard>, query: F) -> Result<Vec<R>, ErrorCode>
 where
     Shard: CoordinatorHost<C>,
     R: Send + 'static,
@@ -211,11 +217,11 @@ where
     let read = move |shard: &Rc<Shard>| {
         let shard = Rc::clone(shard);
         async move {
-            let mut found = Vec::new();
+            let mut results = Vec::new();
             for partition in CoordinatorHost::<C>::coordinators(&*shard).partitions() {
                 let index = partition.index;
-                match ask::read(&shard, index, look.clone()).await {
-                    Ok(row) => found.push((index, row)),
+                match operations::read(&shard, index, query.clone()).await {
+                    Ok(row) => results.push((index, row)),
                     // The coordinator has been unloaded, so its keys are no longer this broker's.
                     Err(ErrorCode::NOT_COORDINATOR) => {}
                     Err(code) => return Err(code),
@@ -223,19 +229,19 @@ where
                 // A query over many groups can be slow.
                 broker_runtime::yield_now().await;
             }
-            Ok(found)
+            Ok(results)
         }
     };
-    let of_shards: Result<Vec<_>, ErrorCode> = shard.mesh.call_all(read).await.into_iter().collect();
-    let mut found: Vec<(i32, R)> = of_shards?.into_iter().flatten().collect();
-    found.sort_by_key(|(index, _)| *index);
-    Ok(found.into_iter().map(|(_, found)| found).collect())
+    let per_shard: Result<Vec<_>, ErrorCode> = shard.mesh.call_all(read).await.into_iter().collect();
+    let mut results: Vec<(i32, R)> = per_shard?.into_iter().flatten().collect();
+    results.sort_by_key(|(index, _)| *index);
+    Ok(results.into_iter().map(|(_, results)| results).collect())
 }
 
 /// Reports a reply of the wrong type, which is a bug in the broker.
-pub fn mismatch(call: &Call, reply: &impl Debug) -> Refusal {
+pub fn unexpected_reply(call: &Call, reply: &impl Debug) -> FatalRequestError {
     broker_log::error!(request = call.key.name(), ?reply, "unexpected response type from coordinator");
-    Refusal::new(format!("the coordinator returned no response to {}", call.key.name()))
+    FatalRequestError::new(format!("the coordinator returned no response to {}", call.key.name()))
 }
 
 /// Formats an address like Java's `InetAddress`, as Kafka does for a client's host.
@@ -254,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_look_as_java_prints_them() {
+    fn addresses_are_formatted_as_in_java() {
         assert_eq!(java_address("10.0.0.7".parse().unwrap()), "/10.0.0.7");
         assert_eq!(java_address("::1".parse().unwrap()), "/0:0:0:0:0:0:0:1");
         assert_eq!(java_address("::ffff:10.0.0.7".parse().unwrap()), "/10.0.0.7");

@@ -15,15 +15,15 @@ pub fn merge_by_name<T>(
     name: impl Fn(&T) -> &Cow<'static, str>,
     join: impl Fn(&mut T, T),
 ) {
-    let mut places: AHashMap<Cow<'static, str>, usize> = AHashMap::with_capacity(into.len() + rows.len());
-    for (place, row) in into.iter().enumerate() {
-        places.entry(name(row).clone()).or_insert(place);
+    let mut indexes: AHashMap<Cow<'static, str>, usize> = AHashMap::with_capacity(into.len() + rows.len());
+    for (index, row) in into.iter().enumerate() {
+        indexes.entry(name(row).clone()).or_insert(index);
     }
     for row in rows {
         let next = into.len();
-        let place = *places.entry(name(&row).clone()).or_insert(next);
-        match into.get_mut(place) {
-            Some(known) => join(known, row),
+        let index = *indexes.entry(name(&row).clone()).or_insert(next);
+        match into.get_mut(index) {
+            Some(existing) => join(existing, row),
             None => into.push(row),
         }
     }
@@ -36,7 +36,7 @@ mod tests {
     type Row = (Cow<'static, str>, Vec<i32>);
 
     fn merged(mut into: Vec<Row>, rows: Vec<Row>) -> Vec<Row> {
-        merge_by_name(&mut into, rows, |row| &row.0, |known, row| known.1.extend(row.1));
+        merge_by_name(&mut into, rows, |row| &row.0, |existing, row| existing.1.extend(row.1));
         into
     }
 
@@ -45,14 +45,14 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_one_name_become_one_and_the_order_of_first_names_stays() {
+    fn rows_with_the_same_name_are_merged_in_first_seen_order() {
         let rows = vec![row("c", &[4]), row("a", &[5]), row("c", &[6])];
         let expected = vec![row("b", &[1]), row("a", &[2, 5]), row("a", &[3]), row("c", &[4, 6])];
         assert_eq!(merged(vec![row("b", &[1]), row("a", &[2]), row("a", &[3])], rows), expected);
     }
 
     #[test]
-    fn what_a_request_repeats_a_hundred_thousand_times_is_merged_in_one_look_each() {
+    fn merging_scales_to_a_hundred_thousand_topics() {
         let names = || (0..100_000).map(|n| (Cow::from(format!("topic-{n}")), vec![n]));
         let both = merged(names().collect(), names().collect());
         assert_eq!(both.len(), 100_000);

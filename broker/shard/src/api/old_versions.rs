@@ -7,18 +7,18 @@ use protocol::ErrorCode;
 /// retry.
 ///
 /// Source: `KafkaApis.handleFetchRequest`, the comments of `ProduceRequest.json`.
-pub fn storage_error(error: ErrorCode, is_known: bool) -> ErrorCode {
+pub fn storage_error(error: ErrorCode, is_supported: bool) -> ErrorCode {
     match error {
-        ErrorCode::KAFKA_STORAGE_ERROR if !is_known => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        ErrorCode::KAFKA_STORAGE_ERROR if !is_supported => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         error => error,
     }
 }
 
 /// Maps PRODUCER_FENCED (KIP-588) to INVALID_PRODUCER_EPOCH, which older versions use for both fencing and
 /// stale batches.
-pub fn producer_fenced(error: ErrorCode, is_known: bool) -> ErrorCode {
+pub fn producer_fenced(error: ErrorCode, is_supported: bool) -> ErrorCode {
     match error {
-        ErrorCode::PRODUCER_FENCED if !is_known => ErrorCode::INVALID_PRODUCER_EPOCH,
+        ErrorCode::PRODUCER_FENCED if !is_supported => ErrorCode::INVALID_PRODUCER_EPOCH,
         error => error,
     }
 }
@@ -28,17 +28,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fenced_producer_hears_of_it_in_every_version() {
+    fn producer_fenced_becomes_invalid_producer_epoch_for_old_clients() {
         let fenced = ErrorCode::PRODUCER_FENCED;
         assert_eq!(producer_fenced(fenced, false), ErrorCode::INVALID_PRODUCER_EPOCH);
         assert_eq!(producer_fenced(fenced, true), fenced);
     }
 
     #[test]
-    fn a_disk_error_sends_old_clients_to_look_for_the_leader() {
-        let told = |error| storage_error(error, false);
-        assert_eq!(told(ErrorCode::KAFKA_STORAGE_ERROR), ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        assert_eq!(told(ErrorCode::OFFSET_OUT_OF_RANGE), ErrorCode::OFFSET_OUT_OF_RANGE);
+    fn a_storage_error_becomes_not_leader_for_old_clients() {
+        let downgrade = |error| storage_error(error, false);
+        assert_eq!(downgrade(ErrorCode::KAFKA_STORAGE_ERROR), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        assert_eq!(downgrade(ErrorCode::OFFSET_OUT_OF_RANGE), ErrorCode::OFFSET_OUT_OF_RANGE);
         assert_eq!(storage_error(ErrorCode::KAFKA_STORAGE_ERROR, true), ErrorCode::KAFKA_STORAGE_ERROR);
     }
 }

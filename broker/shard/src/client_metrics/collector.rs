@@ -8,7 +8,7 @@ use std::time::Duration;
 use broker_config::Config;
 use broker_runtime::metrics::Samples;
 use broker_runtime::{clock, timeout};
-use coord::client_metrics::{Admission, Rejection, Requested};
+use coord::client_metrics::{Admission, Rejection, RequestedMetrics};
 use coord::security::Principal;
 use protocol::ErrorCode;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -59,7 +59,7 @@ impl Collector {
         &self,
         id: Uuid,
         principal: &Principal,
-        requested: &Requested,
+        requested: &RequestedMetrics,
         is_terminating: bool,
     ) -> Result<(), Rejection> {
         let mut admission = self.admission.lock().expect("a panic aborts the broker");
@@ -87,19 +87,19 @@ impl Collector {
 
     /// The page `/metrics/clients`.
     pub async fn metrics_page(&self) -> Option<super::Page> {
-        let mut own = Samples::default();
+        let mut broker_samples = Samples::default();
         for (reason, count) in
             [("instance_limit", &self.dropped_instance_limit), ("queue_full", &self.dropped_queue_full)]
         {
             let help = "Pushes that were dropped without being decoded.";
-            own.counter(
+            broker_samples.counter(
                 "broker_client_metrics_dropped_pushes_total",
                 help,
                 &[("reason", reason)],
                 count.load(Ordering::Relaxed),
             );
         }
-        self.with_store(|store| store.to_page(own)).await
+        self.with_store(|store| store.to_page(broker_samples)).await
     }
 
     /// A JSON array of [`super::InstanceReport`]: the instance with this id and its series, or all instances

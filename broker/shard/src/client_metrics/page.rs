@@ -19,7 +19,7 @@ pub(super) struct Family {
 /// The page `/metrics/clients`.
 pub struct Page {
     /// The broker's own metrics, as text.
-    pub(super) head: String,
+    pub(super) broker_metrics: String,
     pub(super) families: Vec<Family>,
     pub(super) instance_bytes: usize,
 }
@@ -28,9 +28,10 @@ impl Page {
     /// An estimate of the snapshot's size.
     pub fn memory_bytes(&self) -> usize {
         let line = |line: &Line| 2 * size_of::<Line>() + 16 + line.labels.len();
-        let family =
-            |it: &Family| 2 * size_of::<Family>() + it.name.len() + it.lines.iter().map(line).sum::<usize>();
-        self.head.len() + self.instance_bytes + self.families.iter().map(family).sum::<usize>()
+        let family = |entry: &Family| {
+            2 * size_of::<Family>() + entry.name.len() + entry.lines.iter().map(line).sum::<usize>()
+        };
+        self.broker_metrics.len() + self.instance_bytes + self.families.iter().map(family).sum::<usize>()
     }
 
     /// Renders the Prometheus text format incrementally.
@@ -43,6 +44,6 @@ impl Page {
                 format!("{name}{{{instance_labels}{separator}{labels}}} {value:?}\n")
             }))
         });
-        iter::once(self.head).chain(families)
+        iter::once(self.broker_metrics).chain(families)
     }
 }

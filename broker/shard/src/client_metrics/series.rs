@@ -24,7 +24,7 @@ pub(super) struct SeriesKey {
 
 impl SeriesKey {
     /// Returns `None` if the point exceeds `TEXT_BYTES_MAX`.
-    pub fn of(point: &Point<'_>) -> Option<SeriesKey> {
+    pub fn from_point(point: &Point<'_>) -> Option<SeriesKey> {
         let attributes = point.resource.iter().chain(point.attributes);
         if point.name.len() + attributes.clone().map(|(key, value)| key.len() + value.len()).sum::<usize>()
             > TEXT_BYTES_MAX
@@ -84,12 +84,12 @@ mod tests {
             attributes: &attributes,
             value: 0.0,
         };
-        let key = SeriesKey::of(&point).unwrap();
+        let key = SeriesKey::from_point(&point).unwrap();
         assert_eq!(&*key.name, "kafka_client_a__");
         assert_eq!(
             key.labels.replace('\u{fffd}', "?"),
             r#"a_b="\\\"} 1?up?",exported___name__="up",exported_client_id="x""#
         );
-        assert_eq!(SeriesKey::of(&Point { name: &"n".repeat(TEXT_BYTES_MAX), ..point }), None);
+        assert_eq!(SeriesKey::from_point(&Point { name: &"n".repeat(TEXT_BYTES_MAX), ..point }), None);
     }
 }

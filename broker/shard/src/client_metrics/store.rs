@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use broker_config::Config;
 use broker_runtime::metrics::Samples;
-use coord::client_metrics::Requested;
+use coord::client_metrics::RequestedMetrics;
 use protocol::compression::{Compression, CompressionError, decompress_bounded};
 use protocol::{ErrorCode, otlp};
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ pub struct Push {
     /// The client instance that sent it.
     pub info: InstanceInfo,
     /// The metrics that the client's subscription requests.
-    pub requested: Requested,
+    pub requested: RequestedMetrics,
     /// The codec of the payload.
     pub compression: Compression,
     /// The metrics in OTLP.
@@ -88,12 +88,12 @@ struct Instance {
     series: BTreeMap<SeriesKey, Sample>,
     subscription_id: i32,
     bytes: usize,
-    pushed: MonotonicMs,
-    expires: MonotonicMs,
+    pushed_at: MonotonicMs,
+    expires_at: MonotonicMs,
 }
 
 impl Instance {
-    fn new(info: InstanceInfo, pushed: MonotonicMs, requested: &Requested) -> Instance {
+    fn new(info: InstanceInfo, pushed_at: MonotonicMs, requested: &RequestedMetrics) -> Instance {
         let labels = format_labels(INSTANCE_LABELS.into_iter().zip([&*info.client_id, &*info.id]));
         let details =
             [("software", &*info.software), ("address", &*info.address), ("principal", &*info.principal)];
@@ -105,8 +105,8 @@ impl Instance {
             info_labels,
             series: BTreeMap::new(),
             bytes,
-            pushed,
-            expires: pushed + requested.retention_ms(),
+            pushed_at,
+            expires_at: pushed_at + requested.retention_ms(),
             subscription_id: requested.subscription_id,
         }
     }
@@ -161,21 +161,21 @@ impl Store {
 
     /// Removes the instances that have stopped pushing.
     pub fn expire(&mut self, now: MonotonicMs) {
-        let expired = self.instances.extract_if(.., |_, instance| instance.expires <= now);
+        let expired = self.instances.extract_if(.., |_, instance| instance.expires_at <= now);
         self.bytes -= expired.map(|(_, instance)| instance.bytes).sum::<usize>();
     }
 
     /// Replaces the values of an instance. An invalid push leaves them as they are.
     pub(super) fn ingest(&mut self, push: Push, now: MonotonicMs) -> Result<(), ErrorCode> {
         let Push { info, requested, compression, payload } = push;
-        let bytes_of_others = self.bytes - self.instances.get(&info.id).map_or(0, |previous| previous.bytes);
-        let bytes_max = self.bytes_max - bytes_of_others;
+        let other_bytes = self.bytes - self.instances.get(&info.id).map_or(0, |previous| previous.bytes);
+        let bytes_max = self.bytes_max - other_bytes;
         let (mut instance, mut points) = (Instance::new(info, now, &requested), 0);
         let decoded = self.decode(compression, &payload, |point| {
             points += 1;
             if points <= POINTS_MAX
                 && requested.includes(point.name)
-                && let Some(key) = SeriesKey::of(&point)
+                && let Some(key) = SeriesKey::from_point(&point)
             {
                 instance.add(key, Sample { value: point.value, is_counter: point.is_counter }, bytes_max);
             }
@@ -193,7 +193,7 @@ impl Store {
             instance.inherit_counters(previous, bytes_max);
         }
         if instance.bytes <= bytes_max {
-            self.bytes = bytes_of_others + instance.bytes;
+            self.bytes = other_bytes + instance.bytes;
             self.instances.insert(instance.info.id.clone(), instance);
         }
         Ok(())
@@ -205,14 +205,13 @@ impl Store {
         payload: &[u8],
         visit: impl FnMut(otlp::Point<'_>),
     ) -> Result<(), (ErrorCode, String)> {
-        let plain =
-            decompress_bounded(compression, payload, self.payload_bytes_max).map_err(
-                |error| match error {
-                    CompressionError::TooLarge { .. } => (ErrorCode::TELEMETRY_TOO_LARGE, error.to_string()),
-                    _ => (ErrorCode::INVALID_RECORD, error.to_string()),
-                },
-            )?;
-        otlp::decode(&plain, visit).map_err(|error| (ErrorCode::INVALID_RECORD, error.to_string()))
+        let decompressed = decompress_bounded(compression, payload, self.payload_bytes_max).map_err(
+            |error| match error {
+                CompressionError::TooLarge { .. } => (ErrorCode::TELEMETRY_TOO_LARGE, error.to_string()),
+                _ => (ErrorCode::INVALID_RECORD, error.to_string()),
+            },
+        )?;
+        otlp::decode(&decompressed, visit).map_err(|error| (ErrorCode::INVALID_RECORD, error.to_string()))
     }
 
     /// The instance with this id and its series; without an id, all instances without their series.
@@ -224,7 +223,7 @@ impl Store {
         };
         let report = |instance: &Instance| InstanceReport {
             info: instance.info.clone(),
-            age_ms: now - instance.pushed,
+            age_ms: now - instance.pushed_at,
             broker: self.node_id,
             series_count: instance.series.len(),
             series: id.map(|_| instance.series.iter().map(series).collect()),
@@ -237,7 +236,7 @@ impl Store {
     }
 
     /// Builds the metrics page: `broker_samples` and the store's counters, followed by all series.
-    pub(super) fn to_page(&self, mut own: Samples) -> Page {
+    pub(super) fn to_page(&self, mut broker_samples: Samples) -> Page {
         for (name, help, value) in [
             ("broker_client_metrics_pushes_total", "Pushes that were decoded.", self.pushes),
             (
@@ -251,9 +250,9 @@ impl Store {
                 self.dropped_series,
             ),
         ] {
-            own.counter(name, help, &[], value);
+            broker_samples.counter(name, help, &[], value);
         }
-        own.gauge(
+        broker_samples.gauge(
             "broker_client_metrics_memory_bytes",
             "Memory charged to client_metrics_memory.",
             &[],
@@ -265,8 +264,8 @@ impl Store {
             let instance_labels: Arc<str> = labels.as_str().into();
             instance_bytes += labels.len();
             let info = (INFO_METRIC, info_labels.as_str(), &Sample { value: 1.0, is_counter: false });
-            let own_series = series.iter().map(|(key, sample)| (&*key.name, &*key.labels, sample));
-            for (name, labels, sample) in own_series.chain([info]) {
+            let instance_series = series.iter().map(|(key, sample)| (&*key.name, &*key.labels, sample));
+            for (name, labels, sample) in instance_series.chain([info]) {
                 let new = || Family { name: name.to_owned(), is_counter: true, lines: Vec::new() };
                 let (family, instance_labels) =
                     (families.entry(name).or_insert_with(new), Arc::clone(&instance_labels));
@@ -274,6 +273,10 @@ impl Store {
                 family.lines.push(Line { instance_labels, labels: labels.into(), value: sample.value });
             }
         }
-        Page { head: own.to_text(), families: families.into_values().collect(), instance_bytes }
+        Page {
+            broker_metrics: broker_samples.to_text(),
+            families: families.into_values().collect(),
+            instance_bytes,
+        }
     }
 }

@@ -44,8 +44,8 @@ impl AppendHost for Shard {
         self.id
     }
 
-    fn count(&self) -> usize {
-        Shard::count(self)
+    fn shard_count(&self) -> usize {
+        Shard::shard_count(self)
     }
 
     fn log_dirs(&self) -> &LogDirs {
@@ -77,8 +77,8 @@ impl DataHost for Shard {
         &self.broker
     }
 
-    fn live(&self) -> Rc<LiveConfig> {
-        Shard::live(self)
+    fn live_config(&self) -> Rc<LiveConfig> {
+        Shard::live_config(self)
     }
 
     fn metrics(&self) -> &ShardMetrics {
@@ -100,19 +100,19 @@ impl LogsHost for Shard {
     }
 
     fn coordinator_bytes(&self) -> usize {
-        let http_bytes = self.http.memory_bytes.get().map_or(0, |bytes| bytes() / self.broker.shards());
+        let http_bytes = self.http.memory_bytes.get().map_or(0, |bytes| bytes() / self.broker.shard_count());
         self.groups.memory_bytes()
             + self.transactions.memory_bytes()
-            + self.queues.memory_bytes()
+            + self.share_partitions.memory_bytes()
             + http_bytes
     }
 
-    fn note_disk(&self, is_full: bool) -> LocalBoxFuture<'static, ()> {
+    fn report_disk_full(&self, is_full: bool) -> LocalBoxFuture<'static, ()> {
         let id = self.id;
-        let told = self.mesh.call(CONTROLLER_SHARD, move |controller: &Rc<Shard>| {
-            controller.metadata.membership.note_disk(id, is_full);
+        let notification = self.mesh.call(CONTROLLER_SHARD, move |controller: &Rc<Shard>| {
+            controller.metadata.membership.set_disk_full(id, is_full);
             std::future::ready(())
         });
-        told.boxed_local()
+        notification.boxed_local()
     }
 }

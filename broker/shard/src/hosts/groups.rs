@@ -19,13 +19,13 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
         self.groups.new_coordinator(runtime::random_bits())
     }
 
-    fn inform(&self, coordinator: &mut GroupCoordinator, now: Now) -> Output {
-        coordinator.set_group_defaults(&self.live().group_defaults);
-        self.groups.knowledge.tell(&Shard::image(self), coordinator, now)
+    fn refresh_metadata(&self, coordinator: &mut GroupCoordinator, now: Now) -> Output {
+        coordinator.set_group_defaults(&self.live_config().group_defaults);
+        self.groups.metadata_cache.update_coordinator(&Shard::image(self), coordinator, now)
     }
 
-    fn inform_before_read(&self, coordinator: &mut GroupCoordinator) {
-        let output = self.inform(coordinator, CoordinatorHost::<GroupCoordinator>::now(self));
+    fn refresh_before_read(&self, coordinator: &mut GroupCoordinator) {
+        let output = self.refresh_metadata(coordinator, CoordinatorHost::<GroupCoordinator>::now(self));
         debug_assert!(output.is_empty(), "a metadata update produces no output");
     }
 
@@ -33,7 +33,7 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
         self.groups.metrics.count_records(records);
     }
 
-    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, GroupCoordinator>>], report: &LoadReport) {
+    fn on_loaded(&self, partitions: &[Rc<Partition<Shard, GroupCoordinator>>], report: &LoadReport) {
         groups::log_loaded(self.id.0, partitions, report);
     }
 

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use broker_engine::coordinators::kinds::Change;
+use broker_engine::coordinators::changes::ShardChange;
 use broker_engine::logs::{self, compaction, scrub};
 use broker_engine::metadata::MetadataHost;
 use broker_engine::node::Error;
@@ -11,7 +11,7 @@ use futures::future::LocalBoxFuture;
 use storage::disk::DirectDisk;
 
 use super::replication;
-use crate::shard::{Shard, live};
+use crate::shard::{Shard, dynamic_config};
 
 impl Shard {
     /// Starts receiving calls from other shards.
@@ -23,10 +23,10 @@ impl Shard {
     /// Opens the logs and starts their maintenance. The metadata must be loaded.
     pub fn open_logs(self: &Rc<Self>, disk: DirectDisk) -> LocalBoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            live::refresh(self);
+            dynamic_config::refresh(self);
             let store = logs::open(self, disk).await?;
             assert!(self.store.set(store).is_ok(), "the logs are opened once");
-            self.tell_coordinators(Change::LogsOpened);
+            self.notify_coordinators(ShardChange::LogsOpened);
             runtime::spawn(logs::maintain(Rc::clone(self)));
             runtime::spawn(compaction::run(Rc::clone(self)));
             runtime::spawn(scrub::run(Rc::clone(self)));
@@ -49,9 +49,9 @@ impl Shard {
     pub fn shutdown(self: &Rc<Self>) -> LocalBoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.is_closing.set(true);
-            self.tell_coordinators(Change::Closing);
+            self.notify_coordinators(ShardChange::Closing);
             self.store().shutdown().await.map_err(|error| {
-                Error::Unsuitable(format!(
+                Error::Other(format!(
                     "shard {}: cannot close the logs cleanly; they will be recovered at the next start: {error}",
                     self.id
                 ))

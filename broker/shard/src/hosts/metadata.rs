@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use broker_config::identity::{self, Identity};
 use broker_engine::controller::{ControllerError, ControllerHost, ShardMetadata};
+use broker_engine::coordinators::changes::{self, ShardChange};
 use broker_engine::coordinators::groups::Groups;
-use broker_engine::coordinators::kinds::{self, Change};
 use broker_engine::links::ClusterHost;
 use broker_engine::metadata::shard_image::ShardImage;
-use broker_engine::metadata::{MetadataHost, follow, table};
-use broker_engine::znodes::home;
+use broker_engine::metadata::{MetadataHost, applier, assignment};
+use broker_engine::znodes::leader;
 use broker_transport::cluster::{Cluster, Link, Purpose};
 use bytes::Bytes;
 use coord::config::{ReplicationConfig, TopicDefaults, log_config, replication_config};
@@ -33,7 +33,7 @@ use storage::store::CommitEvent;
 use uuid::Uuid;
 
 use super::replication;
-use crate::shard::{Shard, live};
+use crate::shard::{Shard, dynamic_config};
 
 impl MetadataHost for Shard {
     fn shard_image(&self) -> &ShardImage {
@@ -41,11 +41,11 @@ impl MetadataHost for Shard {
     }
 
     fn log_config(&self, topic_configs: &BTreeMap<String, String>) -> LogConfig {
-        log_config(topic_configs, &self.live().topic_defaults)
+        log_config(topic_configs, &self.live_config().topic_defaults)
     }
 
     fn replication_config(&self, topic_configs: &BTreeMap<String, String>) -> ReplicationConfig {
-        replication_config(topic_configs, &self.live().topic_defaults)
+        replication_config(topic_configs, &self.live_config().topic_defaults)
     }
 
     fn replica_config(&self, broker_epoch: i64) -> ReplicaConfig {
@@ -57,24 +57,24 @@ impl MetadataHost for Shard {
     }
 
     /// Every kind of coordinator must be listed here.
-    fn tell_coordinators(self: &Rc<Self>, change: Change<'_>) {
-        kinds::tell::<_, GroupCoordinator>(self, change);
-        kinds::tell::<_, TransactionCoordinator>(self, change);
-        kinds::tell::<_, ZnodeCoordinator>(self, change);
-        kinds::tell::<_, coord::remote::Catalog>(self, change);
-        home::leadership_changed(self);
+    fn notify_coordinators(self: &Rc<Self>, change: ShardChange<'_>) {
+        changes::notify::<_, GroupCoordinator>(self, change);
+        changes::notify::<_, TransactionCoordinator>(self, change);
+        changes::notify::<_, ZnodeCoordinator>(self, change);
+        changes::notify::<_, coord::remote::Catalog>(self, change);
+        leader::on_leadership_changed(self);
     }
 
-    fn records_taken(&self) {
+    fn on_records_applied(&self) {
         self.http.policy_changed();
     }
 
-    fn configs_changed(self: &Rc<Self>) {
-        live::refresh(self);
+    fn on_configs_changed(self: &Rc<Self>) {
+        dynamic_config::refresh(self);
     }
 
-    fn note_commit(&self, event: CommitEvent<'_>) {
-        self.metrics.commits.note(event);
+    fn record_commit(&self, event: CommitEvent<'_>) {
+        self.metrics.commits.record(event);
     }
 }
 
@@ -90,7 +90,7 @@ impl ControllerHost for Shard {
     }
 
     fn with_topic_defaults<R>(&self, f: impl FnOnce(&TopicDefaults) -> R) -> R {
-        f(&self.live().topic_defaults)
+        f(&self.live_config().topic_defaults)
     }
 
     fn random_bits(&self) -> u64 {
@@ -106,14 +106,14 @@ impl ControllerHost for Shard {
     }
 
     fn set_cluster_id(&self, cluster_id: Uuid) {
-        self.cluster.know(cluster_id);
+        self.cluster.set_cluster_id(cluster_id);
     }
 
-    async fn wait_for_caller(&self) -> Option<coord::types::BrokerId> {
+    async fn wait_for_inbound_peer(&self) -> Option<coord::types::BrokerId> {
         let info = self.broker.cluster.as_ref()?;
         // A peer's dial from before this host was reachable may have to fail first.
         broker_runtime::sleep(2 * broker_transport::cluster::BACKOFF_MAX).await;
-        info.first_caller.get().copied()
+        info.first_dialer.get().copied()
     }
 
     fn read_identity(&self) -> io::Result<Option<Identity>> {
@@ -148,14 +148,14 @@ impl ControllerHost for Shard {
         self.broker.data_dirs.paths().try_for_each(|path| data_dir::raise_format(path, version))
     }
 
-    fn take_records(
+    fn apply_records(
         self: &Rc<Self>,
         records: Arc<[MetadataRecord]>,
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
         let shard = Rc::clone(self);
         async move {
-            follow::take_records(&shard, &records).await?;
-            home::metadata_changed(&shard);
+            applier::apply_records(&shard, &records).await?;
+            leader::on_metadata_changed(&shard);
             Ok(())
         }
         .boxed_local()
@@ -166,17 +166,17 @@ impl ControllerHost for Shard {
         next: Arc<MetadataImage>,
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
         let shard = Rc::clone(self);
-        async move { follow::drop_topics(&shard, &next).await }.boxed_local()
+        async move { applier::drop_topics(&shard, &next).await }.boxed_local()
     }
 
-    fn take_image(
+    fn apply_image(
         self: &Rc<Self>,
         image: MetadataImage,
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
         let shard = Rc::clone(self);
         async move {
-            follow::take_image(&shard, image).await?;
-            home::metadata_changed(&shard);
+            applier::apply_image(&shard, image).await?;
+            leader::on_metadata_changed(&shard);
             Ok(())
         }
         .boxed_local()
@@ -189,7 +189,7 @@ impl ControllerHost for Shard {
         let shard = Rc::clone(self);
         async move {
             for (position, path) in shard.broker.data_dirs.paths().enumerate() {
-                table::remove_deleted(&shard, &disk, position, path).await.map_err(|error| {
+                assignment::remove_deleted(&shard, &disk, position, path).await.map_err(|error| {
                     broker_engine::node::Error::storage(position, "cannot remove deleted partitions", &error)
                 })?;
             }
@@ -200,9 +200,9 @@ impl ControllerHost for Shard {
 
     fn handle_forwarded(
         self: &Rc<Self>,
-        asker: BrokerId,
+        sender: BrokerId,
         frame: Bytes,
     ) -> LocalBoxFuture<'static, Option<Few<Bytes>>> {
-        self.control.handle_forwarded(Rc::clone(self), asker, frame)
+        self.control.handle_forwarded(Rc::clone(self), sender, frame)
     }
 }

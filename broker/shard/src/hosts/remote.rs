@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use broker_engine::coordinators::hosted::Partition;
 use broker_engine::coordinators::{CoordinatorHost, Coordinators, LoadReport};
-use broker_engine::remote::{Remote, RemoteHost, problem};
+use broker_engine::remote::{RemoteHost, RemoteState, problem};
 use broker_runtime::placement::ShardId;
 use coord::coordinator::{Now, OutputOf};
 use coord::group::GroupCoordinator;
@@ -18,7 +18,7 @@ const LOGGER: &str = "broker::remote";
 impl Shard {
     /// Returns the first tiered storage error that any shard reports.
     pub async fn tiering_failure(&self) -> Option<String> {
-        for shard in (0..self.count()).map(ShardId) {
+        for shard in (0..self.shard_count()).map(ShardId) {
             let failure = self.mesh.call(shard, |shard| std::future::ready(problem(&**shard))).await;
             if failure.is_some() {
                 return failure;
@@ -29,12 +29,12 @@ impl Shard {
 }
 
 impl RemoteHost for Shard {
-    fn remote(&self) -> &Remote<Shard> {
+    fn remote(&self) -> &RemoteState<Shard> {
         &self.remote
     }
 
     fn has_znodes(&self) -> Option<bool> {
-        self.znodes.coordinators.partitions().first()?.look(|tree| !tree.is_empty())
+        self.znodes.coordinators.partitions().first()?.inspect(|tree| !tree.is_empty())
     }
 
     async fn create_catalog(self: &Rc<Self>) -> Result<(), ErrorCode> {
@@ -57,13 +57,13 @@ impl CoordinatorHost<Catalog> for Shard {
         Catalog::default()
     }
 
-    fn inform(&self, _: &mut Catalog, _: Now) -> OutputOf<Catalog> {
+    fn refresh_metadata(&self, _: &mut Catalog, _: Now) -> OutputOf<Catalog> {
         OutputOf::<Catalog>::default()
     }
 
     fn count_appended(&self, _: &[CatalogRecord]) {}
 
-    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, Catalog>>], report: &LoadReport) {
+    fn on_loaded(&self, partitions: &[Rc<Partition<Shard, Catalog>>], report: &LoadReport) {
         broker_log::debug!(
             shard = self.id.0,
             partitions = partitions.len(),

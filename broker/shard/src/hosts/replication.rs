@@ -4,16 +4,16 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use broker_engine::coordinators::kinds::Change;
+use broker_engine::coordinators::changes::ShardChange;
 use broker_engine::data::host::AppendHost;
-use broker_engine::data::partitions::by_owner;
+use broker_engine::data::partitions::group_by_owner;
 use broker_engine::links::connect;
 use broker_engine::logs::Store;
 use broker_engine::metadata::{self, MetadataHost};
-use broker_engine::replication::links::{self, Inbound, InboundLinks};
-use broker_engine::replication::throttle::{self, Ends};
+use broker_engine::replication::links::{self, InboundLink, InboundLinks};
+use broker_engine::replication::throttle::{self, ThrottleSides};
 use broker_engine::replication::{
-    Host, LinkedHost, PartitionAppends, PartitionReply, Replicas, Route, storing,
+    Host, LinkedHost, PartitionAppends, PartitionReply, Replicas, Route, follower,
 };
 use broker_runtime::placement::ShardId;
 use broker_runtime::{self as runtime, clock, join_all};
@@ -32,7 +32,7 @@ use crate::shard::{Shard, lost_leaders};
 const LOGGER: &str = "broker::shard::replication";
 
 /// Shared by all shards, because successive links from one leader may arrive on different shards.
-static NEXT_LINK: AtomicU64 = AtomicU64::new(0);
+static NEXT_LINK_ID: AtomicU64 = AtomicU64::new(0);
 
 impl Host for Shard {
     type Disk = DirectDisk;
@@ -57,17 +57,17 @@ impl Host for Shard {
         runtime::spawn_boxed(task);
     }
 
-    fn throttled(&self, id: &TopicIdPartition, follower: BrokerId) -> Ends<bool> {
+    fn throttled_sides(&self, id: &TopicIdPartition, follower: BrokerId) -> ThrottleSides<bool> {
         let image = self.image();
-        let Some(topic) = image.topic_by_id(id.topic_id) else { return Ends::default() };
-        Ends {
+        let Some(topic) = image.topic_by_id(id.topic_id) else { return ThrottleSides::default() };
+        ThrottleSides {
             leader: is_leader_throttled(&topic.configs, id.partition, self.broker_id()),
             follower: is_follower_throttled(&topic.configs, id.partition, follower),
         }
     }
 
-    fn throttled_rates(&self, follower: BrokerId) -> Ends<u64> {
-        throttle::rates(&self.image(), self.broker_id(), follower, self.count())
+    fn throttled_rates(&self, follower: BrokerId) -> ThrottleSides<u64> {
+        throttle::rates(&self.image(), self.broker_id(), follower, self.shard_count())
     }
 
     fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
@@ -79,34 +79,38 @@ impl Host for Shard {
     }
 
     fn reply(&self, route: Route, replies: Vec<PartitionReply>) {
-        at_home(self, route, move |inbound| inbound.reply(replies));
+        with_inbound_link(self, route, move |inbound| inbound.reply(replies));
     }
 
-    fn break_link(&self, route: Route) {
-        at_home(self, route, |inbound| inbound.close());
+    fn close_link(&self, route: Route) {
+        with_inbound_link(self, route, |inbound| inbound.close());
     }
 
     fn propose(self: &Rc<Self>, id: TopicIdPartition, proposal: AlterPartition) {
         self.control.propose_isr(self, id, proposal);
     }
 
-    fn follower_appeared(self: &Rc<Self>, follower: BrokerId) {
+    fn on_new_follower(self: &Rc<Self>, follower: BrokerId) {
         runtime::spawn(links::serve_follower(Rc::clone(self), follower));
     }
 
-    fn role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role) {
+    fn on_role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role) {
         let image = self.image();
         let Some(topic) = image.topic_by_id(id.topic_id) else { return };
         broker_log::debug!(shard = self.id.0, topic = %topic.name, partition = id.partition.0, ?role, "replica role changed");
-        self.tell_coordinators(Change::Role { topic, id, leads: matches!(role, Role::Leader { .. }) });
+        self.notify_coordinators(ShardChange::RoleChanged {
+            topic,
+            id,
+            is_leader: matches!(role, Role::Leader { .. }),
+        });
     }
 
     fn fail(&self, reason: String) {
         Shard::fail(self, reason);
     }
 
-    fn fail_store(&self, what: &str, error: &storage::StorageError) {
-        let reason = format!("{what}: {error}");
+    fn fail_store(&self, context: &str, error: &storage::StorageError) {
+        let reason = format!("{context}: {error}");
         match self.directory() {
             position @ 1.. if error.is_disk_failure() => self.fail_disk(position, reason),
             _ => Shard::fail(self, reason),
@@ -125,8 +129,8 @@ impl LinkedHost for Shard {
         self.is_closing.get()
     }
 
-    fn link_pause(&self, backoff: &mut Backoff) -> Duration {
-        backoff.failed()
+    fn link_backoff(&self, backoff: &mut Backoff) -> Duration {
+        backoff.next_delay()
     }
 
     fn inbound(&self) -> &InboundLinks<Link> {
@@ -137,7 +141,7 @@ impl LinkedHost for Shard {
         connect(self, follower, Purpose::Replication)
     }
 
-    fn hand_out(
+    fn dispatch_appends(
         self: &Rc<Self>,
         route: Route,
         appends: Vec<PartitionAppends>,
@@ -149,21 +153,21 @@ impl LinkedHost for Shard {
                 // The metadata has not arrived yet. The leader sends this only once, so broadcast it to reach
                 // the future owner.
                 None => with_owners
-                    .extend((0..self.count()).map(|shard| (ShardId(shard), (append.clone(), false)))),
+                    .extend((0..self.shard_count()).map(|shard| (ShardId(shard), (append.clone(), false)))),
             }
         }
-        let calls = by_owner(with_owners).into_iter().map(|(owner, appends)| {
+        let calls = group_by_owner(with_owners).into_iter().map(|(owner, appends)| {
             self.mesh.call(owner, move |shard: &Rc<Shard>| {
-                let mine = appends.into_iter().filter_map(|(append, is_addressed)| {
-                    let is_mine = shard.owner_of(&append.id) == shard.id;
+                let owned = appends.into_iter().filter_map(|(append, is_addressed)| {
+                    let is_owned = shard.owner_of(&append.id) == shard.id;
                     // The replica is moving between directories, and only one of the two shards has seen
                     // that. The leader retries over a new link.
-                    if is_addressed && !is_mine {
-                        shard.break_link(route);
+                    if is_addressed && !is_owned {
+                        shard.close_link(route);
                     }
-                    is_mine.then_some(append)
+                    is_owned.then_some(append)
                 });
-                storing::receive(shard, route, mine.collect())
+                follower::receive(shard, route, owned.collect())
             })
         });
         let calls = join_all(calls);
@@ -175,16 +179,16 @@ pub(super) fn open(shard: &Rc<Shard>) {
     if !metadata::replicas::open(shard) {
         return;
     }
-    let shard_of_moves = Rc::downgrade(shard);
-    shard.cluster.share(shard.count(), move |target, moved| {
-        if let Some(shard) = shard_of_moves.upgrade() {
-            shard.mesh.tell(target, move |there| there.cluster.adopt(moved));
+    let handover_shard = Rc::downgrade(shard);
+    shard.cluster.enable_handover(shard.shard_count(), move |target, moved| {
+        if let Some(shard) = handover_shard.upgrade() {
+            shard.mesh.send(target, move |target_shard| target_shard.cluster.adopt(moved));
         }
     });
-    let shard_of_links = Rc::downgrade(shard);
+    let serving_shard = Rc::downgrade(shard);
     shard.cluster.serve(Purpose::Replication, move |link| {
-        if let Some(shard) = shard_of_links.upgrade() {
-            take_in(shard, link);
+        if let Some(shard) = serving_shard.upgrade() {
+            serve_inbound_link(shard, link);
         }
     });
 }
@@ -194,7 +198,7 @@ pub(super) fn replica_config(shard: &Shard, broker_epoch: i64) -> ReplicaConfig 
     let config = shard.config();
     let ms = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     ReplicaConfig {
-        me: shard.broker_id(),
+        broker_id: shard.broker_id(),
         broker_epoch,
         replica_lag_time_max_ms: ms(config.replica_lag_time_max_ms),
         slow_replica_time_max_ms: ms(config.replica_slow_time_max_ms.min(config.replica_lag_time_max_ms)),
@@ -205,17 +209,19 @@ pub(super) fn replica_config(shard: &Shard, broker_epoch: i64) -> ReplicaConfig 
 }
 
 /// Serves a link that a leader's shard has opened.
-fn take_in(shard: Rc<Shard>, link: Rc<Link>) {
-    let number = NEXT_LINK.fetch_add(1, Ordering::Relaxed);
+fn serve_inbound_link(shard: Rc<Shard>, link: Rc<Link>) {
+    let link_id = NEXT_LINK_ID.fetch_add(1, Ordering::Relaxed);
     runtime::spawn(async move {
         let leader = link.peer();
-        if links::take_in(Rc::clone(&shard), link, number).await {
+        if links::serve_leader(Rc::clone(&shard), link, link_id).await {
             lost_leaders::probe(&shard, leader).await;
         }
     });
 }
 
 /// Runs `action` on the shard that serves the inbound link, if the link is still open.
-fn at_home(shard: &Shard, route: Route, act: impl FnOnce(&Inbound<Link>) + Send + 'static) {
-    shard.mesh.tell(ShardId(route.home), move |home: &Rc<Shard>| links::with_inbound(&**home, route, act));
+fn with_inbound_link(shard: &Shard, route: Route, action: impl FnOnce(&InboundLink<Link>) + Send + 'static) {
+    shard.mesh.send(ShardId(route.shard), move |link_shard: &Rc<Shard>| {
+        links::with_inbound(&**link_shard, route, action)
+    });
 }

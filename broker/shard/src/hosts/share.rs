@@ -14,7 +14,7 @@ use crate::shard::Shard;
 
 impl ShareHost for Shard {
     fn queues(&self) -> &Queues<Self::Disk> {
-        &self.queues
+        &self.share_partitions
     }
 
     fn response_budget(&self) -> &Budget {
@@ -29,11 +29,11 @@ impl ShareHost for Shard {
     }
 
     fn acl_rules(&self) -> Option<Arc<Rules>> {
-        self.live().authorizer.clone()
+        self.live_config().authorizer.clone()
     }
 
     async fn prepare_dead_letter_topic(self: &Rc<Self>, name: &str) -> Result<(), String> {
-        let live = self.live();
+        let live = self.live_config();
         let prefix = live.config.errors_deadletterqueue_topic_name_prefix.as_deref().unwrap_or_default();
         if !name.starts_with(prefix) {
             return Err(format!(

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use broker_engine::coordinators::hosted::{Coordinators, Partition};
-use broker_engine::coordinators::{CoordinatorHost, LoadReport, Sender};
+use broker_engine::coordinators::{CoordinatorHost, CoordinatorId, LoadReport};
 use broker_engine::transactions::{self, TransactionHost, Transactions, markers};
 use broker_runtime as runtime;
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
@@ -35,8 +35,8 @@ impl TransactionHost for Shard {
         self.control.next_producer_id(self).await
     }
 
-    async fn ask_node(self: &Rc<Self>, node: BrokerId, request: Bytes) -> Result<Bytes, LinkError> {
-        self.transaction_nodes.ask(self, node, request).await
+    async fn send_to_node(self: &Rc<Self>, node: BrokerId, request: Bytes) -> Result<Bytes, LinkError> {
+        self.transaction_rpc.call(self, node, request).await
     }
 }
 
@@ -49,7 +49,7 @@ impl CoordinatorHost<TransactionCoordinator> for Shard {
         self.transactions.new_coordinator()
     }
 
-    fn inform(
+    fn refresh_metadata(
         &self,
         _coordinator: &mut TransactionCoordinator,
         _now: Now,
@@ -60,11 +60,11 @@ impl CoordinatorHost<TransactionCoordinator> for Shard {
 
     fn count_appended(&self, _records: &[TransactionRecord]) {}
 
-    fn deliver(self: &Rc<Self>, sender: Sender, messages: Vec<Marker>) {
+    fn deliver(self: &Rc<Self>, sender: CoordinatorId, messages: Vec<Marker>) {
         markers::send(self, sender, messages);
     }
 
-    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, TransactionCoordinator>>], report: &LoadReport) {
+    fn on_loaded(&self, partitions: &[Rc<Partition<Shard, TransactionCoordinator>>], report: &LoadReport) {
         transactions::log_loaded(self.id.0, partitions, report);
     }
 

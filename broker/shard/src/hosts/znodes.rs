@@ -4,15 +4,15 @@ use std::rc::Rc;
 
 use broker_engine::coordinators::hosted::{Coordinators, Partition};
 use broker_engine::coordinators::{CoordinatorHost, LoadReport};
-use broker_engine::znodes::front::Fronts;
-use broker_engine::znodes::home::Incoming;
-use broker_engine::znodes::{ZnodeHost, Znodes, home};
+use broker_engine::znodes::connection::ZnodeConnections;
+use broker_engine::znodes::leader::ConnectionEvent;
+use broker_engine::znodes::{ZnodeHost, Znodes, leader};
 use broker_runtime as runtime;
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
 use broker_runtime::placement::ShardId;
 use coord::coordinator::Now;
-use coord::znode::words::{Addressee, Facts};
-use coord::znode::{Asked, ConnectionId, Delivery, Output, ZnodeCoordinator, ZnodeRecord};
+use coord::znode::words::{ServerInfo, TargetServer};
+use coord::znode::{AdminRequest, ConnectionId, Delivery, Output, ZnodeCoordinator, ZnodeRecord};
 
 use crate::shard::Shard;
 
@@ -22,8 +22,8 @@ impl Shard {
     /// Passes a connection's input to the shard that hosts the tree. Not inlined, so that its handling is
     /// optimized with this crate.
     #[inline(never)]
-    pub fn send_to_znode_tree(&self, owner: ShardId, connection: ConnectionId, incoming: Incoming) {
-        self.mesh.tell(owner, move |there| home::take(there, connection, incoming));
+    pub fn send_to_znode_tree(&self, owner: ShardId, connection: ConnectionId, incoming: ConnectionEvent) {
+        self.mesh.send(owner, move |target| leader::handle_event(target, connection, incoming));
     }
 }
 
@@ -32,20 +32,20 @@ impl ZnodeHost for Shard {
         &self.znodes
     }
 
-    fn hand_out(self: &Rc<Self>, connection: ConnectionId, delivery: Delivery) {
-        let shard = Fronts::shard_of(connection);
+    fn deliver_to_client(self: &Rc<Self>, connection: ConnectionId, delivery: Delivery) {
+        let shard = ZnodeConnections::shard_of(connection);
         if shard == self.id {
-            return self.znodes.fronts.tell(connection, delivery);
+            return self.znodes.connections.deliver(connection, delivery);
         }
-        self.mesh.tell(shard, move |there| there.znodes.fronts.tell(connection, delivery));
+        self.mesh.send(shard, move |target| target.znodes.connections.deliver(connection, delivery));
     }
 
-    fn ask_cluster(self: &Rc<Self>, connection: ConnectionId, asked: Asked) {
-        self.control.run_znode_command(Rc::clone(self), connection, asked);
+    fn submit_cluster_command(self: &Rc<Self>, connection: ConnectionId, command: AdminRequest) {
+        self.control.run_znode_command(Rc::clone(self), connection, command);
     }
 
-    fn facts(&self, asked: Addressee) -> Facts {
-        self.control.znode_facts(self, asked)
+    fn server_info(&self, addressee: TargetServer) -> ServerInfo {
+        self.control.znode_server_info(self, addressee)
     }
 }
 
@@ -62,32 +62,32 @@ impl CoordinatorHost<ZnodeCoordinator> for Shard {
         self.znodes.new_coordinator(secret)
     }
 
-    fn inform(&self, tree: &mut ZnodeCoordinator, _now: Now) -> Output {
-        tree.set_acls_enforced(self.live().authorizer.is_some());
-        home::inform(self, tree, self.metadata.controller_id(&Shard::image(self)))
+    fn refresh_metadata(&self, tree: &mut ZnodeCoordinator, _now: Now) -> Output {
+        tree.set_acls_enforced(self.live_config().authorizer.is_some());
+        leader::prepare_decision(self, tree, self.metadata.controller_id(&Shard::image(self)))
     }
 
-    fn carried_out(
+    fn after_decision(
         self: &Rc<Self>,
         partition: &Partition<Shard, ZnodeCoordinator>,
         tree: &mut ZnodeCoordinator,
     ) {
-        home::carried_out(self, partition, tree);
+        leader::on_decision_applied(self, partition, tree);
     }
 
     fn count_appended(&self, _records: &[ZnodeRecord]) {}
 
-    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, ZnodeCoordinator>>], report: &LoadReport) {
+    fn on_loaded(&self, partitions: &[Rc<Partition<Shard, ZnodeCoordinator>>], report: &LoadReport) {
         for partition in partitions {
-            let figures = partition.look(ZnodeCoordinator::figures).unwrap_or_default();
+            let stats = partition.inspect(ZnodeCoordinator::stats).unwrap_or_default();
             broker_log::info!(
                 shard = self.id.0,
                 failed = report.failed,
-                nodes = figures.nodes,
-                sessions = figures.sessions,
+                nodes = stats.nodes,
+                sessions = stats.sessions,
                 records = report.records,
                 bytes = report.bytes,
-                duration_ms = report.took.as_millis() as u64,
+                duration_ms = report.duration.as_millis() as u64,
                 "znodes loaded"
             );
         }

@@ -14,9 +14,9 @@ use broker_runtime::placement::ShardId;
 /// The number of calls in one evaluation window.
 const WINDOW_CALLS: u32 = 64;
 /// The minimum time between a connection's first and second move.
-const STAY_MS: u64 = 10_000;
+const COOLDOWN_MS: u64 = 10_000;
 /// The cooldown doubles with each further move, up to this many times.
-const STAY_DOUBLINGS_MAX: u32 = 8;
+const COOLDOWN_DOUBLINGS_MAX: u32 = 8;
 
 /// The traffic of one connection by shard.
 #[derive(Debug, Default)]
@@ -25,16 +25,16 @@ pub struct Affinity {
     calls: Vec<u32>,
     total: u32,
     /// The other shard that dominated the previous window, if any.
-    favourite: Option<ShardId>,
+    candidate: Option<ShardId>,
     moves: u32,
-    stay_until_ms: u64,
+    cooldown_until_ms: u64,
 }
 
 /// The result of evaluating a connection's traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Judgement {
+pub enum AffinityDecision {
     /// The window is not full yet.
-    Open,
+    Undecided,
     /// No other shard dominates, or the cooldown has not expired.
     Stay,
     /// The connection should move to this shard.
@@ -43,7 +43,7 @@ pub enum Judgement {
 
 impl Affinity {
     /// Records a call to `shard`. `shards` is the number of shards.
-    pub fn note(&mut self, shard: ShardId, shards: usize) {
+    pub fn record(&mut self, shard: ShardId, shards: usize) {
         if self.calls.is_empty() {
             self.calls = vec![0; shards];
         }
@@ -53,28 +53,30 @@ impl Affinity {
 
     /// Evaluates the window if it is full. `current` is the shard that serves the connection, and `now_ms` is
     /// that shard's clock.
-    pub fn judge(&mut self, home: ShardId, now_ms: impl FnOnce() -> u64) -> Judgement {
+    pub fn evaluate(&mut self, current: ShardId, now_ms: impl FnOnce() -> u64) -> AffinityDecision {
         if self.total < WINDOW_CALLS {
-            return Judgement::Open;
+            return AffinityDecision::Undecided;
         }
-        let (most, calls) =
+        let (busiest, calls) =
             self.calls.iter().enumerate().max_by_key(|(_, calls)| **calls).expect("there are calls");
-        let favourite = (most != home.0 && calls * 4 >= self.total * 3).then_some(ShardId(most));
+        let candidate = (busiest != current.0 && calls * 4 >= self.total * 3).then_some(ShardId(busiest));
         self.calls.fill(0);
         self.total = 0;
-        let before = std::mem::replace(&mut self.favourite, favourite);
-        match favourite {
-            Some(shard) if before == favourite && now_ms() >= self.stay_until_ms => Judgement::Move(shard),
-            _ => Judgement::Stay,
+        let previous = std::mem::replace(&mut self.candidate, candidate);
+        match candidate {
+            Some(shard) if previous == candidate && now_ms() >= self.cooldown_until_ms => {
+                AffinityDecision::Move(shard)
+            }
+            _ => AffinityDecision::Stay,
         }
     }
 
     /// Starts a new window and the cooldown after a move. `now_ms` is the new shard's clock.
-    pub fn moved(&mut self, now_ms: u64) {
+    pub fn on_moved(&mut self, now_ms: u64) {
         self.calls.fill(0);
         self.total = 0;
-        self.favourite = None;
-        self.stay_until_ms = now_ms + (STAY_MS << self.moves.min(STAY_DOUBLINGS_MAX));
+        self.candidate = None;
+        self.cooldown_until_ms = now_ms + (COOLDOWN_MS << self.moves.min(COOLDOWN_DOUBLINGS_MAX));
         self.moves += 1;
     }
 }
@@ -83,58 +85,62 @@ impl Affinity {
 mod tests {
     use super::*;
 
-    const HOME: ShardId = ShardId(0);
+    const CURRENT: ShardId = ShardId(0);
     const OTHER: ShardId = ShardId(1);
 
     /// Runs one window in which `percent` of the calls go to the other shard.
-    fn window(affinity: &mut Affinity, home: ShardId, of_hundred: u32, now_ms: u64) -> Judgement {
-        let other = ShardId(1 - home.0);
+    fn window(affinity: &mut Affinity, current: ShardId, percent: u32, now_ms: u64) -> AffinityDecision {
+        let other = ShardId(1 - current.0);
         for n in 0..WINDOW_CALLS {
-            assert_eq!(affinity.judge(home, || now_ms), Judgement::Open);
-            affinity.note(if n * 100 < of_hundred * WINDOW_CALLS { other } else { home }, 2);
+            assert_eq!(affinity.evaluate(current, || now_ms), AffinityDecision::Undecided);
+            affinity.record(if n * 100 < percent * WINDOW_CALLS { other } else { current }, 2);
         }
-        affinity.judge(home, || now_ms)
+        affinity.evaluate(current, || now_ms)
     }
 
     #[test]
     fn two_windows_for_the_same_other_shard_move_a_connection() {
         let mut affinity = Affinity::default();
-        assert_eq!(window(&mut affinity, HOME, 100, 0), Judgement::Stay, "one window is not enough");
-        assert_eq!(window(&mut affinity, HOME, 80, 0), Judgement::Move(OTHER));
+        assert_eq!(
+            window(&mut affinity, CURRENT, 100, 0),
+            AffinityDecision::Stay,
+            "one window is not enough"
+        );
+        assert_eq!(window(&mut affinity, CURRENT, 80, 0), AffinityDecision::Move(OTHER));
     }
 
     #[test]
-    fn mixed_traffic_stays_on_either_side() {
-        for home in [HOME, OTHER] {
+    fn mixed_traffic_causes_no_move() {
+        for current in [CURRENT, OTHER] {
             let mut affinity = Affinity::default();
             for _ in 0..10 {
-                assert_eq!(window(&mut affinity, home, 70, u64::MAX), Judgement::Stay);
+                assert_eq!(window(&mut affinity, current, 70, u64::MAX), AffinityDecision::Stay);
             }
         }
     }
 
     #[test]
-    fn a_favourite_that_changes_between_windows_moves_nothing() {
+    fn a_candidate_that_changes_between_windows_causes_no_move() {
         let mut affinity = Affinity::default();
         for _ in 0..10 {
-            assert_eq!(window(&mut affinity, HOME, 100, 0), Judgement::Stay);
-            assert_eq!(window(&mut affinity, HOME, 20, 0), Judgement::Stay);
+            assert_eq!(window(&mut affinity, CURRENT, 100, 0), AffinityDecision::Stay);
+            assert_eq!(window(&mut affinity, CURRENT, 20, 0), AffinityDecision::Stay);
         }
     }
 
     #[test]
-    fn who_has_moved_stays_longer_each_time() {
+    fn the_cooldown_doubles_with_each_move() {
         let mut affinity = Affinity::default();
-        let (mut home, mut now_ms, mut stays) = (HOME, 0, Vec::new());
+        let (mut current, mut now_ms, mut cooldowns) = (CURRENT, 0, Vec::new());
         for _ in 0..5 {
-            affinity.moved(now_ms);
+            affinity.on_moved(now_ms);
             let arrived_ms = now_ms;
-            while !matches!(window(&mut affinity, home, 100, now_ms), Judgement::Move(_)) {
+            while !matches!(window(&mut affinity, current, 100, now_ms), AffinityDecision::Move(_)) {
                 now_ms += 1000;
             }
-            stays.push(now_ms - arrived_ms);
-            home = ShardId(1 - home.0);
+            cooldowns.push(now_ms - arrived_ms);
+            current = ShardId(1 - current.0);
         }
-        assert_eq!(stays, [10_000, 20_000, 40_000, 80_000, 160_000]);
+        assert_eq!(cooldowns, [10_000, 20_000, 40_000, 80_000, 160_000]);
     }
 }

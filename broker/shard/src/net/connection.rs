@@ -11,9 +11,9 @@
 //! - `responses`: sends responses;
 //! - `close_reason`: the reasons for closing a connection.
 
-mod answers;
 mod close_reason;
 mod requests;
+mod responses;
 
 pub use close_reason::CloseReason;
 
@@ -30,35 +30,35 @@ use broker_runtime::budget::{Charge, Permit};
 use broker_runtime::placement::ShardId;
 use broker_runtime::{InFlight, TcpStream, Timer, descriptors};
 use broker_transport::net::listener::ListenerId;
-use broker_transport::net::send::Outgoing;
+use broker_transport::net::send::SendQueue;
 use broker_transport::net::socket;
 use broker_transport::net::tls::{Tls, server_session};
 use broker_transport::net::zero_copy::ZeroCopySends;
 use bytes::Bytes;
-use coord::security::Allowed;
+use coord::security::AuthorizationCache;
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use protocol::ApiKey;
 use protocol::wire::Few;
 use tokio::sync::Mutex;
 
-use super::affinity::{Affinity, Judgement};
+use super::affinity::{Affinity, AffinityDecision};
 use super::frames::FrameReader;
-use super::lingering::linger;
-use super::moving::MovedConnection;
+use super::linger::linger;
+use super::migration::MovedConnection;
 use super::table::Net;
-use crate::security::Login;
+use crate::security::AuthState;
 
 const LOGGER: &str = "broker::net::connection";
 
 /// The memory charged per request in flight, for its handler's future and the response being built.
-pub(super) const REQUEST_BYTES: usize = 2048;
+pub(super) const REQUEST_OVERHEAD_BYTES: usize = 2048;
 /// The number of receive and send rounds before the task yields.
 const ROUNDS_MAX: usize = 16;
 /// The task also yields after transferring this many bytes, if the shard has other work in flight. A socket
 /// may accept megabytes, and copying this much takes 0.1 ms. Without other work it does not yield, which
 /// would make cache reads a quarter slower.
-const TURN_BYTES: usize = 256 * 1024;
+const YIELD_BYTES: usize = 256 * 1024;
 
 /// The result of handling a request.
 #[derive(Debug)]
@@ -94,31 +94,31 @@ pub struct Connection {
     /// The listener that accepted the connection.
     pub listener: ListenerId,
     /// The client's authentication state.
-    pub login: RefCell<Login>,
+    pub login: RefCell<AuthState>,
     /// Operations that have already been authorized on this connection.
-    pub allowed: RefCell<Allowed>,
+    pub authorization_cache: RefCell<AuthorizationCache>,
     /// Set by ApiVersions.
     pub software: OnceCell<ClientSoftware>,
     /// The id of the fetch session last returned to the client, or 0.
     pub fetch_session: Cell<i32>,
     /// Dropped when the connection closes, even after a move to another shard.
     alive: OnceCell<tokio::sync::watch::Sender<()>>,
-    conversions: OnceCell<Arc<Mutex<()>>>,
+    conversion_lock: OnceCell<Arc<Mutex<()>>>,
     pub(super) affinity: RefCell<Affinity>,
-    pub(super) progress_ms: Cell<u64>,
+    pub(super) last_progress_ms: Cell<u64>,
     pub(super) is_waiting_for_client: Cell<bool>,
     pub(super) in_flight: Cell<usize>,
     /// The connection is throttled, and not read, until this time.
     paused_until_ms: Cell<u64>,
     /// The time spent polling this connection. `None` until `take_busy_time` enables the measurement.
-    busy: Cell<Option<Duration>>,
+    busy_time: Cell<Option<Duration>>,
     /// Until this is set, the client may send only small requests, one at a time. Always set on listeners
     /// without SASL.
-    is_let_in: Cell<bool>,
-    began: Instant,
-    close: RefCell<Option<CloseReason>>,
+    is_authenticated: Cell<bool>,
+    started_at: Instant,
+    close_request: RefCell<Option<CloseReason>>,
     /// The waker of the connection's task.
-    task: Waker,
+    waker: Waker,
 }
 
 impl Connection {
@@ -132,28 +132,28 @@ impl Connection {
 
     /// Creates the state of a new or moved connection, which the calling task will serve.
     async fn new(net: &Net, local: SocketAddr, peer: SocketAddr, listener: ListenerId) -> Rc<Connection> {
-        let task = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        let waker = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         let connection = Connection {
             id: net.next_connection_id(),
             peer,
             local,
             listener,
             login: RefCell::default(),
-            allowed: RefCell::default(),
+            authorization_cache: RefCell::default(),
             software: OnceCell::new(),
             fetch_session: Cell::new(0),
             alive: OnceCell::new(),
-            conversions: OnceCell::new(),
+            conversion_lock: OnceCell::new(),
             affinity: RefCell::default(),
-            progress_ms: Cell::new(net.now_ms()),
+            last_progress_ms: Cell::new(net.now_ms()),
             is_waiting_for_client: Cell::new(false),
             in_flight: Cell::new(0),
             paused_until_ms: Cell::new(0),
-            busy: Cell::new(None),
-            is_let_in: Cell::new(!net.limits.has_login(listener)),
-            began: Instant::now(),
-            close: RefCell::new(None),
-            task,
+            busy_time: Cell::new(None),
+            is_authenticated: Cell::new(!net.limits.requires_sasl(listener)),
+            started_at: Instant::now(),
+            close_request: RefCell::new(None),
+            waker,
         };
         Rc::new(connection)
     }
@@ -170,21 +170,21 @@ impl Connection {
     }
 
     /// A FIFO lock that a request holds during up-conversion, which keeps appends in request order.
-    pub fn conversions(&self) -> &Arc<Mutex<()>> {
-        self.conversions.get_or_init(Arc::default)
+    pub fn conversion_lock(&self) -> &Arc<Mutex<()>> {
+        self.conversion_lock.get_or_init(Arc::default)
     }
 
     /// Records that a request needs `shard`, out of `shards`. A connection that mostly needs another shard
     /// moves there.
-    pub fn note_call(&self, shard: ShardId, shards: usize) {
+    pub fn record_affinity(&self, shard: ShardId, shards: usize) {
         if shards > 1 {
-            self.affinity.borrow_mut().note(shard, shards);
+            self.affinity.borrow_mut().record(shard, shards);
         }
     }
 
     /// Lifts the limits on request size and pipelining that apply before authentication.
-    pub fn let_in(&self) {
-        self.is_let_in.set(true);
+    pub fn set_authenticated(&self) {
+        self.is_authenticated.set(true);
     }
 
     /// Stops reading from the client for `ms`. Requests in flight still get their responses.
@@ -200,15 +200,15 @@ impl Connection {
         broker_runtime::spawn(async move {
             broker_runtime::sleep(Duration::from_millis(ms)).await;
             if let Some(connection) = connection.upgrade() {
-                connection.task.wake_by_ref();
+                connection.waker.wake_by_ref();
             }
         });
     }
 
     /// Returns and resets the time that this connection has kept the shard busy. The first call starts the
     /// measurement.
-    pub fn take_busy(&self) -> Duration {
-        self.busy.replace(Some(Duration::ZERO)).unwrap_or_default()
+    pub fn take_busy_time(&self) -> Duration {
+        self.busy_time.replace(Some(Duration::ZERO)).unwrap_or_default()
     }
 
     fn is_paused(&self) -> bool {
@@ -216,20 +216,20 @@ impl Connection {
     }
 
     fn now_ms(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Signals the connection's task to close.
     pub(super) fn request_close(&self, reason: CloseReason) {
-        self.close.replace(Some(reason));
-        self.task.wake_by_ref();
+        self.close_request.replace(Some(reason));
+        self.waker.wake_by_ref();
     }
 }
 
 /// One request in progress.
 struct Request {
     state: RequestState,
-    received: Instant,
+    received_at: Instant,
     api_key: i16,
     _in_flight: InFlight,
 }
@@ -245,55 +245,55 @@ struct Driver {
     connection: Rc<Connection>,
     stream: TcpStream,
     reader: FrameReader,
-    awaited_budget: Option<BoxFuture<'static, Permit>>,
+    pending_permit: Option<BoxFuture<'static, Permit>>,
     /// Whether reading was suspended in the middle of a request at the last poll.
-    was_held_back: bool,
+    was_suspended: bool,
     requests: VecDeque<Request>,
     requests_charge: Charge,
     /// The size of the completed responses in `requests`.
-    done_bytes: usize,
+    completed_bytes: usize,
     /// Data ready for the socket, which is ciphertext with TLS.
-    outgoing: Outgoing,
+    outgoing: SendQueue,
     zero_copy: ZeroCopySends,
     tls: Option<Box<Tls>>,
     /// Responses that are not encrypted yet.
-    unsealed: Outgoing,
+    plaintext: SendQueue,
     /// Covers the buffered part of an incomplete TLS record.
     tls_charge: Charge,
     /// Covers unsent data and pending zero-copy sends.
     outgoing_charge: Charge,
     last_frame_was_large: bool,
     /// A zero timer that lets the shard poll its ring when this connection is continuously ready.
-    turn: Option<Timer>,
+    yield_timer: Option<Timer>,
     /// Bytes received and sent since the last yield.
-    bytes_since_turn: usize,
+    bytes_since_yield: usize,
     /// The shard to move to once nothing is in flight.
     moving_to: Option<ShardId>,
     /// Once set, no more requests are read, and the connection closes when all responses are sent.
-    ending: Option<CloseReason>,
+    close_reason: Option<CloseReason>,
 }
 
 /// How a connection's task ends.
-enum End {
+enum Exit {
     Closed(CloseReason),
     /// The connection is quiescent, and moves to this shard.
-    Moves(ShardId),
+    Moved(ShardId),
 }
 
 /// Serves a new connection until it closes or moves. The stream must belong to this thread's executor.
 pub async fn serve(net: Rc<Net>, stream: TcpStream, peer: SocketAddr, listener: ListenerId) {
     let Ok(local) = socket::local_address(&stream) else { return };
     let connection = Connection::new(&net, local, peer, listener).await;
-    if let Err(why) = net.admit(&connection) {
-        return net.note_refusal(peer, why);
+    if let Err(reason) = net.admit(&connection) {
+        return net.record_rejection(peer, reason);
     }
-    connection.pause((net.services.connection_wait_ms)(peer.ip().to_canonical()));
+    connection.pause((net.services.connection_throttle_ms)(peer.ip().to_canonical()));
     let zero_copy = ZeroCopySends::new(net.limits.zero_copy, local, peer);
     let tls = net.tls(listener).map(server_session).transpose();
     let mut driver = Driver::new(net, connection, stream, zero_copy);
     match tls {
         Ok(tls) => driver.tls = tls,
-        Err(error) => driver.ending = Some(CloseReason::Refused(format!("cannot start TLS: {error}"))),
+        Err(error) => driver.close_reason = Some(CloseReason::Rejected(format!("cannot start TLS: {error}"))),
     }
     drive(driver).await;
 }
@@ -303,20 +303,20 @@ pub(super) async fn serve_moved(net: Rc<Net>, moved: MovedConnection) {
     let mut connection = Connection::new(&net, moved.local, moved.peer, moved.listener).await;
     let state = Rc::get_mut(&mut connection).expect("not shared yet");
     state.login = moved.login;
-    state.is_let_in = Cell::new(moved.is_let_in);
+    state.is_authenticated = Cell::new(moved.is_authenticated);
     state.software = moved.software;
     state.fetch_session = Cell::new(moved.fetch_session);
     state.alive = moved.alive;
     state.affinity = RefCell::new(moved.affinity);
-    state.affinity.get_mut().moved(net.now_ms());
-    if !net.take_over(&connection) {
+    state.affinity.get_mut().on_moved(net.now_ms());
+    if !net.admit_moved(&connection) {
         return;
     }
-    let mut driver = Driver::new(net, connection, TcpStream::adopt(moved.socket), moved.zero_copy);
+    let mut driver = Driver::new(net, connection, TcpStream::from_fd(moved.socket), moved.zero_copy);
     driver.reader = moved.reader;
     driver.last_frame_was_large = moved.last_frame_was_large;
     driver.tls = moved.tls;
-    driver.note_tls_bytes();
+    driver.update_tls_charge();
     drive(driver).await;
 }
 
@@ -325,17 +325,17 @@ async fn drive(driver: Driver) {
     let net = driver.net.clone();
     loop {
         match std::future::poll_fn(|cx| driver.poll(cx)).await {
-            End::Closed(reason) => {
+            Exit::Closed(reason) => {
                 let connection = driver.connection.clone();
                 driver.close(&reason);
-                net.forget(&connection);
+                net.unregister(&connection);
                 log_close(&net, &connection, &reason);
                 return;
             }
-            End::Moves(target) => match socket::duplicate(&driver.stream) {
+            Exit::Moved(target) => match socket::duplicate(&driver.stream) {
                 Ok(socket) if !descriptors::is_reserved(&socket) => {
                     let connection = driver.connection.clone();
-                    let moved = driver.pack(socket);
+                    let moved = driver.into_moved(socket);
                     net.hand_over(&connection, target, moved);
                     return;
                 }
@@ -349,13 +349,13 @@ async fn drive(driver: Driver) {
 fn log_close(net: &Net, connection: &Connection, reason: &CloseReason) {
     let peer = connection.peer;
     match reason {
-        CloseReason::Garbage(_) => net.counters.closed_for_garbage.increment(),
+        CloseReason::InvalidFrame(_) => net.counters.closed_invalid_frame.increment(),
         CloseReason::Idle => net.counters.closed_idle.increment(),
         CloseReason::Stalled => net.counters.closed_stalled.increment(),
         _ => {}
     }
     match reason {
-        CloseReason::Garbage(_) | CloseReason::Refused(_) | CloseReason::Stalled => {
+        CloseReason::InvalidFrame(_) | CloseReason::Rejected(_) | CloseReason::Stalled => {
             broker_log::warn!(%peer, %reason, "connection closed");
         }
         _ => broker_log::debug!(%peer, %reason, "connection closed"),
@@ -372,19 +372,19 @@ impl Driver {
             connection,
             stream,
             reader: FrameReader::default(),
-            awaited_budget: None,
-            was_held_back: false,
+            pending_permit: None,
+            was_suspended: false,
             requests: VecDeque::new(),
-            done_bytes: 0,
-            outgoing: Outgoing::default(),
+            completed_bytes: 0,
+            outgoing: SendQueue::default(),
             zero_copy,
             tls: None,
-            unsealed: Outgoing::default(),
+            plaintext: SendQueue::default(),
             last_frame_was_large: false,
-            turn: None,
-            bytes_since_turn: 0,
+            yield_timer: None,
+            bytes_since_yield: 0,
             moving_to: None,
-            ending: None,
+            close_reason: None,
         }
     }
 
@@ -393,13 +393,15 @@ impl Driver {
         if self.zero_copy.is_idle() {
             return;
         }
-        let gives_up =
-            matches!(reason, CloseReason::Stalled | CloseReason::Abandoned | CloseReason::Failed(_));
-        linger(self.net, self.stream, self.zero_copy, self.outgoing_charge, gives_up);
+        let should_abort = matches!(
+            reason,
+            CloseReason::Stalled | CloseReason::ShutdownTimeout | CloseReason::SocketError(_)
+        );
+        linger(self.net, self.stream, self.zero_copy, self.outgoing_charge, should_abort);
     }
 
     /// Extracts the state that moves to another shard. `socket` is a duplicate of the stream's descriptor.
-    fn pack(self, socket: OwnedFd) -> MovedConnection {
+    fn into_moved(self, socket: OwnedFd) -> MovedConnection {
         assert!(self.requests.is_empty() && self.unsent_bytes() == 0 && self.zero_copy.is_idle());
         let connection = &self.connection;
         MovedConnection {
@@ -408,7 +410,7 @@ impl Driver {
             peer: connection.peer,
             listener: connection.listener,
             login: RefCell::new(connection.login.take()),
-            is_let_in: connection.is_let_in.get(),
+            is_authenticated: connection.is_authenticated.get(),
             software: connection.software.clone(),
             fetch_session: connection.fetch_session.get(),
             alive: connection.alive.clone(),
@@ -422,173 +424,180 @@ impl Driver {
 
     /// Response bytes not yet written to the socket.
     fn unsent_bytes(&self) -> usize {
-        self.outgoing.bytes() + self.unsealed.bytes()
+        self.outgoing.bytes() + self.plaintext.bytes()
     }
 
     /// Charges the bytes that the TLS session buffers.
-    fn note_tls_bytes(&mut self) {
+    fn update_tls_charge(&mut self) {
         if let Some(tls) = &self.tls {
-            self.tls_charge.set(tls.kept_bytes());
+            self.tls_charge.set(tls.buffered_bytes());
         }
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<End> {
-        let Some(busy) = self.connection.busy.get() else { return self.poll_now(cx) };
-        let began = Instant::now();
-        let outcome = self.poll_now(cx);
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
+        let Some(busy_time) = self.connection.busy_time.get() else { return self.poll_io(cx) };
+        let started_at = Instant::now();
+        let outcome = self.poll_io(cx);
         // A handler may have reset the counter during the poll.
-        let busy = self.connection.busy.get().map_or(busy, |now| now.min(busy));
-        self.connection.busy.set(Some(busy + began.elapsed()));
+        let busy_time = self.connection.busy_time.get().map_or(busy_time, |current| current.min(busy_time));
+        self.connection.busy_time.set(Some(busy_time + started_at.elapsed()));
         outcome
     }
 
-    fn poll_now(&mut self, cx: &mut Context<'_>) -> Poll<End> {
-        self.net.pulse.turn();
+    fn poll_io(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
+        self.net.pulse.record_progress();
         self.take_close_request();
         self.reap_zero_copy();
-        if let Some(turn) = &mut self.turn {
-            ready!(turn.poll_unpin(cx));
-            self.turn = None;
+        if let Some(yield_timer) = &mut self.yield_timer {
+            ready!(yield_timer.poll_unpin(cx));
+            self.yield_timer = None;
         }
         for _ in 0..ROUNDS_MAX {
-            let sent = match self.poll_answers(cx) {
+            let sent = match self.poll_responses(cx) {
                 Ok(sent) => sent,
-                Err(reason) => return Poll::Ready(End::Closed(reason)),
+                Err(reason) => return Poll::Ready(Exit::Closed(reason)),
             };
             if self.requests.is_empty()
                 && self.unsent_bytes() == 0
-                && let Some(reason) = self.ending.take()
+                && let Some(reason) = self.close_reason.take()
             {
-                if let Some(goodbye) = self.tls.as_mut().and_then(|tls| tls.goodbye()) {
-                    self.outgoing.push([Bytes::from(goodbye)]);
-                    self.ending = Some(reason);
+                if let Some(close_notify) = self.tls.as_mut().and_then(|tls| tls.close_notify()) {
+                    self.outgoing.push([Bytes::from(close_notify)]);
+                    self.close_reason = Some(reason);
                     continue;
                 }
-                return Poll::Ready(End::Closed(reason));
+                return Poll::Ready(Exit::Closed(reason));
             }
-            if self.ending == Some(CloseReason::Abandoned) {
-                return Poll::Ready(End::Closed(CloseReason::Abandoned));
+            if self.close_reason == Some(CloseReason::ShutdownTimeout) {
+                return Poll::Ready(Exit::Closed(CloseReason::ShutdownTimeout));
             }
-            if let Some(target) = self.move_now() {
-                return Poll::Ready(End::Moves(target));
+            if let Some(target) = self.move_target() {
+                return Poll::Ready(Exit::Moved(target));
             }
             let received = match self.poll_requests(cx) {
                 Ok(received) => received,
                 Err(
-                    reason @ (CloseReason::Garbage(_) | CloseReason::Refused(_) | CloseReason::NotLetIn(_)),
+                    reason @ (CloseReason::InvalidFrame(_)
+                    | CloseReason::Rejected(_)
+                    | CloseReason::CertificateRejected(_)),
                 ) => {
                     // Earlier requests still get their responses.
-                    self.ending = Some(reason);
+                    self.close_reason = Some(reason);
                     true
                 }
-                Err(reason) => return Poll::Ready(End::Closed(reason)),
+                Err(reason) => return Poll::Ready(Exit::Closed(reason)),
             };
-            if (sent || received) && self.turn_is_due() {
+            if (sent || received) && self.should_yield() {
                 break;
             }
             if !received {
-                self.note_waiting();
+                self.update_stall_state();
                 return Poll::Pending;
             }
         }
-        self.bytes_since_turn = 0;
-        if self.turn.insert(Timer::after(Duration::ZERO)).poll_unpin(cx).is_ready() {
+        self.bytes_since_yield = 0;
+        if self.yield_timer.insert(Timer::after(Duration::ZERO)).poll_unpin(cx).is_ready() {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
     }
 
     /// Records whether progress depends on the client, for stall detection.
-    fn note_waiting(&mut self) {
-        let is_inside = self.reader.is_inside_frame()
-            || self.tls.as_ref().is_some_and(|tls| tls.is_handshaking() || tls.kept_bytes() > 0);
-        let is_held_back = is_inside && (self.awaited_budget.is_some() || self.must_not_read());
-        if std::mem::replace(&mut self.was_held_back, is_held_back) && !is_held_back {
+    fn update_stall_state(&mut self) {
+        let is_mid_request = self.reader.is_inside_frame()
+            || self.tls.as_ref().is_some_and(|tls| tls.is_handshaking() || tls.buffered_bytes() > 0);
+        let is_suspended = is_mid_request && (self.pending_permit.is_some() || self.is_read_suspended());
+        if std::mem::replace(&mut self.was_suspended, is_suspended) && !is_suspended {
             // The stall timeout restarts when reading resumes.
-            self.connection.progress_ms.set(self.net.now_ms());
+            self.connection.last_progress_ms.set(self.net.now_ms());
         }
-        let owed = self.unsent_bytes() > 0 || !self.zero_copy.is_idle();
-        self.connection.is_waiting_for_client.set(owed || (is_inside && !is_held_back));
+        let has_unsent = self.unsent_bytes() > 0 || !self.zero_copy.is_idle();
+        self.connection.is_waiting_for_client.set(has_unsent || (is_mid_request && !is_suspended));
     }
 
     /// Whether the shard has other work in flight, such as other connections' requests or disk operations.
-    fn others_wait(&self) -> bool {
+    fn has_other_work(&self) -> bool {
         self.net.pulse.in_flight() > self.requests.len() as u64
     }
 
-    fn turn_is_due(&self) -> bool {
-        self.bytes_since_turn >= TURN_BYTES && self.others_wait()
+    fn should_yield(&self) -> bool {
+        self.bytes_since_yield >= YIELD_BYTES && self.has_other_work()
     }
 
     /// Releases the buffers of completed zero-copy sends.
     fn reap_zero_copy(&mut self) {
         if !self.zero_copy.is_idle() && self.zero_copy.reap(&self.stream, &self.net.zero_copy_counters) {
-            self.note_sent();
+            self.on_sent();
         }
     }
 
-    fn note_sent(&mut self) {
+    fn on_sent(&mut self) {
         self.outgoing_charge.shrink_to(self.unsent_bytes() + self.zero_copy.pending_bytes());
-        self.connection.progress_ms.set(self.net.now_ms());
+        self.connection.last_progress_ms.set(self.net.now_ms());
     }
 
     /// Returns the shard to move to, if a move is pending and the connection is quiescent.
-    fn move_now(&mut self) -> Option<ShardId> {
-        let judgement = self.connection.affinity.borrow_mut().judge(self.net.shard, || self.net.now_ms());
-        match judgement {
-            Judgement::Open => {}
-            Judgement::Stay => self.moving_to = None,
-            Judgement::Move(shard) => self.moving_to = Some(shard).filter(|_| self.net.limits.moves),
+    fn move_target(&mut self) -> Option<ShardId> {
+        let decision = self.connection.affinity.borrow_mut().evaluate(self.net.shard, || self.net.now_ms());
+        match decision {
+            AffinityDecision::Undecided => {}
+            AffinityDecision::Stay => self.moving_to = None,
+            AffinityDecision::Move(shard) => {
+                self.moving_to = Some(shard).filter(|_| self.net.limits.moves_enabled)
+            }
         }
-        let is_quiet = self.requests.is_empty()
+        let is_quiescent = self.requests.is_empty()
             && self.unsent_bytes() == 0
             && !self.tls.as_ref().is_some_and(|tls| tls.is_handshaking())
             && self.zero_copy.is_idle()
-            && self.awaited_budget.is_none()
-            && self.ending.is_none();
-        self.moving_to.filter(|_| is_quiet)
+            && self.pending_permit.is_none()
+            && self.close_reason.is_none();
+        self.moving_to.filter(|_| is_quiescent)
     }
 
     /// Whether reading is suspended so that a pipelining client becomes quiescent for a move. Applies only
     /// while all requests in flight are Produce requests, because others may wait for a long time.
-    fn makes_room_to_move(&self) -> bool {
+    fn is_draining_for_move(&self) -> bool {
         self.moving_to.is_some()
             && !self.requests.is_empty()
             && self.requests.iter().all(|request| request.api_key == ApiKey::Produce as i16)
     }
 
     fn take_close_request(&mut self) {
-        let asked = self.connection.close.take();
-        match asked {
-            Some(CloseReason::Stopping) => self.ending = self.ending.take().or(Some(CloseReason::Stopping)),
+        let requested = self.connection.close_request.take();
+        match requested {
+            Some(CloseReason::Stopping) => {
+                self.close_reason = self.close_reason.take().or(Some(CloseReason::Stopping))
+            }
             Some(reason) => {
                 // Discard all pending requests and responses.
                 self.requests.clear();
-                self.note_requests();
-                self.outgoing = Outgoing::default();
-                self.unsealed = Outgoing::default();
-                self.ending = Some(reason);
+                self.update_in_flight();
+                self.outgoing = SendQueue::default();
+                self.plaintext = SendQueue::default();
+                self.close_reason = Some(reason);
             }
             None => {}
         }
     }
 
     /// Updates the count and the memory charge of the requests in flight.
-    fn note_requests(&mut self) {
+    fn update_in_flight(&mut self) {
         let requests = self.requests.len();
         self.connection.in_flight.set(requests);
-        self.requests_charge.set(requests * REQUEST_BYTES);
+        self.requests_charge.set(requests * REQUEST_OVERHEAD_BYTES);
     }
 
     /// Whether reading is suspended. The task is woken when any of these conditions ends.
-    fn must_not_read(&self) -> bool {
+    fn is_read_suspended(&self) -> bool {
         let limits = &self.net.limits;
-        self.ending.is_some()
+        self.close_reason.is_some()
             || self.connection.is_paused()
-            || self.makes_room_to_move()
-            || self.requests.len() >= if self.connection.is_let_in.get() { limits.in_flight_max } else { 1 }
-            || self.unsent_bytes() + self.done_bytes > limits.queued_response_bytes
-            || (self.net.services.congestion)(&mut Context::from_waker(&self.connection.task))
+            || self.is_draining_for_move()
+            || self.requests.len()
+                >= if self.connection.is_authenticated.get() { limits.in_flight_max } else { 1 }
+            || self.unsent_bytes() + self.completed_bytes > limits.queued_response_bytes
+            || (self.net.services.congestion)(&mut Context::from_waker(&self.connection.waker))
     }
 }
 

@@ -34,43 +34,45 @@ const CHARGE_STEP_BYTES: usize = 256 * 1024;
 /// The inclusive range of valid frame lengths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameLengths {
-    pub least: usize,
-    pub most: usize,
+    pub min: usize,
+    pub max: usize,
 }
 
 /// The reason why a frame cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Garbage {
+pub enum FramingError {
     /// The length is negative, too small for a request, or above `socket.request.max.bytes`.
-    Length {
+    InvalidLength {
         /// The four bytes as received.
         bytes: [u8; 4],
         /// The largest length that is accepted.
         max: usize,
     },
     /// There is no memory for a frame of this size.
-    NoMemory {
+    OutOfMemory {
         /// The announced length.
         length: usize,
     },
 }
 
-impl fmt::Display for Garbage {
+impl fmt::Display for FramingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Garbage::Length {
+            FramingError::InvalidLength {
                 bytes: [b'G', b'E', b'T', b' '] | [b'P', b'O', b'S', b'T'] | [b'H', b'E', b'A', b'D'],
                 ..
             } => f.write_str("received HTTP on a Kafka listener"),
-            Garbage::Length { bytes: [0x16, 0x03, _, _], .. } => {
+            FramingError::InvalidLength { bytes: [0x16, 0x03, _, _], .. } => {
                 f.write_str("received a TLS handshake on a plaintext listener")
             }
-            Garbage::Length { bytes, max } => write!(
+            FramingError::InvalidLength { bytes, max } => write!(
                 f,
                 "invalid request size {}: must be between {FRAME_BYTES_MIN} and {max} bytes (socket.request.max.bytes)",
                 i32::from_be_bytes(*bytes)
             ),
-            Garbage::NoMemory { length } => write!(f, "not enough memory for a request of {length} bytes"),
+            FramingError::OutOfMemory { length } => {
+                write!(f, "not enough memory for a request of {length} bytes")
+            }
         }
     }
 }
@@ -116,8 +118,8 @@ impl<'a> Input<'a> {
     }
 
     /// Takes the first frame without copying, if it may borrow the buffer.
-    fn take_staying(&mut self, length: usize) -> Option<Bytes> {
-        let buffer = self.buffer.filter(|_| stays(self.bytes, length))?;
+    fn take_borrowed(&mut self, length: usize) -> Option<Bytes> {
+        let buffer = self.buffer.filter(|_| is_borrowable(self.bytes, length))?;
         let frame = &self.take(LENGTH_BYTES + length)[LENGTH_BYTES..];
         Some(self.lent.get_or_insert_with(|| buffer.lend()).slice_ref(frame))
     }
@@ -125,13 +127,13 @@ impl<'a> Input<'a> {
 
 /// Whether the first frame in `bytes` is complete, and is a request that releases its frame after the first
 /// poll.
-fn stays(bytes: &[u8], length: usize) -> bool {
+fn is_borrowable(bytes: &[u8], length: usize) -> bool {
     const PRODUCE: [u8; 2] = (ApiKey::Produce as i16).to_be_bytes();
     bytes.len() >= LENGTH_BYTES + length && bytes[LENGTH_BYTES..].starts_with(&PRODUCE)
 }
 
 /// A partially received frame.
-struct Partial {
+struct PartialFrame {
     buffer: Vec<u8>,
     length: usize,
     charged: usize,
@@ -143,9 +145,9 @@ struct Partial {
 pub struct FrameReader {
     /// Unparsed input, or an incomplete length prefix.
     carry: Vec<u8>,
-    partial: Option<Box<Partial>>,
+    partial: Option<Box<PartialFrame>>,
     /// Complete frames with their length prefixes, in one allocation.
-    whole: Bytes,
+    complete: Bytes,
     granted: Option<Permit>,
     copied_bytes: u64,
 }
@@ -165,7 +167,7 @@ impl FrameReader {
 
     /// Whether a complete frame is buffered.
     pub fn has_frame(&self) -> bool {
-        !self.whole.is_empty()
+        !self.complete.is_empty()
     }
 
     /// Takes the saved input, which must precede any new input.
@@ -174,7 +176,7 @@ impl FrameReader {
     }
 
     /// Saves the rest of `input` for later.
-    pub fn keep(&mut self, input: &mut Input<'_>) {
+    pub fn save_carry(&mut self, input: &mut Input<'_>) {
         assert!(self.carry.is_empty(), "kept input is taken before more is kept");
         self.carry = input.take(input.bytes.len()).to_vec();
         self.copied_bytes += self.carry.len() as u64;
@@ -192,11 +194,11 @@ impl FrameReader {
 
     /// Returns the partial frame's buffer for a direct receive, and the number of already charged bytes that
     /// may be received. `None` if there is no partial frame or its charge is used up.
-    pub fn direct(&mut self) -> Option<(&mut Vec<u8>, usize)> {
+    pub fn partial_buffer(&mut self) -> Option<(&mut Vec<u8>, usize)> {
         let partial = self.partial.as_deref_mut()?;
         assert!(self.carry.is_empty(), "kept input comes first");
-        let allowed = partial.charged - partial.buffer.len();
-        (allowed > 0).then_some((&mut partial.buffer, allowed))
+        let available = partial.charged - partial.buffer.len();
+        (available > 0).then_some((&mut partial.buffer, available))
     }
 
     /// Parses the next frame, consuming bytes from `input`.
@@ -205,28 +207,28 @@ impl FrameReader {
         input: &mut Input<'_>,
         lengths: FrameLengths,
         budget: &Budget,
-    ) -> Result<Step, Garbage> {
+    ) -> Result<Step, FramingError> {
         if self.partial.is_some() {
             return Ok(self.continue_partial(input, budget));
         }
-        if let Some(frame) = self.next_whole() {
+        if let Some(frame) = self.next_complete() {
             return Ok(Step::Frame(frame));
         }
-        let Some((head, rest)) = input.bytes.split_first_chunk::<LENGTH_BYTES>() else {
-            self.keep(input);
+        let Some((prefix, rest)) = input.bytes.split_first_chunk::<LENGTH_BYTES>() else {
+            self.save_carry(input);
             return Ok(Step::NeedInput);
         };
-        let length =
-            sound_length(*head, lengths).ok_or(Garbage::Length { bytes: *head, max: lengths.most })?;
-        if let Some(frame) = input.take_staying(length) {
+        let length = valid_length(*prefix, lengths)
+            .ok_or(FramingError::InvalidLength { bytes: *prefix, max: lengths.max })?;
+        if let Some(frame) = input.take_borrowed(length) {
             return Ok(Step::Frame(frame));
         }
-        let whole = whole_frames(input, lengths);
-        let first_charge = match whole.bytes {
+        let complete = complete_frames(input, lengths);
+        let first_charge = match complete.bytes {
             0 => length.min(CHARGE_STEP_BYTES.max(rest.len())),
             bytes => bytes,
         };
-        let charge = first_charge + whole.frames.max(1) * FRAME_OVERHEAD_BYTES;
+        let charge = first_charge + complete.frames.max(1) * FRAME_OVERHEAD_BYTES;
         let permit = match self.granted.take().or_else(|| budget.try_acquire(charge)) {
             Some(permit) => permit,
             None => {
@@ -234,23 +236,23 @@ impl FrameReader {
                 return Ok(Step::NeedBudget(Box::pin(async move { budget.acquire(charge).await })));
             }
         };
-        if whole.frames > 0 {
-            self.copied_bytes += whole.bytes as u64;
-            self.whole = charged(input.take(whole.bytes).to_vec(), permit);
-            return Ok(Step::Frame(self.next_whole().expect("there is one")));
+        if complete.frames > 0 {
+            self.copied_bytes += complete.bytes as u64;
+            self.complete = charged(input.take(complete.bytes).to_vec(), permit);
+            return Ok(Step::Frame(self.next_complete().expect("there is one")));
         }
         let mut buffer = Vec::new();
-        buffer.try_reserve_exact(length).map_err(|_| Garbage::NoMemory { length })?;
+        buffer.try_reserve_exact(length).map_err(|_| FramingError::OutOfMemory { length })?;
         buffer.extend_from_slice(rest);
         self.copied_bytes += rest.len() as u64;
         *input = Input::default();
-        self.partial = Some(Box::new(Partial { buffer, length, charged: first_charge, permit }));
+        self.partial = Some(Box::new(PartialFrame { buffer, length, charged: first_charge, permit }));
         Ok(Step::NeedInput)
     }
 
-    fn next_whole(&mut self) -> Option<Bytes> {
-        let head = *self.whole.first_chunk::<LENGTH_BYTES>()?;
-        let frame = self.whole.split_to(LENGTH_BYTES + i32::from_be_bytes(head) as usize);
+    fn next_complete(&mut self) -> Option<Bytes> {
+        let prefix = *self.complete.first_chunk::<LENGTH_BYTES>()?;
+        let frame = self.complete.split_to(LENGTH_BYTES + i32::from_be_bytes(prefix) as usize);
         Some(frame.slice(LENGTH_BYTES..))
     }
 
@@ -260,8 +262,8 @@ impl FrameReader {
             partial.permit.merge(permit);
             partial.charged = next_charge(partial);
         }
-        let wanted = partial.length - partial.buffer.len();
-        let taken = input.bytes.len().min(wanted).min(partial.charged - partial.buffer.len());
+        let missing = partial.length - partial.buffer.len();
+        let taken = input.bytes.len().min(missing).min(partial.charged - partial.buffer.len());
         partial.buffer.extend_from_slice(input.take(taken));
         self.copied_bytes += taken as u64;
         if partial.buffer.len() == partial.length {
@@ -288,35 +290,35 @@ impl FrameReader {
 
 /// A run of complete frames.
 #[derive(Default)]
-struct WholeFrames {
+struct CompleteFrames {
     frames: usize,
     /// Includes the length prefixes.
     bytes: usize,
 }
 
 /// Measures the valid, complete frames at the start of `input`, up to the first that can borrow the buffer.
-fn whole_frames(input: &Input<'_>, lengths: FrameLengths) -> WholeFrames {
-    let mut whole = WholeFrames::default();
-    while let at = &input.bytes[whole.bytes..]
-        && let Some((head, rest)) = at.split_first_chunk::<LENGTH_BYTES>()
-        && let Some(length) = sound_length(*head, lengths)
+fn complete_frames(input: &Input<'_>, lengths: FrameLengths) -> CompleteFrames {
+    let mut complete = CompleteFrames::default();
+    while let remaining = &input.bytes[complete.bytes..]
+        && let Some((prefix, rest)) = remaining.split_first_chunk::<LENGTH_BYTES>()
+        && let Some(length) = valid_length(*prefix, lengths)
         && length <= rest.len()
-        && !(input.buffer.is_some() && stays(at, length))
+        && !(input.buffer.is_some() && is_borrowable(remaining, length))
     {
-        whole.frames += 1;
-        whole.bytes += LENGTH_BYTES + length;
+        complete.frames += 1;
+        complete.bytes += LENGTH_BYTES + length;
     }
-    whole
+    complete
 }
 
 /// Decodes a length prefix. Returns `None` if it is out of range.
-fn sound_length(head: [u8; LENGTH_BYTES], lengths: FrameLengths) -> Option<usize> {
-    let length = usize::try_from(i32::from_be_bytes(head)).ok()?;
-    (lengths.least..=lengths.most).contains(&length).then_some(length)
+fn valid_length(prefix: [u8; LENGTH_BYTES], lengths: FrameLengths) -> Option<usize> {
+    let length = usize::try_from(i32::from_be_bytes(prefix)).ok()?;
+    (lengths.min..=lengths.max).contains(&length).then_some(length)
 }
 
 /// The charge doubles, so that even the largest frame needs few steps.
-fn next_charge(partial: &Partial) -> usize {
+fn next_charge(partial: &PartialFrame) -> usize {
     partial.length.min(partial.charged * 2)
 }
 
@@ -326,17 +328,17 @@ mod tests {
     use crate::net::shared_buffers::{RECEIVE_BUFFER_BYTES, SharedBuffers};
     use futures::FutureExt;
 
-    const UP_TO_1_MIB: FrameLengths = FrameLengths { least: FRAME_BYTES_MIN, most: 1 << 20 };
+    const UP_TO_1_MIB: FrameLengths = FrameLengths { min: FRAME_BYTES_MIN, max: 1 << 20 };
 
     fn frame(body: &[u8]) -> Vec<u8> {
         [&(body.len() as i32).to_be_bytes(), body].concat()
     }
 
     /// Feeds `wire` in chunks of `chunk_bytes`, and collects the frames.
-    fn split(wire: &[u8], piece: usize, budget: &Budget) -> Result<Vec<Bytes>, Garbage> {
+    fn split(wire: &[u8], chunk_bytes: usize, budget: &Budget) -> Result<Vec<Bytes>, FramingError> {
         let mut reader = FrameReader::default();
         let mut frames = Vec::new();
-        for chunk in wire.chunks(piece) {
+        for chunk in wire.chunks(chunk_bytes) {
             let mut input = reader.take_carry();
             input.extend_from_slice(chunk);
             let mut input = Input::new(&input);
@@ -353,19 +355,19 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_out_whole_however_the_input_is_cut() {
+    fn frames_are_reassembled_from_any_chunking() {
         let bodies: Vec<Vec<u8>> =
             [8, 9, 100, 4096, 600_000, 8].iter().map(|n| (0..*n).map(|b| b as u8).collect()).collect();
         let wire: Vec<u8> = bodies.iter().flat_map(|body| frame(body)).collect();
-        for piece in [1, 3, 7, 1000, 65_536, wire.len()] {
+        for chunk_bytes in [1, 3, 7, 1000, 65_536, wire.len()] {
             let budget = Budget::new(1 << 30);
-            assert_eq!(split(&wire, piece, &budget).expect("valid"), bodies, "pieces of {piece}");
+            assert_eq!(split(&wire, chunk_bytes, &budget).expect("valid"), bodies, "pieces of {chunk_bytes}");
             assert_eq!(budget.used_bytes(), 0, "all slices are dropped");
         }
     }
 
     #[test]
-    fn frames_that_come_together_are_charged_together_and_what_follows_does_not_delay_them() {
+    fn frames_that_arrive_together_share_a_charge_and_precede_a_later_error() {
         let budget = Budget::new(1 << 30);
         let mut reader = FrameReader::default();
         let wire = [frame(&[1; 8]), frame(&[2; 20]), frame(&[3; 4])].concat();
@@ -373,7 +375,7 @@ mod tests {
         let mut step = || reader.step(&mut input, UP_TO_1_MIB, &budget);
         let (Ok(Step::Frame(first)), Ok(Step::Frame(second))) = (step(), step()) else { panic!("whole") };
         assert_eq!((&first[..], &second[..]), (&[1; 8][..], &[2; 20][..]));
-        assert!(matches!(step(), Err(Garbage::Length { bytes: [0, 0, 0, 4], .. })));
+        assert!(matches!(step(), Err(FramingError::InvalidLength { bytes: [0, 0, 0, 4], .. })));
         let both = (2 * LENGTH_BYTES + 8 + 20 + 2 * FRAME_OVERHEAD_BYTES) as u64;
         assert_eq!(budget.used_bytes(), both);
         drop(first);
@@ -383,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn produce_requests_stay_where_they_were_received_and_others_do_not() {
+    fn only_produce_requests_borrow_the_receive_buffer() {
         let budget = Budget::new(1 << 30);
         let bodies = [[0; 8], [0; 8], [1; 8], [2; 8], [0; 8]];
         let mut wire: Vec<u8> = bodies.iter().flat_map(|body| frame(body)).collect();
@@ -400,8 +402,8 @@ mod tests {
             })
             .collect();
         assert_eq!(frames, bodies.map(|body| body.to_vec()));
-        let stays = |frame: &Bytes| buffer.as_ref().as_ptr_range().contains(&frame.as_ptr());
-        assert_eq!(frames.iter().map(stays).collect::<Vec<_>>(), [true, true, false, false, true]);
+        let is_borrowed = |frame: &Bytes| buffer.as_ref().as_ptr_range().contains(&frame.as_ptr());
+        assert_eq!(frames.iter().map(is_borrowed).collect::<Vec<_>>(), [true, true, false, false, true]);
         assert_eq!(budget.used_bytes() as usize, 2 * (LENGTH_BYTES + 8 + FRAME_OVERHEAD_BYTES));
         // The last frame is incomplete.
         assert!(matches!(reader.step(&mut input, UP_TO_1_MIB, &budget), Ok(Step::NeedInput)));
@@ -412,15 +414,18 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_no_request_can_have_are_garbage() {
+    fn out_of_range_lengths_are_rejected() {
         let budget = Budget::new(1 << 30);
-        for head in
+        for prefix in
             [[0xff; 4], [0x7f, 0xff, 0xff, 0xff], [0, 0, 0, 7], [0, 0x10, 0, 1], *b"GET ", [0x16, 3, 1, 2]]
         {
-            assert_eq!(split(&head, 4, &budget), Err(Garbage::Length { bytes: head, max: 1 << 20 }));
+            assert_eq!(
+                split(&prefix, 4, &budget),
+                Err(FramingError::InvalidLength { bytes: prefix, max: 1 << 20 })
+            );
         }
         assert_eq!(
-            Garbage::Length { bytes: *b"GET ", max: 1 }.to_string(),
+            FramingError::InvalidLength { bytes: *b"GET ", max: 1 }.to_string(),
             "received HTTP on a Kafka listener"
         );
     }
@@ -435,9 +440,9 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_waits_for_the_budget_and_then_goes_on() {
+    fn a_frame_waits_for_the_budget_and_then_completes() {
         let budget = Budget::new(1000);
-        let others = budget.try_acquire(1000).expect("free");
+        let held = budget.try_acquire(1000).expect("free");
         let wire = frame(&[7; 100]);
         let mut input = Input::new(&wire);
         let mut reader = FrameReader::default();
@@ -446,11 +451,11 @@ mod tests {
         };
         assert!(permit.as_mut().now_or_never().is_none());
         assert_eq!(input.bytes.len(), wire.len(), "nothing is used up while it waits");
-        drop(others);
+        drop(held);
         reader.grant(permit.now_or_never().expect("free again"));
-        let Ok(Step::Frame(got)) = reader.step(&mut input, UP_TO_1_MIB, &budget) else {
+        let Ok(Step::Frame(body)) = reader.step(&mut input, UP_TO_1_MIB, &budget) else {
             panic!("must be whole")
         };
-        assert_eq!(got, &[7; 100][..]);
+        assert_eq!(body, &[7; 100][..]);
     }
 }

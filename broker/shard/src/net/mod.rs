@@ -13,8 +13,8 @@ pub mod accept;
 mod affinity;
 pub mod connection;
 mod frames;
-mod lingering;
-mod moving;
+mod linger;
+mod migration;
 pub mod per_ip;
 mod shared_buffers;
 pub mod table;
@@ -22,5 +22,5 @@ pub mod table;
 mod tests;
 
 pub use connection::{Connection, DispatchOutcome};
-pub use moving::MovedConnection;
-pub use table::{Limits, Net, Services};
+pub use migration::MovedConnection;
+pub use table::{ConnectionLimits, Net, Services};

@@ -33,12 +33,12 @@ impl PerIpLimits {
     /// Counts a connection, unless its address is at its limit.
     pub fn admit(&self, address: IpAddr) -> bool {
         let (address, mut open) = (address.to_canonical(), self.open.lock().expect("no panic while locked"));
-        let has_room =
+        let is_below_limit =
             open.get(&address).unwrap_or(&0) < self.overrides.get(&address).unwrap_or(&self.default);
-        if has_room {
+        if is_below_limit {
             *open.entry(address).or_default() += 1;
         }
-        has_room
+        is_below_limit
     }
 
     /// Releases the slot of an admitted connection that has closed.

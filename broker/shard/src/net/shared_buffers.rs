@@ -54,30 +54,30 @@ pub struct SharedBuffers {
     /// The size of each buffer.
     bytes: usize,
     /// Free and lent buffers, most recently used first.
-    kept: RefCell<Vec<SharedBuffer>>,
+    pool: RefCell<Vec<SharedBuffer>>,
 }
 
 impl SharedBuffers {
     /// Creates an empty pool. Buffers are allocated on demand.
     pub fn new(bytes: usize) -> SharedBuffers {
-        SharedBuffers { bytes, kept: RefCell::default() }
+        SharedBuffers { bytes, pool: RefCell::default() }
     }
 
     /// Takes a free buffer, or allocates one.
     pub fn take(&self) -> SharedBuffer {
-        let mut kept = self.kept.borrow_mut();
-        let free = kept.iter_mut().position(|buffer| buffer.writable().is_some());
-        free.map_or_else(|| SharedBuffer::new(self.bytes), |place| kept.remove(place))
+        let mut pool = self.pool.borrow_mut();
+        let free = pool.iter_mut().position(|buffer| buffer.writable().is_some());
+        free.map_or_else(|| SharedBuffer::new(self.bytes), |index| pool.remove(index))
     }
 
     /// Whether another buffer may be lent.
     pub fn may_lend(&self) -> bool {
-        self.kept.borrow().iter().filter(|buffer| buffer.is_lent()).count() < LENT_MAX
+        self.pool.borrow().iter().filter(|buffer| buffer.is_lent()).count() < LENT_MAX
     }
 
     /// Returns a buffer to the pool, even if it is lent.
     pub fn put_back(&self, buffer: SharedBuffer) {
-        self.kept.borrow_mut().insert(0, buffer);
+        self.pool.borrow_mut().insert(0, buffer);
     }
 }
 
@@ -90,23 +90,23 @@ mod tests {
     }
 
     #[test]
-    fn one_buffer_does_unless_it_is_lent() {
+    fn a_buffer_is_reused_unless_it_is_lent() {
         let buffers = SharedBuffers::new(RECEIVE_BUFFER_BYTES);
         let first = buffers.take();
-        let place = address(&first);
+        let first_address = address(&first);
         let lent = first.lend().slice(10..20);
         buffers.put_back(first);
         let mut second = buffers.take();
-        assert_ne!(address(&second), place, "the first buffer is lent");
+        assert_ne!(address(&second), first_address, "the first buffer is lent");
         assert!(second.writable().is_some());
         buffers.put_back(second);
         std::thread::spawn(move || drop(lent)).join().expect("joined");
         let all: Vec<_> = (0..2).map(|_| buffers.take()).collect();
-        assert!(all.iter().any(|buffer| address(buffer) == place), "it is free again");
+        assert!(all.iter().any(|buffer| address(buffer) == first_address), "it is free again");
     }
 
     #[test]
-    fn only_a_few_are_lent() {
+    fn the_number_of_lent_buffers_is_bounded() {
         let buffers = SharedBuffers::new(RECEIVE_BUFFER_BYTES);
         let mut lent = Vec::new();
         while buffers.may_lend() {
@@ -118,7 +118,7 @@ mod tests {
         let mut another = buffers.take();
         assert!(another.writable().is_some());
         buffers.put_back(another);
-        assert_eq!(buffers.kept.borrow().len(), LENT_MAX + 1);
+        assert_eq!(buffers.pool.borrow().len(), LENT_MAX + 1);
         lent.pop();
         assert!(buffers.may_lend());
     }

@@ -17,14 +17,14 @@ use broker_runtime::budget::Budget;
 use broker_runtime::metrics::{Counter, Samples};
 use broker_runtime::placement::ShardId;
 use broker_transport::net::listener::ListenerId;
-use broker_transport::net::tls::{SEAL_ALONE_BYTES, sealed_bytes};
+use broker_transport::net::tls::{UNCONTENDED_ENCRYPT_CHUNK_BYTES, max_encrypted_bytes};
 use broker_transport::net::zero_copy::ZeroCopyCounters;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use rustls::ServerConfig;
 
 use super::connection::{CloseReason, Connection, DispatchOutcome};
-use super::moving::MovedConnection;
+use super::migration::MovedConnection;
 use super::per_ip::PerIpLimits;
 use super::shared_buffers::{RECEIVE_BUFFER_BYTES, SharedBuffers};
 use crate::security::tls::ListenerTls;
@@ -35,47 +35,47 @@ const LOGGER: &str = "broker::net::table";
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to wait for connections that are force-closed at shutdown.
-const ABANDONING: Duration = Duration::from_secs(2);
+const FORCE_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The limits and settings of client connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Limits {
+pub struct ConnectionLimits {
     /// `socket.request.max.bytes`
     pub frame_bytes_max: usize,
     /// `sasl.server.max.receive.size`
     pub login_frame_bytes_max: usize,
     /// Whether each listener requires SASL authentication.
-    pub logins: Vec<bool>,
+    pub sasl_listeners: Vec<bool>,
     /// `max.connections`, across all shards.
     pub connections_max: usize,
     /// The maximum number of requests in flight per connection.
     pub in_flight_max: usize,
     /// The size of unsent responses above which a connection is not read.
     pub queued_response_bytes: usize,
-    /// `connections.max.idle.ms`
-    pub idle: Duration,
+    /// `connections.max.idle_timeout.ms`
+    pub idle_timeout: Duration,
     /// The maximum record lock duration of a share group.
-    pub share_lock: Duration,
+    pub share_lock_max: Duration,
     /// How long a client may stall within a request, or leave responses unread.
-    pub stall: Duration,
+    pub stall_timeout: Duration,
     /// Whether connections move to the shard that serves most of their traffic.
-    pub moves: bool,
+    pub moves_enabled: bool,
     /// When responses use zero-copy sends.
     pub zero_copy: ZeroCopy,
 }
 
-impl Limits {
-    pub(super) fn has_login(&self, listener: ListenerId) -> bool {
-        self.logins.get(usize::from(listener.0)).copied().unwrap_or(false)
+impl ConnectionLimits {
+    pub(super) fn requires_sasl(&self, listener: ListenerId) -> bool {
+        self.sasl_listeners.get(usize::from(listener.0)).copied().unwrap_or(false)
     }
 }
 
-impl From<&Config> for Limits {
+impl From<&Config> for ConnectionLimits {
     fn from(config: &Config) -> Self {
-        Limits {
+        ConnectionLimits {
             frame_bytes_max: config.socket_request_max_bytes as usize,
             login_frame_bytes_max: config.sasl_server_max_receive_size as usize,
-            logins: config
+            sasl_listeners: config
                 .client_listeners()
                 .unwrap_or_default()
                 .iter()
@@ -84,13 +84,13 @@ impl From<&Config> for Limits {
             connections_max: config.max_connections as usize,
             in_flight_max: config.connection_in_flight_max as usize,
             queued_response_bytes: config.connection_queued_response_bytes.0 as usize,
-            idle: Duration::from_millis(config.connections_max_idle_ms),
-            share_lock: Duration::from_millis(
+            idle_timeout: Duration::from_millis(config.connections_max_idle_ms),
+            share_lock_max: Duration::from_millis(
                 config.group_share_max_record_lock_duration_ms.max(config.group_share_record_lock_duration_ms)
                     as u64,
             ),
-            stall: Duration::from_millis(config.connection_stall_timeout_ms),
-            moves: config.connection_moves,
+            stall_timeout: Duration::from_millis(config.connection_stall_timeout_ms),
+            moves_enabled: config.connection_moves,
             zero_copy: config.socket_zero_copy,
         }
     }
@@ -106,15 +106,15 @@ pub type Congestion = dyn Fn(&mut Context<'_>) -> bool;
 pub type HandOver = dyn Fn(ShardId, MovedConnection);
 
 /// Reports a rejected client and the reason.
-pub type NoteRefusal = dyn Fn(&Connection, &str);
+pub type RejectionCallback = dyn Fn(&Connection, &str);
 
 /// The reason for closing a new connection immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum RejectReason {
     /// `max.connections` is reached.
-    TooMany,
+    MaxConnections,
     /// `max.connections.per.ip` is reached.
-    TooManyFromAddress,
+    MaxConnectionsPerIp,
     /// The remaining file descriptors are reserved for the journal, segments, links and the admin port.
     NoDescriptor,
     /// The broker is shutting down.
@@ -128,22 +128,22 @@ pub struct Services {
     /// Records the API key and latency of each request.
     pub record_request: Box<dyn Fn(i16, Duration)>,
     /// Returns the throttle time for a new connection from an address.
-    pub connection_wait_ms: Box<dyn Fn(IpAddr) -> i64>,
+    pub connection_throttle_ms: Box<dyn Fn(IpAddr) -> i64>,
     /// Called when a client's certificate is rejected.
-    pub certificate_refused: Box<NoteRefusal>,
+    pub on_certificate_rejected: Box<RejectionCallback>,
     pub hand_over: Box<HandOver>,
 }
 
 /// The state shared by all connections of a shard.
 pub struct Net {
     pub(super) shard: ShardId,
-    pub(super) limits: Limits,
+    pub(super) limits: ConnectionLimits,
     pub(super) services: Services,
     pub(super) budget: Budget,
     pub(super) pulse: Arc<Pulse>,
     pub(super) receive_buffers: SharedBuffers,
     /// Buffers for encrypted responses.
-    pub(super) seal_buffers: SharedBuffers,
+    pub(super) encrypt_buffers: SharedBuffers,
     pub(super) counters: NetCounters,
     pub(super) zero_copy_counters: ZeroCopyCounters,
     /// The number of closed connections with pending zero-copy sends.
@@ -151,26 +151,26 @@ pub struct Net {
     /// `max.connections`, which can change while clients are connected.
     connections_max: Cell<usize>,
     connections: RefCell<AHashMap<u64, Rc<Connection>>>,
-    open_in_broker: Arc<AtomicUsize>,
+    broker_connections: Arc<AtomicUsize>,
     /// Set before the first connection, if there are such limits.
     pub per_ip: std::cell::OnceCell<Arc<PerIpLimits>>,
     next_id: Cell<u64>,
     started: Instant,
     /// The current TLS configuration of each listener, which new connections use.
     tls: RefCell<Vec<Option<ListenerTls>>>,
-    drained: RefCell<Vec<Waker>>,
+    drain_waiters: RefCell<Vec<Waker>>,
     stopping: Cell<bool>,
-    abandoning: Cell<bool>,
+    force_closing: Cell<bool>,
 }
 
 /// One shard's socket counters.
 #[derive(Debug, Default)]
 pub(super) struct NetCounters {
     pub accepted: Counter,
-    pub refused: Counter,
+    pub rejected: Counter,
     pub moved_away: Counter,
     pub moved_here: Counter,
-    pub closed_for_garbage: Counter,
+    pub closed_invalid_frame: Counter,
     pub closed_idle: Counter,
     pub closed_stalled: Counter,
     pub received_bytes: Counter,
@@ -184,10 +184,10 @@ impl Net {
     /// `broker_connections` counts the open connections of all shards.
     pub fn new(
         shard: ShardId,
-        limits: Limits,
+        limits: ConnectionLimits,
         budget: Budget,
         pulse: Arc<Pulse>,
-        open_in_broker: Arc<AtomicUsize>,
+        broker_connections: Arc<AtomicUsize>,
         services: Services,
     ) -> Rc<Net> {
         Rc::new(Net {
@@ -198,19 +198,19 @@ impl Net {
             budget,
             pulse,
             receive_buffers: SharedBuffers::new(RECEIVE_BUFFER_BYTES),
-            seal_buffers: SharedBuffers::new(sealed_bytes(SEAL_ALONE_BYTES)),
+            encrypt_buffers: SharedBuffers::new(max_encrypted_bytes(UNCONTENDED_ENCRYPT_CHUNK_BYTES)),
             counters: NetCounters::default(),
             zero_copy_counters: ZeroCopyCounters::default(),
             lingering: Cell::new(0),
             connections: RefCell::default(),
-            open_in_broker,
+            broker_connections,
             per_ip: Default::default(),
             next_id: Cell::new(0),
             started: Instant::now(),
             tls: RefCell::default(),
-            drained: RefCell::default(),
+            drain_waiters: RefCell::default(),
             stopping: Cell::new(false),
-            abandoning: Cell::new(false),
+            force_closing: Cell::new(false),
         })
     }
 
@@ -230,8 +230,8 @@ impl Net {
     }
 
     /// The earliest expiry of the listeners' certificates, in seconds since the epoch.
-    pub fn certificate_ends_s(&self) -> Option<i64> {
-        self.tls.borrow().iter().flatten().map(|tls| tls.ends_s).min()
+    pub fn certificate_expiry_s(&self) -> Option<i64> {
+        self.tls.borrow().iter().flatten().map(|tls| tls.expires_at_s).min()
     }
 
     /// Updates `max.connections`. Existing connections stay open.
@@ -249,16 +249,16 @@ impl Net {
     }
 
     /// Registers a new connection, unless a limit is reached or the broker is stopping.
-    pub(super) fn admit(&self, connection: &Rc<Connection>) -> Result<(), Refusal> {
+    pub(super) fn admit(&self, connection: &Rc<Connection>) -> Result<(), RejectReason> {
         if self.stopping.get() {
-            return Err(Refusal::Stopping);
+            return Err(RejectReason::Stopping);
         }
         if self.per_ip.get().is_some_and(|limits| !limits.admit(connection.peer.ip())) {
-            return Err(Refusal::TooManyFromAddress);
+            return Err(RejectReason::MaxConnectionsPerIp);
         }
-        if self.open_in_broker.fetch_add(1, Ordering::Relaxed) >= self.connections_max.get() {
+        if self.broker_connections.fetch_add(1, Ordering::Relaxed) >= self.connections_max.get() {
             self.release(connection);
-            return Err(Refusal::TooMany);
+            return Err(RejectReason::MaxConnections);
         }
         self.counters.accepted.increment();
         self.connections.borrow_mut().insert(connection.id, connection.clone());
@@ -267,22 +267,22 @@ impl Net {
 
     /// Counts and logs a rejected connection. The line omits the port, so that the logger can collapse
     /// repeats.
-    pub(super) fn note_refusal(&self, peer: SocketAddr, why: Refusal) {
-        self.counters.refused.increment();
-        if why == Refusal::Stopping {
+    pub(super) fn record_rejection(&self, peer: SocketAddr, reason: RejectReason) {
+        self.counters.rejected.increment();
+        if reason == RejectReason::Stopping {
             return;
         }
-        let why = match why {
-            Refusal::TooMany => "max.connections reached",
-            Refusal::TooManyFromAddress => "max.connections.per.ip reached",
+        let reason = match reason {
+            RejectReason::MaxConnections => "max.connections reached",
+            RejectReason::MaxConnectionsPerIp => "max.connections.per.ip reached",
             _ => "the remaining file descriptors are reserved for data files; raise LimitNOFILE",
         };
-        broker_log::warn!(host = %peer.ip(), why, "rejecting new connections");
+        broker_log::warn!(host = %peer.ip(), why = reason, "rejecting new connections");
     }
 
     /// Registers a connection moved from another shard, which already counts toward the limits. Returns
     /// `false` if the broker is stopping and the connection must be closed.
-    pub(super) fn take_over(&self, connection: &Rc<Connection>) -> bool {
+    pub(super) fn admit_moved(&self, connection: &Rc<Connection>) -> bool {
         if self.stopping.get() {
             self.release(connection);
             return false;
@@ -300,13 +300,13 @@ impl Net {
         (self.services.hand_over)(target, moved);
     }
 
-    pub(super) fn forget(&self, connection: &Connection) {
+    pub(super) fn unregister(&self, connection: &Connection) {
         self.release(connection);
         self.remove(connection);
     }
 
     fn release(&self, connection: &Connection) {
-        self.open_in_broker.fetch_sub(1, Ordering::Relaxed);
+        self.broker_connections.fetch_sub(1, Ordering::Relaxed);
         if let Some(limits) = self.per_ip.get() {
             limits.release(connection.peer.ip());
         }
@@ -314,12 +314,12 @@ impl Net {
 
     fn remove(&self, connection: &Connection) {
         self.connections.borrow_mut().remove(&connection.id);
-        self.tell_if_drained();
+        self.notify_if_drained();
     }
 
-    pub(super) fn tell_if_drained(&self) {
+    pub(super) fn notify_if_drained(&self) {
         if self.is_drained() {
-            self.drained.take().into_iter().for_each(Waker::wake);
+            self.drain_waiters.take().into_iter().for_each(Waker::wake);
         }
     }
 
@@ -328,12 +328,12 @@ impl Net {
     }
 
     /// Whether the shutdown timeout has expired.
-    pub(super) fn is_abandoning(&self) -> bool {
-        self.abandoning.get()
+    pub(super) fn is_force_closing(&self) -> bool {
+        self.force_closing.get()
     }
 
     /// The number of open connections on this shard.
-    pub fn open(&self) -> usize {
+    pub fn connection_count(&self) -> usize {
         self.connections.borrow().len()
     }
 
@@ -346,15 +346,19 @@ impl Net {
     }
 
     pub(super) fn sweep_once(&self, now_ms: u64) {
-        let (idle_ms, stall_ms) = (self.limits.idle.as_millis() as u64, self.limits.stall.as_millis() as u64);
+        let (idle_ms, stall_ms) =
+            (self.limits.idle_timeout.as_millis() as u64, self.limits.stall_timeout.as_millis() as u64);
         for connection in self.connections.borrow().values() {
-            let quiet_ms = now_ms.saturating_sub(connection.progress_ms.get());
+            let inactive_ms = now_ms.saturating_sub(connection.last_progress_ms.get());
             // A share consumer may be idle for as long as its records are locked.
-            let lock_ms =
-                if connection.has_share_session() { self.limits.share_lock.as_millis() as u64 } else { 0 };
-            if connection.is_waiting_for_client.get() && quiet_ms > stall_ms {
+            let lock_ms = if connection.has_share_session() {
+                self.limits.share_lock_max.as_millis() as u64
+            } else {
+                0
+            };
+            if connection.is_waiting_for_client.get() && inactive_ms > stall_ms {
                 connection.request_close(CloseReason::Stalled);
-            } else if connection.in_flight.get() == 0 && quiet_ms > idle_ms.saturating_add(lock_ms) {
+            } else if connection.in_flight.get() == 0 && inactive_ms > idle_ms.saturating_add(lock_ms) {
                 connection.request_close(CloseReason::Idle);
             }
         }
@@ -368,24 +372,24 @@ impl Net {
             self.connections.borrow().values().for_each(|connection| connection.request_close(reason()));
         };
         close_all(|| CloseReason::Stopping);
-        if broker_runtime::timeout(limit, self.empty()).await.is_none() {
+        if broker_runtime::timeout(limit, self.wait_until_drained()).await.is_none() {
             broker_log::warn!(
-                connections = self.open(),
+                connections = self.connection_count(),
                 "shutdown timeout expired; abandoning requests in progress"
             );
-            self.abandoning.set(true);
-            close_all(|| CloseReason::Abandoned);
+            self.force_closing.set(true);
+            close_all(|| CloseReason::ShutdownTimeout);
             // Buffers that the kernel still holds after this are leaked.
-            broker_runtime::timeout(ABANDONING, self.empty()).await;
+            broker_runtime::timeout(FORCE_CLOSE_TIMEOUT, self.wait_until_drained()).await;
         }
     }
 
-    async fn empty(&self) {
+    async fn wait_until_drained(&self) {
         std::future::poll_fn(|cx| {
             if self.is_drained() {
                 return std::task::Poll::Ready(());
             }
-            self.drained.borrow_mut().push(cx.waker().clone());
+            self.drain_waiters.borrow_mut().push(cx.waker().clone());
             std::task::Poll::Pending
         })
         .await;
@@ -398,15 +402,15 @@ impl Net {
             "kafka_server_socket_server_metrics_connection_count",
             "Open client connections.",
             &labels,
-            self.open() as f64,
+            self.connection_count() as f64,
         );
-        if let Some(ends_s) = self.certificate_ends_s() {
+        if let Some(expiry_s) = self.certificate_expiry_s() {
             let now_s = broker_runtime::clock::wall_clock_ms().0 / 1000;
             samples.gauge(
                 "broker_certificate_expiry_seconds",
                 "Seconds until the first listener certificate expires.",
                 &labels,
-                (ends_s - now_s) as f64,
+                (expiry_s - now_s) as f64,
             );
         }
         let counters = [
@@ -414,12 +418,12 @@ impl Net {
             (
                 "connection_refused",
                 "Connections rejected because of max.connections, the open file limit or shutdown.",
-                &self.counters.refused,
+                &self.counters.rejected,
             ),
             (
                 "connection_garbage",
                 "Connections closed because of invalid input.",
-                &self.counters.closed_for_garbage,
+                &self.counters.closed_invalid_frame,
             ),
             ("expired_connections_killed", "Connections closed for being idle.", &self.counters.closed_idle),
             (
@@ -450,7 +454,7 @@ impl Net {
             (
                 "zero_copy_switched_off",
                 "Connections that stopped using zero-copy because the kernel copied the data.",
-                &self.zero_copy_counters.switched_off,
+                &self.zero_copy_counters.disabled,
             ),
             ("receive_calls", "Receive system calls.", &self.counters.receives),
             ("copied_byte", "Request bytes copied after they were received.", &self.counters.copied_bytes),
@@ -469,5 +473,5 @@ impl Net {
 
 /// Returns a `record_request` callback that updates `metrics`.
 pub fn recorder(metrics: Rc<impl AsRef<RequestMetrics> + 'static>) -> Box<dyn Fn(i16, Duration)> {
-    Box::new(move |key, took| (*metrics).as_ref().record(key, took))
+    Box::new(move |key, elapsed| (*metrics).as_ref().record(key, elapsed))
 }

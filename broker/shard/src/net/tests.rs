@@ -17,7 +17,7 @@ use broker_config::{Config, HostPort};
 use broker_runtime::budget::Budget;
 use broker_runtime::mesh::{HasMesh, Mesh, mesh};
 use broker_runtime::placement::ShardId;
-use broker_runtime::{ExecutorThread, Guard, Pulse, spawn_executor};
+use broker_runtime::{ExecutorThread, LivenessGuard, Pulse, spawn_executor};
 use broker_transport::net::listener::{ListenerId, bind};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -25,9 +25,9 @@ use futures::future::LocalBoxFuture;
 use tokio::sync::{oneshot, watch};
 
 use super::accept::listen;
-use super::connection::REQUEST_BYTES;
+use super::connection::REQUEST_OVERHEAD_BYTES;
 use super::table::SWEEP_INTERVAL;
-use super::{Connection, DispatchOutcome, Limits, MovedConnection, Net, Services};
+use super::{Connection, ConnectionLimits, DispatchOutcome, MovedConnection, Net, Services};
 
 /// Echoes the request.
 const ECHO: i16 = 8;
@@ -36,7 +36,7 @@ const HELD: i16 = 1;
 /// Echoes immediately and releases all held requests.
 const RELEASE: i16 = 2;
 /// Gets no response.
-const SILENT: i16 = 3;
+const NO_RESPONSE: i16 = 3;
 /// Closes the connection.
 const CLOSE: i16 = 4;
 /// Responds with 16 MiB in many small segments.
@@ -49,16 +49,16 @@ const COARSE_SEGMENTS: usize = 16;
 const COARSE_SEGMENT_BYTES: usize = 1 << 20;
 /// Counts as a call to the shard in the body's first byte. In the response, that byte is the connection's
 /// current shard.
-const NEEDS: i16 = 7;
+const SHARD_CALL: i16 = 7;
 /// Like `SHARD_CALL`, but responds after a yield. It has the key of Produce, which the connection expects to
 /// complete soon.
-const NEEDS_LATER: i16 = 0;
+const DEFERRED_SHARD_CALL: i16 = 0;
 /// Echoes and closes.
-const LAST: i16 = 9;
+const ECHO_AND_CLOSE: i16 = 9;
 /// The shard count of multi-shard servers.
 const SHARDS: usize = 2;
 /// No test depends on this; it turns a hang into a failure.
-const DEADLINE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One shard of a [`TestServer`].
 struct TestShard {
@@ -78,22 +78,27 @@ struct TestServer {
     /// The budget of shard 0.
     budget: Budget,
     budgets: Vec<Budget>,
-    open_in_broker: Arc<AtomicUsize>,
+    broker_connections: Arc<AtomicUsize>,
     zero_copy_sends: Arc<AtomicU64>,
     moves: Arc<AtomicU64>,
     stops: Vec<oneshot::Sender<()>>,
     executors: Vec<ExecutorThread<()>>,
-    _guard: Guard,
+    _guard: LivenessGuard,
 }
 
 impl TestServer {
-    fn start(budget_bytes: u64, change_limits: impl FnOnce(&mut Limits)) -> TestServer {
+    fn start(budget_bytes: u64, change_limits: impl FnOnce(&mut ConnectionLimits)) -> TestServer {
         Self::start_shards(1, budget_bytes, change_limits)
     }
 
     /// `budget_bytes` is per shard.
-    fn start_shards(shards: usize, budget_bytes: u64, change_limits: impl FnOnce(&mut Limits)) -> TestServer {
-        let mut limits = Limits { moves: true, ..Limits::from(&Config::default()) };
+    fn start_shards(
+        shards: usize,
+        budget_bytes: u64,
+        change_limits: impl FnOnce(&mut ConnectionLimits),
+    ) -> TestServer {
+        let mut limits =
+            ConnectionLimits { moves_enabled: true, ..ConnectionLimits::from(&Config::default()) };
         change_limits(&mut limits);
         let listeners = bind(&HostPort { host: "127.0.0.1".into(), port: 0 }, shards).expect("a free port");
         let pulses: Vec<Arc<Pulse>> = (0..shards).map(|_| Arc::default()).collect();
@@ -101,30 +106,30 @@ impl TestServer {
             address: listeners.address,
             budget: Budget::new(budget_bytes),
             budgets: Vec::new(),
-            open_in_broker: Arc::default(),
+            broker_connections: Arc::default(),
             zero_copy_sends: Arc::default(),
             moves: Arc::default(),
             stops: Vec::new(),
             executors: Vec::new(),
-            _guard: Guard::start(pulses.clone()).expect("a thread"),
+            _guard: LivenessGuard::start(pulses.clone()).expect("a thread"),
         };
-        let (done, is_done) = std::sync::mpsc::channel();
-        let (listen_now, may_listen) = watch::channel(false);
+        let (ready_tx, ready_rx) = std::sync::mpsc::channel();
+        let (listen_tx, listen_rx) = watch::channel(false);
         for (seed, socket) in mesh(&pulses).into_iter().zip(listeners.into_parts().0) {
             let pulse = pulses[seed.id().0].clone();
             let budget = if seed.id().0 == 0 { server.budget.clone() } else { Budget::new(budget_bytes) };
             server.budgets.push(budget.clone());
             let (stop, stopped) = oneshot::channel();
             server.stops.push(stop);
-            let (limits, open_in_broker) = (limits.clone(), server.open_in_broker.clone());
+            let (limits, broker_connections) = (limits.clone(), server.broker_connections.clone());
             let (zero_copy_sends, moves) = (server.zero_copy_sends.clone(), server.moves.clone());
-            let (done, mut may_listen) = (done.clone(), may_listen.clone());
+            let (ready_tx, mut listen_rx) = (ready_tx.clone(), listen_rx.clone());
             let executor = spawn_executor(Default::default(), move || async move {
                 broker_runtime::spawn(pulse.clone().run());
                 // As in the broker, the liveness guard wakes the shard if it misses a wakeup for its work or
                 // for the shutdown.
-                let _running = pulse.begin();
-                let mesh = seed.plant();
+                let _running = pulse.begin_work();
+                let mesh = seed.build();
                 let shard = Rc::new(TestShard { mesh, net: OnceCell::new(), held: RefCell::default() });
                 shard.mesh.attach(&shard);
                 broker_runtime::spawn(shard.mesh.run());
@@ -133,32 +138,32 @@ impl TestServer {
                     limits,
                     budget,
                     pulse.clone(),
-                    open_in_broker,
+                    broker_connections,
                     services(&shard, moves),
                 );
                 assert!(shard.net.set(net.clone()).is_ok());
-                done.send(()).expect("the test waits");
-                may_listen.wait_for(|now| *now).await.expect("the test is running");
-                let accepting = listen(net.clone(), socket, 1024, ListenerId::default()).expect("listening");
+                ready_tx.send(()).expect("the test waits");
+                listen_rx.wait_for(|now| *now).await.expect("the test is running");
+                let acceptor = listen(net.clone(), socket, 1024, ListenerId::default()).expect("listening");
                 broker_runtime::spawn(net.clone().sweep());
                 broker_runtime::spawn(publish_zero_copy_sends(net.clone(), zero_copy_sends));
-                done.send(()).expect("the test waits");
+                ready_tx.send(()).expect("the test waits");
                 let _ = stopped.await;
-                accepting.stop();
+                acceptor.stop();
                 net.drain(Duration::from_millis(200)).await;
             });
             server.executors.push(executor.expect("an executor"));
         }
         // Connections may move as soon as one shard listens.
-        (0..shards).for_each(|_| is_done.recv().expect("sockets are set up"));
-        listen_now.send_replace(true);
-        (0..shards).for_each(|_| is_done.recv().expect("listening"));
+        (0..shards).for_each(|_| ready_rx.recv().expect("sockets are set up"));
+        listen_tx.send_replace(true);
+        (0..shards).for_each(|_| ready_rx.recv().expect("listening"));
         server
     }
 
     fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(self.address).expect("connected");
-        stream.set_read_timeout(Some(DEADLINE)).expect("set");
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
         stream
     }
 
@@ -172,7 +177,7 @@ impl TestServer {
         self.zero_copy_sends.load(Ordering::Relaxed)
     }
 
-    fn stop_with_nothing_charged(self) {
+    fn stop_and_assert_budget_released(self) {
         let budget = self.budget.clone();
         self.stop();
         assert_eq!(budget.used_bytes(), 0);
@@ -190,16 +195,16 @@ impl TestServer {
 fn assert_echoed(stream: &mut TcpStream, key: i16, bodies: &[Vec<u8>]) {
     let wire: Vec<u8> = bodies.iter().flat_map(|body| request(key, body)).collect();
     let mut sender = stream.try_clone().expect("cloned");
-    let sending = std::thread::spawn(move || sender.write_all(&wire));
+    let writer = std::thread::spawn(move || sender.write_all(&wire));
     for (number, body) in bodies.iter().enumerate() {
-        assert!(read_answer(stream) == (key, body.clone()), "the {number}th, {} bytes", body.len());
+        assert!(read_response(stream) == (key, body.clone()), "the {number}th, {} bytes", body.len());
     }
-    sending.join().expect("joined").expect("all requests are sent");
+    writer.join().expect("joined").expect("all requests are sent");
 }
 
-async fn publish_zero_copy_sends(net: Rc<Net>, to: Arc<AtomicU64>) {
+async fn publish_zero_copy_sends(net: Rc<Net>, counter: Arc<AtomicU64>) {
     loop {
-        to.store(net.zero_copy_counters.sends.get(), Ordering::Relaxed);
+        counter.store(net.zero_copy_counters.sends.get(), Ordering::Relaxed);
         broker_runtime::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -207,21 +212,21 @@ async fn publish_zero_copy_sends(net: Rc<Net>, to: Arc<AtomicU64>) {
 fn services(shard: &Rc<TestShard>, moves: Arc<AtomicU64>) -> Services {
     let [for_dispatch, for_moves] = std::array::from_fn(|_| shard.clone());
     Services {
-        dispatch: Box::new(move |connection, frame| answer(&for_dispatch, connection, frame)),
+        dispatch: Box::new(move |connection, frame| handle(&for_dispatch, connection, frame)),
         congestion: Box::new(|_| false),
         record_request: Box::new(|_, _| {}),
-        connection_wait_ms: Box::new(|_| 0),
-        certificate_refused: Box::new(|_, _| {}),
+        connection_throttle_ms: Box::new(|_| 0),
+        on_certificate_rejected: Box::new(|_, _| {}),
         hand_over: Box::new(move |target, moved: MovedConnection| {
             moves.fetch_add(1, Ordering::Relaxed);
-            for_moves.mesh.tell(target, move |there| {
-                moved.arrive(there.net.get().expect("set up before any shard listens"));
+            for_moves.mesh.send(target, move |target_shard| {
+                moved.resume(target_shard.net.get().expect("set up before any shard listens"));
             });
         }),
     }
 }
 
-fn answer(
+fn handle(
     shard: &Rc<TestShard>,
     connection: &Connection,
     frame: Bytes,
@@ -238,25 +243,25 @@ fn answer(
             shard.held.borrow_mut().clear();
             ready(echo(frame))
         }
-        LAST => ready(match echo(frame) {
+        ECHO_AND_CLOSE => ready(match echo(frame) {
             DispatchOutcome::Respond(segments) => {
                 DispatchOutcome::RespondAndClose(segments, "asked to".into())
             }
             other => other,
         }),
-        SILENT => ready(DispatchOutcome::NoResponse),
-        LARGE => ready(large(LARGE_SEGMENTS, LARGE_SEGMENT_BYTES)),
-        COARSE => ready(large(COARSE_SEGMENTS, COARSE_SEGMENT_BYTES)),
-        NEEDS => {
-            connection.note_call(ShardId(frame[8].into()), SHARDS);
-            ready(served_by(shard, &frame))
+        NO_RESPONSE => ready(DispatchOutcome::NoResponse),
+        LARGE => ready(large_response(LARGE_SEGMENTS, LARGE_SEGMENT_BYTES)),
+        COARSE => ready(large_response(COARSE_SEGMENTS, COARSE_SEGMENT_BYTES)),
+        SHARD_CALL => {
+            connection.record_affinity(ShardId(frame[8].into()), SHARDS);
+            ready(echo_with_shard_id(shard, &frame))
         }
-        NEEDS_LATER => {
-            connection.note_call(ShardId(frame[8].into()), SHARDS);
+        DEFERRED_SHARD_CALL => {
+            connection.record_affinity(ShardId(frame[8].into()), SHARDS);
             let shard = shard.clone();
             async move {
                 broker_runtime::yield_now().await;
-                served_by(&shard, &frame)
+                echo_with_shard_id(&shard, &frame)
             }
             .boxed_local()
         }
@@ -264,21 +269,21 @@ fn answer(
     }
 }
 
-fn large(segments: usize, segment_bytes: usize) -> DispatchOutcome {
-    let head = Bytes::copy_from_slice(&((segments * segment_bytes) as i32).to_be_bytes());
+fn large_response(segments: usize, segment_bytes: usize) -> DispatchOutcome {
+    let length_prefix = Bytes::copy_from_slice(&((segments * segment_bytes) as i32).to_be_bytes());
     let segments = (0..segments).map(|n| Bytes::from(vec![n as u8; segment_bytes]));
-    DispatchOutcome::Respond(std::iter::once(head).chain(segments).collect())
+    DispatchOutcome::Respond(std::iter::once(length_prefix).chain(segments).collect())
 }
 
-fn served_by(shard: &TestShard, frame: &[u8]) -> DispatchOutcome {
+fn echo_with_shard_id(shard: &TestShard, frame: &[u8]) -> DispatchOutcome {
     let mut frame = frame.to_vec();
     frame[8] = shard.mesh.id().0 as u8;
     echo(frame.into())
 }
 
 fn echo(frame: Bytes) -> DispatchOutcome {
-    let head = Bytes::copy_from_slice(&(frame.len() as i32).to_be_bytes());
-    DispatchOutcome::Respond(vec![head, frame].into())
+    let length_prefix = Bytes::copy_from_slice(&(frame.len() as i32).to_be_bytes());
+    DispatchOutcome::Respond(vec![length_prefix, frame].into())
 }
 
 fn request(key: i16, body: &[u8]) -> Vec<u8> {
@@ -287,10 +292,10 @@ fn request(key: i16, body: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the API key and body of the next response.
-fn read_answer(stream: &mut TcpStream) -> (i16, Vec<u8>) {
-    let mut head = [0; 4];
-    stream.read_exact(&mut head).expect("a response");
-    let mut frame = vec![0; i32::from_be_bytes(head) as usize];
+fn read_response(stream: &mut TcpStream) -> (i16, Vec<u8>) {
+    let mut length_prefix = [0; 4];
+    stream.read_exact(&mut length_prefix).expect("a response");
+    let mut frame = vec![0; i32::from_be_bytes(length_prefix) as usize];
     stream.read_exact(&mut frame).expect("the whole response");
     (i16::from_be_bytes([frame[0], frame[1]]), frame.split_off(8))
 }
@@ -302,29 +307,30 @@ fn is_closed_by_server(stream: &mut TcpStream) -> bool {
     }
 }
 
-fn wait_until(mut holds: impl FnMut() -> bool) {
-    let deadline = std::time::Instant::now() + DEADLINE;
-    while !holds() {
+fn wait_until(mut condition: impl FnMut() -> bool) {
+    let deadline = std::time::Instant::now() + TEST_TIMEOUT;
+    while !condition() {
         assert!(std::time::Instant::now() < deadline, "timed out waiting for the condition");
         std::thread::yield_now();
     }
 }
 
 #[test]
-fn answers_leave_in_the_order_of_requests_whatever_is_ready_first() {
+fn responses_are_sent_in_request_order_regardless_of_completion_order() {
     let server = TestServer::start(64 << 20, |_| {});
     let mut client = server.connect();
-    let pipelined = [request(ECHO, b"1"), request(HELD, b"2"), request(ECHO, b"3"), request(SILENT, b"4")];
+    let pipelined =
+        [request(ECHO, b"1"), request(HELD, b"2"), request(ECHO, b"3"), request(NO_RESPONSE, b"4")];
     client.write_all(&pipelined.concat()).expect("sent");
     client.write_all(&[request(HELD, b"5"), request(RELEASE, b"6")].concat()).expect("sent");
-    let answers: Vec<_> = (0..5).map(|_| read_answer(&mut client)).collect();
-    let bodies: Vec<&[u8]> = answers.iter().map(|(_, body)| &body[..]).collect();
+    let responses: Vec<_> = (0..5).map(|_| read_response(&mut client)).collect();
+    let bodies: Vec<&[u8]> = responses.iter().map(|(_, body)| &body[..]).collect();
     assert_eq!(bodies, [b"1", b"2", b"3", b"5", b"6"]);
     server.stop();
 }
 
 #[test]
-fn no_more_requests_are_begun_than_may_be_in_flight_though_they_came_together() {
+fn the_in_flight_limit_applies_to_requests_received_together() {
     let server = TestServer::start(64 << 20, |limits| limits.in_flight_max = 2);
     let mut client = server.connect();
     let pipelined = [request(HELD, b"1"), request(HELD, b"2"), request(RELEASE, b"3"), request(ECHO, b"4")];
@@ -332,44 +338,45 @@ fn no_more_requests_are_begun_than_may_be_in_flight_though_they_came_together() 
     client.set_read_timeout(Some(Duration::from_millis(200))).expect("set");
     let mut byte = [0];
     assert!(client.read(&mut byte).is_err(), "the third request would release the first two");
-    client.set_read_timeout(Some(DEADLINE)).expect("set");
+    client.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
     let mut other = server.connect();
     other.write_all(&request(RELEASE, b"5")).expect("sent");
-    let bodies: Vec<_> = (0..4).map(|_| read_answer(&mut client).1).collect();
+    let bodies: Vec<_> = (0..4).map(|_| read_response(&mut client).1).collect();
     assert_eq!(bodies, [b"1", b"2", b"3", b"4"]);
-    server.stop_with_nothing_charged();
+    server.stop_and_assert_budget_released();
 }
 
 #[test]
-fn frames_of_every_size_come_back_whole_and_the_budget_is_given_back() {
+fn frames_of_every_size_are_echoed_intact_and_the_budget_is_released() {
     let server = TestServer::start(64 << 20, |limits| limits.in_flight_max = 2);
     let mut client = server.connect();
     let sizes = [0, 1, 100, 4_000, 65_536, 300_000, 10, 1_000_000, 5_000_000, 65_530, 3];
     let bodies: Vec<Vec<u8>> =
         sizes.iter().map(|size| (0..*size).map(|n| (n * 7 + size) as u8).collect()).collect();
     assert_echoed(&mut client, ECHO, &bodies);
-    server.stop_with_nothing_charged();
+    server.stop_and_assert_budget_released();
 }
 
 #[test]
-fn requests_that_are_read_where_they_were_received_keep_their_bytes_until_they_are_answered() {
+fn requests_in_shared_receive_buffers_stay_intact_until_they_complete() {
     let server = TestServer::start(64 << 20, |_| {});
     std::thread::scope(|scope| {
         for client in 1..=8_usize {
             let mut stream = server.connect();
             scope.spawn(move || {
                 let body = |number: usize| {
-                    let mut body: Vec<u8> = (0..number * 37).map(|at| (at * client + number) as u8).collect();
+                    let mut body: Vec<u8> =
+                        (0..number * 37).map(|index| (index * client + number) as u8).collect();
                     body.insert(0, 0);
                     body
                 };
                 for numbers in [1..200, 200..300, 300..500] {
-                    assert_echoed(&mut stream, NEEDS_LATER, &numbers.map(body).collect::<Vec<_>>());
+                    assert_echoed(&mut stream, DEFERRED_SHARD_CALL, &numbers.map(body).collect::<Vec<_>>());
                 }
             });
         }
     });
-    server.stop_with_nothing_charged();
+    server.stop_and_assert_budget_released();
 }
 
 #[test]
@@ -377,17 +384,17 @@ fn requests_in_progress_are_charged() {
     let server = TestServer::start(64 << 20, |_| {});
     let mut client = server.connect();
     client.write_all(&request(HELD, b"1").repeat(20)).expect("sent");
-    wait_until(|| server.budget.used_bytes() >= 20 * REQUEST_BYTES as u64);
+    wait_until(|| server.budget.used_bytes() >= 20 * REQUEST_OVERHEAD_BYTES as u64);
     client.write_all(&request(RELEASE, b"2")).expect("sent");
-    (0..21).for_each(|_| drop(read_answer(&mut client)));
+    (0..21).for_each(|_| drop(read_response(&mut client)));
     wait_until(|| server.budget.used_bytes() == 0);
     server.stop();
 }
 
 #[test]
-fn garbage_costs_the_client_its_connection_and_nobody_else_anything() {
+fn malformed_input_closes_only_its_own_connection() {
     let server = TestServer::start(64 << 20, |_| {});
-    let mut honest = server.connect();
+    let mut healthy_client = server.connect();
     let tls_hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
     let inputs: [&[u8]; 5] = [
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -401,71 +408,71 @@ fn garbage_costs_the_client_its_connection_and_nobody_else_anything() {
         client.write_all(input).expect("sent");
         assert!(is_closed_by_server(&mut client), "{input:?}");
     }
-    honest.write_all(&request(ECHO, b"still served")).expect("sent");
-    assert_eq!(read_answer(&mut honest).1, b"still served");
+    healthy_client.write_all(&request(ECHO, b"still served")).expect("sent");
+    assert_eq!(read_response(&mut healthy_client).1, b"still served");
     server.stop();
 }
 
 #[test]
-fn requests_before_garbage_are_still_answered() {
+fn requests_before_malformed_input_get_their_responses() {
     let server = TestServer::start(64 << 20, |_| {});
     let mut client = server.connect();
     client.write_all(&[request(ECHO, b"good"), vec![0xff; 8]].concat()).expect("sent");
-    assert_eq!(read_answer(&mut client).1, b"good");
+    assert_eq!(read_response(&mut client).1, b"good");
     assert!(is_closed_by_server(&mut client));
     server.stop();
 }
 
 #[test]
-fn a_handler_that_closes_lets_earlier_answers_out_first() {
+fn earlier_responses_are_sent_before_a_handler_closes_the_connection() {
     let server = TestServer::start(64 << 20, |_| {});
     let mut client = server.connect();
     client
         .write_all(&[request(ECHO, b"a"), request(CLOSE, b""), request(ECHO, b"b")].concat())
         .expect("sent");
-    assert_eq!(read_answer(&mut client).1, b"a");
+    assert_eq!(read_response(&mut client).1, b"a");
     assert!(is_closed_by_server(&mut client));
     server.stop();
 }
 
 #[test]
-fn a_last_answer_leaves_before_the_connection_is_closed() {
+fn a_final_response_is_sent_before_the_connection_is_closed() {
     let server = TestServer::start(64 << 20, |_| {});
     let mut client = server.connect();
-    client.write_all(&[request(LAST, b"a"), request(ECHO, b"b")].concat()).expect("sent");
-    assert_eq!(read_answer(&mut client).1, b"a");
+    client.write_all(&[request(ECHO_AND_CLOSE, b"a"), request(ECHO, b"b")].concat()).expect("sent");
+    assert_eq!(read_response(&mut client).1, b"a");
     assert!(is_closed_by_server(&mut client));
     server.stop();
 }
 
 #[test]
-fn a_client_that_never_reads_is_closed_and_its_memory_given_back() {
-    let server = TestServer::start(64 << 20, |limits| limits.stall = Duration::from_millis(100));
+fn a_client_that_never_reads_is_disconnected_and_its_memory_released() {
+    let server = TestServer::start(64 << 20, |limits| limits.stall_timeout = Duration::from_millis(100));
     let mut client = server.connect();
     client.write_all(&request(LARGE, b"").repeat(100)).expect("sent");
     // The responses total 1.6 GB. The server builds at most the send queue's limit plus one response, and
     // then delays the remaining requests.
-    let mut honest = server.connect();
-    honest.write_all(&request(ECHO, b"served meanwhile")).expect("sent");
-    assert_eq!(read_answer(&mut honest).1, b"served meanwhile");
+    let mut healthy_client = server.connect();
+    healthy_client.write_all(&request(ECHO, b"served meanwhile")).expect("sent");
+    assert_eq!(read_response(&mut healthy_client).1, b"served meanwhile");
     assert!(server.budget.used_bytes() < 48 << 20, "{}", server.budget.used_bytes());
     wait_until(|| server.budget.used_bytes() == 0);
     server.stop();
 }
 
 #[test]
-fn a_slow_reader_gets_a_large_answer_whole() {
+fn a_slow_reader_receives_a_large_response_intact() {
     let server = TestServer::start(64 << 20, |_| {});
     let mut client = server.connect();
     client.write_all(&request(LARGE, b"")).expect("sent");
-    let mut head = [0; 4];
-    client.read_exact(&mut head).expect("a response");
-    let mut piece = vec![0; 10_007];
+    let mut length_prefix = [0; 4];
+    client.read_exact(&mut length_prefix).expect("a response");
+    let mut buffer = vec![0; 10_007];
     let mut position = 0;
     while position < LARGE_SEGMENTS * LARGE_SEGMENT_BYTES {
-        let length = client.read(&mut piece).expect("more");
+        let length = client.read(&mut buffer).expect("more");
         assert!(length > 0, "truncated at {position}");
-        for (n, byte) in piece[..length].iter().enumerate() {
+        for (n, byte) in buffer[..length].iter().enumerate() {
             assert_eq!(*byte, ((position + n) / LARGE_SEGMENT_BYTES) as u8);
         }
         position += length;
@@ -474,37 +481,37 @@ fn a_slow_reader_gets_a_large_answer_whole() {
 }
 
 #[test]
-fn an_idle_connection_is_closed_and_one_that_awaits_an_answer_is_not() {
-    let server = TestServer::start(64 << 20, |limits| limits.idle = Duration::from_secs(2));
+fn an_idle_connection_is_closed_unless_it_awaits_a_response() {
+    let server = TestServer::start(64 << 20, |limits| limits.idle_timeout = Duration::from_secs(2));
     let mut idle = server.connect();
     let mut waiting = server.connect();
     waiting.write_all(&request(HELD, b"patience")).expect("sent");
     assert!(is_closed_by_server(&mut idle));
     waiting.write_all(&request(RELEASE, b"")).expect("sent");
-    assert_eq!(read_answer(&mut waiting).1, b"patience");
+    assert_eq!(read_response(&mut waiting).1, b"patience");
     server.stop();
 }
 
 #[test]
-fn connections_beyond_the_limit_are_closed_at_once() {
+fn connections_beyond_the_limit_are_closed_immediately() {
     let server = TestServer::start(64 << 20, |limits| limits.connections_max = 2);
     let mut first = server.connect();
     let mut second = server.connect();
     for client in [&mut first, &mut second] {
         client.write_all(&request(ECHO, b"in")).expect("sent");
-        assert_eq!(read_answer(client).1, b"in");
+        assert_eq!(read_response(client).1, b"in");
     }
     assert!(is_closed_by_server(&mut server.connect()));
     server.stop();
 }
 
 #[test]
-fn a_stop_finishes_requests_in_progress_and_refuses_new_connections() {
+fn shutdown_drains_requests_in_progress_and_refuses_new_connections() {
     let server = TestServer::start(64 << 20, |_| {});
     let address = server.address;
     let mut client = server.connect();
     client.write_all(&[request(ECHO, b"begun"), request(HELD, b"never released")].concat()).expect("sent");
-    assert_eq!(read_answer(&mut client).1, b"begun");
+    assert_eq!(read_response(&mut client).1, b"begun");
     // The held request outlasts the grace period, and is then abandoned.
     server.stop();
     assert!(is_closed_by_server(&mut client));
@@ -519,12 +526,12 @@ fn many_requests_waiting_on_many_events_do_not_overflow_the_tasks_reference_coun
     let mut client = server.connect();
     let mut sender = client.try_clone().expect("cloned");
     let wire = [request(HELD, b"").repeat(IN_FLIGHT), request(RELEASE, b"")].concat();
-    let sending = std::thread::spawn(move || sender.write_all(&wire));
+    let writer = std::thread::spawn(move || sender.write_all(&wire));
     for _ in 0..IN_FLIGHT {
-        assert_eq!(read_answer(&mut client).0, HELD);
+        assert_eq!(read_response(&mut client).0, HELD);
     }
-    assert_eq!(read_answer(&mut client).0, RELEASE);
-    sending.join().expect("joined").expect("sent");
+    assert_eq!(read_response(&mut client).0, RELEASE);
+    writer.join().expect("joined").expect("sent");
     server.stop();
 }
 
@@ -533,27 +540,27 @@ fn thread_cpu_seconds(name: &str) -> (f64, f64) {
     let tasks = std::fs::read_dir("/proc/self/task").expect("readable");
     let stats = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("stat")).ok());
     let fields = stats.filter_map(|stat| {
-        let (head, rest) = stat.rsplit_once(") ")?;
+        let (prefix, rest) = stat.rsplit_once(") ")?;
         let fields: Vec<f64> = rest.split(' ').map(|field| field.parse().unwrap_or(0.0)).collect();
-        head.contains(name).then(|| (fields[11] / 100.0, fields[12] / 100.0))
+        prefix.contains(name).then(|| (fields[11] / 100.0, fields[12] / 100.0))
     });
-    fields.fold((0.0, 0.0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+    fields.fold((0.0, 0.0), |sum, times| (sum.0 + times.0, sum.1 + times.1))
 }
 
 /// A benchmark: `cargo test --release -p broker-shard --lib -- --ignored --nocapture measure_receiving`.
 #[test]
 #[ignore = "a measurement"]
-fn measure_receiving_and_answering() {
+fn measure_receiving_and_responding() {
     broker_runtime::memory::tune_allocator();
     let server = TestServer::start(1 << 30, |_| {});
     for frame_bytes in [1_000, 16_000, 64_000, 1 << 20] {
         let mut client = server.connect();
-        let wire = request(SILENT, &vec![7; frame_bytes]).repeat((1 << 20) / frame_bytes);
+        let wire = request(NO_RESPONSE, &vec![7; frame_bytes]).repeat((1 << 20) / frame_bytes);
         let rounds = (2 << 30) / wire.len();
         let (cpu, start) = (thread_cpu_seconds("shard"), std::time::Instant::now());
         (0..rounds).for_each(|_| client.write_all(&wire).expect("sent"));
         client.write_all(&request(ECHO, b"")).expect("sent");
-        read_answer(&mut client);
+        read_response(&mut client);
         let (gigabytes, cpu_after) = ((rounds * wire.len()) as f64 / 1e9, thread_cpu_seconds("shard"));
         println!(
             "{frame_bytes} byte frames: {:.2} GB/s; shard's CPU per GB: {:.0} ms user, {:.0} ms system",
@@ -563,15 +570,15 @@ fn measure_receiving_and_answering() {
         );
     }
     let mut client = server.connect();
-    let one = request(ECHO, &[7; 92]);
+    let frame = request(ECHO, &[7; 92]);
     for in_flight in [1, 64] {
-        let wire = one.repeat(in_flight);
-        let mut answers = vec![0; wire.len()];
+        let wire = frame.repeat(in_flight);
+        let mut responses = vec![0; wire.len()];
         let rounds = 200_000 / in_flight;
         let (cpu, start) = (thread_cpu_seconds("shard"), std::time::Instant::now());
         for _ in 0..rounds {
             client.write_all(&wire).expect("sent");
-            client.read_exact(&mut answers).expect("responses");
+            client.read_exact(&mut responses).expect("responses");
         }
         let (requests, cpu_after) = ((rounds * in_flight) as f64, thread_cpu_seconds("shard"));
         println!(
@@ -585,7 +592,7 @@ fn measure_receiving_and_answering() {
 }
 
 #[test]
-fn requests_that_have_come_in_part_and_use_up_the_memory_together_are_all_answered() {
+fn partially_received_requests_that_exhaust_the_budget_all_complete() {
     let server = TestServer::start(4 << 20, |_| ());
     let wire = request(ECHO, &vec![7; 2 << 20]);
     let (first, rest) = wire.split_at(300 << 10);
@@ -597,24 +604,24 @@ fn requests_that_have_come_in_part_and_use_up_the_memory_together_are_all_answer
         for client in &mut clients {
             let mut reader = client.try_clone().expect("cloned");
             scope.spawn(move || client.write_all(rest).expect("the broker keeps reading"));
-            scope.spawn(move || assert_eq!(read_answer(&mut reader).1.len(), 2 << 20));
+            scope.spawn(move || assert_eq!(read_response(&mut reader).1.len(), 2 << 20));
         }
     });
     server.stop();
 }
 
 #[test]
-fn a_client_that_is_not_read_for_want_of_memory_does_not_count_as_stalled() {
-    let server = TestServer::start(1 << 20, |limits| limits.stall = Duration::from_millis(100));
-    let all = server.budget.try_acquire(1 << 20).expect("free");
+fn a_client_under_memory_backpressure_does_not_count_as_stalled() {
+    let server = TestServer::start(1 << 20, |limits| limits.stall_timeout = Duration::from_millis(100));
+    let permit = server.budget.try_acquire(1 << 20).expect("free");
     let wire = request(ECHO, &vec![7; 200 << 10]);
     let (first, rest) = wire.split_at(10 << 10);
     let mut client = server.connect();
     client.write_all(first).expect("sent");
     // Long enough for the sweep to close a stalled connection.
     std::thread::sleep(2 * SWEEP_INTERVAL);
-    drop(all);
+    drop(permit);
     client.write_all(rest).expect("the broker keeps reading");
-    assert_eq!(read_answer(&mut client).1.len(), 200 << 10);
+    assert_eq!(read_response(&mut client).1.len(), 200 << 10);
     server.stop();
 }

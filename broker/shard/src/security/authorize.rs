@@ -7,29 +7,31 @@ use broker_log::Level;
 
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::authorizer::{allows_any, decide};
-use coord::security::{Allowed, Operation, Question, ResourceType, Rights, Rules, Verdict};
+use coord::security::{
+    AccessRequest, AccessRights, AuthorizationCache, Operation, ResourceType, Rules, Verdict,
+};
 
 use super::Session;
 
 /// Authorizes the operations of one session against one snapshot of the ACLs.
 #[derive(Clone, Copy)]
-pub struct Authority<'a> {
+pub struct SessionAuthorizer<'a> {
     /// The authorizer settings; `None` if authorization is disabled.
     pub rules: Option<&'a Arc<Rules>>,
     pub acls: &'a coord::security::Acls,
     pub session: &'a Session,
 }
 
-impl<'a> Authority<'a> {
+impl<'a> SessionAuthorizer<'a> {
     /// The rules that apply to the session; `None` if it is unrestricted.
     fn rules(&self) -> Option<&'a Arc<Rules>> {
         self.rules.filter(|_| !self.session.is_node)
     }
 
     /// The session's permissions; `None` if it is unrestricted.
-    pub fn rights(&self) -> Option<Rights<'a>> {
-        let (acls, asker) = (self.acls, self.session.asker());
-        self.rules().map(|rules| Rights { acls, rules, asker })
+    pub fn access_rights(&self) -> Option<AccessRights<'a>> {
+        let (acls, requester) = (self.acls, self.session.requester());
+        self.rules().map(|rules| AccessRights { acls, rules, requester })
     }
 
     /// Whether the operation is allowed on the resource. `request` names the request type in the audit log.
@@ -41,16 +43,16 @@ impl<'a> Authority<'a> {
         name: &str,
     ) -> bool {
         let Some(rules) = self.rules() else { return true };
-        let question = Question { operation, resource_type, name };
-        let verdict = decide(self.acls, rules, self.session.asker(), question);
-        self.note(request, question, verdict);
+        let action = AccessRequest { operation, resource_type, name };
+        let verdict = decide(self.acls, rules, self.session.requester(), action);
+        self.audit(request, action, verdict);
         verdict.is_allowed()
     }
 
     /// Like `allows`, but first consults the client's `cache` of earlier grants.
-    pub fn still_allows(
+    pub fn allows_cached(
         &self,
-        allowed: &mut Allowed,
+        cache: &mut AuthorizationCache,
         request: &str,
         operation: Operation,
         resource_type: ResourceType,
@@ -62,38 +64,38 @@ impl<'a> Authority<'a> {
             // Bypass the cache, so that every grant is logged.
             return decide();
         }
-        let question = Question { operation, resource_type, name };
-        allowed.or_decide(self.acls, rules, self.session.asker(), question, decide)
+        let action = AccessRequest { operation, resource_type, name };
+        cache.authorize(self.acls, rules, self.session.requester(), action, decide)
     }
 
     /// Like `allows`, but without audit logging. For responses that silently omit denied resources, such as a
     /// list of all topics.
-    pub fn shows(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
-        self.rights().is_none_or(|rights| rights.include(operation, resource_type, name))
+    pub fn allows_unaudited(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+        self.access_rights().is_none_or(|access_rights| access_rights.allows(operation, resource_type, name))
     }
 
     /// Whether the operation is allowed on at least one resource of the type, existing or not.
     pub fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
         let Some(rules) = self.rules() else { return true };
-        allows_any(self.acls, rules, self.session.asker(), operation, resource_type)
+        allows_any(self.acls, rules, self.session.requester(), operation, resource_type)
     }
 
     /// The authorized operations on a resource, as a bit field indexed by Kafka's operation codes (KIP-430).
-    pub fn operations(&self, resource_type: ResourceType, name: &str) -> i32 {
+    pub fn authorized_operations(&self, resource_type: ResourceType, name: &str) -> i32 {
         let allowed = resource_type
             .operations()
             .iter()
-            .filter(|operation| self.shows(**operation, resource_type, name));
+            .filter(|operation| self.allows_unaudited(**operation, resource_type, name));
         allowed.fold(0, |bits, operation| bits | 1 << operation.wire())
     }
 
-    pub fn cluster_operations(&self) -> i32 {
-        self.operations(ResourceType::Cluster, CLUSTER_NAME)
+    pub fn cluster_authorized_operations(&self) -> i32 {
+        self.authorized_operations(ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    fn note(&self, request: &str, question: Question<'_>, verdict: Verdict<'_>) {
+    fn audit(&self, request: &str, action: AccessRequest<'_>, verdict: Verdict<'_>) {
         let Session { principal, client_address, listener, .. } = self.session;
-        let Question { operation, resource_type, name } = question;
+        let AccessRequest { operation, resource_type, name } = action;
         let rule = || match verdict {
             Verdict::SuperUser => "super.users".to_owned(),
             Verdict::Entry(entry) => format!(
@@ -106,7 +108,7 @@ impl<'a> Authority<'a> {
                 entry.pattern_type,
                 entry.resource_name
             ),
-            Verdict::NoEntryForAsker => "no ACL for this principal".to_owned(),
+            Verdict::NoMatchingEntry => "no ACL for this principal".to_owned(),
             Verdict::NoEntry { .. } => "no ACL for this resource".to_owned(),
         };
         if verdict.is_allowed() {

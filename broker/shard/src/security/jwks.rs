@@ -24,13 +24,13 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 const LOGGER: &str = "broker::security::jwks";
 
 /// Providers have about ten keys of less than 2 KiB each.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// Covers the whole fetch, from the DNS lookup to the last byte.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const REDIRECTS_MAX: u32 = 3;
 /// A token with an unknown key triggers an early refresh, but at most this often, because any client can
 /// forge such tokens.
-const EARLY_INTERVAL: Duration = Duration::from_secs(30);
+const EARLY_REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(30);
 
 /// The location of the key set.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Source {
     ///
     /// # Errors
     /// The URL has an unsupported scheme.
-    pub fn of(config: &Config) -> Result<Option<Source>, String> {
+    pub fn from_config(config: &Config) -> Result<Option<Source>, String> {
         let Some(url) = &config.sasl_oauthbearer_jwks_endpoint_url else { return Ok(None) };
         if url.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("file:")) {
             return Ok(Some(Source::File(file_path(&url[5..]))));
@@ -54,17 +54,17 @@ impl Source {
         match url.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase()).as_deref() {
             None => Ok(Some(Source::File(url.into()))),
             Some("https") => Ok(Some(Source::Server(url.clone()))),
-            Some("http") => Err(wrong(
+            Some("http") => Err(setting_error(
                 url,
                 "must start with https:// or file://, because keys fetched without TLS could be forged",
             )),
-            Some(_) => Err(wrong(url, "must start with https:// or file://")),
+            Some(_) => Err(setting_error(url, "must start with https:// or file://")),
         }
     }
 
     /// The path of the key set, if it is a file.
     pub fn file(config: &Config) -> Option<PathBuf> {
-        match Source::of(config) {
+        match Source::from_config(config) {
             Ok(Some(Source::File(file))) => Some(file),
             _ => None,
         }
@@ -82,32 +82,32 @@ fn file_path(rest: &str) -> PathBuf {
     }
 }
 
-fn wrong(url: &str, problem: &str) -> String {
+fn setting_error(url: &str, problem: &str) -> String {
     format!("sasl_oauthbearer_jwks_endpoint_url {}: {problem}", redact::rejected(url))
 }
 
 /// The current keys, if a key set is configured. Shared by all shards, which read it only during
 /// authentication.
 #[derive(Debug, Default)]
-pub struct KeysInUse {
+pub struct JwksCache {
     keys: RwLock<Option<Arc<TokenKeys>>>,
     /// Whether a token with an unknown key was presented since the last refresh.
-    lacks_one: Mutex<bool>,
-    lacking: Condvar,
+    saw_unknown_key: Mutex<bool>,
+    refresh_requested: Condvar,
     failed_fetches: AtomicU64,
 }
 
-impl KeysInUse {
+impl JwksCache {
     /// Loads the keys. A failed fetch is retried later instead of failing the startup, so that other
     /// mechanisms remain usable.
     ///
     /// # Errors
     /// The setting or the file is invalid.
-    pub fn begin(config: &Config) -> Result<KeysInUse, String> {
-        let keys = KeysInUse::default();
-        match Source::of(config)? {
+    pub fn load(config: &Config) -> Result<JwksCache, String> {
+        let keys = JwksCache::default();
+        match Source::from_config(config)? {
             None => {}
-            Some(Source::File(_)) => keys.read_again(config)?,
+            Some(Source::File(_)) => keys.reload_file(config)?,
             Some(Source::Server(url)) => {
                 keys.set(TokenKeys::new(config.claim_rules(), KeySet::default()));
                 keys.fetch(config, &url);
@@ -120,13 +120,13 @@ impl KeysInUse {
     ///
     /// # Errors
     /// The file is unreadable or invalid. The previous keys stay in use.
-    pub fn read_again(&self, config: &Config) -> Result<(), String> {
+    pub fn reload_file(&self, config: &Config) -> Result<(), String> {
         let Some(file) = Source::file(config) else { return Ok(()) };
         let read = std::fs::read(&file).map_err(|error| error.to_string());
-        let found = read.and_then(|text| KeySet::parse(&text, SymmetricKeys::Use));
-        let found = found.map_err(|problem| wrong(&file.to_string_lossy(), &problem))?;
-        warn_if_unusable(&found);
-        self.set(TokenKeys::new(config.claim_rules(), found));
+        let key_set = read.and_then(|text| KeySet::parse(&text, SymmetricKeys::Use));
+        let key_set = key_set.map_err(|problem| setting_error(&file.to_string_lossy(), &problem))?;
+        warn_if_unusable(&key_set);
+        self.set(TokenKeys::new(config.claim_rules(), key_set));
         Ok(())
     }
 
@@ -139,33 +139,37 @@ impl KeysInUse {
     }
 
     /// Requests an early refresh, because the unknown key of a token may be a new one.
-    pub fn note_unknown_key(&self) {
-        *self.lacks_one.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.lacking.notify_all();
+    pub fn on_unknown_key(&self) {
+        *self.saw_unknown_key.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.refresh_requested.notify_all();
     }
 
     /// Waits for `delay`. An unknown key ends the wait early, but not before `not_before`. Returns whether an
     /// unknown key was seen.
-    fn rest(&self, pause: Duration, early_from: Instant) -> bool {
-        let end = Instant::now() + pause;
-        let mut lacks_one = self.lacks_one.lock().unwrap_or_else(PoisonError::into_inner);
+    fn wait_for_refresh(&self, delay: Duration, not_before: Instant) -> bool {
+        let end = Instant::now() + delay;
+        let mut saw_unknown_key = self.saw_unknown_key.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
-            let until = if *lacks_one { end.min(early_from) } else { end };
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return std::mem::take(&mut *lacks_one);
+            let until = if *saw_unknown_key { end.min(not_before) } else { end };
+            let remaining = until.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
+                return std::mem::take(&mut *saw_unknown_key);
             }
-            lacks_one = self.lacking.wait_timeout(lacks_one, left).unwrap_or_else(PoisonError::into_inner).0;
+            saw_unknown_key = self
+                .refresh_requested
+                .wait_timeout(saw_unknown_key, remaining)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
     }
 
     /// Fetches and installs the keys. Returns whether that succeeded.
     fn fetch(&self, config: &Config, url: &str) -> bool {
-        match ask(config, url) {
-            Ok(found) => {
-                broker_log::info!(url = redact::rejected(url), keys = found.usable(), "fetched the JWKS");
-                warn_if_unusable(&found);
-                self.set(TokenKeys::new(config.claim_rules(), found));
+        match fetch_key_set(config, url) {
+            Ok(key_set) => {
+                broker_log::info!(url = redact::rejected(url), keys = key_set.usable(), "fetched the JWKS");
+                warn_if_unusable(&key_set);
+                self.set(TokenKeys::new(config.claim_rules(), key_set));
                 true
             }
             Err(error) => {
@@ -177,17 +181,17 @@ impl KeysInUse {
         }
     }
 
-    fn keep_fetching(&self, config: &Config, url: &str) -> ! {
+    fn refresh_loop(&self, config: &Config, url: &str) -> ! {
         let ms = Duration::from_millis;
         let refresh = ms(config.sasl_oauthbearer_jwks_endpoint_refresh_ms);
         let backoff = ms(config.sasl_oauthbearer_jwks_endpoint_retry_backoff_ms);
         let backoff_max = ms(config.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms);
         let mut retry = self.failed_fetches.load(Ordering::Relaxed).gt(&0).then_some(backoff);
-        let mut early_from = Instant::now();
+        let mut not_before = Instant::now();
         loop {
-            let pause = retry.map_or(refresh, |retry| retry.min(backoff_max));
-            if self.rest(pause, early_from) {
-                early_from = Instant::now() + EARLY_INTERVAL;
+            let delay = retry.map_or(refresh, |retry| retry.min(backoff_max));
+            if self.wait_for_refresh(delay, not_before) {
+                not_before = Instant::now() + EARLY_REFRESH_INTERVAL_MIN;
             }
             retry = match self.fetch(config, url) {
                 true => None,
@@ -211,11 +215,11 @@ impl KeysInUse {
 ///
 /// # Errors
 /// The thread cannot be spawned.
-pub fn keep_fetching(info: &Arc<BrokerInfo>, keys: &Arc<KeysInUse>) -> io::Result<()> {
-    let Ok(Some(Source::Server(url))) = Source::of(&info.config) else { return Ok(()) };
+pub fn spawn_refresher(info: &Arc<BrokerInfo>, keys: &Arc<JwksCache>) -> io::Result<()> {
+    let Ok(Some(Source::Server(url))) = Source::from_config(&info.config) else { return Ok(()) };
     let (info, keys) = (Arc::clone(info), Arc::clone(keys));
-    let fetching = thread::Builder::new().name("token-keys".into());
-    fetching.spawn(move || keys.keep_fetching(&info.config, &url)).map(drop)
+    let builder = thread::Builder::new().name("token-keys".into());
+    builder.spawn(move || keys.refresh_loop(&info.config, &url)).map(drop)
 }
 
 fn warn_if_unusable(keys: &KeySet) {
@@ -227,10 +231,10 @@ fn warn_if_unusable(keys: &KeySet) {
     }
 }
 
-fn ask(config: &Config, url: &str) -> Result<KeySet, String> {
-    let answer = client(config)?.get(url).call();
-    let mut answer = answer.map_err(|error| error.to_string())?;
-    let text = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
+fn fetch_key_set(config: &Config, url: &str) -> Result<KeySet, String> {
+    let response = client(config)?.get(url).call();
+    let mut response = response.map_err(|error| error.to_string())?;
+    let text = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
     let keys = KeySet::parse(&text.map_err(|error| error.to_string())?, SymmetricKeys::Skip)?;
     match keys.usable() + keys.skipped {
         0 => Err("the key set is empty".to_owned()),
@@ -261,7 +265,7 @@ fn client(config: &Config) -> Result<Agent, String> {
         .tls_config(tls)
         .https_only(true)
         .max_redirects(REDIRECTS_MAX)
-        .timeout_global(Some(ANSWER_TIME_MAX));
+        .timeout_global(Some(FETCH_TIMEOUT));
     Ok(settings.build().new_agent())
 }
 
@@ -272,12 +276,12 @@ mod tests {
     #[test]
     fn keys_come_from_a_file_or_over_https() {
         let source = |url: &str| {
-            Source::of(&Config {
+            Source::from_config(&Config {
                 sasl_oauthbearer_jwks_endpoint_url: Some(url.to_owned()),
                 ..Config::default()
             })
         };
-        assert_eq!(Source::of(&Config::default()), Ok(None));
+        assert_eq!(Source::from_config(&Config::default()), Ok(None));
         assert_eq!(source("/etc/keys.json"), Ok(Some(Source::File("/etc/keys.json".into()))));
         assert_eq!(source("file:///etc/keys.json"), Ok(Some(Source::File("/etc/keys.json".into()))));
         assert_eq!(
@@ -289,14 +293,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_ends_the_pause_once_in_a_while() {
-        let keys = KeysInUse::default();
+    fn an_unknown_key_triggers_a_rate_limited_refresh() {
+        let keys = JwksCache::default();
         let hour = Duration::from_secs(3600);
-        keys.note_unknown_key();
-        assert!(keys.rest(hour, Instant::now()), "the wait ends early");
-        assert!(!keys.rest(Duration::ZERO, Instant::now()), "the flag was cleared");
-        keys.note_unknown_key();
-        let early_from = Instant::now() + Duration::from_millis(20);
-        assert!(keys.rest(hour, early_from) && Instant::now() >= early_from);
+        keys.on_unknown_key();
+        assert!(keys.wait_for_refresh(hour, Instant::now()), "the wait ends early");
+        assert!(!keys.wait_for_refresh(Duration::ZERO, Instant::now()), "the flag was cleared");
+        keys.on_unknown_key();
+        let not_before = Instant::now() + Duration::from_millis(20);
+        assert!(keys.wait_for_refresh(hour, not_before) && Instant::now() >= not_before);
     }
 }

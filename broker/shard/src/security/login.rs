@@ -3,75 +3,75 @@
 use std::sync::Arc;
 
 use broker_runtime::clock::wall_clock_ms;
-use broker_transport::net::tls::Broken;
+use broker_transport::net::tls::SessionError;
 use coord::security::sasl::ScramExchange;
 use coord::security::{Principal, ScramCredential};
-use kafka_tls::subject::{Subject, ends_s};
+use kafka_tls::subject::{Subject, expires_at_s};
 use rustls::CertificateError;
 
 use super::Session;
 
 #[derive(Debug, Default)]
-pub struct Login {
+pub struct AuthState {
     /// The session, once the client has authenticated.
     pub session: Option<Arc<Session>>,
     /// The SASL exchange in progress.
-    pub exchange: Option<Exchange>,
+    pub exchange: Option<SaslExchange>,
     /// The mechanism of the current session. Reauthentication must use the same one.
     pub mechanism: Option<&'static str>,
     /// The subject of the client's certificate, if it has presented one.
     pub subject: Option<Box<Subject>>,
 }
 
-impl Login {
+impl AuthState {
     /// Records the certificate of a TLS handshake.
     ///
     /// # Errors
     /// The certificate has expired. rustls does not check that when a session is resumed, and every
     /// resumption issues new tickets.
-    pub fn present(&mut self, certificate: &[u8]) -> Result<(), Broken> {
+    pub fn record_certificate(&mut self, certificate: &[u8]) -> Result<(), SessionError> {
         if self.subject.is_some() {
             return Ok(());
         }
-        if ends_s(certificate).is_some_and(|ends_s| ends_s < wall_clock_ms().0 / 1000) {
-            return Err(Broken { error: CertificateError::Expired.into(), alert: Vec::new() });
+        if expires_at_s(certificate).is_some_and(|expires_at_s| expires_at_s < wall_clock_ms().0 / 1000) {
+            return Err(SessionError { error: CertificateError::Expired.into(), alert: Vec::new() });
         }
-        self.subject = Some(Box::new(Subject::of(certificate)));
+        self.subject = Some(Box::new(Subject::from_der(certificate)));
         Ok(())
     }
 }
 
 /// A SASL exchange in progress.
 #[derive(Debug)]
-pub struct Exchange {
+pub struct SaslExchange {
     /// The name of the SASL mechanism.
     pub mechanism: &'static str,
-    pub method: Method,
+    pub state: MechanismState,
     /// The delegation token that the client has named.
-    pub token: Option<TokenInUse>,
+    pub token: Option<PresentedToken>,
     /// Whether SASL messages are sent without Kafka headers, as after SaslHandshake v0.
     pub is_raw: bool,
 }
 
 /// A delegation token that a client authenticates with.
 #[derive(Debug)]
-pub struct TokenInUse {
+pub struct PresentedToken {
     pub id: String,
     /// The principal of the resulting session.
     pub owner: Principal,
     /// When the token expires, in milliseconds since the Unix epoch.
-    pub ends_ms: i64,
+    pub expires_at_ms: i64,
     /// Verifies the client's proof.
     pub credential: ScramCredential,
 }
 
 /// The state of a SASL mechanism.
 #[derive(Debug)]
-pub enum Method {
+pub enum MechanismState {
     /// SCRAM-SHA-256 or SCRAM-SHA-512.
     Scram(ScramExchange),
     Plain,
-    Bearer,
+    OAuthBearer,
     /// GSSAPI. `None` while a background thread runs a step of the exchange.
     Kerberos(Option<Box<kafka_kerberos::ServerExchange>>),
 }

@@ -12,20 +12,20 @@ pub mod login;
 mod session;
 pub mod tls;
 
-pub use authorize::Authority;
-pub use login::Login;
+pub use authorize::SessionAuthorizer;
+pub use login::AuthState;
 pub use session::Session;
 
 use broker_config::SecurityProtocol;
 use broker_engine::node::BrokerInfo;
 
 /// Returns a warning for each unprotected port that other machines can reach.
-pub fn open_doors(info: &BrokerInfo) -> Vec<String> {
-    let mut doors = Vec::new();
+pub fn exposure_warnings(info: &BrokerInfo) -> Vec<String> {
+    let mut warnings = Vec::new();
     let is_local = |address: std::net::SocketAddr| address.ip().to_canonical().is_loopback();
     for listener in info.listeners.iter().filter(|listener| !is_local(listener.address)) {
         if listener.protocol == SecurityProtocol::Plaintext && info.config.authorizer_rules().is_none() {
-            doors.push(format!(
+            warnings.push(format!(
                 "anyone who can reach {} has full access to all data; see docs/security.md, or keep the port private",
                 listener.address
             ));
@@ -33,13 +33,13 @@ pub fn open_doors(info: &BrokerInfo) -> Vec<String> {
     }
     let http = [info.schema_registry_address, info.http_proxy_address].into_iter().flatten();
     for address in http.filter(|address| !is_local(*address) && !info.config.authenticates_clients()) {
-        doors.push(format!("{address} serves HTTP clients without authentication; see docs/security.md, or keep the port private"));
+        warnings.push(format!("{address} serves HTTP clients without authentication; see docs/security.md, or keep the port private"));
     }
     if !is_local(info.admin_address) && info.admin_token.is_none() {
-        doors.push(format!(
+        warnings.push(format!(
             "anyone who can reach {} can read metrics and settings; set admin_token_file",
             info.admin_address
         ));
     }
-    doors
+    warnings
 }

@@ -18,7 +18,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use coord::security::{Asker, Principal};
+use coord::security::{Principal, Requester};
 use storage::clock::MonotonicMs;
 
 /// A client's principal, address and listener.
@@ -31,64 +31,64 @@ pub struct Session {
     /// Whether the client is a node of this cluster, which bypasses authorization.
     pub is_node: bool,
     /// Whether the client may create delegation tokens: it has authenticated, and not with a token.
-    pub may_have_tokens: bool,
+    pub may_create_tokens: bool,
     /// The deadline for reauthentication (KIP-368).
-    pub ends: Option<MonotonicMs>,
+    pub expires_at: Option<MonotonicMs>,
 }
 
 const MAGIC: &[u8; 4] = b"SESS";
 const TOKENS: &str = "tokens";
 /// Length and magic.
-const TAIL_BYTES: usize = 8;
+const FOOTER_BYTES: usize = 8;
 
 impl Session {
     /// The session of requests that a node of the cluster originates.
-    pub fn of_node() -> Session {
+    pub fn for_node() -> Session {
         Session {
             principal: Principal::anonymous(),
             client_address: Ipv4Addr::UNSPECIFIED.into(),
             listener: broker_config::CLUSTER_LISTENER.into(),
             is_node: true,
-            may_have_tokens: false,
-            ends: None,
+            may_create_tokens: false,
+            expires_at: None,
         }
     }
 
     /// The session of a console operator, which is unrestricted like a node's. Responses show the addresses
     /// of `listener`.
-    pub fn of_operator(client_address: IpAddr, listener: Arc<str>) -> Session {
-        Session { client_address, listener, ..Session::of_node() }
+    pub fn for_operator(client_address: IpAddr, listener: Arc<str>) -> Session {
+        Session { client_address, listener, ..Session::for_node() }
     }
 
     /// The principal and host that ACLs are matched against.
-    pub fn asker(&self) -> Asker<'_> {
-        Asker { principal: &self.principal, host: self.client_address }
+    pub fn requester(&self) -> Requester<'_> {
+        Requester { principal: &self.principal, host: self.client_address }
     }
 
     /// Returns `request` with the session as its trailer. A node's session adds none.
-    pub fn added_to(&self, request: &Bytes) -> Bytes {
+    pub fn append_to(&self, request: &Bytes) -> Bytes {
         if self.is_node {
             return request.clone();
         }
         let address = self.client_address.to_string();
-        let tokens = if self.may_have_tokens { TOKENS } else { "" };
+        let tokens = if self.may_create_tokens { TOKENS } else { "" };
         let mut listener = self.listener.to_string();
-        let former = self.principal.aliases().last();
-        if former.is_some() {
+        let legacy_alias = self.principal.aliases().last();
+        if legacy_alias.is_some() {
             listener.extend(self.principal.names().map(|name| format!("\0{}:{name}", name.len())));
         }
-        let parts = [former.unwrap_or(&self.principal).as_str(), &address, &listener, tokens];
+        let parts = [legacy_alias.unwrap_or(&self.principal).as_str(), &address, &listener, tokens];
         let length: usize = parts.iter().map(|part| 2 + part.len()).sum();
-        let mut all = BytesMut::with_capacity(request.len() + length + TAIL_BYTES);
-        all.put_slice(request);
+        let mut buffer = BytesMut::with_capacity(request.len() + length + FOOTER_BYTES);
+        buffer.put_slice(request);
         for part in parts {
             let length = u16::try_from(part.len()).expect("name lengths are checked on input");
-            all.put_u16(length);
-            all.put_slice(part.as_bytes());
+            buffer.put_u16(length);
+            buffer.put_slice(part.as_bytes());
         }
-        all.put_u32(length as u32);
-        all.put_slice(MAGIC);
-        all.freeze()
+        buffer.put_u32(length as u32);
+        buffer.put_slice(MAGIC);
+        buffer.freeze()
     }
 
     /// Splits a forwarded request into its session and the original request; `None` if it has no valid
@@ -112,8 +112,8 @@ impl Session {
             client_address,
             listener: listener.into(),
             is_node: false,
-            may_have_tokens: next()? == TOKENS,
-            ends: None,
+            may_create_tokens: next()? == TOKENS,
+            expires_at: None,
         };
         fields.is_empty().then(|| (session, request.slice(..end)))
     }
@@ -133,24 +133,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_travels_behind_a_request_and_only_the_last_one_counts() {
+    fn a_session_round_trips_as_a_trailer_and_only_the_last_trailer_counts() {
         let session = |name: &str| Session {
             principal: Principal::user(name),
             client_address: "10.0.0.7".parse().unwrap(),
             listener: "EXTERNAL".into(),
             is_node: false,
-            may_have_tokens: name == "admin",
-            ends: None,
+            may_create_tokens: name == "admin",
+            expires_at: None,
         };
-        let forged = session("admin").added_to(&Bytes::from_static(b"request"));
-        let passed_on = session("mallory").added_to(&forged);
-        let (found, request) = Session::split_off(&passed_on).unwrap();
-        assert_eq!((found, request), (session("mallory"), forged));
-        for end in 0..passed_on.len() {
-            let cut = passed_on.slice(..end);
-            assert!(Session::split_off(&cut).is_none_or(|(found, _)| found == session("admin")));
+        let forged = session("admin").append_to(&Bytes::from_static(b"request"));
+        let forwarded = session("mallory").append_to(&forged);
+        let (decoded, request) = Session::split_off(&forwarded).unwrap();
+        assert_eq!((decoded, request), (session("mallory"), forged));
+        for end in 0..forwarded.len() {
+            let truncated = forwarded.slice(..end);
+            assert!(Session::split_off(&truncated).is_none_or(|(decoded, _)| decoded == session("admin")));
         }
         assert_eq!(Session::split_off(&Bytes::from_static(b"\xff\xff\xff\xffSESS")), None);
-        assert_eq!(Session::split_off(&Session::of_node().added_to(&Bytes::from_static(b"request"))), None);
+        assert_eq!(Session::split_off(&Session::for_node().append_to(&Bytes::from_static(b"request"))), None);
     }
 }

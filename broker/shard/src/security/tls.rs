@@ -14,7 +14,7 @@ use broker_config::settings::security::ClientAuth;
 use broker_config::{Config, Listener};
 use broker_runtime::clock::wall_clock_ms;
 use kafka_tls::stores::{Keystore, Source, trusted_certificates};
-use kafka_tls::subject::ends_s;
+use kafka_tls::subject::expires_at_s;
 use kafka_tls::truststore::Truststore;
 use protocol::crypto::sha256;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -28,7 +28,7 @@ use rustls::{ServerConfig, SupportedProtocolVersion, version};
 pub struct ListenerTls {
     pub config: Arc<ServerConfig>,
     /// The certificate's expiry time, in seconds since the Unix epoch.
-    pub ends_s: i64,
+    pub expires_at_s: i64,
     /// A hash of the files that the configuration was loaded from.
     pub fingerprint: Fingerprint,
 }
@@ -49,18 +49,21 @@ pub fn load(config: &Config, listener: &Listener) -> Result<Option<ListenerTls>,
     if !listener.protocol.has_tls() {
         return Ok(None);
     }
-    let own = config.for_listener(&listener.name)?;
-    read(&own).map(Some).map_err(|error| format!("listener {}: {error}", listener.name))
+    let listener_config = config.for_listener(&listener.name)?;
+    read(&listener_config).map(Some).map_err(|error| format!("listener {}: {error}", listener.name))
 }
 
 fn read(config: &Config) -> Result<ListenerTls, String> {
     // Taken first, so that a change during reading causes another reload.
     let fingerprint = listener_fingerprint(config);
     let provider = Arc::new(config.crypto_provider()?);
-    let ((identity, ends_s), verifier) = match (identity(config, &provider), verifier(config, &provider)) {
-        (Err(one), Err(other)) => return Err(format!("{one}; {other}")),
-        (identity, verifier) => (identity?, verifier?),
-    };
+    let ((identity, expires_at_s), verifier) =
+        match (identity(config, &provider), verifier(config, &provider)) {
+            (Err(identity_error), Err(verifier_error)) => {
+                return Err(format!("{identity_error}; {verifier_error}"));
+            }
+            (identity, verifier) => (identity?, verifier?),
+        };
     let versions: Vec<&'static SupportedProtocolVersion> =
         [("TLSv1.2", &version::TLS12), ("TLSv1.3", &version::TLS13)]
             .into_iter()
@@ -77,7 +80,7 @@ fn read(config: &Config) -> Result<ListenerTls, String> {
     let mut server = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
     // All shards share this key, which rotates every 6 hours.
     server.ticketer = aws_lc_rs::Ticketer::new().map_err(|error| error.to_string())?;
-    Ok(ListenerTls { config: Arc::new(server), ends_s, fingerprint })
+    Ok(ListenerTls { config: Arc::new(server), expires_at_s, fingerprint })
 }
 
 /// Selects between two mutually exclusive settings: a file path and inline text.
@@ -111,8 +114,9 @@ fn identity(config: &Config, provider: &CryptoProvider) -> Result<(CertifiedKey,
         key_password: revealed(&config.ssl_key_password),
     };
     let identity = keystore.load(provider)?;
-    let ends_s = ends_s(&identity.cert[0]).filter(|ends_s| *ends_s >= wall_clock_ms().0 / 1000);
-    Ok((identity, ends_s.ok_or_else(|| format!("the certificate in {certificates} has expired"))?))
+    let expires_at_s =
+        expires_at_s(&identity.cert[0]).filter(|expires_at_s| *expires_at_s >= wall_clock_ms().0 / 1000);
+    Ok((identity, expires_at_s.ok_or_else(|| format!("the certificate in {certificates} has expired"))?))
 }
 
 fn verifier(config: &Config, provider: &Arc<CryptoProvider>) -> Result<Option<Truststore>, String> {
@@ -134,10 +138,10 @@ fn verifier(config: &Config, provider: &Arc<CryptoProvider>) -> Result<Option<Tr
 }
 
 fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
-    let all: Result<Vec<_>, _> =
+    let lists: Result<Vec<_>, _> =
         CertificateRevocationListDer::pem_file_iter(file).and_then(Iterator::collect);
-    match all {
-        Ok(all) if !all.is_empty() => Ok(all),
+    match lists {
+        Ok(lists) if !lists.is_empty() => Ok(lists),
         Ok(_) => {
             Err(format!("ssl_crl_location {} contains no CRL (-----BEGIN X509 CRL-----)", file.display()))
         }
@@ -147,13 +151,12 @@ fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, Strin
 
 /// A warning if every user of the machine can read the listener's key. Container engines mount secrets that
 /// way.
-pub fn exposed_key(config: &Config, listener: &Listener) -> Option<String> {
+pub fn exposed_key_warning(config: &Config, listener: &Listener) -> Option<String> {
     use std::os::unix::fs::PermissionsExt;
-    let own = config
-        .for_listener(&listener.name)
-        .ok()
-        .filter(|own| listener.protocol.has_tls() && own.ssl_keystore_key.is_none())?;
-    let file = own.ssl_key_location.or(own.ssl_keystore_location)?;
+    let listener_config = config.for_listener(&listener.name).ok().filter(|listener_config| {
+        listener.protocol.has_tls() && listener_config.ssl_keystore_key.is_none()
+    })?;
+    let file = listener_config.ssl_key_location.or(listener_config.ssl_keystore_location)?;
     let is_exposed = std::fs::metadata(&file).ok()?.permissions().mode() & 0o004 != 0;
     is_exposed.then(|| format!("private key {} is world-readable; run: chmod o-rwx {0}", file.display()))
 }
@@ -165,12 +168,12 @@ pub fn fingerprint<'f>(files: impl IntoIterator<Item = &'f PathBuf>) -> Fingerpr
 }
 
 /// Hashes a listener's keystore, key, truststore and CRL.
-pub fn listener_fingerprint(own: &Config) -> Fingerprint {
+pub fn listener_fingerprint(listener_config: &Config) -> Fingerprint {
     let files = [
-        &own.ssl_keystore_location,
-        &own.ssl_key_location,
-        &own.ssl_truststore_location,
-        &own.ssl_crl_location,
+        &listener_config.ssl_keystore_location,
+        &listener_config.ssl_key_location,
+        &listener_config.ssl_truststore_location,
+        &listener_config.ssl_crl_location,
     ];
     fingerprint(files.into_iter().flatten())
 }

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use coord::replica::AlterPartition;
 use coord::types::BrokerId;
-use coord::znode::words::{Addressee, Facts};
-use coord::znode::{Asked, ConnectionId};
+use coord::znode::words::{ServerInfo, TargetServer};
+use coord::znode::{AdminRequest, ConnectionId};
 use futures::future::LocalBoxFuture;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::CreatableTopic;
@@ -42,8 +42,8 @@ pub trait ControlPlane {
     ) -> LocalBoxFuture<'static, Option<Few<Bytes>>>;
 
     /// Starts a change of the cluster that a client has requested through znodes.
-    fn run_znode_command(&self, shard: Rc<Shard>, connection: ConnectionId, asked: Asked);
+    fn run_znode_command(&self, shard: Rc<Shard>, connection: ConnectionId, command: AdminRequest);
 
     /// The data for the responses to ZooKeeper's four-letter commands.
-    fn znode_facts(&self, shard: &Shard, asked: Addressee) -> Facts;
+    fn znode_server_info(&self, shard: &Shard, addressee: TargetServer) -> ServerInfo;
 }

@@ -8,7 +8,7 @@ pub enum Event {
     /// SIGTERM or SIGINT.
     Signal(i32),
     /// The shard has completed the phase.
-    Reached(ShardId, Phase),
+    PhaseCompleted(ShardId, Phase),
     /// The shard has had a fatal error.
     Failed(ShardId, String),
     /// The disk of the data directory at this position has failed.
@@ -22,11 +22,11 @@ pub enum Phase {
     Starting,
     /// Commits a change of the shard count. Nothing may be acknowledged until the first shard of each
     /// directory has recorded it.
-    Settling,
+    CommittingLayout,
     /// Accepts clients.
     Serving,
     /// Still serves clients, while partition leadership moves to other brokers.
-    Leaving,
+    ControlledShutdown,
     /// Stops accepting connections, and completes the requests in flight.
     Draining,
     /// Flushes the logs and records a clean shutdown.

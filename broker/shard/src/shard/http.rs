@@ -63,9 +63,9 @@ pub struct HttpLink {
 
 impl HttpLink {
     /// `listener_tls` is indexed by listener.
-    pub fn new(listener: usize, secured: &[Option<ListenerTls>]) -> (Arc<HttpLink>, RegistryJobs) {
+    pub fn new(listener: usize, listener_tls: &[Option<ListenerTls>]) -> (Arc<HttpLink>, RegistryJobs) {
         let (jobs, receiver) = mpsc::unbounded_channel();
-        let tls = Mutex::new(secured[listener].as_ref().map(|tls| Arc::clone(&tls.config)));
+        let tls = Mutex::new(listener_tls[listener].as_ref().map(|tls| Arc::clone(&tls.config)));
         (
             Arc::new(HttpLink {
                 per_ip: Default::default(),

@@ -33,8 +33,8 @@ impl LostLeaders {
         let mut brokers = self.0.borrow_mut();
         if is_lost {
             brokers.push(broker);
-        } else if let Some(place) = brokers.iter().position(|other| *other == broker) {
-            brokers.swap_remove(place);
+        } else if let Some(index) = brokers.iter().position(|other| *other == broker) {
+            brokers.swap_remove(index);
         }
     }
 }
@@ -42,25 +42,25 @@ impl LostLeaders {
 /// Called when `leader` has closed a replication link. All shards treat it as lost while it refuses
 /// connections, for at most `SUSPICION_MAX`.
 pub(crate) async fn probe(shard: &Rc<Shard>, leader: BrokerId) {
-    let is_open_question = || !shard.is_closing.get() && shard.image().is_active(leader);
-    if !is_open_question() || shard.replication.lost_leaders.contains(leader) {
+    let should_probe = || !shard.is_closing.get() && shard.image().is_active(leader);
+    if !should_probe() || shard.replication.lost_leaders.contains(leader) {
         return;
     }
     // Broadcast before the first probe, because clients are already requesting metadata.
-    announce(shard, leader, true);
+    broadcast(shard, leader, true);
     let probing = async {
-        while is_open_question() && is_gone(shard, leader).await {
+        while should_probe() && has_exited(shard, leader).await {
             runtime::sleep(PROBE_INTERVAL).await;
         }
     };
     runtime::timeout(SUSPICION_MAX, probing).await;
-    announce(shard, leader, false);
+    broadcast(shard, leader, false);
 }
 
 /// An exiting process resets connections before it refuses them. A timeout is inconclusive.
-async fn is_gone(shard: &Rc<Shard>, node: BrokerId) -> bool {
+async fn has_exited(shard: &Rc<Shard>, node: BrokerId) -> bool {
     use std::io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
-    match runtime::timeout(PROBE_INTERVAL, shard.greet(node)).await {
+    match runtime::timeout(PROBE_INTERVAL, shard.fetch_peer_info(node)).await {
         Some(Err(LinkError::Io(error))) => {
             matches!(error.kind(), ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof)
         }
@@ -69,11 +69,11 @@ async fn is_gone(shard: &Rc<Shard>, node: BrokerId) -> bool {
     }
 }
 
-fn announce(shard: &Shard, leader: BrokerId, is_lost: bool) {
+fn broadcast(shard: &Shard, leader: BrokerId, is_lost: bool) {
     shard.replication.lost_leaders.update(leader, is_lost);
     for other in shard.mesh.shards().filter(|other| *other != shard.id) {
         shard
             .mesh
-            .tell(other, move |there: &Rc<Shard>| there.replication.lost_leaders.update(leader, is_lost));
+            .send(other, move |target: &Rc<Shard>| target.replication.lost_leaders.update(leader, is_lost));
     }
 }

@@ -8,15 +8,15 @@
 //! - `event`: what a shard reports to the main thread; `scrape`: its contribution to a metrics scrape.
 
 mod control;
+pub(crate) mod dynamic_config;
 pub mod event;
-pub mod figures;
 pub mod http;
-pub(crate) mod live;
 pub(crate) mod lost_leaders;
 pub mod peers;
 pub mod quotas;
 pub mod relays;
 pub(crate) mod replication;
+pub mod scrape;
 mod state;
 
 pub use control::ControlPlane;

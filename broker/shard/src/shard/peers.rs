@@ -1,4 +1,4 @@
-//! Operator requests that this node forwards to other nodes over links ([`broker_engine::links::asking`]).
+//! Operator requests that this node forwards to other nodes over links ([`broker_engine::links::rpc`]).
 //!
 //! ```text
 //! request  := kind u8 | content
@@ -39,13 +39,13 @@ pub const CLIENT_METRICS: u8 = 3;
 /// grant everything.
 pub const USER_REQUEST: u8 = 4;
 
-pub const ANSWERED: u8 = 0;
+pub const STATUS_OK: u8 = 0;
 
 /// Larger responses are rejected: a record batch of that size is too large to display.
-pub const ANSWER_BYTES_MAX: usize = 64 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Forwards a Kafka request to `node` and returns its response.
-pub fn answer_there<'a>(
+pub fn forward_to_node<'a>(
     shard: &'a Rc<Shard>,
     node: BrokerId,
     session: &'a Session,
@@ -53,43 +53,43 @@ pub fn answer_there<'a>(
 ) -> LocalBoxFuture<'a, Result<Vec<Bytes>, String>> {
     Box::pin(async move {
         let kind = if session.is_node { KAFKA_REQUEST } else { USER_REQUEST };
-        let answer = ask(shard, node, kind, &session.added_to(&frame)).await??;
-        Ok(vec![answer])
+        let response = send_request(shard, node, kind, &session.append_to(&frame)).await??;
+        Ok(vec![response])
     })
 }
 
 /// Fetches another node's recent metrics history.
-pub fn history_of<'a>(
+pub fn fetch_history<'a>(
     shard: &'a Rc<Shard>,
     node: BrokerId,
 ) -> LocalBoxFuture<'a, Result<Vec<Point>, String>> {
     Box::pin(async move {
-        let answer = ask(shard, node, HISTORY, &[]).await??;
-        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+        let response = send_request(shard, node, HISTORY, &[]).await??;
+        serde_json::from_slice(&response).map_err(|error| error.to_string())
     })
 }
 
 /// The report on the client instances that push to another node.
-pub fn client_metrics_of<'a>(
+pub fn fetch_client_metrics<'a>(
     shard: &'a Rc<Shard>,
     node: BrokerId,
     id: &'a str,
 ) -> LocalBoxFuture<'a, Result<Bytes, String>> {
-    Box::pin(async move { ask(shard, node, CLIENT_METRICS, id.as_bytes()).await? })
+    Box::pin(async move { send_request(shard, node, CLIENT_METRICS, id.as_bytes()).await? })
 }
 
 /// Sends a request to `node`. The outer error is a link failure, and the inner one is the node's error
 /// message.
-pub async fn ask(
+pub async fn send_request(
     shard: &Rc<Shard>,
     node: BrokerId,
     kind: u8,
     content: &[u8],
 ) -> Result<Result<Bytes, String>, String> {
     let request = Bytes::from([&[kind], content].concat());
-    let answered = shard.console_nodes.ask(shard, node, request).await;
-    let mut answer = answered.map_err(|error| match error {
-        LinkError::NotProved => {
+    let result = shard.console_rpc.call(shard, node, request).await;
+    let mut response = result.map_err(|error| match error {
+        LinkError::AuthenticationFailed => {
             "the node runs an earlier version or has a different cluster secret".to_owned()
         }
         // A node closes the link on a request that it cannot decode.
@@ -98,11 +98,11 @@ pub async fn ask(
         }
         error => error.to_string(),
     })?;
-    Ok(match answer.first() {
-        Some(&ANSWERED) => {
-            answer.advance(1);
-            Ok(answer)
+    Ok(match response.first() {
+        Some(&STATUS_OK) => {
+            response.advance(1);
+            Ok(response)
         }
-        _ => Err(String::from_utf8_lossy(answer.get(1..).unwrap_or_default()).into_owned()),
+        _ => Err(String::from_utf8_lossy(response.get(1..).unwrap_or_default()).into_owned()),
     })
 }

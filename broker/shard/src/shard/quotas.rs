@@ -10,15 +10,15 @@ use coord::security::rate::{Rate, TokenBucket};
 
 use crate::shard::Shard;
 
-pub(crate) type Limited = (QuotaEntity, QuotaKey);
+pub(crate) type QuotaId = (QuotaEntity, QuotaKey);
 
 #[derive(Debug, Default)]
 pub struct ClientQuotas {
     /// Usage by entity: the broker-wide total on the entity's home shard, and that of local connections on
     /// other shards.
-    pub(crate) rates: RefCell<RecentMap<Limited, Rate>>,
+    pub(crate) rates: RefCell<RecentMap<QuotaId, Rate>>,
     /// The end of each entity's throttling, as reported by its home shard, in monotonic ms.
-    pub(crate) waits: RefCell<RecentMap<Limited, i64>>,
+    pub(crate) throttled_until_ms: RefCell<RecentMap<QuotaId, i64>>,
     /// The budgets of `controller_mutation_rate`; on the controller's shard only.
     pub(crate) mutations: RefCell<RecentMap<QuotaEntity, TokenBucket>>,
     /// Connection creation rates by client address.
@@ -27,17 +27,17 @@ pub struct ClientQuotas {
 
 impl ClientQuotas {
     /// Records usage, and returns the throttle time in ms based on this shard's rate.
-    pub(crate) fn record(&self, limited: &Limited, quota: f64, amount: f64) -> i64 {
+    pub(crate) fn record(&self, quota_id: &QuotaId, quota: f64, amount: f64) -> i64 {
         let now_ms = monotonic_ms().0;
         let mut rates = self.rates.borrow_mut();
-        let rate = rates.get_or_default(limited);
+        let rate = rates.get_or_default(quota_id);
         rate.record(now_ms, amount);
-        rate.wait_ms(now_ms, quota)
+        rate.throttle_time_ms(now_ms, quota)
     }
 
     /// Records a new connection. Returns how long to delay reading from it, in ms, to enforce the connection
     /// rate quota of its address.
-    pub fn connected(&self, shard: &Shard, address: IpAddr) -> i64 {
+    pub fn record_connection(&self, shard: &Shard, address: IpAddr) -> i64 {
         let image = shard.image();
         let quotas = &image.security().quotas;
         let Some(quota) =
@@ -50,6 +50,6 @@ impl ClientQuotas {
         let rate = connections.get_or_default(&address);
         rate.record(now_ms, 1.0);
         // The kernel spreads connections evenly over the shards.
-        rate.wait_ms(now_ms, quota / shard.count() as f64)
+        rate.throttle_time_ms(now_ms, quota / shard.shard_count() as f64)
     }
 }

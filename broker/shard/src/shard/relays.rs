@@ -16,63 +16,64 @@ const LOGGER: &str = "broker::znodes::relay";
 #[derive(Default)]
 pub struct Relays {
     /// The link to each node.
-    pub open: RefCell<BTreeMap<BrokerId, Rc<Line>>>,
+    pub links: RefCell<BTreeMap<BrokerId, Rc<RelayLink>>>,
 }
 
 /// A link with its send queue.
-pub struct Line {
+pub struct RelayLink {
     pub link: Rc<Link>,
     queue: RefCell<VecDeque<Vec<Bytes>>>,
     pub queued_bytes: Cell<usize>,
-    to_send: WakeSignal,
+    send_signal: WakeSignal,
     /// The ZooKeeper client connections that are relayed over the link.
     pub connections: RefCell<BTreeSet<ConnectionId>>,
-    pub is_over: Cell<bool>,
+    pub is_closed: Cell<bool>,
 }
 
-impl Line {
+impl RelayLink {
     /// Wraps `link` and spawns its send task.
-    pub fn new(link: Rc<Link>) -> Rc<Line> {
-        let line = Rc::new(Line {
+    pub fn new(link: Rc<Link>) -> Rc<RelayLink> {
+        let relay = Rc::new(RelayLink {
             link,
             queue: RefCell::default(),
             queued_bytes: Cell::new(0),
-            to_send: WakeSignal::default(),
+            send_signal: WakeSignal::default(),
             connections: RefCell::default(),
-            is_over: Cell::new(false),
+            is_closed: Cell::new(false),
         });
-        runtime::spawn(send_all(Rc::clone(&line)));
-        line
+        runtime::spawn(send_loop(Rc::clone(&relay)));
+        relay
     }
 
     /// Queues a frame, unless the link is closed.
     pub fn push(&self, segments: Vec<Bytes>) {
-        if self.is_over.get() {
+        if self.is_closed.get() {
             return;
         }
         self.queued_bytes.set(self.queued_bytes.get() + segments.iter().map(Bytes::len).sum::<usize>());
         self.queue.borrow_mut().push_back(segments);
-        self.to_send.wake();
+        self.send_signal.wake();
     }
 
-    pub fn end(&self) {
-        self.is_over.set(true);
+    pub fn close(&self) {
+        self.is_closed.set(true);
         self.link.close();
-        self.to_send.wake();
+        self.send_signal.wake();
     }
 }
 
-async fn send_all(line: Rc<Line>) {
-    while !line.is_over.get() {
-        let next = line.queue.borrow_mut().pop_front();
+async fn send_loop(relay: Rc<RelayLink>) {
+    while !relay.is_closed.get() {
+        let next = relay.queue.borrow_mut().pop_front();
         match next {
-            None => line.to_send.wait().await,
+            None => relay.send_signal.wait().await,
             Some(segments) => {
-                line.queued_bytes
-                    .set(line.queued_bytes.get() - segments.iter().map(Bytes::len).sum::<usize>());
-                if let Err(error) = line.link.send(segments).await {
-                    broker_log::debug!(node = line.link.peer().0, %error, "ZooKeeper relay link closed");
-                    return line.end();
+                relay
+                    .queued_bytes
+                    .set(relay.queued_bytes.get() - segments.iter().map(Bytes::len).sum::<usize>());
+                if let Err(error) = relay.link.send(segments).await {
+                    broker_log::debug!(node = relay.link.peer().0, %error, "ZooKeeper relay link closed");
+                    return relay.close();
                 }
             }
         }

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use broker_engine::replication::links::InboundLinks;
-use broker_engine::replication::{FrameSizes, Pace, Replicas};
+use broker_engine::replication::{FrameSizes, RateLimiter, Replicas};
 use broker_transport::cluster::Link;
 use coord::types::BrokerId;
 use storage::disk::DirectDisk;
@@ -20,7 +20,7 @@ pub struct Replication {
 
 impl Replication {
     /// `catch_up` limits the rate of segment reads for lagging followers.
-    pub fn new(catch_up: Pace) -> Self {
+    pub fn new(catch_up: RateLimiter) -> Self {
         Replication {
             replicas: Replicas::new(catch_up, FrameSizes::default()),
             inbound: RefCell::default(),
@@ -29,7 +29,7 @@ impl Replication {
     }
 
     /// Whether a leader's process seems to have exited, although the controller has not fenced it yet.
-    pub fn has_lost(&self, leader: BrokerId) -> bool {
+    pub fn is_leader_lost(&self, leader: BrokerId) -> bool {
         self.lost_leaders.contains(leader)
     }
 }

@@ -10,7 +10,7 @@ use broker_engine::controller::ShardMetadata;
 use broker_engine::coordinators::groups::Groups;
 use broker_engine::data::append_queue::AppendQueue;
 use broker_engine::data::sessions::FetchSessions;
-use broker_engine::links::asking::AskedNodes;
+use broker_engine::links::rpc::RpcClient;
 use broker_engine::logs::{ShardLog, Store};
 use broker_engine::metrics::{RequestMetrics, ShardMetrics};
 use broker_engine::node::BrokerInfo;
@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use super::{ControlPlane, Replication};
 use crate::client_metrics::Collector;
 use crate::net::{MovedConnection, Net};
-use crate::security::jwks::KeysInUse;
+use crate::security::jwks::JwksCache;
 use crate::shard::event::Event;
 use crate::shard::quotas::ClientQuotas;
 use crate::shard::relays::Relays;
@@ -45,7 +45,7 @@ pub struct Shard {
     /// Requests to the controller, and other work off the record path.
     pub control: &'static dyn ControlPlane,
     /// The keys that verify OAUTHBEARER tokens, shared by all shards.
-    pub token_keys: Arc<KeysInUse>,
+    pub token_keys: Arc<JwksCache>,
     /// Receives the metrics that clients push; shared by all shards.
     pub client_metrics: Arc<Collector>,
     /// The interface to the HTTP layer; shared by all shards.
@@ -70,7 +70,7 @@ pub struct Shard {
     /// The metadata image and, on shard 0, the quorum and the controller.
     pub metadata: ShardMetadata<Shard>,
     /// The effective settings, including dynamic configs.
-    pub live: RefCell<Rc<LiveConfig>>,
+    pub live_config: RefCell<Rc<LiveConfig>>,
     /// Reports events to the main thread.
     pub events: mpsc::Sender<Event>,
     /// The partition logs. Set after recovery.
@@ -85,18 +85,18 @@ pub struct Shard {
     pub replication: Replication,
     pub groups: Groups<Shard>,
     /// Share partitions that this shard leads.
-    pub queues: broker_engine::share::Queues<storage::disk::DirectDisk>,
+    pub share_partitions: broker_engine::share::Queues<storage::disk::DirectDisk>,
     /// Tiered storage.
-    pub remote: broker_engine::remote::Remote<Shard>,
+    pub remote: broker_engine::remote::RemoteState<Shard>,
     pub transactions: Transactions<Shard>,
     /// ZooKeeper clients and the znode tree.
     pub znodes: Znodes<Shard>,
     /// Links that carry ZooKeeper sessions to the node that hosts the tree.
     pub znode_relays: Relays,
     /// Requests between transaction coordinators and partition leaders on different nodes.
-    pub transaction_nodes: AskedNodes,
+    pub transaction_rpc: RpcClient,
     /// Operator requests that are forwarded to other nodes.
-    pub console_nodes: AskedNodes,
+    pub console_rpc: RpcClient,
     /// The quota usage of clients.
     pub quotas: ClientQuotas,
     /// Set when the shard is being shut down.
@@ -119,13 +119,13 @@ impl AsRef<RequestMetrics> for Shard {
 }
 
 impl Shard {
-    /// The static settings. For dynamic configs, see [`Shard::live`].
+    /// The static settings. For dynamic configs, see [`Shard::live_config`].
     pub fn config(&self) -> &Config {
         &self.broker.config
     }
 
-    pub fn count(&self) -> usize {
-        self.broker.shards()
+    pub fn shard_count(&self) -> usize {
+        self.broker.shard_count()
     }
 
     /// This shard's current metadata image. Do not hold it across an `await`.
@@ -134,8 +134,8 @@ impl Shard {
     }
 
     /// The effective settings, including dynamic configs.
-    pub fn live(&self) -> Rc<LiveConfig> {
-        Rc::clone(&self.live.borrow())
+    pub fn live_config(&self) -> Rc<LiveConfig> {
+        Rc::clone(&self.live_config.borrow())
     }
 
     /// Stops the broker after a fatal error, such as a failed fsync. Nothing is flushed: data that is not yet
@@ -161,13 +161,13 @@ impl Shard {
     }
 
     /// Moves a connection and its fetch session to another shard.
-    pub fn hand_over(&self, target: ShardId, moved: MovedConnection) {
+    pub fn move_connection(&self, target: ShardId, moved: MovedConnection) {
         let session = self.fetch_sessions.borrow_mut().release(moved.fetch_session());
-        self.mesh.tell(target, move |there| {
+        self.mesh.send(target, move |target_shard| {
             if let Some(session) = session {
-                there.fetch_sessions.borrow_mut().adopt(session, clock::monotonic_ms());
+                target_shard.fetch_sessions.borrow_mut().adopt(session, clock::monotonic_ms());
             }
-            moved.arrive(there.net.get().expect("opened before any shard accepts clients"));
+            moved.resume(target_shard.net.get().expect("opened before any shard accepts clients"));
         });
     }
 
@@ -197,9 +197,9 @@ impl Shard {
     }
 
     /// The reason why this broker currently rejects produce requests, if it does. Must be called on shard 0.
-    pub fn produce_refusal(&self) -> Option<String> {
-        let refusal = self.store.get()?.writable().err();
-        match refusal {
+    pub fn produce_rejection_reason(&self) -> Option<String> {
+        let write_error = self.store.get()?.writable().err();
+        match write_error {
             Some(error @ StorageError::LowSpace { .. }) => Some(error.to_string()),
             _ if self.metadata.membership.has_full_disk() => Some("the disk is full".to_owned()),
             _ => None,

@@ -32,8 +32,8 @@ impl Client {
         self.correlation_id += 1;
         let frame =
             encode_request(self.correlation_id, Some("test"), request, version).expect("encodable").concat();
-        let answer = self.call_raw(&frame).expect("a response");
-        let (correlation_id, response) = decode_response(&answer, version).expect("decodable");
+        let response_frame = self.call_raw(&frame).expect("a response");
+        let (correlation_id, response) = decode_response(&response_frame, version).expect("decodable");
         assert_eq!(correlation_id, self.correlation_id);
         read(response)
     }
@@ -77,8 +77,8 @@ impl Client {
     pub fn receive_raw(&mut self) -> Option<Vec<u8>> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).ok()?;
-        let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-        self.stream.read_exact(&mut answer).ok()?;
-        Some(answer)
+        let mut response_frame = vec![0; u32::from_be_bytes(length) as usize];
+        self.stream.read_exact(&mut response_frame).ok()?;
+        Some(response_frame)
     }
 }

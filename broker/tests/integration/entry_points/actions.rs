@@ -11,7 +11,7 @@ use super::clients::{Client, Kafka};
 use super::deployment::{Node, SECURED_BROKER_ID};
 use crate::harness::RunningBroker;
 use crate::harness::http::{JSON, get, http};
-use crate::znodes::{create, told};
+use crate::znodes::{create, with_error_code};
 
 const SUBSCRIPTIONS: &str = "/v1/client-metrics/subscriptions";
 const RETENTION_MS: &str = "987654321";
@@ -50,7 +50,7 @@ impl Action {
         !self.needs_broker || node != Node::ControllerOnly
     }
 
-    pub fn is_offered_to(&self, client: &Client<'_>) -> bool {
+    pub fn is_supported_by(&self, client: &Client<'_>) -> bool {
         self.zookeeper.is_some() || !matches!(client, Client::Zookeeper(_))
     }
 
@@ -64,11 +64,13 @@ impl Action {
                 }
                 Some(error) => Outcome::Failed(error.name().to_owned()),
             },
-            Client::Zookeeper(session) => match self.zookeeper.expect("a supported action")(session, resource) {
-                Ok(()) => Outcome::Allowed,
-                Err(zookeeper::ErrorCode::NO_AUTH) => Outcome::Denied,
-                Err(error) => Outcome::Failed(format!("{error:?}")),
-            },
+            Client::Zookeeper(session) => {
+                match self.zookeeper.expect("a supported action")(session, resource) {
+                    Ok(()) => Outcome::Allowed,
+                    Err(zookeeper::ErrorCode::NO_AUTH) => Outcome::Denied,
+                    Err(error) => Outcome::Failed(format!("{error:?}")),
+                }
+            }
             Client::Http { node, token } => {
                 let (method, path, body) = (self.http)(resource);
                 let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -92,7 +94,9 @@ pub static ACTIONS: &[Action] = &[
         kafka: set_password,
         http: |name| ("POST", "/v1/users".to_owned(), json!({ "name": name, "password": "chosen" })),
         zookeeper: None,
-        took_effect: Some(|broker, name| shows(broker, &format!("/v1/users?search={name}"), name)),
+        took_effect: Some(|broker, name| {
+            response_contains(broker, &format!("/v1/users?search={name}"), name)
+        }),
     },
     Action {
         name: "create an ACL",
@@ -107,7 +111,7 @@ pub static ACTIONS: &[Action] = &[
             ("POST", "/v1/acls".to_owned(), acl)
         },
         zookeeper: None,
-        took_effect: Some(|broker, name| shows(broker, &format!("/v1/acls?search={name}"), name)),
+        took_effect: Some(|broker, name| response_contains(broker, &format!("/v1/acls?search={name}"), name)),
     },
     Action {
         name: "set a quota",
@@ -119,7 +123,7 @@ pub static ACTIONS: &[Action] = &[
             ("POST", "/v1/quotas".to_owned(), quota)
         },
         zookeeper: None,
-        took_effect: Some(|broker, name| shows(broker, "/v1/quotas?limit=500", name)),
+        took_effect: Some(|broker, name| response_contains(broker, "/v1/quotas?limit=500", name)),
     },
     Action {
         name: "subscribe to client metrics",
@@ -130,14 +134,14 @@ pub static ACTIONS: &[Action] = &[
             ("POST", SUBSCRIPTIONS.to_owned(), json!({ "name": name, "configs": { "metrics": "*" } }))
         },
         zookeeper: None,
-        took_effect: Some(|broker, name| shows(broker, SUBSCRIPTIONS, name)),
+        took_effect: Some(|broker, name| response_contains(broker, SUBSCRIPTIONS, name)),
     },
     Action {
         name: "create a topic",
         needs_topic: false,
         needs_broker: false,
         kafka: |kafka, name| {
-            let request = CreateTopicsRequest { topics: vec![creatable(name)], ..Default::default() };
+            let request = CreateTopicsRequest { topics: vec![creatable_topic(name)], ..Default::default() };
             kafka.call(&request, 7, |response| response.topics[0].error_code)
         },
         http: |name| ("POST", "/v1/topics".to_owned(), json!({ "name": name, "partitions": 1 })),
@@ -174,7 +178,9 @@ pub static ACTIONS: &[Action] = &[
         },
         http: |name| ("POST", format!("/v1/topics/{name}/configs"), json!({ "retention.ms": RETENTION_MS })),
         zookeeper: Some(set_retention_znode),
-        took_effect: Some(|broker, name| shows(broker, &format!("/v1/topics/{name}/configs"), RETENTION_MS)),
+        took_effect: Some(|broker, name| {
+            response_contains(broker, &format!("/v1/topics/{name}/configs"), RETENTION_MS)
+        }),
     },
     Action {
         name: "write records",
@@ -183,7 +189,9 @@ pub static ACTIONS: &[Action] = &[
         kafka: produce,
         http: |name| ("POST", format!("/v1/topics/{name}/records"), json!({ "value": "injected" })),
         zookeeper: None,
-        took_effect: Some(|broker, name| shows(broker, &format!("/v1/topics/{name}/records"), "injected")),
+        took_effect: Some(|broker, name| {
+            response_contains(broker, &format!("/v1/topics/{name}/records"), "injected")
+        }),
     },
     Action {
         name: "read records",
@@ -196,15 +204,15 @@ pub static ACTIONS: &[Action] = &[
     },
 ];
 
-fn shows(broker: &RunningBroker, path: &str, text: &str) -> bool {
+fn response_contains(broker: &RunningBroker, path: &str, text: &str) -> bool {
     get(broker, path).to_string().contains(text)
 }
 
 fn topic_exists(broker: &RunningBroker, name: &str) -> bool {
-    shows(broker, &format!("/v1/topics?search={name}"), name)
+    response_contains(broker, &format!("/v1/topics?search={name}"), name)
 }
 
-pub fn creatable(name: &str) -> create_topics::CreatableTopic<'_> {
+pub fn creatable_topic(name: &str) -> create_topics::CreatableTopic<'_> {
     create_topics::CreatableTopic {
         name: name.into(),
         num_partitions: 1,
@@ -300,7 +308,7 @@ fn set_retention_znode(session: &mut Zookeeper, topic: &str) -> Result<(), zooke
     let path = format!("/config/topics/{topic}");
     let configs = json!({ "version": 1, "config": { "retention.ms": RETENTION_MS } }).to_string();
     let set = zookeeper::Op::SetData { path: &path, data: Some(configs.as_bytes()), version: -1 };
-    told(session.ask(&zookeeper::Request::Op(set), |_| ()))
+    with_error_code(session.call(&zookeeper::Request::Op(set), |_| ()))
 }
 
 fn produce(kafka: &mut Kafka, topic: &str) -> Option<i16> {

@@ -149,7 +149,7 @@ pub fn zookeeper(deployment: &Deployment, node: Node, identity: Identity) -> Cli
         Identity::SuperUser => b"super:admin",
     };
     let request = protocol::zookeeper::Request::Auth { scheme: "digest", credentials };
-    session.ask(&request, |_| ()).expect("any digest is accepted");
+    session.call(&request, |_| ()).expect("any digest is accepted");
     Client::Zookeeper(Box::new(session))
 }
 

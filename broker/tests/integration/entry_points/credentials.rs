@@ -23,14 +23,14 @@ const ENABLED: Mechanism = Mechanism::Sha512;
 const NEW_PASSWORD: &str = "a new password";
 const NODE: Node = Node::SecuredBroker;
 
-fn start(more: &[&str]) -> Deployment {
+fn start(extra_settings: &[&str]) -> Deployment {
     let settings = [
         HTTP_PORTS[0],
         HTTP_PORTS[1],
         "http_listener_name=SASL_PLAINTEXT",
         "sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN",
     ];
-    Deployment::start_cluster_with(&[&settings[..], more].concat())
+    Deployment::start_cluster_with(&[&settings[..], extra_settings].concat())
 }
 
 /// Sets a user's credentials for `mechanisms`, or deletes them if `password` is `None`.
@@ -80,17 +80,18 @@ fn plain_login(kafka: &mut Kafka, user: &str, password: &str) -> bool {
 /// Returns the client's final message.
 fn begin_scram(kafka: &mut Kafka, mut client: scram::Client) -> String {
     handshake(kafka, ENABLED.name());
-    let challenge = authenticate(kafka, client.first().as_bytes()).expect("everyone gets a challenge");
-    client.answer(&challenge).expect("a valid challenge")
+    let challenge =
+        authenticate(kafka, client.first_message().as_bytes()).expect("everyone gets a challenge");
+    client.final_message(&challenge).expect("a valid challenge")
 }
 
 fn scram_login(kafka: &mut Kafka, user: &str, password: &str) -> bool {
-    let last = begin_scram(kafka, scram::Client::new(ENABLED, user, password, "nonce"));
-    authenticate(kafka, last.as_bytes()).is_some()
+    let client_final = begin_scram(kafka, scram::Client::new(ENABLED, user, password, "nonce"));
+    authenticate(kafka, client_final.as_bytes()).is_some()
 }
 
 fn service(deployment: &Deployment, port: &str) -> Service {
-    Service::of(deployment.node(NODE), port)
+    Service::new(deployment.node(NODE), port)
 }
 
 fn is_accepted(service: &Service, request: &str) -> bool {
@@ -99,8 +100,8 @@ fn is_accepted(service: &Service, request: &str) -> bool {
     status == 200
 }
 
-fn session_of(deployment: &Deployment, opened: &Value) -> Service {
-    let token = opened["token"].as_str().expect("a token");
+fn session_client(deployment: &Deployment, login_response: &Value) -> Service {
+    let token = login_response["token"].as_str().expect("a token");
     service(deployment, "admin").with(&format!("Authorization: Bearer {token}"))
 }
 
@@ -113,10 +114,10 @@ fn sasl(
     deployment: &Deployment,
     (user, password): (&'static str, &'static str),
     log_in: fn(&mut Kafka, &str, &str) -> bool,
-    is_repeated: bool,
+    reauthenticates: bool,
 ) -> Attempt {
     let mut kafka = connect(deployment);
-    assert!(!is_repeated || log_in(&mut kafka, user, password));
+    assert!(!reauthenticates || log_in(&mut kafka, user, password));
     Box::new(move || log_in(&mut kafka, user, password))
 }
 
@@ -132,8 +133,8 @@ const ENTRY_POINTS: &[(&str, Prepare)] = &[
     }),
     ("SCRAM, begun earlier", |deployment, user, password| {
         let mut kafka = connect(deployment);
-        let last = begin_scram(&mut kafka, scram::Client::new(ENABLED, user, password, "nonce"));
-        Box::new(move || authenticate(&mut kafka, last.as_bytes()).is_some())
+        let client_final = begin_scram(&mut kafka, scram::Client::new(ENABLED, user, password, "nonce"));
+        Box::new(move || authenticate(&mut kafka, client_final.as_bytes()).is_some())
     }),
     ("PLAIN", |deployment, user, password| sasl(deployment, (user, password), plain_login, false)),
     ("PLAIN, re-authenticating", |deployment, user, password| {
@@ -149,8 +150,8 @@ const ENTRY_POINTS: &[(&str, Prepare)] = &[
         http(service(deployment, "admin").as_user(user, password), "GET /v1/session")
     }),
     ("console session", |deployment, user, password| {
-        let opened = service(deployment, "admin").as_user(user, password).ok("POST /v1/session");
-        http(session_of(deployment, &opened), "GET /v1/session")
+        let login_response = service(deployment, "admin").as_user(user, password).ok("POST /v1/session");
+        http(session_client(deployment, &login_response), "GET /v1/session")
     }),
 ];
 
@@ -202,7 +203,7 @@ fn plain_accepts_the_passwords_that_scram_accepts() {
 }
 
 #[test]
-fn a_session_ends_with_a_user_who_was_created_while_the_login_was_queued() {
+fn deleting_a_user_ends_a_session_whose_login_was_queued_before_the_user_existed() {
     let deployment = start(&["connection_failed_authentication_delay_ms=500"]);
     let console = service(&deployment, "admin");
     // An attempt fails if the login leaves the queue before the user exists.
@@ -221,7 +222,7 @@ fn a_session_ends_with_a_user_who_was_created_while_the_login_was_queued() {
         if head.split(' ').nth(1) != Some("200") {
             return false;
         }
-        let session = session_of(&deployment, &body.parse().expect("JSON"));
+        let session = session_client(&deployment, &body.parse().expect("JSON"));
         assert!(!is_accepted(&session, "GET /v1/session"));
         assert!(!is_accepted(&console.as_user("carol", PASSWORD), "GET /v1/session"));
         true
@@ -229,7 +230,7 @@ fn a_session_ends_with_a_user_who_was_created_while_the_login_was_queued() {
 }
 
 #[test]
-fn a_delegation_token_outlasts_a_new_password_but_not_its_user() {
+fn a_delegation_token_survives_a_password_change_but_not_the_deletion_of_its_user() {
     let (broker, mut operator) = crate::security::start_with(&[]);
     let connect = || clients::from_this_host(crate::security::sasl_address(&broker));
     operator.set_password("carol", PASSWORD, &Mechanism::ALL, ITERATIONS_MIN, b"salt").expect("created");
@@ -241,14 +242,14 @@ fn a_delegation_token_outlasts_a_new_password_but_not_its_user() {
     let (id, secret) = token.expect("a response");
     let begin = || {
         let mut kafka = connect();
-        let last = begin_scram(&mut kafka, scram::Client::with_token(ENABLED, &id, &secret, "nonce"));
-        move || authenticate(&mut kafka, last.as_bytes()).is_some()
+        let client_final = begin_scram(&mut kafka, scram::Client::with_token(ENABLED, &id, &secret, "nonce"));
+        move || authenticate(&mut kafka, client_final.as_bytes()).is_some()
     };
     operator.set_password("carol", NEW_PASSWORD, &Mechanism::ALL, ITERATIONS_MIN, b"salt").expect("changed");
     assert!(begin()());
-    let mut begun_earlier = begin();
+    let mut in_progress = begin();
     operator.delete_user("carol").expect("deleted");
-    assert_eq!([begun_earlier(), begin()()], [false; 2]);
+    assert_eq!([in_progress(), begin()()], [false; 2]);
     let error =
         carol.call(&CreateDelegationTokenRequest::default(), 3, |created| ErrorCode(created.error_code));
     assert_eq!(error, Some(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED), "on her open connection");

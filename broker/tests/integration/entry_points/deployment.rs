@@ -23,7 +23,7 @@ pub const SECURED_BROKER_ID: i32 = 2;
 const ZOOKEEPER_LISTEN: &str = "zookeeper_listen=127.0.0.1:0";
 /// For the credentials `super:admin`. Every broker needs it, because the one that leads the tree checks it.
 const ZOOKEEPER_SUPER_DIGEST: &str = "zookeeper_super_digest=super:xQJmxLMiHGwaqBvst5y6rkB6HQs=";
-pub const SMALL: [&str; 2] = ["journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
+pub const SMALL_DISK_SETTINGS: [&str; 2] = ["journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
 
 /// A node of the deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Deployment {
     pub fn start() -> Deployment {
         let mut deployment = Deployment::start_cluster();
         let mut settings = deployment.security_settings();
-        settings.extend(SMALL.map(str::to_owned));
+        settings.extend(SMALL_DISK_SETTINGS.map(str::to_owned));
         settings.push(format!("node_id={SECURED_BROKER_ID}"));
         let flags: Vec<&str> = settings.iter().flat_map(|setting| ["--set", setting]).collect();
         deployment.standalone = Some(RunningBroker::start(&flags));
@@ -71,21 +71,21 @@ impl Deployment {
 
     /// Like `start_cluster`, with overrides for the broker's settings. Overriding `listeners` also drops the
     /// per-listener settings.
-    pub fn start_cluster_with(changes: &[&str]) -> Deployment {
+    pub fn start_cluster_with(overrides: &[&str]) -> Deployment {
         let mut deployment = Deployment {
             ca: authority("cluster"),
             partner_ca: authority("partner"),
             standalone: None,
             secured: None,
             unconfigured: None,
-            cluster: RunningCluster::start_controllers(1, &SMALL),
+            cluster: RunningCluster::start_controllers(1, &SMALL_DISK_SETTINGS),
             dir: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory"),
         };
         let settings = deployment.security_settings();
-        let has_other_listeners = changes.iter().any(|change| change.starts_with("listeners="));
-        let kept =
+        let has_other_listeners = overrides.iter().any(|change| change.starts_with("listeners="));
+        let retained =
             settings.iter().filter(|setting| !(has_other_listeners && setting.starts_with("listener")));
-        let settings: Vec<&str> = kept.map(String::as_str).chain(changes.iter().copied()).collect();
+        let settings: Vec<&str> = retained.map(String::as_str).chain(overrides.iter().copied()).collect();
         deployment.secured = Some(deployment.cluster.join(SECURED_BROKER_ID, &settings));
         deployment
     }
@@ -155,7 +155,8 @@ impl Deployment {
     pub fn listener(&self, node: Node, name: &str) -> SocketAddr {
         let ready = self.ready_file(node);
         let listeners = ready["listeners"].as_array().expect("a list");
-        let listener = listeners.iter().find(|listener| listener["name"] == name).expect("the listener exists");
+        let listener =
+            listeners.iter().find(|listener| listener["name"] == name).expect("the listener exists");
         listener["address"].as_str().expect("text").parse().expect("an address")
     }
 

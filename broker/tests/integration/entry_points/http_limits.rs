@@ -17,7 +17,7 @@ use crate::client_metrics::{gauge, new_push, send};
 use crate::harness::brokerctl::brokerctl;
 use crate::harness::cluster::RunningCluster;
 use crate::harness::service::{HTTP_PORTS, Service};
-use crate::harness::{DEADLINE, RunningBroker, sum_of, wait_until};
+use crate::harness::{DEADLINE, RunningBroker, metric_sum, wait_until};
 
 const MEMORY_BYTES: u64 = 300 << 20;
 const BODY_BYTES_MAX: usize = 8 << 20;
@@ -48,7 +48,7 @@ fn start_in(dir: tempfile::TempDir) -> (RunningBroker, [Service; 3]) {
     let memory = format!("memory={MEMORY_BYTES}");
     let flags = ["--set", HTTP_PORTS[0], "--set", HTTP_PORTS[1], "--set", &memory, "--set=log_filter=warn"];
     let broker = RunningBroker::start_in(dir, &flags);
-    let services = ["schema_registry", "http_proxy", "admin"].map(|port| Service::of(&broker, port));
+    let services = ["schema_registry", "http_proxy", "admin"].map(|port| Service::new(&broker, port));
     (broker, services)
 }
 
@@ -65,7 +65,7 @@ fn produce(broker: &RunningBroker, compression: Compression, value: &[u8], heade
 }
 
 /// Connects from 127.0.0.`host` and sends `text`. A small receive buffer stalls the response.
-fn stalled(host: u8, to: SocketAddr, text: &str) -> TcpStream {
+fn stalled_connection(host: u8, to: SocketAddr, text: &str) -> TcpStream {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
     socket.bind(&SocketAddr::from(([127, 0, 0, host], 0)).into()).unwrap();
@@ -76,7 +76,7 @@ fn stalled(host: u8, to: SocketAddr, text: &str) -> TcpStream {
     stream
 }
 
-fn head(method: &str, path: &str, length: usize) -> String {
+fn request_head(method: &str, path: &str, length: usize) -> String {
     format!(
         "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\r\n"
     )
@@ -92,7 +92,7 @@ fn pool_metric(broker: &RunningBroker, name: &str, pool: &str) -> f64 {
     let page =
         String::from_utf8(crate::harness::http::http(broker, "GET", "/metrics", &[], "").body).unwrap();
     let line = page.lines().find(|line| line.starts_with(name) && line.contains(&format!("\"{pool}\"")));
-    sum_of(line.expect("the pool has this metric"), name)
+    metric_sum(line.expect("the pool has this metric"), name)
 }
 
 /// A body of `bytes` with `objects` tiny objects, which cost the most memory.
@@ -120,12 +120,12 @@ fn fill(broker: &RunningBroker, registry: &Service, console: &Service) {
 /// Sends one route the largest valid input, input past each limit, and slow clients (100 at full
 /// `TEST_SCALE`). Returns the violations.
 fn load(service: &Service, method: &str, path: &str, [largest, too_dense]: &[String; 2]) -> Vec<String> {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     let mut expect =
-        |what: &str, (status, body): (u16, serde_json::Value), is_right: &dyn Fn(u16, &str) -> bool| {
-            wrong.extend(
-                (!is_right(status, &body.to_string()))
-                    .then(|| format!("{method} {path}, {what}: {status} {:.200}", body.to_string())),
+        |case: &str, (status, body): (u16, serde_json::Value), is_expected: &dyn Fn(u16, &str) -> bool| {
+            violations.extend(
+                (!is_expected(status, &body.to_string()))
+                    .then(|| format!("{method} {path}, {case}: {status} {:.200}", body.to_string())),
             );
         };
     let long_url = format!("{method} {path}?{}", "a&".repeat(256));
@@ -134,33 +134,33 @@ fn load(service: &Service, method: &str, path: &str, [largest, too_dense]: &[Str
         matches!(method, "POST" | "PUT") && !path.contains("/session") && !path.contains("/transaction/");
     let slow_clients = |length| -> Vec<_> {
         storage::sweep::seeds(0..100)
-            .map(|_| stalled(1, service.address, &head(method, path, length)))
+            .map(|_| stalled_connection(1, service.address, &request_head(method, path, length)))
             .collect()
     };
     let is_stream = path.starts_with("/v3/");
     if has_body {
         let post = |body: &str| service.send(&format!("{method} {path} {body}"));
-        let names_limit = |_: u16, body: &str| body.contains("limit");
+        let mentions_limit = |_: u16, body: &str| body.contains("limit");
         expect("the largest body", post(largest), &|status, body| {
             status < 429 && !body.contains("HTTP memory")
         });
         expect(
             "a larger body",
             post(&format!("{}{largest}", " ".repeat(if is_stream { 1 << 20 } else { 1 }))),
-            &names_limit,
+            &mentions_limit,
         );
         if !path.starts_with("/v1/topics/secret/records") {
-            expect("too many tokens", post(too_dense), &names_limit);
+            expect("too many tokens", post(too_dense), &mentions_limit);
         }
         drop(slow_clients(BODY_BYTES_MAX));
     } else if method == "GET" {
         let readers = slow_clients(0);
         let statuses: Vec<u16> = readers.iter().map(status).collect();
         if statuses.iter().any(|status| *status >= 500) || statuses.iter().all(|status| *status == 429) {
-            wrong.push(format!("{method} {path}, slow readers: {statuses:?}"));
+            violations.push(format!("{method} {path}, slow readers: {statuses:?}"));
         }
     }
-    wrong
+    violations
 }
 
 #[test]
@@ -172,9 +172,9 @@ fn every_route_stays_within_memory_while_probes_succeed() {
     let proxy = proxy.with("Content-Type: application/vnd.kafka.json.v2+json");
     let bodies = [dense_json(33_000, BODY_BYTES_MAX), dense_json(300_000, 3 << 20)];
     let routes_done = AtomicUsize::new(0);
-    let wrong = std::thread::scope(|scope| {
+    let violations = std::thread::scope(|scope| {
         let loads = scope.spawn(|| {
-            let mut wrong = Vec::new();
+            let mut violations = Vec::new();
             for (service, table) in
                 [(&console, ADMIN), (&console, CONSOLE), (&proxy, PROXY), (&registry, REGISTRY)]
             {
@@ -184,12 +184,12 @@ fn every_route_stays_within_memory_while_probes_succeed() {
                     .replace("CLUSTER", cluster.as_str().unwrap());
                 for line in table.lines().filter(|line| !line.trim().is_empty()) {
                     let words: Vec<&str> = line.split_whitespace().collect();
-                    wrong.extend(load(service, words[1], words[2], &bodies));
+                    violations.extend(load(service, words[1], words[2], &bodies));
                     wait_until(|| pool_metric(&broker, "broker_http_pool_usage_ratio", "memory") == 0.0);
                     routes_done.fetch_add(1, Ordering::Relaxed);
                 }
             }
-            wrong
+            violations
         });
         while !loads.is_finished() {
             let before = routes_done.load(Ordering::Relaxed);
@@ -203,7 +203,7 @@ fn every_route_stays_within_memory_while_probes_succeed() {
         }
         loads.join().unwrap()
     });
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
     let peak = broker.peak_resident_bytes();
     assert!(peak <= MEMORY_BYTES / 10 * 11, "{} MiB", peak >> 20);
 }
@@ -237,7 +237,7 @@ fn a_list_of_small_schemas_with_large_metadata_is_streamed() {
 }
 
 #[test]
-fn the_configs_of_one_topic_leave_room_for_the_schemas_of_others() {
+fn the_configs_of_one_topic_leave_memory_for_the_schemas_of_others() {
     let (broker, [registry, ..]) = start();
     let config = |bytes| json!({ "defaultMetadata": { "properties": { "x": "x".repeat(bytes) } } });
     registry.expect(&format!("PUT /config/a-value {} => !42209 the limit is 262144", config(300_000)));
@@ -255,7 +255,7 @@ fn the_configs_of_one_topic_leave_room_for_the_schemas_of_others() {
 }
 
 #[test]
-fn a_record_that_expands_beyond_the_limit_is_named_and_can_be_skipped() {
+fn a_record_that_expands_beyond_the_limit_is_reported_and_can_be_skipped() {
     let (broker, [_, proxy, console]) = start();
     produce(&broker, Compression::None, b"first", 500_000);
     produce(&broker, Compression::Gzip, b"", 1_000_000);
@@ -286,15 +286,15 @@ fn slow_readers_of_an_uncached_record_and_long_urls_stay_within_memory() {
     produce(&broker, Compression::None, &vec![0xff; 10 << 20], 0);
     let dir = broker.terminate_keeping_data().1;
     let (broker, [registry, proxy, _]) = start_in(dir);
-    let read = head("GET", "/v1/topics/secret/records", 0);
+    let read = request_head("GET", "/v1/topics/secret/records", 0);
     let readers: Vec<_> = storage::sweep::seeds(0..100)
-        .map(|host| stalled(1 + host as u8 % 10, proxy.address, &read))
+        .map(|host| stalled_connection(1 + host as u8 % 10, proxy.address, &read))
         .collect();
     let statuses: Vec<u16> = readers.iter().map(status).collect();
     assert!(statuses.contains(&200) && statuses.contains(&429), "{statuses:?}");
     drop(readers);
-    let upload = head("POST", &format!("/subjects/a/versions?{}", "x".repeat(30_000)), 4000);
-    let _uploads: Vec<_> = (0..1000).map(|_| stalled(1, registry.address, &upload)).collect();
+    let upload = request_head("POST", &format!("/subjects/a/versions?{}", "x".repeat(30_000)), 4000);
+    let _uploads: Vec<_> = (0..1000).map(|_| stalled_connection(1, registry.address, &upload)).collect();
     wait_until(|| pool_metric(&broker, "broker_http_pool_usage_ratio", "memory") > 0.7);
     assert!(broker.peak_resident_bytes() <= MEMORY_BYTES / 10 * 11, "{}", broker.peak_resident_bytes());
 }
@@ -305,8 +305,8 @@ fn batches_above_the_topics_current_limit_stay_within_memory() {
     produce(&broker, Compression::None, &vec![b'x'; 15 << 20], 0);
     console.ok(r#"POST /v1/topics/secret/configs {"max.message.bytes":null}"#);
     let (broker, [_, proxy, _]) = start_in(broker.terminate_keeping_data().1);
-    let read = head("GET", "/v1/topics/secret/records", 0);
-    let readers: Vec<_> = (0..30).map(|_| stalled(1, proxy.address, &read)).collect();
+    let read = request_head("GET", "/v1/topics/secret/records", 0);
+    let readers: Vec<_> = (0..30).map(|_| stalled_connection(1, proxy.address, &read)).collect();
     assert!(readers.iter().map(status).collect::<Vec<_>>().contains(&200));
     assert!(broker.peak_resident_bytes() <= MEMORY_BYTES, "{} MiB", broker.peak_resident_bytes() >> 20);
 }
@@ -320,12 +320,14 @@ fn long_polls_of_several_leaders_stay_within_memory() {
         "topic create t --partitions 3 --replication-factor 1 --config max.message.bytes=6000000",
         "",
     );
-    let proxy = Service::of(cluster.node(1), "http_proxy");
+    let proxy = Service::new(cluster.node(1), "http_proxy");
     wait_until(|| proxy.send("GET /v1/topics/t/records?from=latest").0 == 200);
-    let read = |partition| head("GET", &format!("/v1/topics/t/records?partition={partition}&wait=60"), 0);
-    let readers: Vec<_> = (0..240).map(|index| stalled(1, proxy.address, &read(index % 3))).collect();
+    let read =
+        |partition| request_head("GET", &format!("/v1/topics/t/records?partition={partition}&wait=60"), 0);
+    let readers: Vec<_> =
+        (0..240).map(|index| stalled_connection(1, proxy.address, &read(index % 3))).collect();
     wait_until(|| pool_metric(cluster.node(1), "broker_http_pool_usage_ratio", "readers") * 512.0 >= 240.0);
-    let (producer, value) = (Service::of(cluster.node(2), "http_proxy"), "x".repeat(5_000_000));
+    let (producer, value) = (Service::new(cluster.node(2), "http_proxy"), "x".repeat(5_000_000));
     for partition in 0..3 {
         producer.ok(&format!("POST /v1/topics/t/records?partition={partition} {value}"));
     }
@@ -340,7 +342,8 @@ fn a_hung_leader_is_unavailable_although_other_readers_queue_for_it() {
     let cluster = RunningCluster::start(3, &[HTTP_PORTS[1], &memory, "broker.session.timeout.ms=600000"]);
     let create = "topic create t --partitions 3 --replication-factor 1 --config max.message.bytes=12000000";
     brokerctl(cluster.node(1), create, "");
-    let (proxy, path) = (Service::of(cluster.node(1), "http_proxy"), "/v1/topics/t/records?from=0:0,1:0,2:0");
+    let (proxy, path) =
+        (Service::new(cluster.node(1), "http_proxy"), "/v1/topics/t/records?from=0:0,1:0,2:0");
     wait_until(|| proxy.send(&format!("GET {path}")).0 == 200);
     cluster.node(3).suspend();
     let (status, body) = std::thread::scope(|scope| {
@@ -349,7 +352,7 @@ fn a_hung_leader_is_unavailable_although_other_readers_queue_for_it() {
         // responds.
         let mut others = VecDeque::new();
         while !reader.is_finished() {
-            others.push_front(stalled(2, proxy.address, &head("GET", path, 0)));
+            others.push_front(stalled_connection(2, proxy.address, &request_head("GET", path, 0)));
             others.truncate(20);
             pool_metric(cluster.node(1), "broker_http_pool_usage_ratio", "fetches");
         }
@@ -377,7 +380,7 @@ fn records_that_only_together_exceed_the_limit_are_all_decoded() {
 fn records_that_only_together_exceed_a_workers_output_are_all_decoded() {
     let broker = RunningBroker::start(&["--set", HTTP_PORTS[0], "--set", HTTP_PORTS[1], "--set=memory=1G"]);
     let [registry, proxy, console] =
-        ["schema_registry", "http_proxy", "admin"].map(|port| Service::of(&broker, port));
+        ["schema_registry", "http_proxy", "admin"].map(|port| Service::new(&broker, port));
     Client::new(&broker).create_topic(7, "t", 1, &[]);
     let fields =
         json!([{ "name": "f".repeat(200_000), "type": "null" }, { "name": "last", "type": "boolean" }]);
@@ -393,8 +396,8 @@ fn records_that_only_together_exceed_a_workers_output_are_all_decoded() {
 #[test]
 fn ordinary_heavy_requests_succeed_beside_stalled_uploads() {
     let (broker, [_, proxy, console]) = start();
-    let upload = head("POST", "/v1/topics/secret/records", BODY_BYTES_MAX) + &"x".repeat(10_000);
-    let _stalled: Vec<_> = (1..5).map(|host| stalled(host, proxy.address, &upload)).collect();
+    let upload = request_head("POST", "/v1/topics/secret/records", BODY_BYTES_MAX) + &"x".repeat(10_000);
+    let _stalled: Vec<_> = (1..5).map(|host| stalled_connection(host, proxy.address, &upload)).collect();
     let record = json!({ "value": (0..60).map(|field| (format!("f{field}"), json!(1))).collect::<serde_json::Map<_, _>>() });
     let v2 = proxy.with("Content-Type: application/vnd.kafka.json.v2+json");
     v2.ok(&format!(r#"POST /topics/secret {{"records":[{}]}}"#, vec![record.to_string(); 10_000].join(",")));
@@ -431,11 +434,11 @@ fn slow_uploads_that_finish_together_leave_memory_for_parsing() {
     let cluster = registry.ok("GET /v1/metadata/id")["id"].clone();
     let path = format!("/v3/clusters/{}/topics/secret/records", cluster.as_str().unwrap());
     let record = json!({ "value": { "type": "STRING", "data": "x".repeat(900_000) } }).to_string();
-    let (most, last) = record.split_at(record.len() - 1);
-    let start = head("POST", &path, record.len()).replace("HTTP/1.1", "HTTP/1.0") + most;
-    let mut uploads = [(); UPLOADS].map(|()| stalled(1, proxy.address, &start));
+    let (prefix, last) = record.split_at(record.len() - 1);
+    let start = request_head("POST", &path, record.len()).replace("HTTP/1.1", "HTTP/1.0") + prefix;
+    let mut uploads = [(); UPLOADS].map(|()| stalled_connection(1, proxy.address, &start));
     // Wait until each upload has released its reservation and holds only the bytes received.
-    let received = (UPLOADS * most.len()) as f64 / f64::from(96 << 20);
+    let received = (UPLOADS * prefix.len()) as f64 / f64::from(96 << 20);
     wait_until(|| (pool_metric(&broker, "broker_http_pool_usage_ratio", "memory") - received).abs() < 0.001);
     uploads.iter_mut().for_each(|upload| upload.write_all(last.as_bytes()).unwrap());
     for upload in uploads {
@@ -445,17 +448,17 @@ fn slow_uploads_that_finish_together_leave_memory_for_parsing() {
 }
 
 #[test]
-fn idle_connections_give_way_to_new_ones() {
+fn idle_connections_are_evicted_for_new_ones() {
     let (broker, [registry, proxy, console]) = start();
     for (service, pool, path, count) in [
         (&console, "console", "/health/live", 300),
         (&registry, "schema-registry", "/subjects", 1600),
         (&proxy, "http-proxy", "/topics", 1600),
     ] {
-        let mut other = stalled(2, service.address, "");
-        let idle: Vec<_> = (0..count).map(|_| stalled(1, service.address, "G")).collect();
+        let mut other = stalled_connection(2, service.address, "");
+        let idle: Vec<_> = (0..count).map(|_| stalled_connection(1, service.address, "G")).collect();
         service.ok(&format!("GET {path}"));
-        other.write_all(head("GET", path, 0).as_bytes()).unwrap();
+        other.write_all(request_head("GET", path, 0).as_bytes()).unwrap();
         assert_eq!(status(&other), 200, "another address has kept its connection");
         assert!(pool_metric(&broker, "broker_http_rejections_total", &format!("{pool}-connections")) > 0.0);
         drop(idle);
@@ -463,29 +466,30 @@ fn idle_connections_give_way_to_new_ones() {
 }
 
 #[test]
-fn an_unfinished_head_times_out_but_a_request_in_progress_does_not() {
+fn an_incomplete_header_times_out_but_a_request_in_progress_does_not() {
     let (_broker, [_, _, console]) = start();
     let body = r#"{"name":"t"}"#;
-    let mut upload = stalled(1, console.address, &head("POST", "/v1/topics", body.len()));
-    let mut idle = stalled(1, console.address, "G");
+    let mut upload = stalled_connection(1, console.address, &request_head("POST", "/v1/topics", body.len()));
+    let mut idle = stalled_connection(1, console.address, "G");
     assert_eq!(idle.read(&mut [0]).unwrap(), 0);
     upload.write_all(body.as_bytes()).unwrap();
     assert_eq!(status(&upload), 201);
 }
 
 #[test]
-fn stalled_requests_leave_room_for_probes_and_other_addresses() {
+fn stalled_requests_leave_capacity_for_probes_and_other_addresses() {
     let (broker, [_, proxy, console]) = start();
-    let uploads: Vec<_> =
-        (0..200).map(|_| stalled(1, console.address, &head("POST", "/v1/topics", 100))).collect();
+    let uploads: Vec<_> = (0..200)
+        .map(|_| stalled_connection(1, console.address, &request_head("POST", "/v1/topics", 100)))
+        .collect();
     wait_until(|| console.send("GET /v1/topics").0 == 429);
-    let idle: Vec<_> = (0..300).map(|_| stalled(1, console.address, "G")).collect();
+    let idle: Vec<_> = (0..300).map(|_| stalled_connection(1, console.address, "G")).collect();
     assert_eq!([broker.http_get("/health/live").0, broker.http_get("/metrics").0], [200, 200]);
     drop((uploads, idle));
 
     produce(&broker, Compression::None, &[1; 1 << 20], 0);
-    let read = head("GET", "/v1/topics/secret/records", 0);
-    let readers: Vec<_> = (0..30).map(|_| stalled(2, proxy.address, &read)).collect();
+    let read = request_head("GET", "/v1/topics/secret/records", 0);
+    let readers: Vec<_> = (0..30).map(|_| stalled_connection(2, proxy.address, &read)).collect();
     assert!(readers.iter().map(status).collect::<Vec<_>>().contains(&429));
     proxy.expect(r#"GET /v1/topics/secret/records => {"records":[{"offset":0}]}"#);
 }
@@ -517,7 +521,7 @@ fn wrong_passwords_do_not_delay_another_login() {
 #[test]
 fn a_user_without_permissions_is_denied_before_the_body_is_read() {
     let (_deployment, [registry, proxy, console]) = super::routes::start();
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for (service, table) in [(&registry, REGISTRY), (&console, CONSOLE), (&proxy, PROXY)] {
         let alice = service.as_user("alice", super::deployment::PASSWORD);
         let alice = if table == PROXY {
@@ -531,8 +535,8 @@ fn a_user_without_permissions_is_denied_before_the_body_is_read() {
                 continue;
             };
             let (status, body) = alice.send(&format!("{method} {path} {{not JSON"));
-            wrong.extend((status != 403).then(|| format!("{method} {path}: {status} {body}")));
+            violations.extend((status != 403).then(|| format!("{method} {path}: {status} {body}")));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }

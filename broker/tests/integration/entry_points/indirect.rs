@@ -13,7 +13,7 @@ use super::{allow, grant, kafka};
 use crate::harness::brokerctl::brokerctl;
 use crate::harness::http::{get, http};
 use crate::harness::service::Service;
-use crate::harness::{sum_of, wait_until};
+use crate::harness::{metric_sum, wait_until};
 
 const ALICE: &str = "User:alice";
 const NODE: Node = Node::SecuredBroker;
@@ -163,7 +163,7 @@ fn dead_letters_need_the_permissions_of_the_user_who_named_their_topic() {
         "super.users=User:CN=admin;User:ANONYMOUS",
     ]);
     let broker = deployment.node(NODE);
-    let console = Service::of(broker, "admin");
+    let console = Service::new(broker, "admin");
     let (admin, alice) = (operator(&console), console.as_user("alice", PASSWORD));
     for topic in ["secret", "dlq.mine"] {
         deployment.create_topic(NODE, topic);
@@ -193,15 +193,15 @@ fn dead_letters_need_the_permissions_of_the_user_who_named_their_topic() {
     let configs = admin.ok(&format!(r#"{CONFIGURE} {{"share.auto.offset.reset":"earliest"}}"#));
     assert!(!configs.to_string().contains("errors.deadletterqueue.owner"), "{configs}");
 
-    let letters = || get(broker, "/v1/topics/dlq.mine/records").to_string();
+    let dead_letters = || get(broker, "/v1/topics/dlq.mine/records").to_string();
     let failures = || {
         let metrics = http(broker, "GET", "/metrics", &[], "").body;
-        sum_of(&String::from_utf8_lossy(&metrics), "broker_share_dead_letter_failures_total")
+        metric_sum(&String::from_utf8_lossy(&metrics), "broker_share_dead_letter_failures_total")
     };
     brokerctl(broker, "produce secret", "confidential\n");
     brokerctl(broker, "consume secret --share workers --reject --count 1", "");
     wait_until(|| failures() > 0.0);
-    assert!(!letters().contains("confidential"));
+    assert!(!dead_letters().contains("confidential"));
     allow(&deployment, ALICE, "READ", "TOPIC", "secret");
-    wait_until(|| letters().contains("confidential"));
+    wait_until(|| dead_letters().contains("confidential"));
 }

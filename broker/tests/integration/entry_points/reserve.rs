@@ -10,7 +10,7 @@ use super::kafka;
 use crate::harness::wait_until;
 
 /// Long names fill a pool with few requests.
-fn name(number: usize) -> String {
+fn long_name(number: usize) -> String {
     format!("{number}{}", "n".repeat(30_000))
 }
 
@@ -27,7 +27,7 @@ fn commit(client: &mut Kafka, group: &str) -> ErrorCode {
         .expect("a response")
 }
 
-fn init(client: &mut Kafka, id: &str) -> ErrorCode {
+fn init_producer_id(client: &mut Kafka, id: &str) -> ErrorCode {
     let request = InitProducerIdRequest {
         transactional_id: Some(id.into()),
         transaction_timeout_ms: 60_000,
@@ -48,17 +48,18 @@ fn other_users_create_groups_and_transactional_ids_after_one_has_filled_the_pool
         .map(|identity| kafka(clients::sasl_plaintext(&deployment, Node::SecuredBroker, identity)));
     let pools = [
         (0, commit as fn(&mut Kafka, &str) -> ErrorCode, ErrorCode::INVALID_COMMIT_OFFSET_SIZE),
-        (1, init, ErrorCode::POLICY_VIOLATION),
+        (1, init_producer_id, ErrorCode::POLICY_VIOLATION),
     ];
-    for (key_type, create, full) in pools {
+    for (key_type, create, full_error) in pools {
         let find = FindCoordinatorRequest { key: "first".into(), key_type, ..Default::default() };
         wait_until(|| {
             greedy.call(&find, 3, |response| response.error_code) == Some(0)
                 && create(&mut greedy, "first") == ErrorCode::NONE
         });
-        let rejected = (0..5_000).map(|number| create(&mut greedy, &name(number))).find(|code| code.is_err());
-        assert_eq!(rejected, Some(full));
-        assert_eq!(create(&mut other, &name(5_000)), ErrorCode::NONE);
-        assert_eq!(create(&mut greedy, &name(5_001)), full);
+        let rejected =
+            (0..5_000).map(|number| create(&mut greedy, &long_name(number))).find(|code| code.is_err());
+        assert_eq!(rejected, Some(full_error));
+        assert_eq!(create(&mut other, &long_name(5_000)), ErrorCode::NONE);
+        assert_eq!(create(&mut greedy, &long_name(5_001)), full_error);
     }
 }

@@ -133,7 +133,7 @@ pub(super) fn start() -> (Deployment, [Service; 3]) {
         Deployment::start_cluster_with(&[HTTP_PORTS[0], HTTP_PORTS[1], "http_listener_name=SASL_PLAINTEXT"]);
     deployment.create_topic(Node::SecuredBroker, "secret");
     let services = ["schema_registry", "http_proxy", "admin"]
-        .map(|port| Service::of(deployment.node(Node::SecuredBroker), port));
+        .map(|port| Service::new(deployment.node(Node::SecuredBroker), port));
     (deployment, services)
 }
 

@@ -28,8 +28,8 @@ pub fn json(broker: &RunningBroker, line: &str) -> Value {
 
 /// Node ids of the quorum's members: voters and observers.
 pub fn quorum(broker: &RunningBroker) -> (Vec<i64>, Vec<i64>) {
-    let shown = json(broker, "cluster");
-    let members = shown["quorum"]["members"].as_array().cloned().unwrap_or_default();
+    let description = json(broker, "cluster");
+    let members = description["quorum"]["members"].as_array().cloned().unwrap_or_default();
     let (voters, observers): (Vec<Value>, Vec<Value>) =
         members.into_iter().partition(|member| member["voter"] == true);
     let ids = |members: Vec<Value>| members.iter().filter_map(|member| member["id"].as_i64()).collect();
@@ -43,9 +43,10 @@ pub fn replicas(broker: &RunningBroker, topic: &str) -> (Vec<Vec<i64>>, bool) {
         list.as_array().expect("a list").iter().filter_map(Value::as_i64).collect()
     };
     let partitions = described["partitions"].as_array().expect("a list");
-    let all_in_sync =
-        partitions.iter().all(|found| ids(&found["replicas"]).len() == ids(&found["in_sync_replicas"]).len());
-    (partitions.iter().map(|found| ids(&found["replicas"])).collect(), all_in_sync)
+    let all_in_sync = partitions
+        .iter()
+        .all(|partition| ids(&partition["replicas"]).len() == ids(&partition["in_sync_replicas"]).len());
+    (partitions.iter().map(|partition| ids(&partition["replicas"])).collect(), all_in_sync)
 }
 
 /// The number of replicas of each partition of a topic.

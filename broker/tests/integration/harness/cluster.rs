@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::{RunningBroker, wait_until};
 
 /// The name of a node's log file, next to its data directory.
-const LOG: &str = "log";
+const LOG_FILE: &str = "log";
 
 /// How many lines of each node's log a failed test prints.
 const LOG_LINES_SHOWN: usize = 40;
@@ -21,9 +21,9 @@ pub struct RunningCluster {
     dir: tempfile::TempDir,
     voters: String,
     nodes: Vec<Option<RunningBroker>>,
-    extra: Vec<String>,
+    common_flags: Vec<String>,
     /// Indexed by node id minus one.
-    own: Vec<Vec<String>>,
+    per_node_flags: Vec<Vec<String>>,
 }
 
 /// Allocates free ports that are unique within this process. They are below the ephemeral range, which the
@@ -31,10 +31,10 @@ pub struct RunningCluster {
 pub fn free_ports(count: usize) -> Vec<u16> {
     const FIRST: u32 = 10_000;
     const COUNT: u32 = 5_000;
-    static HANDED_OUT: AtomicU32 = AtomicU32::new(0);
+    static ALLOCATED: AtomicU32 = AtomicU32::new(0);
     // Concurrent test processes start at different ports.
     let start = std::process::id() % COUNT * 997;
-    let next = |_| (FIRST + (start + HANDED_OUT.fetch_add(1, Ordering::Relaxed)) % COUNT) as u16;
+    let next = |_| (FIRST + (start + ALLOCATED.fetch_add(1, Ordering::Relaxed)) % COUNT) as u16;
     let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
     let ports: Vec<u16> = (0..COUNT).map(next).filter(is_free).take(count).collect();
     assert_eq!(ports.len(), count, "too few free ports");
@@ -70,20 +70,20 @@ impl RunningCluster {
         Self::start_each(settings, vec![vec!["--set=process_roles=controller".to_owned()]; count])
     }
 
-    fn start_each(settings: &[&str], own: Vec<Vec<String>>) -> RunningCluster {
-        let count = own.len();
+    fn start_each(settings: &[&str], per_node_flags: Vec<Vec<String>>) -> RunningCluster {
+        let count = per_node_flags.len();
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
         std::fs::write(dir.path().join("secret"), SECRET).expect("written");
         let addresses = free_ports(count).into_iter().enumerate();
         let voters: Vec<String> =
-            addresses.map(|(at, port)| format!("{}@127.0.0.1:{port}", at + 1)).collect();
-        let extra = settings.iter().map(|setting| format!("--set={setting}")).collect();
+            addresses.map(|(index, port)| format!("{}@127.0.0.1:{port}", index + 1)).collect();
+        let common_flags = settings.iter().map(|setting| format!("--set={setting}")).collect();
         let mut cluster = RunningCluster {
             dir,
             voters: voters.join(","),
             nodes: (0..count).map(|_| None).collect(),
-            extra,
-            own,
+            common_flags,
+            per_node_flags,
         };
         for id in 1..=count {
             cluster.launch(id);
@@ -119,7 +119,7 @@ impl RunningCluster {
 
     fn join_with(&self, dir: tempfile::TempDir, id: i32, voters: &str, settings: &[&str]) -> RunningBroker {
         let mut flags = node_flags(id, voters, &self.secret_file());
-        flags.extend(self.extra.iter().cloned());
+        flags.extend(self.common_flags.iter().cloned());
         flags.extend(settings.iter().map(|setting| format!("--set={setting}")));
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         RunningBroker::start_in(dir, &flags)
@@ -134,18 +134,18 @@ impl RunningCluster {
         self.dir.path().join("secret")
     }
 
-    fn home(&self, id: usize) -> PathBuf {
+    fn node_dir(&self, id: usize) -> PathBuf {
         self.dir.path().join(id.to_string())
     }
 
     /// Starts a stopped node without waiting until it is ready.
     pub fn launch(&mut self, id: usize) {
-        let home = self.home(id);
-        std::fs::create_dir_all(&home).expect("made");
+        let node_dir = self.node_dir(id);
+        std::fs::create_dir_all(&node_dir).expect("made");
         let mut flags = node_flags(id, &self.voters, &self.secret_file());
-        flags.extend(self.extra.iter().chain(&self.own[id - 1]).cloned());
+        flags.extend(self.common_flags.iter().chain(&self.per_node_flags[id - 1]).cloned());
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        self.nodes[id - 1] = Some(RunningBroker::launch_logging(&home, &flags, &home.join(LOG)));
+        self.nodes[id - 1] = Some(RunningBroker::launch_logging(&node_dir, &flags, &node_dir.join(LOG_FILE)));
     }
 
     /// Starts a stopped node and waits until it is ready.
@@ -165,7 +165,7 @@ impl RunningCluster {
     }
 
     pub fn data_dir(&self, id: usize) -> PathBuf {
-        self.home(id).join("data")
+        self.node_dir(id).join("data")
     }
 
     /// Deletes the data directory of a stopped node.
@@ -175,7 +175,7 @@ impl RunningCluster {
 
     /// Returns a node's log, including that of earlier runs.
     pub fn log(&self, id: usize) -> String {
-        std::fs::read_to_string(self.home(id).join(LOG)).unwrap_or_default()
+        std::fs::read_to_string(self.node_dir(id).join(LOG_FILE)).unwrap_or_default()
     }
 
     /// Kills a node with SIGKILL.
@@ -203,9 +203,9 @@ impl RunningCluster {
     }
 
     /// Waits until `condition` has held on each running node in turn.
-    pub fn wait_everywhere(&self, mut holds: impl FnMut(&RunningBroker) -> bool) {
+    pub fn wait_on_all_nodes(&self, mut condition: impl FnMut(&RunningBroker) -> bool) {
         for id in self.running() {
-            wait_until(|| holds(self.node(id)));
+            wait_until(|| condition(self.node(id)));
         }
     }
 }

@@ -7,14 +7,14 @@ use serde_json::Value;
 
 use super::{DEADLINE, RunningBroker};
 
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     /// The status line and the headers, in lower case.
     pub head: String,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     pub fn json(&self) -> Value {
         let text = String::from_utf8_lossy(&self.body);
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {text}"))
@@ -22,7 +22,7 @@ impl Answer {
 }
 
 /// Sends one request. Adds `Host` and `Authorization` unless `headers` has them.
-pub fn http(broker: &RunningBroker, method: &str, path: &str, headers: &[&str], body: &str) -> Answer {
+pub fn http(broker: &RunningBroker, method: &str, path: &str, headers: &[&str], body: &str) -> HttpResponse {
     let mut stream = TcpStream::connect(broker.admin).expect("connected");
     stream.set_read_timeout(Some(DEADLINE)).expect("set");
     let mut head =
@@ -35,12 +35,12 @@ pub fn http(broker: &RunningBroker, method: &str, path: &str, headers: &[&str], 
     }
     headers.iter().for_each(|header| head += &format!("{header}\r\n"));
     write!(stream, "{head}\r\n{body}").expect("sent");
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).expect("a response");
-    let end = answer.windows(4).position(|window| window == b"\r\n\r\n").expect("a head");
-    let head = String::from_utf8(answer[..end].to_vec()).expect("text").to_ascii_lowercase();
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).expect("a response");
+    let end = response.windows(4).position(|window| window == b"\r\n\r\n").expect("a head");
+    let head = String::from_utf8(response[..end].to_vec()).expect("text").to_ascii_lowercase();
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-    Answer { status, head, body: answer.split_off(end + 4) }
+    HttpResponse { status, head, body: response.split_off(end + 4) }
 }
 
 /// The admin token, which is sent unless a request has its own `Authorization` header.
@@ -50,15 +50,15 @@ pub const JSON: &str = "Content-Type: application/json";
 
 /// Sends a GET request, asserts status 200 and returns the JSON body.
 pub fn get(broker: &RunningBroker, path: &str) -> Value {
-    let answer = http(broker, "GET", path, &[], "");
-    assert_eq!(answer.status, 200, "{path}: {}", String::from_utf8_lossy(&answer.body));
-    answer.json()
+    let response = http(broker, "GET", path, &[], "");
+    assert_eq!(response.status, 200, "{path}: {}", String::from_utf8_lossy(&response.body));
+    response.json()
 }
 
 /// Sends a POST request, and returns the status and the JSON body.
 pub fn post(broker: &RunningBroker, path: &str, body: &Value) -> (u16, Value) {
-    let answer = http(broker, "POST", path, &[JSON], &body.to_string());
-    (answer.status, answer.json())
+    let response = http(broker, "POST", path, &[JSON], &body.to_string());
+    (response.status, response.json())
 }
 
 /// Sends a DELETE request and returns the status.

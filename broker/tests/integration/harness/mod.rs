@@ -117,7 +117,7 @@ impl RunningBroker {
         (self.kafka, self.admin) = (address("kafka"), address("admin"));
     }
 
-    pub fn has_ended(&mut self) -> bool {
+    pub fn has_exited(&mut self) -> bool {
         self.child.try_wait().expect("the process status").is_some()
     }
 
@@ -176,7 +176,7 @@ impl RunningBroker {
 
     /// Scrapes the broker and returns the sum of a metric over all labels.
     pub fn metric(&self, name: &str) -> f64 {
-        sum_of(&self.http_get("/metrics").1, name)
+        metric_sum(&self.http_get("/metrics").1, name)
     }
 
     /// Sends a GET request to the admin port, and returns the status and the body.
@@ -214,11 +214,11 @@ impl Drop for RunningBroker {
 
 /// Waits for a condition, and fails after [`DEADLINE`].
 #[track_caller]
-pub fn wait_until(mut holds: impl FnMut() -> bool) {
+pub fn wait_until(mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     // Many conditions run brokerctl, which would take the brokers' CPU time at a fixed short interval.
     let mut interval = Duration::from_millis(5);
-    while !holds() {
+    while !condition() {
         assert!(Instant::now() < deadline, "timed out waiting for a condition");
         std::thread::sleep(interval);
         interval = (interval * 3 / 2).min(Duration::from_millis(100));
@@ -227,14 +227,14 @@ pub fn wait_until(mut holds: impl FnMut() -> bool) {
 
 /// Metrics that only brokers of a cluster export, some of them only while they lead a partition with
 /// followers.
-pub const METRICS_OF_A_CLUSTER: [&str; 3] = [
+pub const CLUSTER_METRICS: [&str; 3] = [
     "broker_replication_follower_max_behind_ms",
     "broker_replication_follower_max_lag",
     "kafka_server_replicafetchermanager_max_lag",
 ];
 
 /// A metric that only brokers with certificates export. The walkthrough of docs/security.md checks it.
-pub const METRIC_OF_TLS: &str = "broker_certificate_expiry_seconds";
+pub const TLS_METRIC: &str = "broker_certificate_expiry_seconds";
 
 /// Whether the metrics page declares the metric `name`.
 pub fn has_metric(metrics: &str, name: &str) -> bool {
@@ -242,7 +242,7 @@ pub fn has_metric(metrics: &str, name: &str) -> bool {
 }
 
 /// The sum of a metric over all labels.
-pub fn sum_of(metrics: &str, name: &str) -> f64 {
+pub fn metric_sum(metrics: &str, name: &str) -> f64 {
     let values = metrics
         .lines()
         .filter(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])));

@@ -20,7 +20,7 @@ pub struct Service {
 
 impl Service {
     /// `port` is a key of the ready file.
-    pub fn of(broker: &RunningBroker, port: &str) -> Service {
+    pub fn new(broker: &RunningBroker, port: &str) -> Service {
         let ready: Value =
             std::fs::read_to_string(&broker.ready_file).expect("readable").parse().expect("JSON");
         let address = ready[port].as_str().expect("the port is open").parse().expect("an address");
@@ -88,11 +88,11 @@ impl Service {
     /// error.
     #[track_caller]
     pub fn expect(&self, table: &str) {
-        let mut wrong = Vec::new();
+        let mut mismatches = Vec::new();
         for line in table.trim().lines() {
             let (request, expected) = line.rsplit_once(" => ").expect("an arrow");
             let (status, body) = self.send(request);
-            let is_right =
+            let is_match =
                 match expected.strip_prefix('!').map(|error| error.split_once(' ').unwrap_or((error, ""))) {
                     Some((code, text)) => {
                         code[..3].parse() == Ok(status)
@@ -101,22 +101,22 @@ impl Service {
                     }
                     None => status < 300 && includes(&body, &expected.parse().expect("JSON")),
                 };
-            wrong.extend(
-                (!is_right).then(|| format!("{request:.200} => {expected}, but got {status} {body}")),
+            mismatches.extend(
+                (!is_match).then(|| format!("{request:.200} => {expected}, but got {status} {body}")),
             );
         }
-        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+        assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     }
 }
 
-fn includes(whole: &Value, part: &Value) -> bool {
-    match (whole, part) {
+fn includes(actual: &Value, expected: &Value) -> bool {
+    match (actual, expected) {
         (Value::Object(_), Value::Object(fields)) => {
-            fields.iter().all(|(key, value)| includes(&whole[key], value))
+            fields.iter().all(|(key, value)| includes(&actual[key], value))
         }
         (Value::Array(all), Value::Array(parts)) => {
             all.len() == parts.len() && all.iter().zip(parts).all(|(a, b)| includes(a, b))
         }
-        _ => whole == part,
+        _ => actual == expected,
     }
 }

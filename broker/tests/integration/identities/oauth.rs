@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::{authenticate, begin_login, launch};
 use crate::harness::RunningBroker;
-use crate::tls::{folder, write};
+use crate::tls::{temp_dir, write_private};
 
 /// A JSON Web Key Set with an extra member, `tokens`, that holds the test cases.
 const FIXTURE: &str = include_str!("../../fixtures/tokens.json");
@@ -55,9 +55,10 @@ fn logs_in_as_alice(broker: &RunningBroker, token: &str) -> bool {
 }
 
 #[test]
-fn tokens_are_accepted_and_rejected_as_by_kafka() {
-    let dir = folder();
-    let broker = start(dir.path(), &format!("file://{}", write(dir.path(), "keys.json", FIXTURE).display()));
+fn tokens_are_accepted_and_rejected_as_in_kafka() {
+    let dir = temp_dir();
+    let broker =
+        start(dir.path(), &format!("file://{}", write_private(dir.path(), "keys.json", FIXTURE).display()));
     let differs = |case: &&Value| {
         logs_in_as_alice(&broker, case["token"].as_str().expect("text")) != (case["user"] == "alice")
     };
@@ -70,8 +71,8 @@ fn tokens_are_accepted_and_rejected_as_by_kafka() {
 fn the_key_set_is_found_by_each_form_of_file_url() {
     for (prefix, name) in [("file:", "my keys"), ("file://", "my%20keys"), ("FILE://localhost", "my%20keys")]
     {
-        let dir = folder();
-        write(dir.path(), "my keys", FIXTURE);
+        let dir = temp_dir();
+        write_private(dir.path(), "my keys", FIXTURE);
         let broker = start(dir.path(), &format!("{prefix}{}/{name}", dir.path().display()));
         assert!(logs_in_as_alice(&broker, &token("RS256")), "{prefix}");
     }
@@ -83,7 +84,7 @@ fn symmetric_keys_of_a_published_key_set_are_not_used() {
 }
 
 #[test]
-fn expiry_and_start_allow_for_the_clock_skew() {
+fn exp_and_nbf_allow_for_clock_skew() {
     let validator = validator(SymmetricKeys::Use);
     let is_valid = |case: &str, now_s: i64| validator.check(&token(case), now_s).is_ok();
     assert!(is_valid("exp 1000", 1029) && !is_valid("exp 1000", 1030));
@@ -135,7 +136,7 @@ fn a_signed_token_with_ambiguous_or_inconsistent_claims_is_rejected() {
 }
 
 #[test]
-fn a_token_with_any_character_changed_or_cut_off_is_rejected() {
+fn a_modified_or_truncated_token_is_rejected() {
     let (validator, token) = (validator(SymmetricKeys::Use), token("ES256"));
     validator.check(&token, 2000).expect("valid");
     for index in 0..token.len() {

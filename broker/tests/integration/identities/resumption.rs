@@ -21,7 +21,7 @@ use time::{Duration, OffsetDateTime};
 
 use super::{launch, listener_address};
 use crate::harness::{DEADLINE, RunningBroker, wait_until};
-use crate::tls::{Authority, authority, certificate, folder, write};
+use crate::tls::{Authority, authority, certificate, temp_dir, write_private};
 
 /// A client with its own session cache. `identity` is its certificate and key in PEM.
 pub fn client(
@@ -97,7 +97,7 @@ pub fn far_future() -> OffsetDateTime {
 /// A broker whose listeners A and B require certificates of their own CA, and whose third listener has
 /// SASL_SSL.
 fn start(dir: &Path, [first, second]: [&Authority; 2]) -> (RunningBroker, [SocketAddr; 3]) {
-    let file = |name: &str, text: String| write(dir, name, &text).display().to_string();
+    let file = |name: &str, text: String| write_private(dir, name, &text).display().to_string();
     let settings = [
         "listeners=A://127.0.0.1:0,B://127.0.0.1:0,SASL_SSL://127.0.0.1:0".to_owned(),
         "listener.security.protocol.map=A:SSL,B:SSL,SASL_SSL:SASL_SSL".to_owned(),
@@ -116,7 +116,7 @@ fn start(dir: &Path, [first, second]: [&Authority; 2]) -> (RunningBroker, [Socke
 
 #[test]
 fn a_session_is_resumed_only_on_the_listener_that_issued_it() {
-    let (dir, first, second) = (folder(), authority("first"), authority("second"));
+    let (dir, first, second) = (temp_dir(), authority("first"), authority("second"));
     let (_broker, [a, b, sasl]) = start(dir.path(), [&first, &second]);
     let identity = issue(&first, 1, far_future());
     for version in ALL_VERSIONS {
@@ -130,12 +130,12 @@ fn a_session_is_resumed_only_on_the_listener_that_issued_it() {
 
 #[test]
 fn sessions_are_not_resumed_after_the_crl_or_the_truststore_changes() {
-    let (dir, first, second) = (folder(), authority("first"), authority("second"));
+    let (dir, first, second) = (temp_dir(), authority("first"), authority("second"));
     let (_broker, [a, b, sasl]) = start(dir.path(), [&first, &second]);
     let connected = |ca: &Authority, serial, address| {
         let identity = issue(ca, serial, far_future());
-        let each = ALL_VERSIONS.iter().map(|version| (client(version, &first, Some(&identity)), address));
-        each.inspect(|(client, _)| assert_eq!(handshake(client, address), Some(Full))).collect::<Vec<_>>()
+        let clients = ALL_VERSIONS.iter().map(|version| (client(version, &first, Some(&identity)), address));
+        clients.inspect(|(client, _)| assert_eq!(handshake(client, address), Some(Full))).collect::<Vec<_>>()
     };
     let (revoked, distrusted) = (connected(&first, 1, a), connected(&second, 2, b));
     let (still_trusted, unaffected) = (connected(&first, 3, a), connected(&first, 4, sasl));
@@ -158,7 +158,7 @@ fn sessions_are_not_resumed_after_the_crl_or_the_truststore_changes() {
 
 #[test]
 fn a_session_is_not_resumed_after_the_client_certificate_expires() {
-    let (dir, first, second) = (folder(), authority("first"), authority("second"));
+    let (dir, first, second) = (temp_dir(), authority("first"), authority("second"));
     let (broker, [a, ..]) = start(dir.path(), [&first, &second]);
     let identity = issue(&first, 1, OffsetDateTime::now_utc() + Duration::seconds(8));
     let clients: Vec<_> =

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::{authenticate, begin_login, launch};
 use crate::harness::RunningBroker;
-use crate::tls::folder;
+use crate::tls::temp_dir;
 
 const ITERATIONS: u32 = 8192;
 
@@ -36,8 +36,8 @@ fn field<'m>(message: &'m str, name: &str) -> &'m str {
 }
 
 /// Sends a client-first message, and returns the salt and iteration count of the challenge.
-fn challenge(broker: &RunningBroker, mechanism: Mechanism, first: &str) -> (Vec<u8>, u32) {
-    let challenge = authenticate(&mut begin_login(broker, mechanism.name()), first.as_bytes());
+fn challenge(broker: &RunningBroker, mechanism: Mechanism, client_first: &str) -> (Vec<u8>, u32) {
+    let challenge = authenticate(&mut begin_login(broker, mechanism.name()), client_first.as_bytes());
     let challenge = challenge.expect("a challenge");
     (
         from_base64(field(&challenge, "s=")).expect("base64"),
@@ -47,18 +47,18 @@ fn challenge(broker: &RunningBroker, mechanism: Mechanism, first: &str) -> (Vec<
 
 #[test]
 fn the_challenges_of_unknown_users_look_like_those_of_known_users() {
-    let dir = folder();
+    let dir = temp_dir();
     let observe = |broker: &RunningBroker, user: &str| {
-        let first = format!("n,,n={user},r=nonce");
-        let both = Mechanism::ALL.map(|mechanism| challenge(broker, mechanism, &first));
-        assert_ne!(both[0], both[1], "{user} has one salt per mechanism");
-        for (salt, iterations) in &both {
+        let client_first = format!("n,,n={user},r=nonce");
+        let challenges = Mechanism::ALL.map(|mechanism| challenge(broker, mechanism, &client_first));
+        assert_ne!(challenges[0], challenges[1], "{user} has one salt per mechanism");
+        for (salt, iterations) in &challenges {
             let version = Uuid::from_slice(salt).map(|uuid| uuid.get_version_num());
             assert_eq!((version, *iterations), (Ok(4), ITERATIONS), "{user}");
         }
-        let as_token = challenge(broker, Mechanism::Sha256, &format!("{first},tokenauth=true"));
-        assert_ne!(as_token.0, both[0].0, "{user} is not a token");
-        both
+        let as_token = challenge(broker, Mechanism::Sha256, &format!("{client_first},tokenauth=true"));
+        assert_ne!(as_token.0, challenges[0].0, "{user} is not a token");
+        challenges
     };
     let users = ["alice", "bob", "carol"];
     let broker = start(dir.path());
@@ -71,7 +71,7 @@ fn the_challenges_of_unknown_users_look_like_those_of_known_users() {
 
 #[test]
 fn the_final_message_has_to_repeat_the_gs2_header() {
-    let dir = folder();
+    let dir = temp_dir();
     let broker = start(dir.path());
     let logs_in = |header: &str, binding: &str| {
         let (mechanism, bare) = (Mechanism::Sha256, "n=alice,r=nonce");
@@ -79,11 +79,11 @@ fn the_final_message_has_to_repeat_the_gs2_header() {
         let challenge = authenticate(&mut client, format!("{header}{bare}").as_bytes()).expect("a challenge");
         let salt = from_base64(field(&challenge, "s=")).expect("base64");
         let client_key = mechanism.hmac(&mechanism.salt_password("secret", &salt, ITERATIONS), b"Client Key");
-        let last = format!("c={},r={}", to_base64(binding.as_bytes()), field(&challenge, "r="));
+        let client_final = format!("c={},r={}", to_base64(binding.as_bytes()), field(&challenge, "r="));
         let signature =
-            mechanism.hmac(&sha256(&[&client_key]), auth_message(bare, &challenge, &last).as_bytes());
+            mechanism.hmac(&sha256(&[&client_key]), auth_message(bare, &challenge, &client_final).as_bytes());
         let proof: Vec<u8> = client_key.iter().zip(signature).map(|(a, b)| a ^ b).collect();
-        authenticate(&mut client, format!("{last},p={}", to_base64(&proof)).as_bytes()).is_some()
+        authenticate(&mut client, format!("{client_final},p={}", to_base64(&proof)).as_bytes()).is_some()
     };
     for (header, binding, is_accepted) in [
         ("n,,", "n,,", true),

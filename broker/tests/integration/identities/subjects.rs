@@ -16,7 +16,7 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, KeyPair};
 use super::listener_address;
 use crate::harness::cluster::RunningCluster;
 use crate::harness::{DEADLINE, RunningBroker};
-use crate::tls::{Authority, authority, certificate, folder, write};
+use crate::tls::{Authority, authority, certificate, temp_dir, write_private};
 
 fn sequence(content: &[u8]) -> Vec<u8> {
     let length = u16::try_from(content.len()).expect("a short certificate").to_be_bytes();
@@ -28,10 +28,10 @@ fn sequence(content: &[u8]) -> Vec<u8> {
 }
 
 /// The smallest certificate with a subject given in hex. rcgen cannot encode all of the fixtures' subjects.
-fn certificate_of(subject: &str) -> Vec<u8> {
+fn certificate_with_subject(subject: &str) -> Vec<u8> {
     let subject: Vec<u8> = (0..subject.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(&subject[at..at + 2], 16).expect("hex"))
+        .map(|index| u8::from_str_radix(&subject[index..index + 2], 16).expect("hex"))
         .collect();
     let (algorithm, bits, time) =
         (sequence(b"\x06\x03\x2b\x65\x70"), b"\x03\x01\x00", b"\x17\x0d200101000000Z");
@@ -42,12 +42,12 @@ fn certificate_of(subject: &str) -> Vec<u8> {
 
 /// The fixtures come from `tests/fixtures/Subjects.java`, which includes seeded random subjects.
 #[test]
-fn subjects_are_formatted_as_by_the_jdk() {
+fn subjects_are_formatted_as_in_the_jdk() {
     let check = |fixture: &str, name: fn(Subject) -> String| {
         assert!(fixture.lines().count() > 100);
         for line in fixture.lines() {
             let (subject, expected): (String, String) = serde_json::from_str(line).expect("JSON");
-            assert_eq!(name(Subject::of(&certificate_of(&subject))), expected, "{subject}");
+            assert_eq!(name(Subject::from_der(&certificate_with_subject(&subject))), expected, "{subject}");
         }
     };
     check(include_str!("../../fixtures/subjects-jdk25.jsonl"), |subject| subject.name);
@@ -59,7 +59,7 @@ fn keystore(dir: &Path, file: &str, ca: &Authority, common_name: DnValue) -> Pat
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     let key = KeyPair::generate().expect("a key");
-    write(dir, file, &(params.signed_by(&key, ca).expect("signed").pem() + &key.serialize_pem()))
+    write_private(dir, file, &(params.signed_by(&key, ca).expect("signed").pem() + &key.serialize_pem()))
 }
 
 fn connect(broker: &RunningBroker, listener: usize, security: ClientSecurity) -> Connection {
@@ -94,9 +94,9 @@ fn acl(permission: Permission, user: &str, topic: &str) -> AclBinding {
 /// The clients talk to a broker that forwards their requests to the controller.
 #[test]
 fn acls_super_users_and_mapping_rules_apply_under_every_spelling() {
-    let (dir, ca) = (folder(), authority("ca"));
-    let truststore = write(dir.path(), "ca.pem", &ca.pem());
-    let token_key = write(dir.path(), "token-key", "a key that nobody can guess");
+    let (dir, ca) = (temp_dir(), authority("ca"));
+    let truststore = write_private(dir.path(), "ca.pem", &ca.pem());
+    let token_key = write_private(dir.path(), "token-key", "a key that nobody can guess");
     let cluster = RunningCluster::start(
         1,
         &[
@@ -128,8 +128,8 @@ fn acls_super_users_and_mapping_rules_apply_under_every_spelling() {
         let token = by_certificate.call(&CreateDelegationTokenRequest::default()).expect("a response");
         assert_eq!(token.error_code, 0);
         let (user, password) = (token.token_id.to_string(), to_base64(&token.hmac));
-        let own = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
-        let listed = by_certificate.call(&own).expect("a response").tokens;
+        let describe = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
+        let listed = by_certificate.call(&describe).expect("a response").tokens;
         assert!(listed.len() == 1 && listed[0].renewers.is_empty());
         let credentials = Some(Credentials {
             mechanism: "SCRAM-SHA-256",

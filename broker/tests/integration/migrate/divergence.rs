@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};
 use crate::harness::cluster::{RunningCluster, free_ports};
 use crate::harness::{RunningBroker, broker_command, wait_until};
-use crate::transactions::producer::{Producer, Protocol, ends};
+use crate::transactions::producer::{Producer, Protocol, end_offsets};
 
 /// A source cluster whose disk can be rolled back to a snapshot, and a target cluster.
 struct Clusters {
@@ -64,28 +64,28 @@ impl Clusters {
 
     /// Rolls the source back, so that it loses offsets 50 and later. A running migration cannot reach it
     /// until `while_hidden` has returned.
-    fn lose_tail(&mut self, then: impl FnOnce(&Clusters)) {
+    fn lose_tail(&mut self, while_hidden: impl FnOnce(&Clusters)) {
         self.old = None;
         let data = self.dir.path().join("data");
         std::fs::remove_dir_all(&data).expect("removed");
         copy_directory(&self.dir.path().join("snapshot"), &data);
         self.start_source(Some(0));
-        then(self);
+        while_hidden(self);
         assert_eq!(self.old.take().expect("the source is running").terminate(), Some(0));
         self.start_source(None);
     }
 
-    fn line(&self, step: &str) -> String {
+    fn command_line(&self, step: &str) -> String {
         format!("migrate --from {} {step}", self.address).trim_end().to_owned()
     }
 
     fn migrate(&self, step: &str) -> String {
-        brokerctl(&self.new, &self.line(step), "")
+        brokerctl(&self.new, &self.command_line(step), "")
     }
 
     #[track_caller]
     fn assert_fails(&self, step: &str, text: &str) {
-        let (code, message) = try_brokerctl(&self.new, &self.line(step), "").expect_err(step);
+        let (code, message) = try_brokerctl(&self.new, &self.command_line(step), "").expect_err(step);
         assert!(code == 1 && message.contains(text), "{step}: {message}");
     }
 
@@ -98,7 +98,7 @@ impl Clusters {
 }
 
 /// Runs a command that fails. Returns its output and its error.
-fn run(target: SocketAddr, line: &str) -> (String, String) {
+fn run_failing(target: SocketAddr, line: &str) -> (String, String) {
     let cli = Cli::parse_from(format!("brokerctl --bootstrap {target} {line}").split(' '));
     let mut out = Vec::new();
     let error = ::brokerctl::ctl::run(&cli, &mut std::io::empty(), &mut out).expect_err(line);
@@ -119,7 +119,7 @@ fn finish_detects_replaced_records_and_the_remedy_keeps_both_versions() {
     clusters.assert_every_step_fails("offsets 50 to 99 of t-0");
 
     let save = "consume t --partition 0 --from 50 --until 100 --json";
-    let (remedy, _) = run(clusters.new.kafka, &clusters.line("verify"));
+    let (remedy, _) = run_failing(clusters.new.kafka, &clusters.command_line("verify"));
     assert!(remedy.contains(save) && remedy.contains("topic delete t\n"), "{remedy}");
     let saved = brokerctl(&clusters.new, save, "");
     brokerctl(&clusters.new, "topic delete t --yes", "");
@@ -147,8 +147,8 @@ fn a_truncation_is_remembered_after_the_source_has_removed_the_evidence() {
 #[test]
 fn a_running_migration_detects_records_that_were_replaced_while_it_was_disconnected() {
     let mut clusters = Clusters::start("");
-    let (target, line) = (clusters.new.kafka, clusters.line(""));
-    let running = std::thread::spawn(move || run(target, &line));
+    let (target, line) = (clusters.new.kafka, clusters.command_line(""));
+    let running = std::thread::spawn(move || run_failing(target, &line));
     wait_until(|| {
         let checkpoints = try_brokerctl(&clusters.new, "--json group describe __brokerctl_migrate", "");
         checkpoints.is_ok_and(|text| text.contains("\"t\""))
@@ -173,11 +173,11 @@ fn finish_verifies_what_no_earlier_run_has_verified() {
     clusters.lose_tail(|clusters| clusters.produce(&numbers(201..=250)));
     clusters.produce(&tail);
     let records = brokerctl(clusters.old(), "consume t --from 100 --json", "");
-    let mark = super::effective(&clusters.new, "t", "migration.source");
+    let source_config = super::effective_config(&clusters.new, "t", "migration.source");
     brokerctl(&clusters.new, "config unset topic t migration.source", "");
     brokerctl(&clusters.new, "produce t --json-input", &records);
-    let mark = mark.as_str().expect("text");
-    brokerctl(&clusters.new, &format!("config set topic t migration.source={mark}"), "");
+    let source_config = source_config.as_str().expect("text");
+    brokerctl(&clusters.new, &format!("config set topic t migration.source={source_config}"), "");
     assert_eq!(bounds(&clusters.new, "t"), [(0, 1100)]);
     clusters.assert_fails("finish --quiet 0", "offsets 50 to 99 of t-0");
 }
@@ -191,19 +191,19 @@ fn finish_without_a_check_still_compares_the_end_of_the_copy() {
 }
 
 #[test]
-fn aborted_records_in_the_place_of_copied_ones_are_not_taken_for_compaction() {
+fn aborted_records_that_replace_copied_ones_are_not_mistaken_for_compaction() {
     let mut clusters = Clusters::start(" --config cleanup.policy=compact");
     clusters.migrate("--once");
     clusters.lose_tail(|_| {});
     // Without committed records at offsets 50 to 99, the source looks as if it had been compacted.
     brokerctl(clusters.old(), "config set topic t cleanup.policy=delete", "");
     let client = &mut Client::new(clusters.old());
-    let mut producer = Producer::begin(client, Protocol::Old);
+    let mut producer = Producer::init(client, Protocol::Old);
     for _ in 50..99 {
         wait_until(|| producer.write(client, 0, "aborted").is_none());
     }
     assert!(producer.end(client, false).is_none());
-    wait_until(|| ends(client, 0) == (100, 100));
+    wait_until(|| end_offsets(client, 0) == (100, 100));
     brokerctl(clusters.old(), "config set topic t cleanup.policy=compact", "");
     clusters.assert_fails("finish --quiet 0", "offsets 50 to 99 of t-0");
 }
@@ -242,7 +242,7 @@ fn a_new_leader_epoch_reveals_a_rewritten_log_whose_end_is_identical() {
 }
 
 #[test]
-fn compaction_of_the_verified_records_is_no_mismatch() {
+fn compaction_of_verified_records_is_not_a_mismatch() {
     let (old, new) = (RunningBroker::start(&["--set=log_cleaner_backoff_ms=50"]), RunningBroker::start(&[]));
     brokerctl(&old, "topic create t --config cleanup.policy=compact", "");
     brokerctl(&old, "produce t --key k", &numbers(1..=100));
@@ -267,12 +267,12 @@ fn verify_lists_every_partition_that_differs() {
 }
 
 #[test]
-fn finish_names_a_source_topic_that_is_deleted_while_it_waits() {
+fn finish_reports_a_source_topic_that_is_deleted_while_it_waits() {
     let clusters = Clusters::start("");
     clusters.migrate("--once");
     clusters.produce("101\n");
-    let (target, line) = (clusters.new.kafka, clusters.line("finish --quiet 50"));
-    let finishing = std::thread::spawn(move || run(target, &line));
+    let (target, line) = (clusters.new.kafka, clusters.command_line("finish --quiet 50"));
+    let finishing = std::thread::spawn(move || run_failing(target, &line));
     wait_until(|| bounds(&clusters.new, "t") == [(0, 101)]);
     brokerctl(clusters.old(), "topic delete t --yes", "");
     let (_, message) = finishing.join().expect("no panic");

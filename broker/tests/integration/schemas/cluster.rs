@@ -48,7 +48,7 @@ fn concurrent_registrations_get_distinct_ids_that_outlive_any_node() {
 fn leader_and_followers() -> (RunningCluster, (i32, RunningBroker), Vec<RunningBroker>) {
     let cluster = RunningCluster::start_controllers(1, &[]);
     let mut brokers: Vec<_> = (2..=4).map(|id| cluster.join(id, &HTTP_PORTS)).collect();
-    let admin = Service::of(&brokers[0], "admin");
+    let admin = Service::new(&brokers[0], "admin");
     wait_until(|| proxy(&brokers[0]).ok("GET /brokers")["brokers"] == json!([2, 3, 4]));
     wait_until(|| registry(&brokers[0]).send(&registration("a", "AVRO", ORDER)).0 == 200);
     let id =
@@ -97,7 +97,7 @@ fn an_isolated_leader_serves_ids_but_no_subjects() {
 }
 
 #[test]
-fn a_copy_that_is_behind_does_not_take_an_id_from_another_context() {
+fn a_lagging_node_does_not_resolve_an_id_in_the_wrong_context() {
     let (cluster, (_, leader), mut followers) = leader_and_followers();
     let survivor = followers.remove(0);
     wait_until(|| registry(&survivor).send("GET /subjects").0 == 200);
@@ -144,7 +144,7 @@ fn one_partition_per_node() -> (RunningCluster, Service) {
 }
 
 #[test]
-fn a_first_read_succeeds_beside_a_leader_that_does_not_respond() {
+fn a_first_read_succeeds_despite_an_unresponsive_leader() {
     let (cluster, proxy) = one_partition_per_node();
     cluster.node(3).suspend();
     let page = proxy.ok("GET /v1/topics/t/records");
@@ -155,7 +155,7 @@ fn a_first_read_succeeds_beside_a_leader_that_does_not_respond() {
 fn lag_is_marked_as_incomplete_while_a_partition_is_offline() {
     let (mut cluster, _) = one_partition_per_node();
     brokerctl(cluster.node(1), "group reset g --topic t --to-earliest --execute", "");
-    let admin = Service::of(cluster.node(1), "admin");
+    let admin = Service::new(cluster.node(1), "admin");
     let lag_becomes = |expected: serde_json::Value| {
         let lag = |group: &serde_json::Value| json!([group["lag"], group["is_lag_complete"]]);
         wait_until(|| lag(&admin.send("GET /v1/group?id=g").1) == expected);

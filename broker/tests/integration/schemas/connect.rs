@@ -11,8 +11,8 @@ const PRIMITIVES: [&str; 9] =
     ["int8", "int16", "int32", "int64", "float32", "float64", "boolean", "string", "bytes"];
 
 /// The name, the type and the parameters of the logical types that are not structs.
-type Logical = (&'static str, &'static str, &'static [(&'static str, &'static str)]);
-const LOGICAL: &[Logical] = &[
+type LogicalType = (&'static str, &'static str, &'static [(&'static str, &'static str)]);
+const LOGICAL_TYPES: &[LogicalType] = &[
     (DECIMAL, "bytes", &[("scale", "2"), ("connect.decimal.precision", "10")]),
     (DATE, "int32", &[]),
     (TIME, "int32", &[]),
@@ -43,18 +43,21 @@ const LOGICAL: &[Logical] = &[
 ];
 
 fn primitive(name: &'static str) -> Schema {
-    Schema::of(Kind::Primitive(name), "")
+    Schema::new(Kind::Primitive(name), "")
 }
 
 fn structure(name: &'static str, fields: &[(&str, Schema)]) -> Schema {
-    Schema::of(Kind::Struct(fields.iter().map(|(name, it)| ((*name).to_owned(), it.clone())).collect()), name)
+    Schema::new(
+        Kind::Struct(fields.iter().map(|(name, it)| ((*name).to_owned(), it.clone())).collect()),
+        name,
+    )
 }
 
 fn column_types() -> Vec<Schema> {
     let logical =
-        LOGICAL.iter().map(|&(name, kind, parameters)| Schema { name, parameters, ..primitive(kind) });
-    let map = |key, value| Schema::of(Kind::Map(Box::new([primitive(key), primitive(value)])), "");
-    let array = |name, element| Schema::of(Kind::Array(Box::new(primitive(element))), name);
+        LOGICAL_TYPES.iter().map(|&(name, kind, parameters)| Schema { name, parameters, ..primitive(kind) });
+    let map = |key, value| Schema::new(Kind::Map(Box::new([primitive(key), primitive(value)])), "");
+    let array = |name, element| Schema::new(Kind::Array(Box::new(primitive(element))), name);
     let geometry = [("wkb", primitive("bytes")), ("srid", primitive("int32").optional())];
     let point = [("x", primitive("float64")), ("y", primitive("float64"))];
     let others = [
@@ -86,7 +89,7 @@ fn envelope(added: &[Schema]) -> Schema {
     let columns =
         column_types().into_iter().flat_map(|it| [it.clone(), it.optional()]).chain(added.iter().cloned());
     let columns = columns.enumerate().map(|(index, column)| (format!("column_{index}"), column));
-    let row = Schema::of(Kind::Struct(columns.collect()), "my-server.2024.orders.Value").optional();
+    let row = Schema::new(Kind::Struct(columns.collect()), "my-server.2024.orders.Value").optional();
     let snapshot =
         Schema { name: "io.debezium.data.Enum", default: Some(json!("false")), ..primitive("string") };
     let source = [
@@ -140,8 +143,9 @@ fn registers_evolves_moves_and_decodes(converter: Converter) {
     let consumed = brokerctl(&target, "consume orders --value-type schema", "");
     assert_eq!(consumed.lines().map(|line| line.parse().unwrap()).collect::<Vec<Value>>(), records);
     for (offset, record) in records.iter().enumerate() {
-        let shown = Service::of(&target, "admin").ok(&format!("GET /v1/topics/orders/records/0/{offset}"));
-        let text = shown["value"]["decoded"]["text"].as_str().unwrap_or_else(|| panic!("{shown}"));
+        let response =
+            Service::new(&target, "admin").ok(&format!("GET /v1/topics/orders/records/0/{offset}"));
+        let text = response["value"]["decoded"]["text"].as_str().unwrap_or_else(|| panic!("{response}"));
         assert_eq!(text.parse::<Value>().unwrap(), *record);
     }
 }

@@ -103,7 +103,7 @@ impl Converter {
 }
 
 impl Schema {
-    pub fn of(kind: Kind, name: &'static str) -> Schema {
+    pub fn new(kind: Kind, name: &'static str) -> Schema {
         Schema { kind, name, is_optional: false, parameters: &[], default: None }
     }
 

@@ -27,7 +27,7 @@ fn finish(old: &RunningBroker, new: &RunningBroker, flags: &str) -> Result<Strin
 fn add_foreign(broker: &RunningBroker, subject: &str, id: i32, kind: &str) {
     let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1 }).to_string();
     let value = json!({ "subject": subject, "version": 1, "id": id, "schemaType": kind, "schema": "true" });
-    Service::of(broker, "admin").ok(&format!(
+    Service::new(broker, "admin").ok(&format!(
         "POST /v1/topics/_schemas/records {}",
         json!({ "key": key, "value": value.to_string() })
     ));
@@ -48,7 +48,7 @@ fn topics_are_switched_only_after_the_schemas_are_imported() {
 }
 
 #[test]
-fn some_topics_bring_the_schemas_of_either_kind_of_registry() {
+fn a_partial_migration_copies_the_schemas_of_either_kind_of_registry() {
     for is_imported in [false, true] {
         let (old, new) = clusters(&[]);
         write_foreign_topic(&old);
@@ -63,7 +63,7 @@ fn some_topics_bring_the_schemas_of_either_kind_of_registry() {
 }
 
 #[test]
-fn both_registries_are_imported_and_only_settings_in_use_are_spared() {
+fn both_registries_are_imported_and_the_target_keeps_only_settings_that_are_in_use() {
     for is_used in [false, true] {
         let (old, new) = clusters(&[]);
         registry(&old).ok(&registration("trial", "AVRO", ORDER));
@@ -115,7 +115,7 @@ fn settings_that_were_deleted_after_an_import_stay_deleted() {
     let set_mode = |subject: &str| {
         let key = json!({ "keytype": "MODE", "subject": subject }).to_string();
         let record = json!({ "key": key, "value": r#"{"mode":"READONLY"}"# });
-        Service::of(&old, "admin").ok(&format!("POST /v1/topics/_schemas/records {record}"));
+        Service::new(&old, "admin").ok(&format!("POST /v1/topics/_schemas/records {record}"));
     };
     write_foreign_topic(&old);
     set_mode("empty");
@@ -166,12 +166,12 @@ fn deleted_ids_stay_reserved_and_an_invalid_record_stops_the_switch() {
 }
 
 #[test]
-fn registries_that_the_tool_may_not_see_are_reported() {
+fn registries_that_the_tool_may_not_read_are_reported() {
     let (old, new) = clusters(&[
         "--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "--set=allow_everyone_if_no_acl_found=true",
     ]);
-    let (unlocked, flags) = ("--topic orders --no-access", "--topic payments --no-access");
+    let (orders_flags, payments_flags) = ("--topic orders --no-access", "--topic payments --no-access");
     brokerctl(
         &old,
         "acl add User:ANONYMOUS --topic __broker_schemas --topic _schemas --operation describe --deny",
@@ -179,18 +179,18 @@ fn registries_that_the_tool_may_not_see_are_reported() {
     );
     brokerctl(&old, "acl add User:ANONYMOUS --topic _schemas --operation create", "");
     brokerctl(&old, "acl add User:ANONYMOUS --cluster --operation describe,describe_configs,create", "");
-    assert!(!copy(&old, &new, unlocked).contains("schema"));
+    assert!(!copy(&old, &new, orders_flags).contains("schema"));
 
     brokerctl(&old, "topic create _schemas --partitions 1", "");
-    assert!(finish(&old, &new, unlocked).unwrap().starts_with("warning: no permission to read _schemas"));
+    assert!(finish(&old, &new, orders_flags).unwrap().starts_with("warning: no permission to read _schemas"));
 
     registry(&old).ok(r#"PUT /config/a {"compatibility":"NONE"}"#);
-    assert!(copy(&old, &new, flags).contains("ALTER on the cluster"));
-    assert!(finish(&old, &new, flags).unwrap_err().contains("ALTER on the cluster"));
+    assert!(copy(&old, &new, payments_flags).contains("ALTER on the cluster"));
+    assert!(finish(&old, &new, payments_flags).unwrap_err().contains("ALTER on the cluster"));
 }
 
 #[test]
-fn a_hidden_topic_on_a_stopped_broker_is_not_taken_for_absent() {
+fn a_hidden_topic_on_a_stopped_broker_is_not_mistaken_for_absent() {
     let settings = [
         "authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "allow_everyone_if_no_acl_found=true",

@@ -111,7 +111,7 @@ fn confluent_v2_and_v3_produce() {
 }
 
 #[test]
-fn a_reader_continues_after_deleted_records_and_is_told_of_a_wrong_offset() {
+fn a_reader_skips_deleted_records_and_gets_an_error_for_an_invalid_offset() {
     let (broker, proxy) = start(2);
     for request in ["0 deleted", "0 kept", "1 other"] {
         proxy.ok(&format!("POST /v1/topics/t/records?partition={request}"));
@@ -132,7 +132,7 @@ fn a_reader_continues_after_deleted_records_and_is_told_of_a_wrong_offset() {
     let events = proxy.with("Accept: text/event-stream").open("GET /v1/topics/t/records?from=0:0,1:1").1;
     let event: Vec<_> = events.lines().map(Result::unwrap).skip(2).take(3).collect();
     assert!(event[0].ends_with(".0:1,1:1") && event[1..] == ["event: skipped", "data: 1"], "{event:?}");
-    Service::of(&broker, "admin")
+    Service::new(&broker, "admin")
         .expect(r#"GET /v1/topics/t/records?after=0:0 => {"records":[{"offset":1}]}"#);
 }
 
@@ -147,18 +147,18 @@ fn idle_streams_hold_no_memory_budget() {
         assert_eq!(BufReader::new(&stream).lines().next().unwrap().unwrap(), "HTTP/1.0 200 OK");
         stream
     };
-    let _open_together: Vec<_> = (0..5).map(open).collect();
+    let _streams: Vec<_> = (0..5).map(open).collect();
 }
 
 #[test]
 fn a_change_is_audited_even_if_its_client_disconnects() {
     let mut cluster = crate::harness::cluster::RunningCluster::start(3, &[]);
-    Service::of(cluster.node(1), "admin").ok(r#"POST /v1/topics {"name":"audited"}"#);
+    Service::new(cluster.node(1), "admin").ok(r#"POST /v1/topics {"name":"audited"}"#);
     cluster.kill(2);
     cluster.kill(3);
     let mut stream = TcpStream::connect(cluster.node(1).admin).unwrap();
-    let head = "Content-Type: application/json\r\nContent-Length: 11\r\nExpect: 100-continue";
-    write!(stream, "POST /v1/topics/audited/partitions HTTP/1.1\r\n{head}\r\n\r\n").unwrap();
+    let headers = "Content-Type: application/json\r\nContent-Length: 11\r\nExpect: 100-continue";
+    write!(stream, "POST /v1/topics/audited/partitions HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
     assert_eq!(BufReader::new(&stream).lines().next().unwrap().unwrap(), "HTTP/1.1 100 Continue");
     stream.write_all(br#"{"count":9}"#).unwrap();
     drop(stream);
@@ -173,9 +173,9 @@ fn a_change_is_audited_even_if_its_client_disconnects() {
 }
 
 #[test]
-fn refused_requests_do_not_crowd_changes_out_of_the_audit_log() {
+fn rejected_requests_do_not_crowd_changes_out_of_the_audit_log() {
     let cluster = crate::harness::cluster::RunningCluster::start(1, &[]);
-    let admin = Service::of(cluster.node(1), "admin");
+    let admin = Service::new(cluster.node(1), "admin");
     admin.ok(r#"POST /v1/topics {"name":"t"}"#);
     for number in 0..120 {
         assert_eq!(admin.send(&format!("DELETE /v1/topics/missing-{number}")).0, 404);

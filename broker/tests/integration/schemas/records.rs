@@ -96,8 +96,8 @@ fn brokerctl_and_the_console_encode_and_decode_all_formats() {
         brokerctl(&broker, &produce, &lines);
         assert!(try_brokerctl(&broker, &produce, "{\"other\":1}\n").unwrap_err().1.contains("record 1"));
         assert_eq!(brokerctl(&broker, &format!("consume {topic} --value-type schema"), ""), lines);
-        let found = json!({ "records": [{ "offset": 0, "value": { "decoded": { "text": record } } }] });
-        Service::of(&broker, "admin")
-            .expect(&format!("GET /v1/topics/{topic}/records?field=id%3D9007199254740993 => {found}"));
+        let expected = json!({ "records": [{ "offset": 0, "value": { "decoded": { "text": record } } }] });
+        Service::new(&broker, "admin")
+            .expect(&format!("GET /v1/topics/{topic}/records?field=id%3D9007199254740993 => {expected}"));
     }
 }

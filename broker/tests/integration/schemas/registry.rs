@@ -169,7 +169,7 @@ fn the_log_is_created_by_the_first_write_and_is_protected() {
     assert_eq!(brokerctl(&broker, "--json schema list", ""), "[]\n");
     assert!(try_brokerctl(&broker, "topic describe __broker_schemas", "").is_err());
     brokerctl(&broker, &format!("schema register a {}", file(&broker, "a.avsc", ORDER)), "");
-    let console = Service::of(&broker, "admin");
+    let console = Service::new(&broker, "admin");
     console.ok("GET /v1/topics/__broker_schemas");
     for request in [
         "DELETE /v1/topics/__broker_schemas",

@@ -22,19 +22,19 @@ const SPELLINGS: [(&str, &str, &str); 3] = [
 
 /// Asserts that a lookup and a registration of `text` both find the schema that `subject` already has under
 /// `id`.
-fn assert_found(broker: &RunningBroker, kind: &str, text: &str, first: &str, id: i32) {
-    let registration_again = registration(first, kind, text);
-    let lookup = registration_again.replacen("/versions", "", 1);
-    for request in [lookup, registration_again] {
+fn assert_found(broker: &RunningBroker, kind: &str, text: &str, subject: &str, id: i32) {
+    let reregistration = registration(subject, kind, text);
+    let lookup = reregistration.replacen("/versions", "", 1);
+    for request in [lookup, reregistration] {
         registry(broker).expect(&format!(r#"{request} => {{"id":{id},"version":1}}"#));
     }
     // The Protobuf spellings differ in the position of `N`, as protoc counts it.
-    let copy = registry(broker).ok(&registration(&format!("{first}-copy"), kind, text));
+    let copy = registry(broker).ok(&registration(&format!("{subject}-copy"), kind, text));
     assert_eq!(copy["id"] == id, kind != "PROTOBUF", "{copy}");
 }
 
 #[test]
-fn a_file_and_the_text_of_a_serializer_find_each_other() {
+fn a_file_and_the_text_of_a_serializer_match_in_either_order() {
     for is_file_first in [true, false] {
         let broker = RunningBroker::start(&FLAGS);
         for ((kind, file, printed), id) in SPELLINGS.into_iter().zip(1..) {
@@ -46,7 +46,7 @@ fn a_file_and_the_text_of_a_serializer_find_each_other() {
 }
 
 #[test]
-fn a_file_finds_the_text_of_an_import_which_stays_as_it_is() {
+fn a_file_matches_an_imported_text_and_leaves_it_unchanged() {
     let broker = RunningBroker::start(&FLAGS);
     let lines = SPELLINGS.into_iter().zip(41..).map(|((kind, _, printed), id)| {
         let value = json!({ "subject": kind, "version": 1, "id": id, "schemaType": kind, "schema": printed });

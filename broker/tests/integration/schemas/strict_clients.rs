@@ -4,14 +4,15 @@ use serde_json::Value;
 
 use super::*;
 
-const JDK: &str = "User-Agent: Java/1.8.0_292";
+const JDK_USER_AGENT: &str = "User-Agent: Java/1.8.0_292";
 
 #[test]
 fn old_java_clients_get_only_the_fields_of_confluents_registry_7() {
     let broker = RunningBroker::start(&FLAGS);
     let order = json!({ "subject": "a", "version": 1, "id": 1, "schema": ORDER });
     let tricky = r#"{"title":"\",\"guid\":{["}"#;
-    let of_json = json!({ "subject": "j", "version": 1, "id": 2, "schemaType": "JSON", "schema": tricky });
+    let json_schema =
+        json!({ "subject": "j", "version": 1, "id": 2, "schemaType": "JSON", "schema": tricky });
     let references = json!([{ "name": "Order", "subject": "a", "version": 1 }]);
     let referrer = json!({ "schema": r#"["Order"]"#, "references": references });
     let metadata = json!({ "properties": { "guid": "1" } });
@@ -19,7 +20,7 @@ fn old_java_clients_get_only_the_fields_of_confluents_registry_7() {
     let exchanges: [(String, Value); 15] = [
         (registration("a", "AVRO", ORDER), json!({ "id": 1 })),
         (registration("j", "JSON", tricky), json!({ "id": 2 })),
-        ("GET /schemas".to_owned(), json!([order, of_json])),
+        ("GET /schemas".to_owned(), json!([order, json_schema])),
         ("GET /schemas?subjectPrefix=x".to_owned(), json!([])),
         ("GET /schemas/ids/1?fetchMaxId=false".to_owned(), json!({ "schema": ORDER })),
         (
@@ -43,7 +44,7 @@ fn old_java_clients_get_only_the_fields_of_confluents_registry_7() {
         ("GET /schemas/ids/9".to_owned(), json!({ "error_code": 40403, "message": "Schema 9 not found" })),
     ];
     for (request, response) in exchanges {
-        assert_eq!(registry(&broker).with(JDK).send(&request).1, response, "{request}");
+        assert_eq!(registry(&broker).with(JDK_USER_AGENT).send(&request).1, response, "{request}");
     }
 }
 
@@ -54,7 +55,7 @@ fn other_clients_get_all_fields() {
     let all = registry.ok(&registration("a", "AVRO", ORDER));
     assert!(all["guid"].is_string() && all["schemaType"] == "AVRO" && all["deleted"] == false, "{all}");
     for client in [
-        registry.with(JDK).with("Confluent-Accept-Unknown-Properties: true"),
+        registry.with(JDK_USER_AGENT).with("Confluent-Accept-Unknown-Properties: true"),
         registry.with("User-Agent: Apache-HttpClient/5.4 (Java/17.0.2)"),
         registry.with("User-Agent: python-httpx/0.28"),
     ] {

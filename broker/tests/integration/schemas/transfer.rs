@@ -17,17 +17,17 @@ fn files_and_urls_keep_ids_and_deleted_versions() {
     let url = |broker: &RunningBroker| format!("--url http://{}", registry(broker).address);
     let import =
         format!("schema import {}", file(&source, "export", brokerctl(&source, "schema export", "")));
-    for way in 0..3 {
+    for method in 0..3 {
         let target = RunningBroker::start(&FLAGS);
         for _repeated in 0..2 {
-            match way {
+            match method {
                 0 => brokerctl(&target, &import, ""),
                 1 => brokerctl(&target, &format!("schema import {}", url(&source)), ""),
                 _ => brokerctl(&source, &format!("schema export {}", url(&target)), ""),
             };
         }
         for request in ["GET /schemas?deleted=true&subjectPrefix=:*:", "GET /config/z", "GET /mode/:.eu:"] {
-            assert_eq!(registry(&target).ok(request), registry(&source).ok(request), "{way}");
+            assert_eq!(registry(&target).ok(request), registry(&source).ok(request), "{method}");
         }
         assert_eq!(registry(&target).ok(&registration("b", "JSON", "{}"))["id"], 3);
     }
@@ -52,7 +52,7 @@ pub fn write_foreign_topic(broker: &RunningBroker) {
         (r#"{"keytype":"SCHEMA","subject":"a","version":-40,"magic":1}"#, Some(version(-40))),
         (r#"{"keytype":"SCHEMA","subject":"a","version":-40,"magic":1}"#, None),
     ] {
-        Service::of(broker, "admin")
+        Service::new(broker, "admin")
             .ok(&format!("POST /v1/topics/_schemas/records {}", json!({ "key": key, "value": value })));
     }
 }
@@ -74,11 +74,14 @@ fn the_topic_of_another_registry_blocks_registrations_until_it_is_imported() {
 #[test]
 fn imported_defects_are_tolerated_or_reported() {
     let broker = RunningBroker::start(&FLAGS);
-    let odd = ORDER.replace("Order", "my-order");
+    let invalid_name = ORDER.replace("Order", "my-order");
     let line = |id: i32, schema: &str| json!({ "key": { "keytype": "SCHEMA" }, "value": { "subject": id.to_string(), "version": 1, "id": id, "schema": schema } });
     let report = brokerctl(
         &broker,
-        &format!("schema import {}", file(&broker, "export", format!("{}{}", line(1, &odd), line(2, "{")))),
+        &format!(
+            "schema import {}",
+            file(&broker, "export", format!("{}{}", line(1, &invalid_name), line(2, "{")))
+        ),
         "",
     );
     assert!(report.contains("served as text (1): '2' version 1"), "{report}");
@@ -86,8 +89,8 @@ fn imported_defects_are_tolerated_or_reported() {
     let export = format!("schema export --url http://{}", registry(&target).address);
     assert!(try_brokerctl(&broker, &export, "").unwrap_err().1.contains("cannot copy '2' version 1"));
     registry(&target).expect("GET /mode/1 => !40409\nGET /mode/2 => !40409");
-    registry(&broker).ok(&registration("1", "AVRO", &odd.replace("long", "double")));
-    registry(&broker).expect(&(registration("new", "AVRO", &odd) + " => !42201 validateNewSchemas"));
+    registry(&broker).ok(&registration("1", "AVRO", &invalid_name.replace("long", "double")));
+    registry(&broker).expect(&(registration("new", "AVRO", &invalid_name) + " => !42201 validateNewSchemas"));
     registry(&broker).ok(r#"PUT /config {"validateNewSchemas":false}"#);
-    registry(&broker).ok(&registration("new", "AVRO", &odd));
+    registry(&broker).ok(&registration("new", "AVRO", &invalid_name));
 }

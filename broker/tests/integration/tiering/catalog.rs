@@ -3,7 +3,7 @@
 use super::*;
 
 /// Settings that enable and disable restore points. Without them, only the chunks can rebuild the catalog.
-const POINTS: [&str; 2] = ["restore_point_interval_ms=200", "restore_point_interval_ms=0"];
+const RESTORE_POINT_SETTINGS: [&str; 2] = ["restore_point_interval_ms=200", "restore_point_interval_ms=0"];
 
 fn catalog_directories(data: &Path) -> Vec<PathBuf> {
     let topics = fs::read_dir(data.join("topics")).unwrap().flatten();
@@ -14,11 +14,11 @@ fn catalog_directories(data: &Path) -> Vec<PathBuf> {
 }
 
 /// Stops the broker, damages its catalog, restarts it and runs the advised `log repair`.
-fn repaired_after(broker: RunningBroker, flags: &[&str], damage: impl Fn(&Path)) -> RunningBroker {
+fn damage_and_repair_catalog(broker: RunningBroker, flags: &[&str], damage: impl Fn(&Path)) -> RunningBroker {
     let (_, dir) = broker.terminate_keeping_data();
     catalog_directories(&dir.path().join("data")).iter().for_each(|directory| damage(directory));
     let broker = RunningBroker::start_in(dir, flags);
-    assert!(refusal(&broker, "log verify __remote_logs").contains("log repair"));
+    assert!(error_of(&broker, "log verify __remote_logs").contains("log repair"));
     run(&broker, "log repair __remote_logs --execute");
     broker
 }
@@ -38,15 +38,16 @@ fn remove(directory: &Path) {
 
 #[test]
 fn a_damaged_or_lost_catalog_is_rebuilt_without_a_command() {
-    for (points, damage) in
-        POINTS.into_iter().flat_map(|points| [(points, flip_last_bit as fn(&Path)), (points, remove)])
+    for (points, damage) in RESTORE_POINT_SETTINGS
+        .into_iter()
+        .flat_map(|points| [(points, flip_last_bit as fn(&Path)), (points, remove)])
     {
         let bucket = Bucket::new();
         let flags = bucket.flags(&[points]);
         let broker = RunningBroker::start(&flags);
         run(&broker, &format!("topic create t {TIERED}"));
         [1..=10, 11..=20, 21..=30].into_iter().for_each(|range| tier(&broker, "t", "", &numbers(range)));
-        let broker = repaired_after(broker, &flags, damage);
+        let broker = damage_and_repair_catalog(broker, &flags, damage);
         tier(&broker, "t", "", &numbers(31..=40));
         bucket.await_cleanup(&broker);
         run(&broker, "cluster --wait 60");
@@ -66,7 +67,7 @@ fn a_rebuilt_catalog_keeps_deleted_records_deleted_and_clones_apart() {
     tier(&broker, "c", "", "clone\n");
     run(&broker, "records delete t --before 1 --execute");
     await_point(&broker, true);
-    let broker = repaired_after(broker, &flags, remove);
+    let broker = damage_and_repair_catalog(broker, &flags, remove);
     run(&broker, "cluster --wait 60");
     assert_eq!(
         ["t", "c"].map(|topic| run(&broker, &format!("consume {topic}"))),
@@ -75,30 +76,34 @@ fn a_rebuilt_catalog_keeps_deleted_records_deleted_and_clones_apart() {
 }
 
 #[test]
-fn chunks_that_could_be_a_clones_wait_for_the_operator() {
+fn chunks_that_may_belong_to_a_clone_need_the_operators_choice() {
     let bucket = Bucket::new();
-    let flags = bucket.flags(&[POINTS[1]]);
+    let flags = bucket.flags(&[RESTORE_POINT_SETTINGS[1]]);
     let broker = RunningBroker::start(&flags);
     run(&broker, &format!("topic create t {TIERED}"));
     tier(&broker, "t", "", "shared\n");
     run(&broker, "topic clone t c");
     tier(&broker, "t", "", "source\n");
     tier(&broker, "c", "", "clone\n");
-    let [of_source, of_clone] = ["source", "clone"].map(|text| {
+    let [source_generation, clone_generation] = ["source", "clone"].map(|text| {
         bucket.chunks_with(text)[0].parent().unwrap().file_name().unwrap().to_str().unwrap().to_owned()
     });
-    let broker = repaired_after(broker, &flags, remove);
+    let broker = damage_and_repair_catalog(broker, &flags, remove);
     await_problem(&broker, "no chunk is known for offsets 0 to 1");
-    assert!(refusal(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
+    assert!(error_of(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
     wait_until(|| json(&broker, "log rebuild t")["ranges"][0]["end_offset"] == 2);
-    assert!(refusal(&broker, "log repair t --execute").contains("cannot be given up"));
+    assert!(error_of(&broker, "log repair t --execute").contains("cannot be given up"));
     assert!(output_of_failure(&broker, "log repair t").contains("log rebuild"));
     assert!(run(&broker, "log rebuild c").contains("choose it with --generation"));
     assert!(
-        run(&broker, &format!("log rebuild t --generation {of_source}")).contains("No changes were made")
+        run(&broker, &format!("log rebuild t --generation {source_generation}"))
+            .contains("No changes were made")
     );
-    run(&broker, &format!("log rebuild t --generation {of_source} --execute"));
-    run(&broker, &format!("log rebuild c --generation {of_clone} --generation {of_source} --execute"));
+    run(&broker, &format!("log rebuild t --generation {source_generation} --execute"));
+    run(
+        &broker,
+        &format!("log rebuild c --generation {clone_generation} --generation {source_generation} --execute"),
+    );
     bucket.await_cleanup(&broker);
     run(&broker, "cluster --wait 60");
     assert_eq!(
@@ -206,19 +211,19 @@ fn a_topic_that_a_recovered_quorum_lacks_keeps_its_chunks_and_can_be_restored() 
 #[test]
 fn a_corrupt_first_chunk_is_reported_instead_of_being_skipped() {
     let bucket = Bucket::new();
-    let flags = bucket.flags(&[POINTS[1]]);
+    let flags = bucket.flags(&[RESTORE_POINT_SETTINGS[1]]);
     let broker = RunningBroker::start(&flags);
     run(&broker, &format!("topic create t {TIERED}"));
     ["first\n", "second\n"].iter().for_each(|records| tier(&broker, "t", "", records));
     let first = bucket.chunks_with("first").remove(0);
     let (intact, generation) = (fs::read(&first).unwrap(), first.parent().unwrap().file_name().unwrap());
     corrupt("first", &first);
-    let broker = repaired_after(broker, &flags, remove);
+    let broker = damage_and_repair_catalog(broker, &flags, remove);
     await_problem(&broker, "no chunk is known for offsets 0 to 0");
     bucket.await_cleanup(&broker);
     replace_object(&first, &intact);
-    let refused = refusal(&broker, "log rebuild t --execute");
-    assert!(refused.contains("choose a generation"), "{refused}");
+    let error = error_of(&broker, "log rebuild t --execute");
+    assert!(error.contains("choose a generation"), "{error}");
     run(&broker, &format!("log rebuild t --generation {} --execute", generation.display()));
     assert_eq!(run(&broker, "consume t"), "first\nsecond\n");
 }
@@ -228,7 +233,7 @@ fn log_repair_does_not_give_up_local_records_that_the_bucket_has() {
     let bucket = Bucket::new();
     let flags = bucket.flags(&["remote_upload_delay_max_ms=0"]);
     let broker = RunningBroker::start(&flags);
-    run(&broker, &format!("topic create t {KEPT}"));
+    run(&broker, &format!("topic create t {TIERED_WITH_LOCAL_COPY}"));
     ["first\n", "second\n"].iter().for_each(|records| upload(&broker, "t", records));
     let (_, dir) = broker.terminate_keeping_data();
     fs::remove_file(&bucket.chunks_with("first")[0]).unwrap();
@@ -255,7 +260,9 @@ fn an_unclean_leader_replaces_lost_chunks_before_its_log_is_dropped() {
     run(cluster.node(3), "cluster --wait 60");
     run(
         cluster.node(3),
-        &format!("topic create t {KEPT} --replication-factor 1 --config min.insync.replicas=1"),
+        &format!(
+            "topic create t {TIERED_WITH_LOCAL_COPY} --replication-factor 1 --config min.insync.replicas=1"
+        ),
     );
     run(cluster.node(3), "partition move t --to 2,1");
     upload(cluster.node(3), "t", "first\n");

@@ -3,10 +3,10 @@
 
 use super::*;
 
-const PROMPT: &str = "remote_upload_delay_max_ms=0";
+const NO_UPLOAD_DELAY: &str = "remote_upload_delay_max_ms=0";
 
 #[test]
-fn a_damaged_chunk_is_uploaded_again_before_its_local_copy_goes() {
+fn a_damaged_chunk_is_uploaded_again_before_its_local_copy_is_deleted() {
     let damages: [fn(&Path); 3] = [
         |path| fs::remove_file(path).unwrap(),
         |path| fs::write(path, "").unwrap(),
@@ -14,8 +14,8 @@ fn a_damaged_chunk_is_uploaded_again_before_its_local_copy_goes() {
     ];
     for damage in damages {
         let bucket = Bucket::new();
-        let broker = RunningBroker::start(&bucket.flags(&[PROMPT]));
-        run(&broker, &format!("topic create t {KEPT}"));
+        let broker = RunningBroker::start(&bucket.flags(&[NO_UPLOAD_DELAY]));
+        run(&broker, &format!("topic create t {TIERED_WITH_LOCAL_COPY}"));
         upload(&broker, "t", "record\n");
         damage(&bucket.chunks_with("record")[0]);
         run(&broker, "topic alter t --set local.retention.ms=0");
@@ -23,16 +23,16 @@ fn a_damaged_chunk_is_uploaded_again_before_its_local_copy_goes() {
         assert_eq!(run(&broker, "consume t"), "record\nnext\n");
         let newest_ms = await_point(&broker, true);
         run(&broker, &format!("cluster verify --newer-than {newest_ms}"));
-        assert!(refusal(&broker, "cluster verify --newer-than 2999-01-01T00:00:00Z").contains("is older"));
+        assert!(error_of(&broker, "cluster verify --newer-than 2999-01-01T00:00:00Z").contains("is older"));
     }
 }
 
 #[test]
-fn a_chunk_that_exceeds_the_scrubs_rate_is_read_before_its_local_copy_goes() {
+fn a_chunk_that_exceeds_the_scrub_rate_is_verified_before_its_local_copy_is_deleted() {
     let bucket = Bucket::new();
-    let broker = RunningBroker::start(&bucket.flags(&[PROMPT, "remote_scrub_bytes_per_second=1"]));
+    let broker = RunningBroker::start(&bucket.flags(&[NO_UPLOAD_DELAY, "remote_scrub_bytes_per_second=1"]));
     let record = format!("record{}\n", "x".repeat(10_000));
-    run(&broker, &format!("topic create t {KEPT}"));
+    run(&broker, &format!("topic create t {TIERED_WITH_LOCAL_COPY}"));
     upload(&broker, "t", &record);
     corrupt("record", &bucket.chunks_with("record")[0]);
     run(&broker, "topic alter t --set local.retention.ms=0");
@@ -43,10 +43,10 @@ fn a_chunk_that_exceeds_the_scrubs_rate_is_read_before_its_local_copy_goes() {
 #[test]
 fn a_damaged_chunk_is_uploaded_again_before_a_reassignment_deletes_its_local_copy() {
     let bucket = Bucket::new();
-    let cluster = RunningCluster::start(2, &bucket.settings(&[PROMPT]));
+    let cluster = RunningCluster::start(2, &bucket.settings(&[NO_UPLOAD_DELAY]));
     let broker = cluster.node(1);
     run(broker, "cluster --wait 60");
-    run(broker, &format!("topic create t {KEPT} --replication-factor 1"));
+    run(broker, &format!("topic create t {TIERED_WITH_LOCAL_COPY} --replication-factor 1"));
     run(broker, "partition move t --to 1");
     upload(broker, "t", "record\n");
     corrupt("record", &bucket.chunks_with("record")[0]);
@@ -66,7 +66,7 @@ fn a_missing_chunk_is_reported_to_the_other_replicas() {
 }
 
 #[test]
-fn a_consumer_reaches_the_end_of_a_log_whose_last_offsets_were_given_up() {
+fn a_consumer_reaches_the_end_of_a_log_whose_last_offsets_were_accepted_as_lost() {
     let bucket = Bucket::new();
     let broker = RunningBroker::start(&bucket.flags(&[]));
     run(&broker, &format!("topic create t {TIERED}"));
@@ -80,7 +80,7 @@ fn a_consumer_reaches_the_end_of_a_log_whose_last_offsets_were_given_up() {
 }
 
 #[test]
-fn the_scrub_finds_a_flipped_bit_and_a_restart_does_not_forget_it() {
+fn the_scrub_finds_a_flipped_bit_and_its_report_survives_a_restart() {
     let bucket = Bucket::new();
     let broker = RunningBroker::start(&bucket.flags(&["log_scrub_interval_ms=100"]));
     run(&broker, &format!("topic create t {TIERED}"));
@@ -99,7 +99,7 @@ fn the_scrub_finds_a_flipped_bit_and_a_restart_does_not_forget_it() {
 }
 
 #[test]
-fn only_the_offsets_of_a_lost_chunk_are_given_up() {
+fn a_repair_drops_only_the_offsets_of_a_lost_chunk() {
     for policy in ["delete", "compact"] {
         let bucket = Bucket::new();
         let broker = RunningBroker::start(&bucket.flags(&[]));
@@ -115,7 +115,7 @@ fn only_the_offsets_of_a_lost_chunk_are_given_up() {
             output_of_failure(&broker, "cluster verify --quick").contains("missing: t-0, offsets 1 to 2")
         );
         assert!(run(&broker, "log repair").contains("offsets 1 to 2 are missing"));
-        assert!(refusal(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
+        assert!(error_of(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
         run(&broker, "log repair --execute");
         assert_eq!(run(&broker, "consume t --format %o:%s,"), "0:first,3:last,");
         run(&broker, "topic alter t --set min.compaction.lag.ms=0");
@@ -130,7 +130,7 @@ fn only_the_offsets_of_a_lost_chunk_are_given_up() {
 fn the_intact_blocks_of_a_corrupt_chunk_are_kept() {
     let bucket = Bucket::new();
     let broker = RunningBroker::start(&bucket.flags(&[]));
-    run(&broker, &format!("topic create t {KEPT}"));
+    run(&broker, &format!("topic create t {TIERED_WITH_LOCAL_COPY}"));
     for text in ["first", "corrupt", "last"] {
         brokerctl(&broker, "produce t -K :", &format!("{text}:{}\n", "x".repeat(300_000)));
     }
@@ -147,12 +147,12 @@ fn the_intact_blocks_of_a_corrupt_chunk_are_kept() {
 }
 
 #[test]
-fn deleted_or_corrupt_packs_fail_the_health_check_and_are_written_anew() {
+fn deleted_or_corrupt_packs_fail_the_health_check_and_are_rewritten() {
     let damages: [fn(&Path); 2] = [|path| fs::remove_file(path).unwrap(), |path| corrupt("record", path)];
     for damage in damages {
         let bucket = Bucket::new();
         let broker = RunningBroker::start(&bucket.flags(&["log_scrub_interval_ms=100"]));
-        run(&broker, &format!("topic create t {KEPT}"));
+        run(&broker, &format!("topic create t {TIERED_WITH_LOCAL_COPY}"));
         brokerctl(&broker, "produce t", "record\n");
         await_point(&broker, true);
         bucket
@@ -175,14 +175,14 @@ fn deleted_or_corrupt_packs_fail_the_health_check_and_are_written_anew() {
 fn a_node_without_the_bucket_fails_the_health_check() {
     let bucket = Bucket::new();
     let broker = RunningBroker::start(&bucket.flags(&[]));
-    run(&broker, &format!("topic create t {KEPT}"));
+    run(&broker, &format!("topic create t {TIERED_WITH_LOCAL_COPY}"));
     let broker = RunningBroker::start_in(broker.kill(), &[]);
     await_problem(&broker, "topic t is tiered, but remote_url is not set");
 
     let (unmounted, bucket) = (Bucket::new(), Bucket::new());
     let cluster = RunningCluster::start_controllers(1, &unmounted.settings(&[]));
     let broker = cluster.join(2, &[&bucket.setting]);
-    run(&broker, &format!("topic create t {KEPT}"));
+    run(&broker, &format!("topic create t {TIERED_WITH_LOCAL_COPY}"));
     wait_until(|| try_brokerctl(&broker, "cluster --check", "").is_err());
     assert_eq!(broker.metric("broker_restore_point_timestamp_seconds"), 0.0);
     assert!(crate::harness::has_metric(
@@ -193,10 +193,12 @@ fn a_node_without_the_bucket_fails_the_health_check() {
 
 /// Returns the bucket of a stopped cluster whose topics `t` and `other` are only in packs, with one pack per
 /// record of `t`.
-fn packed(records: &[&str]) -> Bucket {
+fn bucket_with_packs(records: &[&str]) -> Bucket {
     let bucket = Bucket::new();
     let broker = RunningBroker::start(&bucket.flags(&[]));
-    ["t", "other"].iter().for_each(|topic| drop(run(&broker, &format!("topic create {topic} {KEPT}"))));
+    ["t", "other"]
+        .iter()
+        .for_each(|topic| drop(run(&broker, &format!("topic create {topic} {TIERED_WITH_LOCAL_COPY}"))));
     brokerctl(&broker, "produce other", "safe\n");
     for record in records {
         await_point(&broker, true);
@@ -212,7 +214,7 @@ fn pack_with(bucket: &Bucket, text: &str) -> PathBuf {
 
 #[test]
 fn a_restore_leaves_out_only_the_damaged_pieces_of_packs() {
-    let bucket = packed(&["first", "second", "third", "fourth"]);
+    let bucket = bucket_with_packs(&["first", "second", "third", "fourth"]);
     corrupt("PACK", &pack_with(&bucket, "first"));
     ["second", "fourth"].iter().for_each(|text| corrupt(text, &pack_with(&bucket, text)));
     let new = RunningBroker::start(&bucket.flags(&[]));
@@ -224,7 +226,7 @@ fn a_restore_leaves_out_only_the_damaged_pieces_of_packs() {
     assert!(!report.contains("is restored"));
     assert_eq!(run(&new, "consume other"), "safe\n");
     let new = RunningBroker::start_in(new.kill(), &bucket.flags(&[]));
-    assert!(refusal(&new, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
+    assert!(error_of(&new, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
     run(&new, "log repair --execute");
     brokerctl(&new, "produce t", "new\n");
     assert_eq!(run(&new, "consume t"), "first\nthird\nnew\n");
@@ -232,8 +234,8 @@ fn a_restore_leaves_out_only_the_damaged_pieces_of_packs() {
 }
 
 #[test]
-fn a_restore_without_a_whole_pack_needs_consent() {
-    let bucket = packed(&["first", "second", "third"]);
+fn a_restore_with_a_missing_pack_requires_allow_partial() {
+    let bucket = bucket_with_packs(&["first", "second", "third"]);
     fs::remove_file(pack_with(&bucket, "second")).unwrap();
     let new = RunningBroker::start(&bucket.flags(&[]));
     assert!(bucket.restore(&new, "--force").unwrap_err().contains("--allow-partial"));

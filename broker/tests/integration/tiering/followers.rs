@@ -2,7 +2,7 @@
 
 use super::*;
 
-const PROMPT: &[&str] = &["remote_upload_delay_max_ms=0"];
+const NO_UPLOAD_DELAY: &[&str] = &["remote_upload_delay_max_ms=0"];
 
 /// Starts three brokers with topic `t` on `replicas`, the first of which is the leader.
 fn start(bucket: &Bucket, settings: &[&str], replicas: &str) -> RunningCluster {
@@ -15,7 +15,12 @@ fn start_brokers(count: usize, bucket: &Bucket, settings: &[&str], replicas: &st
     let cluster = RunningCluster::start(count, &bucket.settings(settings));
     let broker = cluster.node(3);
     run(broker, "cluster --wait 60");
-    run(broker, &format!("topic create t {KEPT} --replication-factor 1 --config min.insync.replicas=1"));
+    run(
+        broker,
+        &format!(
+            "topic create t {TIERED_WITH_LOCAL_COPY} --replication-factor 1 --config min.insync.replicas=1"
+        ),
+    );
     run(broker, &format!("partition move t --to {replicas}"));
     run(broker, "partition elect t");
     cluster
@@ -30,10 +35,10 @@ fn link_chunks(bucket: &Bucket, target: &str) {
 }
 
 /// Runs `action` while no chunk can be listed, read or written.
-fn in_outage(bucket: &Bucket, during: impl FnOnce()) {
+fn during_outage(bucket: &Bucket, action: impl FnOnce()) {
     fs::write(bucket.dir.path().join("not-a-directory"), "").unwrap();
     link_chunks(bucket, "not-a-directory");
-    during();
+    action();
     link_chunks(bucket, "available");
 }
 
@@ -53,9 +58,9 @@ fn await_deletion(cluster: &RunningCluster) {
 }
 
 #[test]
-fn it_uploads_a_corrupt_chunk_again_when_a_leader_without_its_records_is_elected() {
+fn a_follower_uploads_a_corrupt_chunk_again_when_a_leader_without_its_records_is_elected() {
     let bucket = Bucket::new();
-    let cluster = start(&bucket, PROMPT, "1");
+    let cluster = start(&bucket, NO_UPLOAD_DELAY, "1");
     let broker = cluster.node(3);
     upload(broker, "t", "record\n");
     run(broker, "partition move t --to 2,1");
@@ -67,11 +72,11 @@ fn it_uploads_a_corrupt_chunk_again_when_a_leader_without_its_records_is_elected
 }
 
 #[test]
-fn it_uploads_a_lost_chunk_again_when_it_returns() {
+fn a_follower_uploads_a_lost_chunk_again_after_its_restart() {
     // The follower's log continues, or has to restart at the leader's local start.
     for missed in ["", "missed\n"] {
         let bucket = Bucket::new();
-        let mut cluster = start(&bucket, PROMPT, "1,2");
+        let mut cluster = start(&bucket, NO_UPLOAD_DELAY, "1,2");
         upload(cluster.node(3), "t", "record\n");
         cluster.terminate(2);
         run(cluster.node(3), "topic alter t --set local.retention.ms=0");
@@ -86,7 +91,7 @@ fn it_uploads_a_lost_chunk_again_when_it_returns() {
 }
 
 #[test]
-fn it_keeps_its_part_of_a_lost_chunk_until_the_offsets_are_given_up() {
+fn a_follower_keeps_its_part_of_a_lost_chunk_until_the_loss_is_accepted() {
     let bucket = Bucket::new();
     // Both records must be in one chunk, and a restore point in progress would end it after the first.
     let mut cluster = start(&bucket, &["restore_point_interval_ms=0"], "1,2");
@@ -107,14 +112,14 @@ fn it_keeps_its_part_of_a_lost_chunk_until_the_offsets_are_given_up() {
 }
 
 #[test]
-fn it_stays_in_sync_during_an_outage_and_a_reassignment_keeps_its_unverified_records() {
+fn a_follower_stays_in_sync_during_an_outage_and_a_reassignment_keeps_its_unverified_records() {
     let bucket = Bucket::new();
-    let cluster = start(&bucket, PROMPT, "1");
+    let cluster = start(&bucket, NO_UPLOAD_DELAY, "1");
     let broker = cluster.node(3);
     upload(broker, "t", "record\n");
     run(broker, "partition move t --to 2,1");
     run(broker, "topic alter t --set min.insync.replicas=2");
-    in_outage(&bucket, || {
+    during_outage(&bucket, || {
         run(broker, "partition elect t");
         wait_until(|| cluster.log(1).contains("keeping local records of t-0"));
         brokerctl(broker, "produce t", "next\n");
@@ -128,10 +133,10 @@ fn it_stays_in_sync_during_an_outage_and_a_reassignment_keeps_its_unverified_rec
 #[test]
 fn a_leader_that_restarts_during_a_reassignment_still_verifies_its_chunks() {
     let bucket = Bucket::new();
-    let mut cluster = start(&bucket, PROMPT, "1");
+    let mut cluster = start(&bucket, NO_UPLOAD_DELAY, "1");
     upload(cluster.node(3), "t", "record\n");
     corrupt("record", &bucket.chunks_with("record")[0]);
-    in_outage(&bucket, || {
+    during_outage(&bucket, || {
         run(cluster.node(3), "partition move t --to 2 --no-wait");
         let failures =
             |cluster: &RunningCluster| cluster.log(1).matches("keeping local records of t-0").count();
@@ -146,9 +151,9 @@ fn a_leader_that_restarts_during_a_reassignment_still_verifies_its_chunks() {
 }
 
 #[test]
-fn it_never_uploads_records_that_a_later_leader_has_replaced() {
+fn a_follower_never_uploads_records_that_a_later_leader_has_replaced() {
     let bucket = Bucket::new();
-    let mut cluster = start(&bucket, PROMPT, "1,2");
+    let mut cluster = start(&bucket, NO_UPLOAD_DELAY, "1,2");
     run(cluster.node(3), "topic alter t --set min.insync.replicas=2");
     let produce = |cluster: &RunningCluster, value: &str| {
         let record = format!("{{\"value\":\"{value}\",\"timestamp\":1}}\n");
@@ -172,9 +177,9 @@ fn it_never_uploads_records_that_a_later_leader_has_replaced() {
 }
 
 #[test]
-fn it_keeps_records_whose_compacted_chunk_is_lost() {
+fn a_follower_keeps_records_whose_compacted_chunk_is_lost() {
     let bucket = Bucket::new();
-    let mut cluster = start(&bucket, PROMPT, "1,2");
+    let mut cluster = start(&bucket, NO_UPLOAD_DELAY, "1,2");
     run(cluster.node(3), "topic alter t --set cleanup.policy=compact --set min.compaction.lag.ms=3600000");
     brokerctl(cluster.node(3), "produce t -K :", "a:erased\na:record\n");
     wait_until(|| !bucket.chunks_with("record").is_empty());
@@ -191,13 +196,13 @@ fn it_keeps_records_whose_compacted_chunk_is_lost() {
 }
 
 #[test]
-fn it_rejoins_the_isr_during_an_outage() {
+fn a_follower_rejoins_the_isr_during_an_outage() {
     let bucket = Bucket::new();
-    let mut cluster = start(&bucket, PROMPT, "1");
+    let mut cluster = start(&bucket, NO_UPLOAD_DELAY, "1");
     upload(cluster.node(3), "t", "record\n");
     run(cluster.node(3), "partition move t --to 2,1");
     run(cluster.node(3), "topic alter t --set min.insync.replicas=2");
-    in_outage(&bucket, || {
+    during_outage(&bucket, || {
         run(cluster.node(3), "partition elect t");
         cluster.terminate(1);
         cluster.restart(1);
@@ -211,7 +216,7 @@ fn it_rejoins_the_isr_during_an_outage() {
 fn remove_last_local_copy(is_damaged: bool, is_down: bool) {
     let bucket = Bucket::new();
     // The scrub's rate does not limit the verification.
-    let mut cluster = start(&bucket, &[PROMPT[0], "remote_scrub_bytes_per_second=0"], "1");
+    let mut cluster = start(&bucket, &[NO_UPLOAD_DELAY[0], "remote_scrub_bytes_per_second=0"], "1");
     upload(cluster.node(3), "t", "record\n");
     run(cluster.node(3), "partition move t --to 1,2");
     if is_damaged {
@@ -250,9 +255,9 @@ fn a_replica_that_was_removed_while_down_is_deleted_only_if_its_chunks_are_intac
 #[test]
 fn a_removed_replica_waits_across_a_restart_and_is_deleted_with_its_topic() {
     let bucket = Bucket::new();
-    let mut cluster = start(&bucket, PROMPT, "1,2");
+    let mut cluster = start(&bucket, NO_UPLOAD_DELAY, "1,2");
     upload(cluster.node(3), "t", "record\n");
-    in_outage(&bucket, || {
+    during_outage(&bucket, || {
         run(cluster.node(3), "partition move t --to 2");
         await_problem(cluster.node(3), "tiered storage is failing on broker 1");
         cluster.terminate(1);
@@ -267,23 +272,23 @@ fn a_removed_replica_waits_across_a_restart_and_is_deleted_with_its_topic() {
 #[test]
 fn decommissioning_waits_for_the_verification_and_reports_a_last_copy() {
     let bucket = Bucket::new();
-    let cluster = start_brokers(4, &bucket, PROMPT, "1");
+    let cluster = start_brokers(4, &bucket, NO_UPLOAD_DELAY, "1");
     let broker = cluster.node(3);
     upload(broker, "t", "record\n");
     run(broker, "partition move t --to 1,2");
     corrupt("record", &bucket.chunks_with("record")[0]);
-    in_outage(&bucket, || {
+    during_outage(&bucket, || {
         run(broker, "partition move t --to 2");
-        assert!(refusal(broker, "broker decommission 1 --execute").contains("cannot verify the chunks"));
+        assert!(error_of(broker, "broker decommission 1 --execute").contains("cannot verify the chunks"));
     });
     wait_until(|| keeps_record(&cluster, "strays"));
-    assert!(refusal(broker, "broker decommission 1 --execute").contains("keeps 1 partition in strays/"));
+    assert!(error_of(broker, "broker decommission 1 --execute").contains("keeps 1 partition in strays/"));
     fs::remove_dir_all(cluster.data_dir(1).join("strays")).unwrap();
     assert!(run(broker, "broker decommission 1 --execute").contains("has no replicas left"));
 }
 
 #[test]
-fn it_never_uploads_records_that_an_unclean_leader_has_replaced() {
+fn a_follower_never_uploads_records_that_an_unclean_leader_has_replaced() {
     let bucket = Bucket::new();
     // Neither an upload nor a restore point may carry the first record over to broker 2.
     let mut cluster = start(&bucket, &["restore_point_interval_ms=0"], "1,2");

@@ -22,7 +22,8 @@ use crate::harness::{RunningBroker, wait_until};
 /// Options for a tiered topic that deletes local records as soon as they are uploaded.
 const TIERED: &str = "--partitions 1 --config remote.storage.enable=true --config local.retention.ms=0 --config retention.ms=-1";
 /// Options for a tiered topic that keeps uploaded records on the local disk.
-const KEPT: &str = "--partitions 1 --config remote.storage.enable=true --config retention.ms=-1";
+const TIERED_WITH_LOCAL_COPY: &str =
+    "--partitions 1 --config remote.storage.enable=true --config retention.ms=-1";
 
 struct Bucket {
     dir: tempfile::TempDir,
@@ -35,7 +36,7 @@ impl Bucket {
         Bucket { setting: format!("remote_url=file://{}", dir.path().display()), dir }
     }
 
-    fn settings<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
+    fn settings<'a>(&'a self, overrides: &[&'a str]) -> Vec<&'a str> {
         let common = [
             &self.setting,
             "journal_file_bytes=4MiB",
@@ -49,13 +50,18 @@ impl Bucket {
             "restore_point_interval_ms=200",
             "restore_point_retention_ms=0",
         ];
-        let is_replaced =
-            |setting: &&str| more.iter().any(|other| other.split('=').next() == setting.split('=').next());
-        common.into_iter().filter(|setting| !is_replaced(setting)).chain(more.iter().copied()).collect()
+        let is_overridden = |setting: &&str| {
+            overrides.iter().any(|other| other.split('=').next() == setting.split('=').next())
+        };
+        common
+            .into_iter()
+            .filter(|setting| !is_overridden(setting))
+            .chain(overrides.iter().copied())
+            .collect()
     }
 
-    fn flags<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
-        self.settings(more).into_iter().flat_map(|setting| ["--set", setting]).collect()
+    fn flags<'a>(&'a self, overrides: &[&'a str]) -> Vec<&'a str> {
+        self.settings(overrides).into_iter().flat_map(|setting| ["--set", setting]).collect()
     }
 
     fn objects(&self, kind: &str) -> Vec<PathBuf> {
@@ -144,7 +150,7 @@ fn run(broker: &RunningBroker, line: &str) -> String {
     brokerctl(broker, line, "")
 }
 
-fn refusal(broker: &RunningBroker, line: &str) -> String {
+fn error_of(broker: &RunningBroker, line: &str) -> String {
     try_brokerctl(broker, line, "").unwrap_err().1
 }
 
@@ -232,16 +238,16 @@ fn reads_retention_and_deletion_span_both_tiers() {
 }
 
 #[test]
-fn disabling_needs_consent_and_then_deletes_the_objects() {
+fn disabling_tiering_requires_delete_on_disable_and_then_deletes_the_objects() {
     let bucket = Bucket::new();
     let broker = RunningBroker::start(&bucket.flags(&["restore_point_interval_ms=0"]));
     run(&broker, &format!("topic create t {TIERED}"));
     tier(&broker, "t", "", "old\n");
     assert!(
-        refusal(&broker, "topic alter t --set remote.storage.enable=false")
+        error_of(&broker, "topic alter t --set remote.storage.enable=false")
             .contains("remote.log.delete.on.disable")
     );
-    assert!(refusal(&broker, "topic delete __remote_logs").contains("cannot be deleted"));
+    assert!(error_of(&broker, "topic delete __remote_logs").contains("cannot be deleted"));
     run(&broker, "topic alter t --set remote.storage.enable=false --set remote.log.delete.on.disable=true");
     brokerctl(&broker, "produce t", "new\n");
     wait_until(|| bucket.objects("chunks").is_empty());
@@ -258,7 +264,7 @@ fn a_corrupt_object_stops_the_consumer_and_fails_the_health_check() {
     tier(&broker, "t", "", &numbers(6..=9));
     let intact = fs::read(&path).unwrap();
     replace_object(&path, &[&[1], &intact[1..]].concat());
-    assert!(refusal(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
+    assert!(error_of(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
     wait_until(|| {
         try_brokerctl(&broker, "--timeout 1 consume t", "").is_err()
             && try_brokerctl(&broker, "cluster --check", "")
@@ -309,10 +315,10 @@ fn a_clone_shares_chunks_and_outlives_its_source() {
     let broker = RunningBroker::start(&bucket.flags(&[]));
     run(&broker, "topic create t --partitions 1");
     brokerctl(&broker, "produce t", &numbers(1..=5));
-    assert!(refusal(&broker, "topic clone t c").contains("remote.storage.enable"));
+    assert!(error_of(&broker, "topic clone t c").contains("remote.storage.enable"));
     run(&broker, "topic alter t --set remote.storage.enable=true");
     run(&broker, "topic clone t c");
-    assert!(refusal(&broker, "topic clone t c").contains("already exists"));
+    assert!(error_of(&broker, "topic clone t c").contains("already exists"));
     assert_eq!(bucket.objects("chunks").len(), 1);
     brokerctl(&broker, "produce c", "6\n");
     run(&broker, "topic alter t --set local.retention.ms=0");
@@ -334,7 +340,7 @@ fn compaction_in_the_bucket_removes_old_values_and_then_tombstones() {
             "topic create t {TIERED} --config cleanup.policy=compact --config min.cleanable.dirty.ratio=0 --config delete.retention.ms=0"
         ),
     );
-    for (records, left) in
+    for (records, remaining) in
         [("a:1\nb:1\nc:1\n", "a1,b1,c1,"), ("a:2\nb:\n", "c1,a2,b,"), ("d:1\n", "c1,a2,d1,")]
     {
         let passes = broker.metric("broker_remote_compactions_total");
@@ -342,17 +348,17 @@ fn compaction_in_the_bucket_removes_old_values_and_then_tombstones() {
         wait_until(|| {
             broker.metric("broker_remote_compactions_total") > passes && bucket.objects("chunks").len() == 1
         });
-        assert_eq!(run(&broker, "consume t --format %k%s,"), left);
+        assert_eq!(run(&broker, "consume t --format %k%s,"), remaining);
     }
     assert!(
-        refusal(
+        error_of(
             &broker,
             "topic alter t --set remote.storage.enable=false --set remote.log.delete.on.disable=true"
         )
         .contains("only in the bucket")
     );
     assert!(
-        refusal(&broker, "topic alter t --set remote.log.copy.disable=true").contains("stop the compaction")
+        error_of(&broker, "topic alter t --set remote.log.copy.disable=true").contains("stop the compaction")
     );
 }
 
@@ -385,7 +391,7 @@ fn a_new_replica_copies_only_the_tail_and_an_unclean_leader_keeps_what_is_tiered
 }
 
 #[test]
-fn three_nodes_are_restored_onto_one_and_that_one_again() {
+fn a_three_node_cluster_is_restored_onto_one_node_whose_backup_is_restored_again() {
     let bucket = Bucket::new();
     let cluster = RunningCluster::start(3, &bucket.settings(&["remote_tier_all_topics=true"]));
     let broker = cluster.node(1);
@@ -547,7 +553,7 @@ fn records_stay_deleted_if_tiering_is_enabled_again_while_their_leader_is_down()
     let (_, dir) = leader.terminate_keeping_data();
     run(broker, "config set topic t remote.storage.enable=false remote.log.delete.on.disable=true");
     run(broker, "config set topic t remote.storage.enable=true remote.log.delete.on.disable=false");
-    assert!(refusal(broker, "config set topic t remote.storage.epoch=0").contains("Unknown topic config"));
+    assert!(error_of(broker, "config set topic t remote.storage.epoch=0").contains("Unknown topic config"));
     let _leader = cluster.join_in(dir, 2, &bucket.settings(&[]));
     wait_until(|| bucket.objects("chunks").is_empty());
     tier(broker, "t", "", "new\n");
@@ -581,7 +587,8 @@ fn a_restored_cluster_deletes_its_predecessors_garbage_and_reports_unknown_topic
 fn a_dry_run_finds_a_missing_chunk_and_only_stored_znodes_block_a_restore() {
     use crate::znodes::{connect, create};
     let bucket = Bucket::new();
-    let start = |more: &str| RunningBroker::start(&bucket.flags(&["zookeeper_listen=127.0.0.1:0", more]));
+    let start =
+        |overrides: &str| RunningBroker::start(&bucket.flags(&["zookeeper_listen=127.0.0.1:0", overrides]));
     let old = start("remote_tier_all_topics=false");
     create(&mut connect(&old), "/saved", "", 0).unwrap();
     await_point(&old, true);
@@ -607,7 +614,7 @@ fn local_retention_is_checked_against_the_default_and_a_quota_can_be_lifted() {
     let bucket = Bucket::new();
     let broker = RunningBroker::start(&bucket.flags(&["remote.log.manager.copy.max.bytes.per.second=1"]));
     let unlimited = "topic create u --config remote.storage.enable=true --config local.retention.ms=-1";
-    assert!(refusal(&broker, unlimited).contains("which is 604800000"));
+    assert!(error_of(&broker, unlimited).contains("which is 604800000"));
     run(&broker, &format!("topic create t {TIERED}"));
     brokerctl(&broker, "produce t", &numbers(1..=1000));
     wait_until(|| {
@@ -655,7 +662,7 @@ fn a_default_of_compaction_prevents_disabling_and_a_cluster_does_not_restore_its
     );
     run(&broker, &format!("topic create t {TIERED}"));
     let disable = "config set topic t remote.storage.enable=false remote.log.delete.on.disable=true cleanup.policy=delete";
-    assert!(refusal(&broker, disable).contains("only in the bucket"));
+    assert!(error_of(&broker, disable).contains("only in the bucket"));
     await_point(&broker, true);
     run(&broker, "topic delete t");
     assert!(bucket.restore(&broker, "--force").unwrap_err().contains("its own backup"));

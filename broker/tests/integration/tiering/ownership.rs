@@ -3,7 +3,7 @@
 
 use super::*;
 
-const WEEK: &str = "remote_quarantine_ms=604800000";
+const ONE_WEEK_QUARANTINE: &str = "remote_quarantine_ms=604800000";
 
 /// Kills the broker, copies its data directory and restarts it. Returns the broker and the copy.
 fn snapshot(broker: RunningBroker, flags: &[&str]) -> (RunningBroker, tempfile::TempDir) {
@@ -25,9 +25,9 @@ fn a_snapshot_that_is_started_by_mistake_deletes_nothing() {
         tier(&production, "t", "", &numbers(11..=20));
         bucket.await_cleanup(&production);
 
-        let mistake = RunningBroker::start_in(copy, &flags);
-        await_problem(&mistake, "the bucket is newer than this cluster's disks");
-        run(&mistake, "topic delete t");
+        let stale_copy = RunningBroker::start_in(copy, &flags);
+        await_problem(&stale_copy, "the bucket is newer than this cluster's disks");
+        run(&stale_copy, "topic delete t");
         bucket.await_cleanup(&production);
         bucket.await_cleanup(&production);
         run(&production, "cluster --check");
@@ -53,14 +53,14 @@ fn an_unknown_lease_fails_the_probe_while_the_controller_does_not_respond() {
 }
 
 #[test]
-fn restored_disks_reclaim_the_backup_and_can_fetch_what_came_later() {
+fn a_cluster_on_restored_disks_reclaims_the_backup_and_can_restore_later_records() {
     let bucket = Bucket::new();
-    let flags = bucket.flags(&[WEEK]);
+    let flags = bucket.flags(&[ONE_WEEK_QUARANTINE]);
     let broker = RunningBroker::start(&flags);
     run(&broker, &format!("topic create t {TIERED}"));
     tier(&broker, "t", "", "early\n");
     await_point(&broker, true);
-    assert!(refusal(&broker, "cluster reclaim").contains("is the current owner"));
+    assert!(error_of(&broker, "cluster reclaim").contains("is the current owner"));
     let (broker, copy) = snapshot(broker, &flags);
     tier(&broker, "t", "", "late\n");
     await_point(&broker, true);
@@ -68,26 +68,27 @@ fn restored_disks_reclaim_the_backup_and_can_fetch_what_came_later() {
 
     let broker = RunningBroker::start_in(copy, &flags);
     await_problem(&broker, "brokerctl cluster reclaim");
-    let earlier = json(&broker, "cluster reclaim")["other"]["cluster"]["id"].as_str().unwrap().to_owned();
+    let earlier_cluster_id =
+        json(&broker, "cluster reclaim")["other"]["cluster"]["id"].as_str().unwrap().to_owned();
     run(&broker, "cluster reclaim --execute --force");
     await_point(&broker, true);
     run(&broker, "cluster --wait 60");
-    run(&broker, &format!("topic restore t --cluster {earlier} --as later"));
+    run(&broker, &format!("topic restore t --cluster {earlier_cluster_id} --as later"));
     assert_eq!(run(&broker, "consume later"), "early\nlate\n");
 }
 
 #[test]
 fn a_restore_does_not_choose_between_a_drill_and_production() {
     let (bucket, copy) = (Bucket::new(), Bucket::new());
-    let keeps = "restore_point_retention_ms=3600000";
-    let production = RunningBroker::start(&bucket.flags(&["cluster_name=production", keeps]));
+    let retention = "restore_point_retention_ms=3600000";
+    let production = RunningBroker::start(&bucket.flags(&["cluster_name=production", retention]));
     run(&production, &format!("topic create t {TIERED}"));
     tier(&production, "t", "", "1\n");
     await_point(&production, true);
     production.suspend();
     copy_new(bucket.dir.path(), copy.dir.path());
     production.resume();
-    let drill = RunningBroker::start(&copy.flags(&["cluster_name=drill", WEEK]));
+    let drill = RunningBroker::start(&copy.flags(&["cluster_name=drill", ONE_WEEK_QUARANTINE]));
     copy.restore(&drill, "--force").unwrap();
     await_point(&drill, true);
     drop(drill);
@@ -116,11 +117,11 @@ fn a_restore_does_not_choose_between_a_drill_and_production() {
 #[test]
 fn a_forced_takeover_can_be_reversed_although_the_other_cluster_has_deleted_the_topic() {
     let bucket = Bucket::new();
-    let production = RunningBroker::start(&bucket.flags(&[WEEK]));
+    let production = RunningBroker::start(&bucket.flags(&[ONE_WEEK_QUARANTINE]));
     run(&production, &format!("topic create t {TIERED}"));
     tier(&production, "t", "", &numbers(1..=10));
     await_point(&production, true);
-    let staging = RunningBroker::start(&bucket.flags(&[WEEK, "cluster_name=staging"]));
+    let staging = RunningBroker::start(&bucket.flags(&[ONE_WEEK_QUARANTINE, "cluster_name=staging"]));
     // A running cluster would expire the point during the restore, because the tests keep points so briefly.
     production.suspend();
     bucket.restore(&staging, "--force").unwrap();
@@ -141,7 +142,7 @@ fn a_forced_takeover_can_be_reversed_although_the_other_cluster_has_deleted_the_
 #[test]
 fn an_unlisted_chunk_is_quarantined_and_deleted_only_if_its_offsets_are_elsewhere() {
     let bucket = Bucket::new();
-    let flags = bucket.flags(&[WEEK]);
+    let flags = bucket.flags(&[ONE_WEEK_QUARANTINE]);
     let broker = RunningBroker::start(&flags);
     run(&broker, &format!("topic create t {TIERED}"));
     tier(&broker, "t", "", "first\n");
@@ -174,7 +175,7 @@ fn an_unlisted_chunk_is_quarantined_and_deleted_only_if_its_offsets_are_elsewher
 #[test]
 fn the_chunks_of_an_abandoned_history_replace_none_after_a_reclaim() {
     let bucket = Bucket::new();
-    let flags = bucket.flags(&[WEEK]);
+    let flags = bucket.flags(&[ONE_WEEK_QUARANTINE]);
     let broker = RunningBroker::start(&flags);
     run(&broker, &format!("topic create t {TIERED}"));
     tier(&broker, "t", "", "early\n");
@@ -190,5 +191,5 @@ fn the_chunks_of_an_abandoned_history_replace_none_after_a_reclaim() {
     fs::remove_file(&bucket.chunks_with("actual")[0]).unwrap();
     await_problem(&broker, "offsets 1 to 1 of t-0 cannot be read");
     assert!(run(&broker, "log rebuild t").contains("choose it with --generation"));
-    assert!(refusal(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
+    assert!(error_of(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
 }

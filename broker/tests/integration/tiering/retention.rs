@@ -8,15 +8,15 @@ fn is_on_disk(cluster: &RunningCluster, text: &str) -> bool {
 }
 
 #[test]
-fn retention_goes_on_while_the_bucket_is_down() {
+fn retention_continues_while_the_bucket_is_down() {
     for limit in ["retention.ms=1", "retention.bytes=0"] {
         let bucket = Bucket::new();
         let mut cluster = RunningCluster::start(1, &bucket.settings(&[]));
         run(cluster.node(1), &format!("topic create t {TIERED}"));
         tier(cluster.node(1), "t", "", "uploaded\n");
         await_point(cluster.node(1), true);
-        let (nodes, away) = (bucket.dir.path().join("nodes"), bucket.dir.path().join("away"));
-        fs::rename(&nodes, &away).unwrap();
+        let (nodes, moved) = (bucket.dir.path().join("nodes"), bucket.dir.path().join("away"));
+        fs::rename(&nodes, &moved).unwrap();
         // Replace the directory with a file, so that writes under it fail.
         fs::write(&nodes, "").unwrap();
         cluster.terminate(1);
@@ -28,14 +28,14 @@ fn retention_goes_on_while_the_bucket_is_down() {
             partition(cluster.node(1), "t")["log_start_offset"] == 2 && !is_on_disk(&cluster, "local")
         });
         fs::remove_file(&nodes).unwrap();
-        fs::rename(&away, &nodes).unwrap();
+        fs::rename(&moved, &nodes).unwrap();
         run(cluster.node(1), "cluster --wait 60");
         wait_until(|| bucket.objects("chunks").is_empty());
     }
 }
 
 #[test]
-fn a_value_that_compaction_erases_leaves_the_active_segment_of_a_quiet_topic() {
+fn a_compacted_value_is_removed_from_the_active_segment_of_an_idle_topic() {
     let bucket = Bucket::new();
     let mut cluster = RunningCluster::start(1, &bucket.settings(&["remote_upload_delay_max_ms=0"]));
     let configs =

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_deleted_topic_comes_back_and_outlives_the_garbage_of_its_original() {
+fn a_deleted_topic_is_restored_and_survives_the_garbage_collection_of_its_original() {
     let bucket = Bucket::new();
     let flags = bucket.flags(&["restore_point_retention_ms=3600000"]);
     let broker = RunningBroker::start(&flags);
@@ -14,10 +14,10 @@ fn a_deleted_topic_comes_back_and_outlives_the_garbage_of_its_original() {
     run(&broker, "topic alter t --unset local.retention.ms");
     brokerctl(&broker, "produce t", &numbers(6..=10));
     await_point(&broker, true);
-    assert!(refusal(&broker, "topic restore t").contains("--as"));
-    assert!(refusal(&broker, "topic restore untiered --as u").contains("was not tiered"));
-    assert!(refusal(&broker, "topic restore absent").contains("No restore point"));
-    assert!(refusal(&broker, "topic restore t --as a/b").contains("a/b"));
+    assert!(error_of(&broker, "topic restore t").contains("--as"));
+    assert!(error_of(&broker, "topic restore untiered --as u").contains("was not tiered"));
+    assert!(error_of(&broker, "topic restore absent").contains("No restore point"));
+    assert!(error_of(&broker, "topic restore t --as a/b").contains("a/b"));
     let original = json(&broker, "topic describe t");
     run(&broker, "topic delete t");
     await_point(&broker, true);

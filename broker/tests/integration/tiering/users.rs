@@ -21,7 +21,7 @@ fn only_the_user_who_runs_a_restore_keeps_a_bootstrap_password() {
 
     let secured = [USERS, "listeners=SASL_PLAINTEXT://127.0.0.1:0", "super_users=User:admin"];
     let new = RunningBroker::start(&bucket.flags(&secured));
-    let console = Service::of(&new, "admin");
+    let console = Service::new(&new, "admin");
     let status = |(user, password): (&str, &str)| console.as_user(user, password).send("GET /v1/session").0;
     let logins = [("admin", "first"), ("changed", "first"), ("changed", "second"), ("deleted", "first")];
     assert_eq!(logins.map(status), [200, 200, 401, 200]);

@@ -8,14 +8,14 @@ use std::thread;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
 
-use super::producer::{Producer, Protocol, TOPIC, committed, write_together};
+use super::producer::{Producer, Protocol, TOPIC, committed_values, write_pipelined};
 use crate::client::Client;
 use crate::harness::cluster::{RunningCluster, free_ports};
 use crate::harness::wait_until;
-use crate::heartbeats::{HELLO_BYTES, PURPOSE_AT, pass};
+use crate::heartbeats::{HELLO_BYTES, PURPOSE_OFFSET, forward};
 
 /// The purpose byte of the links that replicate metadata.
-const QUORUM: u8 = 1;
+const PURPOSE_QUORUM: u8 = 1;
 
 /// Starts a TCP proxy to `target` and returns its address. Metadata traffic is held back while `gate` is
 /// locked.
@@ -32,9 +32,9 @@ fn proxy(target: SocketAddr, gate: Arc<Mutex<()>>) -> SocketAddr {
                     return;
                 }
                 let (from, to) = (node.try_clone().expect("cloned"), dialer.try_clone().expect("cloned"));
-                thread::spawn(move || pass(from, to, || {}));
-                pass(dialer, node, || {
-                    if hello[PURPOSE_AT] == QUORUM {
+                thread::spawn(move || forward(from, to, || {}));
+                forward(dialer, node, || {
+                    if hello[PURPOSE_OFFSET] == PURPOSE_QUORUM {
                         drop(gate.lock());
                     }
                 });
@@ -48,15 +48,15 @@ fn proxy(target: SocketAddr, gate: Arc<Mutex<()>>) -> SocketAddr {
 fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
     let cluster = RunningCluster::start_controllers(1, &["cores=0", "broker_session_timeout_ms=120000"]);
     let gate = Arc::new(Mutex::new(()));
-    let behind = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)[0]));
-    let advertised = proxy(behind, Arc::clone(&gate));
-    let coordinator =
-        cluster.join(2, &[&format!("cluster_listen={behind}"), &format!("cluster_advertise={advertised}")]);
-    let at_coordinator = &mut Client::new(&coordinator);
+    let listen_address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)[0]));
+    let advertised = proxy(listen_address, Arc::clone(&gate));
+    let coordinator = cluster
+        .join(2, &[&format!("cluster_listen={listen_address}"), &format!("cluster_advertise={advertised}")]);
+    let coordinator_client = &mut Client::new(&coordinator);
     // The internal topics are created while this is the only broker.
-    let mut producer = Producer::begin(at_coordinator, Protocol::New);
+    let mut producer = Producer::init(coordinator_client, Protocol::New);
     let leader = cluster.join(3, &[]);
-    let at_leader = &mut Client::new(&leader);
+    let leader_client = &mut Client::new(&leader);
 
     let lagging = gate.lock().expect("not poisoned");
     let assignment =
@@ -69,18 +69,18 @@ fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
-    let created = at_leader.call(&request, 7, |response| ErrorCode(response.topics[0].error_code));
+    let created = leader_client.call(&request, 7, |response| ErrorCode(response.topics[0].error_code));
     assert_eq!(created, ErrorCode::NONE);
-    assert_eq!(producer.write(at_leader, 0, "committed"), ErrorCode::NOT_ENOUGH_REPLICAS);
+    assert_eq!(producer.write(leader_client, 0, "committed"), ErrorCode::NOT_ENOUGH_REPLICAS);
 
     drop(lagging);
     // Another transaction proves that the coordinator has caught up. The rejected batch's successor is still
     // rejected.
-    let mut probe = Producer::begin_as(at_coordinator, Protocol::New, "probe", 60_000);
-    wait_until(|| probe.write(at_leader, 0, "aborted") == ErrorCode::NONE);
-    assert_eq!(probe.end(at_coordinator, false), ErrorCode::NONE);
-    assert_eq!(write_together(at_leader, &[(&producer, 1, "next")]), [ErrorCode::NOT_ENOUGH_REPLICAS]);
-    wait_until(|| producer.write(at_leader, 0, "committed") == ErrorCode::NONE);
-    assert_eq!(producer.end(at_coordinator, true), ErrorCode::NONE);
-    wait_until(|| committed(at_leader, 0) == ["committed"]);
+    let mut probe = Producer::init_with_id(coordinator_client, Protocol::New, "probe", 60_000);
+    wait_until(|| probe.write(leader_client, 0, "aborted") == ErrorCode::NONE);
+    assert_eq!(probe.end(coordinator_client, false), ErrorCode::NONE);
+    assert_eq!(write_pipelined(leader_client, &[(&producer, 1, "next")]), [ErrorCode::NOT_ENOUGH_REPLICAS]);
+    wait_until(|| producer.write(leader_client, 0, "committed") == ErrorCode::NONE);
+    assert_eq!(producer.end(coordinator_client, true), ErrorCode::NONE);
+    wait_until(|| committed_values(leader_client, 0) == ["committed"]);
 }

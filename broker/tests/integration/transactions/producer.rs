@@ -26,9 +26,9 @@ use protocol::records::{self, BatchBuilder, BatchOptions, RecordIter};
 use protocol::wire::{Few, Records};
 
 pub const TOPIC: &str = "t";
-pub const ID: &str = "application";
+pub const TRANSACTIONAL_ID: &str = "application";
 pub const GROUP: &str = "g";
-pub const TRANSACTION: i8 = 1;
+pub const TRANSACTION_KEY_TYPE: i8 = 1;
 const READ_COMMITTED: i8 = 1;
 const LATEST: i64 = -1;
 
@@ -42,7 +42,7 @@ pub enum Protocol {
 
 impl Protocol {
     /// Selects the request version for this protocol.
-    pub fn of(self, old: i16, new: i16) -> i16 {
+    pub fn version(self, old: i16, new: i16) -> i16 {
         if self == Protocol::New { new } else { old }
     }
 }
@@ -105,27 +105,27 @@ pub fn init(
 
 /// Sends Produce requests in one write, so that all are in flight together. Each is a producer's batch for
 /// partition 0, with its sequence number and value.
-pub fn write_together(client: &mut Client, batches: &[(&Producer, i32, &str)]) -> Vec<ErrorCode> {
+pub fn write_pipelined(client: &mut Client, batches: &[(&Producer, i32, &str)]) -> Vec<ErrorCode> {
     let frames = batches.iter().map(|(producer, sequence, value)| producer.frame(0, *sequence, value, true));
     client.send_raw(&frames.collect::<Vec<_>>().concat());
     batches.iter().map(|(producer, ..)| producer.produce_result(client)).collect()
 }
 
 impl Producer {
-    pub fn begin(client: &mut Client, protocol: Protocol) -> Producer {
-        Producer::begin_as(client, protocol, ID, 60_000)
+    pub fn init(client: &mut Client, protocol: Protocol) -> Producer {
+        Producer::init_with_id(client, protocol, TRANSACTIONAL_ID, 60_000)
     }
 
-    pub fn begin_as(
+    pub fn init_with_id(
         client: &mut Client,
         protocol: Protocol,
         transactional_id: &str,
         timeout_ms: i32,
     ) -> Producer {
         find_coordinator(client, 0, GROUP);
-        find_coordinator(client, TRANSACTION, transactional_id);
+        find_coordinator(client, TRANSACTION_KEY_TYPE, transactional_id);
         let request = init_request(transactional_id, timeout_ms, (-1, -1));
-        let (id, epoch) = init(client, &request, protocol.of(1, 5)).expect("a producer id");
+        let (id, epoch) = init(client, &request, protocol.version(1, 5)).expect("a producer id");
         Producer {
             transactional_id: transactional_id.to_owned(),
             protocol,
@@ -136,11 +136,11 @@ impl Producer {
     }
 
     /// Sends AddPartitionsToTxn for a partition of `TOPIC`, as clients before KIP-890 must.
-    pub fn add(&self, client: &mut Client, partition: i32) -> ErrorCode {
-        self.add_of(client, TOPIC, partition)
+    pub fn add_partition(&self, client: &mut Client, partition: i32) -> ErrorCode {
+        self.add_topic_partition(client, TOPIC, partition)
     }
 
-    pub fn add_of(&self, client: &mut Client, topic: &str, partition: i32) -> ErrorCode {
+    pub fn add_topic_partition(&self, client: &mut Client, topic: &str, partition: i32) -> ErrorCode {
         let topic =
             AddPartitionsToTxnTopic { name: topic.into(), partitions: vec![partition], ..Default::default() };
         let request = AddPartitionsToTxnRequest {
@@ -159,15 +159,15 @@ impl Producer {
     /// Produces one record. With the old protocol, first adds the partition to the transaction.
     pub fn write(&mut self, client: &mut Client, partition: i32, value: &str) -> ErrorCode {
         if self.protocol == Protocol::Old {
-            let added = self.add(client, partition);
+            let added = self.add_partition(client, partition);
             if !added.is_none() {
                 return added;
             }
         }
-        self.write_unasked(client, partition, value)
+        self.write_without_adding(client, partition, value)
     }
 
-    pub fn write_unasked(&mut self, client: &mut Client, partition: i32, value: &str) -> ErrorCode {
+    pub fn write_without_adding(&mut self, client: &mut Client, partition: i32, value: &str) -> ErrorCode {
         let sequence = self.sequences.get(&partition).copied().unwrap_or(0);
         client.send_raw(&self.frame(partition, sequence, value, true));
         let error = self.produce_result(client);
@@ -202,14 +202,14 @@ impl Producer {
             topic_data: Few::one(topic),
             ..Default::default()
         };
-        encode_request(0, None, &request, self.protocol.of(9, 12)).expect("encodable").concat()
+        encode_request(0, None, &request, self.protocol.version(9, 12)).expect("encodable").concat()
     }
 
     /// Reads the response to a [`Producer::frame`].
     pub fn produce_result(&self, client: &mut Client) -> ErrorCode {
         let frame = client.receive_raw().expect("a response");
         let (_, response) =
-            decode_response::<ProduceResponse<'_>>(&frame, self.protocol.of(9, 12)).expect("decodable");
+            decode_response::<ProduceResponse<'_>>(&frame, self.protocol.version(9, 12)).expect("decodable");
         ErrorCode(response.responses[0].partition_responses[0].error_code)
     }
 
@@ -223,7 +223,7 @@ impl Producer {
             committed,
             ..Default::default()
         };
-        let (error, id, epoch) = client.call(&request, self.protocol.of(3, 5), |response| {
+        let (error, id, epoch) = client.call(&request, self.protocol.version(3, 5), |response| {
             (ErrorCode(response.error_code), response.producer_id, response.producer_epoch)
         });
         if error.is_none() && self.protocol == Protocol::New {
@@ -265,7 +265,7 @@ impl Producer {
             topics: vec![topic],
             ..Default::default()
         };
-        client.call(&request, self.protocol.of(3, 5), |response| {
+        client.call(&request, self.protocol.version(3, 5), |response| {
             ErrorCode(response.topics[0].partitions[0].error_code)
         })
     }
@@ -284,7 +284,7 @@ pub fn create_topic(client: &mut Client, partitions: i32, replication_factor: i1
 }
 
 /// Returns the last stable offset and the high watermark.
-pub fn ends(client: &mut Client, partition: i32) -> (i64, i64) {
+pub fn end_offsets(client: &mut Client, partition: i32) -> (i64, i64) {
     let mut end = |isolation_level| {
         let row =
             ListOffsetsPartition { partition_index: partition, timestamp: LATEST, ..Default::default() };
@@ -302,10 +302,10 @@ pub fn ends(client: &mut Client, partition: i32) -> (i64, i64) {
 
 /// Returns the values that a `read_committed` consumer delivers. Aborted batches are filtered on the client
 /// side.
-pub fn committed(client: &mut Client, partition: i32) -> Vec<String> {
+pub fn committed_values(client: &mut Client, partition: i32) -> Vec<String> {
     let (mut delivered, mut next) = (Vec::new(), 0);
     // A response never spans segments.
-    while next < ends(client, partition).0 {
+    while next < end_offsets(client, partition).0 {
         next = fetch_committed(client, partition, next, &mut delivered);
     }
     delivered
@@ -370,7 +370,7 @@ pub fn stable_offset(client: &mut Client) -> (ErrorCode, i64) {
 
 /// Returns the transaction state of `TRANSACTIONAL_ID`, or the error as text.
 pub fn state(client: &mut Client) -> String {
-    state_of(client, ID)
+    state_of(client, TRANSACTIONAL_ID)
 }
 
 pub fn state_of(client: &mut Client, id: &str) -> String {

@@ -11,13 +11,15 @@ use crate::harness::cluster::free_ports;
 use crate::harness::{RunningBroker, broker_command};
 
 fn start(shared: &Path, port: u16, chroot: &str) -> RunningBroker {
-    let own = shared.join(format!("cluster{}", chroot.replace('/', "-")));
-    std::fs::create_dir(&own).expect("created");
-    let file = own.join("server.properties");
+    let cluster_dir = shared.join(format!("cluster{}", chroot.replace('/', "-")));
+    std::fs::create_dir(&cluster_dir).expect("created");
+    let file = cluster_dir.join("server.properties");
     std::fs::write(&file, format!("broker.id=0\nzookeeper.connect=localhost:{port}{chroot}\n"))
         .expect("written");
-    let mut broker =
-        RunningBroker::launch(broker_command(&own).arg("--config").arg(file).env("TMPDIR", shared), &own);
+    let mut broker = RunningBroker::launch(
+        broker_command(&cluster_dir).arg("--config").arg(file).env("TMPDIR", shared),
+        &cluster_dir,
+    );
     broker.wait_until_ready();
     broker
 }
@@ -25,14 +27,14 @@ fn start(shared: &Path, port: u16, chroot: &str) -> RunningBroker {
 /// Sends a multi request and returns the error codes among its results.
 fn errors(client: &mut Zookeeper, request: &Request<'_>) -> Vec<ErrorCode> {
     let error = |result: OpResult<'_>| if let OpResult::Error(code) = result { Some(code) } else { None };
-    let errors = client.ask(request, |reply| match reply {
+    let errors = client.call(request, |reply| match reply {
         Reply::Multi(results) => results.into_iter().filter_map(error).collect(),
         other => panic!("{other:?}"),
     });
     errors.expect("a response")
 }
 
-fn creating<'p>(paths: &[&'p str]) -> Request<'p> {
+fn multi_create<'p>(paths: &[&'p str]) -> Request<'p> {
     let op = |path| Op::Create {
         kind: OpCode::CREATE,
         path,
@@ -63,12 +65,12 @@ fn every_chroot_is_listed_and_no_multi_spans_two() {
     assert!(paths.iter().all(|path| dump.contains(&format!("\"{path}\""))), "{dump}");
 
     for paths in [["/b/m", "/m"], ["/m", "/b/m"], ["/a/m", "/b/m"], ["/b/m", "/b/x/c/m"]] {
-        assert_eq!(errors(&mut client, &creating(&paths)), [ErrorCode::OK, ErrorCode::BAD_ARGUMENTS]);
+        assert_eq!(errors(&mut client, &multi_create(&paths)), [ErrorCode::OK, ErrorCode::BAD_ARGUMENTS]);
         assert_eq!(paths.map(|path| get(&mut client, path, false).err()), [Some(ErrorCode::NO_NODE); 2]);
     }
     let reads = Request::MultiRead(vec![Op::GetData { path: "/a/app" }, Op::GetData { path: "/b/app" }]);
     assert_eq!(errors(&mut client, &reads), [ErrorCode::BAD_ARGUMENTS; 2]);
     for paths in [["/b/m", "/b/n"], ["/a/m", "/m"]] {
-        assert_eq!(errors(&mut client, &creating(&paths)), []);
+        assert_eq!(errors(&mut client, &multi_create(&paths)), []);
     }
 }

@@ -5,7 +5,7 @@ use brokerctl::zookeeper::Zookeeper;
 use protocol::zookeeper::{Acl, ErrorCode, Op, OpCode, Reply, Request, permission};
 use serde_json::{Value, json};
 
-use super::{LISTENS, address, children, connect, create, get, topics};
+use super::{ZOOKEEPER_FLAGS, address, children, connect, create, get, topics};
 use crate::harness::RunningBroker;
 use crate::harness::brokerctl::{brokerctl, try_brokerctl};
 
@@ -25,17 +25,17 @@ fn assert_fails<T: std::fmt::Debug>(outcome: Result<T, (u8, String)>, cause: &st
 }
 
 fn set_acl(client: &mut Zookeeper, path: &str, acl: Vec<Acl<'_>>) {
-    client.ask(&Request::SetAcl { path, acl, version: -1 }, |_| ()).expect("changed");
+    client.call(&Request::SetAcl { path, acl, version: -1 }, |_| ()).expect("changed");
 }
 
 /// Starts a server without reserved Kafka paths, like a plain ZooKeeper.
 fn start_source() -> RunningBroker {
-    RunningBroker::start(&[&LISTENS[..], &["--set", "zookeeper_kafka=false"]].concat())
+    RunningBroker::start(&[&ZOOKEEPER_FLAGS[..], &["--set", "zookeeper_kafka=false"]].concat())
 }
 
 #[test]
-fn an_old_clusters_nodes_are_not_commands() {
-    let (source, target) = (start_source(), RunningBroker::start(&LISTENS));
+fn an_old_clusters_admin_znodes_are_not_executed_as_commands() {
+    let (source, target) = (start_source(), RunningBroker::start(&ZOOKEEPER_FLAGS));
     brokerctl(&target, "topic create orders", "");
     let mut old = connect(&source);
     for path in
@@ -58,14 +58,14 @@ fn an_old_clusters_nodes_are_not_commands() {
 
 #[test]
 fn counters_versions_lifetimes_and_read_only_parents_are_copied() {
-    let source = RunningBroker::start(&LISTENS);
+    let source = RunningBroker::start(&ZOOKEEPER_FLAGS);
     let mut old = connect(&source);
     for path in ["/app", "/app/ids", "/app/fixed", "/app/fixed/a", "/app/fixed/a/b", "/app/fixed/a-"] {
         create(&mut old, path, "", 0).expect("created");
     }
     for _ in 0..3 {
         let path = create(&mut old, "/app/ids/n-", "", 2).expect("created");
-        old.ask(&Request::Op(Op::Delete { path: &path, version: -1 }), |_| ()).expect("deleted");
+        old.call(&Request::Op(Op::Delete { path: &path, version: -1 }), |_| ()).expect("deleted");
         znodes(&source, "set /app/ids changed", "").expect("set");
     }
     for (kind, path, flags, ttl_ms) in [
@@ -73,7 +73,7 @@ fn counters_versions_lifetimes_and_read_only_parents_are_copied() {
         (OpCode::CREATE_TTL, "/app/lease", 5, Some(3_600_000)),
     ] {
         let op = Op::Create { kind, path, data: None, acl: vec![Acl::OPEN], flags, ttl_ms };
-        old.ask(&Request::Op(op), |_| ()).expect("created");
+        old.call(&Request::Op(op), |_| ()).expect("created");
     }
     for path in ["/app/fixed", "/app/fixed/a"] {
         set_acl(&mut old, path, vec![Acl { permissions: permission::READ, ..Acl::OPEN }]);
@@ -82,12 +82,12 @@ fn counters_versions_lifetimes_and_read_only_parents_are_copied() {
     assert!(dump.contains(r#""kind":"container""#) && dump.contains(r#""ttl_ms":3600000"#), "{dump}");
     create(&mut old, "/mine", "", 1).expect("created");
     for from_dump in [false, true] {
-        let target = RunningBroker::start(&LISTENS);
+        let target = RunningBroker::start(&ZOOKEEPER_FLAGS);
         for copied in [8, 0] {
             let report = match from_dump {
                 true => {
-                    let whole = znodes(&source, "dump", "").expect("dumped");
-                    serde_json::from_str(&znodes(&target, "import -", &whole).expect("imported"))
+                    let full_dump = znodes(&source, "dump", "").expect("dumped");
+                    serde_json::from_str(&znodes(&target, "import -", &full_dump).expect("imported"))
                         .expect("JSON")
                 }
                 false => import(&source, &target, "/").expect("imported"),
@@ -97,7 +97,7 @@ fn counters_versions_lifetimes_and_read_only_parents_are_copied() {
         assert_eq!(znodes(&target, "dump /app", "").as_ref(), Ok(&dump));
         let mut new = connect(&target);
         assert_eq!(create(&mut new, "/app/ids/n-", "", 2), Ok("/app/ids/n-0000000003".to_owned()));
-        let version = new.ask(&Request::Exists { path: "/app/ids", watch: false }, |reply| match reply {
+        let version = new.call(&Request::Exists { path: "/app/ids", watch: false }, |reply| match reply {
             Reply::Stat(stat) => stat.version,
             other => panic!("{other:?}"),
         });
@@ -108,8 +108,8 @@ fn counters_versions_lifetimes_and_read_only_parents_are_copied() {
 }
 
 #[test]
-fn a_second_run_updates_stale_nodes_and_destroys_nothing_unasked() {
-    let (source, target) = (start_source(), RunningBroker::start(&LISTENS));
+fn a_second_run_updates_stale_nodes_and_overwrites_or_deletes_only_on_request() {
+    let (source, target) = (start_source(), RunningBroker::start(&ZOOKEEPER_FLAGS));
     for line in ["set /app 0", "set /app/a 1", "set /app/b 1", "set /app/gone 1"] {
         znodes(&source, line, "").expect("set");
     }
@@ -136,12 +136,12 @@ fn a_second_run_updates_stale_nodes_and_destroys_nothing_unasked() {
 
 #[test]
 fn nodes_that_cannot_be_read_completely_fail_the_command() {
-    let (source, target) = (start_source(), RunningBroker::start(&LISTENS));
+    let (source, target) = (start_source(), RunningBroker::start(&ZOOKEEPER_FLAGS));
     let mut old = connect(&source);
-    old.ask(&Request::Auth { scheme: "digest", credentials: b"app:secret" }, |_| ()).expect("accepted");
-    let own = Acl { scheme: "auth".into(), id: "".into(), ..Acl::OPEN };
+    old.call(&Request::Auth { scheme: "digest", credentials: b"app:secret" }, |_| ()).expect("accepted");
+    let creator_only = Acl { scheme: "auth".into(), id: "".into(), ..Acl::OPEN };
     let readable = Acl { permissions: permission::READ, ..Acl::OPEN };
-    for (path, acl) in [("/hidden", vec![own.clone()]), ("/masked", vec![own, readable])] {
+    for (path, acl) in [("/hidden", vec![creator_only.clone()]), ("/masked", vec![creator_only, readable])] {
         create(&mut old, path, "data", 0).expect("created");
         set_acl(&mut old, path, acl);
         assert_fails(znodes(&source, &format!("dump {path}"), ""), "incomplete");
@@ -154,7 +154,7 @@ fn nodes_that_cannot_be_read_completely_fail_the_command() {
 
 #[test]
 fn a_dump_of_an_earlier_release_is_imported_and_a_damaged_one_is_not() {
-    let target = RunningBroker::start(&LISTENS);
+    let target = RunningBroker::start(&ZOOKEEPER_FLAGS);
     let line = |path| json!({ "path": path, "data": "x", "acl": [[31, "world", "anyone"]], "session": 0 });
     let dump = ["/q", "/q/n-0000000007", "/elsewhere"].map(|path| format!("{}\n", line(path))).concat();
     assert_fails(znodes(&target, "import -", &format!("{dump}{{\"path\":")), "line 4");
@@ -168,8 +168,8 @@ fn a_dump_of_an_earlier_release_is_imported_and_a_damaged_one_is_not() {
 }
 
 #[test]
-fn a_node_that_the_target_created_itself_is_not_replaced_unasked() {
-    let target = RunningBroker::start(&LISTENS);
+fn a_node_created_on_the_target_is_replaced_only_with_overwrite() {
+    let target = RunningBroker::start(&ZOOKEEPER_FLAGS);
     znodes(&target, "set /app own", "").expect("set");
     let dump = |created_ms: i64| {
         json!({
@@ -187,8 +187,8 @@ fn a_node_that_the_target_created_itself_is_not_replaced_unasked() {
 }
 
 #[test]
-fn a_missing_parent_and_an_oversized_node_are_named_with_their_remedies() {
-    let target = RunningBroker::start(&LISTENS);
+fn a_missing_parent_and_an_oversized_node_are_reported_with_their_remedies() {
+    let target = RunningBroker::start(&ZOOKEEPER_FLAGS);
     let line =
         |data: &str| json!({ "path": "/config", "data": data, "acl": [[31, "world", "anyone"]] }).to_string();
     assert_fails(znodes(&target, "import - --into /old", &line("x")), "znodes set");

@@ -24,11 +24,11 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme, version};
 
 use super::error::LinkError;
-use crate::net::send::Outgoing;
-use crate::net::tls::{self, Opened, Session, Side};
+use crate::net::send::SendQueue;
+use crate::net::tls::{self, DecryptOutcome, Session, Side};
 
 /// The content type of a TLS handshake record, which is the first byte of an encrypted link.
-pub const FIRST_BYTE: u8 = 0x16;
+pub const TLS_FIRST_BYTE: u8 = 0x16;
 /// The maximum size of one socket read.
 const RECEIVE_BYTES: usize = 32 << 10;
 
@@ -47,28 +47,28 @@ impl LinkKeys {
     /// # Errors
     /// The system's random number generator failed.
     pub fn new() -> Result<LinkKeys, String> {
-        let failed =
+        let describe =
             |error: &dyn std::fmt::Display| format!("cannot generate a TLS key for cluster links: {error}");
         let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new())
-            .map_err(|error| failed(&error))?;
+            .map_err(|error| describe(&error))?;
         let key = PrivatePkcs8KeyDer::from(key.as_ref().to_vec()).into();
-        let key = provider::sign::any_ecdsa_type(&key).map_err(|error| failed(&error))?;
-        let public = key.public_key().ok_or_else(|| failed(&"missing public key"))?;
+        let key = provider::sign::any_ecdsa_type(&key).map_err(|error| describe(&error))?;
+        let public = key.public_key().ok_or_else(|| describe(&"missing public key"))?;
         let public: Arc<[u8]> = public.as_ref().into();
         let certified = CertifiedKey::new(vec![CertificateDer::from(public.to_vec())], key);
         let resolver = AlwaysResolvesServerRawPublicKeys::new(Arc::new(certified));
         let crypto = Arc::new(kafka_tls::ciphers::provider());
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&crypto))
             .with_protocol_versions(&[&version::TLS13])
-            .map_err(|error| failed(&error))?
+            .map_err(|error| describe(&error))?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(resolver));
         // Links are long-lived, so session resumption is not needed.
         server.send_tls13_tickets = 0;
-        let verifier = AnyKey(crypto.signature_verification_algorithms);
+        let verifier = AnyKeyVerifier(crypto.signature_verification_algorithms);
         let client = ClientConfig::builder_with_provider(crypto)
             .with_protocol_versions(&[&version::TLS13])
-            .map_err(|error| failed(&error))?
+            .map_err(|error| describe(&error))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_no_client_auth();
@@ -81,15 +81,15 @@ impl LinkKeys {
         let name = ServerName::try_from("node.cluster").expect("a name");
         let client = UnbufferedClientConnection::new(Arc::clone(&self.client), name).expect("a session");
         let server = UnbufferedServerConnection::new(Arc::clone(&self.server)).expect("a session");
-        (Session::of(server), Session::of(client))
+        (Session::new(server), Session::new(client))
     }
 }
 
 /// Accepts any key that the peer proves it holds. The link handshake authenticates the key afterwards.
 #[derive(Debug)]
-struct AnyKey(WebPkiSupportedAlgorithms);
+struct AnyKeyVerifier(WebPkiSupportedAlgorithms);
 
-impl ServerCertVerifier for AnyKey {
+impl ServerCertVerifier for AnyKeyVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -135,168 +135,174 @@ impl ServerCertVerifier for AnyKey {
 
 /// An object-safe interface to a client or server TLS session.
 pub trait Cipher: Send {
-    /// Appends the decrypted data to `plaintext`; see [`Session::open`].
-    fn open(&mut self, received: &mut [u8], content: &mut Vec<u8>) -> Result<Opened, LinkError>;
+    /// Appends the decrypted data to `plaintext`; see [`Session::decrypt`].
+    fn decrypt(&mut self, received: &mut [u8], plaintext: &mut Vec<u8>) -> Result<DecryptOutcome, LinkError>;
     /// See [`tls::encrypt`].
-    fn seal(&mut self, content: &mut Outgoing) -> Option<Bytes>;
+    fn encrypt(&mut self, plaintext: &mut SendQueue) -> Option<Bytes>;
     /// See [`Session::receive_limit`].
-    fn receive_limit(&self, room: usize) -> usize;
+    fn receive_limit(&self, capacity: usize) -> usize;
     fn is_handshaking(&self) -> bool;
     /// The public key that the peer presented.
-    fn key(&self) -> Option<&[u8]>;
+    fn peer_key(&self) -> Option<&[u8]>;
 }
 
 impl<S: Side> Cipher for Session<S> {
-    fn open(&mut self, received: &mut [u8], content: &mut Vec<u8>) -> Result<Opened, LinkError> {
-        let opened = Session::open(self, received, |piece| content.extend_from_slice(piece));
-        opened.map_err(|broken| LinkError::Garbage(broken.reason()))
+    fn decrypt(&mut self, received: &mut [u8], plaintext: &mut Vec<u8>) -> Result<DecryptOutcome, LinkError> {
+        let result = Session::decrypt(self, received, |chunk| plaintext.extend_from_slice(chunk));
+        result.map_err(|error| LinkError::ProtocolViolation(error.reason()))
     }
-    fn seal(&mut self, content: &mut Outgoing) -> Option<Bytes> {
-        tls::seal(self, content)
+    fn encrypt(&mut self, plaintext: &mut SendQueue) -> Option<Bytes> {
+        tls::encrypt(self, plaintext)
     }
-    fn receive_limit(&self, room: usize) -> usize {
-        Session::receive_limit(self, room)
+    fn receive_limit(&self, capacity: usize) -> usize {
+        Session::receive_limit(self, capacity)
     }
     fn is_handshaking(&self) -> bool {
         Session::is_handshaking(self)
     }
-    fn key(&self) -> Option<&[u8]> {
+    fn peer_key(&self) -> Option<&[u8]> {
         self.certificate()
     }
 }
 
 /// The TLS session of a link, with its buffers.
-pub struct Sealed {
+pub struct LinkTls {
     cipher: Box<dyn Cipher>,
-    opened: Vec<u8>,
-    received: Vec<u8>,
+    plaintext: Vec<u8>,
+    ciphertext: Vec<u8>,
     /// TLS protocol messages, which are sent with the next frame.
     reply: Vec<u8>,
 }
 
-impl Sealed {
-    fn new(cipher: impl Cipher + 'static) -> Sealed {
-        Sealed { cipher: Box::new(cipher), opened: Vec::new(), received: Vec::new(), reply: Vec::new() }
+impl LinkTls {
+    fn new(cipher: impl Cipher + 'static) -> LinkTls {
+        LinkTls { cipher: Box::new(cipher), plaintext: Vec::new(), ciphertext: Vec::new(), reply: Vec::new() }
     }
 
     /// Returns the buffer for ciphertext and the maximum number of bytes to receive into it.
-    pub fn room(&mut self) -> (&mut Vec<u8>, usize) {
+    pub fn receive_buffer(&mut self) -> (&mut Vec<u8>, usize) {
         let limit = self.cipher.receive_limit(RECEIVE_BYTES).max(1);
-        self.received.reserve_exact(limit);
-        (&mut self.received, limit)
+        self.ciphertext.reserve_exact(limit);
+        (&mut self.ciphertext, limit)
     }
 
     /// Decrypts the received ciphertext.
-    pub fn open(&mut self) -> Result<(), LinkError> {
-        let opened = self.cipher.open(&mut self.received, &mut self.opened);
-        self.received.clear();
-        self.reply.extend(opened?.reply);
+    pub fn decrypt(&mut self) -> Result<(), LinkError> {
+        let result = self.cipher.decrypt(&mut self.ciphertext, &mut self.plaintext);
+        self.ciphertext.clear();
+        self.reply.extend(result?.reply);
         Ok(())
     }
 
     /// The decrypted data that has not been consumed yet.
-    pub fn opened(&self) -> &[u8] {
-        &self.opened
+    pub fn plaintext(&self) -> &[u8] {
+        &self.plaintext
     }
 
     /// Discards the first `bytes` of the plaintext.
-    pub fn taken(&mut self, bytes: usize) {
-        self.opened.drain(..bytes);
+    pub fn consume(&mut self, bytes: usize) {
+        self.plaintext.drain(..bytes);
     }
 
     /// Encrypts and removes a prefix of `plaintext`.
-    pub fn seal(&mut self, content: &mut Outgoing) -> io::Result<Bytes> {
-        let sealed = self
+    pub fn encrypt(&mut self, plaintext: &mut SendQueue) -> io::Result<Bytes> {
+        let ciphertext = self
             .cipher
-            .seal(content)
+            .encrypt(plaintext)
             .ok_or_else(|| io::Error::other("the TLS session cannot encrypt any more data"))?;
         if self.reply.is_empty() {
-            return Ok(sealed);
+            return Ok(ciphertext);
         }
-        let mut both = std::mem::take(&mut self.reply);
-        both.extend_from_slice(&sealed);
-        Ok(both.into())
+        let mut output = std::mem::take(&mut self.reply);
+        output.extend_from_slice(&ciphertext);
+        Ok(output.into())
     }
 }
 
 /// A connection during the link handshake, with or without TLS.
-pub struct Wire {
+pub struct HandshakeStream {
     pub stream: TcpStream,
     /// `None` without encryption.
-    pub sealed: Option<Sealed>,
+    pub tls: Option<LinkTls>,
     /// The acceptor's public key, which the proofs cover. Empty without encryption.
-    pub key: Vec<u8>,
+    pub acceptor_key: Vec<u8>,
 }
 
-impl Wire {
-    pub fn plain(stream: TcpStream) -> Wire {
-        Wire { stream, sealed: None, key: Vec::new() }
+impl HandshakeStream {
+    pub fn plain(stream: TcpStream) -> HandshakeStream {
+        HandshakeStream { stream, tls: None, acceptor_key: Vec::new() }
     }
 
     /// Performs the TLS handshake as the client.
-    pub async fn dialing(stream: TcpStream, keys: &LinkKeys) -> Result<Wire, LinkError> {
+    pub async fn connect_tls(stream: TcpStream, keys: &LinkKeys) -> Result<HandshakeStream, LinkError> {
         // rustls requires a server name, but it is not verified.
         let name = ServerName::try_from("node.cluster").expect("a name");
         let session = UnbufferedClientConnection::new(Arc::clone(&keys.client), name);
-        let session = session.map_err(|error| LinkError::Garbage(error.to_string()))?;
-        let mut wire = Wire { stream, sealed: Some(Sealed::new(Session::of(session))), key: Vec::new() };
-        wire.agree(&[]).await?;
-        wire.key = wire.sealed.as_ref().and_then(|sealed| sealed.cipher.key()).unwrap_or_default().to_vec();
-        Ok(wire)
+        let session = session.map_err(|error| LinkError::ProtocolViolation(error.to_string()))?;
+        let mut connection = HandshakeStream {
+            stream,
+            tls: Some(LinkTls::new(Session::new(session))),
+            acceptor_key: Vec::new(),
+        };
+        connection.tls_handshake(&[]).await?;
+        connection.acceptor_key =
+            connection.tls.as_ref().and_then(|tls| tls.cipher.peer_key()).unwrap_or_default().to_vec();
+        Ok(connection)
     }
 
     /// Performs the TLS handshake as the server. The caller has already consumed the first byte.
-    pub async fn accepting(stream: TcpStream, keys: &LinkKeys) -> Result<Wire, LinkError> {
+    pub async fn accept_tls(stream: TcpStream, keys: &LinkKeys) -> Result<HandshakeStream, LinkError> {
         let session = UnbufferedServerConnection::new(Arc::clone(&keys.server));
-        let session = session.map_err(|error| LinkError::Garbage(error.to_string()))?;
+        let session = session.map_err(|error| LinkError::ProtocolViolation(error.to_string()))?;
         let key = keys.public.to_vec();
-        let mut wire = Wire { stream, sealed: Some(Sealed::new(Session::of(session))), key };
-        wire.agree(&[FIRST_BYTE]).await?;
-        Ok(wire)
+        let mut connection =
+            HandshakeStream { stream, tls: Some(LinkTls::new(Session::new(session))), acceptor_key: key };
+        connection.tls_handshake(&[TLS_FIRST_BYTE]).await?;
+        Ok(connection)
     }
 
-    async fn agree(&mut self, received: &[u8]) -> Result<(), LinkError> {
-        let Wire { stream, sealed: Some(sealed), .. } = self else { return Ok(()) };
-        sealed.received.extend_from_slice(received);
+    async fn tls_handshake(&mut self, received: &[u8]) -> Result<(), LinkError> {
+        let HandshakeStream { stream, tls: Some(tls), .. } = self else { return Ok(()) };
+        tls.ciphertext.extend_from_slice(received);
         loop {
-            sealed.open()?;
-            stream.write_all(&std::mem::take(&mut sealed.reply)).await?;
-            if !sealed.cipher.is_handshaking() {
+            tls.decrypt()?;
+            stream.write_all(&std::mem::take(&mut tls.reply)).await?;
+            if !tls.cipher.is_handshaking() {
                 return Ok(());
             }
-            receive(stream, sealed).await?;
+            receive(stream, tls).await?;
         }
     }
 
     pub async fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), LinkError> {
-        let Some(sealed) = &mut self.sealed else { return Ok(self.stream.read_exact(buffer).await?) };
-        while sealed.opened.len() < buffer.len() {
-            receive(&mut self.stream, sealed).await?;
-            sealed.open()?;
+        let Some(tls) = &mut self.tls else { return Ok(self.stream.read_exact(buffer).await?) };
+        while tls.plaintext.len() < buffer.len() {
+            receive(&mut self.stream, tls).await?;
+            tls.decrypt()?;
         }
-        buffer.copy_from_slice(&sealed.opened[..buffer.len()]);
-        sealed.taken(buffer.len());
+        buffer.copy_from_slice(&tls.plaintext[..buffer.len()]);
+        tls.consume(buffer.len());
         Ok(())
     }
 
     pub async fn write_all(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
-        let Some(sealed) = &mut self.sealed else { return Ok(self.stream.write_all(bytes).await?) };
-        let mut content = Outgoing::default();
-        content.push([Bytes::copy_from_slice(bytes)]);
-        while content.bytes() > 0 {
-            let sealed = sealed.seal(&mut content)?;
-            self.stream.write_all(&sealed).await?;
+        let Some(tls) = &mut self.tls else { return Ok(self.stream.write_all(bytes).await?) };
+        let mut plaintext = SendQueue::default();
+        plaintext.push([Bytes::copy_from_slice(bytes)]);
+        while plaintext.bytes() > 0 {
+            let ciphertext = tls.encrypt(&mut plaintext)?;
+            self.stream.write_all(&ciphertext).await?;
         }
         Ok(())
     }
 }
 
-async fn receive(stream: &mut TcpStream, sealed: &mut Sealed) -> Result<(), LinkError> {
-    let mut buffer = vec![0; sealed.cipher.receive_limit(RECEIVE_BYTES).clamp(1, 4096)];
+async fn receive(stream: &mut TcpStream, tls: &mut LinkTls) -> Result<(), LinkError> {
+    let mut buffer = vec![0; tls.cipher.receive_limit(RECEIVE_BYTES).clamp(1, 4096)];
     match stream.read(&mut buffer).await? {
         0 => Err(LinkError::Closed),
         received => {
-            sealed.received.extend_from_slice(&buffer[..received]);
+            tls.ciphertext.extend_from_slice(&buffer[..received]);
             Ok(())
         }
     }

@@ -10,9 +10,9 @@ use coord::types::BrokerId;
 use storage::data_dir::FormatVersion;
 use uuid::Uuid;
 
-use super::cipher::Wire;
-use super::downgrade::is_rejection_of_tls;
-use super::error::{LinkError, Verdict};
+use super::cipher::HandshakeStream;
+use super::downgrade::is_tls_rejection;
+use super::error::{HandshakeVerdict, LinkError};
 use super::handshake::{self, Challenge, Hello, OPENING_BYTES, Transcript, WELCOME_BYTES};
 use super::info::ClusterInfo;
 use super::link::{self, Link};
@@ -38,16 +38,16 @@ pub struct Backoff {
 
 impl Backoff {
     /// Records a failure and returns the delay before the next attempt.
-    pub fn failed(&mut self) -> Duration {
-        self.failed_with(runtime::random_bits())
+    pub fn next_delay(&mut self) -> Duration {
+        self.next_delay_with(runtime::random_bits())
     }
 
     /// Like `next_delay`, with the caller's uniformly random bits for the jitter.
-    pub fn failed_with(&mut self, random_bits: u64) -> Duration {
-        let longest = BACKOFF_MAX.min(BACKOFF_MIN * 2u32.saturating_pow(self.failures.min(10)));
+    pub fn next_delay_with(&mut self, random_bits: u64) -> Duration {
+        let ceiling = BACKOFF_MAX.min(BACKOFF_MIN * 2u32.saturating_pow(self.failures.min(10)));
         self.failures += 1;
-        let share = random_bits % 1024;
-        longest / 2 + longest / 2 * share as u32 / 1024
+        let jitter = random_bits % 1024;
+        ceiling / 2 + ceiling / 2 * jitter as u32 / 1024
     }
 
     /// Resets the backoff after a success.
@@ -56,14 +56,14 @@ impl Backoff {
     }
 
     /// Whether exactly one attempt has failed since the last success. Callers log only that failure.
-    pub fn is_first(&self) -> bool {
+    pub fn is_first_failure(&self) -> bool {
         self.failures == 1
     }
 }
 
 /// The information that a node reports about itself in the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Greeting {
+pub struct PeerInfo {
     /// Nil if the node does not belong to a cluster yet.
     pub cluster_id: Uuid,
     /// The newest format version that the node supports.
@@ -78,16 +78,16 @@ impl Cluster {
         address: &HostPort,
         purpose: Purpose,
     ) -> Result<Rc<Link>, LinkError> {
-        let (wire, challenge) = self.connect(node, address, purpose).await?;
-        Ok(self.open(wire.stream, wire.sealed, node, purpose, challenge.payload_bytes_max))
+        let (connection, challenge) = self.connect(node, address, purpose).await?;
+        Ok(self.new_link(connection.stream, connection.tls, node, purpose, challenge.payload_bytes_max))
     }
 
     /// Authenticates a node, and returns its cluster id and format version.
-    pub async fn greet(&self, node: BrokerId, address: &HostPort) -> Result<Greeting, LinkError> {
+    pub async fn fetch_peer_info(&self, node: BrokerId, address: &HostPort) -> Result<PeerInfo, LinkError> {
         // Every node of every release serves this purpose.
         let (_, Challenge { cluster_id, format_version, .. }) =
             self.connect(node, address, Purpose::Control).await?;
-        Ok(Greeting { cluster_id, format_version: FormatVersion::from_level(format_version.into()) })
+        Ok(PeerInfo { cluster_id, format_version: FormatVersion::from_level(format_version.into()) })
     }
 
     /// Authenticates whichever node is at an address, and returns its id.
@@ -100,20 +100,22 @@ impl Cluster {
         node: BrokerId,
         address: &HostPort,
         purpose: Purpose,
-    ) -> Result<(Wire, Challenge), LinkError> {
+    ) -> Result<(HandshakeStream, Challenge), LinkError> {
         let info = self.info.as_ref().ok_or(LinkError::NoCluster)?;
-        let mut last = LinkError::UnknownNode(node);
+        let mut last_error = LinkError::UnknownNode(node);
         for target in resolver::resolve(&address.host, address.port).await? {
             match self.negotiate(info, target, node, purpose).await {
                 Ok(connected) => {
                     self.counters.dialed.increment();
                     return Ok(connected);
                 }
-                Err(error @ (LinkError::Io(_) | LinkError::Silent | LinkError::Closed)) => last = error,
+                Err(error @ (LinkError::Io(_) | LinkError::TimedOut | LinkError::Closed)) => {
+                    last_error = error
+                }
                 Err(error) => return Err(error),
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Connects to one address, with encryption according to `cluster_tls`, and authenticates both sides.
@@ -123,23 +125,24 @@ impl Cluster {
         target: SocketAddr,
         node: BrokerId,
         purpose: Purpose,
-    ) -> Result<(Wire, Challenge), LinkError> {
-        let authenticate = |wire, is_fallback| self.authenticate(info, wire, node, purpose, is_fallback);
+    ) -> Result<(HandshakeStream, Challenge), LinkError> {
+        let authenticate =
+            |connection, is_fallback| self.authenticate(info, connection, node, purpose, is_fallback);
         let mut stream = connect_to(target).await?;
-        let Some(keys) = &info.keys else { return authenticate(Wire::plain(stream), false).await };
+        let Some(keys) = &info.keys else { return authenticate(HandshakeStream::plain(stream), false).await };
         let is_auto = info.tls == ClusterTls::Auto;
-        if is_auto && socket::local_address(&stream).is_ok_and(|own| own.ip() == target.ip()) {
-            match authenticate(Wire::plain(stream), false).await {
+        if is_auto && socket::local_address(&stream).is_ok_and(|local| local.ip() == target.ip()) {
+            match authenticate(HandshakeStream::plain(stream), false).await {
                 // A node on this host that requires encryption closes a link without it.
                 Err(LinkError::Io(_)) => stream = connect_to(target).await?,
                 outcome => return outcome,
             }
         }
-        let encrypted = runtime::timeout(HANDSHAKE_TIMEOUT, Wire::dialing(stream, keys)).await;
-        match encrypted.unwrap_or(Err(LinkError::Silent)) {
-            Ok(wire) => authenticate(wire, false).await,
-            Err(error) if is_auto && is_rejection_of_tls(&error) => {
-                let plain = authenticate(Wire::plain(connect_to(target).await?), true).await?;
+        let encrypted = runtime::timeout(HANDSHAKE_TIMEOUT, HandshakeStream::connect_tls(stream, keys)).await;
+        match encrypted.unwrap_or(Err(LinkError::TimedOut)) {
+            Ok(connection) => authenticate(connection, false).await,
+            Err(error) if is_auto && is_tls_rejection(&error) => {
+                let plain = authenticate(HandshakeStream::plain(connect_to(target).await?), true).await?;
                 broker_log::warn!(node = node.0, %target, "link is not encrypted: the node does not support TLS");
                 Ok(plain)
             }
@@ -152,60 +155,65 @@ impl Cluster {
     async fn authenticate(
         &self,
         info: &ClusterInfo,
-        mut wire: Wire,
+        mut connection: HandshakeStream,
         node: BrokerId,
         purpose: Purpose,
         is_fallback: bool,
-    ) -> Result<(Wire, Challenge), LinkError> {
+    ) -> Result<(HandshakeStream, Challenge), LinkError> {
         let (cluster_id, nonce) = (self.cluster_id(), handshake::nonce());
-        let shard = (self.home.0 % 256) as u8;
-        let hello = Hello { purpose, from: info.me, to: node, shard, cluster_id, nonce };
-        let proved = runtime::timeout(HANDSHAKE_TIMEOUT, prove(info, &mut wire, &hello, is_fallback)).await;
-        let challenge = proved.unwrap_or(Err(LinkError::Silent))?;
-        if wire.sealed.is_some() {
+        let shard = (self.shard_id.0 % 256) as u8;
+        let hello = Hello { purpose, from: info.node_id, to: node, shard, cluster_id, nonce };
+        let result =
+            runtime::timeout(HANDSHAKE_TIMEOUT, dial_handshake(info, &mut connection, &hello, is_fallback))
+                .await;
+        let challenge = result.unwrap_or(Err(LinkError::TimedOut))?;
+        if connection.tls.is_some() {
             info.tls_peers.insert(node);
         }
-        Ok((wire, challenge))
+        Ok((connection, challenge))
     }
 }
 
 async fn connect_to(target: SocketAddr) -> Result<TcpStream, LinkError> {
     let stream = TcpStream::connect(target, CONNECT_TIMEOUT).await?;
-    link::set_up(&stream)?;
+    link::configure_socket(&stream)?;
     Ok(stream)
 }
 
 /// Runs the dialer's side of the handshake, and returns the acceptor's verified challenge.
-async fn prove(
+async fn dial_handshake(
     info: &ClusterInfo,
-    stream: &mut Wire,
+    stream: &mut HandshakeStream,
     hello: &Hello,
     is_fallback: bool,
 ) -> Result<Challenge, LinkError> {
-    let said = hello.encode();
-    stream.write_all(&said).await?;
-    let mut heard = [0; OPENING_BYTES];
-    stream.read_exact(&mut heard).await?;
-    let challenge = Challenge::decode(&heard)?;
+    let hello_bytes = hello.encode();
+    stream.write_all(&hello_bytes).await?;
+    let mut challenge_bytes = [0; OPENING_BYTES];
+    stream.read_exact(&mut challenge_bytes).await?;
+    let challenge = Challenge::decode(&challenge_bytes)?;
     // A forged `tls` field passes this check, but fails the proofs.
-    if is_fallback && !info.tls_peers.allows_clear_text(hello.to, challenge.tls) {
+    if is_fallback && !info.tls_peers.allows_plaintext(hello.to, challenge.tls) {
         let error = LinkError::Downgrade(hello.to);
         broker_log::warn!(node = hello.to.0, %error, "cannot open a link");
         return Err(error);
     }
-    let transcript = Transcript { hello: said, challenge: heard, key: stream.key.clone() };
+    let transcript =
+        Transcript { hello: hello_bytes, challenge: challenge_bytes, key: stream.acceptor_key.clone() };
     stream.write_all(&transcript.proof(&info.secret)).await?;
     let mut welcome = [0; WELCOME_BYTES];
     // An acceptor that rejects the proof closes the connection without a response.
-    stream.read_exact(&mut welcome).await.map_err(|_| LinkError::NotProved)?;
+    stream.read_exact(&mut welcome).await.map_err(|_| LinkError::AuthenticationFailed)?;
     match transcript.check_welcome(&info.secret, &welcome)? {
-        Verdict::OtherNode if hello.to == handshake::ANY_NODE => Ok(challenge),
-        Verdict::Welcome if challenge.from != hello.to => Err(LinkError::Unwanted(Verdict::OtherNode)),
-        Verdict::Welcome if !handshake::same_cluster(challenge.cluster_id, hello.cluster_id) => {
-            Err(LinkError::Unwanted(Verdict::OtherCluster))
+        HandshakeVerdict::WrongNode if hello.to == handshake::ANY_NODE => Ok(challenge),
+        HandshakeVerdict::Accepted if challenge.from != hello.to => {
+            Err(LinkError::RejectedLocally(HandshakeVerdict::WrongNode))
         }
-        Verdict::Welcome => Ok(challenge),
-        verdict => Err(LinkError::Refused(verdict)),
+        HandshakeVerdict::Accepted if !handshake::same_cluster(challenge.cluster_id, hello.cluster_id) => {
+            Err(LinkError::RejectedLocally(HandshakeVerdict::WrongCluster))
+        }
+        HandshakeVerdict::Accepted => Ok(challenge),
+        verdict => Err(LinkError::RejectedByPeer(verdict)),
     }
 }
 
@@ -214,13 +222,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_up_to_a_limit_and_begin_anew_after_success() {
+    fn backoff_grows_to_a_limit_and_resets_after_success() {
         let mut backoff = Backoff::default();
-        let pauses: Vec<Duration> = (0..12).map(|_| backoff.failed()).collect();
-        assert!(pauses[0] <= BACKOFF_MIN && pauses[0] >= BACKOFF_MIN / 2);
-        assert!(pauses[11] >= BACKOFF_MAX / 2 && pauses.iter().all(|pause| *pause <= BACKOFF_MAX));
+        let delays: Vec<Duration> = (0..12).map(|_| backoff.next_delay()).collect();
+        assert!(delays[0] <= BACKOFF_MIN && delays[0] >= BACKOFF_MIN / 2);
+        assert!(delays[11] >= BACKOFF_MAX / 2 && delays.iter().all(|delay| *delay <= BACKOFF_MAX));
         backoff.reset();
-        assert!(backoff.failed() <= BACKOFF_MIN);
-        assert!(backoff.is_first());
+        assert!(backoff.next_delay() <= BACKOFF_MIN);
+        assert!(backoff.is_first_failure());
     }
 }

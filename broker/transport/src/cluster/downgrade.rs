@@ -24,18 +24,18 @@ impl TlsPeers {
     }
 
     /// Whether a link to the node may fall back to plaintext, given the support advertised in its challenge.
-    pub(super) fn allows_clear_text(&self, node: BrokerId, stated: TlsSupport) -> bool {
-        match stated {
+    pub(super) fn allows_plaintext(&self, node: BrokerId, advertised: TlsSupport) -> bool {
+        match advertised {
             TlsSupport::Enabled => false,
             TlsSupport::Disabled => true,
-            TlsSupport::Unstated => !self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(&node),
+            TlsSupport::Unknown => !self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(&node),
         }
     }
 }
 
 /// Whether the handshake failed as it does with a node without TLS, which closes the connection immediately.
 /// A timeout does not count.
-pub(super) fn is_rejection_of_tls(error: &LinkError) -> bool {
+pub(super) fn is_tls_rejection(error: &LinkError) -> bool {
     match error {
         LinkError::Closed => true,
         LinkError::Io(error) => matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe),

@@ -15,10 +15,10 @@ pub enum LinkError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("timed out waiting for the peer")]
-    Silent,
+    TimedOut,
     /// The peer does not have the secret, or is not a node.
     #[error("authentication failed: the peer did not prove that it has the same cluster secret")]
-    NotProved,
+    AuthenticationFailed,
     /// This node requires TLS, and the peer connected without it.
     #[error(
         "this node has cluster_tls = \"required\", but the peer does not use TLS: it has cluster_tls = \"off\" or runs an earlier version"
@@ -28,19 +28,16 @@ pub enum LinkError {
     #[error("TLS handshake failed although node {0} supports encryption; not falling back to plaintext")]
     Downgrade(BrokerId),
     #[error("protocol violation by peer: {0}")]
-    Garbage(String),
+    ProtocolViolation(String),
     /// The peer authenticated itself and rejected the link.
     #[error("rejected by peer: {0}")]
-    Refused(Verdict),
+    RejectedByPeer(HandshakeVerdict),
     /// This node rejected the link.
     #[error("rejected: {0}")]
-    Unwanted(Verdict),
+    RejectedLocally(HandshakeVerdict),
     /// The payload exceeds the peer's limit. Nothing was sent, and the link stays open.
     #[error("frame of {bytes} bytes exceeds the peer's limit of {bytes_max}")]
-    TooLarge {
-        bytes: usize,
-        bytes_max: usize,
-    },
+    TooLarge { bytes: usize, bytes_max: usize },
     #[error("the link is closed")]
     Closed,
 }
@@ -62,24 +59,24 @@ impl LinkError {
 
 /// The acceptor's decision about an authenticated dialer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    Welcome,
-    OtherCluster,
+pub enum HandshakeVerdict {
+    Accepted,
+    WrongCluster,
     /// The dialer addressed another node, or has the same id as the acceptor.
-    OtherNode,
+    WrongNode,
     /// No handler is registered for the link's purpose, at least not yet.
     NotServed,
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for HandshakeVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Verdict::Welcome => "welcome",
-            Verdict::OtherCluster => "the nodes belong to different clusters",
-            Verdict::OtherNode => {
+            HandshakeVerdict::Accepted => "welcome",
+            HandshakeVerdict::WrongCluster => "the nodes belong to different clusters",
+            HandshakeVerdict::WrongNode => {
                 "the address belongs to a different node, or both nodes have the same node_id"
             }
-            Verdict::NotServed => "links of this type are not accepted, or not yet",
+            HandshakeVerdict::NotServed => "links of this type are not accepted, or not yet",
         })
     }
 }

@@ -24,33 +24,37 @@ pub const PAYLOAD_BYTES_MAX: usize = (1 << 30) + (4 << 20);
 /// The overhead around a request that a peer without an advertised limit accepts.
 const CONTROL_EXTRA_BYTES: usize = 1 << 10;
 /// The multiple of the maximum request size that such a peer accepts for replication and repair.
-const REPLICATION_SHARE: usize = 2;
+const REPLICATION_MULTIPLIER: usize = 2;
 /// The largest quorum message, including metadata snapshots, that such a peer accepts.
 const QUORUM_BYTES_MAX: usize = 512 << 20;
 
 /// The maximum payload size at each end of a link, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
-    pub here: usize,
-    pub there: usize,
+pub struct FrameLimits {
+    pub local: usize,
+    pub peer: usize,
     /// Whether the peer advertised its limit. Otherwise the limit depends on the peer's settings, which are
     /// assumed to equal this node's.
-    pub is_said: bool,
+    pub is_advertised: bool,
 }
 
-impl Limits {
+impl FrameLimits {
     /// `advertised` is the peer's limit, or 0 if unknown. `request_bytes_max` is this node's
     /// `socket.request.max.bytes`.
-    pub fn new(purpose: Purpose, said: u32, request_bytes_max: usize) -> Limits {
-        let there = match purpose {
-            _ if said > 0 => said as usize,
+    pub fn new(purpose: Purpose, advertised: u32, request_bytes_max: usize) -> FrameLimits {
+        let peer = match purpose {
+            _ if advertised > 0 => advertised as usize,
             Purpose::Quorum => QUORUM_BYTES_MAX,
             Purpose::Control | Purpose::Transactions | Purpose::Console | Purpose::Znodes => {
                 request_bytes_max + CONTROL_EXTRA_BYTES
             }
-            Purpose::Replication | Purpose::Repair => request_bytes_max * REPLICATION_SHARE,
+            Purpose::Replication | Purpose::Repair => request_bytes_max * REPLICATION_MULTIPLIER,
         };
-        Limits { here: PAYLOAD_BYTES_MAX, there: there.min(PAYLOAD_BYTES_MAX), is_said: said > 0 }
+        FrameLimits {
+            local: PAYLOAD_BYTES_MAX,
+            peer: peer.min(PAYLOAD_BYTES_MAX),
+            is_advertised: advertised > 0,
+        }
     }
 }
 
@@ -66,26 +70,29 @@ pub fn header(segments: &[Bytes]) -> [u8; HEADER_BYTES] {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Announced {
+pub struct FrameHeader {
     pub length: usize,
     checksum: u32,
 }
 
-impl Announced {
+impl FrameHeader {
     /// Decodes a header, and rejects payloads larger than `limit`.
-    pub fn read(header: &[u8; HEADER_BYTES], limit: usize) -> Result<Announced, LinkError> {
-        let number = |at: usize| u32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"));
-        let length = number(0) as usize;
+    pub fn decode(header: &[u8; HEADER_BYTES], limit: usize) -> Result<FrameHeader, LinkError> {
+        let read_u32 =
+            |offset: usize| u32::from_be_bytes(header[offset..offset + 4].try_into().expect("four bytes"));
+        let length = read_u32(0) as usize;
         if length > limit {
-            return Err(LinkError::Garbage(format!("frame of {length} bytes exceeds the limit of {limit}")));
+            return Err(LinkError::ProtocolViolation(format!(
+                "frame of {length} bytes exceeds the limit of {limit}"
+            )));
         }
-        Ok(Announced { length, checksum: number(4) })
+        Ok(FrameHeader { length, checksum: read_u32(4) })
     }
 
-    pub fn check(&self, payload: &[u8]) -> Result<(), LinkError> {
+    pub fn verify_checksum(&self, payload: &[u8]) -> Result<(), LinkError> {
         match crc32c::crc32c(payload) == self.checksum {
             true => Ok(()),
-            false => Err(LinkError::Garbage("frame checksum mismatch".to_owned())),
+            false => Err(LinkError::ProtocolViolation("frame checksum mismatch".to_owned())),
         }
     }
 }
@@ -95,27 +102,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_covers_all_segments_and_an_oversized_length_is_refused() {
+    fn a_header_covers_all_segments_and_an_oversized_length_is_rejected() {
         let segments = [Bytes::from_static(b"ab"), Bytes::new(), Bytes::from_static(b"cde")];
         let header = header(&segments);
-        let announced = Announced::read(&header, 5).unwrap();
-        assert_eq!(announced.length, 5);
-        assert!(announced.check(b"abcde").is_ok());
-        assert!(announced.check(b"abcdf").is_err());
-        assert!(Announced::read(&header, 4).is_err());
+        let decoded = FrameHeader::decode(&header, 5).unwrap();
+        assert_eq!(decoded.length, 5);
+        assert!(decoded.verify_checksum(b"abcde").is_ok());
+        assert!(decoded.verify_checksum(b"abcdf").is_err());
+        assert!(FrameHeader::decode(&header, 4).is_err());
     }
 
     #[test]
-    fn a_node_that_does_not_say_what_it_takes_is_believed_to_have_the_same_settings() {
+    fn a_peer_without_an_advertised_limit_is_assumed_to_have_the_same_settings() {
         for purpose in Purpose::ALL {
-            let limits = Limits::new(purpose, 5_000, 1_000);
-            assert_eq!(limits, Limits { here: PAYLOAD_BYTES_MAX, there: 5_000, is_said: true });
+            let limits = FrameLimits::new(purpose, 5_000, 1_000);
+            assert_eq!(limits, FrameLimits { local: PAYLOAD_BYTES_MAX, peer: 5_000, is_advertised: true });
         }
-        let guessed = Purpose::ALL.map(|purpose| Limits::new(purpose, 0, 10_000));
+        let assumed = Purpose::ALL.map(|purpose| FrameLimits::new(purpose, 0, 10_000));
         assert_eq!(
-            guessed.map(|limits| limits.there),
+            assumed.map(|limits| limits.peer),
             [512 << 20, 11_024, 20_000, 11_024, 11_024, 11_024, 20_000]
         );
-        assert!(guessed.iter().all(|limits| !limits.is_said && limits.here == PAYLOAD_BYTES_MAX));
+        assert!(assumed.iter().all(|limits| !limits.is_advertised && limits.local == PAYLOAD_BYTES_MAX));
     }
 }

@@ -18,7 +18,7 @@
 use coord::types::BrokerId;
 use uuid::Uuid;
 
-use super::error::{LinkError, Verdict};
+use super::error::{HandshakeVerdict, LinkError};
 use super::purpose::Purpose;
 use super::secret::{PROOF_BYTES, Secret};
 
@@ -34,8 +34,12 @@ const NONCE_BYTES: usize = 32;
 const DIALER: &str = "link dialer";
 const ACCEPTOR: &str = "link acceptor";
 
-const VERDICTS: [Verdict; 4] =
-    [Verdict::Welcome, Verdict::OtherCluster, Verdict::OtherNode, Verdict::NotServed];
+const VERDICTS: [HandshakeVerdict; 4] = [
+    HandshakeVerdict::Accepted,
+    HandshakeVerdict::WrongCluster,
+    HandshakeVerdict::WrongNode,
+    HandshakeVerdict::NotServed,
+];
 
 pub fn nonce() -> [u8; NONCE_BYTES] {
     let mut nonce = [0; NONCE_BYTES];
@@ -61,13 +65,19 @@ pub struct Hello {
 
 impl Hello {
     pub fn encode(&self) -> [u8; OPENING_BYTES] {
-        opening([self.purpose.wire(), self.shard], self.from, self.to.0, self.cluster_id, &self.nonce)
+        encode_opening(
+            [self.purpose.to_wire(), self.shard],
+            self.from,
+            self.to.0,
+            self.cluster_id,
+            &self.nonce,
+        )
     }
 
     pub fn decode(bytes: &[u8; OPENING_BYTES]) -> Result<Hello, LinkError> {
         let ([purpose, shard], from, to, cluster_id, nonce) = parse_opening(bytes)?;
         let purpose = Purpose::from_wire(purpose)
-            .ok_or_else(|| LinkError::Garbage(format!("unknown link purpose {purpose}")))?;
+            .ok_or_else(|| LinkError::ProtocolViolation(format!("unknown link purpose {purpose}")))?;
         Ok(Hello { purpose, from, to: BrokerId(to), shard, cluster_id, nonce })
     }
 }
@@ -76,7 +86,7 @@ impl Hello {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsSupport {
     /// The acceptor runs a release that predates this field.
-    Unstated = 0,
+    Unknown = 0,
     Enabled = 1,
     /// The acceptor has `cluster_tls = "off"`.
     Disabled = 2,
@@ -84,9 +94,9 @@ pub enum TlsSupport {
 
 impl TlsSupport {
     /// An unknown value permits no downgrade.
-    fn from_wire(number: u8) -> TlsSupport {
-        match number {
-            0 => TlsSupport::Unstated,
+    fn from_wire(code: u8) -> TlsSupport {
+        match code {
+            0 => TlsSupport::Unknown,
             2 => TlsSupport::Disabled,
             _ => TlsSupport::Enabled,
         }
@@ -109,7 +119,7 @@ pub struct Challenge {
 
 impl Challenge {
     pub fn encode(&self) -> [u8; OPENING_BYTES] {
-        opening(
+        encode_opening(
             [self.tls as u8, self.format_version],
             self.from,
             self.payload_bytes_max.cast_signed(),
@@ -132,7 +142,13 @@ impl Challenge {
     }
 }
 
-fn opening(kind: [u8; 2], from: BrokerId, to: i32, cluster_id: Uuid, nonce: &[u8]) -> [u8; OPENING_BYTES] {
+fn encode_opening(
+    kind: [u8; 2],
+    from: BrokerId,
+    to: i32,
+    cluster_id: Uuid,
+    nonce: &[u8],
+) -> [u8; OPENING_BYTES] {
     let mut bytes = [0; OPENING_BYTES];
     bytes[..4].copy_from_slice(&MAGIC);
     bytes[4..6].copy_from_slice(&VERSION.to_be_bytes());
@@ -147,23 +163,26 @@ fn opening(kind: [u8; 2], from: BrokerId, to: i32, cluster_id: Uuid, nonce: &[u8
 type Opening = ([u8; 2], BrokerId, i32, Uuid, [u8; NONCE_BYTES]);
 
 fn parse_opening(bytes: &[u8; OPENING_BYTES]) -> Result<Opening, LinkError> {
-    let number = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
+    let read_i32 =
+        |offset: usize| i32::from_be_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"));
     if bytes[..4] != MAGIC {
-        return Err(LinkError::Garbage("not the cluster link protocol".to_owned()));
+        return Err(LinkError::ProtocolViolation("not the cluster link protocol".to_owned()));
     }
     let version = u16::from_be_bytes([bytes[4], bytes[5]]);
     if version != VERSION {
-        return Err(LinkError::Garbage(format!("unsupported link version {version}, expected {VERSION}")));
+        return Err(LinkError::ProtocolViolation(format!(
+            "unsupported link version {version}, expected {VERSION}"
+        )));
     }
-    let from = number(8);
+    let from = read_i32(8);
     if from < 0 {
-        return Err(LinkError::Garbage(format!("invalid node id {from}")));
+        return Err(LinkError::ProtocolViolation(format!("invalid node id {from}")));
     }
     let cluster_id = Uuid::from_bytes(bytes[16..32].try_into().expect("sixteen bytes"));
     Ok((
         [bytes[6], bytes[7]],
         BrokerId(from),
-        number(12),
+        read_i32(12),
         cluster_id,
         bytes[32..].try_into().expect("the nonce"),
     ))
@@ -186,16 +205,16 @@ impl Transcript {
 
     /// Verifies the dialer's proof.
     pub fn check_proof(&self, secret: &Secret, proof: &[u8; PROOF_BYTES]) -> Result<(), LinkError> {
-        let is_proof = secret.is_proof(DIALER, &[&self.hello, &self.challenge, &self.key], proof);
-        if is_proof { Ok(()) } else { Err(LinkError::NotProved) }
+        let is_valid = secret.verify_proof(DIALER, &[&self.hello, &self.challenge, &self.key], proof);
+        if is_valid { Ok(()) } else { Err(LinkError::AuthenticationFailed) }
     }
 
     /// Encodes the welcome message: the verdict and the acceptor's proof.
-    pub fn welcome(&self, secret: &Secret, verdict: Verdict) -> [u8; WELCOME_BYTES] {
-        let number = VERDICTS.iter().position(|known| *known == verdict).expect("all are listed") as u8;
-        let mut welcome = [number; WELCOME_BYTES];
+    pub fn welcome(&self, secret: &Secret, verdict: HandshakeVerdict) -> [u8; WELCOME_BYTES] {
+        let code = VERDICTS.iter().position(|known| *known == verdict).expect("all are listed") as u8;
+        let mut welcome = [code; WELCOME_BYTES];
         welcome[1..]
-            .copy_from_slice(&secret.proof(ACCEPTOR, &[&self.hello, &self.challenge, &self.key, &[number]]));
+            .copy_from_slice(&secret.proof(ACCEPTOR, &[&self.hello, &self.challenge, &self.key, &[code]]));
         welcome
     }
 
@@ -204,19 +223,19 @@ impl Transcript {
         &self,
         secret: &Secret,
         welcome: &[u8; WELCOME_BYTES],
-    ) -> Result<Verdict, LinkError> {
-        let (number, proof) = (welcome[0], &welcome[1..]);
-        if !secret.is_proof(ACCEPTOR, &[&self.hello, &self.challenge, &self.key, &[number]], proof) {
-            return Err(LinkError::NotProved);
+    ) -> Result<HandshakeVerdict, LinkError> {
+        let (code, proof) = (welcome[0], &welcome[1..]);
+        if !secret.verify_proof(ACCEPTOR, &[&self.hello, &self.challenge, &self.key, &[code]], proof) {
+            return Err(LinkError::AuthenticationFailed);
         }
-        let verdict = VERDICTS.get(usize::from(number)).copied();
-        verdict.ok_or_else(|| LinkError::Garbage(format!("unknown handshake verdict {number}")))
+        let verdict = VERDICTS.get(usize::from(code)).copied();
+        verdict.ok_or_else(|| LinkError::ProtocolViolation(format!("unknown handshake verdict {code}")))
     }
 }
 
 /// Whether two cluster ids are compatible. A nil id matches any cluster.
-pub fn same_cluster(one: Uuid, other: Uuid) -> bool {
-    one.is_nil() || other.is_nil() || one == other
+pub fn same_cluster(left: Uuid, right: Uuid) -> bool {
+    left.is_nil() || right.is_nil() || left == right
 }
 
 #[cfg(test)]
@@ -224,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn opening_messages_survive_encoding_and_nonsense_is_refused() {
+    fn opening_messages_round_trip_and_malformed_ones_are_rejected() {
         let hello = Hello {
             purpose: Purpose::Control,
             from: BrokerId(3),
@@ -245,26 +264,29 @@ mod tests {
         };
         assert_eq!(Challenge::decode(&challenge.encode()).unwrap(), challenge);
         assert_ne!(hello.nonce, challenge.nonce);
-        for (at, value) in [(0, b'X'), (5, 9), (6, 0), (6, 99), (8, 0xff)] {
+        for (offset, value) in [(0, b'X'), (5, 9), (6, 0), (6, 99), (8, 0xff)] {
             let mut wrong = bytes;
-            wrong[at] = value;
-            assert!(matches!(Hello::decode(&wrong), Err(LinkError::Garbage(_))), "{at}");
+            wrong[offset] = value;
+            assert!(matches!(Hello::decode(&wrong), Err(LinkError::ProtocolViolation(_))), "{offset}");
         }
     }
 
     #[test]
-    fn a_verdict_cannot_be_altered_and_a_proof_cannot_be_sent_back() {
+    fn a_verdict_cannot_be_altered_and_a_proof_cannot_be_reflected() {
         let secret = Secret::new(b"a secret of some length").unwrap();
         let transcript =
             Transcript { hello: [1; OPENING_BYTES], challenge: [2; OPENING_BYTES], key: vec![3] };
         let proof = transcript.proof(&secret);
         assert!(transcript.check_proof(&secret, &proof).is_ok());
-        let mut welcome = transcript.welcome(&secret, Verdict::OtherCluster);
-        assert_eq!(transcript.check_welcome(&secret, &welcome).unwrap(), Verdict::OtherCluster);
+        let mut welcome = transcript.welcome(&secret, HandshakeVerdict::WrongCluster);
+        assert_eq!(transcript.check_welcome(&secret, &welcome).unwrap(), HandshakeVerdict::WrongCluster);
         welcome[0] = 0;
-        assert!(matches!(transcript.check_welcome(&secret, &welcome), Err(LinkError::NotProved)));
+        assert!(matches!(transcript.check_welcome(&secret, &welcome), Err(LinkError::AuthenticationFailed)));
         let mut reflected = [0; WELCOME_BYTES];
         reflected[1..].copy_from_slice(&proof);
-        assert!(matches!(transcript.check_welcome(&secret, &reflected), Err(LinkError::NotProved)));
+        assert!(matches!(
+            transcript.check_welcome(&secret, &reflected),
+            Err(LinkError::AuthenticationFailed)
+        ));
     }
 }

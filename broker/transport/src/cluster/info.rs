@@ -12,7 +12,7 @@ use super::secret::Secret;
 /// The link settings and state that all shards of a clustered node share.
 #[derive(Debug, Clone)]
 pub struct ClusterInfo {
-    pub me: BrokerId,
+    pub node_id: BrokerId,
     /// Authenticates the nodes to each other.
     pub secret: Secret,
     /// The `cluster_tls` setting.
@@ -22,7 +22,7 @@ pub struct ClusterInfo {
     /// The nodes that are known to support encryption.
     pub tls_peers: TlsPeers,
     /// The first authenticated member of a cluster that has dialed this node.
-    pub first_caller: std::sync::Arc<std::sync::OnceLock<BrokerId>>,
+    pub first_dialer: std::sync::Arc<std::sync::OnceLock<BrokerId>>,
     /// The bound address of the internal listener, with the actual port.
     pub address: SocketAddr,
     /// The address that other nodes dial.
@@ -45,25 +45,25 @@ pub fn info(config: &Config, address: SocketAddr) -> Result<ClusterInfo, String>
         // secret rejects such a peer.
         None => Secret::new(b"unauthenticated cluster").expect("long enough"),
     };
-    let listened = config.cluster_listen.as_ref();
-    let advertised = match (config.voter_address(), &config.cluster_advertise, listened) {
+    let listen = config.cluster_listen.as_ref();
+    let advertised = match (config.voter_address(), &config.cluster_advertise, listen) {
         (Some(voter), ..) => voter.clone(),
         (None, Some(HostPort { host, port: 0 }), _) => HostPort { host: host.clone(), port: address.port() },
         (None, Some(advertised), _) => advertised.clone(),
-        (None, None, listened) => {
-            let host = listened.map_or_else(|| address.ip().to_string(), |listened| listened.host.clone());
+        (None, None, listen) => {
+            let host = listen.map_or_else(|| address.ip().to_string(), |listen| listen.host.clone());
             HostPort { host, port: address.port() }
         }
     };
     let tls = config.cluster_tls;
     let keys = (tls != ClusterTls::Off).then(LinkKeys::new).transpose()?;
     Ok(ClusterInfo {
-        me: BrokerId(config.node_id),
+        node_id: BrokerId(config.node_id),
         secret,
         tls,
         keys,
         tls_peers: TlsPeers::default(),
-        first_caller: Default::default(),
+        first_dialer: Default::default(),
         address,
         advertised,
     })

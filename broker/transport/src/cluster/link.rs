@@ -12,11 +12,11 @@ use bytes::Bytes;
 use coord::types::BrokerId;
 use tokio::sync::Mutex;
 
-use super::cipher::Sealed;
+use super::cipher::LinkTls;
 use super::error::LinkError;
-use super::frame::{self, Announced, HEADER_BYTES, Limits};
+use super::frame::{self, FrameHeader, FrameLimits, HEADER_BYTES};
 use super::purpose::Purpose;
-use crate::net::send::Outgoing;
+use crate::net::send::SendQueue;
 use crate::net::socket;
 
 /// The size of the receive buffer that small frames share. It fits a 64 KiB batch, as busy producers send,
@@ -24,10 +24,10 @@ use crate::net::socket;
 const RECEIVE_BYTES: usize = 96 << 10;
 /// A frame of at least this size takes over the buffer if it is the only one in it. Smaller frames are
 /// copied, so that they do not pin the buffer.
-const KEEPS_BUFFER_FROM: usize = RECEIVE_BYTES / 3;
+const BUFFER_HANDOFF_BYTES_MIN: usize = RECEIVE_BYTES / 3;
 /// The initial capacity for a large frame, which then doubles. Replication stops adding partitions to a frame
 /// at 1 MiB.
-const FIRST_STEP_BYTES: usize = 1 << 20;
+const LARGE_FRAME_INITIAL_BYTES: usize = 1 << 20;
 
 /// An authenticated link to another node.
 ///
@@ -36,19 +36,19 @@ const FIRST_STEP_BYTES: usize = 1 << 20;
 pub struct Link {
     peer: BrokerId,
     purpose: Purpose,
-    limits: Limits,
+    limits: FrameLimits,
     stream: RefCell<TcpStream>,
     /// `None` without encryption.
-    sealed: Option<RefCell<Sealed>>,
+    tls: Option<RefCell<LinkTls>>,
     /// Ciphertext that has not been sent yet, and the size of its plaintext.
-    sealed_outgoing: RefCell<Outgoing>,
-    sealed_bytes: Cell<usize>,
+    encrypted_outgoing: RefCell<SendQueue>,
+    encrypted_plaintext_bytes: Cell<usize>,
     is_closed: Cell<bool>,
     /// Held by the task that writes to the socket.
-    sending: Mutex<()>,
-    outgoing: RefCell<Outgoing>,
+    send_lock: Mutex<()>,
+    outgoing: RefCell<SendQueue>,
     /// The total number of bytes ever queued.
-    queued: Cell<u64>,
+    total_queued_bytes: Cell<u64>,
     incoming: RefCell<Incoming>,
     budget: Budget,
 }
@@ -58,12 +58,12 @@ pub struct Link {
 struct Incoming {
     /// Always starts at a frame header.
     received: Vec<u8>,
-    large: Option<Large>,
+    large: Option<LargeFrame>,
 }
 
 /// A frame that is too large for the shared buffer.
-struct Large {
-    announced: Announced,
+struct LargeFrame {
+    frame_header: FrameHeader,
     payload: Vec<u8>,
     /// The peer controls the size, so the buffer is charged to the budget. Waiting for the budget could
     /// deadlock: requests hold their memory until followers respond, and the responses arrive over links.
@@ -73,10 +73,10 @@ struct Large {
 impl Link {
     pub(super) fn new(
         stream: TcpStream,
-        sealed: Option<Sealed>,
+        tls: Option<LinkTls>,
         peer: BrokerId,
         purpose: Purpose,
-        limits: Limits,
+        limits: FrameLimits,
         budget: Budget,
     ) -> Link {
         Link {
@@ -84,13 +84,13 @@ impl Link {
             purpose,
             limits,
             stream: RefCell::new(stream),
-            sealed: sealed.map(RefCell::new),
-            sealed_outgoing: RefCell::default(),
-            sealed_bytes: Cell::new(0),
+            tls: tls.map(RefCell::new),
+            encrypted_outgoing: RefCell::default(),
+            encrypted_plaintext_bytes: Cell::new(0),
             is_closed: Cell::new(false),
-            sending: Mutex::new(()),
+            send_lock: Mutex::new(()),
             outgoing: RefCell::default(),
-            queued: Cell::new(0),
+            total_queued_bytes: Cell::new(0),
             incoming: RefCell::default(),
             budget,
         }
@@ -104,19 +104,19 @@ impl Link {
         self.purpose
     }
 
-    pub fn limits(&self) -> Limits {
+    pub fn limits(&self) -> FrameLimits {
         self.limits
     }
 
     /// Bytes passed to [`Link::send`] but not yet written to the socket.
     pub fn queued_bytes(&self) -> u64 {
-        (self.outgoing.borrow().bytes() + self.sealed_bytes.get()) as u64
+        (self.outgoing.borrow().bytes() + self.encrypted_plaintext_bytes.get()) as u64
     }
 
     /// Closes the link. Pending operations fail on both sides.
     pub fn close(&self) {
         if !self.is_closed.replace(true) {
-            socket::end_connection(&*self.stream.borrow());
+            socket::shutdown(&*self.stream.borrow());
         }
     }
 
@@ -132,12 +132,12 @@ impl Link {
     /// the peer's limit fails with [`LinkError::TooLarge`] and leaves the link open.
     pub async fn send(&self, payload: Vec<Bytes>) -> Result<(), LinkError> {
         let length: usize = payload.iter().map(Bytes::len).sum();
-        if length > self.limits.there {
-            return Err(LinkError::TooLarge { bytes: length, bytes_max: self.limits.there });
+        if length > self.limits.peer {
+            return Err(LinkError::TooLarge { bytes: length, bytes_max: self.limits.peer });
         }
-        let end = self.queue(payload);
-        let _turn = self.sending.lock().await;
-        while self.queued.get() - self.queued_bytes() < end {
+        let end = self.enqueue(payload);
+        let _guard = self.send_lock.lock().await;
+        while self.total_queued_bytes.get() - self.queued_bytes() < end {
             if self.is_closed.get() {
                 return Err(LinkError::Closed);
             }
@@ -149,28 +149,28 @@ impl Link {
         Ok(())
     }
 
-    fn queue(&self, payload: Vec<Bytes>) -> u64 {
+    fn enqueue(&self, payload: Vec<Bytes>) -> u64 {
         let header = Bytes::copy_from_slice(&frame::header(&payload));
         let length = header.len() + payload.iter().map(Bytes::len).sum::<usize>();
         self.outgoing.borrow_mut().push(std::iter::once(header).chain(payload));
-        self.queued.set(self.queued.get() + length as u64);
-        self.queued.get()
+        self.total_queued_bytes.set(self.total_queued_bytes.get() + length as u64);
+        self.total_queued_bytes.get()
     }
 
     fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let (mut outgoing, mut stream) = (self.outgoing.borrow_mut(), self.stream.borrow_mut());
-        let Some(sealed) = &self.sealed else {
+        let Some(tls) = &self.tls else {
             return outgoing.poll_send_copied(&mut stream, usize::MAX, cx);
         };
-        let mut ready = self.sealed_outgoing.borrow_mut();
-        if ready.bytes() == 0 {
+        let mut ciphertext = self.encrypted_outgoing.borrow_mut();
+        if ciphertext.bytes() == 0 {
             let before = outgoing.bytes();
-            ready.push([sealed.borrow_mut().seal(&mut outgoing)?]);
-            self.sealed_bytes.set(before - outgoing.bytes());
+            ciphertext.push([tls.borrow_mut().encrypt(&mut outgoing)?]);
+            self.encrypted_plaintext_bytes.set(before - outgoing.bytes());
         }
-        let sent = ready!(ready.poll_send_copied(&mut stream, usize::MAX, cx))?;
-        if ready.bytes() == 0 {
-            self.sealed_bytes.set(0);
+        let sent = ready!(ciphertext.poll_send_copied(&mut stream, usize::MAX, cx))?;
+        if ciphertext.bytes() == 0 {
+            self.encrypted_plaintext_bytes.set(0);
         }
         Poll::Ready(Ok(sent))
     }
@@ -186,15 +186,15 @@ impl Link {
 
     async fn receive(&self) -> Result<Bytes, LinkError> {
         loop {
-            if let Some(payload) = self.incoming.borrow_mut().take(self.limits.here, &self.budget)? {
+            if let Some(payload) = self.incoming.borrow_mut().next_frame(self.limits.local, &self.budget)? {
                 return Ok(payload);
             }
             if self.is_closed.get() {
                 return Err(LinkError::Closed);
             }
-            let received = match &self.sealed {
+            let received = match &self.tls {
                 None => poll_fn(|cx| self.poll_receive(cx)).await?,
-                Some(sealed) => self.receive_sealed(sealed).await?,
+                Some(tls) => self.receive_tls(tls).await?,
             };
             if received == 0 {
                 return Err(LinkError::Closed);
@@ -204,105 +204,105 @@ impl Link {
 
     /// Moves plaintext into the frame buffer, first receiving and decrypting more if there is none. Returns 0
     /// at EOF.
-    async fn receive_sealed(&self, sealed: &RefCell<Sealed>) -> Result<usize, LinkError> {
+    async fn receive_tls(&self, tls: &RefCell<LinkTls>) -> Result<usize, LinkError> {
         loop {
             {
-                let mut sealed = sealed.borrow_mut();
+                let mut tls = tls.borrow_mut();
                 let mut incoming = self.incoming.borrow_mut();
-                let opened = sealed.opened();
-                if !opened.is_empty() {
-                    let (buffer, wanted) = incoming.room();
-                    let taken = opened.len().min(wanted);
-                    buffer.extend_from_slice(&opened[..taken]);
-                    incoming.note_memory();
-                    sealed.taken(taken);
-                    return Ok(taken);
+                let plaintext = tls.plaintext();
+                if !plaintext.is_empty() {
+                    let (buffer, max_bytes) = incoming.receive_buffer();
+                    let copied = plaintext.len().min(max_bytes);
+                    buffer.extend_from_slice(&plaintext[..copied]);
+                    incoming.update_charge();
+                    tls.consume(copied);
+                    return Ok(copied);
                 }
             }
             let received = poll_fn(|cx| {
-                let (mut sealed, mut stream) = (sealed.borrow_mut(), self.stream.borrow_mut());
-                let (buffer, wanted) = sealed.room();
-                socket::poll_receive(&mut stream, buffer, wanted, cx)
+                let (mut tls, mut stream) = (tls.borrow_mut(), self.stream.borrow_mut());
+                let (buffer, max_bytes) = tls.receive_buffer();
+                socket::poll_receive(&mut stream, buffer, max_bytes, cx)
             });
             if received.await? == 0 {
                 return Ok(0);
             }
-            sealed.borrow_mut().open()?;
+            tls.borrow_mut().decrypt()?;
         }
     }
 
     fn poll_receive(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let mut incoming = self.incoming.borrow_mut();
         let mut stream = self.stream.borrow_mut();
-        let (buffer, wanted) = incoming.room();
-        let received = ready!(socket::poll_receive(&mut stream, buffer, wanted, cx))?;
-        incoming.note_memory();
+        let (buffer, max_bytes) = incoming.receive_buffer();
+        let received = ready!(socket::poll_receive(&mut stream, buffer, max_bytes, cx))?;
+        incoming.update_charge();
         Poll::Ready(Ok(received))
     }
 }
 
 impl Incoming {
     /// Returns the next payload, if it is complete.
-    fn take(&mut self, limit: usize, budget: &Budget) -> Result<Option<Bytes>, LinkError> {
+    fn next_frame(&mut self, limit: usize, budget: &Budget) -> Result<Option<Bytes>, LinkError> {
         if self.large.is_none() {
             let Some(header) = self.received.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
-            let announced = Announced::read(header, limit)?;
-            let whole = HEADER_BYTES + announced.length;
-            if let Some(payload) = self.received.get(HEADER_BYTES..whole) {
-                announced.check(payload)?;
-                if whole == self.received.len() && whole >= KEEPS_BUFFER_FROM {
+            let frame_header = FrameHeader::decode(header, limit)?;
+            let frame_bytes = HEADER_BYTES + frame_header.length;
+            if let Some(payload) = self.received.get(HEADER_BYTES..frame_bytes) {
+                frame_header.verify_checksum(payload)?;
+                if frame_bytes == self.received.len() && frame_bytes >= BUFFER_HANDOFF_BYTES_MIN {
                     let frame = Bytes::from(std::mem::take(&mut self.received));
                     return Ok(Some(frame.slice(HEADER_BYTES..)));
                 }
                 let payload = Bytes::copy_from_slice(payload);
-                self.received.drain(..whole);
+                self.received.drain(..frame_bytes);
                 return Ok(Some(payload));
             }
-            if whole <= RECEIVE_BYTES {
+            if frame_bytes <= RECEIVE_BYTES {
                 return Ok(None);
             }
             // Most large frames fit in the initial capacity.
-            let mut payload = Vec::with_capacity(announced.length.min(FIRST_STEP_BYTES));
+            let mut payload = Vec::with_capacity(frame_header.length.min(LARGE_FRAME_INITIAL_BYTES));
             payload.extend_from_slice(&self.received[HEADER_BYTES..]);
             self.received.clear();
-            self.large = Some(Large { announced, payload, charge: budget.charge() });
+            self.large = Some(LargeFrame { frame_header, payload, charge: budget.charge() });
         }
-        let is_whole = |large: &mut Large| large.payload.len() == large.announced.length;
-        let Some(Large { announced, payload, charge }) = self.large.take_if(is_whole) else {
+        let is_complete = |large: &mut LargeFrame| large.payload.len() == large.frame_header.length;
+        let Some(LargeFrame { frame_header, payload, charge }) = self.large.take_if(is_complete) else {
             return Ok(None);
         };
-        announced.check(&payload)?;
+        frame_header.verify_checksum(&payload)?;
         Ok(Some(charged(payload, charge)))
     }
 
     /// Returns the buffer to receive into, with spare capacity, and the maximum number of bytes to receive.
-    fn room(&mut self) -> (&mut Vec<u8>, usize) {
-        let Some(Large { announced, payload, .. }) = &mut self.large else {
-            let wanted = RECEIVE_BYTES - self.received.len();
-            self.received.reserve_exact(wanted);
-            return (&mut self.received, wanted);
+    fn receive_buffer(&mut self) -> (&mut Vec<u8>, usize) {
+        let Some(LargeFrame { frame_header, payload, .. }) = &mut self.large else {
+            let max_bytes = RECEIVE_BYTES - self.received.len();
+            self.received.reserve_exact(max_bytes);
+            return (&mut self.received, max_bytes);
         };
-        let missing = announced.length - payload.len();
+        let missing = frame_header.length - payload.len();
         if payload.capacity() == payload.len() {
             payload.reserve_exact(missing.min(payload.len()));
         }
-        let room = payload.capacity() - payload.len();
-        (payload, room.min(missing))
+        let spare = payload.capacity() - payload.len();
+        (payload, spare.min(missing))
     }
 
-    fn note_memory(&mut self) {
-        if let Some(Large { payload, charge, .. }) = &mut self.large {
+    fn update_charge(&mut self) {
+        if let Some(LargeFrame { payload, charge, .. }) = &mut self.large {
             charge.grow_to(payload.capacity());
         }
     }
 }
 
 /// How long sent data may remain unacknowledged before the kernel aborts the connection.
-const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sets `TCP_NODELAY`, keepalive and `TCP_USER_TIMEOUT` on a link's socket.
-pub(super) fn set_up(stream: &TcpStream) -> Result<(), LinkError> {
-    socket::set_up(stream)?;
-    socket::give_up_after(stream, UNACKNOWLEDGED)?;
+pub(super) fn configure_socket(stream: &TcpStream) -> Result<(), LinkError> {
+    socket::configure(stream)?;
+    socket::set_user_timeout(stream, TCP_USER_TIMEOUT)?;
     Ok(())
 }

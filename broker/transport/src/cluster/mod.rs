@@ -36,9 +36,9 @@ mod state;
 mod tests;
 
 pub use accept::listen;
-pub use dial::{BACKOFF_MAX, Backoff, Greeting};
-pub use error::{LinkError, Verdict};
-pub use frame::Limits;
+pub use dial::{BACKOFF_MAX, Backoff, PeerInfo};
+pub use error::{HandshakeVerdict, LinkError};
+pub use frame::FrameLimits;
 pub use info::{ClusterInfo, info, listen_address};
 pub use link::Link;
 pub use purpose::Purpose;

@@ -32,7 +32,7 @@ impl Purpose {
         Purpose::Repair,
     ];
 
-    pub(super) fn wire(self) -> u8 {
+    pub(super) fn to_wire(self) -> u8 {
         match self {
             Purpose::Quorum => 1,
             Purpose::Control => 2,
@@ -44,7 +44,7 @@ impl Purpose {
         }
     }
 
-    pub(super) fn from_wire(number: u8) -> Option<Purpose> {
-        Purpose::ALL.into_iter().find(|purpose| purpose.wire() == number)
+    pub(super) fn from_wire(code: u8) -> Option<Purpose> {
+        Purpose::ALL.into_iter().find(|purpose| purpose.to_wire() == code)
     }
 }

@@ -40,20 +40,20 @@ impl Secret {
     }
 
     /// Compares the secret with `other` in constant time.
-    pub fn is_same(&self, other: &[u8]) -> bool {
+    pub fn matches(&self, other: &[u8]) -> bool {
         const ROLE: &str = "comparison";
-        Secret::new(other).is_some_and(|other| self.is_proof(ROLE, &[], &other.proof(ROLE, &[])))
+        Secret::new(other).is_some_and(|other| self.verify_proof(ROLE, &[], &other.proof(ROLE, &[])))
     }
 
     /// Computes an HMAC that proves possession of the secret, and is valid only for `role` and `messages`.
-    pub fn proof(&self, role: &str, said: &[&[u8]]) -> [u8; PROOF_BYTES] {
+    pub fn proof(&self, role: &str, messages: &[&[u8]]) -> [u8; PROOF_BYTES] {
         // The concatenation is unambiguous: roles differ in length, and messages have fixed lengths.
-        hmac_sha256(&self.0, &[&[role.as_bytes()], said].concat())
+        hmac_sha256(&self.0, &[&[role.as_bytes()], messages].concat())
     }
 
     /// Checks `proof` against [`Secret::proof`] in constant time.
-    pub fn is_proof(&self, role: &str, said: &[&[u8]], proof: &[u8]) -> bool {
-        constant_time_eq(&self.proof(role, said), proof)
+    pub fn verify_proof(&self, role: &str, messages: &[&[u8]], proof: &[u8]) -> bool {
+        constant_time_eq(&self.proof(role, messages), proof)
     }
 }
 
@@ -62,21 +62,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_is_good_for_its_secret_role_and_messages_only() {
+    fn a_proof_is_valid_only_for_its_secret_role_and_messages() {
         let secret = Secret::new(b"0123456789abcdef\n").unwrap();
         assert_eq!(Some(&secret), Secret::new(b"0123456789abcdef").as_ref());
         let proof = secret.proof("dialer", &[b"a", b"b"]);
-        assert!(secret.is_proof("dialer", &[b"a", b"b"], &proof));
-        assert!(!secret.is_proof("acceptor", &[b"a", b"b"], &proof));
-        assert!(!secret.is_proof("dialer", &[b"a", b"c"], &proof));
-        assert!(!secret.is_proof("dialer", &[b"a", b"b"], &proof[..31]));
+        assert!(secret.verify_proof("dialer", &[b"a", b"b"], &proof));
+        assert!(!secret.verify_proof("acceptor", &[b"a", b"b"], &proof));
+        assert!(!secret.verify_proof("dialer", &[b"a", b"c"], &proof));
+        assert!(!secret.verify_proof("dialer", &[b"a", b"b"], &proof[..31]));
         let other = Secret::new(b"0123456789abcdeX").unwrap();
-        assert!(!other.is_proof("dialer", &[b"a", b"b"], &proof));
+        assert!(!other.verify_proof("dialer", &[b"a", b"b"], &proof));
         assert!(Secret::new(b"too short").is_none());
         assert!(
-            secret.is_same(b"0123456789abcdef")
-                && !secret.is_same(b"0123456789abcdeX")
-                && !secret.is_same(b"")
+            secret.matches(b"0123456789abcdef")
+                && !secret.matches(b"0123456789abcdeX")
+                && !secret.matches(b"")
         );
         assert_eq!(format!("{secret:?}"), "Secret(..)");
     }

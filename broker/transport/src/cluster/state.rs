@@ -12,14 +12,14 @@ use broker_runtime::{Pulse, TcpStream};
 use coord::types::BrokerId;
 use uuid::Uuid;
 
-use super::cipher::Sealed;
-use super::frame::Limits;
+use super::cipher::LinkTls;
+use super::frame::FrameLimits;
 use super::info::ClusterInfo;
 use super::link::Link;
 use super::purpose::Purpose;
 
 /// Dialers do not advertise a frame limit.
-pub(super) const NOT_SAID: u32 = 0;
+pub(super) const LIMIT_NOT_ADVERTISED: u32 = 0;
 
 /// The callback for an accepted link.
 pub type Handler = dyn Fn(Rc<Link>);
@@ -27,7 +27,7 @@ pub type Handler = dyn Fn(Rc<Link>);
 /// An accepted link in transit to the shard that will serve it.
 pub struct MovedLink {
     pub(super) socket: OwnedFd,
-    pub(super) sealed: Option<Sealed>,
+    pub(super) tls: Option<LinkTls>,
     pub(super) peer: BrokerId,
     pub(super) purpose: Purpose,
 }
@@ -36,7 +36,7 @@ pub struct MovedLink {
 pub type HandOver = dyn Fn(ShardId, MovedLink);
 
 /// Moves accepted links to other shards of this node.
-pub(super) struct Neighbours {
+pub(super) struct LinkRouter {
     pub(super) shards: usize,
     pub(super) hand_over: Box<HandOver>,
 }
@@ -45,16 +45,16 @@ pub(super) struct Neighbours {
 pub struct Cluster {
     /// `None` on a standalone node.
     pub(super) info: Option<ClusterInfo>,
-    pub(super) home: ShardId,
+    pub(super) shard_id: ShardId,
     /// `socket.request.max.bytes`
     pub(super) request_bytes_max: usize,
     pub(super) budget: Budget,
     pub(super) pulse: Arc<Pulse>,
     pub(super) handlers: RefCell<[Option<Rc<Handler>>; Purpose::ALL.len()]>,
-    pub(super) neighbours: RefCell<Option<Neighbours>>,
+    pub(super) router: RefCell<Option<LinkRouter>>,
     pub(super) cluster_id: Cell<Uuid>,
     /// The number of incoming handshakes in progress.
-    pub(super) attempts: Cell<usize>,
+    pub(super) handshakes: Cell<usize>,
     pub(super) counters: Counters,
 }
 
@@ -62,72 +62,78 @@ pub struct Cluster {
 pub(super) struct Counters {
     pub(super) dialed: Counter,
     pub(super) accepted: Counter,
-    pub(super) refused: Counter,
+    pub(super) rejected: Counter,
 }
 
 impl Cluster {
     /// Starts with no handlers and an unknown cluster id.
     pub fn new(
         info: Option<ClusterInfo>,
-        home: ShardId,
+        shard_id: ShardId,
         request_bytes_max: usize,
         budget: Budget,
         pulse: Arc<Pulse>,
     ) -> Rc<Cluster> {
         Rc::new(Cluster {
             info,
-            home,
+            shard_id,
             request_bytes_max,
             budget,
             pulse,
             handlers: RefCell::default(),
-            neighbours: RefCell::default(),
+            router: RefCell::default(),
             cluster_id: Cell::new(Uuid::nil()),
-            attempts: Cell::new(0),
+            handshakes: Cell::new(0),
             counters: Counters::default(),
         })
     }
 
     /// Wraps an authenticated stream. `advertised_bytes_max` is the peer's frame limit, or 0.
-    pub(super) fn open(
+    pub(super) fn new_link(
         &self,
         stream: TcpStream,
-        sealed: Option<Sealed>,
+        tls: Option<LinkTls>,
         peer: BrokerId,
         purpose: Purpose,
-        said_bytes_max: u32,
+        advertised_bytes_max: u32,
     ) -> Rc<Link> {
-        let limits = Limits::new(purpose, said_bytes_max, self.request_bytes_max);
-        Rc::new(Link::new(stream, sealed, peer, purpose, limits, self.budget.clone()))
+        let limits = FrameLimits::new(purpose, advertised_bytes_max, self.request_bytes_max);
+        Rc::new(Link::new(stream, tls, peer, purpose, limits, self.budget.clone()))
     }
 
     /// Registers the handler for links of `purpose` that this shard accepts. The handler spawns the task that
     /// serves the link.
     pub fn serve(&self, purpose: Purpose, handler: impl Fn(Rc<Link>) + 'static) {
-        self.handlers.borrow_mut()[usize::from(purpose.wire()) - 1] = Some(Rc::new(handler));
+        self.handlers.borrow_mut()[usize::from(purpose.to_wire()) - 1] = Some(Rc::new(handler));
     }
 
     /// Makes this shard pass replication links to the shard with the dialer's shard id, modulo `shards`.
     ///
     /// Between nodes with equal shard counts, a partition usually has the same shard on both, so its data
     /// does not cross cores. Crossing cores can double a follower's CPU time.
-    pub fn share(&self, shards: usize, hand_over: impl Fn(ShardId, MovedLink) + 'static) {
-        *self.neighbours.borrow_mut() = Some(Neighbours { shards, hand_over: Box::new(hand_over) });
+    pub fn enable_handover(&self, shards: usize, hand_over: impl Fn(ShardId, MovedLink) + 'static) {
+        *self.router.borrow_mut() = Some(LinkRouter { shards, hand_over: Box::new(hand_over) });
     }
 
     /// Serves a link that another shard of this node has accepted.
     pub fn adopt(&self, moved: MovedLink) {
         // This shard is still starting, and the dialer will retry.
         let Some(handler) = self.handler(moved.purpose) else { return };
-        handler(self.open(TcpStream::adopt(moved.socket), moved.sealed, moved.peer, moved.purpose, NOT_SAID));
+        handler(self.new_link(
+            TcpStream::from_fd(moved.socket),
+            moved.tls,
+            moved.peer,
+            moved.purpose,
+            LIMIT_NOT_ADVERTISED,
+        ));
     }
 
     pub(super) fn handler(&self, purpose: Purpose) -> Option<Rc<Handler>> {
-        self.handlers.borrow()[usize::from(purpose.wire()) - 1].clone()
+        self.handlers.borrow()[usize::from(purpose.to_wire()) - 1].clone()
     }
 
     /// Sets the cluster id. Nodes of other clusters are rejected from then on.
-    pub fn know(&self, cluster_id: Uuid) {
+    pub fn set_cluster_id(&self, cluster_id: Uuid) {
         self.cluster_id.set(cluster_id);
     }
 
@@ -139,7 +145,7 @@ impl Cluster {
     /// Adds this shard's metrics.
     pub fn collect(&self, shard: &str, samples: &mut Samples) {
         let labels = [("shard", shard)];
-        let Counters { dialed, accepted, refused } = &self.counters;
+        let Counters { dialed, accepted, rejected } = &self.counters;
         samples.counter("broker_links_dialed_total", "Links opened to other nodes.", &labels, dialed.get());
         samples.counter(
             "broker_links_accepted_total",
@@ -151,7 +157,7 @@ impl Cluster {
             "broker_links_refused_total",
             "Link attempts rejected because of a wrong secret, a wrong cluster id or a protocol violation.",
             &labels,
-            refused.get(),
+            rejected.get(),
         );
     }
 }

@@ -11,14 +11,14 @@ use std::time::Duration;
 use broker_config::{ClusterTls, HostPort};
 use broker_runtime::budget::Budget;
 use broker_runtime::placement::ShardId;
-use broker_runtime::{self as runtime, Guard, Pulse, spawn_executor};
+use broker_runtime::{self as runtime, LivenessGuard, Pulse, spawn_executor};
 use bytes::Bytes;
 use coord::types::BrokerId;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use super::cipher::LinkKeys;
-use super::error::Verdict;
+use super::error::HandshakeVerdict;
 use super::frame::{PAYLOAD_BYTES_MAX, header};
 use super::handshake::{self, Challenge, Hello, OPENING_BYTES, TlsSupport, Transcript};
 use super::{Cluster, ClusterInfo, Link, LinkError, Purpose, Secret, listen};
@@ -33,46 +33,46 @@ const SECRET: &[u8] = b"the secret of this cluster";
 struct Node {
     cluster: Rc<Cluster>,
     address: HostPort,
-    arrivals: RefCell<mpsc::UnboundedReceiver<Rc<Link>>>,
+    accepted_links: RefCell<mpsc::UnboundedReceiver<Rc<Link>>>,
 }
 
 impl Node {
     /// A node that accepts replication links.
     fn new(id: i32, secret: &[u8], pulse: &Arc<Pulse>) -> Node {
-        Self::at(id, 0, secret, pulse)
+        Self::on_shard(id, 0, secret, pulse)
     }
 
     /// Like `new`, for the given shard of the node.
-    fn at(id: i32, shard: usize, secret: &[u8], pulse: &Arc<Pulse>) -> Node {
-        Self::with(id, shard, secret, ClusterTls::Auto, pulse)
+    fn on_shard(id: i32, shard: usize, secret: &[u8], pulse: &Arc<Pulse>) -> Node {
+        Self::with_tls(id, shard, secret, ClusterTls::Auto, pulse)
     }
 
-    fn with(id: i32, shard: usize, secret: &[u8], tls: ClusterTls, pulse: &Arc<Pulse>) -> Node {
+    fn with_tls(id: i32, shard: usize, secret: &[u8], tls: ClusterTls, pulse: &Arc<Pulse>) -> Node {
         let listeners = bind(&HostPort { host: "127.0.0.1".into(), port: 0 }, 1).expect("a free port");
         let address = listeners.address;
-        let here = HostPort { host: "127.0.0.1".into(), port: address.port() };
+        let host_port = HostPort { host: "127.0.0.1".into(), port: address.port() };
         let secret = Secret::new(secret).expect("long enough");
         let keys = (tls != ClusterTls::Off).then(|| LinkKeys::new().expect("a key"));
         let info = ClusterInfo {
-            me: BrokerId(id),
+            node_id: BrokerId(id),
             secret,
             tls,
             keys,
             tls_peers: Default::default(),
-            first_caller: Default::default(),
+            first_dialer: Default::default(),
             address,
-            advertised: here.clone(),
+            advertised: host_port.clone(),
         };
         let budget = Budget::new(64 << 20);
         let cluster = Cluster::new(Some(info), ShardId(shard), REQUEST_BYTES_MAX, budget, pulse.clone());
         listen(&cluster, listeners.into_parts().0.remove(0)).expect("listening");
-        let (arrived, arrivals) = mpsc::unbounded_channel();
-        cluster.serve(Purpose::Replication, move |link| drop(arrived.send(link)));
-        Node { cluster, address: here, arrivals: RefCell::new(arrivals) }
+        let (sender, accepted_links) = mpsc::unbounded_channel();
+        cluster.serve(Purpose::Replication, move |link| drop(sender.send(link)));
+        Node { cluster, address: host_port, accepted_links: RefCell::new(accepted_links) }
     }
 
-    async fn arrival(&self) -> Rc<Link> {
-        poll_fn(|cx| self.arrivals.borrow_mut().poll_recv(cx)).await.expect("a link")
+    async fn accept(&self) -> Rc<Link> {
+        poll_fn(|cx| self.accepted_links.borrow_mut().poll_recv(cx)).await.expect("a link")
     }
 
     async fn dial(&self, to: &Node, id: i32, purpose: Purpose) -> Result<Rc<Link>, LinkError> {
@@ -91,70 +91,73 @@ where
     Fut: Future<Output = ()> + 'static,
 {
     let pulse: Arc<Pulse> = Arc::default();
-    let guard = Guard::start(vec![pulse.clone()]).expect("a thread");
+    let guard = LivenessGuard::start(vec![pulse.clone()]).expect("a thread");
     let executor = spawn_executor(Default::default(), move || async move {
         runtime::spawn(pulse.clone().run());
-        let working = pulse.begin();
+        let work = pulse.begin_work();
         test(pulse.clone()).await;
-        drop(working);
+        drop(work);
     });
     executor.expect("an executor").join().expect("the test passes");
     drop(guard);
 }
 
 /// Returns both ends of a link between two new nodes.
-async fn linked(pulse: &Arc<Pulse>) -> (Rc<Link>, Rc<Link>) {
-    linked_by(ClusterTls::Auto, pulse).await
+async fn link_pair(pulse: &Arc<Pulse>) -> (Rc<Link>, Rc<Link>) {
+    link_pair_with_tls(ClusterTls::Auto, pulse).await
 }
 
-async fn linked_by(tls: ClusterTls, pulse: &Arc<Pulse>) -> (Rc<Link>, Rc<Link>) {
-    let (one, two) = (Node::with(1, 0, SECRET, tls, pulse), Node::with(2, 0, SECRET, tls, pulse));
+async fn link_pair_with_tls(tls: ClusterTls, pulse: &Arc<Pulse>) -> (Rc<Link>, Rc<Link>) {
+    let (one, two) = (Node::with_tls(1, 0, SECRET, tls, pulse), Node::with_tls(2, 0, SECRET, tls, pulse));
     let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("welcome");
-    (dialed, two.arrival().await)
+    (dialed, two.accept().await)
 }
 
 /// Test data whose bytes depend on their position.
 fn pattern(length: usize) -> Bytes {
-    (0..length).map(|at| (at % 251) as u8).collect::<Vec<u8>>().into()
+    (0..length).map(|index| (index % 251) as u8).collect::<Vec<u8>>().into()
 }
 
 #[test]
-fn frames_of_all_sizes_arrive_whole_and_in_order_in_both_directions_at_the_same_time() {
-    frames_arrive_by(ClusterTls::Auto);
+fn frames_of_all_sizes_arrive_intact_and_in_order_in_both_directions() {
+    assert_frames_arrive(ClusterTls::Auto);
 }
 
 #[test]
-fn they_do_so_on_an_encrypted_link_too() {
-    frames_arrive_by(ClusterTls::Required);
+fn frames_arrive_intact_and_in_order_over_tls() {
+    assert_frames_arrive(ClusterTls::Required);
 }
 
 #[test]
-fn a_node_that_demands_encryption_takes_no_other_link_and_one_that_does_not_takes_both() {
+fn tls_required_rejects_plaintext_links_and_auto_accepts_both() {
     on_executor(|pulse| async move {
-        let node = |id, tls| Node::with(id, 0, SECRET, tls, &pulse);
+        let node = |id, tls| Node::with_tls(id, 0, SECRET, tls, &pulse);
         let (off, auto) = (node(1, ClusterTls::Off), node(2, ClusterTls::Auto));
         let required = node(3, ClusterTls::Required);
         assert!(off.dial(&required, 3, Purpose::Replication).await.is_err());
         assert!(required.dial(&off, 1, Purpose::Replication).await.is_err(), "no fallback to plaintext");
         let dialed = required.dial(&auto, 2, Purpose::Replication).await.expect("welcome");
         dialed.send(vec![Bytes::from_static(b"hidden")]).await.expect("sent");
-        assert_eq!(auto.arrival().await.recv().await.expect("a frame"), &b"hidden"[..]);
+        assert_eq!(auto.accept().await.recv().await.expect("a frame"), &b"hidden"[..]);
         assert!(off.dial(&auto, 2, Purpose::Replication).await.is_ok());
         auto.dial(&required, 3, Purpose::Replication).await.expect("auto encrypts if the peer requires it");
-        let stranger = Node::with(4, 0, b"another secret, as long", ClusterTls::Required, &pulse);
-        assert!(matches!(stranger.dial(&auto, 2, Purpose::Replication).await, Err(LinkError::NotProved)));
+        let impostor = Node::with_tls(4, 0, b"another secret, as long", ClusterTls::Required, &pulse);
+        assert!(matches!(
+            impostor.dial(&auto, 2, Purpose::Replication).await,
+            Err(LinkError::AuthenticationFailed)
+        ));
     });
 }
 
-fn frames_arrive_by(tls: ClusterTls) {
+fn assert_frames_arrive(tls: ClusterTls) {
     on_executor(move |pulse| async move {
-        let (one, two) = linked_by(tls, &pulse).await;
+        let (one, two) = link_pair_with_tls(tls, &pulse).await;
         assert_eq!((one.peer(), two.peer()), (BrokerId(2), BrokerId(1)));
         let sizes = [0, 1, 100, (64 << 10) - 8, (64 << 10) - 7, 300 << 10, 3, 2 * REQUEST_BYTES_MAX, 7];
         let send_all = |link: Rc<Link>| async move {
             for size in sizes {
-                let whole = pattern(size);
-                let (head, tail) = (whole.slice(..size / 3), whole.slice(size / 3..));
+                let payload = pattern(size);
+                let (head, tail) = (payload.slice(..size / 3), payload.slice(size / 3..));
                 link.send(vec![head, tail]).await.expect("sent");
             }
         };
@@ -168,11 +171,10 @@ fn frames_arrive_by(tls: ClusterTls) {
 }
 
 #[test]
-fn a_frame_that_one_side_would_refuse_by_its_settings_passes_and_one_that_nobody_takes_leaves_the_link_open()
-{
+fn the_advertised_limit_overrides_settings_and_an_oversized_frame_leaves_the_link_open() {
     on_executor(|pulse| async move {
-        let (dialed, accepted) = linked(&pulse).await;
-        assert!(dialed.limits().is_said && dialed.limits().there == PAYLOAD_BYTES_MAX);
+        let (dialed, accepted) = link_pair(&pulse).await;
+        assert!(dialed.limits().is_advertised && dialed.limits().peer == PAYLOAD_BYTES_MAX);
         // Larger than the limit derived from the acceptor's socket.request.max.bytes.
         let large = pattern(2 * REQUEST_BYTES_MAX + 1);
         let sent = (dialed.clone(), large.clone());
@@ -180,22 +182,22 @@ fn a_frame_that_one_side_would_refuse_by_its_settings_passes_and_one_that_nobody
         assert_eq!(accepted.recv().await.expect("a frame"), large);
 
         // The dialer advertises no limit, so the settings apply. Only the frame fails, not the link.
-        let refused = accepted.send(vec![large]).await;
-        assert!(matches!(refused, Err(LinkError::TooLarge { .. })), "{refused:?}");
+        let result = accepted.send(vec![large]).await;
+        assert!(matches!(result, Err(LinkError::TooLarge { .. })), "{result:?}");
         accepted.send(vec![Bytes::from_static(b"next")]).await.expect("sent");
         assert_eq!(dialed.recv().await.expect("a frame"), &b"next"[..]);
     });
 }
 
 /// Accepts one link like an older node that advertises no limit, and reads until EOF.
-fn silent_acceptor(listener: TcpListener) -> Vec<u8> {
+fn legacy_acceptor(listener: TcpListener) -> Vec<u8> {
     let (mut stream, _) = listener.accept().expect("a connection");
     let mut hello = [0; OPENING_BYTES];
     stream.read_exact(&mut hello).expect("a hello");
     let challenge = Challenge {
         format_version: 2,
         from: BrokerId(2),
-        tls: TlsSupport::Unstated,
+        tls: TlsSupport::Unknown,
         payload_bytes_max: 0,
         cluster_id: Uuid::nil(),
         nonce: handshake::nonce(),
@@ -207,24 +209,24 @@ fn silent_acceptor(listener: TcpListener) -> Vec<u8> {
     let secret = Secret::new(SECRET).expect("long enough");
     let transcript = Transcript { hello, challenge, key: Vec::new() };
     transcript.check_proof(&secret, &proof).expect("the secret is known");
-    stream.write_all(&transcript.welcome(&secret, Verdict::Welcome)).expect("sent");
+    stream.write_all(&transcript.welcome(&secret, HandshakeVerdict::Accepted)).expect("sent");
     let mut received = Vec::new();
     let _ = stream.read_to_end(&mut received);
     received
 }
 
 #[test]
-fn a_node_of_an_older_version_is_sent_no_larger_frames_than_it_takes() {
+fn frames_to_an_older_node_respect_its_assumed_limit() {
     on_executor(|pulse| async move {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address =
             HostPort { host: "127.0.0.1".into(), port: listener.local_addr().expect("bound").port() };
-        let acceptor = std::thread::spawn(move || silent_acceptor(listener));
+        let acceptor = std::thread::spawn(move || legacy_acceptor(listener));
         let node = Node::new(1, SECRET, &pulse);
         let link = node.cluster.dial(BrokerId(2), &address, Purpose::Replication).await.expect("welcome");
-        assert!(!link.limits().is_said);
-        let refused = link.send(vec![pattern(2 * REQUEST_BYTES_MAX + 1)]).await;
-        assert!(matches!(refused, Err(LinkError::TooLarge { .. })), "{refused:?}");
+        assert!(!link.limits().is_advertised);
+        let result = link.send(vec![pattern(2 * REQUEST_BYTES_MAX + 1)]).await;
+        assert!(matches!(result, Err(LinkError::TooLarge { .. })), "{result:?}");
         link.send(vec![Bytes::from_static(b"passes")]).await.expect("sent");
         link.close();
         drop(link);
@@ -233,43 +235,43 @@ fn a_node_of_an_older_version_is_sent_no_larger_frames_than_it_takes() {
 }
 
 #[test]
-fn a_link_for_replication_goes_on_to_the_shard_that_has_the_dialing_ones_number() {
+fn a_replication_link_moves_to_the_shard_with_the_dialers_shard_id() {
     on_executor(|pulse| async move {
-        let (one, two) = (Node::at(1, 1, SECRET, &pulse), Node::at(2, 0, SECRET, &pulse));
+        let (one, two) = (Node::on_shard(1, 1, SECRET, &pulse), Node::on_shard(2, 0, SECRET, &pulse));
         // Shard 1 of node 2, which is never dialed directly.
-        let second = Node::at(2, 1, SECRET, &pulse);
-        let (handed, there) = (Rc::new(Cell::new(None)), Rc::clone(&second.cluster));
-        let seen = Rc::clone(&handed);
-        two.cluster.share(2, move |shard, moved| {
+        let second = Node::on_shard(2, 1, SECRET, &pulse);
+        let (target_shard, second_cluster) = (Rc::new(Cell::new(None)), Rc::clone(&second.cluster));
+        let seen = Rc::clone(&target_shard);
+        two.cluster.enable_handover(2, move |shard, moved| {
             seen.set(Some(shard));
-            there.adopt(moved);
+            second_cluster.adopt(moved);
         });
         let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("welcome");
-        let accepted = second.arrival().await;
-        assert_eq!((handed.get(), accepted.peer()), (Some(ShardId(1)), BrokerId(1)));
+        let accepted = second.accept().await;
+        assert_eq!((target_shard.get(), accepted.peer()), (Some(ShardId(1)), BrokerId(1)));
         dialed.send(vec![Bytes::from_static(b"there")]).await.expect("sent");
         accepted.send(vec![Bytes::from_static(b"and back")]).await.expect("sent");
         assert_eq!(accepted.recv().await.expect("a frame"), &b"there"[..]);
         assert_eq!(dialed.recv().await.expect("a frame"), &b"and back"[..]);
 
         // A link that is accepted on the right shard stays there.
-        let near = Node::at(3, 2, SECRET, &pulse);
-        near.dial(&two, 2, Purpose::Replication).await.expect("welcome");
-        assert_eq!(two.arrival().await.peer(), BrokerId(3));
+        let matching = Node::on_shard(3, 2, SECRET, &pulse);
+        matching.dial(&two, 2, Purpose::Replication).await.expect("welcome");
+        assert_eq!(two.accept().await.peer(), BrokerId(3));
     });
 }
 
 #[test]
-fn a_receive_that_is_given_up_loses_nothing() {
+fn recv_is_cancel_safe() {
     on_executor(|pulse| async move {
-        let (one, two) = linked(&pulse).await;
+        let (one, two) = link_pair(&pulse).await;
         for _ in 0..3 {
             assert!(runtime::timeout(Duration::from_millis(1), two.recv()).await.is_none());
         }
         let large = pattern(REQUEST_BYTES_MAX);
-        let sent = one.clone();
+        let sender = one.clone();
         let frame = large.clone();
-        runtime::spawn(async move { sent.send(vec![frame]).await.expect("sent") });
+        runtime::spawn(async move { sender.send(vec![frame]).await.expect("sent") });
         let received = loop {
             if let Some(received) = runtime::timeout(Duration::from_micros(50), two.recv()).await {
                 break received;
@@ -280,43 +282,43 @@ fn a_receive_that_is_given_up_loses_nothing() {
 }
 
 #[test]
-fn who_does_not_know_the_secret_gets_no_link_whichever_side_it_is() {
+fn a_wrong_secret_on_either_side_fails_authentication() {
     on_executor(|pulse| async move {
-        let (honest, stranger) =
+        let (honest, impostor) =
             (Node::new(1, SECRET, &pulse), Node::new(2, b"the secret of somebody else", &pulse));
-        for (from, to, id) in [(&stranger, &honest, 1), (&honest, &stranger, 2)] {
-            let refused = from.dial(to, id, Purpose::Replication).await;
-            assert!(matches!(refused, Err(LinkError::NotProved)), "{:?}", refused.err());
-            assert!(to.arrivals.borrow_mut().try_recv().is_err());
+        for (from, to, id) in [(&impostor, &honest, 1), (&honest, &impostor, 2)] {
+            let result = from.dial(to, id, Purpose::Replication).await;
+            assert!(matches!(result, Err(LinkError::AuthenticationFailed)), "{:?}", result.err());
+            assert!(to.accepted_links.borrow_mut().try_recv().is_err());
         }
     });
 }
 
 #[test]
-fn nodes_of_other_clusters_wrong_nodes_and_purposes_that_nobody_serves_are_refused_by_name() {
+fn a_wrong_cluster_node_or_purpose_is_rejected_with_its_verdict() {
     on_executor(|pulse| async move {
         let (one, two) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
         let verdict = |outcome: Result<Rc<Link>, LinkError>| match outcome {
-            Err(LinkError::Refused(verdict)) => verdict,
+            Err(LinkError::RejectedByPeer(verdict)) => verdict,
             other => panic!("{:?}", other.err()),
         };
-        assert_eq!(verdict(one.dial(&two, 3, Purpose::Replication).await), Verdict::OtherNode);
-        assert_eq!(verdict(one.dial(&two, 2, Purpose::Quorum).await), Verdict::NotServed);
-        assert_eq!(verdict(one.dial(&one, 1, Purpose::Replication).await), Verdict::OtherNode);
-        one.cluster.know(Uuid::from_u128(1));
+        assert_eq!(verdict(one.dial(&two, 3, Purpose::Replication).await), HandshakeVerdict::WrongNode);
+        assert_eq!(verdict(one.dial(&two, 2, Purpose::Quorum).await), HandshakeVerdict::NotServed);
+        assert_eq!(verdict(one.dial(&one, 1, Purpose::Replication).await), HandshakeVerdict::WrongNode);
+        one.cluster.set_cluster_id(Uuid::from_u128(1));
         assert!(one.dial(&two, 2, Purpose::Replication).await.is_ok(), "a nil cluster id matches any");
-        two.cluster.know(Uuid::from_u128(2));
-        assert_eq!(verdict(one.dial(&two, 2, Purpose::Replication).await), Verdict::OtherCluster);
+        two.cluster.set_cluster_id(Uuid::from_u128(2));
+        assert_eq!(verdict(one.dial(&two, 2, Purpose::Replication).await), HandshakeVerdict::WrongCluster);
     });
 }
 
 #[test]
-fn the_end_of_one_side_ends_what_the_other_waits_for_and_a_new_link_can_be_opened() {
+fn closing_a_link_fails_the_peers_receive_and_allows_a_new_link() {
     on_executor(|pulse| async move {
         let (one, two) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
         for _ in 0..3 {
             let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("welcome");
-            let accepted = two.arrival().await;
+            let accepted = two.accept().await;
             dialed.send(vec![Bytes::from_static(b"last words")]).await.expect("sent");
             dialed.close();
             assert_eq!(accepted.recv().await.expect("a frame"), &b"last words"[..]);
@@ -333,7 +335,7 @@ fn hello_to_node_1() -> [u8; OPENING_BYTES] {
 }
 
 /// Authenticates as a dialer, and then sends raw `bytes`.
-fn after_handshake(address: SocketAddr, bytes: &[u8]) {
+fn send_after_handshake(address: SocketAddr, bytes: &[u8]) {
     let mut stream = StdStream::connect(address).expect("connected");
     let hello = hello_to_node_1();
     stream.write_all(&hello).expect("sent");
@@ -349,18 +351,18 @@ fn after_handshake(address: SocketAddr, bytes: &[u8]) {
 }
 
 #[test]
-fn an_oversized_length_and_a_wrong_checksum_end_the_link_before_anything_is_allocated_for_them() {
+fn an_oversized_length_or_a_wrong_checksum_closes_the_link() {
     on_executor(|pulse| async move {
         let node = Node::new(1, SECRET, &pulse);
         let oversized = [0xff; 8].to_vec();
         let mut damaged = header(&[Bytes::from_static(b"abc")]).to_vec();
         damaged.extend(b"abd");
-        for (bytes, problem) in [(oversized, "exceeds the limit"), (damaged, "checksum")] {
+        for (bytes, expected) in [(oversized, "exceeds the limit"), (damaged, "checksum")] {
             let address = node.socket_address();
-            let peer = std::thread::spawn(move || after_handshake(address, &bytes));
-            let link = node.arrival().await;
+            let peer = std::thread::spawn(move || send_after_handshake(address, &bytes));
+            let link = node.accept().await;
             let error = link.recv().await.expect_err("garbage").to_string();
-            assert!(error.contains(problem), "{error}");
+            assert!(error.contains(expected), "{error}");
             assert!(link.is_closed());
             drop(link);
             peer.join().expect("the connection has ended");
@@ -369,23 +371,23 @@ fn an_oversized_length_and_a_wrong_checksum_end_the_link_before_anything_is_allo
 }
 
 #[test]
-fn whoever_speaks_something_else_is_sent_away_without_an_answer() {
+fn a_client_of_another_protocol_is_disconnected_without_a_response() {
     on_executor(|pulse| async move {
         let node = Node::new(1, SECRET, &pulse);
         let address = node.socket_address();
-        let strangers = std::thread::spawn(move || {
+        let client = std::thread::spawn(move || {
             let mut request = b"GET / HTTP/1.1\r\n\r\n".to_vec();
             request.resize(OPENING_BYTES, b' ');
             let mut stream = StdStream::connect(address).expect("connected");
             stream.write_all(&request).expect("sent");
-            let mut answer = Vec::new();
-            let _ = stream.read_to_end(&mut answer);
-            answer
+            let mut response = Vec::new();
+            let _ = stream.read_to_end(&mut response);
+            response
         });
-        while node.cluster.counters.refused.get() == 0 {
+        while node.cluster.counters.rejected.get() == 0 {
             runtime::sleep(Duration::from_millis(1)).await;
         }
-        assert_eq!(strangers.join().expect("ended"), b"");
+        assert_eq!(client.join().expect("ended"), b"");
         let link = Node::new(2, SECRET, &pulse).dial(&node, 1, Purpose::Replication).await;
         assert!(link.is_ok(), "others are not affected");
     });
@@ -399,7 +401,7 @@ fn a_peer_that_disconnects_during_the_handshake_is_not_counted_as_rejected() {
         let hello = hello_to_node_1();
         let (done, mut finished) = mpsc::unbounded_channel();
         let peers = std::thread::spawn(move || {
-            for sent in [&[][..], &hello[..1], &hello, &[super::cipher::FIRST_BYTE]] {
+            for sent in [&[][..], &hello[..1], &hello, &[super::cipher::TLS_FIRST_BYTE]] {
                 let mut stream = StdStream::connect(address).expect("connected");
                 stream.write_all(sent).expect("sent");
                 stream.shutdown(std::net::Shutdown::Write).expect("half closed");
@@ -409,6 +411,6 @@ fn a_peer_that_disconnects_during_the_handshake_is_not_counted_as_rejected() {
         });
         finished.recv().await;
         peers.join().expect("ended");
-        assert_eq!(node.cluster.counters.refused.get(), 0);
+        assert_eq!(node.cluster.counters.rejected.get(), 0);
     });
 }

@@ -16,15 +16,15 @@ use super::socket;
 const LOGGER: &str = "broker::net::listener";
 
 /// The delay before `accept` is retried when no descriptor is left, not even for closing the new connection.
-const OUT_OF_DESCRIPTORS_PAUSE: Duration = Duration::from_millis(100);
+const OUT_OF_DESCRIPTORS_BACKOFF: Duration = Duration::from_millis(100);
 
 /// How long to retry binding a port that is in use. The kernel closes the sockets of a killed process's
 /// io_uring asynchronously: usually within 10 ms, but sometimes after more than 2 s on a busy machine. A
 /// broker that restarts immediately finds its port in use until then.
-const PORT_PATIENCE: Duration = Duration::from_secs(10);
-const PORT_NOTICE: Duration = Duration::from_millis(500);
-const PORT_PAUSE: Duration = Duration::from_millis(5);
-const TURN_PATIENCE: Duration = Duration::from_secs(2);
+const BIND_TIMEOUT: Duration = Duration::from_secs(10);
+const BIND_LOG_DELAY: Duration = Duration::from_millis(500);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(5);
+const BIND_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sockets bound to one address, one per shard, that do not listen yet.
 #[derive(Debug)]
@@ -32,21 +32,21 @@ pub struct Listeners {
     /// The bound address, with the port that the kernel chose if port 0 was requested.
     pub address: SocketAddr,
     sockets: Vec<Socket>,
-    held: HeldPort,
+    reservation: PortReservation,
 }
 
 /// Keeps other processes from binding a port until it is dropped, even while no shard listens.
 #[derive(Debug)]
-pub struct HeldPort(#[expect(dead_code, reason = "held only to keep the socket open")] Socket);
+pub struct PortReservation(#[expect(dead_code, reason = "held only to keep the socket open")] Socket);
 
 /// Binds one socket per shard. Fails if another process uses the port, even with SO_REUSEPORT.
 pub fn bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
     let mut last_error =
         io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address");
     for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
-        let refused =
+        let log_wait =
             || broker_log::info!(address = %candidate, "address in use; waiting for it to become free");
-        match patiently(PORT_PATIENCE, refused, || bind_all(candidate, shards)) {
+        match retry_while_in_use(BIND_TIMEOUT, log_wait, || bind_all(candidate, shards)) {
             Ok(listeners) => return Ok(listeners),
             // Do not try other addresses: clients that resolve this name could reach the other process.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
@@ -57,7 +57,7 @@ pub fn bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
 }
 
 /// Like [`bind`], but does not wait for a port that is in use. For optional listeners.
-pub fn bind_at_once(address: &HostPort, shards: usize) -> io::Result<Listeners> {
+pub fn try_bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
     let mut last_error =
         io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address");
     for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
@@ -71,20 +71,20 @@ pub fn bind_at_once(address: &HostPort, shards: usize) -> io::Result<Listeners> 
 
 /// Retries `attempt` on `AddrInUse` until `timeout`. Calls `on_slow` once if that takes longer than
 /// `BIND_LOG_DELAY`.
-fn patiently<T>(
-    patience: Duration,
-    tell: impl FnOnce(),
+fn retry_while_in_use<T>(
+    timeout: Duration,
+    on_slow: impl FnOnce(),
     mut attempt: impl FnMut() -> io::Result<T>,
 ) -> io::Result<T> {
-    let began = Instant::now();
-    let mut tell = Some(tell);
+    let started_at = Instant::now();
+    let mut on_slow = Some(on_slow);
     loop {
         match attempt() {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && began.elapsed() < patience => {
-                if let Some(tell) = tell.take_if(|_| began.elapsed() > PORT_NOTICE) {
-                    tell();
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && started_at.elapsed() < timeout => {
+                if let Some(on_slow) = on_slow.take_if(|_| started_at.elapsed() > BIND_LOG_DELAY) {
+                    on_slow();
                 }
-                std::thread::sleep(PORT_PAUSE);
+                std::thread::sleep(BIND_RETRY_INTERVAL);
             }
             outcome => return outcome,
         }
@@ -102,20 +102,20 @@ fn patiently<T>(
 ///
 /// `BindLock` keeps other brokers from binding between the two steps.
 fn bind_all(address: SocketAddr, shards: usize) -> io::Result<Listeners> {
-    let _turn = Turn::take();
-    let exclusive = new_socket(address)?;
-    exclusive.set_reuse_address(true)?;
-    exclusive.bind(&SockAddr::from(address))?;
-    let address = actual_address(&exclusive)?;
-    drop(exclusive);
-    let holding = new_socket(address)?;
-    holding.set_reuse_port(true)?;
-    if holding.bind(&SockAddr::from(address)).is_err() {
+    let _lock = BindLock::acquire();
+    let probe = new_socket(address)?;
+    probe.set_reuse_address(true)?;
+    probe.bind(&SockAddr::from(address))?;
+    let address = actual_address(&probe)?;
+    drop(probe);
+    let reserving_socket = new_socket(address)?;
+    reserving_socket.set_reuse_port(true)?;
+    if reserving_socket.bind(&SockAddr::from(address)).is_err() {
         // The TIME_WAIT sockets of another program, such as Kafka, lack SO_REUSEPORT. On an unused port,
         // SO_REUSEADDR would make the kernel skip its checks.
-        holding.set_reuse_address(true)?;
-        holding.bind(&SockAddr::from(address))?;
-        holding.set_reuse_address(false)?;
+        reserving_socket.set_reuse_address(true)?;
+        reserving_socket.bind(&SockAddr::from(address))?;
+        reserving_socket.set_reuse_address(false)?;
     }
     let sockets = (0..shards).map(|_| {
         let socket = new_socket(address)?;
@@ -124,7 +124,11 @@ fn bind_all(address: SocketAddr, shards: usize) -> io::Result<Listeners> {
         socket.bind(&SockAddr::from(address))?;
         Ok(socket)
     });
-    Ok(Listeners { address, sockets: sockets.collect::<io::Result<_>>()?, held: HeldPort(holding) })
+    Ok(Listeners {
+        address,
+        sockets: sockets.collect::<io::Result<_>>()?,
+        reservation: PortReservation(reserving_socket),
+    })
 }
 
 fn new_socket(address: SocketAddr) -> io::Result<Socket> {
@@ -143,23 +147,23 @@ fn actual_address(socket: &Socket) -> io::Result<SocketAddr> {
 /// Serializes port binding among brokers. The lock is an abstract Unix socket name, which is scoped to the
 /// same network namespace as the ports and is released when the process exits.
 #[derive(Debug)]
-struct Turn(#[expect(dead_code, reason = "held only to keep the socket open")] Option<UnixDatagram>);
+struct BindLock(#[expect(dead_code, reason = "held only to keep the socket open")] Option<UnixDatagram>);
 
-impl Turn {
+impl BindLock {
     const NAME: &str = "kafka-compatible-broker/binds-its-ports";
 
     /// Acquires the lock, which usually takes microseconds. Proceeds without it if its holder is stuck or
     /// abstract names are unavailable.
-    fn take() -> Turn {
+    fn acquire() -> BindLock {
         let bind = || UnixDatagram::bind_addr(&UnixAddress::from_abstract_name(Self::NAME)?);
-        Turn(patiently(TURN_PATIENCE, || (), bind).ok())
+        BindLock(retry_while_in_use(BIND_LOCK_TIMEOUT, || (), bind).ok())
     }
 }
 
 impl Listeners {
     /// Returns the sockets for the shards, and the port's reservation.
-    pub fn into_parts(self) -> (Vec<StdListener>, HeldPort) {
-        (self.sockets.into_iter().map(StdListener::from).collect(), self.held)
+    pub fn into_parts(self) -> (Vec<StdListener>, PortReservation) {
+        (self.sockets.into_iter().map(StdListener::from).collect(), self.reservation)
     }
 }
 
@@ -169,13 +173,13 @@ pub struct ListenerId(pub u16);
 
 /// A handle for stopping a listening socket.
 #[derive(Debug)]
-pub struct Accepting {
+pub struct ListenerHandle {
     socket: Socket,
 }
 
-impl Accepting {
+impl ListenerHandle {
     pub fn new(socket: Socket) -> Self {
-        Accepting { socket }
+        ListenerHandle { socket }
     }
 
     /// Refuses further connections.
@@ -196,7 +200,7 @@ pub async fn accept(listener: &mut TcpListener) -> Option<(TcpStream, SocketAddr
             Some(libc::EINVAL) => return None,
             Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM) => {
                 broker_log::warn!(%error, "cannot accept connections: the system is out of file descriptors or memory");
-                broker_runtime::sleep(OUT_OF_DESCRIPTORS_PAUSE).await;
+                broker_runtime::sleep(OUT_OF_DESCRIPTORS_BACKOFF).await;
             }
             // For example, the client has already disconnected.
             _ => broker_log::debug!(%error, "accept failed"),
@@ -213,15 +217,15 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_the_kernel_has_not_let_go_of_yet_is_waited_for() {
-        let mut refusals = 3;
-        let outcome = patiently(
+    fn binding_is_retried_until_the_kernel_releases_the_port() {
+        let mut failures_left = 3;
+        let outcome = retry_while_in_use(
             Duration::from_secs(3600),
             || (),
-            || match refusals {
+            || match failures_left {
                 0 => Ok("bound"),
                 _ => {
-                    refusals -= 1;
+                    failures_left -= 1;
                     Err(in_use())
                 }
             },
@@ -230,11 +234,11 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_stays_in_use_and_any_other_problem_are_reported() {
-        let stays = patiently(Duration::ZERO, || (), || Err::<(), _>(in_use()));
-        assert_eq!(stays.map_err(|e| e.kind()), Err(io::ErrorKind::AddrInUse));
+    fn a_bind_timeout_and_other_errors_are_returned() {
+        let timed_out = retry_while_in_use(Duration::ZERO, || (), || Err::<(), _>(in_use()));
+        assert_eq!(timed_out.map_err(|e| e.kind()), Err(io::ErrorKind::AddrInUse));
         let mut attempts = 0;
-        let other = patiently(
+        let other = retry_while_in_use(
             Duration::from_secs(3600),
             || (),
             || {
@@ -249,30 +253,30 @@ mod tests {
     }
 
     #[test]
-    fn of_many_who_want_a_port_at_once_one_gets_it() {
+    fn exactly_one_of_several_concurrent_binds_succeeds() {
         const BROKERS: usize = 4;
         for _ in 0..50 {
             let free = bind_all(loopback(0), 1).expect("a free port").address;
-            let begin = std::sync::Barrier::new(BROKERS);
+            let barrier = std::sync::Barrier::new(BROKERS);
             let outcomes = std::thread::scope(|scope| {
-                let want = || {
-                    begin.wait();
+                let contend = || {
+                    barrier.wait();
                     bind_all(free, 2)
                 };
-                let wanting = [(); BROKERS].map(|()| scope.spawn(want));
-                wanting.map(|thread| thread.join().expect("it does not panic"))
+                let contenders = [(); BROKERS].map(|()| scope.spawn(contend));
+                contenders.map(|thread| thread.join().expect("it does not panic"))
             });
             assert_eq!(outcomes.iter().filter(|outcome| outcome.is_ok()).count(), 1, "{outcomes:?}");
         }
     }
 
     #[test]
-    fn a_port_is_kept_from_the_start_on_and_free_as_soon_as_its_broker_is_gone() {
+    fn a_port_is_reserved_from_bind_until_the_reservation_is_dropped() {
         let is_in_use = |address| bind_all(address, 2).is_err_and(|e| e.kind() == io::ErrorKind::AddrInUse);
         let first = bind_all(loopback(0), 2).expect("a free port");
         let address = first.address;
         assert!(is_in_use(address), "reserved before listening");
-        let (sockets, held) = first.into_parts();
+        let (sockets, reservation) = first.into_parts();
         for socket in &sockets {
             socket2::SockRef::from(socket).listen(16).expect("listening");
             socket.set_nonblocking(true).expect("set");
@@ -285,7 +289,7 @@ mod tests {
         assert_eq!(accepted.map(drop).count(), clients.len());
         drop((clients, sockets));
         assert!(is_in_use(address), "reserved during shutdown");
-        drop(held);
+        drop(reservation);
         bind_all(address, 2).expect("free");
     }
 
@@ -300,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_and_all_addresses_are_the_same_port_and_two_addresses_are_not() {
+    fn a_wildcard_address_conflicts_with_a_specific_one_but_two_specific_ones_do_not() {
         let first = bind_all(loopback(0), 1).expect("a free port");
         let port = first.address.port();
         for all in [SocketAddr::from(([0; 4], port)), SocketAddr::from(([0u16; 8], port))] {

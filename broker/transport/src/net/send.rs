@@ -16,16 +16,16 @@ use super::zero_copy::{ZeroCopyCounters, ZeroCopySends};
 const WAITING_WRITE_BYTES: usize = 4096;
 
 /// The queue capacity that an idle connection retains.
-const KEPT_SEGMENTS: usize = 4;
+const IDLE_CAPACITY: usize = 4;
 
 /// Segments to be sent, in order.
 #[derive(Debug, Default)]
-pub struct Outgoing {
+pub struct SendQueue {
     segments: VecDeque<Bytes>,
     bytes: usize,
 }
 
-impl Outgoing {
+impl SendQueue {
     /// Appends the segments of a response.
     pub fn push(&mut self, segments: impl IntoIterator<Item = Bytes>) {
         let segments = segments.into_iter();
@@ -58,11 +58,11 @@ impl Outgoing {
         counters: &ZeroCopyCounters,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        if !zero_copy.suits(stream, self.segments.len(), self.bytes) {
+        if !zero_copy.should_use(stream, self.segments.len(), self.bytes) {
             return self.poll_send_copied(stream, limit, cx);
         }
         let sent = zero_copy.send(stream, self.segments.iter(), limit, counters)?;
-        self.poll_sent(sent, stream, cx)
+        self.poll_finish_send(sent, stream, cx)
     }
 
     /// Like [`SendQueue::poll_send`], but never uses zero-copy.
@@ -76,10 +76,10 @@ impl Outgoing {
             return Poll::Ready(Ok(0));
         }
         let sent = socket::send(stream, self.segments.iter(), limit)?;
-        self.poll_sent(sent, stream, cx)
+        self.poll_finish_send(sent, stream, cx)
     }
 
-    fn poll_sent(
+    fn poll_finish_send(
         &mut self,
         sent: Option<usize>,
         stream: &mut TcpStream,
@@ -87,13 +87,13 @@ impl Outgoing {
     ) -> Poll<io::Result<usize>> {
         let sent = match (sent, self.segments.front()) {
             (Some(sent), _) => {
-                stream.note_sent();
+                stream.record_send_progress();
                 sent
             }
             // `poll_write` registers for writability, which avoids spinning. It may also succeed immediately.
             (None, Some(first)) => {
-                let piece = &first[..first.len().min(WAITING_WRITE_BYTES)];
-                ready!(Pin::new(stream).poll_write(cx, piece))?
+                let chunk = &first[..first.len().min(WAITING_WRITE_BYTES)];
+                ready!(Pin::new(stream).poll_write(cx, chunk))?
             }
             (None, None) => 0,
         };
@@ -113,7 +113,7 @@ impl Outgoing {
                 self.segments.pop_front();
             }
         }
-        if self.segments.is_empty() && self.segments.capacity() > KEPT_SEGMENTS {
+        if self.segments.is_empty() && self.segments.capacity() > IDLE_CAPACITY {
             self.segments = VecDeque::new();
         }
     }
@@ -125,12 +125,12 @@ mod tests {
 
     #[test]
     fn a_partial_send_leaves_exactly_the_rest() {
-        let mut outgoing = Outgoing::default();
-        outgoing.push(vec![Bytes::from_static(b"abc"), Bytes::new(), Bytes::from_static(b"defg")]);
-        outgoing.advance(5);
-        assert_eq!(outgoing.bytes(), 2);
-        assert_eq!(outgoing.segments, [Bytes::from_static(b"fg")]);
-        outgoing.advance(2);
-        assert_eq!(outgoing.bytes(), 0);
+        let mut queue = SendQueue::default();
+        queue.push(vec![Bytes::from_static(b"abc"), Bytes::new(), Bytes::from_static(b"defg")]);
+        queue.advance(5);
+        assert_eq!(queue.bytes(), 2);
+        assert_eq!(queue.segments, [Bytes::from_static(b"fg")]);
+        queue.advance(2);
+        assert_eq!(queue.bytes(), 0);
     }
 }

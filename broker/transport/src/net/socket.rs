@@ -20,13 +20,13 @@ fn borrow(socket: &impl AsRawFd) -> BorrowedFd<'_> {
 pub fn poll_receive(
     stream: &mut TcpStream,
     buffer: &mut Vec<u8>,
-    wanted: usize,
+    max_bytes: usize,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
-    let room = wanted.min(buffer.capacity() - buffer.len());
-    assert!(room > 0, "a receive into no space would look like the end of the stream");
-    stream.poll_receive(cx, room, |socket| {
-        let received = socket.recv(&mut buffer.spare_capacity_mut()[..room])?;
+    let capacity = max_bytes.min(buffer.capacity() - buffer.len());
+    assert!(capacity > 0, "a receive into no space would look like the end of the stream");
+    stream.poll_receive(cx, capacity, |socket| {
+        let received = socket.recv(&mut buffer.spare_capacity_mut()[..capacity])?;
         // SAFETY: the kernel has filled `received` bytes of the spare capacity.
         unsafe { buffer.set_len(buffer.len() + received) };
         Ok(received)
@@ -53,19 +53,19 @@ fn send_with_flags<'a>(
     let Some(first) = segments.next() else { return Ok(Some(0)) };
     if segments.peek().is_none() {
         // Most responses are a single segment, which needs no iovec array here or in the kernel.
-        return would_block(socket.send_with_flags(&first[..first.len().min(limit)], flags));
+        return none_if_would_block(socket.send_with_flags(&first[..first.len().min(limit)], flags));
     }
     let mut slices = [IoSlice::new(&[]); SEGMENTS_MAX];
-    let (mut count, mut left) = (0, limit);
+    let (mut count, mut remaining) = (0, limit);
     for (segment, slice) in std::iter::once(first).chain(segments).zip(slices.iter_mut()) {
-        if left == 0 {
+        if remaining == 0 {
             break;
         }
-        *slice = IoSlice::new(&segment[..segment.len().min(left)]);
-        left -= slice.len();
+        *slice = IoSlice::new(&segment[..segment.len().min(remaining)]);
+        remaining -= slice.len();
         count += 1;
     }
-    would_block(socket.send_vectored_with_flags(&slices[..count], flags))
+    none_if_would_block(socket.send_vectored_with_flags(&slices[..count], flags))
 }
 
 /// Like [`send`], but the kernel reads the segments later. They must stay unchanged until [`next_completion`]
@@ -78,16 +78,16 @@ pub fn send_zero_copy<'a>(
 }
 
 /// Sets `SO_ZEROCOPY`, which [`send_zero_copy`] requires.
-pub fn allow_zero_copy(socket: &impl AsRawFd) -> io::Result<()> {
-    let yes: libc::c_int = 1;
+pub fn enable_zero_copy(socket: &impl AsRawFd) -> io::Result<()> {
+    let enabled: libc::c_int = 1;
     // SAFETY: the option's value is an int, and lives for the duration of the call.
     let outcome = unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),
             libc::SOL_SOCKET,
             libc::SO_ZEROCOPY,
-            (&raw const yes).cast(),
-            size_of_val(&yes) as libc::socklen_t,
+            (&raw const enabled).cast(),
+            size_of_val(&enabled) as libc::socklen_t,
         )
     };
     if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
@@ -119,7 +119,7 @@ pub fn next_completion(socket: &impl AsRawFd) -> io::Result<Option<Completion>> 
             libc::recvmsg(socket.as_raw_fd(), &mut message, libc::MSG_ERRQUEUE | libc::MSG_DONTWAIT)
         };
         if outcome < 0 {
-            return would_block(Err(io::Error::last_os_error())).map(|_: Option<usize>| None);
+            return none_if_would_block(Err(io::Error::last_os_error())).map(|_: Option<usize>| None);
         }
         // SAFETY: the kernel has filled in the control messages that `message` describes.
         let mut header = unsafe { libc::CMSG_FIRSTHDR(&message) };
@@ -151,25 +151,25 @@ const SO_EE_ORIGIN_ZEROCOPY: u8 = 5;
 const SO_EE_CODE_ZEROCOPY_COPIED: u8 = 1;
 
 /// Half-closes the connection. Queued data is still delivered.
-pub fn end_sending(socket: &impl AsRawFd) {
+pub fn shutdown_write(socket: &impl AsRawFd) {
     let _ = SockRef::from(&borrow(socket)).shutdown(std::net::Shutdown::Write);
 }
 
 /// Shuts down both directions. Queued data is still delivered, and the descriptor stays open.
-pub fn end_connection(socket: &impl AsRawFd) {
+pub fn shutdown(socket: &impl AsRawFd) {
     let _ = SockRef::from(&borrow(socket)).shutdown(std::net::Shutdown::Both);
 }
 
 /// Aborts the connection and discards unsent data. The descriptor stays open, so that its error queue can be
 /// read.
-pub fn break_connection(socket: &impl AsRawFd) {
+pub fn abort(socket: &impl AsRawFd) {
     // SAFETY: zeroed is a valid sockaddr of the family AF_UNSPEC.
-    let mut nobody: libc::sockaddr = unsafe { std::mem::zeroed() };
-    nobody.sa_family = libc::AF_UNSPEC as libc::sa_family_t;
+    let mut unspecified: libc::sockaddr = unsafe { std::mem::zeroed() };
+    unspecified.sa_family = libc::AF_UNSPEC as libc::sa_family_t;
     // SAFETY: the address lives for the duration of the call and has the size given. Connecting to AF_UNSPEC
     // disconnects, see connect(2).
     unsafe {
-        libc::connect(socket.as_raw_fd(), &nobody, size_of_val(&nobody) as libc::socklen_t);
+        libc::connect(socket.as_raw_fd(), &unspecified, size_of_val(&unspecified) as libc::socklen_t);
     }
 }
 
@@ -183,7 +183,7 @@ pub fn stop_listening(listener: &impl AsRawFd) {
 }
 
 /// Sets `TCP_NODELAY`, and enables keepalive to detect dead peers.
-pub fn set_up(socket: &impl AsRawFd) -> io::Result<()> {
+pub fn configure(socket: &impl AsRawFd) -> io::Result<()> {
     let borrowed = borrow(socket);
     let socket = SockRef::from(&borrowed);
     socket.set_tcp_nodelay(true)?;
@@ -191,8 +191,8 @@ pub fn set_up(socket: &impl AsRawFd) -> io::Result<()> {
 }
 
 /// Sets `TCP_USER_TIMEOUT`: the kernel aborts the connection if sent data stays unacknowledged for `timeout`.
-pub fn give_up_after(socket: &impl AsRawFd, unacknowledged: std::time::Duration) -> io::Result<()> {
-    SockRef::from(&borrow(socket)).set_tcp_user_timeout(Some(unacknowledged))
+pub fn set_user_timeout(socket: &impl AsRawFd, timeout: std::time::Duration) -> io::Result<()> {
+    SockRef::from(&borrow(socket)).set_tcp_user_timeout(Some(timeout))
 }
 
 pub fn local_address(socket: &impl AsRawFd) -> io::Result<std::net::SocketAddr> {
@@ -207,7 +207,7 @@ pub fn source_address_for(target: std::net::SocketAddr) -> io::Result<std::net::
     Ok(local_address(&probe)?.ip())
 }
 
-fn would_block(result: io::Result<usize>) -> io::Result<Option<usize>> {
+fn none_if_would_block(result: io::Result<usize>) -> io::Result<Option<usize>> {
     match result {
         Ok(count) => Ok(Some(count)),
         Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {

@@ -11,48 +11,50 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kafka_tls::session::RECORD_CONTENT_BYTES;
+use kafka_tls::session::RECORD_PLAINTEXT_BYTES;
 use rustls::server::UnbufferedServerConnection;
 use rustls::{Error, ServerConfig};
 
-use super::send::Outgoing;
+use super::send::SendQueue;
 
-pub use kafka_tls::session::{Broken, Opened, Records, Session, Side, sealed_bytes};
+pub use kafka_tls::session::{
+    DecryptOutcome, RecordBuffer, Session, SessionError, Side, max_encrypted_bytes,
+};
 
 /// The maximum plaintext that is encrypted ahead of the socket.
-pub const SEAL_BYTES: usize = 64 * 1024;
+pub const ENCRYPT_CHUNK_BYTES: usize = 64 * 1024;
 /// The same limit while no other task needs the core. Larger chunks amortize the fixed cost of a send.
-pub const SEAL_ALONE_BYTES: usize = 4 * SEAL_BYTES;
+pub const UNCONTENDED_ENCRYPT_CHUNK_BYTES: usize = 4 * ENCRYPT_CHUNK_BYTES;
 
 /// The TLS session of a client connection.
 pub type Tls = Session<UnbufferedServerConnection>;
 
 /// Creates a session that expects a ClientHello.
 pub fn server_session(config: Arc<ServerConfig>) -> Result<Box<Tls>, Error> {
-    Ok(Box::new(Session::of(UnbufferedServerConnection::new(config)?)))
+    Ok(Box::new(Session::new(UnbufferedServerConnection::new(config)?)))
 }
 
 /// Removes up to [`ENCRYPT_CHUNK_BYTES`] from the front of `outgoing`, and encrypts them.
-pub fn seal<S: Side>(session: &mut Session<S>, outgoing: &mut Outgoing) -> Option<Bytes> {
+pub fn encrypt<S: Side>(session: &mut Session<S>, outgoing: &mut SendQueue) -> Option<Bytes> {
     let mut memory = Vec::new();
-    let filled = seal_into(session, outgoing, SEAL_BYTES, &mut memory)?;
+    let filled = encrypt_into(session, outgoing, ENCRYPT_CHUNK_BYTES, &mut memory)?;
     memory.truncate(filled);
     Some(Bytes::from(memory))
 }
 
 /// Removes up to `max_bytes` from the front of `outgoing`, and writes them as TLS records to the start of
 /// `memory`. Returns the length of the records.
-pub fn seal_into<S: Side>(
+pub fn encrypt_into<S: Side>(
     session: &mut Session<S>,
-    outgoing: &mut Outgoing,
-    most: usize,
+    outgoing: &mut SendQueue,
+    max_bytes: usize,
     memory: &mut Vec<u8>,
 ) -> Option<usize> {
-    let mut left = outgoing.bytes().min(most);
-    let mut records = Records { memory, filled: 0 };
+    let mut remaining = outgoing.bytes().min(max_bytes);
+    let mut records = RecordBuffer { buffer: memory, filled: 0 };
     let mut gathered = Vec::new();
-    while left > 0 {
-        let length = left.min(RECORD_CONTENT_BYTES);
+    while remaining > 0 {
+        let length = remaining.min(RECORD_PLAINTEXT_BYTES);
         let first = outgoing.front().expect("the queue holds the remaining bytes");
         if first.len() >= length {
             session.encrypt(&first[..length], &mut records)?;
@@ -68,7 +70,7 @@ pub fn seal_into<S: Side>(
             }
             session.encrypt(&gathered, &mut records)?;
         }
-        left -= length;
+        remaining -= length;
     }
     Some(records.filled)
 }

@@ -39,7 +39,7 @@ pub struct ZeroCopyCounters {
     /// Completed sends that the kernel had to copy.
     pub copied: Counter,
     /// Connections that reverted to ordinary sends because the kernel copied.
-    pub switched_off: Counter,
+    pub disabled: Counter,
 }
 
 /// Whether a socket uses zero-copy.
@@ -47,14 +47,14 @@ pub struct ZeroCopyCounters {
 enum State {
     Off,
     /// Allowed, but `SO_ZEROCOPY` is not set until the first suitable send.
-    Unasked,
+    Eligible,
     On,
 }
 
 /// A send that the kernel may still read from.
 #[derive(Debug)]
-struct Pending {
-    number: u32,
+struct PendingSend {
+    sequence: u32,
     bytes: usize,
     /// Emptied when the send completes.
     slices: Vec<Bytes>,
@@ -70,22 +70,22 @@ pub struct ZeroCopySends {
     state: State,
     mode: ZeroCopy,
     /// The sequence number that the kernel will assign to the next send.
-    next_number: u32,
-    pending: VecDeque<Pending>,
+    next_sequence: u32,
+    pending: VecDeque<PendingSend>,
     pending_bytes: usize,
 }
 
 impl ZeroCopySends {
     /// In `Auto` mode, zero-copy is off if the peer is on this machine.
     pub fn new(mode: ZeroCopy, local: SocketAddr, peer: SocketAddr) -> Self {
-        let stays_here =
+        let is_local =
             peer.ip().to_canonical().is_loopback() || peer.ip().to_canonical() == local.ip().to_canonical();
         let state = match mode {
             ZeroCopy::Off => State::Off,
-            ZeroCopy::Auto if stays_here => State::Off,
-            ZeroCopy::Auto | ZeroCopy::Always => State::Unasked,
+            ZeroCopy::Auto if is_local => State::Off,
+            ZeroCopy::Auto | ZeroCopy::Always => State::Eligible,
         };
-        ZeroCopySends { state, mode, next_number: 0, pending: VecDeque::new(), pending_bytes: 0 }
+        ZeroCopySends { state, mode, next_sequence: 0, pending: VecDeque::new(), pending_bytes: 0 }
     }
 
     /// Whether all sends have completed.
@@ -99,13 +99,13 @@ impl ZeroCopySends {
     }
 
     /// Whether to use zero-copy for `bytes` in `segments` segments. Sets `SO_ZEROCOPY` on first use.
-    pub fn suits(&mut self, socket: &impl AsRawFd, segments: usize, bytes: usize) -> bool {
-        let is_worth_it = bytes >= SEND_BYTES_MIN && bytes / segments.max(1) >= SLICE_BYTES_MIN;
-        if self.state == State::Off || !is_worth_it || self.pending.len() >= PENDING_MAX {
+    pub fn should_use(&mut self, socket: &impl AsRawFd, segments: usize, bytes: usize) -> bool {
+        let is_worthwhile = bytes >= SEND_BYTES_MIN && bytes / segments.max(1) >= SLICE_BYTES_MIN;
+        if self.state == State::Off || !is_worthwhile || self.pending.len() >= PENDING_MAX {
             return false;
         }
-        if self.state == State::Unasked {
-            self.state = if socket::allow_zero_copy(socket).is_ok() { State::On } else { State::Off };
+        if self.state == State::Eligible {
+            self.state = if socket::enable_zero_copy(socket).is_ok() { State::On } else { State::Off };
         }
         self.state == State::On
     }
@@ -123,7 +123,7 @@ impl ZeroCopySends {
             Ok(Some(sent)) => {
                 counters.sends.increment();
                 counters.sent_bytes.add(sent as u64);
-                self.remember(segments, sent);
+                self.track(segments, sent);
                 Ok(Some(sent))
             }
             // The kernel lacks memory for notifications or locked pages, so copy this time.
@@ -134,19 +134,19 @@ impl ZeroCopySends {
         }
     }
 
-    fn remember<'a>(&mut self, segments: impl Iterator<Item = &'a Bytes>, sent: usize) {
-        let mut left = sent;
+    fn track<'a>(&mut self, segments: impl Iterator<Item = &'a Bytes>, sent: usize) {
+        let mut remaining = sent;
         let mut slices = Vec::new();
         for segment in segments {
-            if left == 0 {
+            if remaining == 0 {
                 break;
             }
-            left = left.saturating_sub(segment.len());
+            remaining = remaining.saturating_sub(segment.len());
             slices.push(segment.clone());
         }
-        self.pending.push_back(Pending { number: self.next_number, bytes: sent, slices });
+        self.pending.push_back(PendingSend { sequence: self.next_sequence, bytes: sent, slices });
         self.pending_bytes += sent;
-        self.next_number = self.next_number.wrapping_add(1);
+        self.next_sequence = self.next_sequence.wrapping_add(1);
     }
 
     /// Releases the slices of completed sends, and returns whether there were any.
@@ -166,7 +166,7 @@ impl ZeroCopySends {
         counters.completed.add(u64::from(sends) + 1);
         for pending in &mut self.pending {
             // Sequence numbers wrap.
-            if pending.number.wrapping_sub(completion.first) <= sends && !pending.slices.is_empty() {
+            if pending.sequence.wrapping_sub(completion.first) <= sends && !pending.slices.is_empty() {
                 pending.slices = Vec::new();
                 self.pending_bytes -= pending.bytes;
             }
@@ -178,7 +178,7 @@ impl ZeroCopySends {
             counters.copied.add(u64::from(sends) + 1);
             if self.mode == ZeroCopy::Auto && self.state == State::On {
                 self.state = State::Off;
-                counters.switched_off.increment();
+                counters.disabled.increment();
             }
         }
     }
@@ -199,11 +199,11 @@ mod tests {
         net::{TcpListener, TcpStream},
     };
 
-    fn sends(mode: ZeroCopy, next_number: u32) -> ZeroCopySends {
+    fn sends(mode: ZeroCopy, next_sequence: u32) -> ZeroCopySends {
         let address = |text: &str| text.parse::<SocketAddr>().expect("an address");
         let mut sends = ZeroCopySends::new(mode, address("10.0.0.1:9092"), address("10.0.0.2:4711"));
         sends.state = State::On;
-        sends.next_number = next_number;
+        sends.next_sequence = next_sequence;
         sends
     }
 
@@ -212,13 +212,13 @@ mod tests {
     }
 
     #[test]
-    fn slices_are_kept_until_their_own_send_is_done_with_in_whatever_order() {
+    fn slices_are_retained_until_their_send_completes_in_any_order() {
         let counters = ZeroCopyCounters::default();
         // Start just before the sequence numbers wrap.
         let mut sends = sends(ZeroCopy::Auto, u32::MAX - 1);
         let segments: Vec<Bytes> = (0..4u8).map(|n| Bytes::from(vec![n; 100])).collect();
         for segment in &segments {
-            sends.remember(std::iter::once(segment), 100);
+            sends.track(std::iter::once(segment), 100);
         }
         let held = |segments: &[Bytes]| segments.iter().map(|s| !s.is_unique()).collect::<Vec<_>>();
         sends.complete(completion(u32::MAX, 0, false), &counters);
@@ -232,29 +232,28 @@ mod tests {
     }
 
     #[test]
-    fn a_partial_send_keeps_only_the_slices_that_it_took_from() {
+    fn a_partial_send_retains_only_the_slices_that_it_covers() {
         let mut sends = sends(ZeroCopy::Auto, 0);
         let segments: Vec<Bytes> = (0..3u8).map(|n| Bytes::from(vec![n; 100])).collect();
-        sends.remember(segments.iter(), 101);
+        sends.track(segments.iter(), 101);
         assert_eq!(segments.iter().map(Bytes::is_unique).collect::<Vec<_>>(), [false, false, true]);
         sends.complete(completion(0, 0, false), &ZeroCopyCounters::default());
     }
 
     #[test]
-    fn a_copy_switches_it_off_unless_it_is_forced() {
-        for (mode, state, switched_off) in [(ZeroCopy::Auto, State::Off, 1), (ZeroCopy::Always, State::On, 0)]
-        {
+    fn a_kernel_copy_disables_zero_copy_unless_it_is_forced() {
+        for (mode, state, disabled) in [(ZeroCopy::Auto, State::Off, 1), (ZeroCopy::Always, State::On, 0)] {
             let counters = ZeroCopyCounters::default();
             let mut sends = sends(mode, 0);
-            sends.remember(std::iter::once(&Bytes::from_static(b"x")), 1);
+            sends.track(std::iter::once(&Bytes::from_static(b"x")), 1);
             sends.complete(completion(0, 0, true), &counters);
-            assert_eq!((sends.state, counters.switched_off.get()), (state, switched_off));
+            assert_eq!((sends.state, counters.disabled.get()), (state, disabled));
         }
     }
 
     /// Exhausts the socket's memory for notifications with an accept-all packet filter, which is charged to
     /// the same limit (`net.core.optmem_max`). Returns `false` if even the longest filter is too small.
-    fn use_up_notification_memory(socket: &TcpStream) -> bool {
+    fn exhaust_notification_memory(socket: &TcpStream) -> bool {
         const INSTRUCTIONS_MAX: usize = 4096;
         let load = || SockFilter::new((libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16, 0, 0, 0);
         let pass = || SockFilter::new((libc::BPF_RET | libc::BPF_K) as u16, 0, 0, u32::MAX);
@@ -265,30 +264,30 @@ mod tests {
             let filter: Vec<_> = repeat_with(load).take(loads).chain([pass()]).collect();
             socket.attach_filter(&filter).is_ok()
         };
-        let (mut most, mut too_many) = (0, INSTRUCTIONS_MAX - 1);
+        let (mut largest_fitting, mut too_many) = (0, INSTRUCTIONS_MAX - 1);
         if fits(too_many) {
             return false;
         }
-        while too_many - most > 1 {
-            let loads = most.midpoint(too_many);
-            if fits(loads) { most = loads } else { too_many = loads }
+        while too_many - largest_fitting > 1 {
+            let loads = largest_fitting.midpoint(too_many);
+            if fits(loads) { largest_fitting = loads } else { too_many = loads }
         }
-        fits(most)
+        fits(largest_fitting)
     }
 
     #[test]
-    fn where_the_kernel_has_no_memory_for_notifications_no_more_is_copied_than_the_caller_allows() {
+    fn the_fallback_on_enobufs_respects_the_copy_limit() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("a connection");
-        socket::allow_zero_copy(&socket).expect("Linux has it");
+        socket::enable_zero_copy(&socket).expect("Linux has it");
         let segments: Vec<Bytes> = (0..4u8).map(|n| Bytes::from(vec![n; 40_000])).collect();
         let (mut sends, counters) = (sends(ZeroCopy::Always, 0), ZeroCopyCounters::default());
-        if !use_up_notification_memory(&socket) {
+        if !exhaust_notification_memory(&socket) {
             eprintln!("not tested: net.core.optmem_max is more than a packet filter can use up");
             return;
         }
-        let refused = socket::send_zero_copy(&socket, segments.iter()).expect_err("there is no memory");
-        assert_eq!(refused.raw_os_error(), Some(libc::ENOBUFS));
+        let error = socket::send_zero_copy(&socket, segments.iter()).expect_err("there is no memory");
+        assert_eq!(error.raw_os_error(), Some(libc::ENOBUFS));
         let sent = sends.send(&socket, segments.iter(), 50_000, &counters).expect("it is copied");
         assert_eq!(sent, Some(50_000));
         assert!(sends.is_idle() && counters.sends.get() == 0, "no notification is pending");
@@ -296,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_that_stay_on_this_machine_do_without() {
+    fn auto_mode_disables_zero_copy_for_local_connections() {
         let state = |mode, local: &str, peer: &str| {
             let address = |text: &str| text.parse::<SocketAddr>().expect("an address");
             ZeroCopySends::new(mode, address(local), address(peer)).state
@@ -305,8 +304,8 @@ mod tests {
         assert_eq!(state(ZeroCopy::Auto, "[::1]:1", "[::1]:2"), State::Off);
         assert_eq!(state(ZeroCopy::Auto, "[::ffff:127.0.0.1]:1", "[::ffff:127.0.0.1]:2"), State::Off);
         assert_eq!(state(ZeroCopy::Auto, "10.0.0.1:1", "10.0.0.1:2"), State::Off);
-        assert_eq!(state(ZeroCopy::Auto, "10.0.0.1:1", "10.0.0.2:2"), State::Unasked);
+        assert_eq!(state(ZeroCopy::Auto, "10.0.0.1:1", "10.0.0.2:2"), State::Eligible);
         assert_eq!(state(ZeroCopy::Off, "10.0.0.1:1", "10.0.0.2:2"), State::Off);
-        assert_eq!(state(ZeroCopy::Always, "127.0.0.1:1", "127.0.0.1:2"), State::Unasked);
+        assert_eq!(state(ZeroCopy::Always, "127.0.0.1:1", "127.0.0.1:2"), State::Eligible);
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::definition::{ConfigDefinition, ConfigType, Importance, ServerSynonym, Support, Valid};
+use super::definition::{ConfigDefinition, ConfigType, Importance, ServerSynonym, Support, Validator};
 use super::group::offload;
 use super::throttle::{FOLLOWER_RATE, LEADER_RATE};
 use super::topic::TOPIC_CONFIGS;
@@ -24,36 +24,36 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         name: CORDONED_LOG_DIRS,
         kind: ConfigType::List,
         default: "",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Importance::High,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The log directories that get no new replicas, or * for all of them.",
     },
     ConfigDefinition {
         name: "errors.deadletterqueue.auto.create.topics.enable",
         kind: ConfigType::Boolean,
         default: "false",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Importance::Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "Whether a missing dead-letter topic is created.",
     },
     ConfigDefinition {
         name: "errors.deadletterqueue.topic.name.prefix",
         kind: ConfigType::String,
         default: "dlq.",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Importance::Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The required prefix of dead-letter topics.",
     },
     throttle(
         FOLLOWER_RATE,
         "The maximum inbound replication rate of a broker, in bytes per second, for throttled replicas that are not in sync.",
-        Support::Works,
+        Support::Full,
     ),
     assignment_interval("group.consumer.assignment.interval.ms"),
     offload("group.consumer.assignor.offload.enable"),
@@ -64,76 +64,76 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
     throttle(
         LEADER_RATE,
         "The maximum outbound replication rate of a broker, in bytes per second, to throttled replicas that are not in sync.",
-        Support::Works,
+        Support::Full,
     ),
     ConfigDefinition {
         name: "log.cleaner.backoff.ms",
         kind: ConfigType::Long,
         default: "15000",
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Importance::Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The time the log cleaner sleeps when there are no logs to compact.",
     },
     ConfigDefinition {
         name: "log.cleaner.dedupe.buffer.size",
         kind: ConfigType::Long,
         default: "134217728",
-        valid: Valid::AtLeast(1 << 20),
+        validator: Validator::AtLeast(1 << 20),
         importance: Importance::Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The total memory the broker uses to deduplicate keys during compaction.",
     },
     ConfigDefinition {
         name: "log.cleaner.io.buffer.size",
         kind: ConfigType::Int,
         default: "524288",
-        valid: Valid::AtLeast(4096),
+        validator: Validator::AtLeast(4096),
         importance: Importance::Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The size of the log cleaner's read buffer and of its write buffer, per core.",
     },
     ConfigDefinition {
         name: "log.cleaner.io.max.bytes.per.second",
         kind: ConfigType::Double,
         default: "1.7976931348623157E308",
-        valid: Valid::Fraction(1.0, f64::MAX),
+        validator: Validator::Fraction(1.0, f64::MAX),
         importance: Importance::Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum total read and write rate of the broker's log cleaner, in bytes per second.",
     },
     ConfigDefinition {
         name: "log.cleaner.threads",
         kind: ConfigType::Int,
         default: "1",
-        valid: Valid::AtLeast(1),
+        validator: Validator::AtLeast(1),
         importance: Importance::Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The number of idle-priority threads used for compaction.",
     },
     ConfigDefinition {
         name: "max.connections",
         kind: ConfigType::Int,
         default: "100000",
-        valid: Valid::AtLeast(1),
+        validator: Validator::AtLeast(1),
         importance: Importance::Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum number of client connections to the broker. Further connections are closed immediately.",
     },
     ConfigDefinition {
         name: "producer.id.expiration.ms",
         kind: ConfigType::Int,
         default: "86400000",
-        valid: Valid::AtLeast(1),
+        validator: Validator::AtLeast(1),
         importance: Importance::Low,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The time after which the state of an idle producer id expires.",
     },
     timeout(
@@ -149,17 +149,17 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
     throttle(
         "remote.log.manager.copy.max.bytes.per.second",
         "The maximum upload rate of a broker.",
-        Support::Works,
+        Support::Full,
     ),
     throttle(
         "remote.log.manager.fetch.max.bytes.per.second",
         "The maximum download rate of a broker.",
-        Support::Works,
+        Support::Full,
     ),
     throttle(
         LOG_DIR_MOVE_RATE,
         "The maximum rate, in bytes per second, for moving replicas between log directories.",
-        Support::Works,
+        Support::Full,
     ),
 ];
 
@@ -168,10 +168,10 @@ const fn assignment_interval(name: &'static str) -> ConfigDefinition {
         name,
         kind: ConfigType::Int,
         default: "1000",
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Importance::Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The minimum time between two assignments of a group that does not set its own.",
     }
 }
@@ -181,7 +181,7 @@ const fn throttle(name: &'static str, documentation: &'static str, support: Supp
         name,
         kind: ConfigType::Long,
         default: LONG_MAX,
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Importance::Medium,
         synonyms: &[],
         support,
@@ -193,8 +193,8 @@ const fn timeout(name: &'static str, default: &'static str, documentation: &'sta
     ConfigDefinition {
         kind: ConfigType::Int,
         default,
-        valid: Valid::AtLeast(1),
-        ..throttle(name, documentation, Support::Works)
+        validator: Validator::AtLeast(1),
+        ..throttle(name, documentation, Support::Full)
     }
 }
 
@@ -238,12 +238,12 @@ pub fn validate(
     configs: &BTreeMap<String, String>,
     is_read_only: &dyn Fn(&str) -> bool,
 ) -> Result<(), CoordError> {
-    let fixed =
+    let is_static =
         |name: &&str| dynamic_config(name).is_none() && (is_read_only(name) || topic_default(name).is_some());
-    let read_only: Vec<&str> = configs.keys().map(String::as_str).filter(fixed).collect();
+    let read_only: Vec<&str> = configs.keys().map(String::as_str).filter(is_static).collect();
     if !read_only.is_empty() {
-        let text = format!("Cannot update these configs dynamically: Set({})", read_only.join(", "));
-        return Err(CoordError::InvalidRequest(text));
+        let message = format!("Cannot update these configs dynamically: Set({})", read_only.join(", "));
+        return Err(CoordError::InvalidRequest(message));
     }
     for (name, value) in configs {
         let definition = dynamic_config(name)
@@ -260,42 +260,44 @@ pub fn validate(
 mod tests {
     use super::*;
 
-    fn refusal(pairs: &[(&str, &str)]) -> (String, bool) {
+    fn validation_error(pairs: &[(&str, &str)]) -> (String, bool) {
         let configs = pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         let error =
             validate(&configs, &|name| ["num.partitions", "broker.rack"].contains(&name)).unwrap_err();
-        let is_request = matches!(error, CoordError::InvalidRequest(_));
-        (error.to_string(), is_request)
+        let is_invalid_request = matches!(error, CoordError::InvalidRequest(_));
+        (error.to_string(), is_invalid_request)
     }
 
     #[test]
-    fn what_only_the_file_can_set_is_refused_in_kafkas_words() {
+    fn read_only_configs_are_rejected_with_kafkas_message() {
         assert_eq!(
-            refusal(&[("num.partitions", "2"), ("broker.rack", "a"), ("log.retention.ms", "1")]),
+            validation_error(&[("num.partitions", "2"), ("broker.rack", "a"), ("log.retention.ms", "1")]),
             ("Cannot update these configs dynamically: Set(broker.rack, num.partitions)".to_owned(), true)
         );
         for coarse in ["log.retention.hours", "log.retention.minutes", "log.roll.hours"] {
-            assert!(refusal(&[(coarse, "1")]).0.contains("Set("), "{coarse}");
+            assert!(validation_error(&[(coarse, "1")]).0.contains("Set("), "{coarse}");
         }
     }
 
     #[test]
-    fn values_are_checked_under_the_brokers_name_for_them() {
-        let wrong = |name, value| refusal(&[(name, value)]);
+    fn invalid_values_are_reported_under_the_broker_config_name() {
+        let error_for = |name, value| validation_error(&[(name, value)]);
         assert_eq!(
-            wrong("log.retention.ms", "abc"),
+            error_for("log.retention.ms", "abc"),
             (
                 "Invalid value abc for configuration log.retention.ms: Not a number of type LONG".to_owned(),
                 true
             )
         );
         assert_eq!(
-            wrong("log.segment.bytes", "10").0,
+            error_for("log.segment.bytes", "10").0,
             "Invalid value 10 for configuration log.segment.bytes: Value must be at least 1048576"
         );
-        assert!(wrong("max.connections", "0").0.ends_with("Value must be at least 1"));
-        assert!(wrong("compression.zstd.level", "19").0.starts_with("Invalid value 19 for configuration"));
-        assert_eq!(wrong("no.such", "1"), ("Unknown broker config name: no.such".to_owned(), false));
+        assert!(error_for("max.connections", "0").0.ends_with("Value must be at least 1"));
+        assert!(
+            error_for("compression.zstd.level", "19").0.starts_with("Invalid value 19 for configuration")
+        );
+        assert_eq!(error_for("no.such", "1"), ("Unknown broker config name: no.such".to_owned(), false));
     }
 
     #[test]

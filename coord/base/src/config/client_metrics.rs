@@ -1,6 +1,6 @@
 //! The configs of a client metrics subscription (KIP-714).
 
-use super::definition::{ConfigDefinition, ConfigType, Importance, Support, Valid};
+use super::definition::{ConfigDefinition, ConfigType, Importance, Support, Validator};
 
 /// The push interval.
 pub const INTERVAL_MS: &str = "interval.ms";
@@ -11,29 +11,29 @@ pub const METRICS: &str = "metrics";
 
 /// The definitions, sorted by name.
 pub static CLIENT_METRICS_CONFIGS: &[ConfigDefinition] = &[
-    row(
+    define(
         INTERVAL_MS,
         ConfigType::Int,
         "300000",
         "The interval at which clients push metrics, from 100 to 3600000.",
     ),
-    row(
+    define(
         MATCH,
         ConfigType::List,
         "",
         "SELECTOR=REGEX pairs, all of which a client must match. An empty list matches every client.",
     ),
-    row(METRICS, ConfigType::List, "", "Prefixes of the names of the requested metrics, or * for all."),
+    define(METRICS, ConfigType::List, "", "Prefixes of the names of the requested metrics, or * for all."),
 ];
 
-const fn row(
+const fn define(
     name: &'static str,
     kind: ConfigType,
     default: &'static str,
     documentation: &'static str,
 ) -> ConfigDefinition {
-    let (valid, importance, support) = (Valid::Any, Importance::Medium, Support::Works);
-    ConfigDefinition { name, kind, default, valid, importance, synonyms: &[], support, documentation }
+    let (validator, importance, support) = (Validator::Any, Importance::Medium, Support::Full);
+    ConfigDefinition { name, kind, default, validator, importance, synonyms: &[], support, documentation }
 }
 
 /// Looks up a definition by name.

@@ -13,7 +13,7 @@ pub(super) struct ServerValue {
     pub(super) property: &'static str,
     pub(super) source: ConfigSource,
     /// The value as the operator wrote it.
-    pub(super) written: String,
+    pub(super) raw_value: String,
     /// The value in the topic config's unit.
     pub(super) value: String,
 }
@@ -37,7 +37,7 @@ impl TopicDefaults {
         if let Some(name) = properties.keys().find(|name| topic_default(name).is_none()) {
             return Err(format!("{name} is not a broker-level default for a topic config"));
         }
-        Self::read(&[(ConfigSource::StaticBroker, properties)])
+        Self::from_layers(&[(ConfigSource::StaticBroker, properties)])
     }
 
     /// Resolves a broker's effective defaults. Per-broker dynamic configs override cluster-wide ones, which
@@ -51,7 +51,7 @@ impl TopicDefaults {
         cluster: &BTreeMap<String, String>,
         broker: &BTreeMap<String, String>,
     ) -> Result<Self, String> {
-        Self::read(&[
+        Self::from_layers(&[
             (ConfigSource::DynamicBroker, broker),
             (ConfigSource::DynamicDefaultBroker, cluster),
             (ConfigSource::StaticBroker, file),
@@ -59,14 +59,14 @@ impl TopicDefaults {
     }
 
     /// `layers` is in order of precedence, but a finer unit in any layer overrides a coarser one.
-    fn read(layers: &[Layer<'_>]) -> Result<Self, String> {
+    fn from_layers(layers: &[Layer<'_>]) -> Result<Self, String> {
         let mut by_config: BTreeMap<&'static str, Vec<ServerValue>> = BTreeMap::new();
         for definition in TOPIC_CONFIGS {
             for synonym in definition.synonyms {
                 for (source, properties) in layers {
-                    let Some(written) = properties.get(synonym.name) else { continue };
-                    let value = server_value(definition, synonym, *source, written)
-                        .map_err(|problem| format!("{} = {written}: {problem}", synonym.name))?;
+                    let Some(raw_value) = properties.get(synonym.name) else { continue };
+                    let value = server_value(definition, synonym, *source, raw_value)
+                        .map_err(|problem| format!("{} = {raw_value}: {problem}", synonym.name))?;
                     by_config.entry(definition.name).or_default().push(value);
                 }
             }
@@ -75,7 +75,7 @@ impl TopicDefaults {
     }
 
     /// Returns the configured defaults of a topic config, in order of precedence.
-    pub(super) fn of(&self, config: &str) -> &[ServerValue] {
+    pub(super) fn get(&self, config: &str) -> &[ServerValue] {
         self.by_config.get(config).map_or(&[], Vec::as_slice)
     }
 }
@@ -84,24 +84,24 @@ fn server_value(
     definition: &ConfigDefinition,
     synonym: &ServerSynonym,
     source: ConfigSource,
-    written: &str,
+    raw_value: &str,
 ) -> Result<ServerValue, String> {
-    let value = converted(definition, synonym, written)?;
+    let value = convert_unit(definition, synonym, raw_value)?;
     definition.check(&value)?;
     definition.check_supported(&value)?;
     let value = definition.normalize(&value);
-    Ok(ServerValue { property: synonym.name, source, written: written.to_owned(), value })
+    Ok(ServerValue { property: synonym.name, source, raw_value: raw_value.to_owned(), value })
 }
 
-fn converted(
+fn convert_unit(
     definition: &ConfigDefinition,
     synonym: &ServerSynonym,
-    written: &str,
+    raw_value: &str,
 ) -> Result<String, String> {
     if synonym.factor == 1 || definition.kind != ConfigType::Long {
-        return Ok(written.to_owned());
+        return Ok(raw_value.to_owned());
     }
-    let number: i64 = written.trim().parse().map_err(|_| "not an integer".to_owned())?;
+    let number: i64 = raw_value.trim().parse().map_err(|_| "not an integer".to_owned())?;
     // A negative number means "no limit" in every unit.
     let value = if number < 0 { Some(-1) } else { number.checked_mul(synonym.factor) };
     value.map(|value| value.to_string()).ok_or_else(|| "value is too large".to_owned())
@@ -120,19 +120,19 @@ mod tests {
     }
 
     fn values(defaults: &TopicDefaults, config: &str) -> Vec<(String, ConfigSource)> {
-        defaults.of(config).iter().map(|value| (value.value.clone(), value.source)).collect()
+        defaults.get(config).iter().map(|value| (value.value.clone(), value.source)).collect()
     }
 
     #[test]
     fn the_finest_unit_wins_and_coarser_ones_are_converted() {
         let defaults = read(&[("log.retention.hours", "2"), ("log.retention.ms", "5000")]).unwrap();
-        let values: Vec<&str> = defaults.of("retention.ms").iter().map(|v| v.value.as_str()).collect();
+        let values: Vec<&str> = defaults.get("retention.ms").iter().map(|v| v.value.as_str()).collect();
         assert_eq!(values, ["5000", "7200000"]);
-        assert_eq!(read(&[("log.retention.minutes", "-1")]).unwrap().of("retention.ms")[0].value, "-1");
+        assert_eq!(read(&[("log.retention.minutes", "-1")]).unwrap().get("retention.ms")[0].value, "-1");
     }
 
     #[test]
-    fn the_broker_beats_the_cluster_which_beats_the_file() {
+    fn broker_overrides_cluster_which_overrides_file() {
         use ConfigSource::{DynamicBroker, DynamicDefaultBroker, StaticBroker};
         let file = map(&[("log.retention.hours", "1"), ("log.segment.bytes", "2000000")]);
         let cluster = map(&[("log.retention.ms", "2"), ("max.connections", "9")]);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_defaults_are_refused_with_the_propertys_name() {
+    fn invalid_defaults_are_rejected_with_the_property_name() {
         for (name, value) in [
             ("log.retention.hours", "soon"),
             ("log.retention.hours", "9223372036854775807"),

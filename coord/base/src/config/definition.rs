@@ -52,7 +52,7 @@ impl ConfigType {
 
 /// The allowed values of a config.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Valid {
+pub enum Validator {
     Any,
     /// An integer with this lower bound.
     AtLeast(i64),
@@ -70,18 +70,18 @@ pub enum Valid {
     ThrottledReplicas,
 }
 
-impl Valid {
+impl Validator {
     /// Describes the allowed values for the documentation.
     pub fn describe(self) -> String {
         match self {
-            Valid::Any => "any".to_owned(),
-            Valid::AtLeast(low) => format!("at least {low}"),
-            Valid::Between(low, high) => format!("{low} to {high}"),
-            Valid::Fraction(low, high) => format!("{low} to {high}"),
-            Valid::OneOf(texts) => texts.join(", "),
-            Valid::ListOf(texts) => format!("list of: {}", texts.join(", ")),
-            Valid::Level(low, high) => format!("-1, or {low} to {high}"),
-            Valid::ThrottledReplicas => "partition:broker,… or *".to_owned(),
+            Validator::Any => "any".to_owned(),
+            Validator::AtLeast(low) => format!("at least {low}"),
+            Validator::Between(low, high) => format!("{low} to {high}"),
+            Validator::Fraction(low, high) => format!("{low} to {high}"),
+            Validator::OneOf(allowed) => allowed.join(", "),
+            Validator::ListOf(allowed) => format!("list of: {}", allowed.join(", ")),
+            Validator::Level(low, high) => format!("-1, or {low} to {high}"),
+            Validator::ThrottledReplicas => "partition:broker,… or *".to_owned(),
         }
     }
 }
@@ -98,7 +98,7 @@ pub enum Importance {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Support {
     /// Every valid value behaves as documented.
-    Works,
+    Full,
     /// The broker's normal behavior satisfies every valid value, for the given reason.
     Satisfied(&'static str),
     /// Only the default and the listed values are accepted. The string explains why others are rejected.
@@ -121,7 +121,7 @@ pub struct ConfigDefinition {
     pub kind: ConfigType,
     /// The default in text form.
     pub default: &'static str,
-    pub valid: Valid,
+    pub validator: Validator,
     pub importance: Importance,
     /// The broker properties that override the default, in order of precedence.
     pub synonyms: &'static [ServerSynonym],
@@ -130,7 +130,7 @@ pub struct ConfigDefinition {
 }
 
 /// The invalid part of a value, and the reason.
-type Problem<'v> = (&'v str, String);
+type InvalidValue<'v> = (&'v str, String);
 
 impl ConfigDefinition {
     /// The default in the unit of `synonym`: `168` for `log.retention.hours`.
@@ -149,12 +149,12 @@ impl ConfigDefinition {
     /// Like [`ConfigDefinition::check`], for a value that was given under another name, such as the broker's
     /// default of a topic config.
     pub fn check_as(&self, name: &str, value: &str) -> Result<(), String> {
-        let problem = self.problem(value);
+        let problem = self.check_value(value);
         problem
             .map_err(|(value, problem)| format!("Invalid value {value} for configuration {name}: {problem}"))
     }
 
-    fn problem<'v>(&self, value: &'v str) -> Result<(), Problem<'v>> {
+    fn check_value<'v>(&self, value: &'v str) -> Result<(), InvalidValue<'v>> {
         let trimmed = value.trim();
         match self.kind {
             ConfigType::Boolean => {
@@ -180,9 +180,9 @@ impl ConfigDefinition {
                 Ok(number) => self.check_fraction(value, number),
                 Err(_) => Err(self.not_a_number(value)),
             },
-            ConfigType::String => match self.valid {
-                Valid::OneOf(texts) if !texts.contains(&trimmed) => {
-                    Err((value, format!("String must be one of: {}", texts.join(", "))))
+            ConfigType::String => match self.validator {
+                Validator::OneOf(allowed) if !allowed.contains(&trimmed) => {
+                    Err((value, format!("String must be one of: {}", allowed.join(", "))))
                 }
                 _ => Ok(()),
             },
@@ -198,13 +198,13 @@ impl ConfigDefinition {
     /// Like [`ConfigDefinition::check_supported`], for a value that was given under another name.
     pub fn check_supported_as(&self, name: &str, value: &str) -> Result<(), String> {
         match self.support {
-            Support::Works | Support::Satisfied(_) => Ok(()),
-            Support::Only(values, why) => {
-                let normal = self.normalize(value);
-                if normal == self.default || values.contains(&normal.as_str()) {
+            Support::Full | Support::Satisfied(_) => Ok(()),
+            Support::Only(values, reason) => {
+                let normalized = self.normalize(value);
+                if normalized == self.default || values.contains(&normalized.as_str()) {
                     Ok(())
                 } else {
-                    Err(format!("Invalid value {value} for configuration {name}: {why}"))
+                    Err(format!("Invalid value {value} for configuration {name}: {reason}"))
                 }
             }
         }
@@ -220,45 +220,49 @@ impl ConfigDefinition {
         }
     }
 
-    fn check_number<'v>(&self, value: &'v str, number: i64) -> Result<(), Problem<'v>> {
-        match self.valid {
-            Valid::AtLeast(low) | Valid::Between(low, _) if number < low => {
+    fn check_number<'v>(&self, value: &'v str, number: i64) -> Result<(), InvalidValue<'v>> {
+        match self.validator {
+            Validator::AtLeast(low) | Validator::Between(low, _) if number < low => {
                 Err((value, format!("Value must be at least {low}")))
             }
-            Valid::Between(_, high) if number > high => {
+            Validator::Between(_, high) if number > high => {
                 Err((value, format!("Value must be no more than {high}")))
             }
-            Valid::Level(low, high) if number != -1 && !(low..=high).contains(&number) => {
+            Validator::Level(low, high) if number != -1 && !(low..=high).contains(&number) => {
                 Err((value, format!("Value must be between {low} and {high} or equal to -1")))
             }
             _ => Ok(()),
         }
     }
 
-    fn check_fraction<'v>(&self, value: &'v str, number: f64) -> Result<(), Problem<'v>> {
-        match self.valid {
+    fn check_fraction<'v>(&self, value: &'v str, number: f64) -> Result<(), InvalidValue<'v>> {
+        match self.validator {
             _ if number.is_nan() => Err(self.not_a_number(value)),
-            Valid::Fraction(low, _) if number < low => Err((value, format!("Value must be at least {low}"))),
-            Valid::Fraction(_, high) if number > high => {
+            Validator::Fraction(low, _) if number < low => {
+                Err((value, format!("Value must be at least {low}")))
+            }
+            Validator::Fraction(_, high) if number > high => {
                 Err((value, format!("Value must be no more than {high}")))
             }
             _ => Ok(()),
         }
     }
 
-    fn check_list<'v>(&self, value: &'v str) -> Result<(), Problem<'v>> {
-        match self.valid {
-            Valid::ListOf(texts) => match list_elements(value).find(|element| !texts.contains(element)) {
-                Some(bad) => Err((bad, format!("String must be one of: {}", texts.join(", ")))),
-                None => Ok(()),
-            },
-            Valid::ThrottledReplicas => {
-                let pair = |element: &str| {
+    fn check_list<'v>(&self, value: &'v str) -> Result<(), InvalidValue<'v>> {
+        match self.validator {
+            Validator::ListOf(allowed) => {
+                match list_elements(value).find(|element| !allowed.contains(element)) {
+                    Some(bad) => Err((bad, format!("String must be one of: {}", allowed.join(", ")))),
+                    None => Ok(()),
+                }
+            }
+            Validator::ThrottledReplicas => {
+                let is_pair = |element: &str| {
                     element.split_once(':').is_some_and(|(partition, broker)| {
                         partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok()
                     })
                 };
-                if value == "*" || list_elements(value).all(pair) {
+                if value == "*" || list_elements(value).all(is_pair) {
                     Ok(())
                 } else {
                     let problem = "Must be the literal '*' or a list of replicas in the following format: \
@@ -270,7 +274,7 @@ impl ConfigDefinition {
         }
     }
 
-    fn not_a_number<'v>(&self, value: &'v str) -> Problem<'v> {
+    fn not_a_number<'v>(&self, value: &'v str) -> InvalidValue<'v> {
         (value, format!("Not a number of type {}", self.kind.name()))
     }
 }

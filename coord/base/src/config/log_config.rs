@@ -8,7 +8,7 @@ use storage::config::{TimestampType, TopicCompression};
 
 use super::defaults::TopicDefaults;
 use super::definition::list_elements;
-use super::resolve::value_in_force;
+use super::resolve::effective_value;
 use super::topic::{MIGRATION_SOURCE, topic_config};
 
 /// Resolves a topic's log config from its overrides, the broker-level defaults and the built-in defaults, in
@@ -17,7 +17,7 @@ use super::topic::{MIGRATION_SOURCE, topic_config};
 /// Values were validated when they were set. One that still fails to parse, because a newer release wrote it,
 /// falls back to the built-in default.
 pub fn log_config(topic_configs: &BTreeMap<String, String>, defaults: &TopicDefaults) -> LogConfig {
-    let values = Values { topic_configs, defaults };
+    let values = EffectiveValues { topic_configs, defaults };
     let fallback = LogConfig::default();
     let policy = values.text("cleanup.policy");
     let has_policy = |name| list_elements(&policy).any(|element| element == name);
@@ -85,7 +85,7 @@ pub fn replication_config(
     topic_configs: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
 ) -> ReplicationConfig {
-    let values = Values { topic_configs, defaults };
+    let values = EffectiveValues { topic_configs, defaults };
     ReplicationConfig {
         min_insync_replicas: values.number("min.insync.replicas", 1),
         allows_unclean_election: values.text("unclean.leader.election.enable") == "true",
@@ -106,7 +106,7 @@ pub fn conversion_config(
     topic_configs: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
 ) -> ConversionConfig {
-    let values = Values { topic_configs, defaults };
+    let values = EffectiveValues { topic_configs, defaults };
     let fallback = LogConfig::default().max_message_bytes;
     ConversionConfig {
         max_message_bytes: values.number("max.message.bytes", fallback) as usize,
@@ -114,12 +114,12 @@ pub fn conversion_config(
     }
 }
 
-struct Values<'a> {
+struct EffectiveValues<'a> {
     topic_configs: &'a BTreeMap<String, String>,
     defaults: &'a TopicDefaults,
 }
 
-impl Values<'_> {
+impl EffectiveValues<'_> {
     fn tiering(&self) -> storage::config::Tiering {
         let is_copy_disabled = self.text("remote.log.copy.disable") == "true";
         let [(local_retention_ms, copy_lag_ms), (local_retention_bytes, copy_lag_bytes)] = ["ms", "bytes"]
@@ -142,7 +142,7 @@ impl Values<'_> {
 
     fn text(&self, name: &str) -> String {
         let definition = topic_config(name).expect("the name is a topic config");
-        value_in_force(definition, self.topic_configs, self.defaults).0
+        effective_value(definition, self.topic_configs, self.defaults).0
     }
 
     fn number<T: FromStr>(&self, name: &str, fallback: T) -> T {
@@ -155,13 +155,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_settings_the_values_are_storages_own_defaults() {
+    fn the_defaults_match_those_of_storage() {
         assert_eq!(log_config(&BTreeMap::new(), &TopicDefaults::default()), LogConfig::default());
     }
 
     #[test]
-    fn what_is_set_on_the_topic_reaches_the_log() {
-        let set = [
+    fn topic_overrides_reach_the_log_config() {
+        let configs = [
             ("segment.bytes", "2097152"),
             ("retention.ms", "-1"),
             ("retention.bytes", "5000000"),
@@ -175,7 +175,7 @@ mod tests {
             ("max.compaction.lag.ms", "12"),
             ("delete.retention.ms", "13"),
         ];
-        let set = set.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let expected = LogConfig {
             segment_bytes: 2 << 20,
             retention_ms: -1,
@@ -191,24 +191,25 @@ mod tests {
             delete_retention_ms: 13,
             ..LogConfig::default()
         };
-        assert_eq!(log_config(&set, &TopicDefaults::default()), expected);
+        assert_eq!(log_config(&configs, &TopicDefaults::default()), expected);
     }
 
     #[test]
-    fn a_copy_keeps_everything_until_it_is_a_topic_of_its_own() {
-        let set = [
+    fn a_mirror_retains_everything_until_it_is_promoted() {
+        let configs = [
             (MIGRATION_SOURCE, "cluster/topic"),
             ("cleanup.policy", "compact,delete"),
             ("retention.ms", "1"),
             ("retention.bytes", "1"),
         ];
-        let mut set: BTreeMap<_, _> = set.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let mirror = log_config(&set, &TopicDefaults::default());
+        let mut configs: BTreeMap<_, _> =
+            configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let mirror = log_config(&configs, &TopicDefaults::default());
         assert!(mirror.is_mirror && !mirror.cleanup_compact);
         assert_eq!((mirror.retention_ms, mirror.retention_bytes), (-1, -1));
-        set.remove(MIGRATION_SOURCE);
-        let own = log_config(&set, &TopicDefaults::default());
-        assert!(!own.is_mirror && own.cleanup_compact);
-        assert_eq!((own.retention_ms, own.retention_bytes), (1, 1));
+        configs.remove(MIGRATION_SOURCE);
+        let promoted = log_config(&configs, &TopicDefaults::default());
+        assert!(!promoted.is_mirror && promoted.cleanup_compact);
+        assert_eq!((promoted.retention_ms, promoted.retention_bytes), (1, 1));
     }
 }

@@ -31,7 +31,7 @@ mod validation;
 
 pub use defaults::TopicDefaults;
 pub use definition::{
-    ConfigDefinition, ConfigType, Importance, ServerSynonym, Support, Valid, is_true, list_elements,
+    ConfigDefinition, ConfigType, Importance, ServerSynonym, Support, Validator, is_true, list_elements,
 };
 pub use log_config::{
     ConversionConfig, ReplicationConfig, conversion_config, log_config, replication_config,

@@ -78,17 +78,16 @@ pub fn effective_config(
             source: ConfigSource::Topic,
         });
     }
-    for set in defaults.of(definition.name) {
+    for broker_default in defaults.get(definition.name) {
         synonyms.push(Synonym {
-            name: set.property.to_owned(),
-            value: set.written.clone(),
-            source: set.source,
+            name: broker_default.property.to_owned(),
+            value: broker_default.raw_value.clone(),
+            source: broker_default.source,
         });
     }
-    let is_finest_set = defaults
-        .of(definition.name)
-        .first()
-        .is_some_and(|set| definition.synonyms.first().is_some_and(|finest| finest.name == set.property));
+    let is_finest_set = defaults.get(definition.name).first().is_some_and(|broker_default| {
+        definition.synonyms.first().is_some_and(|finest| finest.name == broker_default.property)
+    });
     if let Some(synonym) = definition.synonyms.last()
         && (is_finest_set || definition.synonyms.len() == 1)
     {
@@ -98,12 +97,12 @@ pub fn effective_config(
             source: ConfigSource::Default,
         });
     }
-    let (value, source) = value_in_force(definition, topic_configs, defaults);
+    let (value, source) = effective_value(definition, topic_configs, defaults);
     EffectiveConfig { value, source, synonyms }
 }
 
 /// The effective value and its source, without the synonyms.
-pub fn value_in_force(
+pub fn effective_value(
     definition: &ConfigDefinition,
     topic_configs: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
@@ -111,8 +110,8 @@ pub fn value_in_force(
     if let Some(value) = topic_configs.get(definition.name) {
         return (definition.normalize(value), ConfigSource::Topic);
     }
-    match defaults.of(definition.name).first() {
-        Some(set) => (set.value.clone(), set.source),
+    match defaults.get(definition.name).first() {
+        Some(broker_default) => (broker_default.value.clone(), broker_default.source),
         None => (definition.default.to_owned(), ConfigSource::Default),
     }
 }
@@ -127,16 +126,16 @@ mod tests {
     }
 
     #[test]
-    fn the_topics_value_beats_the_operators_which_beats_the_built_in_one() {
+    fn topic_overrides_broker_which_overrides_the_built_in_default() {
         let definition = topic_config("retention.ms").unwrap();
         let file = map("log.retention.hours", "1");
-        let operator =
+        let defaults =
             TopicDefaults::layered(&file, &map("log.retention.ms", "9"), &BTreeMap::new()).unwrap();
         let topic = map("retention.ms", " 77");
 
-        let all = effective_config(definition, &topic, &operator);
-        assert_eq!((all.value.as_str(), all.source), ("77", ConfigSource::Topic));
-        let sources: Vec<_> = all.synonyms.iter().map(|s| (s.name.as_str(), s.source)).collect();
+        let config = effective_config(definition, &topic, &defaults);
+        assert_eq!((config.value.as_str(), config.source), ("77", ConfigSource::Topic));
+        let sources: Vec<_> = config.synonyms.iter().map(|s| (s.name.as_str(), s.source)).collect();
         assert_eq!(
             sources,
             [
@@ -147,21 +146,21 @@ mod tests {
             ]
         );
         let none = BTreeMap::new();
-        assert_eq!(effective_config(definition, &none, &operator).value, "9");
+        assert_eq!(effective_config(definition, &none, &defaults).value, "9");
         let built_in = effective_config(definition, &none, &TopicDefaults::default());
         assert_eq!((built_in.value.as_str(), built_in.source), ("604800000", ConfigSource::Default));
         assert_eq!(built_in.synonyms, []);
     }
 
     #[test]
-    fn a_default_with_one_property_is_named_as_its_last_synonym() {
+    fn the_built_in_default_is_listed_under_its_only_synonym() {
         let definition = topic_config("segment.bytes").unwrap();
-        let all = effective_config(definition, &BTreeMap::new(), &TopicDefaults::default());
+        let config = effective_config(definition, &BTreeMap::new(), &TopicDefaults::default());
         let expected = Synonym {
             name: "log.segment.bytes".to_owned(),
             value: "1073741824".to_owned(),
             source: ConfigSource::Default,
         };
-        assert_eq!(all.synonyms, [expected]);
+        assert_eq!(config.synonyms, [expected]);
     }
 }

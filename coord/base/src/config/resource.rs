@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_is_found_by_its_number_and_no_other_number_is() {
+    fn resource_types_round_trip_and_unknown_ids_are_rejected() {
         for kind in ConfigResourceType::ALL {
             assert_eq!(ConfigResourceType::from_wire(kind.wire()), Some(kind));
         }

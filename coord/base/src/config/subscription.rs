@@ -87,8 +87,8 @@ impl Subscription {
 
 /// As in Kafka, the last pattern of a repeated selector wins.
 fn parse_patterns(list: &str) -> Result<Vec<(Selector, NamePattern)>, CoordError> {
-    let illegal = |text: &str, why: &str| {
-        CoordError::InvalidConfig(format!("Illegal client matching pattern {text}: {why}"))
+    let illegal = |text: &str, reason: &str| {
+        CoordError::InvalidConfig(format!("Illegal client matching pattern {text}: {reason}"))
     };
     let mut by_name = BTreeMap::new();
     for element in list_elements(list) {
@@ -101,7 +101,7 @@ fn parse_patterns(list: &str) -> Result<Vec<(Selector, NamePattern)>, CoordError
         by_name.insert(name, (selector, pattern.trim()));
     }
     let compile = |(selector, pattern)| {
-        Ok((selector, NamePattern::compile(pattern).map_err(|why| illegal(pattern, &why))?))
+        Ok((selector, NamePattern::compile(pattern).map_err(|reason| illegal(pattern, &reason))?))
     };
     by_name.into_values().map(compile).collect()
 }

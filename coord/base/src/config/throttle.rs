@@ -21,7 +21,7 @@ pub fn is_leader_throttled(
     partition: PartitionId,
     broker: BrokerId,
 ) -> bool {
-    names(topic_configs, LEADER_REPLICAS, partition, broker)
+    lists_replica(topic_configs, LEADER_REPLICAS, partition, broker)
 }
 
 /// Whether replication of the partition to `broker` is throttled while its replica is out of sync.
@@ -30,22 +30,22 @@ pub fn is_follower_throttled(
     partition: PartitionId,
     broker: BrokerId,
 ) -> bool {
-    names(topic_configs, FOLLOWER_REPLICAS, partition, broker)
+    lists_replica(topic_configs, FOLLOWER_REPLICAS, partition, broker)
 }
 
-fn names(
+fn lists_replica(
     topic_configs: &BTreeMap<String, String>,
     config: &str,
     partition: PartitionId,
     broker: BrokerId,
 ) -> bool {
-    let Some(listed) = topic_configs.get(config) else { return false };
-    let is_this = |element: &str| {
+    let Some(replicas) = topic_configs.get(config) else { return false };
+    let is_match = |element: &str| {
         element
             .split_once(':')
             .is_some_and(|(p, b)| p.parse() == Ok(partition.0) && b.parse() == Ok(broker.0))
     };
-    listed == "*" || list_elements(listed).any(is_this)
+    replicas == "*" || list_elements(replicas).any(is_match)
 }
 
 #[cfg(test)]
@@ -53,8 +53,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_is_throttled_where_it_is_listed_or_everything_is() {
-        for (config, asked, other) in [
+    fn a_replica_is_throttled_if_listed_or_matched_by_the_wildcard() {
+        for (config, this_side, other_side) in [
             (
                 LEADER_REPLICAS,
                 is_leader_throttled as fn(&_, _, _) -> bool,
@@ -62,14 +62,17 @@ mod tests {
             ),
             (FOLLOWER_REPLICAS, is_follower_throttled, is_leader_throttled),
         ] {
-            let is_throttled = |listed: &str| {
-                let configs = BTreeMap::from([(config.to_owned(), listed.to_owned())]);
-                assert!(!other(&configs, PartitionId(1), BrokerId(7)), "the other side is not throttled");
-                asked(&configs, PartitionId(1), BrokerId(7))
+            let is_throttled = |replicas: &str| {
+                let configs = BTreeMap::from([(config.to_owned(), replicas.to_owned())]);
+                assert!(
+                    !other_side(&configs, PartitionId(1), BrokerId(7)),
+                    "the other side is not throttled"
+                );
+                this_side(&configs, PartitionId(1), BrokerId(7))
             };
             assert!(is_throttled("*") && is_throttled("1:7") && is_throttled("0:3,1:7"));
             assert!(!is_throttled("") && !is_throttled("1:6,7:1"));
-            assert!(!asked(&BTreeMap::new(), PartitionId(1), BrokerId(7)));
+            assert!(!this_side(&BTreeMap::new(), PartitionId(1), BrokerId(7)));
         }
     }
 }

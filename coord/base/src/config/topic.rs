@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::definition::Importance::{Low, Medium};
-use super::definition::{ConfigDefinition, ConfigType, ServerSynonym, Support, Valid, check_each};
+use super::definition::{ConfigDefinition, ConfigType, ServerSynonym, Support, Validator, check_each};
 use super::throttle::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 use super::validation::STRATEGIES;
 use crate::error::CoordError;
@@ -25,7 +25,7 @@ const WEEK_MS: &str = "604800000";
 const LONG_MAX: &str = "9223372036854775807";
 const HOUR_IN_MS: i64 = 3_600_000;
 
-const NO_LEVELS: &str = "this broker version supports only the default compression level";
+const LEVELS_UNSUPPORTED: &str = "this broker version supports only the default compression level";
 
 const fn server(name: &'static str) -> ServerSynonym {
     ServerSynonym { name, factor: 1 }
@@ -37,10 +37,10 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "cleanup.policy",
         kind: ConfigType::List,
         default: "delete",
-        valid: Valid::ListOf(&["compact", "delete"]),
+        validator: Validator::ListOf(&["compact", "delete"]),
         importance: Medium,
         synonyms: &[server("log.cleanup.policy")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The cleanup policy for old segments. \"delete\" removes segments that exceed the retention time or \
              size; \"compact\" retains the latest record for each key. Both can be combined. With an empty list, \
              nothing is removed.",
@@ -49,30 +49,30 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "compression.gzip.level",
         kind: ConfigType::Int,
         default: "-1",
-        valid: Valid::Level(1, 9),
+        validator: Validator::Level(1, 9),
         importance: Medium,
         synonyms: &[server("compression.gzip.level")],
-        support: Support::Only(&[], NO_LEVELS),
+        support: Support::Only(&[], LEVELS_UNSUPPORTED),
         documentation: "The compression level used when compression.type is \"gzip\"; -1 selects the library's default.",
     },
     ConfigDefinition {
         name: "compression.lz4.level",
         kind: ConfigType::Int,
         default: "9",
-        valid: Valid::Between(1, 17),
+        validator: Validator::Between(1, 17),
         importance: Medium,
         synonyms: &[server("compression.lz4.level")],
-        support: Support::Only(&[], NO_LEVELS),
+        support: Support::Only(&[], LEVELS_UNSUPPORTED),
         documentation: "The compression level used when compression.type is \"lz4\".",
     },
     ConfigDefinition {
         name: "compression.type",
         kind: ConfigType::String,
         default: "producer",
-        valid: Valid::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
+        validator: Validator::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
         importance: Medium,
         synonyms: &[server("compression.type")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The compression codec for stored record batches. \"producer\" retains the codec set by the producer; \
              with any other value, the broker recompresses batches that use a different codec.",
     },
@@ -80,60 +80,60 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "compression.zstd.level",
         kind: ConfigType::Int,
         default: "3",
-        valid: Valid::Between(-131_072, 22),
+        validator: Validator::Between(-131_072, 22),
         importance: Medium,
         synonyms: &[server("compression.zstd.level")],
-        support: Support::Only(&[], NO_LEVELS),
+        support: Support::Only(&[], LEVELS_UNSUPPORTED),
         documentation: "The compression level used when compression.type is \"zstd\".",
     },
     ConfigDefinition {
         name: "confluent.key.schema.validation",
         kind: ConfigType::Boolean,
         default: "false",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Low,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "Whether each produced key must have the id of a schema in its subject. Not an Apache Kafka config.",
     },
     ConfigDefinition {
         name: "confluent.key.subject.name.strategy",
         kind: ConfigType::String,
         default: STRATEGIES[0],
-        valid: Valid::OneOf(&STRATEGIES),
+        validator: Validator::OneOf(&STRATEGIES),
         importance: Low,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "How validation derives the subject of a key. Not an Apache Kafka config.",
     },
     ConfigDefinition {
         name: "confluent.value.schema.validation",
         kind: ConfigType::Boolean,
         default: "false",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Low,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "Whether each produced value must have the id of a schema in its subject. Not an Apache Kafka config.",
     },
     ConfigDefinition {
         name: "confluent.value.subject.name.strategy",
         kind: ConfigType::String,
         default: STRATEGIES[0],
-        valid: Valid::OneOf(&STRATEGIES),
+        validator: Validator::OneOf(&STRATEGIES),
         importance: Low,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "How validation derives the subject of a value. Not an Apache Kafka config.",
     },
     ConfigDefinition {
         name: "delete.retention.ms",
         kind: ConfigType::Long,
         default: DAY_MS,
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Medium,
         synonyms: &[server("log.cleaner.delete.retention.ms")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "How long a compacted topic retains tombstones. A consumer that reads the topic from the beginning must \
              finish within this time to see every deletion.",
     },
@@ -141,17 +141,17 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: crate::config::group::share::DEAD_LETTERS_ENABLED,
         kind: ConfigType::Boolean,
         default: "false",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "Whether share groups may write dead letters to the topic.",
     },
     ConfigDefinition {
         name: "file.delete.delay.ms",
         kind: ConfigType::Long,
         default: "60000",
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Medium,
         synonyms: &[server("log.segment.delete.delay.ms")],
         support: Support::Satisfied(
@@ -163,10 +163,10 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "flush.messages",
         kind: ConfigType::Long,
         default: LONG_MAX,
-        valid: Valid::AtLeast(1),
+        validator: Validator::AtLeast(1),
         importance: Medium,
         synonyms: &[server("log.flush.interval.messages")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum number of records appended before an fsync is forced. With the broker setting durability = \
              \"sync\", every record is fsynced before it is acknowledged, regardless of this value.",
     },
@@ -174,10 +174,10 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "flush.ms",
         kind: ConfigType::Long,
         default: LONG_MAX,
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Medium,
         synonyms: &[server("log.flush.interval.ms"), server("log.flush.scheduler.interval.ms")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum time before appended records are fsynced, checked on every append and once per second. With \
              the broker setting durability = \"sync\", every record is fsynced before it is acknowledged, regardless \
              of this value.",
@@ -186,20 +186,20 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: FOLLOWER_REPLICAS,
         kind: ConfigType::List,
         default: "",
-        valid: Valid::ThrottledReplicas,
+        validator: Validator::ThrottledReplicas,
         importance: Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The replicas whose replication is throttled on the follower side: partition:broker pairs, or * for all.",
     },
     ConfigDefinition {
         name: "index.interval.bytes",
         kind: ConfigType::Int,
         default: "4096",
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Medium,
         synonyms: &[server("log.index.interval.bytes")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The number of bytes between offset index entries. A smaller interval means less scanning per lookup and \
              a larger index.",
     },
@@ -207,50 +207,50 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: LEADER_REPLICAS,
         kind: ConfigType::List,
         default: "",
-        valid: Valid::ThrottledReplicas,
+        validator: Validator::ThrottledReplicas,
         importance: Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The replicas whose replication is throttled on the leader side: partition:broker pairs, or * for all.",
     },
     ConfigDefinition {
         name: "local.retention.bytes",
         kind: ConfigType::Long,
         default: "-2",
-        valid: Valid::AtLeast(-2),
+        validator: Validator::AtLeast(-2),
         importance: Medium,
         synonyms: &[server("log.local.retention.bytes")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "With tiered storage, the maximum size of a partition's local segments; -2 uses retention.bytes.",
     },
     ConfigDefinition {
         name: "local.retention.ms",
         kind: ConfigType::Long,
         default: "-2",
-        valid: Valid::AtLeast(-2),
+        validator: Validator::AtLeast(-2),
         importance: Medium,
         synonyms: &[server("log.local.retention.ms")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "With tiered storage, how long a segment is retained locally; -2 uses retention.ms.",
     },
     ConfigDefinition {
         name: "max.compaction.lag.ms",
         kind: ConfigType::Long,
         default: LONG_MAX,
-        valid: Valid::AtLeast(1),
+        validator: Validator::AtLeast(1),
         importance: Medium,
         synonyms: &[server("log.cleaner.max.compaction.lag.ms")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum time a record in a compacted topic remains ineligible for compaction.",
     },
     ConfigDefinition {
         name: "max.decompressed.message.bytes",
         kind: ConfigType::Int,
         default: "2147483639",
-        valid: Valid::Between(1, 2_147_483_639),
+        validator: Validator::Between(1, 2_147_483_639),
         importance: Medium,
         synonyms: &[server("max.decompressed.message.bytes")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum size of one record of a compressed batch, after decompression. A producer that exceeds it \
              receives INVALID_RECORD. Stored records are not affected.",
     },
@@ -258,10 +258,10 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "max.message.bytes",
         kind: ConfigType::Int,
         default: "1048588",
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Medium,
         synonyms: &[server("message.max.bytes")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum size of a record batch in bytes, after compression. If compression.type makes the broker \
              recompress a batch, the limit also applies to the result.",
     },
@@ -269,10 +269,10 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "message.downconversion.enable",
         kind: ConfigType::Boolean,
         default: "true",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Low,
         synonyms: &[server("log.message.downconversion.enable")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "Whether records are down-converted for consumers older than Kafka 0.11. If false, those consumers \
              receive UNSUPPORTED_VERSION. Kafka 4 has removed both this config and down-conversion.",
     },
@@ -280,10 +280,10 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "message.timestamp.after.max.ms",
         kind: ConfigType::Long,
         default: "3600000",
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Medium,
         synonyms: &[server("log.message.timestamp.after.max.ms")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum time by which a record's timestamp can be ahead of the broker's clock. Records that exceed \
              it are rejected. Ignored if message.timestamp.type=LogAppendTime.",
     },
@@ -291,10 +291,10 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "message.timestamp.before.max.ms",
         kind: ConfigType::Long,
         default: LONG_MAX,
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Medium,
         synonyms: &[server("log.message.timestamp.before.max.ms")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum time by which a record's timestamp can be behind the broker's clock. Records that exceed it \
              are rejected. Ignored if message.timestamp.type=LogAppendTime.",
     },
@@ -302,20 +302,20 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "message.timestamp.type",
         kind: ConfigType::String,
         default: "CreateTime",
-        valid: Valid::OneOf(&["CreateTime", "LogAppendTime"]),
+        validator: Validator::OneOf(&["CreateTime", "LogAppendTime"]),
         importance: Medium,
         synonyms: &[server("log.message.timestamp.type")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "Whether a record's timestamp is the create time set by the producer or the time the broker appended it to the log.",
     },
     ConfigDefinition {
         name: MIGRATION_SOURCE,
         kind: ConfigType::String,
         default: "",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "Set by \"brokerctl migrate\"; not a Kafka config. Marks the topic as a mirror of the topic with this id \
              in another cluster. While it is set, produce requests are rejected, and compaction and retention are \
              suspended.",
@@ -324,30 +324,30 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "min.cleanable.dirty.ratio",
         kind: ConfigType::Double,
         default: "0.5",
-        valid: Valid::Fraction(0.0, 1.0),
+        validator: Validator::Fraction(0.0, 1.0),
         importance: Medium,
         synonyms: &[server("log.cleaner.min.cleanable.ratio")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The minimum ratio of uncompacted bytes to total bytes at which a log is eligible for compaction.",
     },
     ConfigDefinition {
         name: "min.compaction.lag.ms",
         kind: ConfigType::Long,
         default: "0",
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Medium,
         synonyms: &[server("log.cleaner.min.compaction.lag.ms")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The minimum time a record in a compacted topic remains uncompacted.",
     },
     ConfigDefinition {
         name: "min.insync.replicas",
         kind: ConfigType::Int,
         default: "1",
-        valid: Valid::AtLeast(1),
+        validator: Validator::AtLeast(1),
         importance: Medium,
         synonyms: &[server("min.insync.replicas")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The minimum number of in-sync replicas required to acknowledge a write with acks=all. It is capped at \
              the topic's replication factor.",
     },
@@ -355,7 +355,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "preallocate",
         kind: ConfigType::Boolean,
         default: "false",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Medium,
         synonyms: &[server("log.preallocate")],
         support: Support::Satisfied("disk space is always preallocated incrementally, ahead of writes"),
@@ -365,60 +365,60 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "remote.copy.lag.bytes",
         kind: ConfigType::Long,
         default: "-1",
-        valid: Valid::AtLeast(-1),
+        validator: Validator::AtLeast(-1),
         importance: Medium,
         synonyms: &[server("log.remote.copy.lag.bytes")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "With tiered storage, the amount of newer local data at which a segment is uploaded.",
     },
     ConfigDefinition {
         name: "remote.copy.lag.ms",
         kind: ConfigType::Long,
         default: "0",
-        valid: Valid::AtLeast(-1),
+        validator: Validator::AtLeast(-1),
         importance: Medium,
         synonyms: &[server("log.remote.copy.lag.ms")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "With tiered storage, the age at which a segment is uploaded.",
     },
     ConfigDefinition {
         name: "remote.log.copy.disable",
         kind: ConfigType::Boolean,
         default: "false",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "With tiered storage, whether copying segments to remote storage is disabled.",
     },
     ConfigDefinition {
         name: "remote.log.delete.on.disable",
         kind: ConfigType::Boolean,
         default: "false",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "With tiered storage, whether remote data is deleted when tiered storage is disabled.",
     },
     ConfigDefinition {
         name: "remote.storage.enable",
         kind: ConfigType::Boolean,
         default: "false",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Medium,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "Whether tiered storage is enabled for the topic.",
     },
     ConfigDefinition {
         name: "retention.bytes",
         kind: ConfigType::Long,
         default: "-1",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Medium,
         synonyms: &[server("log.retention.bytes")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum size of a partition before its oldest segments are deleted; -1 means no limit. Multiply it \
              by the number of partitions to get the limit for the topic.",
     },
@@ -426,14 +426,14 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "retention.ms",
         kind: ConfigType::Long,
         default: WEEK_MS,
-        valid: Valid::AtLeast(-1),
+        validator: Validator::AtLeast(-1),
         importance: Medium,
         synonyms: &[
             server("log.retention.ms"),
             ServerSynonym { name: "log.retention.minutes", factor: 60_000 },
             ServerSynonym { name: "log.retention.hours", factor: HOUR_IN_MS },
         ],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum age of a segment before it is deleted; -1 means no limit. Consumers must read their data \
              within this time. The age is based on the segment's largest timestamp, or on its last append if the \
              records have no timestamps.",
@@ -442,20 +442,20 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "schema.validation.level",
         kind: ConfigType::String,
         default: "id",
-        valid: Valid::OneOf(&["id", "payload"]),
+        validator: Validator::OneOf(&["id", "payload"]),
         importance: Low,
         synonyms: &[],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "Whether schema validation checks only the schema id, or also decodes each record. Not an Apache Kafka config.",
     },
     ConfigDefinition {
         name: "segment.bytes",
         kind: ConfigType::Int,
         default: "1073741824",
-        valid: Valid::AtLeast(1_048_576),
+        validator: Validator::AtLeast(1_048_576),
         importance: Medium,
         synonyms: &[server("log.segment.bytes")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum size of a segment file. Retention deletes whole segments, so larger segments mean fewer \
              files but coarser retention.",
     },
@@ -463,43 +463,43 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "segment.index.bytes",
         kind: ConfigType::Int,
         default: "10485760",
-        valid: Valid::AtLeast(4),
+        validator: Validator::AtLeast(4),
         importance: Medium,
         synonyms: &[server("log.index.size.max.bytes")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum size of a segment's offset index. A new segment is rolled when the index is full.",
     },
     ConfigDefinition {
         name: "segment.jitter.ms",
         kind: ConfigType::Long,
         default: "0",
-        valid: Valid::AtLeast(0),
+        validator: Validator::AtLeast(0),
         importance: Medium,
         synonyms: &[
             server("log.roll.jitter.ms"),
             ServerSynonym { name: "log.roll.jitter.hours", factor: HOUR_IN_MS },
         ],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The maximum random jitter subtracted from segment.ms, so that partitions do not all roll segments at the same time.",
     },
     ConfigDefinition {
         name: "segment.ms",
         kind: ConfigType::Long,
         default: WEEK_MS,
-        valid: Valid::AtLeast(1),
+        validator: Validator::AtLeast(1),
         importance: Medium,
         synonyms: &[server("log.roll.ms"), ServerSynonym { name: "log.roll.hours", factor: HOUR_IN_MS }],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "The time after which a new segment is rolled even if the active one is not full, so that retention can delete old data.",
     },
     ConfigDefinition {
         name: "unclean.leader.election.enable",
         kind: ConfigType::Boolean,
         default: "false",
-        valid: Valid::Any,
+        validator: Validator::Any,
         importance: Medium,
         synonyms: &[server("unclean.leader.election.enable")],
-        support: Support::Works,
+        support: Support::Full,
         documentation: "Whether an out-of-sync replica can be elected leader when no replica with all acknowledged records is \
              available. The partition comes back online immediately, but records missing from the new leader are \
              lost permanently, even on brokers that had them and return later. If false, the partition stays offline \
@@ -537,49 +537,52 @@ fn check_compaction_lags(configs: &BTreeMap<String, String>) -> Result<(), Coord
 mod tests {
     use super::*;
 
-    fn refusal(name: &str, value: &str) -> String {
+    fn error_message(name: &str, value: &str) -> String {
         let configs = BTreeMap::from([(name.to_owned(), value.to_owned())]);
         validate_topic_configs(&configs).unwrap_err().to_string()
     }
 
     #[test]
-    fn values_are_checked_and_refused_in_kafkas_words() {
-        assert_eq!(refusal("nonsense", "1"), "Unknown topic config name: nonsense");
+    fn invalid_values_are_rejected_with_kafkas_messages() {
+        assert_eq!(error_message("nonsense", "1"), "Unknown topic config name: nonsense");
         assert_eq!(
-            refusal("retention.ms", "soon"),
+            error_message("retention.ms", "soon"),
             "Invalid value soon for configuration retention.ms: Not a number of type LONG"
         );
         assert_eq!(
-            refusal("retention.ms", "-2"),
+            error_message("retention.ms", "-2"),
             "Invalid value -2 for configuration retention.ms: Value must be at least -1"
         );
         assert_eq!(
-            refusal("segment.bytes", "1000"),
+            error_message("segment.bytes", "1000"),
             "Invalid value 1000 for configuration segment.bytes: Value must be at least 1048576"
         );
         assert_eq!(
-            refusal("segment.bytes", "9999999999"),
+            error_message("segment.bytes", "9999999999"),
             "Invalid value 9999999999 for configuration segment.bytes: Not a number of type INT"
         );
         assert_eq!(
-            refusal("cleanup.policy", "shred"),
+            error_message("cleanup.policy", "shred"),
             "Invalid value shred for configuration cleanup.policy: String must be one of: compact, delete"
         );
         assert_eq!(
-            refusal("preallocate", "yes"),
+            error_message("preallocate", "yes"),
             "Invalid value yes for configuration preallocate: Expected value to be either true or false"
         );
-        assert!(refusal("min.cleanable.dirty.ratio", "1.5").ends_with("Value must be no more than 1"));
-        assert!(refusal("compression.gzip.level", "0").ends_with("between 1 and 9 or equal to -1"));
-        assert!(refusal("leader.replication.throttled.replicas", "0-1").contains("[partitionId]:[brokerId]"));
+        assert!(error_message("min.cleanable.dirty.ratio", "1.5").ends_with("Value must be no more than 1"));
+        assert!(error_message("compression.gzip.level", "0").ends_with("between 1 and 9 or equal to -1"));
+        assert!(
+            error_message("leader.replication.throttled.replicas", "0-1")
+                .contains("[partitionId]:[brokerId]")
+        );
     }
 
     #[test]
-    fn what_does_not_work_yet_is_refused_with_the_reason_and_its_default_is_accepted() {
+    fn unsupported_values_are_rejected_with_a_reason_and_defaults_are_accepted() {
         for (name, value) in [("compression.zstd.level", "19"), ("compression.gzip.level", "9")] {
             assert!(
-                refusal(name, value).contains("not supported")
-                    || refusal(name, value).contains("supports only"),
+                error_message(name, value).contains("not supported")
+                    || error_message(name, value).contains("supports only"),
                 "{name}"
             );
         }

@@ -36,7 +36,7 @@ pub struct SchemaValidation {
 
 impl SchemaValidation {
     /// `None` if the topic validates nothing.
-    pub fn of(configs: &BTreeMap<String, String>) -> Option<SchemaValidation> {
+    pub fn from_configs(configs: &BTreeMap<String, String>) -> Option<SchemaValidation> {
         let value = |name| configs.get(name).and_then(|value| value.trim().rsplit('.').next());
         let strategy = |enabled, name| {
             is_true(configs, enabled).then(|| match value(name) {

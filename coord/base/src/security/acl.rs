@@ -39,12 +39,12 @@ pub fn check(entry: &AclBinding) -> Result<(), CoordError> {
 }
 
 /// Whether the entry applies to this principal.
-pub fn is_for(entry: &AclBinding, principal: &Principal) -> bool {
+pub fn matches_principal(entry: &AclBinding, principal: &Principal) -> bool {
     principal.is(&entry.principal) || entry.principal.strip_prefix(USER).is_some_and(|rest| rest == ":*")
 }
 
 /// Whether the entry applies to clients at this address. Compares parsed addresses, not strings.
-pub fn is_from(entry: &AclBinding, host: IpAddr) -> bool {
+pub fn matches_host(entry: &AclBinding, host: IpAddr) -> bool {
     entry.host == WILDCARD || Subnet::parse(&entry.host).is_some_and(|subnet| subnet.contains(host))
 }
 
@@ -101,15 +101,15 @@ impl AclFilter {
 
     /// Source: `ResourcePatternFilter.matches`, `AccessControlEntryFilter.matches`.
     pub fn matches(&self, entry: &AclBinding) -> bool {
-        fn is<T: PartialEq>(wanted: &Option<T>, value: &T) -> bool {
-            wanted.as_ref().is_none_or(|wanted| wanted == value)
+        fn field_matches<T: PartialEq>(filter: &Option<T>, value: &T) -> bool {
+            filter.as_ref().is_none_or(|filter| filter == value)
         }
-        is(&self.resource_type, &entry.resource_type)
+        field_matches(&self.resource_type, &entry.resource_type)
             && self.matches_name(entry)
-            && is(&self.principal, &entry.principal)
-            && is(&self.host, &entry.host)
-            && is(&self.operation, &entry.operation)
-            && is(&self.permission, &entry.permission)
+            && field_matches(&self.principal, &entry.principal)
+            && field_matches(&self.host, &entry.host)
+            && field_matches(&self.operation, &entry.operation)
+            && field_matches(&self.permission, &entry.permission)
     }
 
     fn matches_name(&self, entry: &AclBinding) -> bool {
@@ -148,23 +148,23 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn entries_that_could_never_match_are_refused() {
-        let sound = entry("ALLOW READ TOPIC LITERAL t");
-        assert_eq!(check(&sound), Ok(()));
-        let host = |host: &str| AclBinding { host: host.into(), ..sound.clone() };
+    fn entries_that_could_never_match_are_rejected() {
+        let valid = entry("ALLOW READ TOPIC LITERAL t");
+        assert_eq!(check(&valid), Ok(()));
+        let host = |host: &str| AclBinding { host: host.into(), ..valid.clone() };
         assert!(check(&host("10.0.0.1")).is_ok() && check(&host("::1")).is_ok());
-        for wrong in [
+        for invalid_entry in [
             host("localhost"),
-            AclBinding { resource_name: String::new(), ..sound.clone() },
-            AclBinding { resource_type: ResourceType::Cluster, ..sound.clone() },
-            AclBinding { principal: "alice".into(), ..sound.clone() },
+            AclBinding { resource_name: String::new(), ..valid.clone() },
+            AclBinding { resource_type: ResourceType::Cluster, ..valid.clone() },
+            AclBinding { principal: "alice".into(), ..valid.clone() },
         ] {
-            assert!(matches!(check(&wrong), Err(CoordError::InvalidRequest(_))), "{wrong:?}");
+            assert!(matches!(check(&invalid_entry), Err(CoordError::InvalidRequest(_))), "{invalid_entry:?}");
         }
     }
 
     #[test]
-    fn a_filter_finds_patterns_by_their_own_names_or_by_what_they_match() {
+    fn a_filter_selects_patterns_by_exact_name_or_by_matched_resource() {
         let entries = ["LITERAL ab", "PREFIXED a", "LITERAL *", "PREFIXED ab"]
             .map(|pattern| entry(&format!("ALLOW READ TOPIC {pattern}")));
         let found = |pattern, name: &str| {
@@ -180,11 +180,11 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn addresses_are_compared_and_not_their_texts() {
+    fn hosts_are_compared_as_addresses_not_strings() {
         let from = |host: &str| AclBinding { host: host.into(), ..entry("ALLOW READ TOPIC LITERAL t") };
         let client = |text: &str| text.parse::<IpAddr>().unwrap();
-        assert!(is_from(&from("0:0:0:0:0:0:0:1"), client("::1")));
-        assert!(is_from(&from("10.0.0.1"), client("::ffff:10.0.0.1")));
-        assert!(!is_from(&from("10.0.0.1"), client("10.0.0.10")));
+        assert!(matches_host(&from("0:0:0:0:0:0:0:1"), client("::1")));
+        assert!(matches_host(&from("10.0.0.1"), client("::ffff:10.0.0.1")));
+        assert!(!matches_host(&from("10.0.0.1"), client("10.0.0.10")));
     }
 }

@@ -7,7 +7,7 @@ use super::acl::{AclBinding, AclFilter, PatternType, ResourceType, WILDCARD};
 
 /// The entries of one type of resource.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct OfType {
+struct PatternIndex {
     /// Keyed by exact name, including `*`.
     literal: BTreeMap<String, BTreeSet<AclBinding>>,
     /// Keyed by name prefix.
@@ -17,7 +17,7 @@ struct OfType {
 /// The cluster's ACL entries.
 #[derive(Debug, Clone, Default)]
 pub struct Acls {
-    by_type: BTreeMap<ResourceType, OfType>,
+    by_type: BTreeMap<ResourceType, PatternIndex>,
     count: usize,
     revision: Revision,
 }
@@ -46,10 +46,10 @@ impl Revision {
 impl Acls {
     /// Adds an entry unless it already exists.
     pub fn add(&mut self, entry: AclBinding) {
-        let of_type = self.by_type.entry(entry.resource_type).or_default();
+        let index = self.by_type.entry(entry.resource_type).or_default();
         let patterns = match entry.pattern_type {
-            PatternType::Literal => &mut of_type.literal,
-            PatternType::Prefixed => &mut of_type.prefixed,
+            PatternType::Literal => &mut index.literal,
+            PatternType::Prefixed => &mut index.prefixed,
         };
         let is_new = patterns.entry(entry.resource_name.clone()).or_default().insert(entry);
         self.count += usize::from(is_new);
@@ -58,22 +58,22 @@ impl Acls {
 
     /// Removes an entry and returns whether it existed.
     pub fn remove(&mut self, entry: &AclBinding) -> bool {
-        let Some(of_type) = self.by_type.get_mut(&entry.resource_type) else { return false };
+        let Some(index) = self.by_type.get_mut(&entry.resource_type) else { return false };
         let patterns = match entry.pattern_type {
-            PatternType::Literal => &mut of_type.literal,
-            PatternType::Prefixed => &mut of_type.prefixed,
+            PatternType::Literal => &mut index.literal,
+            PatternType::Prefixed => &mut index.prefixed,
         };
         let Some(entries) = patterns.get_mut(&entry.resource_name) else { return false };
-        let was_there = entries.remove(entry);
+        let existed = entries.remove(entry);
         if entries.is_empty() {
             patterns.remove(&entry.resource_name);
         }
-        if of_type.literal.is_empty() && of_type.prefixed.is_empty() {
+        if index.literal.is_empty() && index.prefixed.is_empty() {
             self.by_type.remove(&entry.resource_type);
         }
-        self.count -= usize::from(was_there);
+        self.count -= usize::from(existed);
         self.revision = Revision::next();
-        was_there
+        existed
     }
 
     pub fn revision(&self) -> Revision {
@@ -81,7 +81,7 @@ impl Acls {
     }
 
     pub fn contains(&self, entry: &AclBinding) -> bool {
-        self.of_pattern(entry.resource_type, entry.pattern_type, &entry.resource_name)
+        self.for_pattern(entry.resource_type, entry.pattern_type, &entry.resource_name)
             .is_some_and(|entries| entries.contains(entry))
     }
 
@@ -95,10 +95,8 @@ impl Acls {
 
     /// All entries, grouped by resource pattern.
     pub fn iter(&self) -> impl Iterator<Item = &AclBinding> {
-        let all = self
-            .by_type
-            .values()
-            .flat_map(|of_type| of_type.literal.values().chain(of_type.prefixed.values()));
+        let all =
+            self.by_type.values().flat_map(|index| index.literal.values().chain(index.prefixed.values()));
         all.flatten()
     }
 
@@ -108,21 +106,21 @@ impl Acls {
     }
 
     /// All entries for a resource type.
-    pub fn of_type(&self, resource_type: ResourceType) -> impl Iterator<Item = &AclBinding> {
-        let of_type = self.by_type.get(&resource_type).into_iter();
-        of_type.flat_map(|of_type| of_type.literal.values().chain(of_type.prefixed.values())).flatten()
+    pub fn for_type(&self, resource_type: ResourceType) -> impl Iterator<Item = &AclBinding> {
+        let index = self.by_type.get(&resource_type).into_iter();
+        index.flat_map(|index| index.literal.values().chain(index.prefixed.values())).flatten()
     }
 
     /// The entries that apply to a resource: by literal name, by wildcard or by prefix.
-    pub fn about<'a>(
+    pub fn for_resource<'a>(
         &'a self,
         resource_type: ResourceType,
         name: &'a str,
     ) -> impl Iterator<Item = &'a AclBinding> {
         let literal = [Some(name), Some(WILDCARD).filter(|_| name != WILDCARD)].into_iter().flatten();
         let literal =
-            literal.filter_map(move |name| self.of_pattern(resource_type, PatternType::Literal, name));
-        let prefixed = self.by_type.get(&resource_type).map(|of_type| &of_type.prefixed);
+            literal.filter_map(move |name| self.for_pattern(resource_type, PatternType::Literal, name));
+        let prefixed = self.by_type.get(&resource_type).map(|index| &index.prefixed);
         let prefixed =
             prefixed.filter(|prefixed| !prefixed.is_empty()).into_iter().flat_map(move |prefixed| {
                 let ends = (1..=name.len()).filter(|end| name.is_char_boundary(*end));
@@ -131,16 +129,16 @@ impl Acls {
         literal.chain(prefixed).flatten()
     }
 
-    fn of_pattern(
+    fn for_pattern(
         &self,
         resource_type: ResourceType,
         pattern_type: PatternType,
         name: &str,
     ) -> Option<&BTreeSet<AclBinding>> {
-        let of_type = self.by_type.get(&resource_type)?;
+        let index = self.by_type.get(&resource_type)?;
         match pattern_type {
-            PatternType::Literal => of_type.literal.get(name),
-            PatternType::Prefixed => of_type.prefixed.get(name),
+            PatternType::Literal => index.literal.get(name),
+            PatternType::Prefixed => index.prefixed.get(name),
         }
     }
 }
@@ -151,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_counts_once_and_is_gone_when_it_is_removed() {
+    fn adding_and_removing_an_entry_is_idempotent() {
         let mut acls = Acls::default();
         let entries = ["ALLOW READ TOPIC LITERAL t", "ALLOW READ TOPIC PREFIXED t"].map(entry);
         for entry in entries.iter().chain(&entries) {
@@ -165,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_entries_about_a_resource_are_those_whose_pattern_matches_its_name() {
+    fn literal_wildcard_and_prefixed_patterns_apply_to_a_resource() {
         let mut acls = Acls::default();
         for pattern in [
             "LITERAL straße",
@@ -177,8 +175,11 @@ mod tests {
         ] {
             acls.add(entry(&format!("ALLOW READ TOPIC {pattern}")));
         }
-        let about = |name: &str| acls.about(ResourceType::Topic, name).count();
-        assert_eq!([about("straße"), about("s"), about("*x"), about("*")], [4, 1, 2, 2]);
-        assert_eq!(acls.about(ResourceType::Group, "straße").count(), 0);
+        let match_count = |name: &str| acls.for_resource(ResourceType::Topic, name).count();
+        assert_eq!(
+            [match_count("straße"), match_count("s"), match_count("*x"), match_count("*")],
+            [4, 1, 2, 2]
+        );
+        assert_eq!(acls.for_resource(ResourceType::Group, "straße").count(), 0);
     }
 }

@@ -36,31 +36,34 @@ impl Rules {
 
 /// The client that is being authorized.
 #[derive(Debug, Clone, Copy)]
-pub struct Asker<'a> {
+pub struct Requester<'a> {
     pub principal: &'a Principal,
     pub host: IpAddr,
 }
 
 /// A client's access rights under one snapshot of the ACLs and the settings.
 #[derive(Debug, Clone, Copy)]
-pub struct Rights<'a> {
+pub struct AccessRights<'a> {
     pub acls: &'a Acls,
     pub rules: &'a Rules,
-    pub asker: Asker<'a>,
+    pub requester: Requester<'a>,
 }
 
-impl Rights<'_> {
+impl AccessRights<'_> {
     /// Whether the operation on the resource is allowed.
-    pub fn include(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
-        decide(self.acls, self.rules, self.asker, Question { operation, resource_type, name }).is_allowed()
+    pub fn allows(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+        decide(self.acls, self.rules, self.requester, AccessRequest { operation, resource_type, name })
+            .is_allowed()
     }
 
     /// Like `allows`, for a `User` resource, which entries may name by any of the user's aliases.
-    pub fn include_user(&self, operation: Operation, user: &Principal) -> bool {
-        let question = |name| Question { operation, resource_type: ResourceType::User, name };
+    pub fn allows_on_user(&self, operation: Operation, user: &Principal) -> bool {
+        let request = |name| AccessRequest { operation, resource_type: ResourceType::User, name };
         let verdicts = std::iter::once(user).chain(user.aliases());
-        let verdicts = verdicts.map(|one| decide(self.acls, self.rules, self.asker, question(one.as_str())));
-        let (by_entry, others): (Vec<_>, Vec<_>) = verdicts.partition(|one| matches!(one, Verdict::Entry(_)));
+        let verdicts =
+            verdicts.map(|alias| decide(self.acls, self.rules, self.requester, request(alias.as_str())));
+        let (by_entry, others): (Vec<_>, Vec<_>) =
+            verdicts.partition(|verdict| matches!(verdict, Verdict::Entry(_)));
         let deciding = if by_entry.is_empty() { others } else { by_entry };
         deciding.iter().all(Verdict::is_allowed)
     }
@@ -68,7 +71,7 @@ impl Rights<'_> {
 
 /// An operation on a resource that needs authorization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Question<'a> {
+pub struct AccessRequest<'a> {
     pub operation: Operation,
     pub resource_type: ResourceType,
     pub name: &'a str,
@@ -82,7 +85,7 @@ pub enum Verdict<'a> {
     /// This entry allows or denies the request.
     Entry(&'a AclBinding),
     /// The resource has entries, but none matches the requester and the operation.
-    NoEntryForAsker,
+    NoMatchingEntry,
     /// The resource has no entries.
     NoEntry {
         /// `allow.everyone.if.no.acl.found`
@@ -95,47 +98,54 @@ impl Verdict<'_> {
         match self {
             Verdict::SuperUser => true,
             Verdict::Entry(entry) => entry.permission == Permission::Allow,
-            Verdict::NoEntryForAsker => false,
+            Verdict::NoMatchingEntry => false,
             Verdict::NoEntry { is_open } => *is_open,
         }
     }
 }
 
 /// Authorizes one operation.
-pub fn decide<'a>(acls: &'a Acls, rules: &Rules, asker: Asker<'_>, question: Question<'a>) -> Verdict<'a> {
-    if rules.is_super_user(asker.principal) {
+pub fn decide<'a>(
+    acls: &'a Acls,
+    rules: &Rules,
+    requester: Requester<'_>,
+    request: AccessRequest<'a>,
+) -> Verdict<'a> {
+    if rules.is_super_user(requester.principal) {
         return Verdict::SuperUser;
     }
-    let mut allowing = None;
-    let mut is_known = false;
-    for entry in acls.about(question.resource_type, question.name) {
-        is_known = true;
-        if !acl::is_for(entry, asker.principal) || !acl::is_from(entry, asker.host) {
+    let mut allow_entry = None;
+    let mut has_entries = false;
+    for entry in acls.for_resource(request.resource_type, request.name) {
+        has_entries = true;
+        if !acl::matches_principal(entry, requester.principal) || !acl::matches_host(entry, requester.host) {
             continue;
         }
         match entry.permission {
-            Permission::Deny if denies(entry.operation, question.operation) => return Verdict::Entry(entry),
-            Permission::Allow if allows(entry.operation, question.operation) => {
-                allowing = allowing.or(Some(entry));
+            Permission::Deny if implies_deny(entry.operation, request.operation) => {
+                return Verdict::Entry(entry);
+            }
+            Permission::Allow if implies_allow(entry.operation, request.operation) => {
+                allow_entry = allow_entry.or(Some(entry));
             }
             _ => {}
         }
     }
-    match (allowing, is_known) {
+    match (allow_entry, has_entries) {
         (Some(entry), _) => Verdict::Entry(entry),
-        (None, true) => Verdict::NoEntryForAsker,
+        (None, true) => Verdict::NoMatchingEntry,
         (None, false) => Verdict::NoEntry { is_open: rules.allow_everyone_if_no_acl_found },
     }
 }
 
-fn denies(entry: Operation, asked: Operation) -> bool {
-    entry == Operation::All || entry == asked
+fn implies_deny(entry: Operation, requested: Operation) -> bool {
+    entry == Operation::All || entry == requested
 }
 
-fn allows(entry: Operation, asked: Operation) -> bool {
+fn implies_allow(entry: Operation, requested: Operation) -> bool {
     entry == Operation::All
-        || entry == asked
-        || match asked {
+        || entry == requested
+        || match requested {
             Operation::Describe => {
                 matches!(entry, Operation::Read | Operation::Write | Operation::Delete | Operation::Alter)
             }
@@ -149,39 +159,39 @@ fn allows(entry: Operation, asked: Operation) -> bool {
 pub fn allows_any(
     acls: &Acls,
     rules: &Rules,
-    asker: Asker<'_>,
+    requester: Requester<'_>,
     operation: Operation,
     resource_type: ResourceType,
 ) -> bool {
     // Probing an arbitrary name covers super users and `allow.everyone.if.no.acl.found`.
-    let probe = Question { operation, resource_type, name: "hardcode" };
-    if decide(acls, rules, asker, probe).is_allowed() {
+    let probe = AccessRequest { operation, resource_type, name: "hardcode" };
+    if decide(acls, rules, requester, probe).is_allowed() {
         return true;
     }
-    let mine = |permission| {
-        acls.of_type(resource_type).filter(move |entry| {
+    let matching = |permission| {
+        acls.for_type(resource_type).filter(move |entry| {
             entry.permission == permission
-                && acl::is_for(entry, asker.principal)
-                && acl::is_from(entry, asker.host)
-                && denies(entry.operation, operation)
+                && acl::matches_principal(entry, requester.principal)
+                && acl::matches_host(entry, requester.host)
+                && implies_deny(entry.operation, operation)
         })
     };
-    let is_everything =
+    let is_wildcard =
         |entry: &AclBinding| entry.pattern_type == PatternType::Literal && entry.resource_name == WILDCARD;
     let denied: BTreeSet<(PatternType, &str)> =
-        mine(Permission::Deny).map(|entry| (entry.pattern_type, entry.resource_name.as_str())).collect();
+        matching(Permission::Deny).map(|entry| (entry.pattern_type, entry.resource_name.as_str())).collect();
     if denied.contains(&(PatternType::Literal, WILDCARD)) {
         return false;
     }
     let is_denied = |entry: &AclBinding| {
         let name = entry.resource_name.as_str();
-        let is_begun = |end: usize| {
-            name.get(..end).is_some_and(|begin| denied.contains(&(PatternType::Prefixed, begin)))
+        let is_prefix_denied = |end: usize| {
+            name.get(..end).is_some_and(|prefix| denied.contains(&(PatternType::Prefixed, prefix)))
         };
         (entry.pattern_type == PatternType::Literal && denied.contains(&(PatternType::Literal, name)))
-            || (1..=name.len()).any(is_begun)
+            || (1..=name.len()).any(is_prefix_denied)
     };
-    mine(Permission::Allow).any(|entry| is_everything(entry) || !is_denied(entry))
+    matching(Permission::Allow).any(|entry| is_wildcard(entry) || !is_denied(entry))
 }
 
 #[cfg(test)]
@@ -201,12 +211,12 @@ mod tests {
 
     fn is_allowed(acls: &Acls, operation: Operation, topic: &str) -> bool {
         let principal = Principal::user("p");
-        let question = Question { operation, resource_type: ResourceType::Topic, name: topic };
-        decide(acls, &Rules::default(), Asker { principal: &principal, host: HOST }, question).is_allowed()
+        let request = AccessRequest { operation, resource_type: ResourceType::Topic, name: topic };
+        decide(acls, &Rules::default(), Requester { principal: &principal, host: HOST }, request).is_allowed()
     }
 
     #[test]
-    fn what_is_forbidden_stays_so_whatever_else_is_allowed() {
+    fn deny_overrides_allow() {
         let acls = acls(&["ALLOW ALL TOPIC LITERAL *", "DENY READ TOPIC PREFIXED secret-"]);
         assert!(is_allowed(&acls, Operation::Read, "public"));
         assert!(!is_allowed(&acls, Operation::Read, "secret-1"));
@@ -214,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_write_may_see_that_the_topic_is_there() {
+    fn write_implies_describe_and_alter_configs_implies_describe_configs() {
         let acls = acls(&["ALLOW WRITE TOPIC LITERAL t", "ALLOW ALTER_CONFIGS TOPIC LITERAL u"]);
         assert!(is_allowed(&acls, Operation::Describe, "t") && !is_allowed(&acls, Operation::Read, "t"));
         assert!(
@@ -224,25 +234,25 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_nobody_has_said_anything_about_is_open_if_the_settings_say_so() {
+    fn a_topic_without_acls_is_open_if_so_configured() {
         let acls = acls(&["ALLOW READ TOPIC LITERAL t"]);
         let rules = Rules { allow_everyone_if_no_acl_found: true, ..Rules::default() };
         let principal = Principal::user("stranger");
-        let asker = Asker { principal: &principal, host: HOST };
-        let question =
-            |name| Question { operation: Operation::Read, resource_type: ResourceType::Topic, name };
-        assert_eq!(decide(&acls, &rules, asker, question("u")), Verdict::NoEntry { is_open: true });
-        assert_eq!(decide(&acls, &rules, asker, question("t")), Verdict::NoEntryForAsker);
+        let requester = Requester { principal: &principal, host: HOST };
+        let request =
+            |name| AccessRequest { operation: Operation::Read, resource_type: ResourceType::Topic, name };
+        assert_eq!(decide(&acls, &rules, requester, request("u")), Verdict::NoEntry { is_open: true });
+        assert_eq!(decide(&acls, &rules, requester, request("t")), Verdict::NoMatchingEntry);
         let rules = Rules { super_users: [principal.clone()].into(), ..Rules::default() };
-        assert_eq!(decide(&acls, &rules, asker, question("t")), Verdict::SuperUser);
+        assert_eq!(decide(&acls, &rules, requester, request("t")), Verdict::SuperUser);
     }
 
     #[test]
-    fn somebody_may_write_somewhere_unless_it_is_forbidden_everywhere_that_it_is_allowed() {
+    fn allows_any_holds_unless_every_allow_is_covered_by_a_deny() {
         let any = |entries: &[&str]| {
             let principal = Principal::user("p");
-            let asker = Asker { principal: &principal, host: HOST };
-            allows_any(&acls(entries), &Rules::default(), asker, Operation::Write, ResourceType::Topic)
+            let requester = Requester { principal: &principal, host: HOST };
+            allows_any(&acls(entries), &Rules::default(), requester, Operation::Write, ResourceType::Topic)
         };
         assert!(any(&["ALLOW WRITE TOPIC LITERAL t"]));
         assert!(any(&["ALLOW WRITE TOPIC PREFIXED t", "DENY WRITE TOPIC LITERAL t"]));
@@ -254,14 +264,17 @@ mod tests {
     }
 
     #[test]
-    fn entries_about_a_user_apply_under_each_alias() {
+    fn entries_for_a_user_resource_apply_under_each_alias() {
         let user = Principal::user_with_aliases(["new", "old"]).unwrap();
         let is_allowed = |entries: &[&str], allow_everyone_if_no_acl_found| {
             let (acls, principal) = (acls(entries), Principal::user("p"));
             let rules = Rules { allow_everyone_if_no_acl_found, ..Rules::default() };
-            let rights =
-                Rights { acls: &acls, rules: &rules, asker: Asker { principal: &principal, host: HOST } };
-            rights.include_user(Operation::DescribeTokens, &user)
+            let rights = AccessRights {
+                acls: &acls,
+                rules: &rules,
+                requester: Requester { principal: &principal, host: HOST },
+            };
+            rights.allows_on_user(Operation::DescribeTokens, &user)
         };
         assert!(is_allowed(&["ALLOW ALL USER LITERAL User:old"], false));
         assert!(!is_allowed(&["ALLOW ALL USER LITERAL *", "DENY ALL USER LITERAL User:old"], false));
@@ -270,33 +283,39 @@ mod tests {
     }
 
     /// A reference implementation that scans a list of entries.
-    fn naive(entries: &[AclBinding], rules: &Rules, asker: Asker<'_>, question: Question<'_>) -> bool {
-        let about = |entry: &&AclBinding| {
-            entry.resource_type == question.resource_type
+    fn naive_authorize(
+        entries: &[AclBinding],
+        rules: &Rules,
+        requester: Requester<'_>,
+        request: AccessRequest<'_>,
+    ) -> bool {
+        let for_resource = |entry: &&AclBinding| {
+            entry.resource_type == request.resource_type
                 && match entry.pattern_type {
-                    PatternType::Literal => [question.name, "*"].contains(&entry.resource_name.as_str()),
-                    PatternType::Prefixed => question.name.starts_with(&entry.resource_name),
+                    PatternType::Literal => [request.name, "*"].contains(&entry.resource_name.as_str()),
+                    PatternType::Prefixed => request.name.starts_with(&entry.resource_name),
                 }
         };
-        let mine = |entry: &&AclBinding| {
-            [asker.principal.as_str(), "User:*"].contains(&entry.principal.as_str())
-                && (entry.host == "*" || entry.host == asker.host.to_string())
+        let matching = |entry: &&AclBinding| {
+            [requester.principal.as_str(), "User:*"].contains(&entry.principal.as_str())
+                && (entry.host == "*" || entry.host == requester.host.to_string())
         };
-        let about: Vec<_> = entries.iter().filter(about).collect();
-        let names = |entry: &AclBinding| [Operation::All, question.operation].contains(&entry.operation);
-        let implies = |entry: &AclBinding| match question.operation {
+        let for_resource: Vec<_> = entries.iter().filter(for_resource).collect();
+        let names_operation =
+            |entry: &AclBinding| [Operation::All, request.operation].contains(&entry.operation);
+        let implies = |entry: &AclBinding| match request.operation {
             Operation::Describe => [Operation::Read, Operation::Write, Operation::Delete, Operation::Alter]
                 .contains(&entry.operation),
             Operation::DescribeConfigs => entry.operation == Operation::AlterConfigs,
             _ => false,
         };
-        let mut mine = about.iter().copied().filter(mine);
+        let mut matching = for_resource.iter().copied().filter(matching);
         let (denies, allows): (Vec<_>, Vec<_>) =
-            mine.by_ref().partition(|entry| entry.permission == Permission::Deny);
-        rules.super_users.contains(asker.principal)
-            || (!denies.into_iter().any(names)
-                && (allows.into_iter().any(|entry| names(entry) || implies(entry))
-                    || (about.is_empty() && rules.allow_everyone_if_no_acl_found)))
+            matching.by_ref().partition(|entry| entry.permission == Permission::Deny);
+        rules.super_users.contains(requester.principal)
+            || (!denies.into_iter().any(names_operation)
+                && (allows.into_iter().any(|entry| names_operation(entry) || implies(entry))
+                    || (for_resource.is_empty() && rules.allow_everyone_if_no_acl_found)))
     }
 
     fn any_entry() -> impl Strategy<Value = AclBinding> {
@@ -322,7 +341,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_decides_as_a_plain_search_through_all_entries(
+        fn decisions_match_a_linear_scan_of_all_entries(
             entries in prop::collection::vec(any_entry(), 0..12),
             is_open: bool,
             super_user in prop::option::of(prop::sample::select(vec!["p", "q"])),
@@ -334,12 +353,12 @@ mod tests {
                 allow_everyone_if_no_acl_found: is_open,
             };
             let principal = Principal::user("p");
-            let asker = Asker { principal: &principal, host: HOST };
+            let requester = Requester { principal: &principal, host: HOST };
             for name in ["a", "ab", "abcd", "c"] {
                 for operation in Operation::ALL {
-                    let question = Question { operation: *operation, resource_type: ResourceType::Topic, name };
-                    let decided = decide(&acls, &rules, asker, question).is_allowed();
-                    prop_assert_eq!(decided, naive(&entries, &rules, asker, question), "{:?}", question);
+                    let request = AccessRequest { operation: *operation, resource_type: ResourceType::Topic, name };
+                    let actual = decide(&acls, &rules, requester, request).is_allowed();
+                    prop_assert_eq!(actual, naive_authorize(&entries, &rules, requester, request), "{:?}", request);
                 }
             }
         }

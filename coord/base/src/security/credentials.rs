@@ -37,13 +37,13 @@ impl UserLine {
     ///
     /// # Errors
     /// A line is invalid. The message has the line number but none of the line's content.
-    pub fn read_all(text: &str) -> Result<Vec<UserLine>, String> {
+    pub fn parse_all(text: &str) -> Result<Vec<UserLine>, String> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let lines = text.lines().map(str::trim).enumerate();
         lines
             .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
             .map(|(index, line)| {
-                Self::read(line).ok_or_else(|| {
+                Self::parse(line).ok_or_else(|| {
                     format!(
                         "line {} is not a valid credential; generate one with `brokerctl user hash`",
                         index + 1
@@ -53,7 +53,7 @@ impl UserLine {
             .collect()
     }
 
-    fn read(line: &str) -> Option<UserLine> {
+    fn parse(line: &str) -> Option<UserLine> {
         let mut rest = line;
         let mut next = || {
             let (word, after) = rest.split_once(char::is_whitespace)?;
@@ -91,7 +91,7 @@ impl Credentials {
     }
 
     /// All credentials of a user.
-    pub fn of(&self, user: &str) -> impl Iterator<Item = (Mechanism, &ScramCredential)> {
+    pub fn for_user(&self, user: &str) -> impl Iterator<Item = (Mechanism, &ScramCredential)> {
         self.by_user.get(user).into_iter().flatten().map(|(mechanism, credential)| (*mechanism, credential))
     }
 
@@ -101,7 +101,7 @@ impl Credentials {
     }
 
     /// The user that `name` maps to under a secret key. Adding or removing a user changes this for few names.
-    pub(super) fn user_near(&self, key: &[u8], name: &str) -> Option<&str> {
+    pub(super) fn nearest_user(&self, key: &[u8], name: &str) -> Option<&str> {
         let from = (ring_position(key, name), String::new());
         self.ring.range(from..).next().or(self.ring.first()).map(|(_, user)| user.as_str())
     }
@@ -119,13 +119,13 @@ impl Credentials {
                 true
             }
             None => {
-                let Some(of_user) = self.by_user.get_mut(user) else { return false };
-                let was_there = of_user.remove(&mechanism).is_some();
-                if of_user.is_empty() {
+                let Some(by_mechanism) = self.by_user.get_mut(user) else { return false };
+                let existed = by_mechanism.remove(&mechanism).is_some();
+                if by_mechanism.is_empty() {
                     self.by_user.remove(user);
                     self.ring.remove(&(ring_position(&[], user), user.to_owned()));
                 }
-                was_there
+                existed
             }
         }
     }
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_users_is_read_as_people_save_it() {
+    fn a_users_file_may_have_a_bom_crlf_comments_and_whitespace() {
         let line = |user: &str, mechanism: Mechanism| UserLine {
             user: user.to_owned(),
             mechanism,
@@ -148,9 +148,9 @@ mod tests {
         };
         let users = [line("alice", Mechanism::Sha256), line("CN=ops, O=x", Mechanism::Sha512)];
         let text = format!("\u{feff}# users\r\n{}\r\n\r\n  {}  \r\n", users[0], users[1]);
-        assert_eq!(UserLine::read_all(&text).unwrap(), users);
-        for wrong in ["alice secret", &users[0].to_string().replace("4096", "1")] {
-            let error = UserLine::read_all(&format!("\n{wrong}")).unwrap_err();
+        assert_eq!(UserLine::parse_all(&text).unwrap(), users);
+        for invalid in ["alice secret", &users[0].to_string().replace("4096", "1")] {
+            let error = UserLine::parse_all(&format!("\n{invalid}")).unwrap_err();
             assert!(error.starts_with("line 2 ") && !error.contains("secret"), "{error}");
         }
     }

@@ -22,22 +22,25 @@ const SALT_BYTES: usize = 16;
 
 impl Decoy {
     /// The decoy for a user and a mechanism. `key` is secret and the same on all brokers.
-    pub fn of_user(credentials: &Credentials, key: &[u8], user: &str, mechanism: Mechanism) -> Decoy {
+    pub fn for_user(credentials: &Credentials, key: &[u8], user: &str, mechanism: Mechanism) -> Decoy {
         let model = model(credentials, key, user);
-        let any = credentials.of(model).next().map(|(_, credential)| credential);
-        let own = credentials.get(model, mechanism);
+        let fallback = credentials.for_user(model).next().map(|(_, credential)| credential);
+        let exact = credentials.get(model, mechanism);
         // Mechanisms that share a salt in the model share one in the decoy.
-        let same_salt = own.and_then(|own| credentials.of(model).find(|(_, other)| other.salt == own.salt));
+        let same_salt =
+            exact.and_then(|exact| credentials.for_user(model).find(|(_, other)| other.salt == exact.salt));
         let label = same_salt.map_or(mechanism, |(first, _)| first);
         let seed = Mechanism::Sha256.hmac(key, format!("{}\0{user}", label.name()).as_bytes());
-        match own.or(any) {
-            Some(like) => Decoy { salt: salt_like(&like.salt, &seed), iterations: like.iterations },
+        match exact.or(fallback) {
+            Some(template) => {
+                Decoy { salt: salt_like(&template.salt, &seed), iterations: template.iterations }
+            }
             None => Decoy { salt: as_uuid(expand(&seed, SALT_BYTES)), iterations: ITERATIONS_MIN },
         }
     }
 
     /// The decoy for a delegation token, whose real salt is random in every exchange.
-    pub fn of_token(random: &str) -> Decoy {
+    pub fn for_token(random: &str) -> Decoy {
         Decoy { salt: expand(random.as_bytes(), SALT_BYTES), iterations: ITERATIONS_MIN }
     }
 
@@ -63,8 +66,8 @@ impl Decoy {
 
 /// The user to imitate. One that lacks only a mechanism imitates itself.
 fn model<'a>(credentials: &'a Credentials, key: &[u8], user: &'a str) -> &'a str {
-    let near = credentials.user_near(&Mechanism::Sha256.hmac(key, b"model"), user);
-    near.filter(|_| credentials.of(user).next().is_none()).unwrap_or(user)
+    let nearest = credentials.nearest_user(&Mechanism::Sha256.hmac(key, b"model"), user);
+    nearest.filter(|_| credentials.for_user(user).next().is_none()).unwrap_or(user)
 }
 
 fn salt_like(model: &[u8], seed: &[u8]) -> Vec<u8> {
@@ -124,7 +127,7 @@ mod tests {
     }
 
     fn decoys(credentials: &Credentials, user: &str) -> [Decoy; 2] {
-        Mechanism::ALL.map(|mechanism| Decoy::of_user(credentials, b"key", user, mechanism))
+        Mechanism::ALL.map(|mechanism| Decoy::for_user(credentials, b"key", user, mechanism))
     }
 
     #[test]
@@ -163,6 +166,6 @@ mod tests {
         add(&mut credentials, "alice", [&[0xf5; 20], &[0xf6; 20]], 4096);
         assert_eq!(decoys(&credentials, "nobody"), before);
         assert_ne!(decoys(&credentials, "nobody else"), before);
-        assert_ne!(Decoy::of_user(&credentials, b"other", "nobody", Mechanism::Sha256), before[0]);
+        assert_ne!(Decoy::for_user(&credentials, b"other", "nobody", Mechanism::Sha256), before[0]);
     }
 }

@@ -47,8 +47,8 @@ impl SubjectMapping {
                 rest = after.trim_start_matches(separators);
                 continue;
             }
-            let (pattern, after) = rest.strip_prefix("RULE:").and_then(until_slash).ok_or_else(invalid)?;
-            let (replacement, after) = until_slash(after).ok_or_else(invalid)?;
+            let (pattern, after) = rest.strip_prefix("RULE:").and_then(split_at_slash).ok_or_else(invalid)?;
+            let (replacement, after) = split_at_slash(after).ok_or_else(invalid)?;
             let case = match after.chars().next() {
                 Some('L') => Some(Case::Lower),
                 Some('U') => Some(Case::Upper),
@@ -59,7 +59,7 @@ impl SubjectMapping {
                 return Err(invalid());
             }
             let pattern = Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(|error| error.to_string())?;
-            let replacement = groups(replacement, pattern.captures_len());
+            let replacement = translate_replacement(replacement, pattern.captures_len());
             rules.push(Rule::Replace { pattern, replacement, case });
             rest = after.trim_start_matches(separators);
         }
@@ -74,9 +74,9 @@ impl SubjectMapping {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(subject.to_owned()),
             Rule::Replace { pattern, replacement, case } => {
-                let found = pattern.captures(subject)?;
+                let captures = pattern.captures(subject)?;
                 let mut name = String::new();
-                found.expand(replacement, &mut name);
+                captures.expand(replacement, &mut name);
                 Some(match case {
                     Some(Case::Lower) => name.to_lowercase(),
                     Some(Case::Upper) => name.to_uppercase(),
@@ -88,7 +88,7 @@ impl SubjectMapping {
 }
 
 /// Splits the text at the first unescaped slash.
-fn until_slash(text: &str) -> Option<(&str, &str)> {
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     let end = text.bytes().position(|byte| {
         let is_end = byte == b'/' && !is_escaped;
@@ -100,7 +100,7 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 
 /// Translates Java's group references. Java consumes digits for as long as they name one of the `count`
 /// groups: `$1x` is group 1 followed by an x.
-fn groups(replacement: &str, count: usize) -> String {
+fn translate_replacement(replacement: &str, count: usize) -> String {
     let mut result = String::with_capacity(replacement.len() + 2);
     let mut rest = replacement.chars().peekable();
     while let Some(character) = rest.next() {
@@ -142,16 +142,16 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_has_as_many_digits_as_name_a_group() {
+    fn a_group_reference_takes_the_longest_valid_number() {
         let name = |rule: &str| SubjectMapping::parse(rule).unwrap().name("CN=ann").unwrap();
         assert_eq!(name("RULE:CN=(.*)/$10/"), "ann0");
         assert_eq!(name("RULE:(CN)=()()()()()()()()(.*)/$10/"), "ann");
     }
 
     #[test]
-    fn what_is_no_rule_is_named() {
-        for wrong in ["RULE:a/b", "RULE:(/x/", "default", "RULE:a/b/X"] {
-            assert!(SubjectMapping::parse(wrong).is_err(), "{wrong}");
+    fn invalid_rules_are_rejected() {
+        for invalid in ["RULE:a/b", "RULE:(/x/", "default", "RULE:a/b/X"] {
+            assert!(SubjectMapping::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

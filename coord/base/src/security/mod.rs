@@ -16,7 +16,7 @@
 
 pub mod acl;
 pub mod acls;
-pub mod allowed;
+pub mod authorization_cache;
 pub mod authorizer;
 pub mod credentials;
 pub mod decoy;
@@ -30,8 +30,8 @@ pub mod tokens;
 
 pub use acl::{AclBinding, AclFilter, Operation, PatternType, Permission, ResourceType};
 pub use acls::Acls;
-pub use allowed::Allowed;
-pub use authorizer::{Asker, Question, Rights, Rules, Verdict};
+pub use authorization_cache::AuthorizationCache;
+pub use authorizer::{AccessRequest, AccessRights, Requester, Rules, Verdict};
 pub use credentials::{Credentials, ScramCredential, UserLine};
 pub use principal::Principal;
 pub use quotas::Quotas;

@@ -89,8 +89,8 @@ mod tests {
         let principal = Principal::parse("User:CN=a:b,O=c").unwrap();
         assert_eq!((principal.kind(), principal.name()), ("User", "CN=a:b,O=c"));
         assert_eq!(Principal::user("alice"), Principal::parse("User:alice").unwrap());
-        for wrong in ["alice", ":alice", "User:", ""] {
-            assert_eq!(Principal::parse(wrong), None, "{wrong}");
+        for invalid in ["alice", ":alice", "User:", ""] {
+            assert_eq!(Principal::parse(invalid), None, "{invalid}");
         }
     }
 }

@@ -133,14 +133,14 @@ impl QuotaKey {
         if (self == QuotaKey::ConnectionCreationRate) != entity.ip.is_some() {
             return invalid(format!("Invalid configuration key {name}"));
         }
-        let is_whole = matches!(
+        let must_be_integer = matches!(
             self,
             QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate | QuotaKey::ConnectionCreationRate
         );
         if !value.is_finite() || value <= 0.0 {
             return invalid(format!("Quota {name} must be greater than 0"));
         }
-        if is_whole && (value.fract() != 0.0 || value > i64::MAX as f64) {
+        if must_be_integer && (value.fract() != 0.0 || value > i64::MAX as f64) {
             return invalid(format!("Configuration {name} must be a Long value"));
         }
         Ok(())
@@ -169,7 +169,7 @@ impl Quotas {
     }
 
     /// The name under which a principal's quotas are stored: its own, unless only an alias has quotas.
-    pub fn user_of<'p>(&self, principal: &'p super::Principal) -> &'p str {
+    pub fn quota_user<'p>(&self, principal: &'p super::Principal) -> &'p str {
         if principal.aliases().is_empty() {
             return principal.name();
         }
@@ -184,9 +184,9 @@ impl Quotas {
         match value {
             Some(value) => drop(self.0.entry(entity.clone()).or_default().insert(key, value)),
             None => {
-                if let Some(of_entity) = self.0.get_mut(entity) {
-                    of_entity.remove(&key);
-                    if of_entity.is_empty() {
+                if let Some(by_key) = self.0.get_mut(entity) {
+                    by_key.remove(&key);
+                    if by_key.is_empty() {
                         self.0.remove(entity);
                     }
                 }
@@ -210,19 +210,19 @@ impl Quotas {
         let default = || Some(EntityName::Default);
         let clients = || [named(client_id), default(), None];
         let users = [named(user), default(), None];
-        let all = users.into_iter().flat_map(|user| {
+        let candidates = users.into_iter().flat_map(|user| {
             clients().map(|client_id| QuotaEntity { user: user.clone(), client_id, ip: None })
         });
-        let (entity, value) = all
+        let (entity, value) = candidates
             .filter_map(|entity| Some((self.get(&entity, key)?, entity)))
             .map(|(value, entity)| (entity, value))
             .next()?;
         // A default quota applies to each user or client id separately.
-        let each = |part: Option<EntityName>, name: &str| part.map(|_| EntityName::Named(name.to_owned()));
+        let resolve = |part: Option<EntityName>, name: &str| part.map(|_| EntityName::Named(name.to_owned()));
         Some((
             QuotaEntity {
-                user: each(entity.user, user),
-                client_id: each(entity.client_id, client_id),
+                user: resolve(entity.user, user),
+                client_id: resolve(entity.client_id, client_id),
                 ip: None,
             },
             value,
@@ -231,13 +231,14 @@ impl Quotas {
 
     /// The limit on new connections per second from an address.
     pub fn connection_rate(&self, address: std::net::IpAddr) -> Option<f64> {
-        let of = |ip| {
+        let rate_for = |ip| {
             self.get(
                 &QuotaEntity { ip: Some(ip), ..QuotaEntity::default() },
                 QuotaKey::ConnectionCreationRate,
             )
         };
-        of(EntityName::Named(address.to_canonical().to_string())).or_else(|| of(EntityName::Default))
+        rate_for(EntityName::Named(address.to_canonical().to_string()))
+            .or_else(|| rate_for(EntityName::Default))
     }
 }
 
@@ -250,8 +251,8 @@ mod tests {
     }
 
     #[test]
-    fn entities_that_make_no_sense_are_refused() {
-        for wrong in [
+    fn invalid_entities_are_rejected() {
+        for invalid_parts in [
             &[][..],
             &[("host", Some("a"))],
             &[(USER, Some("a")), (USER, None)],
@@ -259,14 +260,14 @@ mod tests {
             &[(IP, Some("somewhere"))],
             &[(USER, Some(""))],
         ] {
-            assert!(QuotaEntity::from_parts(wrong.iter().copied()).is_err(), "{wrong:?}");
+            assert!(QuotaEntity::from_parts(invalid_parts.iter().copied()).is_err(), "{invalid_parts:?}");
         }
         let both = [(USER, Some("a")), (CLIENT_ID, None)];
         assert_eq!(entity(&both).parts().collect::<Vec<_>>(), both);
     }
 
     #[test]
-    fn the_most_special_quota_holds() {
+    fn the_most_specific_quota_applies() {
         let mut quotas = Quotas::default();
         let key = QuotaKey::ProducerByteRate;
         let order: [&[(&str, Option<&str>)]; 8] = [
@@ -295,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_fits_whom_it_is_for_and_is_positive() {
+    fn a_quota_must_suit_its_entity_type_and_be_positive() {
         let (user, ip) = (entity(&[(USER, None)]), entity(&[(IP, None)]));
         assert!(QuotaKey::RequestPercentage.check(&user, 0.5).is_ok());
         assert!(QuotaKey::ConnectionCreationRate.check(&ip, 5.0).is_ok());

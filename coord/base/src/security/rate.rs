@@ -47,7 +47,7 @@ impl Rate {
     }
 
     /// The delay that brings the rate back to `quota`; 0 if the quota is not exceeded.
-    pub fn wait_ms(&self, now_ms: i64, quota: f64) -> i64 {
+    pub fn throttle_time_ms(&self, now_ms: i64, quota: f64) -> i64 {
         let (rate, window_ms) = self.per_second(now_ms);
         if rate <= quota {
             return 0;
@@ -121,26 +121,26 @@ mod tests {
     }
 
     #[test]
-    fn who_uses_twice_the_quota_waits_half_of_the_time() {
+    fn a_client_at_twice_its_quota_is_throttled_half_of_the_time() {
         let (mut rate, mut now_ms, mut used) = (Rate::default(), 50_000, 0.0);
-        let began_ms = now_ms;
-        while now_ms < began_ms + 600_000 {
+        let start_ms = now_ms;
+        while now_ms < start_ms + 600_000 {
             rate.record(now_ms, 200.0);
             used += 200.0;
             // The client works for one second and then waits out its throttle time.
-            now_ms += 1_000 + rate.wait_ms(now_ms, 100.0);
+            now_ms += 1_000 + rate.throttle_time_ms(now_ms, 100.0);
         }
-        let per_second = used * 1000.0 / (now_ms - began_ms) as f64;
+        let per_second = used * 1000.0 / (now_ms - start_ms) as f64;
         assert!((90.0..115.0).contains(&per_second), "{per_second}");
     }
 
     #[test]
-    fn who_was_quiet_may_use_a_window_at_once_and_is_forgotten_after_it() {
+    fn an_idle_client_may_burst_one_window_and_old_samples_expire() {
         let mut rate = Rate::default();
         rate.record(5, 1_000.0);
-        assert_eq!(rate.wait_ms(6, 100.0), 0);
+        assert_eq!(rate.throttle_time_ms(6, 100.0), 0);
         rate.record(7, 1_000.0);
-        assert_eq!(rate.wait_ms(8, 100.0), WINDOW_MS);
-        assert_eq!(rate.wait_ms(11_001, 100.0), 0);
+        assert_eq!(rate.throttle_time_ms(8, 100.0), WINDOW_MS);
+        assert_eq!(rate.throttle_time_ms(11_001, 100.0), 0);
     }
 }

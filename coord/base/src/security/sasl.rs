@@ -27,17 +27,13 @@ pub enum LoginError {
     Malformed(#[from] SaslError),
     /// There is no such user, or the password is wrong.
     #[error("unknown user {user:?} or wrong password")]
-    WrongPassword {
-        user: String,
-    },
+    WrongPassword { user: String },
     /// The authorization id differs from the user name.
     #[error("user {user:?} requested a different authorization id, which is not supported")]
-    ActsForAnother {
-        user: String,
-    },
+    AuthorizationIdMismatch { user: String },
     /// The nonce of the final message does not belong to this exchange.
     #[error("the nonce of the final message does not match")]
-    OtherExchange,
+    NonceMismatch,
     /// `c=` does not repeat the GS2 header (RFC 5802, section 5.1).
     #[error("the channel binding of the final message differs from the first message")]
     ChannelBindingMismatch,
@@ -48,11 +44,11 @@ pub enum LoginError {
 pub struct ScramExchange {
     mechanism: Mechanism,
     /// None before the first message.
-    begun: Option<Begun>,
+    state: Option<ChallengeState>,
 }
 
 #[derive(Debug)]
-struct Begun {
+struct ChallengeState {
     user: String,
     /// Whether `user` is the id of a delegation token.
     is_token: bool,
@@ -66,7 +62,7 @@ struct Begun {
 }
 
 /// The source of credentials and nonces for an exchange.
-pub trait Surroundings {
+pub trait ScramContext {
     fn credential(&self, user: &str, mechanism: Mechanism) -> Option<ScramCredential>;
     /// The credential of a valid delegation token.
     fn token(&self, id: &str) -> Option<ScramCredential>;
@@ -78,54 +74,53 @@ pub trait Surroundings {
 
 impl ScramExchange {
     pub fn new(mechanism: Mechanism) -> ScramExchange {
-        ScramExchange { mechanism, begun: None }
+        ScramExchange { mechanism, state: None }
     }
 
     /// Whether the first message has been received.
-    pub fn has_begun(&self) -> bool {
-        self.begun.is_some()
+    pub fn has_started(&self) -> bool {
+        self.state.is_some()
     }
 
     /// Processes the client's next message.
     ///
     /// # Errors
     /// Authentication has failed, which ends the exchange.
-    pub fn step(&mut self, message: &[u8], surroundings: &impl Surroundings) -> Result<Step, LoginError> {
-        match self.begun.take() {
-            None => self.begin(message, surroundings).map(Step::Challenge),
-            Some(mut begun) => {
+    pub fn step(&mut self, message: &[u8], context: &impl ScramContext) -> Result<Step, LoginError> {
+        match self.state.take() {
+            None => self.begin(message, context).map(Step::Challenge),
+            Some(mut state) => {
                 // The client chooses when to send this message, so the credential may have changed since the
                 // first.
-                let current = match begun.is_token {
-                    true => surroundings.token(&begun.user),
-                    false => surroundings.credential(&begun.user, self.mechanism),
+                let current = match state.is_token {
+                    true => context.token(&state.user),
+                    false => context.credential(&state.user, self.mechanism),
                 };
-                begun.keys.take_if(|keys| current.is_none_or(|current| current.keys != *keys));
-                finish(self.mechanism, begun, message)
+                state.keys.take_if(|keys| current.is_none_or(|current| current.keys != *keys));
+                finish(self.mechanism, state, message)
             }
         }
     }
 
-    fn begin(&mut self, message: &[u8], surroundings: &impl Surroundings) -> Result<String, LoginError> {
+    fn begin(&mut self, message: &[u8], context: &impl ScramContext) -> Result<String, LoginError> {
         let first = ClientFirst::parse(message)?;
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
-            return Err(LoginError::ActsForAnother { user: first.user });
+            return Err(LoginError::AuthorizationIdMismatch { user: first.user });
         }
         // The decoy is computed for known users too, so that timing does not reveal them.
         let (credential, decoy) = match first.is_token {
-            true => (surroundings.token(&first.user), Decoy::of_token(&surroundings.nonce())),
-            false => (
-                surroundings.credential(&first.user, self.mechanism),
-                surroundings.decoy(&first.user, self.mechanism),
-            ),
+            true => (context.token(&first.user), Decoy::for_token(&context.nonce())),
+            false => {
+                (context.credential(&first.user, self.mechanism), context.decoy(&first.user, self.mechanism))
+            }
         };
         let (salt, iterations, keys) = match credential {
             Some(ScramCredential { salt, iterations, keys }) => (salt, iterations, Some(keys)),
             None => (decoy.salt, decoy.iterations, None),
         };
-        let nonce = format!("{}{}", first.nonce, surroundings.nonce());
+        let nonce = format!("{}{}", first.nonce, context.nonce());
         let server_first = scram::server_first(&nonce, &salt, iterations);
-        self.begun = Some(Begun {
+        self.state = Some(ChallengeState {
             user: first.user,
             is_token: first.is_token,
             keys,
@@ -138,29 +133,30 @@ impl ScramExchange {
     }
 }
 
-fn finish(mechanism: Mechanism, begun: Begun, message: &[u8]) -> Result<Step, LoginError> {
-    let last = ClientFinal::parse(message)?;
+fn finish(mechanism: Mechanism, state: ChallengeState, message: &[u8]) -> Result<Step, LoginError> {
+    let client_final = ClientFinal::parse(message)?;
     // Only the suffix is checked: librdkafka before 2.6.1 sends its own part of the nonce twice.
-    if !last.nonce.ends_with(&begun.nonce) {
-        return Err(LoginError::OtherExchange);
+    if !client_final.nonce.ends_with(&state.nonce) {
+        return Err(LoginError::NonceMismatch);
     }
     // franz-go leaves the authorization id out here. That changes nothing, as it can only be the user's own
     // name.
-    let without_authorization_id = format!("{},,", &begun.gs2_header[..1]);
-    if ![&begun.gs2_header, &without_authorization_id]
+    let without_authorization_id = format!("{},,", &state.gs2_header[..1]);
+    if ![&state.gs2_header, &without_authorization_id]
         .iter()
-        .any(|one| one.as_bytes() == last.channel_binding)
+        .any(|header| header.as_bytes() == client_final.channel_binding)
     {
         return Err(LoginError::ChannelBindingMismatch);
     }
-    let signed = scram::auth_message(&begun.client_first_bare, &begun.server_first, last.without_proof);
+    let signed =
+        scram::auth_message(&state.client_first_bare, &state.server_first, client_final.without_proof);
     // Verify the proof of unknown users too, so that timing does not reveal them.
-    let decoy = mechanism.keys(begun.nonce.as_bytes());
-    let is_known = begun.keys.is_some();
-    let keys = begun.keys.unwrap_or(decoy);
-    match keys.verify(mechanism, signed.as_bytes(), &last.proof).filter(|_| is_known) {
-        Some(signature) => Ok(Step::Done { user: begun.user, message: scram::server_final(&signature) }),
-        None => Err(LoginError::WrongPassword { user: begun.user }),
+    let decoy = mechanism.keys(state.nonce.as_bytes());
+    let is_known = state.keys.is_some();
+    let keys = state.keys.unwrap_or(decoy);
+    match keys.verify(mechanism, signed.as_bytes(), &client_final.proof).filter(|_| is_known) {
+        Some(signature) => Ok(Step::Done { user: state.user, message: scram::server_final(&signature) }),
+        None => Err(LoginError::WrongPassword { user: state.user }),
     }
 }
 
@@ -173,7 +169,7 @@ mod tests {
     /// Has one user, alice, whose password is "secret".
     struct Users;
 
-    impl Surroundings for Users {
+    impl ScramContext for Users {
         fn credential(&self, user: &str, mechanism: Mechanism) -> Option<ScramCredential> {
             let salt = b"alice's salt".to_vec();
             let keys = mechanism.keys(&mechanism.salt_password("secret", &salt, ITERATIONS_MIN));
@@ -193,13 +189,13 @@ mod tests {
     fn log_in(user: &str, password: &str) -> Result<String, LoginError> {
         let mut client = Client::new(Mechanism::Sha512, user, password, "client");
         let mut exchange = ScramExchange::new(Mechanism::Sha512);
-        let Step::Challenge(challenge) = exchange.step(client.first().as_bytes(), &Users)? else {
+        let Step::Challenge(challenge) = exchange.step(client.first_message().as_bytes(), &Users)? else {
             panic!("the first message must yield a challenge");
         };
-        let last = client.answer(challenge.as_bytes()).expect("a valid challenge");
-        match exchange.step(last.as_bytes(), &Users)? {
+        let client_final = client.final_message(challenge.as_bytes()).expect("a valid challenge");
+        match exchange.step(client_final.as_bytes(), &Users)? {
             Step::Done { user, message } => {
-                assert!(client.is_proof(message.as_bytes()));
+                assert!(client.verify_server_final(message.as_bytes()));
                 Ok(user)
             }
             other => panic!("{other:?}"),
@@ -207,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_is_let_in_by_the_password_and_nobody_hears_who_exists() {
+    fn a_wrong_password_and_an_unknown_user_fail_identically() {
         assert_eq!(log_in("alice", "secret"), Ok("alice".to_owned()));
         for (user, password) in [("alice", "wrong"), ("bob", "secret")] {
             assert_eq!(log_in(user, password), Err(LoginError::WrongPassword { user: user.to_owned() }));
@@ -215,22 +211,22 @@ mod tests {
     }
 
     #[test]
-    fn the_last_message_has_to_be_of_the_same_exchange() {
+    fn the_final_message_must_have_the_nonce_of_the_exchange() {
         let mut client = Client::new(Mechanism::Sha256, "alice", "secret", "client");
         let mut exchange = ScramExchange::new(Mechanism::Sha256);
-        exchange.step(client.first().as_bytes(), &Users).unwrap();
+        exchange.step(client.first_message().as_bytes(), &Users).unwrap();
         let other = scram::server_first("clientOTHER", b"alice's salt", ITERATIONS_MIN);
-        let last = client.answer(other.as_bytes()).unwrap();
-        assert_eq!(exchange.step(last.as_bytes(), &Users), Err(LoginError::OtherExchange));
+        let client_final = client.final_message(other.as_bytes()).unwrap();
+        assert_eq!(exchange.step(client_final.as_bytes(), &Users), Err(LoginError::NonceMismatch));
     }
 
     #[test]
-    fn nobody_acts_for_another_user() {
-        let act = |as_whom: &str| {
-            let message = format!("n,a={as_whom},n=alice,r=x");
+    fn the_authorization_id_must_equal_the_user_name() {
+        let start_as = |authorization_id: &str| {
+            let message = format!("n,a={authorization_id},n=alice,r=x");
             ScramExchange::new(Mechanism::Sha256).step(message.as_bytes(), &Users)
         };
-        assert!(act("alice").is_ok());
-        assert_eq!(act("bob"), Err(LoginError::ActsForAnother { user: "alice".to_owned() }));
+        assert!(start_as("alice").is_ok());
+        assert_eq!(start_as("bob"), Err(LoginError::AuthorizationIdMismatch { user: "alice".to_owned() }));
     }
 }

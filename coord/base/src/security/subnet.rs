@@ -27,8 +27,12 @@ impl Subnet {
     /// An IPv4 client of an IPv6 socket counts as an IPv4 address.
     pub fn contains(self, client: IpAddr) -> bool {
         let common_bits = match (self.address, client.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(client)) => (own.to_bits() ^ client.to_bits()).leading_zeros(),
-            (IpAddr::V6(own), IpAddr::V6(client)) => (own.to_bits() ^ client.to_bits()).leading_zeros(),
+            (IpAddr::V4(network), IpAddr::V4(client)) => {
+                (network.to_bits() ^ client.to_bits()).leading_zeros()
+            }
+            (IpAddr::V6(network), IpAddr::V6(client)) => {
+                (network.to_bits() ^ client.to_bits()).leading_zeros()
+            }
             _ => return false,
         };
         common_bits >= self.prefix_bits

@@ -21,18 +21,18 @@ pub struct DelegationToken {
     /// The current expiry time.
     pub expires_ms: i64,
     /// The time beyond which the token cannot be renewed.
-    pub ends_ms: i64,
+    pub max_timestamp_ms: i64,
 }
 
 impl DelegationToken {
     /// Whether the principal may renew or expire the token: its owner, its requester or a renewer.
-    pub fn is_of(&self, principal: &Principal) -> bool {
-        let mut named = [&self.owner, &self.requester].into_iter().chain(&self.renewers);
-        named.any(|named| principal.is(named.as_str()) || named.is(principal.as_str()))
+    pub fn is_owner_or_renewer(&self, principal: &Principal) -> bool {
+        let mut allowed = [&self.owner, &self.requester].into_iter().chain(&self.renewers);
+        allowed.any(|allowed| principal.is(allowed.as_str()) || allowed.is(principal.as_str()))
     }
 
     pub fn has_expired(&self, now_ms: i64) -> bool {
-        self.expires_ms.min(self.ends_ms) < now_ms
+        self.expires_ms.min(self.max_timestamp_ms) < now_ms
     }
 }
 

@@ -9,7 +9,7 @@ const LOGGER: &str = "coord::group::classic::expiry";
 
 impl ClassicOperation<'_> {
     /// Removes a member whose session has timed out, unless a waiting request keeps it alive.
-    pub(crate) fn session_over(&mut self, member_id: &str) {
+    pub(crate) fn on_session_timeout(&mut self, member_id: &str) {
         if self.group.pending_join_members.contains(member_id) {
             debug!(target: LOGGER, group = %self.group.group_id, member = %member_id, "pending member did not join in time");
             self.group.remove(member_id);
@@ -28,18 +28,18 @@ impl ClassicOperation<'_> {
     }
 
     /// Handles the end of the join phase or of the initial rebalance delay.
-    pub(crate) fn join_over(&mut self) {
+    pub(crate) fn on_join_timeout(&mut self) {
         if self.group.state != ClassicGroupState::PreparingRebalance {
             return;
         }
         match self.group.initial_delay {
-            Some(delay) => self.initial_delay_over(delay),
+            Some(delay) => self.on_initial_delay_expired(delay),
             None => self.complete_join(),
         }
     }
 
     /// Removes the members that have not sent SyncGroup in time, and starts a rebalance.
-    pub(crate) fn sync_over(&mut self) {
+    pub(crate) fn on_sync_timeout(&mut self) {
         let synchronizing =
             matches!(self.group.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable);
         if !synchronizing || self.group.pending_sync_members.is_empty() {

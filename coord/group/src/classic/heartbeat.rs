@@ -7,7 +7,7 @@ use super::operation::ClassicOperation;
 use super::state::ClassicGroupState;
 use crate::api::{GroupReply, Output, RequestContext};
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 
 impl GroupCoordinator {
     /// Heartbeat, versions 0-4.

@@ -7,13 +7,13 @@ use protocol::ErrorCode;
 use protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use tracing::info;
 
-use super::member::{ClassicMember, ClassicProtocol, Waiting, protocols_from};
+use super::member::{ClassicMember, ClassicProtocol, Waiter, protocols_from};
 use super::members::ClassicGroup;
 use super::operation::{ClassicOperation, join_error, owned};
 use super::state::ClassicGroupState;
 use crate::api::{GroupReply, Output, RequestContext};
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 use crate::ids::IdGenerator;
 
 const LOGGER: &str = "coord::group::classic::join";
@@ -43,7 +43,7 @@ impl GroupCoordinator {
                     operation.complete_join_if_all_joined();
                 }
             }));
-            self.drop_group_without_content(&request.group_id);
+            self.remove_group_if_unused(&request.group_id);
             return output;
         }
         let group_id: Rc<str> = (&*request.group_id).into();
@@ -79,7 +79,7 @@ impl GroupCoordinator {
             Join::new(context, request).run(operation, ids);
         });
         output.records.shrink_to_fit();
-        self.drop_group_without_content(&group_id);
+        self.remove_group_if_unused(&group_id);
         output
     }
 
@@ -101,7 +101,7 @@ struct Join<'r> {
     request: &'r JoinGroupRequest<'r>,
     protocols: Vec<ClassicProtocol>,
     rebalance_timeout_ms: i32,
-    waiting: Waiting,
+    waiter: Waiter,
 }
 
 impl<'r> Join<'r> {
@@ -113,13 +113,13 @@ impl<'r> Join<'r> {
             request,
             protocols: protocols_from(&request.protocols),
             rebalance_timeout_ms,
-            waiting: Waiting { token: context.token, api_version: context.api_version },
+            waiter: Waiter { token: context.token, api_version: context.api_version },
         }
     }
 
     fn run(self, operation: &mut ClassicOperation<'_>, ids: &mut IdGenerator) {
         let member_id = &*self.request.member_id;
-        if !accepts(operation, member_id) {
+        if !accepts_member(operation, member_id) {
             self.reject(operation, "", ErrorCode::GROUP_MAX_SIZE_REACHED);
             // Remove a member that no longer fits into the group, so that the rebalance does not wait for it.
             operation.drop_member(member_id);
@@ -134,7 +134,7 @@ impl<'r> Join<'r> {
     }
 
     fn reject(&self, operation: &mut ClassicOperation<'_>, member_id: &str, code: ErrorCode) {
-        operation.reply_join(self.waiting, join_error(self.context.api_version, member_id, code));
+        operation.reply_join(self.waiter, join_error(self.context.api_version, member_id, code));
     }
 
     fn join_without_id(self, operation: &mut ClassicOperation<'_>, ids: &mut IdGenerator) {
@@ -143,7 +143,7 @@ impl<'r> Join<'r> {
             Some(instance) => {
                 let member_id = ids.member_id(instance);
                 match group.static_member_id(instance).cloned() {
-                    Some(former_id) => self.take_over(operation, &former_id, member_id),
+                    Some(old_member_id) => self.replace_static_member(operation, &old_member_id, member_id),
                     None => self.add(operation, member_id),
                 }
             }
@@ -172,12 +172,14 @@ impl<'r> Join<'r> {
         if let Err(code) = operation.group.validate_member(member_id, instance) {
             return self.reject(operation, member_id, code);
         }
-        let same = operation.group.members[member_id].matches(&self.protocols);
+        let is_unchanged = operation.group.members[member_id].matches(&self.protocols);
         match operation.group.state {
-            ClassicGroupState::CompletingRebalance if same => self.tell_current_generation(operation),
+            ClassicGroupState::CompletingRebalance if is_unchanged => {
+                self.reply_with_current_generation(operation)
+            }
             // A rejoining leader triggers a rebalance, for example to assign new partitions.
-            ClassicGroupState::Stable if same && !operation.group.is_leader(member_id) => {
-                self.tell_current_generation(operation);
+            ClassicGroupState::Stable if is_unchanged && !operation.group.is_leader(member_id) => {
+                self.reply_with_current_generation(operation);
             }
             ClassicGroupState::PreparingRebalance
             | ClassicGroupState::CompletingRebalance
@@ -193,18 +195,18 @@ impl<'r> Join<'r> {
         }
     }
 
-    fn tell_current_generation(&self, operation: &mut ClassicOperation<'_>) {
-        let mut reply = operation.current_generation(&self.request.member_id, self.context.api_version);
+    fn reply_with_current_generation(&self, operation: &mut ClassicOperation<'_>) {
+        let mut reply = operation.join_response(&self.request.member_id, self.context.api_version);
         if operation.group.state == ClassicGroupState::Stable {
             reply.members.clear();
         }
-        operation.reply_join(self.waiting, reply);
+        operation.reply_join(self.waiter, reply);
     }
 
-    fn reason(&self, what: &str) -> String {
+    fn reason(&self, cause: &str) -> String {
         let client = self.request.reason.as_deref().unwrap_or("not provided");
         let end = client.floor_char_boundary(255);
-        format!("{what}; client reason: {}", &client[..end])
+        format!("{cause}; client reason: {}", &client[..end])
     }
 
     fn member(self, member_id: Rc<str>) -> ClassicMember {
@@ -233,18 +235,18 @@ impl<'r> Join<'r> {
         }
         let reason = self.reason("new member joined");
         let protocol_type = self.request.protocol_type.clone();
-        let waiting = self.waiting;
+        let waiter = self.waiter;
         let mut member = self.member(member_id.clone());
         member.is_new = true;
-        member.awaiting_join = Some(waiting);
+        member.awaiting_join = Some(waiter);
         group.add(member, &protocol_type);
-        operation.start_session_of_new_member(member_id);
+        operation.start_new_member_session(member_id);
         operation.prepare_rebalance_or_complete_join(&reason);
     }
 
     /// Updates a member from the request, which then waits for the join phase to complete.
     fn update(self, operation: &mut ClassicOperation<'_>, member_id: &str) {
-        operation.await_join(member_id, self.waiting);
+        operation.await_join(member_id, self.waiter);
         let (protocols, request) = (self.protocols, self.request);
         operation.group.update(member_id, |member| {
             member.protocols = protocols;
@@ -255,58 +257,64 @@ impl<'r> Join<'r> {
 
     /// Handles a static member that rejoins without a member id: it replaces and fences its previous
     /// incarnation (KIP-345).
-    fn take_over(self, operation: &mut ClassicOperation<'_>, former_id: &Rc<str>, member_id: Rc<str>) {
+    fn replace_static_member(
+        self,
+        operation: &mut ClassicOperation<'_>,
+        old_member_id: &Rc<str>,
+        member_id: Rc<str>,
+    ) {
         info!(target: LOGGER,
             group = %operation.group.group_id,
-            former = %former_id,
+            former = %old_member_id,
             member = %member_id,
             state = operation.group.state.name(),
             "static member rejoined with a new member id"
         );
-        operation.fail_waiting_join(former_id, former_id, ErrorCode::FENCED_INSTANCE_ID);
-        let former = operation.group.members.get_mut(former_id).expect("the static member exists");
-        let former_sync = former.awaiting_sync.take();
-        let (client_id, client_host) = (former.client_id.clone(), former.client_host.clone());
-        let assignment = former.assignment.clone();
-        if let Some(waiting) = former_sync {
-            operation.fail_sync(waiting, ErrorCode::FENCED_INSTANCE_ID);
+        operation.fail_waiting_join(old_member_id, old_member_id, ErrorCode::FENCED_INSTANCE_ID);
+        let old_member = operation.group.members.get_mut(old_member_id).expect("the static member exists");
+        let old_sync = old_member.awaiting_sync.take();
+        let (client_id, client_host) = (old_member.client_id.clone(), old_member.client_host.clone());
+        let assignment = old_member.assignment.clone();
+        if let Some(waiter) = old_sync {
+            operation.fail_sync(waiter, ErrorCode::FENCED_INSTANCE_ID);
         }
         let reason = self.reason("static member rejoined");
-        let (waiting, api_version) = (self.waiting, self.context.api_version);
+        let (waiter, api_version) = (self.waiter, self.context.api_version);
         let session_timeout_ms = i64::from(self.request.session_timeout_ms);
         let mut member = self.member(member_id.clone());
         // As in Kafka, the member keeps its original client id and host.
         (member.client_id, member.client_host, member.assignment) = (client_id, client_host, assignment);
         let stable = operation.group.state == ClassicGroupState::Stable;
-        if stable && operation.group.select_protocol_with(&member, former_id) == operation.group.protocol_name
+        if stable
+            && operation.group.select_protocol_with(&member, old_member_id) == operation.group.protocol_name
         {
-            return Self::take_over_without_rebalance(operation, former_id, member, waiting, api_version);
+            return Self::replace_without_rebalance(operation, old_member_id, member, waiter, api_version);
         }
-        member.awaiting_join = Some(waiting);
-        operation.group.replace_static_member(former_id, member);
-        operation.cancel_session(former_id);
+        member.awaiting_join = Some(waiter);
+        operation.group.replace_static_member(old_member_id, member);
+        operation.cancel_session(old_member_id);
         operation.schedule_session(member_id, session_timeout_ms);
         operation.prepare_rebalance_or_complete_join(&reason);
     }
 
     /// Keeps the current generation. The new member id takes effect when its record is replayed.
-    fn take_over_without_rebalance(
+    fn replace_without_rebalance(
         operation: &mut ClassicOperation<'_>,
-        former_id: &str,
+        old_member_id: &str,
         member: ClassicMember,
-        waiting: Waiting,
+        waiter: Waiter,
         api_version: i16,
     ) {
         let group = &*operation.group;
-        let is_leader = group.is_leader(former_id);
+        let is_leader = group.is_leader(old_member_id);
         let timestamp_ms = group.state_timestamp_ms.unwrap_or(operation.now.wall);
         let record =
             group.metadata_record(timestamp_ms, Some(&member), |member| member.assignment.to_vec().into());
-        let mut reply: JoinGroupResponse<'static> = operation.current_generation(former_id, api_version);
+        let mut reply: JoinGroupResponse<'static> = operation.join_response(old_member_id, api_version);
         reply.member_id = owned(&member.member_id);
         if api_version >= SKIP_ASSIGNMENT_FROM {
             reply.skip_assignment = is_leader;
-            let entry = reply.members.iter_mut().find(|entry| entry.member_id == former_id);
+            let entry = reply.members.iter_mut().find(|entry| entry.member_id == old_member_id);
             if let Some(entry) = entry {
                 entry.member_id = owned(&member.member_id);
                 let protocol = group.protocol_name.as_deref().unwrap_or_default();
@@ -322,20 +330,21 @@ impl<'r> Join<'r> {
         }
         operation.output.records.push(record);
         operation.group.replacement = Some(Box::new(member));
-        operation.reply_join(waiting, reply);
+        operation.reply_join(waiter, reply);
     }
 }
 
 /// Whether the member fits within the group's size limit. Existing members always do, except during the join
 /// phase, when an oversized group shrinks to the members that rejoin first.
-fn accepts(operation: &ClassicOperation<'_>, member_id: &str) -> bool {
+fn accepts_member(operation: &ClassicOperation<'_>, member_id: &str) -> bool {
     let group = &*operation.group;
     let max_size = usize::try_from(operation.config.group_max_size).unwrap_or(0);
     match group.state {
         ClassicGroupState::Empty | ClassicGroupState::Dead => true,
         ClassicGroupState::PreparingRebalance => {
-            let waits = group.members.get(member_id).is_some_and(|member| member.awaiting_join.is_some());
-            waits || group.awaiting_join_count() < max_size
+            let is_awaiting_join =
+                group.members.get(member_id).is_some_and(|member| member.awaiting_join.is_some());
+            is_awaiting_join || group.awaiting_join_count() < max_size
         }
         ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
             group.members.contains_key(member_id) || group.members.len() < max_size

@@ -11,7 +11,7 @@ use super::operation::{ClassicOperation, owned};
 use super::state::ClassicGroupState;
 use crate::api::{GroupReply, Output, RequestContext};
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 
 const LOGGER: &str = "coord::group::classic::leave";
 
@@ -22,11 +22,11 @@ impl GroupCoordinator {
     /// LeaveGroup, versions 0-5.
     pub fn leave_group(&mut self, context: &RequestContext<'_>, request: &LeaveGroupRequest<'_>) -> Output {
         self.advance_clock(context.now);
-        let lone_member;
+        let single_member;
         let members = if context.api_version < BATCH_FROM {
             let member_id = Cow::Borrowed(&*request.member_id);
-            lone_member = [MemberIdentity { member_id, ..MemberIdentity::default() }];
-            &lone_member[..]
+            single_member = [MemberIdentity { member_id, ..MemberIdentity::default() }];
+            &single_member[..]
         } else {
             &request.members
         };
@@ -49,7 +49,7 @@ impl GroupCoordinator {
                 output = self.classic_operation(&group_id, |operation, _| {
                     codes = operation.leave(members);
                 });
-                self.drop_group_without_content(&group_id);
+                self.remove_group_if_unused(&group_id);
                 leave_response(members.iter().zip(codes))
             }
         };

@@ -11,7 +11,7 @@ use crate::memory;
 
 /// A JoinGroup or SyncGroup request that awaits its response.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Waiting {
+pub(crate) struct Waiter {
     pub(crate) token: ReplyToken,
     pub(crate) api_version: i16,
 }
@@ -45,9 +45,9 @@ pub struct ClassicMember {
     /// Whether the member has not seen a generation yet; its session cannot be kept alive until then.
     pub(crate) is_new: bool,
     /// The member's pending JoinGroup request.
-    pub(crate) awaiting_join: Option<Waiting>,
+    pub(crate) awaiting_join: Option<Waiter>,
     /// The member's pending SyncGroup request.
-    pub(crate) awaiting_sync: Option<Waiting>,
+    pub(crate) awaiting_sync: Option<Waiter>,
 }
 
 impl ClassicMember {

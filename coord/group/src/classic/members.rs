@@ -6,9 +6,9 @@ use std::rc::Rc;
 use protocol::ErrorCode;
 use storage::clock::WallClockMs;
 
-use super::member::{ClassicMember, ClassicProtocol, Waiting};
+use super::member::{ClassicMember, ClassicProtocol, Waiter};
 use super::state::ClassicGroupState;
-use crate::either::Group;
+use crate::group::Group;
 use crate::memory;
 
 /// The `protocol_type` that consumers use.
@@ -61,7 +61,7 @@ pub struct ClassicGroup {
     /// The consumer or streams group that this group replaces, kept until its tombstones are replayed.
     pub(crate) replaces: Option<Group>,
     /// Whether the log holds a record of the group.
-    pub(crate) recorded: bool,
+    pub(crate) is_persisted: bool,
 }
 
 impl ClassicGroup {
@@ -89,7 +89,7 @@ impl ClassicGroup {
             subscribed_topics: None,
             replacement: None,
             replaces: None,
-            recorded: false,
+            is_persisted: false,
         }
     }
 
@@ -142,7 +142,7 @@ impl ClassicGroup {
     pub fn is_simple(&self) -> bool {
         self.is_empty()
             && self.protocol_type.is_none()
-            && !self.recorded
+            && !self.is_persisted
             && self.pending_join_members.is_empty()
     }
 
@@ -157,7 +157,7 @@ impl ClassicGroup {
     }
 
     /// Whether the subscriptions of all members are known.
-    pub fn knows_subscribed_topics(&self) -> bool {
+    pub fn has_known_subscriptions(&self) -> bool {
         self.subscribed_topics.is_some()
     }
 
@@ -188,7 +188,7 @@ impl ClassicGroup {
     /// Changes the state. Panics if the transition is invalid.
     pub(super) fn transition_to(&mut self, state: ClassicGroupState, now: WallClockMs) {
         assert!(
-            self.state.may_become(state),
+            self.state.can_transition_to(state),
             "group {} cannot go from {} to {}",
             self.group_id,
             self.state.name(),
@@ -233,13 +233,13 @@ impl ClassicGroup {
             self.leader_id = Some(member.member_id.clone());
         }
         if let Some(instance) = &member.group_instance_id {
-            let former = self.static_members.insert(instance.clone(), member.member_id.clone());
-            assert!(former.is_none(), "a static membership id of group {} is used twice", self.group_id);
+            let previous = self.static_members.insert(instance.clone(), member.member_id.clone());
+            assert!(previous.is_none(), "a static membership id of group {} is used twice", self.group_id);
         }
         self.remove_pending(&member.member_id);
-        self.count(&member, true);
-        let former = self.members.insert(member.member_id.clone(), member);
-        assert!(former.is_none(), "a member id of group {} is used twice", self.group_id);
+        self.update_counters(&member, true);
+        let previous = self.members.insert(member.member_id.clone(), member);
+        assert!(previous.is_none(), "a member id of group {} is used twice", self.group_id);
     }
 
     /// Removes a member or pending member. The caller must respond to any of its requests that are still
@@ -248,7 +248,7 @@ impl ClassicGroup {
         self.remove_pending(member_id);
         self.pending_sync_members.remove(member_id);
         let member = self.members.remove(member_id)?;
-        self.count(&member, false);
+        self.update_counters(&member, false);
         if let Some(instance) = &member.group_instance_id {
             self.static_members.remove(instance);
         }
@@ -260,47 +260,43 @@ impl ClassicGroup {
 
     /// Replaces the static member `old_id` with `member`, which inherits its instance id and, if it is the
     /// leader, its leadership. Returns the old member.
-    pub(super) fn replace_static_member(
-        &mut self,
-        former_id: &str,
-        mut member: ClassicMember,
-    ) -> ClassicMember {
-        let former = self.members.remove(former_id).expect("the caller has looked the member up");
-        self.count(&former, false);
-        self.pending_sync_members.remove(former_id);
-        if self.is_leader(former_id) {
+    pub(super) fn replace_static_member(&mut self, old_id: &str, mut member: ClassicMember) -> ClassicMember {
+        let previous = self.members.remove(old_id).expect("the caller has looked the member up");
+        self.update_counters(&previous, false);
+        self.pending_sync_members.remove(old_id);
+        if self.is_leader(old_id) {
             self.leader_id = Some(member.member_id.clone());
         }
-        let instance = former.group_instance_id.clone().expect("only static members are replaced");
+        let instance = previous.group_instance_id.clone().expect("only static members are replaced");
         self.static_members.insert(instance.clone(), member.member_id.clone());
         member.group_instance_id = Some(instance);
-        self.count(&member, true);
+        self.update_counters(&member, true);
         self.members.insert(member.member_id.clone(), member);
-        former
+        previous
     }
 
     /// Applies `change` to a member and keeps the counters consistent.
     pub(super) fn update(&mut self, member_id: &str, change: impl FnOnce(&mut ClassicMember)) {
         let mut member = self.members.remove(member_id).expect("the caller has looked the member up");
-        self.count(&member, false);
+        self.update_counters(&member, false);
         change(&mut member);
-        self.count(&member, true);
+        self.update_counters(&member, true);
         self.members.insert(member.member_id.clone(), member);
     }
 
     /// Discards the pending static member replacement after its record could not be appended.
-    pub(crate) fn withdraw_replacement(&mut self) {
+    pub(crate) fn cancel_replacement(&mut self) {
         self.replacement = None;
     }
 
     /// Takes the member's pending JoinGroup, if any.
-    pub(super) fn take_awaiting_join(&mut self, member_id: &str) -> Option<Waiting> {
-        let waiting = self.members.get_mut(member_id)?.awaiting_join.take();
-        self.awaiting_join_count -= usize::from(waiting.is_some());
-        waiting
+    pub(super) fn take_awaiting_join(&mut self, member_id: &str) -> Option<Waiter> {
+        let waiter = self.members.get_mut(member_id)?.awaiting_join.take();
+        self.awaiting_join_count -= usize::from(waiter.is_some());
+        waiter
     }
 
-    fn count(&mut self, member: &ClassicMember, add: bool) {
+    fn update_counters(&mut self, member: &ClassicMember, add: bool) {
         self.member_bytes =
             if add { self.member_bytes + member.bytes() } else { self.member_bytes - member.bytes() };
         for protocol in &member.protocols {
@@ -336,12 +332,8 @@ impl ClassicGroup {
     }
 
     /// Like `select_protocol`, but as if `replacement` had already replaced `old_id`.
-    pub(super) fn select_protocol_with(
-        &self,
-        replacement: &ClassicMember,
-        former_id: &str,
-    ) -> Option<Rc<str>> {
-        let others = self.members.values().filter(|member| &*member.member_id != former_id);
+    pub(super) fn select_protocol_with(&self, replacement: &ClassicMember, old_id: &str) -> Option<Rc<str>> {
+        let others = self.members.values().filter(|member| &*member.member_id != old_id);
         Self::elect_protocol(others.chain(std::iter::once(replacement)))
     }
 
@@ -356,12 +348,12 @@ impl ClassicGroup {
         }
         let mut votes: BTreeMap<&Rc<str>, usize> = BTreeMap::new();
         for member in members {
-            let favourite =
+            let preferred =
                 member.protocols.iter().find(|protocol| support[&*protocol.name] == member_count)?;
-            *votes.entry(&favourite.name).or_default() += 1;
+            *votes.entry(&preferred.name).or_default() += 1;
         }
-        let most = votes.values().copied().max()?;
-        votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.clone())
+        let max_votes = votes.values().copied().max()?;
+        votes.into_iter().find(|(_, count)| *count == max_votes).map(|(name, _)| name.clone())
     }
 
     /// Elects a new leader if the current one has not rejoined. Returns false if no member has rejoined.
@@ -421,8 +413,8 @@ impl ClassicGroup {
         group_instance_id: Option<&str>,
         generation_id: i32,
     ) -> Result<(), ErrorCode> {
-        let names_nobody = member_id.is_empty() && group_instance_id.is_none();
-        if generation_id < 0 && (self.is_empty() || names_nobody) {
+        let is_anonymous = member_id.is_empty() && group_instance_id.is_none();
+        if generation_id < 0 && (self.is_empty() || is_anonymous) {
             return Ok(());
         }
         self.validate_generation(member_id, group_instance_id, generation_id)

@@ -11,7 +11,7 @@ use protocol::messages::join_group::JoinGroupResponseMember;
 use protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 use tracing::{debug, info};
 
-use super::member::Waiting;
+use super::member::Waiter;
 use super::members::{ClassicGroup, InitialDelay};
 use super::state::ClassicGroupState;
 use crate::api::{GroupReply, Now, Output};
@@ -37,7 +37,7 @@ impl ClassicOperation<'_> {
     /// Starts a rebalance if the state allows it. Otherwise completes the current join phase if all members
     /// have joined.
     pub(super) fn prepare_rebalance_or_complete_join(&mut self, reason: &str) {
-        if self.group.state.may_become(ClassicGroupState::PreparingRebalance) {
+        if self.group.state.can_transition_to(ClassicGroupState::PreparingRebalance) {
             self.prepare_rebalance(reason);
         } else {
             self.complete_join_if_all_joined();
@@ -83,7 +83,7 @@ impl ClassicOperation<'_> {
 
     /// Extends the initial delay if new members have joined and time remains. Otherwise completes the join
     /// phase.
-    pub(super) fn initial_delay_over(&mut self, delay: InitialDelay) {
+    pub(super) fn on_initial_delay_expired(&mut self, delay: InitialDelay) {
         if !self.group.new_member_added || delay.remaining_ms == 0 {
             return self.complete_join();
         }
@@ -141,9 +141,9 @@ impl ClassicOperation<'_> {
             "new generation is awaiting its assignment"
         );
         for member_id in group.members.keys().cloned().collect::<Vec<_>>() {
-            if let Some(waiting) = self.group.take_awaiting_join(&member_id) {
-                let reply = self.current_generation(&member_id, waiting.api_version);
-                self.reply_join(waiting, reply);
+            if let Some(waiter) = self.group.take_awaiting_join(&member_id) {
+                let reply = self.join_response(&member_id, waiter.api_version);
+                self.reply_join(waiter, reply);
             }
             let member = self.group.members.get_mut(&member_id).expect("no member is removed in this loop");
             member.is_new = false;
@@ -156,7 +156,7 @@ impl ClassicOperation<'_> {
 
     /// Builds a member's JoinGroup response for the current generation. Only the leader receives the member
     /// list.
-    pub(super) fn current_generation(&self, member_id: &str, api_version: i16) -> JoinGroupResponse<'static> {
+    pub(super) fn join_response(&self, member_id: &str, api_version: i16) -> JoinGroupResponse<'static> {
         let group = &*self.group;
         let members = if group.is_leader(member_id) { self.generation_members() } else { Vec::new() };
         JoinGroupResponse {
@@ -188,9 +188,9 @@ impl ClassicOperation<'_> {
         for member_id in self.group.members.keys().cloned().collect::<Vec<_>>() {
             self.group.update(&member_id, |member| member.assignment = Bytes::new());
             let member = self.group.members.get_mut(&member_id).expect("no member is removed in this loop");
-            if let Some(waiting) = member.awaiting_sync.take() {
+            if let Some(waiter) = member.awaiting_sync.take() {
                 let reply = SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() };
-                self.output.replies.push((waiting.token, GroupReply::SyncGroup(reply)));
+                self.output.replies.push((waiter.token, GroupReply::SyncGroup(reply)));
                 self.restart_session(&member_id);
             }
         }
@@ -204,22 +204,22 @@ impl ClassicOperation<'_> {
     }
 
     /// Fails the member's pending JoinGroup, if any.
-    pub(super) fn fail_waiting_join(&mut self, member_id: &str, told_id: &str, code: ErrorCode) {
-        if let Some(waiting) = self.group.take_awaiting_join(member_id) {
-            let reply = join_error(waiting.api_version, told_id, code);
-            self.reply_join(waiting, reply);
+    pub(super) fn fail_waiting_join(&mut self, member_id: &str, response_member_id: &str, code: ErrorCode) {
+        if let Some(waiter) = self.group.take_awaiting_join(member_id) {
+            let reply = join_error(waiter.api_version, response_member_id, code);
+            self.reply_join(waiter, reply);
         }
     }
 
     /// Parks a JoinGroup until the join phase completes. Fails any earlier one from the same member, which
     /// the client has abandoned.
-    pub(super) fn await_join(&mut self, member_id: &str, waiting: Waiting) {
+    pub(super) fn await_join(&mut self, member_id: &str, waiter: Waiter) {
         self.fail_waiting_join(member_id, member_id, ErrorCode::REBALANCE_IN_PROGRESS);
-        self.group.update(member_id, |member| member.awaiting_join = Some(waiting));
+        self.group.update(member_id, |member| member.awaiting_join = Some(waiter));
     }
 
-    pub(super) fn reply_join(&mut self, waiting: Waiting, reply: JoinGroupResponse<'static>) {
-        self.output.replies.push((waiting.token, GroupReply::JoinGroup(reply)));
+    pub(super) fn reply_join(&mut self, waiter: Waiter, reply: JoinGroupResponse<'static>) {
+        self.output.replies.push((waiter.token, GroupReply::JoinGroup(reply)));
     }
 
     /// Removes a member like `drop_member`, then starts or advances the rebalance.
@@ -240,10 +240,10 @@ impl ClassicOperation<'_> {
     pub(super) fn drop_member(&mut self, member_id: &str) {
         self.fail_waiting_join(member_id, "", ErrorCode::UNKNOWN_MEMBER_ID);
         let removed = self.group.remove(member_id);
-        if let Some(waiting) = removed.and_then(|member| member.awaiting_sync) {
+        if let Some(waiter) = removed.and_then(|member| member.awaiting_sync) {
             let error_code = ErrorCode::UNKNOWN_MEMBER_ID.code();
             let reply = SyncGroupResponse { error_code, ..SyncGroupResponse::default() };
-            self.output.replies.push((waiting.token, GroupReply::SyncGroup(reply)));
+            self.output.replies.push((waiter.token, GroupReply::SyncGroup(reply)));
         }
         self.cancel_session(member_id);
     }
@@ -263,7 +263,7 @@ impl ClassicOperation<'_> {
     }
 
     /// Starts a new member's session timer with the new member join timeout.
-    pub(super) fn start_session_of_new_member(&mut self, member_id: Rc<str>) {
+    pub(super) fn start_new_member_session(&mut self, member_id: Rc<str>) {
         self.schedule_session(member_id, NEW_MEMBER_JOIN_TIMEOUT_MS);
     }
 

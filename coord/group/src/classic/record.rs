@@ -30,7 +30,7 @@ impl ClassicGroup {
         let mut leader = self.leader_id.as_deref();
         let mut members = Vec::with_capacity(self.members.len());
         for member in self.members.values() {
-            let shown = match substitute {
+            let effective = match substitute {
                 Some(substitute) if substitute.group_instance_id == member.group_instance_id => {
                     if self.is_leader(&member.member_id) {
                         leader = Some(&substitute.member_id);
@@ -40,14 +40,14 @@ impl ClassicGroup {
                 _ => member,
             };
             members.push(MemberMetadata {
-                member_id: owned(&shown.member_id),
-                group_instance_id: shown.group_instance_id.as_deref().map(owned),
-                client_id: owned(&shown.client_id),
-                client_host: owned(&shown.client_host),
-                rebalance_timeout: shown.rebalance_timeout_ms,
-                session_timeout: shown.session_timeout_ms,
-                subscription: shown.metadata(protocol).to_vec().into(),
-                assignment: assignment(shown),
+                member_id: owned(&effective.member_id),
+                group_instance_id: effective.group_instance_id.as_deref().map(owned),
+                client_id: owned(&effective.client_id),
+                client_host: owned(&effective.client_host),
+                rebalance_timeout: effective.rebalance_timeout_ms,
+                session_timeout: effective.session_timeout_ms,
+                subscription: effective.metadata(protocol).to_vec().into(),
+                assignment: assignment(effective),
                 ..MemberMetadata::default()
             });
         }
@@ -69,7 +69,7 @@ impl ClassicGroup {
     /// In PreparingRebalance the members are left unchanged, because the record describes the generation that
     /// the rebalance ends.
     pub(crate) fn replay(&mut self, value: &GroupMetadataValue<'_>) -> ReplayedMembers {
-        self.recorded = true;
+        self.is_persisted = true;
         self.replacement.take_if(|replacement| {
             !value.members.iter().any(|member| *member.member_id == *replacement.member_id)
         });
@@ -79,17 +79,18 @@ impl ClassicGroup {
         let mut changed = ReplayedMembers::default();
         if let Some(replacement) = self.replacement.take() {
             let instance = replacement.group_instance_id.clone().expect("only static members are replaced");
-            if let Some(former_id) = self.static_members.get(&instance).cloned() {
+            if let Some(old_id) = self.static_members.get(&instance).cloned() {
                 changed.joined.push(replacement.member_id.clone());
-                let former = self.replace_static_member(&former_id, *replacement);
-                debug_assert!(former.awaiting_join.is_none() && former.awaiting_sync.is_none());
-                changed.left.push(former_id);
+                let old_member = self.replace_static_member(&old_id, *replacement);
+                debug_assert!(old_member.awaiting_join.is_none() && old_member.awaiting_sync.is_none());
+                changed.left.push(old_id);
             }
         }
-        let named: BTreeSet<&str> = value.members.iter().map(|member| &*member.member_id).collect();
-        let known = self.members.keys();
-        let gone: Vec<Rc<str>> = known.filter(|member_id| !named.contains(&***member_id)).cloned().collect();
-        for member_id in gone {
+        let recorded_ids: BTreeSet<&str> = value.members.iter().map(|member| &*member.member_id).collect();
+        let current_ids = self.members.keys();
+        let removed_ids: Vec<Rc<str>> =
+            current_ids.filter(|member_id| !recorded_ids.contains(&***member_id)).cloned().collect();
+        for member_id in removed_ids {
             self.remove(&member_id);
             changed.left.push(member_id);
         }
@@ -101,7 +102,7 @@ impl ClassicGroup {
             if self.members.contains_key(&*member.member_id) {
                 self.replay_member(member);
             } else {
-                let loaded = self.loaded_member(member);
+                let loaded = self.member_from_record(member);
                 changed.joined.push(loaded.member_id.clone());
                 self.add(loaded, &value.protocol_type);
             }
@@ -137,7 +138,7 @@ impl ClassicGroup {
         });
     }
 
-    fn loaded_member(&self, member: &MemberMetadata<'_>) -> ClassicMember {
+    fn member_from_record(&self, member: &MemberMetadata<'_>) -> ClassicMember {
         // An old broker may have written the same instance id twice. The first occurrence wins.
         let group_instance_id: Option<Rc<str>> = member.group_instance_id.as_deref().map(Into::into);
         let group_instance_id =

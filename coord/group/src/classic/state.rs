@@ -26,7 +26,7 @@ impl ClassicGroupState {
         }
     }
 
-    pub fn may_become(self, next: ClassicGroupState) -> bool {
+    pub fn can_transition_to(self, next: ClassicGroupState) -> bool {
         use ClassicGroupState::{CompletingRebalance, Dead, Empty, PreparingRebalance, Stable};
         match next {
             Empty => self == PreparingRebalance,

@@ -45,13 +45,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_found_in_metadata_of_versions_yet_to_come() {
+    fn topics_are_decoded_from_future_metadata_versions() {
         let metadata = b"\x00\x63\x00\x00\x00\x02\x00\x01a\x00\x02bc\xff\xff\xff\xffwhatever follows";
         assert_eq!(subscribed_topics(metadata), Some(vec!["a".to_owned(), "bc".to_owned()]));
     }
 
     #[test]
-    fn metadata_that_no_consumer_sends_tells_no_topics() {
+    fn malformed_metadata_yields_no_topics() {
         assert_eq!(subscribed_topics(b""), None);
         assert_eq!(subscribed_topics(b"\xff\xff\x00\x00\x00\x00\xff\xff\xff\xff"), None);
         assert_eq!(subscribed_topics(b"\x00\x00\x7f\xff\xff\xff\x00\x01a"), None);

@@ -6,12 +6,12 @@ use protocol::ErrorCode;
 use protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use tracing::{info, warn};
 
-use super::member::Waiting;
+use super::member::Waiter;
 use super::operation::{ClassicOperation, owned};
 use super::state::ClassicGroupState;
 use crate::api::{GroupReply, Output, RequestContext};
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 use crate::timers::Timer;
 
 const LOGGER: &str = "coord::group::classic::sync";
@@ -20,54 +20,54 @@ impl GroupCoordinator {
     /// Handles SyncGroup, versions 0-5.
     pub fn sync_group(&mut self, context: &RequestContext<'_>, request: &SyncGroupRequest<'_>) -> Output {
         self.begin_request(context);
-        let waiting = Waiting { token: context.token, api_version: context.api_version };
+        let waiter = Waiter { token: context.token, api_version: context.api_version };
         match self.groups.get(&*request.group_id) {
-            _ if request.group_id.is_empty() => sync_error(waiting, ErrorCode::INVALID_GROUP_ID),
+            _ if request.group_id.is_empty() => sync_error(waiter, ErrorCode::INVALID_GROUP_ID),
             Some(Group::Classic(group)) if !self.admits_assignments(group, request) => {
-                sync_error(waiting, ErrorCode::GROUP_MAX_SIZE_REACHED)
+                sync_error(waiter, ErrorCode::GROUP_MAX_SIZE_REACHED)
             }
             Some(Group::Classic(group)) if !group.is_empty() => {
                 let group_id = group.group_id.clone();
-                self.classic_operation(&group_id, |operation, _| operation.sync(waiting, request))
+                self.classic_operation(&group_id, |operation, _| operation.sync(waiter, request))
             }
             Some(Group::Consumer(group)) if !group.is_empty() => self.sync_consumer_group(context, request),
-            _ => sync_error(waiting, ErrorCode::UNKNOWN_MEMBER_ID),
+            _ => sync_error(waiter, ErrorCode::UNKNOWN_MEMBER_ID),
         }
     }
 }
 
-fn sync_error(waiting: Waiting, code: ErrorCode) -> Output {
+fn sync_error(waiter: Waiter, code: ErrorCode) -> Output {
     let reply = SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() };
-    Output::reply(waiting.token, GroupReply::SyncGroup(reply))
+    Output::reply(waiter.token, GroupReply::SyncGroup(reply))
 }
 
 impl ClassicOperation<'_> {
-    fn sync(&mut self, waiting: Waiting, request: &SyncGroupRequest<'_>) {
+    fn sync(&mut self, waiter: Waiter, request: &SyncGroupRequest<'_>) {
         if let Err(code) = self.validate_sync(request) {
-            return self.fail_sync(waiting, code);
+            return self.fail_sync(waiter, code);
         }
         let member_id = &*request.member_id;
         match self.group.state {
             ClassicGroupState::PreparingRebalance => {
-                self.fail_sync(waiting, ErrorCode::REBALANCE_IN_PROGRESS);
+                self.fail_sync(waiter, ErrorCode::REBALANCE_IN_PROGRESS);
             }
             ClassicGroupState::CompletingRebalance => {
                 let member = self.group.members.get_mut(member_id).expect("validated");
-                if let Some(former) = member.awaiting_sync.replace(waiting) {
+                if let Some(previous) = member.awaiting_sync.replace(waiter) {
                     // The client has abandoned its earlier request.
-                    self.fail_sync(former, ErrorCode::REBALANCE_IN_PROGRESS);
+                    self.fail_sync(previous, ErrorCode::REBALANCE_IN_PROGRESS);
                 }
-                self.has_synced(member_id);
+                self.mark_synced(member_id);
                 if self.group.is_leader(member_id) {
                     self.record_assignment(request);
                 }
             }
             ClassicGroupState::Stable => {
-                self.has_synced(member_id);
-                self.tell_assignment(waiting, &self.group.members[member_id].assignment.clone());
+                self.mark_synced(member_id);
+                self.reply_with_assignment(waiter, &self.group.members[member_id].assignment.clone());
             }
             ClassicGroupState::Empty | ClassicGroupState::Dead => {
-                self.fail_sync(waiting, ErrorCode::UNKNOWN_MEMBER_ID);
+                self.fail_sync(waiter, ErrorCode::UNKNOWN_MEMBER_ID);
             }
         }
     }
@@ -78,7 +78,9 @@ impl ClassicOperation<'_> {
         if request.generation_id != group.generation_id {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
-        let differs = |asked: Option<&str>, is: Option<&str>| asked.is_some() && is.is_some() && asked != is;
+        let differs = |requested: Option<&str>, actual: Option<&str>| {
+            requested.is_some() && actual.is_some() && requested != actual
+        };
         if differs(request.protocol_type.as_deref(), group.protocol_type.as_deref())
             || differs(request.protocol_name.as_deref(), group.protocol_name.as_deref())
         {
@@ -90,13 +92,13 @@ impl ClassicOperation<'_> {
     /// Emits the record of the leader's assignment and responds to all pending SyncGroup requests. The group
     /// becomes stable when the record is replayed.
     fn record_assignment(&mut self, request: &SyncGroupRequest<'_>) {
-        let given = request.assignments.iter();
+        let entries = request.assignments.iter();
         let assignments: HashMap<&str, &[u8]> =
-            given.map(|assignment| (&*assignment.member_id, &*assignment.assignment)).collect();
+            entries.map(|assignment| (&*assignment.member_id, &*assignment.assignment)).collect();
         let group = &*self.group;
-        let without = group.members.keys().filter(|id| !assignments.contains_key(&***id)).count();
-        if without > 0 {
-            warn!(target: LOGGER, group = %group.group_id, members = without, "group leader provided no assignment for some members");
+        let unassigned_count = group.members.keys().filter(|id| !assignments.contains_key(&***id)).count();
+        if unassigned_count > 0 {
+            warn!(target: LOGGER, group = %group.group_id, members = unassigned_count, "group leader provided no assignment for some members");
         }
         info!(target: LOGGER,
             group = %group.group_id,
@@ -111,28 +113,28 @@ impl ClassicOperation<'_> {
         self.output.records.push(record);
         for member_id in self.group.members.keys().cloned().collect::<Vec<_>>() {
             let member = self.group.members.get_mut(&member_id).expect("no member is removed in this loop");
-            if let Some(waiting) = member.awaiting_sync.take() {
-                self.tell_assignment(waiting, &assignment_of(&member_id));
+            if let Some(waiter) = member.awaiting_sync.take() {
+                self.reply_with_assignment(waiter, &assignment_of(&member_id));
                 self.restart_session(&member_id);
             }
         }
     }
 
-    fn tell_assignment(&mut self, waiting: Waiting, assignment: &[u8]) {
+    fn reply_with_assignment(&mut self, waiter: Waiter, assignment: &[u8]) {
         let reply = SyncGroupResponse {
             protocol_type: self.group.protocol_type.as_deref().map(owned),
             protocol_name: self.group.protocol_name.as_deref().map(owned),
             assignment: assignment.to_vec().into(),
             ..SyncGroupResponse::default()
         };
-        self.output.replies.push((waiting.token, GroupReply::SyncGroup(reply)));
+        self.output.replies.push((waiter.token, GroupReply::SyncGroup(reply)));
     }
 
-    pub(super) fn fail_sync(&mut self, waiting: Waiting, code: ErrorCode) {
-        self.output.replies.extend(sync_error(waiting, code).replies);
+    pub(super) fn fail_sync(&mut self, waiter: Waiter, code: ErrorCode) {
+        self.output.replies.extend(sync_error(waiter, code).replies);
     }
 
-    fn has_synced(&mut self, member_id: &str) {
+    fn mark_synced(&mut self, member_id: &str) {
         self.group.pending_sync_members.remove(member_id);
         if self.group.pending_sync_members.is_empty() {
             self.timers.cancel(&Timer::ClassicSync(self.group.group_id.clone()));

@@ -9,11 +9,11 @@ use protocol::messages::{HeartbeatRequest, JoinGroupRequest, SyncGroupRequest};
 
 use super::consumer_protocol;
 use super::draft::{Draft, GroupSize};
+use super::error::GroupError;
 use super::group::ConsumerGroup;
-use super::heartbeat::{check_room, new_member, take_over};
+use super::heartbeat::{check_capacity, new_member, replace_static_member};
 use super::member::{ClassicMember, ClassicProtocol, Member, MemberState};
 use super::migration;
-use super::refusal::Refusal;
 use super::topics::TopicsView;
 use crate::record::GroupRecord;
 
@@ -32,19 +32,21 @@ pub(super) fn check_join(
     draft: &Draft<'_>,
     member_id: &str,
     request: &JoinGroupRequest<'_>,
-) -> Result<(), Refusal> {
-    check_room(draft.env, draft.group(), member_id)?;
+) -> Result<(), GroupError> {
+    check_capacity(draft.env, draft.group(), member_id)?;
     if request.protocol_type != consumer_protocol::PROTOCOL_TYPE
-        || !draft.group().supports_one_of(request.protocols.iter().map(|protocol| protocol.name.as_ref()))
+        || !draft
+            .group()
+            .supports_any_protocol(request.protocols.iter().map(|protocol| protocol.name.as_ref()))
     {
         let message = format!("Member {member_id}'s protocols are not supported.");
-        return Err(Refusal::new(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message));
+        return Err(GroupError::new(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message));
     }
     Ok(())
 }
 
 /// The result of an accepted JoinGroup.
-pub(super) struct Joined {
+pub(super) struct JoinResult {
     /// The records to append.
     pub records: Vec<GroupRecord<'static>>,
     /// The group's size, if the member is new or has changed.
@@ -65,20 +67,20 @@ pub(super) fn join(
     rebalance_timeout_ms: i32,
     request: &JoinGroupRequest<'_>,
     check_topics: bool,
-) -> Result<Joined, Refusal> {
-    let inconsistent = |what: &str| {
-        let message = format!("Member {member_id}'s protocols are not supported: {what}.");
-        Refusal::new(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message)
+) -> Result<JoinResult, GroupError> {
+    let inconsistent = |reason: &str| {
+        let message = format!("Member {member_id}'s protocols are not supported: {reason}.");
+        GroupError::new(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message)
     };
     let first = request.protocols.first().ok_or_else(|| inconsistent("the protocol list is empty"))?;
     // All protocols of a consumer carry the same subscription.
-    let (_, subscription) =
-        consumer_protocol::subscription(&first.metadata).map_err(|error| inconsistent(&error.to_string()))?;
-    let owned = consumer_protocol::owned(&subscription, draft.env.topics);
-    let replaces =
+    let (_, subscription) = consumer_protocol::decode_subscription(&first.metadata)
+        .map_err(|error| inconsistent(&error.to_string()))?;
+    let owned = consumer_protocol::owned_partitions(&subscription, draft.env.topics);
+    let existing =
         request.group_instance_id.as_deref().and_then(|instance_id| draft.group().static_member(instance_id));
-    let downgrades = replaces.is_some_and(|(replaced, _)| {
-        migration::may_downgrade(draft.env, draft.group(), std::slice::from_ref(replaced), true)
+    let should_downgrade = existing.is_some_and(|(replaced, _)| {
+        migration::should_downgrade(draft.env, draft.group(), std::slice::from_ref(replaced), true)
     });
     let before = joining_member(&mut draft, member_id, request)?;
     let after = Member {
@@ -102,41 +104,41 @@ pub(super) fn join(
     if subscriptions_changed || check_topics {
         draft.update_epoch(subscriptions_changed);
     }
-    if !downgrades {
+    if !should_downgrade {
         draft.update_targets();
     }
-    let rebalances = draft.group().group_epoch > draft.group().assignment_epoch;
-    let member_epoch = if rebalances {
+    let needs_rebalance = draft.group().group_epoch > draft.group().assignment_epoch;
+    let member_epoch = if needs_rebalance {
         after.current.member_epoch
     } else {
         draft.reconcile(member_id, Some(&owned), true)?.member_epoch
     };
     let size = draft.size_after_member_change();
-    let downgraded = downgrades.then_some(rebalances);
-    if downgrades {
+    let downgraded = should_downgrade.then_some(needs_rebalance);
+    if should_downgrade {
         migration::downgrade(&mut draft, &[]);
     }
     let protocol_name = first.name.to_string();
-    Ok(Joined { records: draft.into_records(), size, member_epoch, protocol_name, downgraded })
+    Ok(JoinResult { records: draft.into_records(), size, member_epoch, protocol_name, downgraded })
 }
 
 fn joining_member(
     draft: &mut Draft<'_>,
     member_id: &str,
     request: &JoinGroupRequest<'_>,
-) -> Result<Member, Refusal> {
+) -> Result<Member, GroupError> {
     let Some(instance_id) = request.group_instance_id.as_deref() else {
         return Ok(draft.group().members.get(member_id).cloned().unwrap_or_else(new_member));
     };
     let existing = draft.group().static_member(instance_id).map(|(id, member)| (id.clone(), member.clone()));
     match existing {
         None if request.member_id.is_empty() => Ok(new_member()),
-        None => Err(Refusal::unknown_instance(instance_id)),
+        None => Err(GroupError::unknown_instance(instance_id)),
         Some((existing_id, member)) if request.member_id.is_empty() => {
-            Ok(take_over(draft, &existing_id, member_id, member))
+            Ok(replace_static_member(draft, &existing_id, member_id, member))
         }
         Some((existing_id, _)) if existing_id.as_ref() != member_id => {
-            Err(Refusal::fenced_instance(member_id, instance_id, &existing_id))
+            Err(GroupError::fenced_instance(member_id, instance_id, &existing_id))
         }
         Some((_, member)) => Ok(member),
     }
@@ -153,7 +155,7 @@ fn classic_metadata(request: &JoinGroupRequest<'_>) -> ClassicMember {
 
 impl ConsumerGroup {
     /// Whether all classic members support at least one common protocol among `names`.
-    fn supports_one_of<'a>(&self, mut names: impl Iterator<Item = &'a str>) -> bool {
+    fn supports_any_protocol<'a>(&self, mut names: impl Iterator<Item = &'a str>) -> bool {
         names.any(|name| {
             let mut classic = self.members.values().filter_map(|member| member.classic.as_ref());
             classic.all(|member| member.protocols.iter().any(|protocol| protocol.name == name))
@@ -166,23 +168,24 @@ impl ConsumerGroup {
         group_id: &str,
         member_id: &str,
         instance_id: Option<&str>,
-    ) -> Result<(&Member, &ClassicMember), Refusal> {
+    ) -> Result<(&Member, &ClassicMember), GroupError> {
         let member = match instance_id {
             None => {
-                self.members.get(member_id).ok_or_else(|| Refusal::unknown_member(group_id, member_id))?
+                self.members.get(member_id).ok_or_else(|| GroupError::unknown_member(group_id, member_id))?
             }
             Some(instance_id) => {
-                let (id, member) =
-                    self.static_member(instance_id).ok_or_else(|| Refusal::unknown_instance(instance_id))?;
+                let (id, member) = self
+                    .static_member(instance_id)
+                    .ok_or_else(|| GroupError::unknown_instance(instance_id))?;
                 if id.as_ref() != member_id {
-                    return Err(Refusal::fenced_instance(member_id, instance_id, id));
+                    return Err(GroupError::fenced_instance(member_id, instance_id, id));
                 }
                 member
             }
         };
         let unknown = || {
             let message = format!("Member {member_id} does not use the classic protocol.");
-            Refusal::new(ErrorCode::UNKNOWN_MEMBER_ID, message)
+            GroupError::new(ErrorCode::UNKNOWN_MEMBER_ID, message)
         };
         Ok((member, member.classic.as_deref().ok_or_else(unknown)?))
     }
@@ -194,30 +197,30 @@ impl ConsumerGroup {
         group_id: &str,
         member_id: &str,
         instance_id: Option<&str>,
-    ) -> Result<Rc<str>, Refusal> {
+    ) -> Result<Rc<str>, GroupError> {
         let Some(instance_id) = instance_id else {
             let member = self.members.get_key_value(member_id);
             return member
                 .map(|(id, _)| id.clone())
-                .ok_or_else(|| Refusal::unknown_member(group_id, member_id));
+                .ok_or_else(|| GroupError::unknown_member(group_id, member_id));
         };
         match self.static_member(instance_id) {
-            None => Err(Refusal::unknown_instance(instance_id)),
+            None => Err(GroupError::unknown_instance(instance_id)),
             Some((id, _)) if !member_id.is_empty() && id.as_ref() != member_id => {
-                Err(Refusal::fenced_instance(member_id, instance_id, id))
+                Err(GroupError::fenced_instance(member_id, instance_id, id))
             }
             Some((id, _)) => Ok(id.clone()),
         }
     }
 
     /// Whether another member still owns a partition of this member's target assignment.
-    fn waits_for_others(&self, member_id: &str, member: &Member) -> bool {
+    fn has_unreleased_partitions(&self, member_id: &str, member: &Member) -> bool {
         let missing = self.target(member_id).difference(&member.current.assigned);
         missing.iter().any(|partition| self.owner(partition).is_some_and(|owner| owner.as_ref() != member_id))
     }
 }
 
-fn check_generation(member_id: &str, member: &Member, generation_id: i32) -> Result<(), Refusal> {
+fn check_generation(member_id: &str, member: &Member, generation_id: i32) -> Result<(), GroupError> {
     let epoch = member.current.member_epoch;
     if epoch == generation_id {
         return Ok(());
@@ -225,7 +228,7 @@ fn check_generation(member_id: &str, member: &Member, generation_id: i32) -> Res
     let message = format!(
         "The request generation id {generation_id} is not equal to the member epoch {epoch} of member {member_id}."
     );
-    Err(Refusal::new(ErrorCode::ILLEGAL_GENERATION, message))
+    Err(GroupError::new(ErrorCode::ILLEGAL_GENERATION, message))
 }
 
 /// Processes a SyncGroup, and returns the member's encoded assignment and its session timeout in ms.
@@ -234,14 +237,15 @@ pub(super) fn sync(
     group: &ConsumerGroup,
     topics: &TopicsView,
     request: &SyncGroupRequest<'_>,
-) -> Result<(Vec<u8>, i32), Refusal> {
+) -> Result<(Vec<u8>, i32), GroupError> {
     let member_id = request.member_id.as_ref();
     let (member, classic) =
         group.classic_member(&request.group_id, member_id, request.group_instance_id.as_deref())?;
     check_generation(member_id, member, request.generation_id)?;
     let protocol = classic.protocols.first();
     let name = protocol.map_or("", |protocol| protocol.name.as_str());
-    let inconsistent = |message: String| Err(Refusal::new(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message));
+    let inconsistent =
+        |message: String| Err(GroupError::new(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message));
     if let Some(protocol_type) = &request.protocol_type
         && protocol_type != consumer_protocol::PROTOCOL_TYPE
     {
@@ -265,9 +269,10 @@ pub(super) fn sync(
             "A new rebalance is triggered in group {} and member {member_id} should rejoin to catch up.",
             request.group_id
         );
-        return Err(Refusal::new(ErrorCode::REBALANCE_IN_PROGRESS, message));
+        return Err(GroupError::new(ErrorCode::REBALANCE_IN_PROGRESS, message));
     }
-    let version = protocol.and_then(|protocol| consumer_protocol::subscription(&protocol.metadata).ok());
+    let version =
+        protocol.and_then(|protocol| consumer_protocol::decode_subscription(&protocol.metadata).ok());
     let version = version.map_or(0, |(version, _)| version);
     let assignment = consumer_protocol::encode_assignment(version, &member.current.assigned, topics);
     Ok((assignment, classic.session_timeout_ms))
@@ -277,16 +282,16 @@ pub(super) fn sync(
 pub(super) fn heartbeat(
     group: &ConsumerGroup,
     request: &HeartbeatRequest<'_>,
-) -> Result<(bool, i32), Refusal> {
+) -> Result<(bool, i32), GroupError> {
     let member_id = request.member_id.as_ref();
     let (member, classic) =
         group.classic_member(&request.group_id, member_id, request.group_instance_id.as_deref())?;
     check_generation(member_id, member, request.generation_id)?;
-    let has_to_join = member.current.member_epoch < group.group_epoch
+    let must_rejoin = member.current.member_epoch < group.group_epoch
         || match member.current.state {
             MemberState::UnrevokedPartitions => true,
-            MemberState::UnreleasedPartitions => !group.waits_for_others(member_id, member),
+            MemberState::UnreleasedPartitions => !group.has_unreleased_partitions(member_id, member),
             MemberState::Stable | MemberState::Unknown => false,
         };
-    Ok((has_to_join, classic.session_timeout_ms))
+    Ok((must_rejoin, classic.session_timeout_ms))
 }

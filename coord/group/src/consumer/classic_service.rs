@@ -13,11 +13,11 @@ use protocol::messages::{
 use super::classic_member;
 use super::consumer_protocol;
 use super::draft::{Draft, Environment};
-use super::refusal::Refusal;
+use super::error::GroupError;
 use crate::api::{GroupReply, Output, RequestContext};
 use crate::classic::{join_error, leave_for_version};
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 use crate::timers::Timer;
 
 impl GroupCoordinator {
@@ -29,22 +29,22 @@ impl GroupCoordinator {
     ) -> Output {
         let member_id: Rc<str> = match request.member_id.as_ref() {
             "" => self.ids.member_id(request.group_instance_id.as_deref().unwrap_or(context.client_id)),
-            own => own.into(),
+            id => id.into(),
         };
-        self.join_as(context, &member_id, request).unwrap_or_else(|refusal| {
-            let reply = join_error(context.api_version, &request.member_id, refusal.code);
+        self.try_join_consumer_group(context, &member_id, request).unwrap_or_else(|error| {
+            let reply = join_error(context.api_version, &request.member_id, error.code);
             Output::reply(context.token, GroupReply::JoinGroup(reply))
         })
     }
 
-    fn join_as(
+    fn try_join_consumer_group(
         &mut self,
         context: &RequestContext<'_>,
         member_id: &Rc<str>,
         request: &JoinGroupRequest<'_>,
-    ) -> Result<Output, Refusal> {
+    ) -> Result<Output, GroupError> {
         let group_id = request.group_id.as_ref();
-        let check_topics = self.has_to_check_topics(group_id);
+        let check_topics = self.needs_topic_check(group_id);
         let env = Environment { rights: context.rights, ..self.environment() };
         let draft = Draft::new(&env, group_id, Cow::Borrowed(self.consumer_group(group_id)?));
         classic_member::check_join(&draft, member_id, request)?;
@@ -55,27 +55,27 @@ impl GroupCoordinator {
         let rebalance_timeout_ms =
             if context.api_version == 0 { request.session_timeout_ms } else { request.rebalance_timeout_ms };
         let client = (context.client_id, context.client_host);
-        let joined =
+        let result =
             classic_member::join(draft, member_id, client, rebalance_timeout_ms, request, check_topics)?;
-        self.check_memory(group_id, joined.size)?;
-        self.cancel_timers_of_replaced(group_id, request.group_instance_id.as_deref(), member_id);
+        self.check_memory(group_id, result.size)?;
+        self.cancel_replaced_member_timers(group_id, request.group_instance_id.as_deref(), member_id);
         let reply = JoinGroupResponse {
             member_id: member_id.to_string().into(),
-            generation_id: joined.member_epoch,
+            generation_id: result.member_epoch,
             protocol_type: Some(consumer_protocol::PROTOCOL_TYPE.into()),
-            protocol_name: Some(joined.protocol_name.into()),
+            protocol_name: Some(result.protocol_name.into()),
             ..JoinGroupResponse::default()
         };
         let group_id: Rc<str> = group_id.into();
         self.timers.cancel(&Timer::ConsumerJoin(group_id.clone(), member_id.clone()));
-        match joined.downgraded {
-            Some(rebalances) => {
-                if rebalances {
+        match result.downgraded {
+            Some(needs_rebalance) => {
+                if needs_rebalance {
                     self.schedule_consumer_timer(Timer::ConsumerDowngraded(group_id), 0);
                 }
             }
             None => {
-                self.topics_checked(&group_id);
+                self.mark_topics_checked(&group_id);
                 let session = Timer::ConsumerSession(group_id.clone(), member_id.clone());
                 self.schedule_consumer_timer(session, request.session_timeout_ms);
                 self.schedule_consumer_timer(
@@ -85,7 +85,7 @@ impl GroupCoordinator {
             }
         }
         Ok(Output {
-            records: joined.records,
+            records: result.records,
             replies: vec![(context.token, GroupReply::JoinGroup(reply))],
             ..Output::default()
         })
@@ -99,33 +99,34 @@ impl GroupCoordinator {
     ) -> Output {
         let group_id: Rc<str> = request.group_id.as_ref().into();
         let member_id: Rc<str> = request.member_id.as_ref().into();
-        let synchronized = self
+        let result = self
             .consumer_group(&group_id)
             .and_then(|group| classic_member::sync(group, self.environment().topics, request));
-        let reply = match synchronized {
+        let reply = match result {
             Ok((assignment, session_timeout_ms)) => {
                 self.timers.cancel(&Timer::ConsumerSync(group_id.clone(), member_id.clone()));
                 self.schedule_consumer_timer(Timer::ConsumerSession(group_id, member_id), session_timeout_ms);
-                let own = |text: &Option<Cow<'_, str>>| text.as_ref().map(|text| text.to_string().into());
+                let to_owned =
+                    |text: &Option<Cow<'_, str>>| text.as_ref().map(|text| text.to_string().into());
                 SyncGroupResponse {
-                    protocol_type: own(&request.protocol_type),
-                    protocol_name: own(&request.protocol_name),
+                    protocol_type: to_owned(&request.protocol_type),
+                    protocol_name: to_owned(&request.protocol_name),
                     assignment: assignment.into(),
                     ..SyncGroupResponse::default()
                 }
             }
-            Err(refusal) => {
-                if refusal.code == ErrorCode::REBALANCE_IN_PROGRESS {
-                    self.expect_join(group_id, member_id);
+            Err(error) => {
+                if error.code == ErrorCode::REBALANCE_IN_PROGRESS {
+                    self.schedule_rejoin_timeout(group_id, member_id);
                 }
-                SyncGroupResponse { error_code: refusal.code.code(), ..SyncGroupResponse::default() }
+                SyncGroupResponse { error_code: error.code.code(), ..SyncGroupResponse::default() }
             }
         };
         Output::reply(context.token, GroupReply::SyncGroup(reply))
     }
 
     /// Starts the rebalance timeout of a member that must rejoin, unless it is already running.
-    fn expect_join(&mut self, group_id: Rc<str>, member_id: Rc<str>) {
+    fn schedule_rejoin_timeout(&mut self, group_id: Rc<str>, member_id: Rc<str>) {
         let Some(Group::Consumer(group)) = self.groups.get(&group_id) else { return };
         let Some(rebalance_timeout_ms) =
             group.members.get(&member_id).map(|member| member.rebalance_timeout_ms)
@@ -146,18 +147,18 @@ impl GroupCoordinator {
     ) -> Output {
         let group_id: Rc<str> = request.group_id.as_ref().into();
         let member_id: Rc<str> = request.member_id.as_ref().into();
-        let alive =
+        let result =
             self.consumer_group(&group_id).and_then(|group| classic_member::heartbeat(group, request));
-        let code = match alive {
-            Ok((has_to_join, session_timeout_ms)) => {
+        let code = match result {
+            Ok((must_rejoin, session_timeout_ms)) => {
                 let session = Timer::ConsumerSession(group_id.clone(), member_id.clone());
                 self.schedule_consumer_timer(session, session_timeout_ms);
-                if has_to_join {
-                    self.expect_join(group_id, member_id);
+                if must_rejoin {
+                    self.schedule_rejoin_timeout(group_id, member_id);
                 }
-                if has_to_join { ErrorCode::REBALANCE_IN_PROGRESS } else { ErrorCode::NONE }
+                if must_rejoin { ErrorCode::REBALANCE_IN_PROGRESS } else { ErrorCode::NONE }
             }
-            Err(refusal) => refusal.code,
+            Err(error) => error.code,
         };
         let reply = HeartbeatResponse { error_code: code.code(), ..HeartbeatResponse::default() };
         Output::reply(context.token, GroupReply::Heartbeat(reply))
@@ -184,7 +185,7 @@ impl GroupCoordinator {
                     }
                     ErrorCode::NONE
                 }
-                Err(refusal) => refusal.code,
+                Err(error) => error.code,
             };
             responses.push(MemberResponse {
                 member_id: member.member_id.to_string().into(),
@@ -201,7 +202,7 @@ impl GroupCoordinator {
     }
 
     /// Restarts the session timer of a classic member after it commits offsets.
-    pub(crate) fn consumer_group_commits(&mut self, group_id: &str, member_id: &str) {
+    pub(crate) fn on_consumer_group_commit(&mut self, group_id: &str, member_id: &str) {
         let Ok(group) = self.consumer_group(group_id) else { return };
         let classic = group.members.get(member_id).and_then(|member| member.classic.as_ref());
         if let Some(session_timeout_ms) = classic.map(|classic| classic.session_timeout_ms) {

@@ -23,41 +23,52 @@ fn decode<'a, M: Message<'a>>(bytes: &'a [u8]) -> Result<(i16, M), DecodeError> 
 }
 
 /// Returns the version and the subscription.
-pub(super) fn subscription(bytes: &[u8]) -> Result<(i16, ConsumerProtocolSubscription<'_>), DecodeError> {
+pub(super) fn decode_subscription(
+    bytes: &[u8],
+) -> Result<(i16, ConsumerProtocolSubscription<'_>), DecodeError> {
     decode(bytes)
 }
 
 /// The owned partitions that a subscription lists, excluding those of unknown topics.
-pub(super) fn owned(subscription: &ConsumerProtocolSubscription<'_>, topics: &TopicsView) -> Partitions {
+pub(super) fn owned_partitions(
+    subscription: &ConsumerProtocolSubscription<'_>,
+    topics: &TopicsView,
+) -> Partitions {
     let owned = subscription.owned_partitions.iter();
-    by_name(owned.map(|topic| (topic.topic.as_ref(), topic.partitions.as_slice())), topics)
+    resolve_topic_ids(owned.map(|topic| (topic.topic.as_ref(), topic.partitions.as_slice())), topics)
 }
 
 /// Returns the assigned partitions, excluding those of unknown topics, and whether the assignment has user
 /// data.
-pub(super) fn assignment(bytes: &[u8], topics: &TopicsView) -> Result<(Partitions, bool), DecodeError> {
+pub(super) fn decode_assignment(
+    bytes: &[u8],
+    topics: &TopicsView,
+) -> Result<(Partitions, bool), DecodeError> {
     if bytes.is_empty() {
         return Ok((Partitions::default(), false));
     }
     let (_, assignment) = decode::<ConsumerProtocolAssignment<'_>>(bytes)?;
     let assigned = assignment.assigned_partitions.iter();
     let partitions =
-        by_name(assigned.map(|topic| (topic.topic.as_ref(), topic.partitions.as_slice())), topics);
+        resolve_topic_ids(assigned.map(|topic| (topic.topic.as_ref(), topic.partitions.as_slice())), topics);
     Ok((partitions, assignment.user_data.is_some_and(|data| !data.is_empty())))
 }
 
-fn by_name<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32])>, topics: &TopicsView) -> Partitions {
-    let existing = listed.filter_map(|(name, partitions)| Some((topics.topic(name)?.id, partitions)));
-    let of_topic = |(id, partitions): (uuid::Uuid, &'a [i32])| {
+fn resolve_topic_ids<'a>(
+    entries: impl Iterator<Item = (&'a str, &'a [i32])>,
+    topics: &TopicsView,
+) -> Partitions {
+    let existing = entries.filter_map(|(name, partitions)| Some((topics.topic(name)?.id, partitions)));
+    let expand = |(id, partitions): (uuid::Uuid, &'a [i32])| {
         partitions.iter().map(move |partition| TopicIdPartition::new(id, PartitionId(*partition)))
     };
-    existing.flat_map(of_topic).collect()
+    existing.flat_map(expand).collect()
 }
 
 /// Encodes an assignment with the supported version nearest to `version`.
 pub(super) fn encode_assignment(version: i16, partitions: &Partitions, topics: &TopicsView) -> Vec<u8> {
-    let known = ConsumerProtocolAssignment::<'static>::VERSIONS;
-    let version = version.clamp(*known.start(), *known.end());
+    let supported = ConsumerProtocolAssignment::<'static>::VERSIONS;
+    let version = version.clamp(*supported.start(), *supported.end());
     let named = partitions.by_topic().into_iter().filter_map(|(id, partitions)| {
         Some(AssignedTopicPartition { topic: topics.name(id)?.to_string().into(), partitions })
     });
@@ -78,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_assignment_survives_encoding_in_every_version() {
+    fn an_assignment_round_trips_in_every_version() {
         let view =
             TopicView { has_configs: true, id: Uuid::from_u128(7), partition_count: 3, racks: Vec::new() };
         let topics = TopicsView::new(1, [("t".into(), view)]);
@@ -88,9 +99,9 @@ mod tests {
             .collect();
         for version in [0, 1, 2, 3, 99] {
             let bytes = encode_assignment(version, &partitions, &topics);
-            assert_eq!(assignment(&bytes, &topics), Ok((partitions.clone(), false)));
+            assert_eq!(decode_assignment(&bytes, &topics), Ok((partitions.clone(), false)));
         }
-        assert_eq!(assignment(&[], &topics), Ok((Partitions::default(), false)));
-        assert!(assignment(&[0], &topics).is_err());
+        assert_eq!(decode_assignment(&[], &topics), Ok((Partitions::default(), false)));
+        assert!(decode_assignment(&[0], &topics).is_err());
     }
 }

@@ -12,17 +12,17 @@ use std::rc::Rc;
 use ahash::AHashMap;
 use coord_base::config::group::GroupConfig;
 use coord_base::pattern::NamePattern;
-use coord_base::security::{Operation, ResourceType, Rights};
+use coord_base::security::{AccessRights, Operation, ResourceType};
 use protocol::ErrorCode;
 use storage::clock::WallClockMs;
 
 use super::assignor::{AssignableMember, AssignableTopic, Assignor, GroupSpec, Subscriptions};
+use super::error::GroupError;
 use super::group::{ConsumerGroup, ResolvedRegularExpression};
 use super::member::{CurrentAssignment, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member, assigned_at};
 use super::partitions::Partitions;
 use super::reconcile::Reconciliation;
-use super::records::Records;
-use super::refusal::Refusal;
+use super::records::GroupRecordBuilder;
 use super::topics::TopicsView;
 use crate::record::GroupRecord;
 
@@ -40,18 +40,18 @@ pub(crate) struct Environment<'a> {
     /// The timestamp for new records.
     pub now: WallClockMs,
     /// The requesting client's permissions; `None` if it is unrestricted.
-    pub rights: Option<Rights<'a>>,
+    pub rights: Option<AccessRights<'a>>,
 }
 
 impl Environment<'_> {
     /// Whether the client is authorized to describe the topic.
-    fn shows(&self, topic: &str) -> bool {
-        self.rights.is_none_or(|rights| rights.include(Operation::Describe, ResourceType::Topic, topic))
+    fn can_describe(&self, topic: &str) -> bool {
+        self.rights.is_none_or(|rights| rights.allows(Operation::Describe, ResourceType::Topic, topic))
     }
 
     /// The assignors that members may choose, the default first.
     pub fn assignors(&self) -> impl Iterator<Item = Assignor> + '_ {
-        self.config.group_consumer_assignors.iter().filter_map(|name| Assignor::by_name(name))
+        self.config.group_consumer_assignors.iter().filter_map(|name| Assignor::from_name(name))
     }
 
     /// The assignor to use if no member has a preference.
@@ -71,14 +71,14 @@ pub(super) struct GroupSize {
 pub(super) struct Draft<'a> {
     pub env: &'a Environment<'a>,
     pub group_id: &'a str,
-    pub make: Records<'a>,
+    pub builder: GroupRecordBuilder<'a>,
     group: Cow<'a, ConsumerGroup>,
     records: Vec<GroupRecord<'static>>,
 }
 
 impl<'a> Draft<'a> {
     pub fn new(env: &'a Environment<'a>, group_id: &'a str, group: Cow<'a, ConsumerGroup>) -> Self {
-        Draft { env, group_id, make: Records { group_id }, group, records: Vec::new() }
+        Draft { env, group_id, builder: GroupRecordBuilder { group_id }, group, records: Vec::new() }
     }
 
     /// The group with all records so far applied.
@@ -113,30 +113,30 @@ impl<'a> Draft<'a> {
         if before.has_same_metadata(after) && self.group.members.contains_key(member_id) {
             return false;
         }
-        self.push(self.make.member(member_id, after));
+        self.push(self.builder.member(member_id, after));
         before.subscribed_topic_names != after.subscribed_topic_names
     }
 
     /// Replaces the static member `old_id` with `member`, under the id `new_id`.
     pub fn replace_member(&mut self, old_id: &str, new_id: &str, member: &Member) {
         let target = self.group.target(old_id);
-        for record in self.make.no_member(old_id) {
+        for record in self.builder.member_tombstones(old_id) {
             self.push(record);
         }
-        self.push(self.make.member(new_id, member));
-        self.push(self.make.target(new_id, &target));
-        self.push(self.make.current(new_id, &member.current));
+        self.push(self.builder.member(new_id, member));
+        self.push(self.builder.target(new_id, &target));
+        self.push(self.builder.current(new_id, &member.current));
     }
 
     /// Removes members and the regular expressions that only they used, and bumps the group epoch.
     pub fn remove_members(&mut self, member_ids: &[Rc<str>]) {
         for member_id in member_ids {
-            for record in self.make.no_member(member_id) {
+            for record in self.builder.member_tombstones(member_id) {
                 self.push(record);
             }
         }
         self.drop_unused_regexes();
-        self.push(self.make.epoch(self.group.group_epoch + 1, self.metadata_hash()));
+        self.push(self.builder.epoch(self.group.group_epoch + 1, self.metadata_hash()));
         if self.group.is_empty() {
             // An empty group receives no heartbeat that would update the assignment epoch.
             self.update_targets();
@@ -145,7 +145,7 @@ impl<'a> Draft<'a> {
 
     /// Marks a static member as temporarily departed. It keeps its partitions for the next member with its
     /// instance id.
-    pub fn leave_for_a_while(&mut self, member_id: &str) {
+    pub fn leave_temporarily(&mut self, member_id: &str) {
         let Some(member) = self.group.members.get(member_id) else { return };
         let current = CurrentAssignment {
             member_epoch: LEAVE_GROUP_STATIC_MEMBER_EPOCH,
@@ -154,19 +154,19 @@ impl<'a> Draft<'a> {
             assignment_epochs: assigned_at(&member.current.assigned, 0),
             ..member.current.clone()
         };
-        self.push(self.make.current(member_id, &current));
+        self.push(self.builder.current(member_id, &current));
     }
 
     fn drop_unused_regexes(&mut self) {
         let unused: Vec<_> = self
             .group
-            .resolved
+            .resolved_regexes
             .keys()
-            .filter(|regex| self.group.subscribers_of_regex(regex) == 0)
+            .filter(|regex| self.group.regex_subscriber_count(regex) == 0)
             .cloned()
             .collect();
         for regex in unused {
-            self.push(self.make.no_regex(&regex));
+            self.push(self.builder.regex_tombstone(&regex));
         }
     }
 
@@ -175,16 +175,16 @@ impl<'a> Draft<'a> {
     ///
     /// As in Kafka's `TopicRegexResolver`, topics that the requesting client may not describe are excluded
     /// for all members.
-    pub fn update_regexes(&mut self, before: &Member, after: &Member) -> Result<bool, Refusal> {
+    pub fn update_regexes(&mut self, before: &Member, after: &Member) -> Result<bool, GroupError> {
         let mut changed = before.subscribed_topic_regex != after.subscribed_topic_regex;
         if changed {
             self.drop_unused_regexes();
         }
-        let is_unresolved = |regex: &Rc<str>| !self.group.resolved.contains_key(regex);
+        let is_unresolved = |regex: &Rc<str>| !self.group.resolved_regexes.contains_key(regex);
         let subscribed = self.group.subscribed_regexes();
         // A new expression is resolved without refreshing the others, so the oldest resolution decides.
-        let oldest_ms = self.group.resolved.values().map(|resolved| resolved.timestamp_ms).min();
-        let oldest_version = self.group.resolved.values().map(|resolved| resolved.version).min();
+        let oldest_ms = self.group.resolved_regexes.values().map(|resolved| resolved.timestamp_ms).min();
+        let oldest_version = self.group.resolved_regexes.values().map(|resolved| resolved.version).min();
         // A timestamp in the future means that the clock was set back. The age is then unknown, so force a
         // refresh.
         let age_ms = oldest_ms.map_or(0, |oldest_ms| match self.env.now.0.saturating_sub(oldest_ms) {
@@ -197,24 +197,25 @@ impl<'a> Draft<'a> {
         let to_resolve: Vec<_> =
             subscribed.into_iter().filter(|regex| is_due || is_unresolved(regex)).collect();
         for regex in to_resolve {
-            let own = after.subscribed_topic_regex.as_ref() == Some(&regex);
+            let is_requested = after.subscribed_topic_regex.as_ref() == Some(&regex);
             let pattern = match NamePattern::compile(&regex) {
                 Ok(pattern) => pattern,
-                Err(reason) if own => return Err(invalid_regex(&regex, &reason)),
+                Err(reason) if is_requested => return Err(invalid_regex(&regex, &reason)),
                 // The pattern was valid when it was stored, so another broker version must have accepted it.
                 // Skip it.
                 Err(_) => continue,
             };
             let mut topics = pattern.resolve(self.env.topics.iter().map(|(name, _)| name.as_ref()));
-            topics.retain(|topic| self.env.shows(topic));
+            topics.retain(|topic| self.env.can_describe(topic));
             let topics = Rc::new(topics);
-            changed |= self.group.resolved.get(&regex).is_none_or(|resolved| resolved.topics != topics);
+            changed |=
+                self.group.resolved_regexes.get(&regex).is_none_or(|resolved| resolved.topics != topics);
             let resolved = ResolvedRegularExpression {
                 topics,
                 version: self.env.topics.version(),
                 timestamp_ms: self.env.now.0,
             };
-            self.push(self.make.regex(&regex, &resolved));
+            self.push(self.builder.regex(&regex, &resolved));
         }
         Ok(changed)
     }
@@ -227,10 +228,10 @@ impl<'a> Draft<'a> {
     pub fn update_epoch(&mut self, subscriptions_changed: bool) {
         let metadata_hash = self.metadata_hash();
         if subscriptions_changed || metadata_hash != self.group.metadata_hash {
-            self.push(self.make.epoch(self.group.group_epoch + 1, metadata_hash));
+            self.push(self.builder.epoch(self.group.group_epoch + 1, metadata_hash));
         }
         if self.group.has_partition_metadata_record {
-            self.push(self.make.no_partition_metadata());
+            self.push(self.builder.partition_metadata_tombstone());
         }
     }
 
@@ -241,10 +242,10 @@ impl<'a> Draft<'a> {
         }
         for (member_id, target) in self.compute_targets() {
             if self.group.targets.get(&member_id) != Some(&target) {
-                self.push(self.make.target(&member_id, &target));
+                self.push(self.builder.target(&member_id, &target));
             }
         }
-        self.push(self.make.assignment_epoch(self.group.group_epoch));
+        self.push(self.builder.assignment_epoch(self.group.group_epoch));
     }
 
     fn compute_targets(&self) -> Vec<(Rc<str>, Partitions)> {
@@ -260,11 +261,11 @@ impl<'a> Draft<'a> {
         topics.retain(|_, partition_count| *partition_count > 0);
         let topics: Vec<_> =
             topics.into_iter().map(|(id, partition_count)| AssignableTopic { id, partition_count }).collect();
-        let none = Partitions::default();
+        let empty = Partitions::default();
         let members = group.members.iter().map(|(member_id, member)| AssignableMember {
             member_id,
             instance_id: member.instance_id.as_deref(),
-            target: group.targets.get(member_id).unwrap_or(&none),
+            target: group.targets.get(member_id).unwrap_or(&empty),
         });
         let positions = |member: &Member| -> Vec<usize> {
             let key = (&*member.subscribed_topic_names, member.subscribed_topic_regex.as_deref());
@@ -279,8 +280,8 @@ impl<'a> Draft<'a> {
         let spec = GroupSpec {
             members: members.collect(),
             subscriptions: match subscriptions.len() {
-                0 | 1 => Subscriptions::Same,
-                _ => Subscriptions::Different(group.members.values().map(positions).collect()),
+                0 | 1 => Subscriptions::Homogeneous,
+                _ => Subscriptions::Heterogeneous(group.members.values().map(positions).collect()),
             },
             topics: topics.clone(),
         };
@@ -291,7 +292,7 @@ impl<'a> Draft<'a> {
     /// The ids and partition counts of the existing topics that the member subscribes to.
     fn topic_ids(&self, member: &Member) -> Vec<(uuid::Uuid, usize)> {
         let resolved =
-            member.subscribed_topic_regex.as_ref().and_then(|regex| self.group.resolved.get(regex));
+            member.subscribed_topic_regex.as_ref().and_then(|regex| self.group.resolved_regexes.get(regex));
         let by_pattern = resolved.into_iter().flat_map(|resolved| resolved.topics.iter());
         let names = by_pattern.filter(|name| !member.subscribed_topic_names.contains(*name));
         let names = member.subscribed_topic_names.iter().chain(names);
@@ -312,7 +313,7 @@ impl<'a> Draft<'a> {
         member_id: &str,
         owned: Option<&Partitions>,
         is_joining: bool,
-    ) -> Result<CurrentAssignment, Refusal> {
+    ) -> Result<CurrentAssignment, GroupError> {
         let member = self.group.members.get(member_id).expect("the requesting member exists");
         if member.current.is_reconciled_to(self.group.assignment_epoch) {
             return Ok(member.current.clone());
@@ -329,12 +330,12 @@ impl<'a> Draft<'a> {
         };
         let next = reconciliation.next().map_err(|_| {
             let message = "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin.";
-            Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message)
+            GroupError::new(ErrorCode::FENCED_MEMBER_EPOCH, message)
         })?;
         if next != member.current {
             // This is the last step, so the record need not be replayed into the draft. That may avoid
             // copying the group.
-            self.records.push(self.make.current(member_id, &next));
+            self.records.push(self.builder.current(member_id, &next));
         }
         Ok(next)
     }
@@ -343,8 +344,8 @@ impl<'a> Draft<'a> {
 /// The assignor that most members prefer. Ties are broken by the order in `group.consumer.assignors`.
 pub(super) fn preferred_assignor(env: &Environment<'_>, group: &ConsumerGroup) -> Assignor {
     let votes = |assignor: Assignor| {
-        let wishes = group.members.values().filter_map(|member| member.server_assignor.as_deref());
-        wishes.filter(|wish| *wish == assignor.name()).count()
+        let preferences = group.members.values().filter_map(|member| member.server_assignor.as_deref());
+        preferences.filter(|name| *name == assignor.name()).count()
     };
     let mut best = (0, env.default_assignor());
     for assignor in env.assignors() {
@@ -356,7 +357,7 @@ pub(super) fn preferred_assignor(env: &Environment<'_>, group: &ConsumerGroup) -
     best.1
 }
 
-fn invalid_regex(regex: &str, reason: &str) -> Refusal {
+fn invalid_regex(regex: &str, reason: &str) -> GroupError {
     let message = format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {reason}.");
-    Refusal::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message)
+    GroupError::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message)
 }

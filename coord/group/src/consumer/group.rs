@@ -9,7 +9,7 @@ use storage::types::TopicIdPartition;
 
 use super::member::{CurrentAssignment, LEAVE_GROUP_MEMBER_EPOCH, Member};
 use super::partitions::Partitions;
-use super::records::Records;
+use super::records::GroupRecordBuilder;
 use crate::memory;
 use crate::record::GroupRecord;
 
@@ -68,7 +68,7 @@ pub struct ConsumerGroup {
     /// The target assignment of each member.
     pub(super) targets: BTreeMap<Rc<str>, Partitions>,
     /// The subscribed regular expressions that have been resolved.
-    pub(super) resolved: BTreeMap<Rc<str>, ResolvedRegularExpression>,
+    pub(super) resolved_regexes: BTreeMap<Rc<str>, ResolvedRegularExpression>,
     /// The owner of each partition that is assigned or pending revocation.
     owners: AHashMap<TopicIdPartition, Rc<str>>,
     /// The estimated size of members, targets and resolved regular expressions.
@@ -110,13 +110,13 @@ impl ConsumerGroup {
     /// Whether a member has subscribed to the topic, by name or by a regular expression.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.members.values().any(|member| member.subscribed_topic_names.contains(topic))
-            || self.resolved.values().any(|resolved| resolved.topics.contains(topic))
+            || self.resolved_regexes.values().any(|resolved| resolved.topics.contains(topic))
     }
 
     /// The names of all topics that members have subscribed to.
     pub(super) fn subscribed_topics(&self) -> BTreeSet<&str> {
         let by_name = self.members.values().map(|member| &member.subscribed_topic_names);
-        let by_pattern = self.resolved.values().map(|resolved| &resolved.topics);
+        let by_pattern = self.resolved_regexes.values().map(|resolved| &resolved.topics);
         by_name.chain(by_pattern).flat_map(|topics| topics.iter().map(String::as_str)).collect()
     }
 
@@ -126,7 +126,7 @@ impl ConsumerGroup {
     }
 
     /// The number of members that subscribe with this regular expression.
-    pub(super) fn subscribers_of_regex(&self, regex: &str) -> usize {
+    pub(super) fn regex_subscriber_count(&self, regex: &str) -> usize {
         self.members.values().filter(|member| member.subscribed_topic_regex.as_deref() == Some(regex)).count()
     }
 
@@ -152,7 +152,7 @@ impl ConsumerGroup {
 
     /// Appends the tombstones that delete the group.
     pub(crate) fn tombstones(&self, group_id: &str, records: &mut Vec<GroupRecord<'static>>) {
-        records.extend(Records { group_id }.no_group_and_members(self));
+        records.extend(GroupRecordBuilder { group_id }.all_tombstones(self));
     }
 
     /// Applies one of the group's records; records of other kinds change nothing. Returns whether the group
@@ -215,8 +215,8 @@ impl ConsumerGroup {
     }
 
     fn set_target(&mut self, member_id: &str, target: Option<Partitions>) {
-        if let Some(former) = self.targets.remove(member_id) {
-            self.bytes -= memory::assignment_bytes(former.len());
+        if let Some(previous) = self.targets.remove(member_id) {
+            self.bytes -= memory::assignment_bytes(previous.len());
         }
         if let Some(target) = target {
             self.bytes += memory::assignment_bytes(target.len());
@@ -225,12 +225,12 @@ impl ConsumerGroup {
     }
 
     fn set_resolved(&mut self, regex: &str, resolved: Option<ResolvedRegularExpression>) {
-        if let Some(former) = self.resolved.remove(regex) {
-            self.bytes -= memory::subscription_bytes(former.topics.iter());
+        if let Some(previous) = self.resolved_regexes.remove(regex) {
+            self.bytes -= memory::subscription_bytes(previous.topics.iter());
         }
         if let Some(resolved) = resolved {
             self.bytes += memory::subscription_bytes(resolved.topics.iter());
-            self.resolved.insert(regex.into(), resolved);
+            self.resolved_regexes.insert(regex.into(), resolved);
         }
     }
 
@@ -249,7 +249,7 @@ impl ConsumerGroup {
     }
 
     fn remove_member(&mut self, member_id: &str) {
-        self.forget_partitions(member_id);
+        self.release_partitions(member_id);
         let Some(member) = self.members.remove(member_id) else { return };
         self.bytes -= member.bytes(member_id);
         if let Some(instance_id) = &member.instance_id
@@ -261,7 +261,7 @@ impl ConsumerGroup {
 
     /// Clears the member's ownership of its partitions, except those that already have another owner: in a
     /// compacted log, the new owner's record may come first.
-    fn forget_partitions(&mut self, member_id: &str) {
+    fn release_partitions(&mut self, member_id: &str) {
         let Some(member) = self.members.get(member_id) else { return };
         for partition in member.current.assigned.iter().chain(member.current.pending_revocation.iter()) {
             if self.owners.get(&partition).is_some_and(|owner| owner.as_ref() == member_id) {

@@ -9,13 +9,13 @@ use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRe
 
 use super::assignor::Assignor;
 use super::draft::{Draft, Environment, GroupSize};
+use super::error::GroupError;
 use super::group::ConsumerGroup;
 use super::member::{
     CurrentAssignment, JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
     Member,
 };
 use super::partitions::Partitions;
-use super::refusal::Refusal;
 use crate::record::GroupRecord;
 
 /// The maximum length of a member id or instance id, limited by the key format of `__consumer_offsets`.
@@ -26,84 +26,86 @@ pub(super) fn validate(
     env: &Environment<'_>,
     version: i16,
     request: &ConsumerGroupHeartbeatRequest<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), GroupError> {
     let member_id_needed =
         version >= 1 || request.member_epoch > 0 || request.member_epoch == LEAVE_GROUP_MEMBER_EPOCH;
     let is_empty = |text: &Option<Cow<'_, str>>| text.as_ref().is_some_and(|text| text.is_empty());
-    let is_long = |text: &str| text.len() > MAX_ID_BYTES;
+    let is_too_long = |text: &str| text.len() > MAX_ID_BYTES;
     if member_id_needed && request.member_id.is_empty() {
-        return Err(Refusal::invalid_request("MemberId can't be empty."));
+        return Err(GroupError::invalid_request("MemberId can't be empty."));
     }
     if request.group_id.is_empty() {
-        return Err(Refusal::invalid_request("GroupId can't be empty."));
+        return Err(GroupError::invalid_request("GroupId can't be empty."));
     }
     if is_empty(&request.instance_id) {
-        return Err(Refusal::invalid_request("InstanceId can't be empty."));
+        return Err(GroupError::invalid_request("InstanceId can't be empty."));
     }
     if is_empty(&request.rack_id) {
-        return Err(Refusal::invalid_request("RackId can't be empty."));
+        return Err(GroupError::invalid_request("RackId can't be empty."));
     }
-    if is_long(&request.member_id) || request.instance_id.as_deref().is_some_and(is_long) {
-        return Err(Refusal::invalid_request(format!(
+    if is_too_long(&request.member_id) || request.instance_id.as_deref().is_some_and(is_too_long) {
+        return Err(GroupError::invalid_request(format!(
             "MemberId and InstanceId can't be longer than {MAX_ID_BYTES} bytes."
         )));
     }
     match request.member_epoch {
         JOIN_GROUP_MEMBER_EPOCH => {
             if request.rebalance_timeout_ms == -1 {
-                return Err(Refusal::invalid_request(
+                return Err(GroupError::invalid_request(
                     "RebalanceTimeoutMs must be provided in first request.",
                 ));
             }
             if request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty()) {
-                return Err(Refusal::invalid_request("TopicPartitions must be empty when (re-)joining."));
+                return Err(GroupError::invalid_request("TopicPartitions must be empty when (re-)joining."));
             }
             if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none() {
                 let message =
                     "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.";
-                return Err(Refusal::invalid_request(message));
+                return Err(GroupError::invalid_request(message));
             }
         }
         LEAVE_GROUP_STATIC_MEMBER_EPOCH if request.instance_id.is_none() => {
-            return Err(Refusal::invalid_request("InstanceId can't be null."));
+            return Err(GroupError::invalid_request("InstanceId can't be null."));
         }
         epoch if epoch < LEAVE_GROUP_STATIC_MEMBER_EPOCH => {
             let message = format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.");
-            return Err(Refusal::invalid_request(message));
+            return Err(GroupError::invalid_request(message));
         }
         _ => {}
     }
-    if let Some(wish) = &request.server_assignor
-        && env.assignors().all(|assignor| assignor.name() != wish.as_ref())
+    if let Some(requested) = &request.server_assignor
+        && env.assignors().all(|assignor| assignor.name() != requested.as_ref())
     {
         let supported: Vec<_> = env.assignors().map(Assignor::name).collect();
-        let message =
-            format!("ServerAssignor {wish} is not supported. Supported assignors: {}.", supported.join(", "));
-        return Err(Refusal::new(ErrorCode::UNSUPPORTED_ASSIGNOR, message));
+        let message = format!(
+            "ServerAssignor {requested} is not supported. Supported assignors: {}.",
+            supported.join(", ")
+        );
+        return Err(GroupError::new(ErrorCode::UNSUPPORTED_ASSIGNOR, message));
     }
     Ok(())
 }
 
 /// Rejects a new member if the group is full.
-pub(super) fn check_room(
+pub(super) fn check_capacity(
     env: &Environment<'_>,
     group: &ConsumerGroup,
     member_id: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), GroupError> {
     let max_size = env.config.group_consumer_max_size;
     if group.members.len() >= usize::try_from(max_size).unwrap_or(0) && !group.members.contains_key(member_id)
     {
         let message = format!("The consumer group has reached its maximum capacity of {max_size} members.");
-        return Err(Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message));
+        return Err(GroupError::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message));
     }
     Ok(())
 }
 
 /// Fences a request with the wrong member epoch. The previous epoch is accepted if the member owns only
 /// assigned partitions, because the response with the new epoch may have been lost.
-fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Result<(), Refusal> {
+fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Result<(), GroupError> {
     let current = &member.current;
-    let lost_answer = || {
+    let missed_response = || {
         epoch == current.previous_member_epoch
             && owned.is_some_and(|owned| owned.is_subset(&current.assigned))
     };
@@ -111,7 +113,7 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Resul
         _ if epoch == JOIN_GROUP_MEMBER_EPOCH => return Ok(()),
         std::cmp::Ordering::Equal => return Ok(()),
         std::cmp::Ordering::Greater => "greater",
-        std::cmp::Ordering::Less if lost_answer() => return Ok(()),
+        std::cmp::Ordering::Less if missed_response() => return Ok(()),
         std::cmp::Ordering::Less => "smaller",
     };
     let message = format!(
@@ -119,11 +121,11 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Resul
          The member must abandon all its partitions and rejoin.",
         current.member_epoch
     );
-    Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
+    Err(GroupError::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
 }
 
 /// The result of an accepted heartbeat.
-pub(super) struct Heartbeat {
+pub(super) struct HeartbeatResult {
     /// The records to append.
     pub records: Vec<GroupRecord<'static>>,
     /// The group's size, if the member is new or has changed.
@@ -133,7 +135,7 @@ pub(super) struct Heartbeat {
     /// The member's assigned partitions before the heartbeat.
     pub assigned_before: Partitions,
     /// Whether reconciliation changed the member's current assignment.
-    pub moved: bool,
+    pub has_progressed: bool,
     /// Whether a new target assignment was computed.
     pub has_assigned: bool,
     /// The time until a delayed target assignment.
@@ -151,21 +153,26 @@ pub(super) fn decide(
     request: &ConsumerGroupHeartbeatRequest<'_>,
     check_topics: bool,
     delay_ms: Option<i32>,
-) -> Result<Heartbeat, Refusal> {
+) -> Result<HeartbeatResult, GroupError> {
     let owned = owned_partitions(request);
-    let joins = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
-    check_room(draft.env, draft.group(), member_id)?;
+    let is_joining = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
+    check_capacity(draft.env, draft.group(), member_id)?;
     let before = match &request.instance_id {
-        None => dynamic_member(&draft, member_id, request.member_epoch, owned.as_ref(), joins)?,
-        Some(instance_id) => {
-            static_member(&mut draft, member_id, instance_id, request.member_epoch, owned.as_ref(), joins)?
-        }
+        None => dynamic_member(&draft, member_id, request.member_epoch, owned.as_ref(), is_joining)?,
+        Some(instance_id) => static_member(
+            &mut draft,
+            member_id,
+            instance_id,
+            request.member_epoch,
+            owned.as_ref(),
+            is_joining,
+        )?,
     };
-    let after = with_request(&before, client, request);
-    let former_assignor =
+    let after = updated_member(&before, client, request);
+    let previous_assignor =
         (before.server_assignor != after.server_assignor).then(|| draft.preferred_assignor());
     let names_changed = draft.update_member(member_id, &before, &after);
-    let assignor_changed = former_assignor.is_some_and(|former| former != draft.preferred_assignor());
+    let assignor_changed = previous_assignor.is_some_and(|previous| previous != draft.preferred_assignor());
     let regexes_changed = draft.update_regexes(&before, &after)?;
     let subscriptions_changed =
         names_changed || regexes_changed || assignor_changed || draft.group().group_epoch == 0;
@@ -183,11 +190,11 @@ pub(super) fn decide(
     if delay_ms.is_none() {
         draft.update_targets();
     }
-    let current = draft.reconcile(member_id, owned.as_ref(), joins)?;
-    Ok(Heartbeat {
+    let current = draft.reconcile(member_id, owned.as_ref(), is_joining)?;
+    Ok(HeartbeatResult {
         size: draft.size_after_member_change(),
         records: draft.into_records(),
-        moved: current != after.current,
+        has_progressed: current != after.current,
         has_assigned: needs_assignment && delay_ms.is_none(),
         delay_ms,
         current,
@@ -207,12 +214,12 @@ fn dynamic_member(
     member_id: &str,
     epoch: i32,
     owned: Option<&Partitions>,
-    joins: bool,
-) -> Result<Member, Refusal> {
+    is_joining: bool,
+) -> Result<Member, GroupError> {
     match draft.group().members.get(member_id) {
         Some(member) => check_epoch(member, epoch, owned).map(|()| member.clone()),
-        None if joins => Ok(new_member()),
-        None => Err(Refusal::unknown_member(draft.group_id, member_id)),
+        None if is_joining => Ok(new_member()),
+        None => Err(GroupError::unknown_member(draft.group_id, member_id)),
     }
 }
 
@@ -227,40 +234,40 @@ fn static_member(
     instance_id: &str,
     epoch: i32,
     owned: Option<&Partitions>,
-    joins: bool,
-) -> Result<Member, Refusal> {
+    is_joining: bool,
+) -> Result<Member, GroupError> {
     let existing = draft.group().static_member(instance_id).map(|(id, member)| (id.clone(), member.clone()));
     match existing {
-        None if joins => Ok(draft.group().members.get(member_id).cloned().unwrap_or_else(new_member)),
-        None => Err(Refusal::unknown_instance(instance_id)),
+        None if is_joining => Ok(draft.group().members.get(member_id).cloned().unwrap_or_else(new_member)),
+        None => Err(GroupError::unknown_instance(instance_id)),
         // A fenced member rejoins with its old id.
         Some((existing_id, member))
-            if joins
+            if is_joining
                 && *existing_id == *member_id
                 && member.current.member_epoch != LEAVE_GROUP_STATIC_MEMBER_EPOCH =>
         {
             Ok(member)
         }
-        Some((existing_id, member)) if joins => {
+        Some((existing_id, member)) if is_joining => {
             let released = member.current.member_epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH;
             if !member.uses_classic_protocol() && !released {
                 let message = format!(
                     "Static member {member_id} with instance id {instance_id} cannot join the group because the instance id is \
                      owned by {existing_id} member."
                 );
-                return Err(Refusal::new(ErrorCode::UNRELEASED_INSTANCE_ID, message));
+                return Err(GroupError::new(ErrorCode::UNRELEASED_INSTANCE_ID, message));
             }
-            Ok(take_over(draft, &existing_id, member_id, member))
+            Ok(replace_static_member(draft, &existing_id, member_id, member))
         }
         Some((existing_id, _)) if existing_id.as_ref() != member_id => {
-            Err(Refusal::fenced_instance(member_id, instance_id, &existing_id))
+            Err(GroupError::fenced_instance(member_id, instance_id, &existing_id))
         }
         Some((_, member)) => check_epoch(&member, epoch, owned).map(|()| member),
     }
 }
 
 /// Transfers a static member's state to the new member id that claims its instance id.
-pub(super) fn take_over(
+pub(super) fn replace_static_member(
     draft: &mut Draft<'_>,
     existing_id: &Rc<str>,
     member_id: &str,
@@ -273,7 +280,7 @@ pub(super) fn take_over(
 }
 
 /// Returns the member updated from the request. Omitted fields keep their values.
-fn with_request(
+fn updated_member(
     before: &Member,
     (client_id, client_host): (&str, &str),
     request: &ConsumerGroupHeartbeatRequest<'_>,
@@ -313,14 +320,16 @@ fn with_request(
 pub(super) fn response(
     member_id: &str,
     request: &ConsumerGroupHeartbeatRequest<'_>,
-    heartbeat: &Heartbeat,
+    heartbeat: &HeartbeatResult,
     heartbeat_interval_ms: i32,
 ) -> ConsumerGroupHeartbeatResponse<'static> {
-    let subscribes = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
-    let is_full = request.rebalance_timeout_ms != -1 && subscribes && request.topic_partitions.is_some();
-    let joins = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
+    let has_subscription =
+        request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+    let is_full_request =
+        request.rebalance_timeout_ms != -1 && has_subscription && request.topic_partitions.is_some();
+    let is_joining = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
     let assigned = &heartbeat.current.assigned;
-    let assignment = (joins || is_full || *assigned != heartbeat.assigned_before).then(|| {
+    let assignment = (is_joining || is_full_request || *assigned != heartbeat.assigned_before).then(|| {
         let topics = assigned.by_topic().into_iter();
         let topic = |(topic_id, partitions)| AssignedTopicPartitions {
             topic_id,

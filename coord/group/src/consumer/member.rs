@@ -43,7 +43,7 @@ impl MemberState {
         }
     }
 
-    fn wire(self) -> i8 {
+    fn to_wire(self) -> i8 {
         match self {
             MemberState::Stable => 0,
             MemberState::UnrevokedPartitions => 1,
@@ -91,7 +91,7 @@ impl CurrentAssignment {
         ConsumerGroupCurrentMemberAssignmentValue {
             member_epoch: self.member_epoch,
             previous_member_epoch: self.previous_member_epoch,
-            state: self.state.wire(),
+            state: self.state.to_wire(),
             assigned_partitions: topics(&self.assigned),
             partitions_pending_revocation: topics(&self.pending_revocation),
             ..Default::default()

@@ -11,10 +11,10 @@ use tracing::info;
 
 use super::consumer_protocol;
 use super::draft::{Draft, Environment};
+use super::error::GroupError;
 use super::group::ConsumerGroup;
 use super::member::{ClassicMember, ClassicProtocol, CurrentAssignment, Member, MemberState, assigned_at};
-use super::records::Records;
-use super::refusal::Refusal;
+use super::records::GroupRecordBuilder;
 use crate::classic::ClassicGroup;
 use crate::record::GroupRecord;
 
@@ -22,19 +22,19 @@ const LOGGER: &str = "coord::group::consumer::migration";
 
 /// Whether removing the members in `leaving` downgrades the group. `replaced` is set if a classic member
 /// replaces the leaving one.
-pub(super) fn may_downgrade(
+pub(super) fn should_downgrade(
     env: &Environment<'_>,
     group: &ConsumerGroup,
     leaving: &[Rc<str>],
     replaced: bool,
 ) -> bool {
-    let stay = || group.members.iter().filter(|(id, _)| !leaving.contains(id)).map(|(_, member)| member);
-    let somebody_leaves_the_new_protocol =
+    let remaining = || group.members.iter().filter(|(id, _)| !leaving.contains(id)).map(|(_, member)| member);
+    let removes_consumer_member =
         leaving.iter().filter_map(|id| group.members.get(id)).any(|member| !member.uses_classic_protocol());
-    let size = stay().count() + usize::from(replaced);
-    somebody_leaves_the_new_protocol
+    let size = remaining().count() + usize::from(replaced);
+    removes_consumer_member
         && size > 0
-        && stay().all(Member::uses_classic_protocol)
+        && remaining().all(Member::uses_classic_protocol)
         && env.config.group_consumer_migration_policy.allows_downgrade()
         && size <= usize::try_from(env.config.group_max_size).unwrap_or(0)
 }
@@ -44,17 +44,18 @@ pub(super) fn may_downgrade(
 /// has left.
 pub(super) fn downgrade(draft: &mut Draft<'_>, leaving: &[Rc<str>]) {
     let group = draft.group().clone();
-    for record in draft.make.no_group_and_members(&group) {
+    for record in draft.builder.all_tombstones(&group) {
         draft.push(record);
     }
-    let stay: BTreeMap<_, _> = group.members.iter().filter(|(id, _)| !leaving.contains(id)).collect();
+    let remaining: BTreeMap<_, _> = group.members.iter().filter(|(id, _)| !leaving.contains(id)).collect();
     let classic = |member: &'_ Member| member.classic.clone().expect("only classic members stay");
-    let protocol = common_protocol(stay.values().map(|member| classic(member)));
-    let members = stay.iter().map(|(id, member)| {
+    let protocol = common_protocol(remaining.values().map(|member| classic(member)));
+    let members = remaining.iter().map(|(id, member)| {
         let metadata = classic(member);
-        let own = metadata.protocols.iter().find(|own| Some(&own.name) == protocol.as_ref());
-        let subscription = own.map(|own| own.metadata.clone()).unwrap_or_default();
-        let version = consumer_protocol::subscription(&subscription).map_or(0, |(version, _)| version);
+        let supported =
+            metadata.protocols.iter().find(|supported| Some(&supported.name) == protocol.as_ref());
+        let subscription = supported.map(|supported| supported.metadata.clone()).unwrap_or_default();
+        let version = consumer_protocol::decode_subscription(&subscription).map_or(0, |(version, _)| version);
         let assignment = consumer_protocol::encode_assignment(version, &group.target(id), draft.env.topics);
         MemberMetadata {
             member_id: id.to_string().into(),
@@ -71,13 +72,13 @@ pub(super) fn downgrade(draft: &mut Draft<'_>, leaving: &[Rc<str>]) {
     let value = GroupMetadataValue {
         protocol_type: consumer_protocol::PROTOCOL_TYPE.into(),
         generation: group.group_epoch,
-        leader: stay.keys().next().map(|id| id.to_string().into()),
+        leader: remaining.keys().next().map(|id| id.to_string().into()),
         current_state_timestamp: draft.env.now.0,
         members: members.collect(),
         protocol: protocol.clone().map(Into::into),
         ..GroupMetadataValue::default()
     };
-    info!(target: LOGGER, group = draft.group_id, members = stay.len(), "downgrading consumer group to classic group");
+    info!(target: LOGGER, group = draft.group_id, members = remaining.len(), "downgrading consumer group to classic group");
     draft.push(GroupRecord::GroupMetadata(
         GroupMetadataKey { group: draft.group_id.to_owned().into() },
         Some(value),
@@ -87,12 +88,13 @@ pub(super) fn downgrade(draft: &mut Draft<'_>, leaving: &[Rc<str>]) {
 /// Selects the protocol that most members prefer among those that all support.
 fn common_protocol(members: impl Iterator<Item = Rc<ClassicMember>>) -> Option<String> {
     let members: Vec<_> = members.collect();
-    let common =
-        |name: &str| members.iter().all(|member| member.protocols.iter().any(|own| own.name == name));
+    let is_common = |name: &str| {
+        members.iter().all(|member| member.protocols.iter().any(|supported| supported.name == name))
+    };
     let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
     for member in &members {
-        if let Some(favourite) = member.protocols.iter().find(|own| common(&own.name)) {
-            *votes.entry(&favourite.name).or_default() += 1;
+        if let Some(preferred) = member.protocols.iter().find(|supported| is_common(&supported.name)) {
+            *votes.entry(&preferred.name).or_default() += 1;
         }
     }
     votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(name, _)| name.to_owned())
@@ -104,19 +106,19 @@ pub(super) fn upgrade(
     env: &Environment<'_>,
     group_id: &str,
     classic: &ClassicGroup,
-) -> Result<(Vec<GroupRecord<'static>>, ConsumerGroup), Refusal> {
-    let refused = |reason: &str| {
+) -> Result<(Vec<GroupRecord<'static>>, ConsumerGroup), GroupError> {
+    let reject = |reason: &str| {
         let message = format!("Cannot upgrade classic group {group_id} to consumer group because {reason}.");
-        Err(Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message))
+        Err(GroupError::new(ErrorCode::GROUP_ID_NOT_FOUND, message))
     };
     if !env.config.group_consumer_migration_policy.allows_upgrade() {
-        return refused("online upgrade is disabled");
+        return reject("online upgrade is disabled");
     }
     if classic.protocol_type() != Some(consumer_protocol::PROTOCOL_TYPE) {
-        return refused("the group does not use the consumer embedded protocol");
+        return reject("the group does not use the consumer embedded protocol");
     }
     if classic.members().len() > usize::try_from(env.config.group_consumer_max_size).unwrap_or(0) {
-        return refused("the group size exceeds the consumer group maximum size");
+        return reject("the group size exceeds the consumer group maximum size");
     }
     let generation = classic.generation_id();
     let mut draft = ConsumerGroup::at_epoch(generation);
@@ -125,14 +127,14 @@ pub(super) fn upgrade(
             classic.protocol_name().map(|name| member.metadata(name)).filter(|metadata| !metadata.is_empty());
         let metadata = chosen.or_else(|| member.protocols.first().map(|protocol| protocol.metadata.clone()));
         let metadata = metadata.unwrap_or_default();
-        let parsed = consumer_protocol::subscription(&metadata).and_then(|(_, subscription)| {
-            Ok((subscription, consumer_protocol::assignment(&member.assignment, env.topics)?))
+        let parsed = consumer_protocol::decode_subscription(&metadata).and_then(|(_, subscription)| {
+            Ok((subscription, consumer_protocol::decode_assignment(&member.assignment, env.topics)?))
         });
         let Ok((subscription, (assigned, has_user_data))) = parsed else {
-            return refused("the embedded consumer protocol is malformed");
+            return reject("the embedded consumer protocol is malformed");
         };
         if has_user_data {
-            return refused(
+            return reject(
                 "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default assignor \
                  before re-attempting the upgrade",
             );
@@ -170,7 +172,7 @@ pub(super) fn upgrade(
         );
     }
     let mut records = vec![crate::classic::record::group_metadata_tombstone(group_id)];
-    records.extend(Records { group_id }.whole_group(&draft));
+    records.extend(GroupRecordBuilder { group_id }.snapshot(&draft));
     let mut group = ConsumerGroup::default();
     records.iter().for_each(|record| {
         group.replay(record);

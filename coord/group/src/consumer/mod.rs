@@ -30,6 +30,7 @@ mod classic_service;
 mod consumer_protocol;
 mod describe;
 mod draft;
+pub mod error;
 pub mod group;
 mod heartbeat;
 pub mod member;
@@ -38,7 +39,6 @@ mod offsets;
 pub mod partitions;
 mod reconcile;
 mod records;
-pub mod refusal;
 mod service;
 pub mod topics;
 

@@ -43,8 +43,8 @@ impl ConsumerGroup {
         topics: &TopicsView,
         partitions: impl Iterator<Item = (&'p str, i32)>,
     ) -> Result<(), ErrorCode> {
-        let names_nobody = member_epoch == -1 && member_id.is_empty() && group_instance_id.is_none();
-        if names_nobody || (member_epoch < 0 && self.is_empty()) {
+        let is_anonymous = member_epoch == -1 && member_id.is_empty() && group_instance_id.is_none();
+        if is_anonymous || (member_epoch < 0 && self.is_empty()) {
             return Ok(());
         }
         let member = self.members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;

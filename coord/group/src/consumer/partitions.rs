@@ -22,10 +22,10 @@ impl Partitions {
     /// Builds a set from the per-topic lists of a message or record.
     pub fn from_topics<'a>(topics: impl IntoIterator<Item = (Uuid, &'a [i32])>) -> Self {
         let topics = topics.into_iter();
-        let of_topic = |(topic_id, partitions): (Uuid, &'a [i32])| {
+        let expand = |(topic_id, partitions): (Uuid, &'a [i32])| {
             partitions.iter().map(move |partition| TopicIdPartition::new(topic_id, PartitionId(*partition)))
         };
-        Partitions::new(topics.flat_map(of_topic).collect())
+        Partitions::new(topics.flat_map(expand).collect())
     }
 
     pub fn len(&self) -> usize {
@@ -57,12 +57,12 @@ impl Partitions {
 
     /// The partitions that are in both sets.
     pub fn intersection(&self, other: &Partitions) -> Partitions {
-        self.retain(|partition| other.contains(partition))
+        self.filter(|partition| other.contains(partition))
     }
 
     /// The partitions of this set that are not in `other`.
     pub fn difference(&self, other: &Partitions) -> Partitions {
-        self.retain(|partition| !other.contains(partition))
+        self.filter(|partition| !other.contains(partition))
     }
 
     /// The partitions that are in at least one of the sets.
@@ -75,7 +75,7 @@ impl Partitions {
     }
 
     /// Returns the partitions that satisfy `keep`. Shares the allocation if all of them do.
-    pub fn retain(&self, mut keep: impl FnMut(TopicIdPartition) -> bool) -> Partitions {
+    pub fn filter(&self, mut keep: impl FnMut(TopicIdPartition) -> bool) -> Partitions {
         let kept: Vec<_> = self.iter().filter(|partition| keep(*partition)).collect();
         if kept.len() == self.len() { self.clone() } else { Partitions(Rc::new(kept)) }
     }
@@ -102,14 +102,14 @@ mod tests {
     use super::*;
 
     fn set(partitions: &[(u128, i32)]) -> Partitions {
-        let one = |&(topic, partition): &(u128, i32)| {
+        let to_partition = |&(topic, partition): &(u128, i32)| {
             TopicIdPartition::new(Uuid::from_u128(topic), PartitionId(partition))
         };
-        partitions.iter().map(one).collect()
+        partitions.iter().map(to_partition).collect()
     }
 
     #[test]
-    fn a_set_survives_the_way_through_topics() {
+    fn a_set_round_trips_through_per_topic_lists() {
         let partitions = set(&[(2, 1), (1, 0), (1, 3), (2, 0), (1, 3)]);
         let topics = partitions.by_topic();
         assert_eq!(topics, vec![(Uuid::from_u128(1), vec![0, 3]), (Uuid::from_u128(2), vec![0, 1])]);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_meet_join_and_part_as_sets_do() {
+    fn set_operations_return_the_expected_partitions() {
         let (a, b) = (set(&[(1, 0), (1, 1), (2, 0)]), set(&[(1, 1), (3, 0)]));
         assert_eq!(a.intersection(&b), set(&[(1, 1)]));
         assert_eq!(a.difference(&b), set(&[(1, 0), (2, 0)]));

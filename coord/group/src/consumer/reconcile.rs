@@ -71,7 +71,7 @@ impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
             };
         }
         let missing = self.target.difference(&kept);
-        let free = missing.retain(|partition| !(self.belongs_to_another)(partition));
+        let free = missing.filter(|partition| !(self.belongs_to_another)(partition));
         let all_free = free.len() == missing.len();
         let assigned = kept.union(&free);
         CurrentAssignment {
@@ -106,18 +106,19 @@ mod tests {
     use crate::consumer::member::assigned_at;
 
     fn epochs(epochs: &[(i32, i32)]) -> AssignmentEpochs {
-        let one = |&(index, epoch): &(i32, i32)| {
+        let to_entry = |&(index, epoch): &(i32, i32)| {
             (TopicIdPartition::new(Uuid::from_u128(1), PartitionId(index)), epoch)
         };
-        Rc::new(epochs.iter().map(one).collect())
+        Rc::new(epochs.iter().map(to_entry).collect())
     }
 
     fn set(partitions: &[i32]) -> Partitions {
-        let one = |partition: &i32| TopicIdPartition::new(Uuid::from_u128(1), PartitionId(*partition));
-        partitions.iter().map(one).collect()
+        let to_partition =
+            |partition: &i32| TopicIdPartition::new(Uuid::from_u128(1), PartitionId(*partition));
+        partitions.iter().map(to_partition).collect()
     }
 
-    fn at(
+    fn assignment(
         member_epoch: i32,
         state: MemberState,
         assigned: &[i32],
@@ -153,48 +154,48 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_has_nothing_to_give_up_gets_free_partitions_and_the_new_epoch_at_once() {
-        let after = next(&at(10, MemberState::Stable, &[1], &[]), &[1, 2], None, &[]);
+    fn a_member_with_nothing_to_revoke_immediately_gets_free_partitions_and_the_new_epoch() {
+        let after = next(&assignment(10, MemberState::Stable, &[1], &[]), &[1, 2], None, &[]);
         assert_eq!(
             after,
             CurrentAssignment {
                 previous_member_epoch: 10,
                 assignment_epochs: epochs(&[(1, 10), (2, 11)]),
-                ..at(11, MemberState::Stable, &[1, 2], &[])
+                ..assignment(11, MemberState::Stable, &[1, 2], &[])
             }
         );
     }
 
     #[test]
-    fn a_member_that_must_give_up_partitions_keeps_its_epoch_and_gets_nothing_new() {
-        let after = next(&at(10, MemberState::Stable, &[1, 2], &[]), &[2, 3], None, &[]);
-        assert_eq!(after, at(10, MemberState::UnrevokedPartitions, &[2], &[1]));
+    fn a_member_that_must_revoke_partitions_keeps_its_epoch_and_gets_no_new_ones() {
+        let after = next(&assignment(10, MemberState::Stable, &[1, 2], &[]), &[2, 3], None, &[]);
+        assert_eq!(after, assignment(10, MemberState::UnrevokedPartitions, &[2], &[1]));
     }
 
     #[test]
-    fn a_member_that_does_not_say_what_it_owns_has_not_given_up_anything() {
-        let before = at(10, MemberState::UnrevokedPartitions, &[2], &[1]);
+    fn a_revocation_stays_pending_until_it_is_acknowledged() {
+        let before = assignment(10, MemberState::UnrevokedPartitions, &[2], &[1]);
         assert_eq!(next(&before, &[2, 3], None, &[]), before);
         assert_eq!(next(&before, &[2, 3], Some(&[1, 2]), &[]), before);
     }
 
     #[test]
-    fn a_member_that_has_given_up_its_partitions_moves_on() {
-        let before = at(10, MemberState::UnrevokedPartitions, &[2], &[1]);
+    fn a_member_advances_after_acknowledging_a_revocation() {
+        let before = assignment(10, MemberState::UnrevokedPartitions, &[2], &[1]);
         let after = next(&before, &[2, 3], Some(&[2]), &[]);
         assert_eq!(
             after,
             CurrentAssignment {
                 previous_member_epoch: 10,
                 assignment_epochs: epochs(&[(2, 10), (3, 11)]),
-                ..at(11, MemberState::Stable, &[2, 3], &[])
+                ..assignment(11, MemberState::Stable, &[2, 3], &[])
             }
         );
     }
 
     #[test]
-    fn a_member_waits_in_the_new_epoch_for_partitions_of_others_and_gets_them_when_they_are_free() {
-        let waiting = next(&at(10, MemberState::Stable, &[1], &[]), &[1, 2, 3], None, &[3]);
+    fn a_member_waits_at_the_new_epoch_until_its_partitions_are_released() {
+        let waiting = next(&assignment(10, MemberState::Stable, &[1], &[]), &[1, 2, 3], None, &[3]);
         assert_eq!(waiting.state, MemberState::UnreleasedPartitions);
         assert_eq!((waiting.member_epoch, &waiting.assigned), (11, &set(&[1, 2])));
         let done = next(&waiting, &[1, 2, 3], None, &[]);
@@ -202,8 +203,8 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_changes_while_a_member_gives_up_partitions_can_give_them_back() {
-        let before = at(10, MemberState::UnrevokedPartitions, &[2], &[1]);
+    fn a_target_change_during_revocation_can_reassign_the_revoked_partitions() {
+        let before = assignment(10, MemberState::UnrevokedPartitions, &[2], &[1]);
         let after = next(&before, &[1, 2], Some(&[2]), &[]);
         assert_eq!((after.state, &after.assigned), (MemberState::Stable, &set(&[1, 2])));
         assert_eq!(
@@ -214,9 +215,9 @@ mod tests {
     }
 
     #[test]
-    fn a_member_in_a_state_of_a_later_version_has_to_come_back_with_empty_hands() {
-        let (target, before) = (set(&[1]), at(10, MemberState::Unknown, &[1], &[2]));
-        let with = |owned: Option<Partitions>| {
+    fn a_member_in_an_unknown_state_must_rejoin_without_partitions() {
+        let (target, before) = (set(&[1]), assignment(10, MemberState::Unknown, &[1], &[2]));
+        let reconcile = |owned: Option<Partitions>| {
             let belongs_to_another = |_| false;
             Reconciliation {
                 current: &before,
@@ -228,8 +229,8 @@ mod tests {
             }
             .next()
         };
-        assert_eq!(with(None), Err(UnknownState));
-        assert_eq!(with(Some(set(&[1]))), Err(UnknownState));
-        assert_eq!(with(Some(set(&[]))).map(|after| after.member_epoch), Ok(11));
+        assert_eq!(reconcile(None), Err(UnknownState));
+        assert_eq!(reconcile(Some(set(&[1]))), Err(UnknownState));
+        assert_eq!(reconcile(Some(set(&[]))).map(|after| after.member_epoch), Ok(11));
     }
 }

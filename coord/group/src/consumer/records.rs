@@ -15,11 +15,11 @@ use crate::record::GroupRecord;
 
 /// Builds the records of one group.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Records<'a> {
+pub(super) struct GroupRecordBuilder<'a> {
     pub group_id: &'a str,
 }
 
-impl Records<'_> {
+impl GroupRecordBuilder<'_> {
     fn id(&self) -> std::borrow::Cow<'static, str> {
         self.group_id.to_owned().into()
     }
@@ -33,13 +33,13 @@ impl Records<'_> {
         )
     }
 
-    pub fn no_group(&self) -> GroupRecord<'static> {
+    pub fn group_tombstone(&self) -> GroupRecord<'static> {
         let key = ConsumerGroupMetadataKey { group_id: self.id() };
         GroupRecord::ConsumerGroupMetadata(key, None)
     }
 
     /// The tombstone of a record that only Kafka before 4.1 writes.
-    pub fn no_partition_metadata(&self) -> GroupRecord<'static> {
+    pub fn partition_metadata_tombstone(&self) -> GroupRecord<'static> {
         let key = ConsumerGroupPartitionMetadataKey { group_id: self.id() };
         GroupRecord::ConsumerGroupPartitionMetadata(key, None)
     }
@@ -100,7 +100,7 @@ impl Records<'_> {
     }
 
     /// The tombstone of a regular expression that has no subscribers left.
-    pub fn no_regex(&self, regex: &str) -> GroupRecord<'static> {
+    pub fn regex_tombstone(&self, regex: &str) -> GroupRecord<'static> {
         GroupRecord::ConsumerGroupRegularExpression(self.regex_key(regex), None)
     }
 
@@ -111,7 +111,7 @@ impl Records<'_> {
 
     /// A member's tombstones, in the order that Kafka's coordinator requires: current assignment, target
     /// assignment, metadata.
-    pub fn no_member(&self, member_id: &str) -> [GroupRecord<'static>; 3] {
+    pub fn member_tombstones(&self, member_id: &str) -> [GroupRecord<'static>; 3] {
         [
             GroupRecord::ConsumerGroupCurrentMemberAssignment(self.current_key(member_id), None),
             GroupRecord::ConsumerGroupTargetAssignmentMember(self.target_key(member_id), None),
@@ -120,7 +120,7 @@ impl Records<'_> {
     }
 
     /// The tombstones of all of the group's records.
-    pub fn no_group_and_members(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
+    pub fn all_tombstones(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
         let members = || group.members.keys();
         let mut records: Vec<_> = members()
             .map(|id| GroupRecord::ConsumerGroupCurrentMemberAssignment(self.current_key(id), None))
@@ -133,16 +133,16 @@ impl Records<'_> {
         records.push(GroupRecord::ConsumerGroupTargetAssignmentMetadata(key, None));
         records
             .extend(members().map(|id| GroupRecord::ConsumerGroupMemberMetadata(self.member_key(id), None)));
-        records.extend(group.resolved.keys().map(|regex| self.no_regex(regex)));
+        records.extend(group.resolved_regexes.keys().map(|regex| self.regex_tombstone(regex)));
         if group.has_partition_metadata_record {
-            records.push(self.no_partition_metadata());
+            records.push(self.partition_metadata_tombstone());
         }
-        records.push(self.no_group());
+        records.push(self.group_tombstone());
         records
     }
 
     /// The records that create the group from scratch.
-    pub fn whole_group(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
+    pub fn snapshot(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
         let mut records: Vec<_> = group.members.iter().map(|(id, member)| self.member(id, member)).collect();
         records.push(self.epoch(group.group_epoch, group.metadata_hash));
         records.extend(group.members.keys().map(|id| self.target(id, &group.target(id))));

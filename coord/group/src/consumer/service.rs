@@ -13,16 +13,16 @@ use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRe
 use tracing::info;
 
 use super::draft::{Draft, Environment, GroupSize};
+use super::error::GroupError;
 use super::group::ConsumerGroup;
-use super::heartbeat::{self, Heartbeat};
+use super::heartbeat::{self, HeartbeatResult};
 use super::member::{LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member, MemberState};
 use super::migration;
-use super::refusal::Refusal;
 use super::topics::TopicsView;
 use crate::api::{GroupReply, Now, Output, RequestContext};
 use crate::classic::ClassicGroup;
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 use crate::memory::{self, Growth};
 use crate::record::GroupRecord;
 use crate::timers::Timer;
@@ -44,7 +44,7 @@ pub(crate) struct ConsumerContext {
 impl GroupCoordinator {
     /// Updates the coordinator's view of topics. Must be called before the first request and after each
     /// change.
-    pub fn metadata_changed(&mut self, topics: &Rc<TopicsView>, now: Now) -> Output {
+    pub fn on_metadata_update(&mut self, topics: &Rc<TopicsView>, now: Now) -> Output {
         self.advance_clock(now);
         let context = &mut self.consumer;
         let changed = topics.changed_since(&context.topics);
@@ -70,7 +70,7 @@ impl GroupCoordinator {
     }
 
     /// Applies dynamic broker configs.
-    pub fn set_group_defaults(&mut self, defaults: &[coord_base::config::group::bounded::Bounded]) {
+    pub fn set_group_defaults(&mut self, defaults: &[coord_base::config::group::bounded::BoundedConfig]) {
         if self.config.bounded != defaults {
             Rc::make_mut(&mut self.config).bounded.copy_from_slice(defaults);
         }
@@ -84,14 +84,14 @@ impl GroupCoordinator {
     ) -> Output {
         self.begin_request(context);
         let result = match heartbeat::validate(&self.environment(), context.api_version, request) {
-            Err(refusal) => Err(refusal),
-            Ok(()) if request.member_epoch < 0 => self.leave(request),
-            Ok(()) => self.stay(context, request),
+            Err(error) => Err(error),
+            Ok(()) if request.member_epoch < 0 => self.handle_consumer_leave(request),
+            Ok(()) => self.handle_consumer_heartbeat(context, request),
         };
-        let (mut output, reply) = result.unwrap_or_else(|refusal| {
+        let (mut output, reply) = result.unwrap_or_else(|error| {
             let reply = ConsumerGroupHeartbeatResponse {
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.into()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.into()),
                 ..ConsumerGroupHeartbeatResponse::default()
             };
             (Output::default(), reply)
@@ -102,7 +102,7 @@ impl GroupCoordinator {
 
     /// Handles ConsumerGroupDescribe, versions 0-1. Returns one entry per group id.
     pub fn consumer_group_describe(&self, group_ids: &[Cow<'_, str>]) -> Vec<DescribedGroup<'static>> {
-        let failed = |group_id: &str, message: String| DescribedGroup {
+        let not_found = |group_id: &str, message: String| DescribedGroup {
             group_id: group_id.to_owned().into(),
             error_code: ErrorCode::GROUP_ID_NOT_FOUND.code(),
             error_message: Some(message.into()),
@@ -110,8 +110,8 @@ impl GroupCoordinator {
         };
         let describe = |group_id: &Cow<'_, str>| match self.groups.get(group_id.as_ref()) {
             Some(Group::Consumer(group)) => group.describe(&self.environment(), group_id),
-            Some(_) => failed(group_id, format!("Group {group_id} is not a consumer group.")),
-            None => failed(group_id, format!("Group {group_id} not found.")),
+            Some(_) => not_found(group_id, format!("Group {group_id} is not a consumer group.")),
+            None => not_found(group_id, format!("Group {group_id} not found.")),
         };
         group_ids.iter().map(describe).collect()
     }
@@ -127,42 +127,42 @@ impl GroupCoordinator {
         }
     }
 
-    pub(super) fn consumer_group(&self, group_id: &str) -> Result<&ConsumerGroup, Refusal> {
+    pub(super) fn consumer_group(&self, group_id: &str) -> Result<&ConsumerGroup, GroupError> {
         let message = match self.groups.get(group_id) {
             Some(Group::Consumer(group)) => return Ok(group),
             Some(_) => format!("Group {group_id} is not a consumer group."),
             None => format!("Consumer group {group_id} not found."),
         };
-        Err(Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message))
+        Err(GroupError::new(ErrorCode::GROUP_ID_NOT_FOUND, message))
     }
 
     /// Whether topics may have changed since the group's metadata hash was last checked.
-    pub(super) fn has_to_check_topics(&self, group_id: &str) -> bool {
+    pub(super) fn needs_topic_check(&self, group_id: &str) -> bool {
         !self.consumer.up_to_date.contains(group_id)
     }
 
-    pub(super) fn topics_checked(&mut self, group_id: &str) {
-        if self.has_to_check_topics(group_id) {
+    pub(super) fn mark_topics_checked(&mut self, group_id: &str) {
+        if self.needs_topic_check(group_id) {
             self.consumer.up_to_date.insert(group_id.into());
         }
     }
 
     /// Handles a heartbeat from a joining or existing member.
-    fn stay(
+    fn handle_consumer_heartbeat(
         &mut self,
         context: &RequestContext<'_>,
         request: &ConsumerGroupHeartbeatRequest<'_>,
-    ) -> Result<(Output, ConsumerGroupHeartbeatResponse<'static>), Refusal> {
+    ) -> Result<(Output, ConsumerGroupHeartbeatResponse<'static>), GroupError> {
         let group_id = request.group_id.as_ref();
         let subscription_bytes = memory::subscription_bytes(request.subscribed_topic_names.iter().flatten());
         if !self.admits_subscription(group_id, subscription_bytes) {
-            return Err(Refusal::out_of_memory());
+            return Err(GroupError::out_of_memory());
         }
         let member_id: Rc<str> = match request.member_id.as_ref() {
             "" => self.ids.uuid().hyphenated().to_string().into(),
-            own => own.into(),
+            id => id.into(),
         };
-        let check_topics = self.has_to_check_topics(group_id);
+        let check_topics = self.needs_topic_check(group_id);
         let env = Environment { rights: context.rights, ..self.environment() };
         let (mut records, group) = self.group_for_heartbeat(&env, group_id, request.member_epoch == 0)?;
         let is_upgrade = !records.is_empty() && !group.is_empty();
@@ -171,7 +171,7 @@ impl GroupCoordinator {
         let delay_ms = self.assignment_delay_ms(group_id).filter(|_| !is_upgrade);
         let heartbeat = heartbeat::decide(draft, &member_id, client, request, check_topics, delay_ms)?;
         self.check_memory(group_id, heartbeat.size)?;
-        self.cancel_timers_of_replaced(group_id, request.instance_id.as_deref(), &member_id);
+        self.cancel_replaced_member_timers(group_id, request.instance_id.as_deref(), &member_id);
 
         let overrides = self.group_overrides(group_id);
         let reply = heartbeat::response(
@@ -189,7 +189,7 @@ impl GroupCoordinator {
                 operation.fail_waiting_syncs(ErrorCode::REBALANCE_IN_PROGRESS);
             }));
         }
-        self.topics_checked(group_id);
+        self.mark_topics_checked(group_id);
         if heartbeat.has_assigned {
             self.start_assignment_interval(group_id, "consumer.assignment.interval.ms");
         }
@@ -200,7 +200,7 @@ impl GroupCoordinator {
     }
 
     /// Rejects a decision that makes the group larger than the memory limits allow.
-    pub(super) fn check_memory(&self, group_id: &str, after: Option<GroupSize>) -> Result<(), Refusal> {
+    pub(super) fn check_memory(&self, group_id: &str, after: Option<GroupSize>) -> Result<(), GroupError> {
         let Some(after) = after else { return Ok(()) };
         let group = self.groups.get(group_id);
         let bytes = after.member_bytes.saturating_sub(group.map_or(0, |group| group.member_bytes(group_id)));
@@ -208,12 +208,12 @@ impl GroupCoordinator {
             Some(Group::Consumer(group)) if after.members <= group.members.len() => Growth::Existing(bytes),
             _ => Growth::New(bytes),
         };
-        if self.admits_members(group_id, growth) { Ok(()) } else { Err(Refusal::out_of_memory()) }
+        if self.admits_members(group_id, growth) { Ok(()) } else { Err(GroupError::out_of_memory()) }
     }
 
     /// Cancels the timers of the static member whose instance id `member_id` is about to take over, if there
     /// is one.
-    pub(super) fn cancel_timers_of_replaced(
+    pub(super) fn cancel_replaced_member_timers(
         &mut self,
         group_id: &str,
         instance_id: Option<&str>,
@@ -234,17 +234,17 @@ impl GroupCoordinator {
         &'a self,
         env: &Environment<'_>,
         group_id: &str,
-        joins: bool,
-    ) -> Result<(Vec<GroupRecord<'static>>, Cow<'a, ConsumerGroup>), Refusal> {
+        is_joining: bool,
+    ) -> Result<(Vec<GroupRecord<'static>>, Cow<'a, ConsumerGroup>), GroupError> {
         match self.groups.get(group_id) {
             Some(Group::Consumer(group)) => Ok((Vec::new(), Cow::Borrowed(group))),
-            None if joins => Ok((Vec::new(), Cow::Owned(ConsumerGroup::default()))),
-            Some(Group::Classic(classic)) if joins && can_be_replaced(classic) => {
+            None if is_joining => Ok((Vec::new(), Cow::Owned(ConsumerGroup::default()))),
+            Some(Group::Classic(classic)) if is_joining && can_be_replaced(classic) => {
                 let tombstone = crate::classic::record::group_metadata_tombstone(group_id);
                 let records = if classic.is_simple() { Vec::new() } else { vec![tombstone] };
                 Ok((records, Cow::Owned(ConsumerGroup::default())))
             }
-            Some(Group::Classic(classic)) if joins => {
+            Some(Group::Classic(classic)) if is_joining => {
                 let (records, group) = migration::upgrade(env, group_id, classic)?;
                 Ok((records, Cow::Owned(group)))
             }
@@ -252,7 +252,7 @@ impl GroupCoordinator {
         }
     }
 
-    fn schedule_after_heartbeat(&mut self, group_id: &str, member_id: &Rc<str>, heartbeat: &Heartbeat) {
+    fn schedule_after_heartbeat(&mut self, group_id: &str, member_id: &Rc<str>, heartbeat: &HeartbeatResult) {
         let group_id: Rc<str> = group_id.into();
         let session_timeout_ms = self.group_overrides(&group_id).session_timeout_ms(&self.config);
         self.schedule_consumer_timer(
@@ -262,7 +262,7 @@ impl GroupCoordinator {
         let timer = Timer::ConsumerRebalance(group_id, member_id.clone());
         if heartbeat.current.state != MemberState::UnrevokedPartitions {
             self.timers.cancel(&timer);
-        } else if heartbeat.moved {
+        } else if heartbeat.has_progressed {
             self.schedule_consumer_timer(timer, heartbeat.rebalance_timeout_ms);
         }
     }
@@ -276,21 +276,21 @@ impl GroupCoordinator {
     }
 
     /// Handles a heartbeat with which a member leaves, permanently or, if it is static, temporarily.
-    fn leave(
+    fn handle_consumer_leave(
         &mut self,
         request: &ConsumerGroupHeartbeatRequest<'_>,
-    ) -> Result<(Output, ConsumerGroupHeartbeatResponse<'static>), Refusal> {
+    ) -> Result<(Output, ConsumerGroupHeartbeatResponse<'static>), GroupError> {
         let group_id = request.group_id.as_ref();
         let group = self.consumer_group(group_id)?;
         let member_id = group.leaving_member(group_id, &request.member_id, request.instance_id.as_deref())?;
         if request.instance_id.is_some() && member_id.as_ref() != request.member_id {
-            return Err(Refusal::unknown_member(group_id, &request.member_id));
+            return Err(GroupError::unknown_member(group_id, &request.member_id));
         }
         let output = if request.member_epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH {
             info!(target: LOGGER, group = group_id, member = %member_id, "static member left temporarily");
             let env = self.environment();
             let mut draft = Draft::new(&env, group_id, Cow::Borrowed(group));
-            draft.leave_for_a_while(&member_id);
+            draft.leave_temporarily(&member_id);
             Output { records: draft.into_records(), ..Output::default() }
         } else {
             info!(target: LOGGER, group = group_id, member = %member_id, "member left the consumer group");
@@ -311,9 +311,9 @@ impl GroupCoordinator {
             return Output::default();
         }
         let env = self.environment();
-        let downgrades = migration::may_downgrade(&env, group, member_ids, false);
+        let is_downgrade = migration::should_downgrade(&env, group, member_ids, false);
         let mut draft = Draft::new(&env, group_id, Cow::Borrowed(group));
-        match downgrades {
+        match is_downgrade {
             true => migration::downgrade(&mut draft, member_ids),
             false => draft.remove_members(member_ids),
         }
@@ -322,7 +322,7 @@ impl GroupCoordinator {
         for member_id in member_ids {
             self.cancel_consumer_timers(&group_id, member_id);
         }
-        if downgrades {
+        if is_downgrade {
             self.schedule_consumer_timer(Timer::ConsumerDowngraded(group_id), 0);
         }
         Output { records, ..Output::default() }
@@ -364,8 +364,8 @@ impl GroupCoordinator {
         match still_exists {
             Some(true) => {}
             Some(false) => {
-                self.forget_consumer_group(group_id);
-                self.keep_offsets_of(group_id);
+                self.remove_consumer_group(group_id);
+                self.ensure_group_for_offsets(group_id);
             }
             None if record.is_tombstone() => {}
             None => {
@@ -376,7 +376,7 @@ impl GroupCoordinator {
         }
     }
 
-    fn forget_consumer_group(&mut self, group_id: &str) {
+    fn remove_consumer_group(&mut self, group_id: &str) {
         let Some((group_id, Group::Consumer(group))) = self.groups.remove(group_id) else { return };
         self.consumer.up_to_date.remove(&group_id);
         for member_id in group.members.keys() {
@@ -385,7 +385,7 @@ impl GroupCoordinator {
     }
 
     /// Starts the sessions of the members of all consumer groups after a load.
-    pub(crate) fn consumer_groups_loaded(&mut self) -> Output {
+    pub(crate) fn on_consumer_groups_loaded(&mut self) -> Output {
         for group_id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.start_missing_timers(&group_id);
         }
@@ -396,15 +396,15 @@ impl GroupCoordinator {
     fn start_missing_timers(&mut self, group_id: &Rc<str>) {
         let Some(Group::Consumer(group)) = self.groups.get(group_id) else { return };
         let session_timeout_ms = self.group_overrides(group_id).session_timeout_ms(&self.config);
-        let of_member = |(id, member): (&Rc<str>, &Member)| {
+        let member_timers = |(id, member): (&Rc<str>, &Member)| {
             let classic = member.classic.as_ref().map(|classic| classic.session_timeout_ms);
             let session = Timer::ConsumerSession(group_id.clone(), id.clone());
-            let has_to_revoke = member.current.state == MemberState::UnrevokedPartitions && classic.is_none();
+            let must_revoke = member.current.state == MemberState::UnrevokedPartitions && classic.is_none();
             let rebalance = Timer::ConsumerRebalance(group_id.clone(), id.clone());
-            let rebalance = has_to_revoke.then_some((rebalance, member.rebalance_timeout_ms));
+            let rebalance = must_revoke.then_some((rebalance, member.rebalance_timeout_ms));
             [Some((session, classic.unwrap_or(session_timeout_ms))), rebalance]
         };
-        let timers: Vec<_> = group.members.iter().flat_map(of_member).flatten().collect();
+        let timers: Vec<_> = group.members.iter().flat_map(member_timers).flatten().collect();
         for (timer, delay_ms) in timers {
             if self.timers.deadline_ms(&timer).is_none() {
                 self.schedule_consumer_timer(timer, delay_ms);
@@ -413,7 +413,7 @@ impl GroupCoordinator {
     }
 
     /// Handles an expired consumer group timer.
-    pub(crate) fn consumer_group_timer(&mut self, timer: Timer) -> Output {
+    pub(crate) fn on_consumer_timer(&mut self, timer: Timer) -> Output {
         let (group_id, member_id, reason) = match timer {
             Timer::ConsumerDowngraded(group_id) => {
                 return self.classic_operation(&group_id, |operation, _| {
@@ -448,7 +448,7 @@ impl GroupCoordinator {
 
     /// Restores timers and forces a topic check after a failed append. The caller has already failed the
     /// replies.
-    pub(crate) fn consumer_append_refused(
+    pub(crate) fn on_consumer_append_rejected(
         &mut self,
         records: &[GroupRecord<'static>],
         _code: ErrorCode,

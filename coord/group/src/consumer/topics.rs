@@ -124,9 +124,9 @@ impl TopicsView {
                 (Some((name, _)), None) | (None, Some((name, _))) => (*name).clone(),
                 (Some((a, _)), Some((b, _))) => (*a).min(*b).clone(),
             };
-            let was = old.next_if(|(topic, _)| **topic == name).map(|(_, topic)| topic);
-            let is = new.next_if(|(topic, _)| **topic == name).map(|(_, topic)| topic);
-            if was != is {
+            let old_topic = old.next_if(|(topic, _)| **topic == name).map(|(_, topic)| topic);
+            let new_topic = new.next_if(|(topic, _)| **topic == name).map(|(_, topic)| topic);
+            if old_topic != new_topic {
                 changed.push(name);
             }
         }
@@ -156,9 +156,9 @@ const TOPIC_HASH_MAGIC: u8 = 0;
 
 fn topic_hash(name: &str, topic: &TopicView) -> i64 {
     let mut bytes = vec![TOPIC_HASH_MAGIC];
-    let (most, least) = topic.id.as_u64_pair();
-    bytes.extend(most.to_le_bytes());
-    bytes.extend(least.to_le_bytes());
+    let (high_bits, low_bits) = topic.id.as_u64_pair();
+    bytes.extend(high_bits.to_le_bytes());
+    bytes.extend(low_bits.to_le_bytes());
     put_string(&mut bytes, name);
     bytes.extend((topic.partition_count as i32).to_le_bytes());
     for partition in 0..topic.partition_count {
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_of_topics_is_the_one_that_kafka_computes() {
+    fn the_metadata_hash_matches_kafka() {
         // The values were computed with hash4j and Kafka 4.1.1's Utils.computeGroupHash.
         assert_eq!(two_topics().metadata_hash(["foo"]), -6_210_116_198_078_710_790);
         assert_eq!(two_topics().metadata_hash(["foo", "missing", "bär", "foo"]), -8_982_778_216_826_913_310);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_tells_which_topics_have_changed_since_another() {
+    fn a_view_reports_the_topics_that_changed_since_another() {
         let before = two_topics();
         assert!(before.changed_since(&two_topics()).is_empty());
         let grown = topic((1, 2), &[&["a", "b"], &["a", "a"], &["a"]]);

@@ -16,13 +16,13 @@ use crate::admission::CommitClaim;
 use crate::api::{GroupReply, Output, RequestContext};
 use crate::classic::{ClassicGroup, ClassicGroupState};
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 use crate::record::GroupRecord;
 
 /// The first OffsetCommit version that supports GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-848).
-const KNOWS_GROUP_ID_NOT_FOUND_FROM: i16 = 9;
+const FIRST_VERSION_WITH_MEMBER_EPOCH: i16 = 9;
 /// The maximum number of records to preallocate before a commit's partitions have been admitted.
-const RECORDS_RESERVED_MAX: usize = 1_024;
+const MAX_PREALLOCATED_RECORDS: usize = 1_024;
 
 impl GroupCoordinator {
     /// Handles OffsetCommit, versions 2-10. The caller must check that the topics exist and fill in their
@@ -35,17 +35,18 @@ impl GroupCoordinator {
         self.begin_request(context);
         if let Err(code) = self.validate_commit(context.api_version, request) {
             let topics = request.topics.iter();
-            let topics = topics.map(|topic| respond(topic, topic.partitions.iter().map(|_| code))).collect();
+            let topics =
+                topics.map(|topic| topic_response(topic, topic.partitions.iter().map(|_| code))).collect();
             let reply = OffsetCommitResponse { topics, ..OffsetCommitResponse::default() };
             return Output::reply(context.token, GroupReply::OffsetCommit(reply));
         }
-        self.keep_committer(&request.group_id, &request.member_id);
+        self.extend_session_on_commit(&request.group_id, &request.member_id);
         let expire_timestamp = match request.retention_time_ms {
             retention_ms if retention_ms >= 0 => (self.now.wall + retention_ms).0,
             _ => -1,
         };
         let partition_count: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let mut records = Vec::with_capacity(partition_count.min(RECORDS_RESERVED_MAX));
+        let mut records = Vec::with_capacity(partition_count.min(MAX_PREALLOCATED_RECORDS));
         let mut topics = Vec::with_capacity(request.topics.len());
         let mut claim = CommitClaim::new(false);
         for topic in &request.topics {
@@ -64,7 +65,7 @@ impl GroupCoordinator {
                 }
                 ErrorCode::NONE
             });
-            topics.push(respond(topic, codes));
+            topics.push(topic_response(topic, codes));
         }
         let reply = OffsetCommitResponse { topics, ..OffsetCommitResponse::default() };
         Output {
@@ -86,15 +87,15 @@ impl GroupCoordinator {
                 group.validate_offset_commit(member_id, instance, generation_or_epoch)
             }
             Some(Group::Consumer(group)) => {
-                let verdict = group.validate_offset_commit(
+                let result = group.validate_offset_commit(
                     member_id,
                     generation_or_epoch,
                     api_version,
                     self.topics(),
                     partitions,
                 );
-                verdict.map_err(|code| match code {
-                    ErrorCode::STALE_MEMBER_EPOCH if api_version < KNOWS_GROUP_ID_NOT_FOUND_FROM => {
+                result.map_err(|code| match code {
+                    ErrorCode::STALE_MEMBER_EPOCH if api_version < FIRST_VERSION_WITH_MEMBER_EPOCH => {
                         ErrorCode::UNSUPPORTED_VERSION
                     }
                     code => code,
@@ -104,18 +105,18 @@ impl GroupCoordinator {
             Some(Group::Streams(group)) => group.validate_offset_commit(
                 member_id,
                 generation_or_epoch,
-                api_version >= KNOWS_GROUP_ID_NOT_FOUND_FROM,
+                api_version >= FIRST_VERSION_WITH_MEMBER_EPOCH,
                 partitions,
             ),
             // A simple consumer or an admin client. Replaying the record creates the group.
             None if generation_or_epoch < 0 => Ok(()),
-            None if api_version >= KNOWS_GROUP_ID_NOT_FOUND_FROM => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            None if api_version >= FIRST_VERSION_WITH_MEMBER_EPOCH => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             None => Err(ErrorCode::ILLEGAL_GENERATION),
         }
     }
 
     /// Treats a commit from a classic member as a heartbeat.
-    fn keep_committer(&mut self, group_id: &str, member_id: &str) {
+    fn extend_session_on_commit(&mut self, group_id: &str, member_id: &str) {
         match self.groups.get(group_id) {
             Some(Group::Classic(group))
                 if matches!(
@@ -127,7 +128,7 @@ impl GroupCoordinator {
                     self.classic_operation(group_id, |operation, _| operation.restart_session(member_id));
                 debug_assert!(output.is_empty());
             }
-            Some(Group::Consumer(_)) => self.consumer_group_commits(group_id, member_id),
+            Some(Group::Consumer(_)) => self.on_consumer_group_commit(group_id, member_id),
             _ => {}
         }
     }
@@ -167,7 +168,7 @@ impl GroupCoordinator {
         key: &OffsetCommitKey<'_>,
         value: Option<&OffsetCommitValue<'_>>,
     ) {
-        self.cleanup.settled(&key.group, &key.topic, key.partition);
+        self.cleanup.dequeue(&key.group, &key.topic, key.partition);
         if !self.config.planted.has(PlantedBug::OlderOffsetWins) {
             self.pending.supersede(&key.group, &key.topic, key.partition);
         }
@@ -175,20 +176,20 @@ impl GroupCoordinator {
             self.offsets.remove(&key.group, &key.topic, key.partition);
             return;
         };
-        self.found_group(&key.group);
+        self.ensure_group(&key.group);
         self.offsets.set(&key.group, &key.topic, key.partition, OffsetAndMetadata::from(value));
     }
 
     /// Creates a simple group if a removed group still has offsets. They survive a conversion, and expire
     /// only if they have a group.
-    pub(crate) fn keep_offsets_of(&mut self, group_id: &str) {
+    pub(crate) fn ensure_group_for_offsets(&mut self, group_id: &str) {
         if self.offsets.group(group_id).is_some() {
-            self.found_group(group_id);
+            self.ensure_group(group_id);
         }
     }
 
     /// Creates a simple group unless a group with this id exists.
-    pub(crate) fn found_group(&mut self, group_id: &str) {
+    pub(crate) fn ensure_group(&mut self, group_id: &str) {
         if !self.groups.contains_key(group_id) {
             let group_id: Rc<str> = group_id.into();
             self.groups.insert(group_id.clone(), Group::Classic(Box::new(ClassicGroup::new(group_id))));
@@ -211,7 +212,7 @@ fn is_too_long(text: &str, max: usize) -> bool {
     text.len() > max && text.encode_utf16().count() > max
 }
 
-fn respond(
+fn topic_response(
     topic: &OffsetCommitRequestTopic<'_>,
     codes: impl Iterator<Item = ErrorCode>,
 ) -> OffsetCommitResponseTopic<'static> {

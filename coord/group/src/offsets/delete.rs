@@ -15,7 +15,7 @@ use crate::record::GroupRecord;
 use crate::timers::Timer;
 
 /// The delay after the last batch of tombstones before checking that all were appended.
-const RECHECK_MS: i64 = 10_000;
+const RECHECK_DELAY_MS: i64 = 10_000;
 
 pub(crate) fn offset_tombstone(group_id: &str, topic: &str, partition: i32) -> GroupRecord<'static> {
     let key =
@@ -77,9 +77,9 @@ impl GroupCoordinator {
 
     /// Removes the offsets of deleted topics: one batch immediately, the rest in later ticks. Offsets that
     /// are committed to recreated topics in the meantime are kept.
-    pub fn topics_deleted(&mut self, topics: &[&str]) -> Output {
-        let mut keys = keys_of(self.offsets.groups(), topics);
-        keys.append(&mut keys_of(self.pending.groups(), topics));
+    pub fn on_topics_deleted(&mut self, topics: &[&str]) -> Output {
+        let mut keys = offset_keys(self.offsets.groups(), topics);
+        keys.append(&mut offset_keys(self.pending.groups(), topics));
         // A tombstone removes the committed offset and all pending ones, so none of them may belong to
         // another topic.
         keys.retain(|(group_id, topic, partition)| {
@@ -87,37 +87,38 @@ impl GroupCoordinator {
             let mut offsets = committed.into_iter().chain(self.pending.get(group_id, topic, *partition));
             offsets.all(|offset| offset.topic_id.is_nil() || self.topics().is_deleted(offset.topic_id))
         });
-        self.cleanup.deleted.extend(keys);
-        self.forget_deleted_topics()
+        self.cleanup.pending_deletions.extend(keys);
+        self.purge_deleted_topic_offsets()
     }
 
     /// Whether the partition has a committed or pending offset.
     fn has_offset(&self, group_id: &str, topic: &str, partition: i32) -> bool {
-        self.offsets.get(group_id, topic, partition).is_some() || self.pending.has(group_id, topic, partition)
+        self.offsets.get(group_id, topic, partition).is_some()
+            || self.pending.contains(group_id, topic, partition)
     }
 
     /// Returns the next batch of tombstones for offsets of deleted topics. Offsets stay queued until their
     /// tombstones are replayed.
-    pub(crate) fn forget_deleted_topics(&mut self) -> Output {
+    pub(crate) fn purge_deleted_topic_offsets(&mut self) -> Output {
         let mut output = Output::default();
         let mut budget = BatchBudget::default();
-        for (group_id, topic, partition) in &self.cleanup.deleted {
+        for (group_id, topic, partition) in &self.cleanup.pending_deletions {
             if !budget.take(group_id, topic) {
                 break;
             }
             output.records.push(offset_tombstone(group_id, topic, *partition));
         }
         if !output.records.is_empty() {
-            let is_all = output.records.len() == self.cleanup.deleted.len();
-            let rest_ms = if is_all { RECHECK_MS } else { 0 };
-            self.timers.schedule(Timer::DeletedTopics, self.now.monotonic + rest_ms);
+            let is_last_batch = output.records.len() == self.cleanup.pending_deletions.len();
+            let delay_ms = if is_last_batch { RECHECK_DELAY_MS } else { 0 };
+            self.timers.schedule(Timer::DeletedTopics, self.now.monotonic + delay_ms);
         }
         output
     }
 }
 
 /// The keys of all offsets that `groups` have for `topics`.
-fn keys_of<'a, V: 'a>(
+fn offset_keys<'a, V: 'a>(
     groups: impl Iterator<Item = (&'a Rc<str>, &'a GroupOffsets<V>)>,
     topics: &[&str],
 ) -> Vec<OffsetKey> {

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::store::OffsetAndMetadata;
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 
 impl GroupCoordinator {
     /// Handles OffsetFetch for one group, in the request format of version 8 and later. If `topics` is
@@ -27,26 +27,29 @@ impl GroupCoordinator {
     ) -> OffsetFetchResponseGroup<'static> {
         let group_id = request.group_id.to_string().into();
         let (member_id, epoch) = (request.member_id.as_deref(), request.member_epoch);
-        let verdict = match self.groups.get(&*request.group_id) {
+        let validation = match self.groups.get(&*request.group_id) {
             Some(Group::Consumer(group)) => group.validate_offset_fetch(member_id, epoch),
             Some(Group::Streams(group)) => group.validate_offset_fetch(member_id, epoch),
             Some(Group::Classic(_) | Group::Share(_)) | None => Ok(()),
         };
-        if let Err(code) = verdict {
+        if let Err(code) = validation {
             return fetch_error(&request.group_id, code);
         }
         let committed = self.offsets.group(&request.group_id);
         let pending = self.pending.group(&request.group_id).filter(|_| require_stable);
-        let respond_topic = |name: &str, topic_id, partitions: &mut dyn Iterator<Item = i32>| {
+        let topic_response = |name: &str, topic_id, partitions: &mut dyn Iterator<Item = i32>| {
             let committed = committed.and_then(|committed| committed.get(name));
             let pending = pending.and_then(|pending| pending.get(name));
             let partitions = partitions.map(|partition| {
                 if pending.is_some_and(|pending| pending.contains_key(&partition)) {
                     let error_code = ErrorCode::UNSTABLE_OFFSET_COMMIT.code();
-                    return OffsetFetchResponsePartitions { error_code, ..respond(partition, None) };
+                    return OffsetFetchResponsePartitions {
+                        error_code,
+                        ..partition_response(partition, None)
+                    };
                 }
                 let offset = committed.and_then(|committed| committed.get(&partition));
-                respond(partition, offset.filter(|offset| self.applies_to(offset, name, topic_id)))
+                partition_response(partition, offset.filter(|offset| self.applies_to(offset, name, topic_id)))
             });
             OffsetFetchResponseTopics {
                 name: name.to_owned().into(),
@@ -60,7 +63,7 @@ impl GroupCoordinator {
                 .iter()
                 .map(|topic| {
                     let partitions = &mut topic.partition_indexes.iter().copied();
-                    respond_topic(&topic.name, topic.topic_id, partitions)
+                    topic_response(&topic.name, topic.topic_id, partitions)
                 })
                 .collect(),
             None => self
@@ -75,7 +78,7 @@ impl GroupCoordinator {
                             .chain(pending)
                             .any(|offset| self.applies_to(offset, topic, Uuid::nil()))
                     };
-                    respond_topic(topic, Uuid::nil(), &mut partitions.into_iter().filter(is_listed))
+                    topic_response(topic, Uuid::nil(), &mut partitions.into_iter().filter(is_listed))
                 })
                 .filter(|topic| !topic.partitions.is_empty())
                 .collect(),
@@ -105,7 +108,10 @@ pub fn fetch_error(group_id: &str, code: ErrorCode) -> OffsetFetchResponseGroup<
     }
 }
 
-fn respond(partition: i32, offset: Option<&OffsetAndMetadata>) -> OffsetFetchResponsePartitions<'static> {
+fn partition_response(
+    partition: i32,
+    offset: Option<&OffsetAndMetadata>,
+) -> OffsetFetchResponsePartitions<'static> {
     OffsetFetchResponsePartitions {
         partition_index: partition,
         committed_offset: offset.map_or(-1, |offset| offset.offset),

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::store::{ByPartition, Footprint, GroupOffsets, OffsetAndMetadata, OffsetKey};
+use super::store::{Footprint, GroupOffsets, OffsetAndMetadata, OffsetKey, OffsetTable};
 use crate::memory;
 
 /// The pending offsets of one partition with their producer ids, in log order. Never empty, with at most one
@@ -24,7 +24,7 @@ impl Footprint for PendingForPartition {
 /// The offsets of all open transactions.
 #[derive(Debug, Default)]
 pub struct PendingOffsets {
-    offsets: ByPartition<PendingForPartition>,
+    offsets: OffsetTable<PendingForPartition>,
     /// The keys of `offsets`, indexed by producer id.
     producers: BTreeMap<i64, BTreeSet<OffsetKey>>,
 }
@@ -51,7 +51,7 @@ impl PendingOffsets {
     }
 
     /// Whether the partition has a pending offset.
-    pub fn has(&self, group_id: &str, topic: &str, partition: i32) -> bool {
+    pub fn contains(&self, group_id: &str, topic: &str, partition: i32) -> bool {
         self.offsets.get(group_id, topic, partition).is_some()
     }
 
@@ -79,23 +79,27 @@ impl PendingOffsets {
     pub(super) fn supersede(&mut self, group_id: &str, topic: &str, partition: i32) {
         let superseded = self.offsets.remove(group_id, topic, partition).unwrap_or_default();
         for (producer_id, _) in superseded {
-            self.forget(producer_id, &(group_id.into(), topic.into(), partition));
+            self.remove_from_index(producer_id, &(group_id.into(), topic.into(), partition));
         }
     }
 
     /// Completes the producer's transaction, and returns the offsets to commit (none on abort).
-    pub(super) fn end(&mut self, producer_id: i64, is_commit: bool) -> Vec<(OffsetKey, OffsetAndMetadata)> {
+    pub(super) fn complete_transaction(
+        &mut self,
+        producer_id: i64,
+        is_commit: bool,
+    ) -> Vec<(OffsetKey, OffsetAndMetadata)> {
         let mut committed = Vec::new();
         for key in self.producers.remove(&producer_id).unwrap_or_default() {
             let (group_id, topic, partition) = &key;
             let mut pending =
                 self.offsets.remove(group_id, topic, *partition).expect("listed for the producer");
-            let place = pending.iter().position(|(id, _)| *id == producer_id);
-            let place = place.expect("listed for the producer");
-            let (_, offset) = pending.remove(place);
+            let index = pending.iter().position(|(id, _)| *id == producer_id);
+            let index = index.expect("listed for the producer");
+            let (_, offset) = pending.remove(index);
             if is_commit {
-                for (earlier, _) in pending.drain(..place) {
-                    self.forget(earlier, &key);
+                for (earlier_producer, _) in pending.drain(..index) {
+                    self.remove_from_index(earlier_producer, &key);
                 }
             }
             if !pending.is_empty() {
@@ -108,7 +112,7 @@ impl PendingOffsets {
         committed
     }
 
-    fn forget(&mut self, producer_id: i64, key: &OffsetKey) {
+    fn remove_from_index(&mut self, producer_id: i64, key: &OffsetKey) {
         if let Some(keys) = self.producers.get_mut(&producer_id) {
             keys.remove(key);
             if keys.is_empty() {

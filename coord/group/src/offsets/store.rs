@@ -73,12 +73,12 @@ impl OffsetAndMetadata {
     }
 
     /// Whether the offset belongs to a different topic with the same name. False if either id is nil.
-    pub fn is_of_another_topic(&self, topic_id: Uuid) -> bool {
+    pub fn has_mismatched_topic_id(&self, topic_id: Uuid) -> bool {
         !topic_id.is_nil() && !self.topic_id.is_nil() && topic_id != self.topic_id
     }
 }
 
-/// A value of [`ByPartition`] whose size counts against a memory limit.
+/// A value of [`OffsetTable`] whose size counts against a memory limit.
 pub trait Footprint {
     /// The estimated size of the value when it is stored for this group and topic.
     fn bytes(&self, group_id: &str, topic: &str) -> usize;
@@ -97,23 +97,23 @@ pub(super) type OffsetKey = (Rc<str>, Rc<str>, i32);
 pub type GroupOffsets<V = OffsetAndMetadata> = BTreeMap<Rc<str>, BTreeMap<i32, V>>;
 
 /// The committed offsets of all groups.
-pub type Offsets = ByPartition<OffsetAndMetadata>;
+pub type Offsets = OffsetTable<OffsetAndMetadata>;
 
 /// A map keyed by group, topic and partition that tracks its size. Inner maps are never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ByPartition<V> {
+pub struct OffsetTable<V> {
     groups: BTreeMap<Rc<str>, GroupOffsets<V>>,
     count: usize,
     bytes: usize,
 }
 
-impl<V> Default for ByPartition<V> {
+impl<V> Default for OffsetTable<V> {
     fn default() -> Self {
-        ByPartition { groups: BTreeMap::new(), count: 0, bytes: 0 }
+        OffsetTable { groups: BTreeMap::new(), count: 0, bytes: 0 }
     }
 }
 
-impl<V: Footprint> ByPartition<V> {
+impl<V: Footprint> OffsetTable<V> {
     /// The estimated size of all entries.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
@@ -168,9 +168,9 @@ impl<V: Footprint> ByPartition<V> {
             self.bytes += memory::topic_bytes(topic);
         }
         self.bytes += value.bytes(group_id, topic);
-        let former = partitions.insert(partition, value);
-        self.bytes -= former.as_ref().map_or(0, |former| former.bytes(group_id, topic));
-        self.count += usize::from(former.is_none());
+        let previous = partitions.insert(partition, value);
+        self.bytes -= previous.as_ref().map_or(0, |previous| previous.bytes(group_id, topic));
+        self.count += usize::from(previous.is_none());
     }
 
     pub(super) fn remove(&mut self, group_id: &str, topic: &str, partition: i32) -> Option<V> {

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::BatchBudget;
 use super::delete::offset_tombstone;
-use super::expiry::LOOKED_AT_PER_TICK;
+use super::expiry::MAX_SCANNED_PER_TICK;
 use super::store::OffsetAndMetadata;
 use crate::api::Output;
 use crate::coordinator::GroupCoordinator;
@@ -30,7 +30,7 @@ impl GroupCoordinator {
             true => self.topics().topic(name).map_or(topic_id, |topic| topic.id),
             false => topic_id,
         };
-        !offset.is_of_another_topic(current) && !self.topics().is_deleted(offset.topic_id)
+        !offset.has_mismatched_topic_id(current) && !self.topics().is_deleted(offset.topic_id)
     }
 
     /// Schedules the scan to start or resume on the next tick.
@@ -43,9 +43,9 @@ impl GroupCoordinator {
     /// Scans as many groups as fit into one tick and one batch.
     pub(crate) fn scan_topic_ids(&mut self) -> Output {
         let mut output = Output::default();
-        let from = self.cleanup.next_topic_id_groups.take().unwrap_or(Bound::Unbounded);
-        self.cleanup.next_topic_id_groups = self.scan_groups(from, &mut output.records);
-        if self.cleanup.next_topic_id_groups.is_some() {
+        let from = self.cleanup.topic_id_cursor.take().unwrap_or(Bound::Unbounded);
+        self.cleanup.topic_id_cursor = self.scan_groups(from, &mut output.records);
+        if self.cleanup.topic_id_cursor.is_some() {
             self.schedule_topic_id_scan();
         }
         output
@@ -62,7 +62,9 @@ impl GroupCoordinator {
             for (topic, partitions) in topics {
                 scanned += partitions.len();
                 for (partition, offset) in partitions {
-                    let Some(record) = self.correction(group_id, topic, *partition, offset) else { continue };
+                    let Some(record) = self.correction_record(group_id, topic, *partition, offset) else {
+                        continue;
+                    };
                     if !budget.take_bytes(group_id.len() + topic.len() + offset.metadata.len() + VALUE_BYTES)
                     {
                         return Some(Bound::Included(group_id.clone()));
@@ -70,7 +72,7 @@ impl GroupCoordinator {
                     records.push(record);
                 }
             }
-            if scanned >= LOOKED_AT_PER_TICK {
+            if scanned >= MAX_SCANNED_PER_TICK {
                 return Some(Bound::Excluded(group_id.clone()));
             }
         }
@@ -78,7 +80,7 @@ impl GroupCoordinator {
     }
 
     /// The record that removes an offset of a deleted topic, or adds a missing topic id.
-    fn correction(
+    fn correction_record(
         &self,
         group_id: &Rc<str>,
         topic: &Rc<str>,
@@ -87,10 +89,12 @@ impl GroupCoordinator {
     ) -> Option<GroupRecord<'static>> {
         let is_deleted = self.topics().is_deleted(offset.topic_id);
         // Any record would supersede the pending offset of an open transaction.
-        if !(is_deleted || offset.topic_id.is_nil()) || self.pending.has(group_id, topic, partition) {
+        if !(is_deleted || offset.topic_id.is_nil()) || self.pending.contains(group_id, topic, partition) {
             return None;
         }
-        if is_deleted || self.cleanup.deleted.contains(&(group_id.clone(), topic.clone(), partition)) {
+        if is_deleted
+            || self.cleanup.pending_deletions.contains(&(group_id.clone(), topic.clone(), partition))
+        {
             return Some(offset_tombstone(group_id, topic, partition));
         }
         let topic_id = self.topics().topic(topic)?.id;

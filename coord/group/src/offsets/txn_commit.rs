@@ -14,13 +14,13 @@ use super::store::OffsetAndMetadata;
 use crate::admission::CommitClaim;
 use crate::api::{GroupReply, Output, RequestContext};
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 use crate::record::GroupRecord;
 
 /// The first version in which producers send the consumer's member id and generation (KIP-447).
-const NAMES_MEMBER_FROM: i16 = 3;
+const FIRST_VERSION_WITH_MEMBER_ID: i16 = 3;
 /// The first version that supports STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND (KIP-1319).
-const KNOWS_MEMBER_EPOCHS_FROM: i16 = 6;
+const FIRST_VERSION_WITH_MEMBER_EPOCH: i16 = 6;
 
 impl GroupCoordinator {
     /// Handles TxnOffsetCommit, versions 0-6. The caller must check that the topics exist and that the
@@ -31,9 +31,9 @@ impl GroupCoordinator {
         request: &TxnOffsetCommitRequest<'_>,
     ) -> Output {
         self.begin_request(context);
-        let verdict = self.validate_txn_commit(context.api_version, request).map_err(|code| match code {
+        let validation = self.validate_txn_commit(context.api_version, request).map_err(|code| match code {
             ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::GROUP_ID_NOT_FOUND
-                if context.api_version < KNOWS_MEMBER_EPOCHS_FROM =>
+                if context.api_version < FIRST_VERSION_WITH_MEMBER_EPOCH =>
             {
                 ErrorCode::ILLEGAL_GENERATION
             }
@@ -42,8 +42,8 @@ impl GroupCoordinator {
         let mut records = Vec::new();
         let mut claim = CommitClaim::new(true);
         let topics = request.topics.iter().map(|topic| {
-            respond(topic, |commit| {
-                verdict?;
+            topic_response(topic, |commit| {
+                validation?;
                 records.push(self.commit_record(&mut claim, &request.group_id, commit, -1)?);
                 Ok(())
             })
@@ -71,7 +71,7 @@ impl GroupCoordinator {
         match self.groups.get(&*request.group_id) {
             _ if request.group_id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
             Some(Group::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
-            Some(_) if api_version < NAMES_MEMBER_FROM => Ok(()),
+            Some(_) if api_version < FIRST_VERSION_WITH_MEMBER_ID => Ok(()),
             Some(Group::Classic(group)) => {
                 group.validate_txn_offset_commit(member_id, instance, generation_or_epoch)
             }
@@ -100,23 +100,25 @@ impl GroupCoordinator {
     pub(crate) fn replay_pending_offset(&mut self, record: &GroupRecord<'_>, producer_id: i64) {
         // Kafka writes nothing else in transactions.
         let GroupRecord::OffsetCommit(key, Some(value)) = record else { return };
-        self.cleanup.settled(&key.group, &key.topic, key.partition);
-        self.found_group(&key.group);
+        self.cleanup.dequeue(&key.group, &key.topic, key.partition);
+        self.ensure_group(&key.group);
         let key = ((&*key.group).into(), (&*key.topic).into(), key.partition);
         self.pending.add(producer_id, key, OffsetAndMetadata::from(value));
     }
 
     /// Commits or discards a transaction's pending offsets, regardless of the state of their groups.
-    pub(crate) fn end_pending_offsets(&mut self, producer_id: i64, is_commit: bool) {
-        for ((group_id, topic, partition), offset) in self.pending.end(producer_id, is_commit) {
-            self.found_group(&group_id);
+    pub(crate) fn complete_pending_offsets(&mut self, producer_id: i64, is_commit: bool) {
+        for ((group_id, topic, partition), offset) in
+            self.pending.complete_transaction(producer_id, is_commit)
+        {
+            self.ensure_group(&group_id);
             self.offsets.set(&group_id, &topic, partition, offset);
         }
     }
 }
 
 /// Builds a topic's response by calling `commit` for each partition.
-fn respond<'a>(
+fn topic_response<'a>(
     topic: &'a TxnOffsetCommitRequestTopic<'_>,
     mut commit: impl FnMut(&PartitionCommit<'a>) -> Result<(), ErrorCode>,
 ) -> TxnOffsetCommitResponseTopic<'static> {

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::group::group_record;
 use super::states::{STATE_BYTES, snapshot};
-use crate::consumer::refusal::Refusal;
+use crate::consumer::error::GroupError;
 use crate::memory::{self, Growth, Pool};
 use crate::share::ranges::Ranges;
 use crate::share::state::ShareState;
@@ -25,7 +25,7 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// GROUP_ID_NOT_FOUND.
-    pub fn describe_share_group(&self, group_id: &str) -> Result<DescribedGroup<'static>, Refusal> {
+    pub fn describe_share_group(&self, group_id: &str) -> Result<DescribedGroup<'static>, GroupError> {
         let group = self.share_group(group_id)?;
         let topic = |(topic_id, partitions)| {
             let topic_name = self.topics().name(topic_id)?.to_string().into();
@@ -91,20 +91,20 @@ impl GroupCoordinator {
         &self,
         group_id: &str,
         offsets: &BTreeMap<TopicIdPartition, i64>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupError> {
         let group = self.find_share_group(group_id)?;
-        let most = RESET_BYTES_MAX / (RESET_RECORD_BYTES + group_id.len());
+        let max_partitions = RESET_BYTES_MAX / (RESET_RECORD_BYTES + group_id.len());
         let bytes = STATE_BYTES * offsets.keys().filter(|id| !self.share.contains(group_id, **id)).count()
             + group.map_or(memory::group_bytes(group_id), |_| 0);
         if group.is_some_and(|group| !group.is_empty()) {
             Err(ErrorCode::NON_EMPTY_GROUP.into())
-        } else if offsets.len() > most {
-            Err(Refusal::new(
+        } else if offsets.len() > max_partitions {
+            Err(GroupError::new(
                 ErrorCode::INVALID_REQUEST,
-                format!("One request can reset at most {most} partitions of this group."),
+                format!("One request can reset at most {max_partitions} partitions of this group."),
             ))
         } else if bytes > 0 && !self.admits(Pool::Offsets, Growth::New(bytes), group_id) {
-            Err(Refusal::out_of_memory())
+            Err(GroupError::out_of_memory())
         } else {
             Ok(())
         }
@@ -126,7 +126,7 @@ impl GroupCoordinator {
             records = self.share.tombstones(group_id, |id| topics.contains(&id.topic_id));
             Ok(self
                 .share
-                .of_group(group_id)
+                .for_group(group_id)
                 .map(|(id, _)| id.topic_id)
                 .filter(|id| topics.contains(id))
                 .collect())

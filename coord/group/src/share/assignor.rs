@@ -37,43 +37,44 @@ pub(super) fn assign(members: &[(&BTreeSet<String>, &Partitions)], topics: &Topi
                 .filter_map(|member| class.binary_search(member).ok())
                 .collect()
         });
-        for (partition, sharers) in partitions.iter().zip(balance(previous.collect(), class.len())) {
-            sharers.into_iter().for_each(|member| assigned[class[member]].push(*partition));
+        for (partition, assignees) in partitions.iter().zip(balance(previous.collect(), class.len())) {
+            assignees.into_iter().for_each(|member| assigned[class[member]].push(*partition));
         }
     }
     assigned.into_iter().map(Partitions::new).collect()
 }
 
 /// Computes the new members of each partition from its previous members.
-fn balance(mut sharers: Vec<Vec<usize>>, members: usize) -> Vec<Vec<usize>> {
-    let each = members.div_ceil(sharers.len().max(1));
-    let (quota, mut extras) = (each * sharers.len() / members, each * sharers.len() % members);
+fn balance(mut assignees: Vec<Vec<usize>>, members: usize) -> Vec<Vec<usize>> {
+    let per_partition = members.div_ceil(assignees.len().max(1));
+    let (quota, mut extras) =
+        (per_partition * assignees.len() / members, per_partition * assignees.len() % members);
     let mut loads = vec![0; members];
-    for kept in &mut sharers {
-        kept.truncate(each);
+    for kept in &mut assignees {
+        kept.truncate(per_partition);
         kept.retain(|member| {
             let is_extra = loads[*member] == quota && extras > 0;
-            let stays = loads[*member] < quota || is_extra;
+            let is_kept = loads[*member] < quota || is_extra;
             extras -= usize::from(is_extra);
-            loads[*member] += usize::from(stays);
-            stays
+            loads[*member] += usize::from(is_kept);
+            is_kept
         });
     }
     let mut by_load: BTreeSet<(usize, usize)> = loads.into_iter().zip(0..).collect();
-    for kept in &mut sharers {
-        let least: Vec<_> = by_load
+    for kept in &mut assignees {
+        let least_loaded: Vec<_> = by_load
             .iter()
             .filter(|(_, member)| !kept.contains(member))
-            .take(each - kept.len())
+            .take(per_partition - kept.len())
             .copied()
             .collect();
-        for (load, member) in least {
+        for (load, member) in least_loaded {
             by_load.remove(&(load, member));
             by_load.insert((load + 1, member));
             kept.push(member);
         }
     }
-    sharers
+    assignees
 }
 
 #[cfg(test)]
@@ -83,17 +84,19 @@ mod tests {
     #[test]
     fn a_growing_group_stays_balanced_and_an_unchanged_one_keeps_its_partitions() {
         for partitions in 1..20 {
-            let mut sharers = vec![Vec::new(); partitions];
+            let mut assignees = vec![Vec::new(); partitions];
             for members in 1..40usize {
-                sharers = balance(sharers, members);
+                assignees = balance(assignees, members);
                 assert!(
-                    sharers.iter().all(|one| BTreeSet::from_iter(one).len() == members.div_ceil(partitions))
+                    assignees
+                        .iter()
+                        .all(|owners| BTreeSet::from_iter(owners).len() == members.div_ceil(partitions))
                 );
-                let loads =
-                    (0..members).map(|member| sharers.iter().filter(|one| one.contains(&member)).count());
-                let (least, most) = (loads.clone().min().unwrap(), loads.max().unwrap());
-                assert!(least >= 1 && most - least <= 1, "{sharers:?}");
-                assert_eq!(balance(sharers.clone(), members), sharers);
+                let loads = (0..members)
+                    .map(|member| assignees.iter().filter(|owners| owners.contains(&member)).count());
+                let (min_load, max_load) = (loads.clone().min().unwrap(), loads.max().unwrap());
+                assert!(min_load >= 1 && max_load - min_load <= 1, "{assignees:?}");
+                assert_eq!(balance(assignees.clone(), members), assignees);
             }
         }
     }

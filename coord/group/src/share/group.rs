@@ -11,8 +11,8 @@ use protocol::messages::share_log::{
 };
 use storage::MonotonicMs;
 
+use crate::consumer::error::GroupError;
 use crate::consumer::partitions::Partitions;
-use crate::consumer::refusal::Refusal;
 use crate::{Group, GroupCoordinator, GroupRecord, memory};
 
 /// The metadata and subscribed topics from a member's heartbeats.
@@ -195,20 +195,20 @@ pub(super) fn group_id<'a>(record: &'a GroupRecord<'_>) -> Option<&'a str> {
 
 impl GroupCoordinator {
     /// Returns the share group, or `None` if the id is unused. Fails if the group has another type.
-    pub(super) fn find_share_group(&self, group_id: &str) -> Result<Option<&ShareGroup>, Refusal> {
+    pub(super) fn find_share_group(&self, group_id: &str) -> Result<Option<&ShareGroup>, GroupError> {
         match self.groups.get(group_id) {
             None => Ok(None),
             Some(Group::Share(group)) => Ok(Some(group)),
-            Some(_) => Err(Refusal::new(
+            Some(_) => Err(GroupError::new(
                 ErrorCode::GROUP_ID_NOT_FOUND,
                 format!("Group {group_id} is not a share group."),
             )),
         }
     }
 
-    pub(super) fn share_group(&self, group_id: &str) -> Result<&ShareGroup, Refusal> {
+    pub(super) fn share_group(&self, group_id: &str) -> Result<&ShareGroup, GroupError> {
         self.find_share_group(group_id)?.ok_or_else(|| {
-            Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {group_id} not found."))
+            GroupError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {group_id} not found."))
         })
     }
 

@@ -11,33 +11,33 @@ use tracing::info;
 
 use super::assignor::assign;
 use super::group::{self, Member, ShareGroup, Target, assignment_record, group_record, subscription_record};
+use crate::consumer::error::GroupError;
 use crate::consumer::partitions::Partitions;
-use crate::consumer::refusal::Refusal;
 use crate::memory::{self, Growth};
 use crate::timers::Timer;
 use crate::{Group, GroupCoordinator, GroupRecord, GroupReply, Output, RequestContext};
 
 const LOGGER: &str = "coord::group::share::heartbeat";
 
-const JOIN: i32 = 0;
-const LEAVE: i32 = -1;
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
 
 type Decision = (Vec<GroupRecord<'static>>, ShareGroupHeartbeatResponse<'static>);
 
-fn validate(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
-    let problem = match request.member_epoch {
+fn validate(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), GroupError> {
+    let message = match request.member_epoch {
         _ if request.member_id.trim().is_empty() => "MemberId can't be empty.",
         _ if request.group_id.trim().is_empty() => "GroupId can't be empty.",
         _ if request.rack_id.as_deref().is_some_and(|rack| rack.trim().is_empty()) => {
             "RackId can't be empty."
         }
-        JOIN if request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) => {
+        JOIN_EPOCH if request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) => {
             "SubscribedTopicNames must be set in first request."
         }
-        epoch if epoch < LEAVE => "MemberEpoch is invalid.",
+        epoch if epoch < LEAVE_EPOCH => "MemberEpoch is invalid.",
         _ => return Ok(()),
     };
-    Err(Refusal::new(ErrorCode::INVALID_REQUEST, problem))
+    Err(GroupError::new(ErrorCode::INVALID_REQUEST, message))
 }
 
 impl GroupCoordinator {
@@ -50,9 +50,9 @@ impl GroupCoordinator {
         self.begin_request(context);
         let decision = validate(request).and_then(|()| self.check_share_member(request)).and_then(|()| {
             match request.member_epoch {
-                LEAVE => Ok((
+                LEAVE_EPOCH => Ok((
                     self.remove_share_member(&request.group_id, &request.member_id, "left").records,
-                    ShareGroupHeartbeatResponse { member_epoch: LEAVE, ..Default::default() },
+                    ShareGroupHeartbeatResponse { member_epoch: LEAVE_EPOCH, ..Default::default() },
                 )),
                 _ => self.update_share_member(context, request),
             }
@@ -65,7 +65,7 @@ impl GroupCoordinator {
                     ..response
                 },
             ),
-            Err(Refusal { code, message }) => (
+            Err(GroupError { code, message }) => (
                 Vec::new(),
                 ShareGroupHeartbeatResponse {
                     error_code: code.code(),
@@ -77,26 +77,28 @@ impl GroupCoordinator {
         Output { records, ..Output::reply(context.token, GroupReply::ShareGroupHeartbeat(response)) }
     }
 
-    fn check_share_member(&self, request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
+    fn check_share_member(&self, request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), GroupError> {
         let (group_id, member_id, epoch) = (&*request.group_id, &*request.member_id, request.member_epoch);
         if !self.admits_subscription(
             group_id,
             memory::subscription_bytes(request.subscribed_topic_names.iter().flatten()),
         ) {
-            return Err(Refusal::out_of_memory());
+            return Err(GroupError::out_of_memory());
         }
-        if epoch == JOIN && self.find_share_group(group_id)?.is_none() {
+        if epoch == JOIN_EPOCH && self.find_share_group(group_id)?.is_none() {
             return Ok(());
         }
         let (group, max_size) = (self.share_group(group_id)?, self.config.group_share_max_size);
         match group.members.get(member_id) {
-            None if epoch != JOIN => Err(Refusal::unknown_member(group_id, member_id)),
-            None if group.members.len() >= max_size as usize => Err(Refusal::new(
+            None if epoch != JOIN_EPOCH => Err(GroupError::unknown_member(group_id, member_id)),
+            None if group.members.len() >= max_size as usize => Err(GroupError::new(
                 ErrorCode::GROUP_MAX_SIZE_REACHED,
                 format!("The share group has reached group.share.max.size, {max_size} members."),
             )),
-            Some(member) if ![JOIN, LEAVE, member.epoch, member.previous_epoch].contains(&epoch) => {
-                Err(Refusal::new(
+            Some(member)
+                if ![JOIN_EPOCH, LEAVE_EPOCH, member.epoch, member.previous_epoch].contains(&epoch) =>
+            {
+                Err(GroupError::new(
                     ErrorCode::FENCED_MEMBER_EPOCH,
                     format!("The member has epoch {}, not {epoch}, and must rejoin.", member.epoch),
                 ))
@@ -109,7 +111,7 @@ impl GroupCoordinator {
         &mut self,
         context: &RequestContext<'_>,
         request: &ShareGroupHeartbeatRequest<'_>,
-    ) -> Result<Decision, Refusal> {
+    ) -> Result<Decision, GroupError> {
         let (group_id, member_id, new_group) =
             (&*request.group_id, &*request.member_id, ShareGroup::default());
         let group = self.find_share_group(group_id)?.unwrap_or(&new_group);
@@ -134,8 +136,8 @@ impl GroupCoordinator {
         let is_subscribed = |topic_id| {
             self.topics().name(topic_id).is_some_and(|name| member.subscription.topics.contains(&**name))
         };
-        let assigned = target.members.get(member_id).map_or_else(Partitions::default, |own| {
-            own.retain(|partition| is_subscribed(partition.topic_id))
+        let assigned = target.members.get(member_id).map_or_else(Partitions::default, |member_target| {
+            member_target.filter(|partition| is_subscribed(partition.topic_id))
         });
         if (target.epoch, &assigned) != (member.epoch, &member.assigned) {
             // The member still has the request's epoch if this response is lost.
@@ -147,15 +149,15 @@ impl GroupCoordinator {
             Growth::Existing(bytes.saturating_sub(before.bytes(group_id, member_id)))
         });
         if !records.is_empty() && !self.admits_members(group_id, growth) {
-            return Err(Refusal::out_of_memory());
+            return Err(GroupError::out_of_memory());
         }
 
-        let is_known = request.subscribed_topic_names.is_none()
+        let is_unchanged = request.subscribed_topic_names.is_none()
             && before.is_some_and(|before| {
                 (before.epoch, &before.assigned) == (request.member_epoch, &member.assigned)
             });
         let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions, ..Default::default() };
-        let assignment = (!is_known).then(|| Assignment {
+        let assignment = (!is_unchanged).then(|| Assignment {
             topic_partitions: member.assigned.by_topic().into_iter().map(topic).collect(),
             ..Default::default()
         });
@@ -184,17 +186,22 @@ impl GroupCoordinator {
         &self,
         group_id: &str,
         group: &ShareGroup,
-        own: (&str, &Member),
+        sender: (&str, &Member),
         records: &mut Vec<GroupRecord<'static>>,
     ) -> (Rc<Target>, i32) {
         let members = || {
-            group.members.iter().map(|(id, member)| (&**id, member)).chain([own]).collect::<BTreeMap<_, _>>()
+            group
+                .members
+                .iter()
+                .map(|(id, member)| (&**id, member))
+                .chain([sender])
+                .collect::<BTreeMap<_, _>>()
         };
         let has_changed = group.target.is_none()
             || group
                 .members
-                .get(own.0)
-                .is_none_or(|before| before.subscription.topics != own.1.subscription.topics);
+                .get(sender.0)
+                .is_none_or(|before| before.subscription.topics != sender.1.subscription.topics);
         let mut epoch = group.epoch;
         if has_changed || group.topics_version != Some(self.topics().version()) {
             let hash = self.topics().metadata_hash(
@@ -207,10 +214,10 @@ impl GroupCoordinator {
                 records.push(group_record(group_id, Some((epoch, hash))));
             }
         }
-        let number = |name| self.group_overrides(group_id).number(name, &self.config);
-        let (heartbeat_ms, now) = (number("share.heartbeat.interval.ms"), self.now.monotonic);
+        let config_value = |name| self.group_overrides(group_id).bounded_value(name, &self.config);
+        let (heartbeat_ms, now) = (config_value("share.heartbeat.interval.ms"), self.now.monotonic);
         if let Some(target) = &group.target {
-            let wait_ms = target.computed_at + i64::from(number("share.assignment.interval.ms")) - now;
+            let wait_ms = target.computed_at + i64::from(config_value("share.assignment.interval.ms")) - now;
             if target.epoch == epoch {
                 return (Rc::clone(target), heartbeat_ms);
             } else if wait_ms > 0 {
@@ -244,7 +251,8 @@ impl GroupCoordinator {
     }
 
     fn restart_share_session(&mut self, group_id: Rc<str>, member_id: Rc<str>) {
-        let timeout_ms = self.group_overrides(&group_id).number("share.session.timeout.ms", &self.config);
+        let timeout_ms =
+            self.group_overrides(&group_id).bounded_value("share.session.timeout.ms", &self.config);
         self.timers
             .schedule(Timer::ShareSession(group_id, member_id), self.now.monotonic + i64::from(timeout_ms));
     }
@@ -260,7 +268,7 @@ impl GroupCoordinator {
     }
 
     /// Rolls back a decision's in-memory changes after a failed append.
-    pub(crate) fn share_append_refused(&mut self, record: &GroupRecord<'_>) {
+    pub(crate) fn on_share_append_rejected(&mut self, record: &GroupRecord<'_>) {
         let Some(group_id) = group::group_id(record) else { return };
         if self.share_group(group_id).is_ok_and(|group| group.epoch == 0) {
             self.groups.remove(group_id);

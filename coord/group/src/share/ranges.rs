@@ -98,13 +98,13 @@ impl<T: Copy + Default + PartialEq> Ranges<T> {
 
     /// Ensures that a run starts at `offset`, and returns its index.
     fn split(&mut self, offset: i64) -> usize {
-        let at = self.position(offset);
-        let begin = at.checked_sub(1).map_or(self.start, |before| self.runs[before].0);
-        if offset <= begin || at == self.runs.len() {
-            return at;
+        let index = self.position(offset);
+        let begin = index.checked_sub(1).map_or(self.start, |before| self.runs[before].0);
+        if offset <= begin || index == self.runs.len() {
+            return index;
         }
-        self.runs.insert(at, (offset, self.runs[at].1));
-        at + 1
+        self.runs.insert(index, (offset, self.runs[index].1));
+        index + 1
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
                     _ => {
                         ranges.update(from..from + length, |_, value| (value + step) % 3);
                         model.resize(model.len().max((from + length) as usize), 0);
-                        (from..from + length).for_each(|at| model[at as usize] = (model[at as usize] + step) % 3);
+                        (from..from + length).for_each(|offset| model[offset as usize] = (model[offset as usize] + step) % 3);
                     }
                 }
                 let values: Vec<_> = ranges.iter().flat_map(|(run, value)| run.map(move |_| value)).collect();

@@ -9,7 +9,7 @@ use super::ranges::Ranges;
 
 /// The reason for archiving a record. The discriminants are persisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Cause {
+pub enum ArchiveCause {
     /// A consumer rejected the record.
     Rejected = 3,
     /// The record reached the delivery count limit.
@@ -24,7 +24,7 @@ pub enum Progress {
     /// Available for delivery, with the number of failed deliveries.
     Available(i16),
     /// Waiting to be written to the dead letter topic, with the delivery count.
-    Archiving(i16, Cause),
+    Archiving(i16, ArchiveCause),
     /// Accepted or archived.
     Finished,
 }
@@ -40,7 +40,7 @@ impl Ranges<Progress> {
     pub fn merge(&mut self, other: &Self) {
         self.advance(other.start());
         for (range, progress) in other.iter().filter(|(_, progress)| *progress != Progress::default()) {
-            self.update(range, |_, known| known.max(progress));
+            self.update(range, |_, current| current.max(progress));
         }
         self.skip(Progress::Finished);
     }
@@ -97,9 +97,9 @@ impl ShareState {
         for range in &value.ranges {
             records.update(records.end()..range.end_offset, |_, _| match range.state {
                 2 => Progress::Finished,
-                3 => Progress::Archiving(range.delivery_count, Cause::Rejected),
-                5 => Progress::Archiving(range.delivery_count, Cause::Exhausted),
-                6 => Progress::Archiving(range.delivery_count, Cause::Expired),
+                3 => Progress::Archiving(range.delivery_count, ArchiveCause::Rejected),
+                5 => Progress::Archiving(range.delivery_count, ArchiveCause::Exhausted),
+                6 => Progress::Archiving(range.delivery_count, ArchiveCause::Expired),
                 _ => Progress::Available(range.delivery_count),
             });
         }

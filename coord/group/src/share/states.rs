@@ -21,11 +21,11 @@ use crate::{GroupCoordinator, GroupRecord, GroupReply, Now, Output, ReplyToken};
 
 /// The estimated size of a state, including [`INCLUDED_RUNS`] runs.
 pub(super) const STATE_BYTES: usize = 512;
-const FREE_RUNS: usize = 4;
+const INCLUDED_RUNS: usize = 4;
 const RUN_BYTES: usize = 48;
 
 #[derive(Debug)]
-struct Stored {
+struct StoredState {
     state: ShareState,
     /// The changes since the snapshot.
     update: Ranges<Progress>,
@@ -36,16 +36,16 @@ struct Stored {
     first_added: i32,
 }
 
-impl Stored {
+impl StoredState {
     fn bytes(&self) -> usize {
-        STATE_BYTES + RUN_BYTES * self.state.records.run_count().saturating_sub(FREE_RUNS)
+        STATE_BYTES + RUN_BYTES * self.state.records.run_count().saturating_sub(INCLUDED_RUNS)
     }
 }
 
 /// The share partitions of one coordinator's groups.
 #[derive(Debug, Default)]
 pub struct ShareStates {
-    groups: BTreeMap<Rc<str>, BTreeMap<TopicIdPartition, Stored>>,
+    groups: BTreeMap<Rc<str>, BTreeMap<TopicIdPartition, StoredState>>,
     pub(crate) bytes: usize,
 }
 
@@ -56,14 +56,14 @@ impl ShareStates {
     }
 
     /// The states of one group's share partitions.
-    pub fn of_group(
+    pub fn for_group(
         &self,
         group_id: &str,
     ) -> impl Iterator<Item = (TopicIdPartition, &ShareState)> + use<'_> {
         self.groups.get(group_id).into_iter().flatten().map(|(id, stored)| (*id, &stored.state))
     }
 
-    fn get(&self, group_id: &str, id: TopicIdPartition) -> Option<&Stored> {
+    fn get(&self, group_id: &str, id: TopicIdPartition) -> Option<&StoredState> {
         self.groups.get(group_id)?.get(&id)
     }
 
@@ -80,18 +80,18 @@ impl ShareStates {
 
     pub(crate) fn replay_snapshot(&mut self, key: &ShareStateKey<'_>, value: Option<&ShareStateValue<'_>>) {
         let partitions = self.groups.entry((*key.group_id).into()).or_default();
-        let stored = value.map(|value| Stored {
+        let stored = value.map(|value| StoredState {
             state: ShareState::from_value(value),
             update: Ranges::new(0),
             written_runs: 0,
             first_added: value.first_added,
         });
-        self.bytes += stored.as_ref().map_or(0, Stored::bytes);
+        self.bytes += stored.as_ref().map_or(0, StoredState::bytes);
         let replaced = match stored {
             Some(stored) => partitions.insert(partition_of(key), stored),
             None => partitions.remove(&partition_of(key)),
         };
-        self.bytes -= replaced.as_ref().map_or(0, Stored::bytes);
+        self.bytes -= replaced.as_ref().map_or(0, StoredState::bytes);
         if partitions.is_empty() {
             self.groups.remove(&*key.group_id);
         }
@@ -118,7 +118,8 @@ impl ShareStates {
         group_id: &str,
         is_removed: impl Fn(TopicIdPartition) -> bool,
     ) -> Vec<GroupRecord<'static>> {
-        let keys = self.of_group(group_id).filter(|(id, _)| is_removed(*id)).map(|(id, _)| key(group_id, id));
+        let keys =
+            self.for_group(group_id).filter(|(id, _)| is_removed(*id)).map(|(id, _)| key(group_id, id));
         keys.flat_map(|key| {
             [GroupRecord::ShareSnapshot(key.clone(), None), GroupRecord::ShareUpdate(key, None)]
         })
@@ -237,7 +238,7 @@ impl GroupCoordinator {
             .share
             .get(group_id, id)
             .filter(|stored| stored.state.token == token || planted.has(PlantedBug::ShareWriterNotFenced));
-        let Stored { state, update, written_runs, first_added } =
+        let StoredState { state, update, written_runs, first_added } =
             stored.ok_or(ErrorCode::FENCED_STATE_EPOCH)?;
         if changes.end() <= state.records.start() {
             return Ok(None);
@@ -247,7 +248,8 @@ impl GroupCoordinator {
             ShareState { records, ..*state }
         };
         let after = merged(state.records.clone());
-        let added_runs = after.records.run_count().saturating_sub(state.records.run_count().max(FREE_RUNS));
+        let added_runs =
+            after.records.run_count().saturating_sub(state.records.run_count().max(INCLUDED_RUNS));
         if added_runs > 0 && !self.admits(Pool::Offsets, Growth::Existing(added_runs * RUN_BYTES), group_id) {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::GroupReply;
 use crate::consumer::{TopicView, TopicsView};
-use crate::harness::{Harness, Logged};
+use crate::harness::{Harness, LogEntry};
 use crate::share::ranges::Ranges;
 use crate::share::state::{Progress, ShareState, StateRequest};
 
@@ -19,11 +19,11 @@ fn with_topic(mut harness: Harness) -> Harness {
     let topic = TopicView { has_configs: true, id: ID.topic_id, partition_count: 2, racks: Vec::new() };
     let _ = harness
         .coordinator
-        .metadata_changed(&Rc::new(TopicsView::new(1, [("t".into(), topic)])), harness.now());
+        .on_metadata_update(&Rc::new(TopicsView::new(1, [("t".into(), topic)])), harness.now());
     harness
 }
 
-fn joined() -> Harness {
+fn harness_with_member() -> Harness {
     let mut harness = with_topic(Harness::new());
     assert_eq!(assigned(&heartbeat(&mut harness, "a", 0)), Some(vec![0, 1]));
     harness
@@ -55,7 +55,7 @@ fn assigned(response: &ShareGroupHeartbeatResponse<'_>) -> Option<Vec<i32>> {
     )
 }
 
-fn ask(harness: &mut Harness, request: StateRequest) -> Result<ShareState, ErrorCode> {
+fn send_state_request(harness: &mut Harness, request: StateRequest) -> Result<ShareState, ErrorCode> {
     let token = harness.call(0, |coordinator, context| {
         coordinator.share_state(("q", ID), request, context.now, context.token)
     });
@@ -70,7 +70,7 @@ fn load(
     epoch_end: i64,
 ) -> Result<ShareState, ErrorCode> {
     let initial = ShareState { token: 0, leader_epoch, records: Ranges::new(10) };
-    ask(harness, StateRequest::Load { initial, checked_epoch, epoch_end })
+    send_state_request(harness, StateRequest::Load { initial, checked_epoch, epoch_end })
 }
 
 fn finish(
@@ -80,12 +80,12 @@ fn finish(
 ) -> Result<(), ErrorCode> {
     let mut changes = loaded.clone();
     changes.records.update(offsets, |_, _| Progress::Finished);
-    ask(harness, StateRequest::Write(changes)).map(drop)
+    send_state_request(harness, StateRequest::Write(changes)).map(drop)
 }
 
 fn compacted(harness: &Harness) -> Harness {
     let (mut copy, mut seen) = (Harness::new(), BTreeSet::new());
-    let latest = harness.log.iter().rev().filter(|logged| matches!(logged, Logged::Record { key, value, .. } if seen.insert(key.to_vec()) && value.is_some()));
+    let latest = harness.log.iter().rev().filter(|entry| matches!(entry, LogEntry::Record { key, value, .. } if seen.insert(key.to_vec()) && value.is_some()));
     copy.log = latest.cloned().collect();
     copy.log.reverse();
     with_topic(copy.reloaded())
@@ -93,10 +93,10 @@ fn compacted(harness: &Harness) -> Harness {
 
 #[test]
 fn a_second_member_gets_its_partition_after_the_assignment_interval() {
-    let mut harness = joined();
+    let mut harness = harness_with_member();
     let waiting = heartbeat(&mut harness, "b", 0);
     assert_eq!((assigned(&waiting), waiting.heartbeat_interval_ms), (Some(vec![]), 1000));
-    harness.pass(1000);
+    harness.advance(1000);
     assert_eq!(assigned(&heartbeat(&mut harness, "b", 1)), Some(vec![1]));
     for _lost_response in 0..2 {
         assert_eq!(assigned(&heartbeat(&mut harness, "a", 1)), Some(vec![0]));
@@ -105,34 +105,34 @@ fn a_second_member_gets_its_partition_after_the_assignment_interval() {
     let mut harness = compacted(&harness);
     let unchanged = heartbeat(&mut harness, "a", 2);
     assert_eq!((unchanged.error_code, assigned(&unchanged)), (0, None));
-    harness.pass(86_400_000);
+    harness.advance(86_400_000);
     assert_eq!(harness.coordinator.group("q").unwrap().state_name(), "Empty");
 }
 
 #[test]
 fn a_join_that_cannot_be_stored_leaves_no_group() {
     let mut harness = with_topic(Harness::new());
-    harness.refuses = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    harness.append_error = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     assert_eq!(heartbeat(&mut harness, "a", 0).error_code, ErrorCode::COORDINATOR_NOT_AVAILABLE.0);
     assert_eq!(harness.coordinator.group_count(), 0);
 }
 
 #[test]
 fn a_fragmented_state_survives_compaction_and_is_not_rewritten_each_time() {
-    let mut harness = joined();
+    let mut harness = harness_with_member();
     let loaded = load(&mut harness, 0, 0, 1000).unwrap();
     for count in 1..=200 {
         finish(&mut harness, &loaded, 10 + 2 * count..11 + 2 * count).unwrap();
         assert_eq!(load(&mut compacted(&harness), 0, 0, 1000).unwrap().records.finished_count(), 10 + count);
     }
     let is_large =
-        |logged: &&Logged| matches!(logged, Logged::Record { value: Some(value), .. } if value.len() > 600);
+        |entry: &&LogEntry| matches!(entry, LogEntry::Record { value: Some(value), .. } if value.len() > 600);
     assert!(harness.log.iter().filter(is_large).count() < 20);
 }
 
 #[test]
 fn a_new_leader_fences_the_old_one_and_drops_the_state_of_truncated_records() {
-    let mut harness = joined();
+    let mut harness = harness_with_member();
     let old = load(&mut harness, 3, 3, 10).unwrap();
     finish(&mut harness, &old, 10..50).unwrap();
     assert_eq!(load(&mut harness, 5, 5, 90), Ok(ShareState { leader_epoch: 3, ..Default::default() }));
@@ -143,7 +143,7 @@ fn a_new_leader_fences_the_old_one_and_drops_the_state_of_truncated_records() {
 
 #[test]
 fn a_reset_needs_an_empty_group_and_a_deletion_leaves_nothing() {
-    let mut harness = joined();
+    let mut harness = harness_with_member();
     let loaded = load(&mut harness, 0, 0, 10).unwrap();
     let reset = |harness: &mut Harness| {
         harness
@@ -162,13 +162,13 @@ fn a_reset_needs_an_empty_group_and_a_deletion_leaves_nothing() {
 
 #[test]
 fn only_partitions_that_are_added_later_start_at_their_first_record() {
-    let mut harness = joined();
+    let mut harness = harness_with_member();
     load(&mut harness, 0, 0, 10).unwrap();
     let mut harness = compacted(&harness);
     let grown = TopicView { has_configs: true, id: ID.topic_id, partition_count: 4, racks: Vec::new() };
     let _ = harness
         .coordinator
-        .metadata_changed(&Rc::new(TopicsView::new(2, [("t".into(), grown)])), harness.now());
+        .on_metadata_update(&Rc::new(TopicsView::new(2, [("t".into(), grown)])), harness.now());
     for index in [3, 1, 2] {
         let initial = ShareState { records: Ranges::new(10), ..Default::default() };
         let request = StateRequest::Load { initial, checked_epoch: 0, epoch_end: 10 };
@@ -178,6 +178,6 @@ fn only_partitions_that_are_added_later_start_at_their_first_record() {
         });
     }
     let starts: Vec<_> =
-        harness.coordinator.share.of_group("q").map(|(_, state)| state.records.start()).collect();
+        harness.coordinator.share.for_group("q").map(|(_, state)| state.records.start()).collect();
     assert_eq!(starts, [10, 10, 0, 0]);
 }

@@ -26,7 +26,7 @@ enum Claim {
 }
 
 /// The placement of one task during an assignment. Members and processes are identified by index.
-struct Slot {
+struct Placement {
     task: TaskId,
     /// The number of copies to place: the active task plus its standbys.
     copies: usize,
@@ -42,29 +42,29 @@ pub(super) fn assign(members: &[AssignableMember<'_>], tasks: BTreeMap<TaskId, u
         return Vec::new();
     }
     let mut loads = Loads::new(members);
-    let slot = |(task, standbys): (TaskId, usize)| Slot {
+    let placement = |(task, standbys): (TaskId, usize)| Placement {
         task,
         copies: (1 + standbys).min(loads.processes.len()),
         claims: Vec::new(),
         holders: Vec::new(),
     };
-    let mut slots: Vec<Slot> = tasks.into_iter().map(slot).collect();
+    let mut placements: Vec<Placement> = tasks.into_iter().map(placement).collect();
     for (index, member) in members.iter().enumerate() {
         let active = member.previous.active.iter().map(|task| (task, Claim::Active));
         let standby = member.previous.standby.iter().map(|task| (task, Claim::Standby));
         let local = member.offsets.iter().map(|(task, offset)| (task, Claim::LocalState(Reverse(*offset))));
         for (task, claim) in active.chain(standby).chain(local) {
-            if let Ok(at) = slots.binary_search_by(|slot| slot.task.cmp(task)) {
-                slots[at].claims.push((claim, index));
+            if let Ok(position) = placements.binary_search_by(|placement| placement.task.cmp(task)) {
+                placements[position].claims.push((claim, index));
             }
         }
     }
-    slots.iter_mut().for_each(|slot| slot.claims.sort_unstable());
-    assign_active(&mut slots, &mut loads);
-    assign_standbys(&mut slots, &mut loads);
-    while balance_standbys(&mut slots, &mut loads) {}
+    placements.iter_mut().for_each(|placement| placement.claims.sort_unstable());
+    assign_active(&mut placements, &mut loads);
+    assign_standbys(&mut placements, &mut loads);
+    while balance_standbys(&mut placements, &mut loads) {}
     let mut targets = vec![Tasks::default(); members.len()];
-    for Slot { task, holders, .. } in slots {
+    for Placement { task, holders, .. } in placements {
         for &member in &holders[1..] {
             targets[member].standby.insert(task.clone());
         }
@@ -73,63 +73,64 @@ pub(super) fn assign(members: &[AssignableMember<'_>], tasks: BTreeMap<TaskId, u
     targets
 }
 
-fn assign_active(slots: &mut [Slot], loads: &mut Loads) {
-    let quota = slots.len() / loads.tasks.len();
+fn assign_active(placements: &mut [Placement], loads: &mut Loads) {
+    let quota = placements.len() / loads.tasks.len();
     // The number of members that get one extra task.
-    let mut remainder = slots.len() % loads.tasks.len();
+    let mut remainder = placements.len() % loads.tasks.len();
     // Sort by partition, so that a member over its quota keeps a part of every subtopology.
-    let mut by_partition: Vec<&mut Slot> = slots.iter_mut().collect();
-    by_partition.sort_by_key(|slot| slot.task.partition);
+    let mut by_partition: Vec<&mut Placement> = placements.iter_mut().collect();
+    by_partition.sort_by_key(|placement| placement.task.partition);
     for pass in [Some(Claim::Active), Some(Claim::Standby), None] {
-        for slot in by_partition.iter_mut().filter(|slot| slot.holders.is_empty()) {
-            let mut candidates = slot.claims.iter().filter_map(|&(claim, member)| match pass {
-                Some(wanted) => (claim == wanted).then_some(member),
-                None => Some(loads.least_loaded_of(loads.process_of[member])),
+        for placement in by_partition.iter_mut().filter(|placement| placement.holders.is_empty()) {
+            let mut candidates = placement.claims.iter().filter_map(|&(claim, member)| match pass {
+                Some(required) => (claim == required).then_some(member),
+                None => Some(loads.least_loaded_in(loads.process_of[member])),
             });
             if let Some(member) = candidates.find(|member| loads.tasks[*member] < quota + remainder.min(1)) {
                 remainder -= usize::from(loads.tasks[member] == quota);
-                loads.give(slot, member);
+                loads.assign(placement, member);
             }
         }
     }
-    for slot in slots.iter_mut().filter(|slot| slot.holders.is_empty()) {
-        loads.give(slot, loads.least_loaded_for(slot));
+    for placement in placements.iter_mut().filter(|placement| placement.holders.is_empty()) {
+        loads.assign(placement, loads.least_loaded_for(placement));
     }
 }
 
-fn assign_standbys(slots: &mut [Slot], loads: &mut Loads) {
-    let quota = slots.iter().map(|slot| slot.copies).sum::<usize>().div_ceil(loads.tasks.len());
-    for slot in slots.iter_mut() {
-        for (_, claimant) in std::mem::take(&mut slot.claims) {
+fn assign_standbys(placements: &mut [Placement], loads: &mut Loads) {
+    let quota =
+        placements.iter().map(|placement| placement.copies).sum::<usize>().div_ceil(loads.tasks.len());
+    for placement in placements.iter_mut() {
+        for (_, claimant) in std::mem::take(&mut placement.claims) {
             let process = loads.process_of[claimant];
-            if slot.holders.len() < slot.copies
-                && !loads.holds(process, slot)
-                && let Some(member) = [claimant, loads.least_loaded_of(process)]
+            if placement.holders.len() < placement.copies
+                && !loads.holds(process, placement)
+                && let Some(member) = [claimant, loads.least_loaded_in(process)]
                     .into_iter()
                     .find(|member| loads.tasks[*member] < quota)
             {
-                loads.give(slot, member);
+                loads.assign(placement, member);
             }
         }
     }
-    for slot in slots {
-        while slot.holders.len() < slot.copies {
-            loads.give(slot, loads.least_loaded_for(slot));
+    for placement in placements {
+        while placement.holders.len() < placement.copies {
+            loads.assign(placement, loads.least_loaded_for(placement));
         }
     }
 }
 
 /// Moves standbys to members with at least two tasks fewer. Returns whether any moved.
-fn balance_standbys(slots: &mut [Slot], loads: &mut Loads) -> bool {
+fn balance_standbys(placements: &mut [Placement], loads: &mut Loads) -> bool {
     let mut has_moved = false;
-    for slot in slots {
-        for _ in 1..slot.copies {
-            let former = slot.holders.remove(1);
-            loads.add(former, -1);
-            let least = loads.least_loaded_for(slot);
-            let moves = loads.tasks[least] < loads.tasks[former];
-            loads.give(slot, if moves { least } else { former });
-            has_moved |= moves;
+    for placement in placements {
+        for _ in 1..placement.copies {
+            let previous = placement.holders.remove(1);
+            loads.add(previous, -1);
+            let least_loaded = loads.least_loaded_for(placement);
+            let should_move = loads.tasks[least_loaded] < loads.tasks[previous];
+            loads.assign(placement, if should_move { least_loaded } else { previous });
+            has_moved |= should_move;
         }
     }
     has_moved
@@ -179,22 +180,22 @@ impl Loads {
         Loads { tasks: vec![0; members.len()], process_of, processes, ranking }
     }
 
-    fn holds(&self, process: usize, slot: &Slot) -> bool {
-        slot.holders.iter().any(|member| self.process_of[*member] == process)
+    fn holds(&self, process: usize, placement: &Placement) -> bool {
+        placement.holders.iter().any(|member| self.process_of[*member] == process)
     }
 
-    fn least_loaded_of(&self, process: usize) -> usize {
+    fn least_loaded_in(&self, process: usize) -> usize {
         self.processes[process].least_loaded().1
     }
 
     /// The least loaded member whose process does not have the task.
-    fn least_loaded_for(&self, slot: &Slot) -> usize {
-        let found = self.ranking.iter().find(|(_, process)| !self.holds(*process, slot));
-        self.least_loaded_of(found.expect("a task has no more copies than there are processes").1)
+    fn least_loaded_for(&self, placement: &Placement) -> usize {
+        let found = self.ranking.iter().find(|(_, process)| !self.holds(*process, placement));
+        self.least_loaded_in(found.expect("a task has no more copies than there are processes").1)
     }
 
-    fn give(&mut self, slot: &mut Slot, member: usize) {
-        slot.holders.push(member);
+    fn assign(&mut self, placement: &mut Placement, member: usize) {
+        placement.holders.push(member);
         self.add(member, 1);
     }
 

@@ -20,10 +20,10 @@ impl GroupCoordinator {
         let described = DescribedGroup { group_id: owned(group_id), ..Default::default() };
         let group = match self.streams_group(group_id) {
             Ok(group) => group,
-            Err(refusal) => {
+            Err(error) => {
                 return DescribedGroup {
-                    error_code: refusal.code.code(),
-                    error_message: Some(refusal.message.into()),
+                    error_code: error.code.code(),
+                    error_message: Some(error.message.into()),
                     ..described
                 };
             }

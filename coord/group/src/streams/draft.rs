@@ -18,8 +18,8 @@ use super::tasks::{TaskId, Tasks};
 use super::topology::Topology;
 use super::transient::TaskOffsets;
 use crate::api::RequestContext;
+use crate::consumer::error::GroupError;
 use crate::consumer::member::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
-use crate::consumer::refusal::Refusal;
 use crate::record::GroupRecord;
 
 pub(super) struct Draft<'a> {
@@ -43,7 +43,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Looks up the member that sent the heartbeat, and validates its instance id.
-    pub fn sender(&self, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<&Member, Refusal> {
+    pub fn sender(&self, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<&Member, GroupError> {
         let member_id = &*request.member_id;
         match (self.group.members.get(member_id), request.instance_id.as_deref()) {
             (Some(member), instance_id)
@@ -51,10 +51,10 @@ impl<'a> Draft<'a> {
             {
                 Ok(member)
             }
-            (_, None) => Err(Refusal::unknown_member(self.group_id, member_id)),
+            (_, None) => Err(GroupError::unknown_member(self.group_id, member_id)),
             (_, Some(instance_id)) => Err(match self.group.static_member(instance_id) {
-                Some((owner, _)) => Refusal::fenced_instance(member_id, instance_id, owner),
-                None => Refusal::unknown_instance(instance_id),
+                Some((owner, _)) => GroupError::fenced_instance(member_id, instance_id, owner),
+                None => GroupError::unknown_instance(instance_id),
             }),
         }
     }
@@ -64,7 +64,7 @@ impl<'a> Draft<'a> {
     pub fn accept_topology(
         &mut self,
         topology: &streams_group_heartbeat::Topology<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupError> {
         let value = records::topology_value(topology);
         let topology = Topology::from_value(&value);
         if topology == *self.group.topology {
@@ -74,7 +74,7 @@ impl<'a> Draft<'a> {
             layout::check_resolvable(&topology)?;
             self.push(records::topology(self.group_id, Some(value)));
         } else if topology.epoch >= self.group.topology.epoch {
-            return Err(Refusal::invalid_request(
+            return Err(GroupError::invalid_request(
                 "The topology differs from that of the group's members. Stop all instances before changing it.",
             ));
         }
@@ -86,7 +86,7 @@ impl<'a> Draft<'a> {
         &mut self,
         request: &StreamsGroupHeartbeatRequest<'_>,
         max_size: i32,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupError> {
         let member_id = &*request.member_id;
         let predecessor =
             request.instance_id.as_deref().and_then(|instance_id| self.group.static_member(instance_id));
@@ -94,7 +94,7 @@ impl<'a> Draft<'a> {
             Some((id, _)) if *id == *member_id => {}
             Some((id, member)) if member.current.member_epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH => {
                 if self.group.members.contains_key(member_id) {
-                    return Err(Refusal::invalid_request(format!(
+                    return Err(GroupError::invalid_request(format!(
                         "MemberId {member_id} belongs to another instance."
                     )));
                 }
@@ -107,7 +107,7 @@ impl<'a> Draft<'a> {
                 self.set_current(member_id, &member.current);
             }
             Some((id, _)) => {
-                return Err(Refusal::new(
+                return Err(GroupError::new(
                     ErrorCode::UNRELEASED_INSTANCE_ID,
                     format!("The instance id is still in use by member {id}."),
                 ));
@@ -116,7 +116,7 @@ impl<'a> Draft<'a> {
                 && !self.group.members.contains_key(member_id) =>
             {
                 let message = format!("The group has reached group.streams.max.size ({max_size}).");
-                return Err(Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message));
+                return Err(GroupError::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message));
             }
             None => {}
         }
@@ -136,12 +136,12 @@ impl<'a> Draft<'a> {
             self.push(records::member(self.group_id, member_id, Some(&after)));
         }
         let Some(before) = before else { return true };
-        let has_moved = before.process_id != after.process_id;
-        if has_moved && request.topology.is_some() {
+        let process_changed = before.process_id != after.process_id;
+        if process_changed && request.topology.is_some() {
             // The member's new process may already hold some of its tasks, so they must be reconciled again.
             self.set_current(member_id, &CurrentAssignment::default());
         }
-        has_moved
+        process_changed
     }
 
     pub fn remove_member(&mut self, member_id: &str, now: WallClockMs) {

@@ -141,9 +141,9 @@ impl StreamsGroup {
     }
 
     /// The records that delete the group, which must be empty.
-    pub(crate) fn tombstones(&self, group_id: &str, into: &mut Vec<GroupRecord<'static>>) {
+    pub(crate) fn tombstones(&self, group_id: &str, out: &mut Vec<GroupRecord<'static>>) {
         debug_assert!(self.is_empty());
-        into.extend([
+        out.extend([
             records::assignment_epoch(group_id, None),
             records::topology(group_id, None),
             records::group(group_id, None),
@@ -163,7 +163,7 @@ impl StreamsGroup {
                 self.assignment_epoch = value.as_ref().map_or(INITIAL_EPOCH, |value| value.assignment_epoch);
             }
             GroupRecord::StreamsGroupTargetAssignmentMember(key, value) => {
-                self.bytes -= self.targets.remove(&*key.member_id).map_or(0, |former| former.bytes());
+                self.bytes -= self.targets.remove(&*key.member_id).map_or(0, |previous| previous.bytes());
                 let Some(value) = value else { return };
                 let set = |entries: &[TargetTaskIds<'_>]| {
                     entries
@@ -195,12 +195,12 @@ impl StreamsGroup {
     }
 
     fn update_member(&mut self, member_id: &str, change: impl FnOnce(Option<Member>) -> Option<Member>) {
-        let former = self.members.remove(member_id);
-        if let Some(former) = &former {
-            self.bytes -= former.bytes(member_id);
-            self.endpoint_hash = self.endpoint_hash.wrapping_sub(former.endpoint_hash());
+        let previous = self.members.remove(member_id);
+        if let Some(previous) = &previous {
+            self.bytes -= previous.bytes(member_id);
+            self.endpoint_hash = self.endpoint_hash.wrapping_sub(previous.endpoint_hash());
         }
-        if let Some(member) = change(former) {
+        if let Some(member) = change(previous) {
             self.bytes += member.bytes(member_id);
             self.endpoint_hash = self.endpoint_hash.wrapping_add(member.endpoint_hash());
             self.members.insert(member_id.into(), member);

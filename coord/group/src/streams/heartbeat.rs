@@ -16,17 +16,17 @@ use super::group::StreamsGroup;
 use super::internal_topics::begin_creation;
 use super::layout::Layout;
 use super::member::{CurrentAssignment, Member};
-use super::response::Outcome;
+use super::response::HeartbeatOutcome;
 use super::tasks::{TaskSet, Tasks, tasks_of};
 use super::topology::Topology;
 use super::transient::{TaskOffsets, Transient};
 use super::{reconcile, records, validate};
 use crate::api::{GroupReply, Output, RequestContext};
 use crate::classic::record::group_metadata_tombstone;
+use crate::consumer::error::GroupError;
 use crate::consumer::member::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
-use crate::consumer::refusal::Refusal;
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 use crate::memory::Growth;
 
 const LOGGER: &str = "coord::group::streams::heartbeat";
@@ -56,10 +56,10 @@ impl GroupCoordinator {
             let decision = self.decide_streams_heartbeat(context, request)?;
             Ok(self.apply_streams_heartbeat(&request.group_id, &request.member_id, decision))
         });
-        result.unwrap_or_else(|refusal| {
+        result.unwrap_or_else(|error| {
             let response = StreamsGroupHeartbeatResponse {
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.into()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.into()),
                 ..Default::default()
             };
             Output::reply(context.token, GroupReply::StreamsGroupHeartbeat(response, Vec::new()))
@@ -70,14 +70,14 @@ impl GroupCoordinator {
         &self,
         context: &RequestContext<'_>,
         request: &StreamsGroupHeartbeatRequest<'_>,
-    ) -> Result<Decision, Refusal> {
+    ) -> Result<Decision, GroupError> {
         let (group_id, member_id) = (&*request.group_id, &*request.member_id);
-        let joins = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
+        let is_joining = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
         let overrides = self.group_overrides(group_id);
-        let config = |name| overrides.number(name, &self.config);
+        let config = |name| overrides.bounded_value(name, &self.config);
         let owned = owned_tasks(request);
 
-        let mut draft = self.streams_draft(group_id, joins)?;
+        let mut draft = self.streams_draft(group_id, is_joining)?;
         let mut transient = if draft.group.is_empty() {
             let delay_ms = i64::from(config("streams.initial.rebalance.delay.ms"));
             Transient { first_assignment_at: Some(self.now.monotonic + delay_ms), ..Transient::default() }
@@ -115,8 +115,8 @@ impl GroupCoordinator {
         );
         let delay_ms =
             self.streams_delay_ms(group_id, &transient, &layout).filter(|_| draft.group.needs_assignment());
-        let assigns = draft.group.needs_assignment() && delay_ms.is_none();
-        if assigns {
+        let should_assign = draft.group.needs_assignment() && delay_ms.is_none();
+        if should_assign {
             draft.assign(&layout, |id| {
                 if id == member_id { Some(&offsets) } else { self.streams.offsets(group_id, id) }
             });
@@ -128,7 +128,7 @@ impl GroupCoordinator {
 
         let member = draft.group.members[member_id].clone();
         let assigned = &member.current.assigned;
-        let outcome = Outcome {
+        let outcome = HeartbeatOutcome {
             group: &draft.group,
             member: &member,
             layout: &layout,
@@ -139,13 +139,13 @@ impl GroupCoordinator {
             acceptable_recovery_lag: overrides.streams_acceptable_recovery_lag,
             required_tags: overrides.streams_rack_aware_tags.as_deref().unwrap_or_default(),
             // A member that reports other tasks may have missed a response.
-            sends_tasks: joins
+            include_tasks: is_joining
                 || next.is_some_and(|next| next.assigned != before.assigned)
                 || owned.is_some_and(|owned| owned != *assigned),
         };
         let response = outcome.response(context.api_version, request);
-        if joins || !layout.is_ready() || response.partitions_by_user_endpoint.is_some() {
-            check_describe(context, &topology)?;
+        if is_joining || !layout.is_ready() || response.partitions_by_user_endpoint.is_some() {
+            authorize_describe(context, &topology)?;
         }
         self.check_streams_memory(group_id, &draft.group)?;
         let reply = GroupReply::StreamsGroupHeartbeat(
@@ -155,7 +155,7 @@ impl GroupCoordinator {
         Ok(Decision {
             output: Output { records: draft.records, ..Output::reply(context.token, reply) },
             has_progressed: !Rc::ptr_eq(&member.current, &before),
-            has_assigned: assigns && layout.is_ready(),
+            has_assigned: should_assign && layout.is_ready(),
             transient,
             offsets,
             member,
@@ -164,8 +164,8 @@ impl GroupCoordinator {
 
     fn apply_streams_heartbeat(&mut self, group_id: &str, member_id: &str, decision: Decision) -> Output {
         *self.streams.get_or_insert(group_id) = decision.transient;
-        let former_bytes = self.streams.offsets(group_id, member_id).map_or(0, TaskOffsets::bytes);
-        let growth = decision.offsets.bytes().saturating_sub(former_bytes);
+        let previous_bytes = self.streams.offsets(group_id, member_id).map_or(0, TaskOffsets::bytes);
+        let growth = decision.offsets.bytes().saturating_sub(previous_bytes);
         let fits = growth == 0 || self.has_spare_member_memory(growth);
         self.streams.set_offsets(group_id, member_id, fits.then_some(decision.offsets));
         self.account_memory();
@@ -180,7 +180,7 @@ impl GroupCoordinator {
         &mut self,
         context: &RequestContext<'_>,
         request: &StreamsGroupHeartbeatRequest<'_>,
-    ) -> Result<Output, Refusal> {
+    ) -> Result<Output, GroupError> {
         let (group_id, member_id) = (&*request.group_id, &*request.member_id);
         let mut draft = self.streams_draft(group_id, false)?;
         draft.sender(request)?;
@@ -210,10 +210,10 @@ impl GroupCoordinator {
     }
 
     /// Starts a decision. A join creates the group, or converts an empty classic group.
-    fn streams_draft<'a>(&'a self, group_id: &'a str, joins: bool) -> Result<Draft<'a>, Refusal> {
+    fn streams_draft<'a>(&'a self, group_id: &'a str, is_joining: bool) -> Result<Draft<'a>, GroupError> {
         match self.groups.get(group_id) {
-            None if joins => Ok(Draft::new(group_id, Cow::default())),
-            Some(Group::Classic(classic)) if joins && classic.is_empty() => {
+            None if is_joining => Ok(Draft::new(group_id, Cow::default())),
+            Some(Group::Classic(classic)) if is_joining && classic.is_empty() => {
                 let mut draft = Draft::new(group_id, Cow::default());
                 draft.records.extend((!classic.is_simple()).then(|| group_metadata_tombstone(group_id)));
                 Ok(draft)
@@ -224,14 +224,15 @@ impl GroupCoordinator {
 
     /// The time until the next assignment is allowed. Tasks of deleted topics are revoked immediately.
     fn streams_delay_ms(&self, group_id: &str, transient: &Transient, layout: &Layout) -> Option<i32> {
-        let initial =
-            transient.first_assignment_at.and_then(|at| i32::try_from(at - self.now.monotonic).ok());
+        let initial = transient
+            .first_assignment_at
+            .and_then(|deadline| i32::try_from(deadline - self.now.monotonic).ok());
         initial
             .filter(|delay_ms| *delay_ms > 0)
             .or_else(|| self.assignment_delay_ms(group_id).filter(|_| layout.is_ready()))
     }
 
-    fn check_streams_memory(&self, group_id: &str, after: &StreamsGroup) -> Result<(), Refusal> {
+    fn check_streams_memory(&self, group_id: &str, after: &StreamsGroup) -> Result<(), GroupError> {
         let before = self.streams_group(group_id).ok();
         let topology_bytes =
             after.topology_bytes().saturating_sub(before.map_or(0, StreamsGroup::topology_bytes));
@@ -245,7 +246,7 @@ impl GroupCoordinator {
         {
             return Ok(());
         }
-        Err(Refusal::out_of_memory())
+        Err(GroupError::out_of_memory())
     }
 }
 
@@ -267,7 +268,7 @@ fn owned_tasks(request: &StreamsGroupHeartbeatRequest<'_>) -> Option<Tasks> {
 
 /// Fences a request with the wrong member epoch. The previous epoch is accepted if the member may only have
 /// missed the last response, which may have promoted a standby.
-fn check_epoch(current: &CurrentAssignment, epoch: i32, owned: Option<&Tasks>) -> Result<(), Refusal> {
+fn check_epoch(current: &CurrentAssignment, epoch: i32, owned: Option<&Tasks>) -> Result<(), GroupError> {
     if epoch == current.member_epoch
         || (epoch == current.previous_member_epoch
             && owned.is_some_and(|owned| owned.is_covered_by(&current.assigned)))
@@ -278,16 +279,22 @@ fn check_epoch(current: &CurrentAssignment, epoch: i32, owned: Option<&Tasks>) -
         "The member epoch is {}, got {epoch}. The member must abandon its tasks and rejoin.",
         current.member_epoch
     );
-    Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
+    Err(GroupError::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
 }
 
 /// Rejects owned tasks that do not exist, unless they are still in the member's current assignment.
-fn check_owned(owned: Option<&Tasks>, current: &CurrentAssignment, layout: &Layout) -> Result<(), Refusal> {
+fn check_owned(
+    owned: Option<&Tasks>,
+    current: &CurrentAssignment,
+    layout: &Layout,
+) -> Result<(), GroupError> {
     let mut tasks = owned.filter(|_| layout.is_ready()).into_iter().flat_map(Tasks::iter);
     match tasks.find(|task| {
-        !layout.has(task) && !current.assigned.contains(task) && !current.pending_revocation.contains(task)
+        !layout.has_task(task)
+            && !current.assigned.contains(task)
+            && !current.pending_revocation.contains(task)
     }) {
-        Some(task) => Err(Refusal::invalid_request(format!(
+        Some(task) => Err(GroupError::invalid_request(format!(
             "The topology has no task {}_{}.",
             task.subtopology, task.partition
         ))),
@@ -297,13 +304,13 @@ fn check_owned(owned: Option<&Tasks>, current: &CurrentAssignment, layout: &Layo
 
 /// Requires Describe permission on all topics of the group's topology. Responses reveal their names, and the
 /// client may have sent a different topology.
-fn check_describe(context: &RequestContext<'_>, topology: &Topology) -> Result<(), Refusal> {
+fn authorize_describe(context: &RequestContext<'_>, topology: &Topology) -> Result<(), GroupError> {
     if context.rights.is_none_or(|rights| {
-        topology.topics().all(|topic| rights.include(Operation::Describe, ResourceType::Topic, topic))
+        topology.topics().all(|topic| rights.allows(Operation::Describe, ResourceType::Topic, topic))
     }) {
         return Ok(());
     }
-    Err(Refusal::new(
+    Err(GroupError::new(
         ErrorCode::TOPIC_AUTHORIZATION_FAILED,
         "The group has topics that the client is not authorized to describe.",
     ))

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use storage::clock::MonotonicMs;
 
-use super::layout::{Layout, Problem};
+use super::layout::{Layout, LayoutError};
 use super::records::owned;
 use super::topology::{Subtopology, Topology};
 use super::transient::Transient;
@@ -29,11 +29,11 @@ pub(super) fn begin_creation(
     layout: &Layout,
     now: MonotonicMs,
 ) -> Vec<CreatableTopic<'static>> {
-    let Some(Problem::MissingInternalTopics(missing)) = &layout.problem else {
+    let Some(LayoutError::MissingInternalTopics(missing)) = &layout.error else {
         transient.creation_error = None;
         return Vec::new();
     };
-    if transient.next_creation_at.is_some_and(|at| now < at) {
+    if transient.next_creation_at.is_some_and(|deadline| now < deadline) {
         return Vec::new();
     }
     transient.next_creation_at = Some(now + ATTEMPT_TIMEOUT_MS);

@@ -8,16 +8,16 @@ use super::tasks::{MAX_TASKS, TaskId};
 use super::topology::{Subtopology, Topology};
 use super::validate::invalid_topology;
 use crate::consumer::TopicsView;
-use crate::consumer::refusal::Refusal;
+use crate::consumer::error::GroupError;
 
 /// The maximum number of topics listed in a status message.
-const LISTED_TOPICS: usize = 5;
+const MAX_LISTED_TOPICS: usize = 5;
 
 type Counts = BTreeMap<Rc<str>, usize>;
 
 /// The reason why no tasks can be assigned.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Problem {
+pub(super) enum LayoutError {
     MissingSources(BTreeSet<Rc<str>>),
     IncorrectlyPartitioned(String),
     MissingInternalTopics(BTreeSet<Rc<str>>),
@@ -34,13 +34,13 @@ pub(super) struct Layout {
     pub task_counts: Counts,
     /// Keyed by topic name.
     pub partition_counts: Counts,
-    pub problem: Option<Problem>,
+    pub error: Option<LayoutError>,
 }
 
 impl Layout {
     pub fn new(topology: &Topology, topics: &TopicsView) -> Self {
-        let layout = size(topology, topics)
-            .unwrap_or_else(|problem| Layout { problem: Some(problem), ..Layout::default() });
+        let layout = compute_layout(topology, topics)
+            .unwrap_or_else(|error| Layout { error: Some(error), ..Layout::default() });
         Layout {
             topics_version: topics.version(),
             metadata_hash: topics.metadata_hash(topology.topics()),
@@ -49,10 +49,10 @@ impl Layout {
     }
 
     pub fn is_ready(&self) -> bool {
-        self.problem.is_none()
+        self.error.is_none()
     }
 
-    pub fn has(&self, task: &TaskId) -> bool {
+    pub fn has_task(&self, task: &TaskId) -> bool {
         self.task_counts
             .get(&task.subtopology)
             .is_some_and(|count| (0..*count as i32).contains(&task.partition))
@@ -61,7 +61,7 @@ impl Layout {
 
 /// Rejects a topology with a repartition topic that no source feeds. Other cycles are legal: foreign-key
 /// joins have one.
-pub(super) fn check_resolvable(topology: &Topology) -> Result<(), Refusal> {
+pub(super) fn check_resolvable(topology: &Topology) -> Result<(), GroupError> {
     let counts = propagate(topology, |_| 1);
     match topology.readers.keys().find(|topic| !counts.contains_key(*topic)) {
         Some(topic) => Err(invalid_topology(format!(
@@ -71,12 +71,12 @@ pub(super) fn check_resolvable(topology: &Topology) -> Result<(), Refusal> {
     }
 }
 
-fn size(topology: &Topology, topics: &TopicsView) -> Result<Layout, Problem> {
+fn compute_layout(topology: &Topology, topics: &TopicsView) -> Result<Layout, LayoutError> {
     let existing = |name: &str| topics.topic(name).map(|topic| topic.partition_count);
     let sources = topology.subtopologies.values().flat_map(|subtopology| &subtopology.sources);
     let missing: BTreeSet<_> = sources.filter(|name| existing(name).is_none()).cloned().collect();
     if !missing.is_empty() {
-        return Err(Problem::MissingSources(missing));
+        return Err(LayoutError::MissingSources(missing));
     }
     let mut partition_counts = propagate(topology, |name| existing(name).unwrap_or(0));
     let mut task_counts = Counts::new();
@@ -96,7 +96,7 @@ fn size(topology: &Topology, topics: &TopicsView) -> Result<Layout, Problem> {
     }
     let total: usize = task_counts.values().sum();
     if total > MAX_TASKS {
-        return Err(Problem::IncorrectlyPartitioned(format!(
+        return Err(LayoutError::IncorrectlyPartitioned(format!(
             "The topology has {total} tasks; the limit is {MAX_TASKS}."
         )));
     }
@@ -111,7 +111,7 @@ fn size(topology: &Topology, topics: &TopicsView) -> Result<Layout, Problem> {
         match existing(name) {
             Some(found) if found == needed => {}
             Some(found) => {
-                return Err(Problem::IncorrectlyPartitioned(format!(
+                return Err(LayoutError::IncorrectlyPartitioned(format!(
                     "Internal topic {name} has {found} partitions, but needs {needed}."
                 )));
             }
@@ -120,8 +120,8 @@ fn size(topology: &Topology, topics: &TopicsView) -> Result<Layout, Problem> {
             }
         }
     }
-    let problem = (!missing.is_empty()).then_some(Problem::MissingInternalTopics(missing));
-    Ok(Layout { task_counts, partition_counts, problem, ..Layout::default() })
+    let error = (!missing.is_empty()).then_some(LayoutError::MissingInternalTopics(missing));
+    Ok(Layout { task_counts, partition_counts, error, ..Layout::default() })
 }
 
 /// The partition counts of all inputs. A repartition topic without a fixed count takes the largest count
@@ -156,7 +156,7 @@ fn propagate(topology: &Topology, source_count: impl Fn(&str) -> usize) -> Count
 
 /// Gives flexible repartition topics the count of the topics that they are joined with, and checks that those
 /// agree.
-fn copartition(subtopology: &Subtopology, counts: &mut Counts) -> Result<(), Problem> {
+fn copartition(subtopology: &Subtopology, counts: &mut Counts) -> Result<(), LayoutError> {
     let is_flexible = |name: &str| {
         subtopology.repartition_sources.get(name).is_some_and(|topic| topic.partitions.is_none())
     };
@@ -170,9 +170,9 @@ fn copartition(subtopology: &Subtopology, counts: &mut Counts) -> Result<(), Pro
     }
     for group in &subtopology.copartition_groups {
         let sized = || group.iter().filter_map(|name| counts.get_key_value(name));
-        if let Some(((a, of_a), (b, of_b))) = sized().zip(sized().skip(1)).find(|(a, b)| a.1 != b.1) {
-            return Err(Problem::IncorrectlyPartitioned(format!(
-                "Topics {a} and {b} must be copartitioned, but have {of_a} and {of_b} partitions."
+        if let Some(((a, count_a), (b, count_b))) = sized().zip(sized().skip(1)).find(|(a, b)| a.1 != b.1) {
+            return Err(LayoutError::IncorrectlyPartitioned(format!(
+                "Topics {a} and {b} must be copartitioned, but have {count_a} and {count_b} partitions."
             )));
         }
     }
@@ -181,9 +181,9 @@ fn copartition(subtopology: &Subtopology, counts: &mut Counts) -> Result<(), Pro
 
 /// Formats the first few names for a status message.
 pub(super) fn summarize(names: &BTreeSet<Rc<str>>) -> String {
-    let listed = names.iter().take(LISTED_TOPICS).cloned().collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(LISTED_TOPICS) {
+    let listed = names.iter().take(MAX_LISTED_TOPICS).cloned().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(MAX_LISTED_TOPICS) {
         0 => listed,
-        more => format!("{listed} and {more} more"),
+        omitted => format!("{listed} and {omitted} more"),
     }
 }

@@ -13,9 +13,9 @@ use super::group::StreamsGroup;
 use super::member::{Member, MemberState};
 use super::records::group_id_of;
 use crate::api::Output;
-use crate::consumer::refusal::Refusal;
+use crate::consumer::error::GroupError;
 use crate::coordinator::GroupCoordinator;
-use crate::either::Group;
+use crate::group::Group;
 use crate::record::GroupRecord;
 use crate::timers::Timer;
 
@@ -25,7 +25,7 @@ const LOGGER: &str = "coord::group::streams::lifecycle";
 const REMOVAL_BACKOFF_MS: i32 = 1_000;
 
 impl GroupCoordinator {
-    pub(super) fn streams_group(&self, group_id: &str) -> Result<&StreamsGroup, Refusal> {
+    pub(super) fn streams_group(&self, group_id: &str) -> Result<&StreamsGroup, GroupError> {
         let message = match self.groups.get(group_id) {
             Some(Group::Streams(group)) => return Ok(group),
             Some(group) => {
@@ -33,7 +33,7 @@ impl GroupCoordinator {
             }
             None => "The group does not exist.".to_owned(),
         };
-        Err(Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message))
+        Err(GroupError::new(ErrorCode::GROUP_ID_NOT_FOUND, message))
     }
 
     /// Applies a record of a streams group. A value replaces a group of another type: in a compacted log,
@@ -48,10 +48,10 @@ impl GroupCoordinator {
                 if exists {
                     self.groups.remove(group_id);
                 }
-                self.keep_offsets_of(group_id);
+                self.ensure_group_for_offsets(group_id);
             }
             GroupRecord::StreamsGroupMemberMetadata(key, None) => {
-                self.forget_streams_member(group_id, &key.member_id)
+                self.clear_streams_member_state(group_id, &key.member_id)
             }
             _ if !exists && !record.is_tombstone() => {
                 self.remove_classic_group(group_id);
@@ -66,7 +66,7 @@ impl GroupCoordinator {
         });
     }
 
-    fn forget_streams_member(&mut self, group_id: &str, member_id: &str) {
+    fn clear_streams_member_state(&mut self, group_id: &str, member_id: &str) {
         self.streams.set_offsets(group_id, member_id, None);
         for timer in [Timer::StreamsSession, Timer::StreamsRebalance] {
             self.timers.cancel(&timer(group_id.into(), member_id.into()));
@@ -74,7 +74,7 @@ impl GroupCoordinator {
     }
 
     fn streams_session_timeout_ms(&self, group_id: &str) -> i32 {
-        self.group_overrides(group_id).number("streams.session.timeout.ms", &self.config)
+        self.group_overrides(group_id).bounded_value("streams.session.timeout.ms", &self.config)
     }
 
     /// Extends the session after a heartbeat. The rebalance timeout runs from the heartbeat that began a
@@ -87,8 +87,8 @@ impl GroupCoordinator {
         has_progressed: bool,
     ) {
         let now = self.now.monotonic;
-        let session_end = now + i64::from(self.streams_session_timeout_ms(group_id));
-        self.timers.schedule(Timer::StreamsSession(group_id.into(), member_id.into()), session_end);
+        let session_deadline = now + i64::from(self.streams_session_timeout_ms(group_id));
+        self.timers.schedule(Timer::StreamsSession(group_id.into(), member_id.into()), session_deadline);
         if has_progressed {
             let timer = Timer::StreamsRebalance(group_id.into(), member_id.into());
             match member.current.state {
@@ -118,11 +118,11 @@ impl GroupCoordinator {
         }
     }
 
-    pub(crate) fn streams_session_expired(&self, group_id: &str, member_id: &str) -> Output {
+    pub(crate) fn on_streams_session_timeout(&self, group_id: &str, member_id: &str) -> Output {
         self.fence_streams_member(group_id, member_id, "session timed out", |_| true)
     }
 
-    pub(crate) fn streams_rebalance_expired(&self, group_id: &str, member_id: &str) -> Output {
+    pub(crate) fn on_streams_rebalance_timeout(&self, group_id: &str, member_id: &str) -> Output {
         let is_revoking = |member: &Member| member.current.state == MemberState::UnrevokedTasks;
         self.fence_streams_member(group_id, member_id, "did not revoke its tasks in time", is_revoking)
     }
@@ -132,12 +132,12 @@ impl GroupCoordinator {
         group_id: &str,
         member_id: &str,
         reason: &str,
-        applies: fn(&Member) -> bool,
+        should_fence: fn(&Member) -> bool,
     ) -> Output {
         let group = self
             .streams_group(group_id)
             .ok()
-            .filter(|group| group.members.get(member_id).is_some_and(applies));
+            .filter(|group| group.members.get(member_id).is_some_and(should_fence));
         let Some(group) = group else { return Output::default() };
         info!(target: LOGGER, group = group_id, member = member_id, reason, "removing member from streams group");
         let mut draft = Draft::new(group_id, Cow::Borrowed(group));
@@ -146,14 +146,14 @@ impl GroupCoordinator {
     }
 
     /// Rolls back a decision's changes to timers and transient state after a failed append.
-    pub(crate) fn streams_append_refused(&mut self, records: &[GroupRecord<'static>]) {
+    pub(crate) fn on_streams_append_rejected(&mut self, records: &[GroupRecord<'static>]) {
         for record in records {
             if let GroupRecord::StreamsGroupMemberMetadata(key, Some(_)) = record
                 && !self
                     .streams_group(&key.group_id)
                     .is_ok_and(|group| group.members.contains_key(&*key.member_id))
             {
-                self.forget_streams_member(&key.group_id, &key.member_id);
+                self.clear_streams_member_state(&key.group_id, &key.member_id);
             }
         }
         for group_id in records.iter().filter_map(group_id_of).collect::<BTreeSet<_>>() {

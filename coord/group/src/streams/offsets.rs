@@ -14,14 +14,14 @@ impl StreamsGroup {
         &self,
         member_id: &str,
         epoch: i32,
-        knows_member_epochs: bool,
+        supports_member_epochs: bool,
         mut partitions: impl Iterator<Item = (&'p str, i32)>,
     ) -> Result<(), ErrorCode> {
         if epoch < 0 && self.is_empty() {
             return Ok(());
         }
         let current = &self.members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?.current;
-        if !knows_member_epochs {
+        if !supports_member_epochs {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let is_owned_since = |(topic, partition): (&str, i32)| {

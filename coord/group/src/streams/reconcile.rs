@@ -40,7 +40,7 @@ pub(super) fn next_assignment(
     } else {
         let missing =
             Tasks { active: &target.active - &assigned.active, standby: &target.standby - &assigned.standby };
-        let granted = released(group, member_id, missing, planted);
+        let granted = available_tasks(group, member_id, missing, planted);
         assigned.standby.retain(|task| !granted.active.contains(task));
         assigned.active.extend(granted.active);
         assigned.standby.extend(granted.standby);
@@ -75,9 +75,9 @@ fn may_still_own(owned: Option<&Tasks>, revoked: &Tasks, kept: &Tasks) -> bool {
 }
 
 /// Returns the tasks of `candidates` that no other member blocks.
-fn released(group: &StreamsGroup, member_id: &str, mut wanted: Tasks, planted: Planted) -> Tasks {
-    if wanted == Tasks::default() {
-        return wanted;
+fn available_tasks(group: &StreamsGroup, member_id: &str, mut candidates: Tasks, planted: Planted) -> Tasks {
+    if candidates == Tasks::default() {
+        return candidates;
     }
     let process_id = &group.members[member_id].metadata.process_id;
     for (_, other) in group.members.iter().filter(|(id, _)| ***id != *member_id) {
@@ -88,15 +88,15 @@ fn released(group: &StreamsGroup, member_id: &str, mut wanted: Tasks, planted: P
         for held in revoking.into_iter().chain([&other.current.assigned]) {
             if shares_state {
                 for task in held.iter() {
-                    wanted.active.remove(task);
-                    wanted.standby.remove(task);
+                    candidates.active.remove(task);
+                    candidates.standby.remove(task);
                 }
             } else {
                 for task in &held.active {
-                    wanted.active.remove(task);
+                    candidates.active.remove(task);
                 }
             }
         }
     }
-    wanted
+    candidates
 }

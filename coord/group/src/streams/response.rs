@@ -10,7 +10,7 @@ use protocol::messages::streams_group_heartbeat::{
 };
 
 use super::group::StreamsGroup;
-use super::layout::{Layout, Problem, summarize};
+use super::layout::{Layout, LayoutError, summarize};
 use super::member::Member;
 use super::records::owned;
 use super::tasks::{TaskSet, Tasks, by_subtopology};
@@ -33,7 +33,7 @@ pub(super) enum StatusCode {
 }
 
 /// The state after a heartbeat, from which the response is built.
-pub(super) struct Outcome<'a> {
+pub(super) struct HeartbeatOutcome<'a> {
     pub group: &'a StreamsGroup,
     pub member: &'a Member,
     pub layout: &'a Layout,
@@ -45,10 +45,10 @@ pub(super) struct Outcome<'a> {
     pub acceptable_recovery_lag: Option<i64>,
     /// The required client tags, comma-separated.
     pub required_tags: &'a str,
-    pub sends_tasks: bool,
+    pub include_tasks: bool,
 }
 
-impl Outcome<'_> {
+impl HeartbeatOutcome<'_> {
     pub fn response(
         &self,
         version: i16,
@@ -56,7 +56,7 @@ impl Outcome<'_> {
     ) -> StreamsGroupHeartbeatResponse<'static> {
         let entry =
             |subtopology_id, partitions| AssignedTaskIds { subtopology_id, partitions, ..Default::default() };
-        let tasks = self.sends_tasks.then_some(&self.member.current.assigned);
+        let tasks = self.include_tasks.then_some(&self.member.current.assigned);
         let endpoint_epoch = self.group.endpoint_epoch();
         StreamsGroupHeartbeatResponse {
             member_id: owned(&request.member_id),
@@ -78,9 +78,9 @@ impl Outcome<'_> {
     /// The heartbeat interval, shortened while the member waits for a delayed assignment or for topic
     /// creation.
     fn next_heartbeat_ms(&self) -> i32 {
-        let wait_ms = match self.layout.problem {
+        let wait_ms = match self.layout.error {
             None => self.delay_ms,
-            Some(Problem::MissingInternalTopics(_)) if self.transient.creation_error.is_none() => {
+            Some(LayoutError::MissingInternalTopics(_)) if self.transient.creation_error.is_none() => {
                 Some(CREATION_POLL_MS)
             }
             Some(_) => None,
@@ -98,11 +98,11 @@ impl Outcome<'_> {
             });
         };
         let metadata = &self.member.metadata;
-        let (own, latest) = (metadata.topology_epoch, self.group.topology.epoch);
-        if own < latest {
+        let (reported, latest) = (metadata.topology_epoch, self.group.topology.epoch);
+        if reported < latest {
             add(
                 StatusCode::StaleTopology,
-                format!("The member has topology epoch {own}, and the group {latest}."),
+                format!("The member has topology epoch {reported}, and the group {latest}."),
             );
         }
         if self.delay_ms.is_some() {
@@ -111,16 +111,16 @@ impl Outcome<'_> {
                 "Waiting for the initial rebalance delay or the assignment interval.".into(),
             );
         }
-        match &self.layout.problem {
+        match &self.layout.error {
             None => {}
-            Some(Problem::MissingSources(topics)) => add(
+            Some(LayoutError::MissingSources(topics)) => add(
                 StatusCode::MissingSourceTopics,
                 format!("Source topics are missing: {}.", summarize(topics)),
             ),
-            Some(Problem::IncorrectlyPartitioned(detail)) => {
+            Some(LayoutError::IncorrectlyPartitioned(detail)) => {
                 add(StatusCode::IncorrectlyPartitionedTopics, detail.clone())
             }
-            Some(Problem::MissingInternalTopics(topics)) => {
+            Some(LayoutError::MissingInternalTopics(topics)) => {
                 let failure = self
                     .transient
                     .creation_error

@@ -41,9 +41,9 @@ impl TaskOffsets {
             let (subtopology, _) = topology.subtopologies.get_key_value(&*entry.subtopology_id)?;
             Some((TaskId { subtopology: subtopology.clone(), partition: entry.partition }, entry.offset))
         };
-        let list = |reported: &Option<Vec<TaskOffset<'_>>>, former: &Rc<[(TaskId, i64)]>| match reported {
+        let list = |reported: &Option<Vec<TaskOffset<'_>>>, previous: &Rc<[(TaskId, i64)]>| match reported {
             Some(entries) => entries.iter().filter_map(entry).collect(),
-            None => former.clone(),
+            None => previous.clone(),
         };
         TaskOffsets {
             offsets: list(&request.task_offsets, &self.offsets),
@@ -96,7 +96,7 @@ impl TransientTable {
     pub(super) fn set_offsets(&mut self, group_id: &str, member_id: &str, offsets: Option<TaskOffsets>) {
         let Some(entry) = self.groups.get_mut(group_id) else { return };
         self.offset_bytes -= entry.offset_bytes;
-        entry.offset_bytes -= entry.offsets.remove(member_id).map_or(0, |former| former.bytes());
+        entry.offset_bytes -= entry.offsets.remove(member_id).map_or(0, |previous| previous.bytes());
         if let Some(offsets) =
             offsets.filter(|offsets| (1..=MAX_OFFSET_BYTES - entry.offset_bytes).contains(&offsets.bytes()))
         {

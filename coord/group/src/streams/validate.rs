@@ -10,8 +10,8 @@ use protocol::messages::streams_group_heartbeat::{
 };
 
 use super::tasks::MAX_TASKS;
+use crate::consumer::error::GroupError;
 use crate::consumer::member::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
-use crate::consumer::refusal::Refusal;
 
 /// The longest id, host name or client tag.
 const MAX_NAME_BYTES: usize = 1_024;
@@ -21,15 +21,15 @@ const MAX_TOPOLOGY_BYTES: usize = 512 << 10;
 /// The overhead of each list element that counts towards [`MAX_TOPOLOGY_BYTES`], in addition to its text.
 const ELEMENT_BYTES: usize = 16;
 
-pub(super) fn invalid_topology(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, message)
+pub(super) fn invalid_topology(message: impl Into<String>) -> GroupError {
+    GroupError::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, message)
 }
 
 /// The topics that a topology names.
 ///
 /// # Errors
 /// The topology is too large, or a name is invalid or reserved.
-pub fn topics_of<'a>(topology: &'a Topology<'_>) -> Result<BTreeSet<&'a str>, Refusal> {
+pub fn topics_of<'a>(topology: &'a Topology<'_>) -> Result<BTreeSet<&'a str>, GroupError> {
     let bytes: usize = topology.subtopologies.iter().map(size_of_subtopology).sum();
     if bytes > MAX_TOPOLOGY_BYTES {
         return Err(invalid_topology(format!(
@@ -74,7 +74,7 @@ fn size_of_subtopology(subtopology: &Subtopology<'_>) -> usize {
     names.chain(configs).chain(groups).map(|bytes| bytes + ELEMENT_BYTES).sum()
 }
 
-pub(super) fn validate(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
+pub(super) fn validate(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), GroupError> {
     check_names(request)?;
     check_task_lists(request)?;
     let problem = match (request.member_epoch, &request.topology) {
@@ -92,12 +92,12 @@ pub(super) fn validate(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(),
         }
         _ => return Ok(()),
     };
-    Err(Refusal::invalid_request(problem))
+    Err(GroupError::invalid_request(problem))
 }
 
-fn check_length(field: &str, text: &str) -> Result<(), Refusal> {
+fn check_length(field: &str, text: &str) -> Result<(), GroupError> {
     if text.len() > MAX_NAME_BYTES {
-        return Err(Refusal::invalid_request(format!(
+        return Err(GroupError::invalid_request(format!(
             "{field} has {} bytes; the limit is {MAX_NAME_BYTES}.",
             text.len()
         )));
@@ -105,7 +105,7 @@ fn check_length(field: &str, text: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check_names(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
+fn check_names(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), GroupError> {
     for (field, id) in [
         ("MemberId", Some(&request.member_id)),
         ("GroupId", Some(&request.group_id)),
@@ -115,14 +115,14 @@ fn check_names(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Refusal
         let Some(id) = id else { continue };
         check_length(field, id)?;
         if id.trim().is_empty() {
-            return Err(Refusal::invalid_request(format!("{field} can't be empty.")));
+            return Err(GroupError::invalid_request(format!("{field} can't be empty.")));
         }
     }
     request.process_id.iter().try_for_each(|id| check_length("ProcessId", id))?;
     request.user_endpoint.iter().try_for_each(|endpoint| check_length("UserEndpoint", &endpoint.host))?;
     let tags = request.client_tags.as_deref().unwrap_or_default();
     if tags.len() > MAX_CLIENT_TAGS {
-        return Err(Refusal::invalid_request(format!(
+        return Err(GroupError::invalid_request(format!(
             "ClientTags has {} entries; the limit is {MAX_CLIENT_TAGS}.",
             tags.len()
         )));
@@ -130,41 +130,41 @@ fn check_names(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Refusal
     tags.iter().flat_map(|tag| [&tag.key, &tag.value]).try_for_each(|text| check_length("A client tag", text))
 }
 
-fn check_task_lists(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
+fn check_task_lists(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), GroupError> {
     let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let entries = || lists.into_iter().flatten().flatten();
     let present = lists.into_iter().flatten().count();
     if request.member_epoch == JOIN_GROUP_MEMBER_EPOCH
         && (present < lists.len() || entries().next().is_some())
     {
-        return Err(Refusal::invalid_request(
+        return Err(GroupError::invalid_request(
             "ActiveTasks, StandbyTasks and WarmupTasks must be empty lists when joining.",
         ));
     }
     if present != 0 && present != lists.len() {
-        return Err(Refusal::invalid_request(
+        return Err(GroupError::invalid_request(
             "ActiveTasks, StandbyTasks and WarmupTasks must be all null or all present.",
         ));
     }
     let owned: usize = entries().map(|entry| entry.partitions.len().max(1)).sum();
-    let most = [&request.task_offsets, &request.task_end_offsets]
+    let task_count = [&request.task_offsets, &request.task_end_offsets]
         .into_iter()
         .flatten()
         .map(Vec::len)
         .fold(owned, usize::max);
-    if most > MAX_TASKS {
-        return Err(Refusal::invalid_request(format!(
-            "The request lists {most} tasks; the limit is {MAX_TASKS}."
+    if task_count > MAX_TASKS {
+        return Err(GroupError::invalid_request(format!(
+            "The request lists {task_count} tasks; the limit is {MAX_TASKS}."
         )));
     }
     entries().try_for_each(|entry| check_length("SubtopologyId", &entry.subtopology_id))
 }
 
-fn check_topology(topology: &Topology<'_>) -> Result<(), Refusal> {
+fn check_topology(topology: &Topology<'_>) -> Result<(), GroupError> {
     topics_of(topology)?;
     if topology.epoch < 0 {
         let message = format!("The topology epoch must not be negative, got {}.", topology.epoch);
-        return Err(Refusal::new(ErrorCode::STREAMS_INVALID_TOPOLOGY_EPOCH, message));
+        return Err(GroupError::new(ErrorCode::STREAMS_INVALID_TOPOLOGY_EPOCH, message));
     }
     let (mut ids, mut inputs) = (BTreeSet::new(), BTreeSet::<&Cow<'_, str>>::new());
     for subtopology in &topology.subtopologies {
@@ -186,11 +186,11 @@ fn check_topology(topology: &Topology<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check_subtopology(subtopology: &Subtopology<'_>) -> Result<(), Refusal> {
+fn check_subtopology(subtopology: &Subtopology<'_>) -> Result<(), GroupError> {
     let id = &subtopology.subtopology_id;
     check_length("SubtopologyId", id)?;
     if !subtopology.source_topic_regex.is_empty() {
-        return Err(Refusal::invalid_request(
+        return Err(GroupError::invalid_request(
             "Source topic patterns are not supported with group.protocol=streams.",
         ));
     }

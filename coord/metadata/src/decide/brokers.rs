@@ -58,18 +58,18 @@ pub fn register_broker(
     command: RegisterBroker,
     takes_over: bool,
 ) -> Result<Decision<i64>, CoordError> {
-    if let Some(earlier) = image.broker(command.id)
+    if let Some(previous) = image.broker(command.id)
         && !takes_over
-        && !earlier.fenced
-        && earlier.incarnation_id != command.incarnation_id
+        && !previous.fenced
+        && previous.incarnation_id != command.incarnation_id
     {
         return Err(CoordError::DuplicateBrokerRegistration(command.id.0));
     }
-    if let Some(known) = image.broker(command.id)
-        && known.incarnation_id == command.incarnation_id
-        && (&known.rack, &known.endpoints) == (&command.rack, &command.endpoints)
+    if let Some(existing) = image.broker(command.id)
+        && existing.incarnation_id == command.incarnation_id
+        && (&existing.rack, &existing.endpoints) == (&command.rack, &command.endpoints)
     {
-        return Ok(Decision::unchanged(known.broker_epoch));
+        return Ok(Decision::unchanged(existing.broker_epoch));
     }
     let broker_epoch = image.next_offset();
     let (shards, log_dirs) = match image.format_version() >= FormatVersion::V2 {

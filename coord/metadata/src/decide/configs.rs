@@ -131,10 +131,10 @@ fn alter_one(
             let topic = existing_topic(image, name)?;
             let mut current = topic.configs.clone();
             current.remove(coord_base::config::topic::TIERING_EPOCH);
-            let mut configs = edited(kind, &current, &resource.edit)?;
+            let mut configs = apply_edit(kind, &current, &resource.edit)?;
             validate_topic_configs(&configs)?;
             check_format(image, kind, &configs)?;
-            super::single_logs::check_configs(name, &topic.configs, &configs)?;
+            super::reserved_topics::check_configs(name, &topic.configs, &configs)?;
             super::restore::check_not_restoring(image)?;
             if rules.tiers_all_topics && topic.is_tiered() {
                 configs.entry("remote.storage.enable".to_owned()).or_insert_with(|| "true".to_owned());
@@ -142,7 +142,7 @@ fn alter_one(
             super::tiering::check_configs(name, &topic.configs, &configs, rules.tiering)?;
             super::tiering::carry_epoch(&topic.configs, &mut configs);
             let id = topic.id;
-            Ok(changes(&topic.configs, &configs, |config, value| MetadataRecord::TopicConfig {
+            Ok(diff(&topic.configs, &configs, |config, value| MetadataRecord::TopicConfig {
                 topic_id: id,
                 config,
                 value,
@@ -150,7 +150,7 @@ fn alter_one(
         }
         ConfigResourceType::Broker => {
             check_broker(image, name)?;
-            let configs = edited(kind, image.resource_configs(kind, name), &resource.edit)?;
+            let configs = apply_edit(kind, image.resource_configs(kind, name), &resource.edit)?;
             broker::validate(&configs, &|config| rules.read_only.contains(config))?;
             check_cordoned(image, name, &configs).map_err(CoordError::InvalidRequest)?;
             coord_base::config::group::check_defaults(&configs, &rules.group)
@@ -160,10 +160,10 @@ fn alter_one(
         }
         ConfigResourceType::Group => {
             if name.is_empty() {
-                let text = "Default group resources are not allowed.";
-                return Err(CoordError::InvalidRequest(text.to_owned()));
+                let message = "Default group resources are not allowed.";
+                return Err(CoordError::InvalidRequest(message.to_owned()));
             }
-            let mut configs = edited(kind, image.resource_configs(kind, name), &resource.edit)?;
+            let mut configs = apply_edit(kind, image.resource_configs(kind, name), &resource.edit)?;
             // The request's handler sets the owner, which is not in the table of group configs.
             let owner = configs.remove_entry(DEAD_LETTER_OWNER);
             group::validate(&configs, &rules.group)?;
@@ -173,20 +173,21 @@ fn alter_one(
         }
         ConfigResourceType::ClientMetrics => {
             if !(1..=SUBSCRIPTION_NAME_BYTES_MAX).contains(&name.len()) {
-                let text = format!("A subscription name must have 1 to {SUBSCRIPTION_NAME_BYTES_MAX} bytes.");
-                return Err(CoordError::InvalidRequest(text));
+                let message =
+                    format!("A subscription name must have 1 to {SUBSCRIPTION_NAME_BYTES_MAX} bytes.");
+                return Err(CoordError::InvalidRequest(message));
             }
             let current = image.resource_configs(kind, name);
-            let configs = edited(kind, current, &resource.edit)?;
+            let configs = apply_edit(kind, current, &resource.edit)?;
             Subscription::parse(&configs)?;
             check_format(image, kind, &configs)?;
             if current.is_empty() && !configs.is_empty() {
                 *subscriptions += 1;
                 if *subscriptions > SUBSCRIPTIONS_MAX {
-                    let text = format!(
+                    let message = format!(
                         "A cluster can have at most {SUBSCRIPTIONS_MAX} client metrics subscriptions."
                     );
-                    return Err(CoordError::PolicyViolation(text));
+                    return Err(CoordError::PolicyViolation(message));
                 }
             }
             Ok(resource_changes(image, kind, name, &configs))
@@ -253,7 +254,7 @@ fn check_cordoned(
     }
 }
 
-fn definition_of(kind: ConfigResourceType, name: &str) -> Option<&'static ConfigDefinition> {
+fn find_definition(kind: ConfigResourceType, name: &str) -> Option<&'static ConfigDefinition> {
     match kind {
         ConfigResourceType::Topic => topic_config(name),
         ConfigResourceType::Broker => broker::dynamic_config(name),
@@ -264,33 +265,33 @@ fn definition_of(kind: ConfigResourceType, name: &str) -> Option<&'static Config
 }
 
 /// Returns the configs after the edit, without validating them.
-fn edited(
+fn apply_edit(
     kind: ConfigResourceType,
     current: &BTreeMap<String, String>,
     edit: &ConfigEdit,
 ) -> Result<BTreeMap<String, String>, CoordError> {
     let mut seen = BTreeSet::new();
-    let mut once = |name: &String| {
-        let text = || CoordError::InvalidRequest("Error due to duplicate config keys".to_owned());
-        seen.insert(name.clone()).then_some(()).ok_or_else(text)
+    let mut check_unique = |name: &String| {
+        let duplicate_error = || CoordError::InvalidRequest("Error due to duplicate config keys".to_owned());
+        seen.insert(name.clone()).then_some(()).ok_or_else(duplicate_error)
     };
     match edit {
         ConfigEdit::Replace(all) => {
             let mut configs = BTreeMap::new();
             for (name, value) in all {
-                once(name)?;
-                configs.insert(name.clone(), given(name, value.as_deref())?.to_owned());
+                check_unique(name)?;
+                configs.insert(name.clone(), require_value(name, value.as_deref())?.to_owned());
             }
             Ok(configs)
         }
         ConfigEdit::Incremental(changes) => {
             let mut configs = current.clone();
             for change in changes {
-                once(&change.name)?;
+                check_unique(&change.name)?;
                 match change.op {
                     ConfigOp::Delete => drop(configs.remove(&change.name)),
                     ConfigOp::Set => {
-                        let value = given(&change.name, change.value.as_deref())?;
+                        let value = require_value(&change.name, change.value.as_deref())?;
                         configs.insert(change.name.clone(), value.to_owned());
                     }
                     ConfigOp::Append | ConfigOp::Subtract => edit_list_config(kind, &mut configs, change)?,
@@ -301,7 +302,7 @@ fn edited(
     }
 }
 
-fn given<'v>(name: &str, value: Option<&'v str>) -> Result<&'v str, CoordError> {
+fn require_value<'v>(name: &str, value: Option<&'v str>) -> Result<&'v str, CoordError> {
     value.ok_or_else(|| CoordError::InvalidRequest(format!("Null value not supported for : {name}")))
 }
 
@@ -312,13 +313,13 @@ fn edit_list_config(
     change: &ConfigChange,
 ) -> Result<(), CoordError> {
     let name = &change.name;
-    let value = given(name, change.value.as_deref())?;
+    let value = require_value(name, change.value.as_deref())?;
     let append = change.op == ConfigOp::Append;
-    let definition = definition_of(kind, name).filter(|definition| definition.kind == ConfigType::List);
+    let definition = find_definition(kind, name).filter(|definition| definition.kind == ConfigType::List);
     let Some(definition) = definition else {
         let op = if append { "APPEND" } else { "SUBTRACT" };
-        let text = format!("Can't {op} to key {name} because its type is not LIST.");
-        return Err(CoordError::InvalidConfig(text));
+        let message = format!("Can't {op} to key {name} because its type is not LIST.");
+        return Err(CoordError::InvalidConfig(message));
     };
     let current = configs.get(name).map_or(definition.default, String::as_str);
     let edited = edit_list(current, value, append);
@@ -349,7 +350,7 @@ fn resource_changes(
     configs: &BTreeMap<String, String>,
 ) -> Vec<MetadataRecord> {
     let current = image.resource_configs(resource_type, name);
-    changes(current, configs, |config, value| MetadataRecord::ResourceConfig {
+    diff(current, configs, |config, value| MetadataRecord::ResourceConfig {
         resource_type,
         resource_name: name.to_owned(),
         config,
@@ -358,14 +359,14 @@ fn resource_changes(
 }
 
 /// The records that transform `current` into `target`.
-fn changes(
+fn diff(
     current: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
+    target: &BTreeMap<String, String>,
     record: impl Fn(String, Option<String>) -> MetadataRecord,
 ) -> Vec<MetadataRecord> {
     let removed =
-        current.keys().filter(|name| !wanted.contains_key(*name)).map(|name| record(name.clone(), None));
-    let set = wanted
+        current.keys().filter(|name| !target.contains_key(*name)).map(|name| record(name.clone(), None));
+    let set = target
         .iter()
         .filter(|(name, value)| current.get(*name) != Some(value))
         .map(|(name, value)| record(name.clone(), Some(value.clone())));

@@ -26,7 +26,8 @@ pub fn report_replicas(
     }
     let change = |(id, condition): (TopicIdPartition, ReplicaCondition)| {
         let (topic, state) = view.partition(id).ok()?;
-        let state = view.rules(topic, None, |rules, _| state.with_condition(broker, condition, rules))?;
+        let state =
+            view.with_rules(topic, None, |rules, _| state.with_condition(broker, condition, rules))?;
         Some(MetadataRecord::PartitionChange {
             topic_id: id.topic_id,
             partition: id.partition,
@@ -42,7 +43,7 @@ mod tests {
     use ReplicaCondition::{Damaged, Incomplete, Intact};
 
     use super::*;
-    use crate::partition::{InSyncProposal, PartitionImage, PartitionRules};
+    use crate::partition::{IsrProposal, PartitionImage, PartitionRules};
 
     fn rules() -> PartitionRules<'static> {
         PartitionRules {
@@ -54,21 +55,21 @@ mod tests {
         }
     }
 
-    fn after(reports: &[(i32, ReplicaCondition)]) -> PartitionImage {
+    fn after_reports(reports: &[(i32, ReplicaCondition)]) -> PartitionImage {
         let all: Box<[BrokerId]> = [1, 2, 3].map(BrokerId).into();
         reports.iter().fold(PartitionImage::new(BrokerId(1), all.clone(), all), |state, (id, condition)| {
             state.with_condition(BrokerId(*id), *condition, &rules()).unwrap()
         })
     }
 
-    fn shown(state: &PartitionImage) -> (i32, Vec<i32>, Vec<i32>) {
+    fn leader_isr_elr(state: &PartitionImage) -> (i32, Vec<i32>, Vec<i32>) {
         let ids = |list: &[BrokerId]| list.iter().map(|id| id.0).collect();
         (state.leader.0, ids(&state.in_sync_replicas), ids(&state.eligible_leader_replicas))
     }
 
     fn propose(state: &PartitionImage, members: &[i32]) -> Result<PartitionImage, CoordError> {
         let members: Vec<_> = members.iter().map(|id| (BrokerId(*id), 0)).collect();
-        let proposal = InSyncProposal {
+        let proposal = IsrProposal {
             sender: state.leader,
             leader_epoch: state.leader_epoch,
             partition_epoch: state.partition_epoch,
@@ -79,38 +80,52 @@ mod tests {
 
     #[test]
     fn a_damaged_replica_stays_out_of_the_isr_until_it_is_intact() {
-        let damaged = after(&[(1, Damaged)]);
-        assert_eq!(shown(&damaged), (2, vec![2, 3], vec![]));
+        let damaged = after_reports(&[(1, Damaged)]);
+        assert_eq!(leader_isr_elr(&damaged), (2, vec![2, 3], vec![]));
         assert_eq!(damaged.with_condition(BrokerId(1), Damaged, &rules()), None);
         assert_eq!(propose(&damaged, &[1, 2, 3]), Err(CoordError::IneligibleReplica));
-        assert!(propose(&after(&[(1, Damaged), (1, Intact)]), &[1, 2, 3]).is_ok());
+        assert!(propose(&after_reports(&[(1, Damaged), (1, Intact)]), &[1, 2, 3]).is_ok());
     }
 
     #[test]
     fn a_damaged_replica_leads_only_while_no_intact_one_can() {
         let all = [(1, Damaged), (2, Damaged), (3, Damaged)];
-        assert_eq!(shown(&after(&all)), (3, vec![3], vec![2]));
-        assert_eq!(shown(&after(&[&all[..], &[(2, Intact)]].concat())), (2, vec![2], vec![3]));
-        let outsider_intact = after(&[&all[..], &[(1, Intact)]].concat());
+        assert_eq!(leader_isr_elr(&after_reports(&all)), (3, vec![3], vec![2]));
+        assert_eq!(
+            leader_isr_elr(&after_reports(&[&all[..], &[(2, Intact)]].concat())),
+            (2, vec![2], vec![3])
+        );
+        let outsider_intact = after_reports(&[&all[..], &[(1, Intact)]].concat());
         assert_eq!(outsider_intact.leader, BrokerId(3), "broker 1 may lack committed records");
-        assert_eq!(shown(&propose(&outsider_intact, &[1, 3]).unwrap()), (1, vec![1], vec![2, 3]));
+        assert_eq!(leader_isr_elr(&propose(&outsider_intact, &[1, 3]).unwrap()), (1, vec![1], vec![2, 3]));
     }
 
     #[test]
     fn a_damaged_leader_yields_to_an_intact_eligible_replica_that_returns() {
         let alone = PartitionRules { is_active: &|id| id == BrokerId(1), ..rules() };
-        let state = [2, 3].iter().fold(after(&[]), |state, id| state.without(BrokerId(*id), &alone).unwrap());
+        let state = [2, 3]
+            .iter()
+            .fold(after_reports(&[]), |state, id| state.without_broker(BrokerId(*id), &alone).unwrap());
         let state = state.with_condition(BrokerId(1), Damaged, &alone).unwrap();
-        assert_eq!((shown(&state), state.elected(&alone, true)), ((1, vec![1], vec![3]), None));
-        assert_eq!(shown(&state.elected(&rules(), false).unwrap()), (3, vec![3], vec![1]));
+        assert_eq!(
+            (leader_isr_elr(&state), state.with_elected_leader(&alone, true)),
+            ((1, vec![1], vec![3]), None)
+        );
+        assert_eq!(
+            leader_isr_elr(&state.with_elected_leader(&rules(), false).unwrap()),
+            (3, vec![3], vec![1])
+        );
     }
 
     #[test]
     fn an_incomplete_replica_is_not_an_eligible_leader_unless_it_is_the_only_one() {
-        assert_eq!(shown(&after(&[(1, Incomplete), (2, Incomplete), (3, Incomplete)])), (-1, vec![], vec![]));
+        assert_eq!(
+            leader_isr_elr(&after_reports(&[(1, Incomplete), (2, Incomplete), (3, Incomplete)])),
+            (-1, vec![], vec![])
+        );
         let sole = PartitionImage::new(BrokerId(1), [BrokerId(1)].into(), [BrokerId(1)].into());
         let sole = sole.with_condition(BrokerId(1), Incomplete, &rules()).unwrap();
-        assert_eq!(shown(&sole), (1, vec![1], vec![]));
+        assert_eq!(leader_isr_elr(&sole), (1, vec![1], vec![]));
         assert!(sole.has_only_damaged_copies());
     }
 }

@@ -36,10 +36,10 @@ pub fn elect_leaders(
     let mut records = Vec::new();
     let mut elected = HashSet::new();
     let mut elect = |topic: &str, partition: PartitionId| {
-        match elect_leader(view.image, topic, partition, election) {
+        match precheck_election(view.image, topic, partition, election) {
             // An election is needed, and its outcome depends on the candidates.
             Err(CoordError::PreferredLeaderNotAvailable | CoordError::EligibleLeadersNotAvailable) => {}
-            settled => return settled,
+            outcome => return outcome,
         }
         let topic_id = view.image.topic(topic).ok_or(CoordError::UnknownTopicOrPartition)?.id;
         let id = TopicIdPartition { topic_id, partition };
@@ -54,16 +54,16 @@ pub fn elect_leaders(
 }
 
 /// Returns the error that the partition gets if no leader is elected. Never returns `Ok`.
-fn elect_leader(
+fn precheck_election(
     image: &MetadataImage,
     topic: &str,
     partition: PartitionId,
     election: ElectionType,
 ) -> Result<(), CoordError> {
     let missing = |text: String| CoordError::NoSuchTopicOrPartition(text);
-    let image_of: &TopicImage =
+    let topic_image: &TopicImage =
         image.topic(topic).ok_or_else(|| missing(format!("No such topic as {topic}")))?;
-    let state = image_of
+    let state = topic_image
         .partition(partition)
         .ok_or_else(|| missing(format!("No such partition as {topic}-{}", partition.0)))?;
     match election {

@@ -24,15 +24,14 @@ pub struct InternalTopic {
 /// these topics.
 pub fn grow_internal_topics(
     view: ClusterView<'_>,
-    wanted: &[InternalTopic],
+    specs: &[InternalTopic],
     full: &BTreeSet<BrokerId>,
 ) -> Decision<Vec<&'static str>> {
     let mut decision = Decision::unchanged(Vec::new());
-    for wanted in wanted {
-        if let Some(records) = view.image.topic(wanted.name).and_then(|topic| grow(view, topic, wanted, full))
-        {
+    for spec in specs {
+        if let Some(records) = view.image.topic(spec.name).and_then(|topic| grow(view, topic, spec, full)) {
             decision.records.extend(records);
-            decision.reply.push(wanted.name);
+            decision.reply.push(spec.name);
         }
     }
     decision
@@ -41,7 +40,7 @@ pub fn grow_internal_topics(
 fn grow(
     view: ClusterView<'_>,
     topic: &TopicImage,
-    wanted: &InternalTopic,
+    spec: &InternalTopic,
     full: &BTreeSet<BrokerId>,
 ) -> Option<Vec<MetadataRecord>> {
     let canceled = cancel_abandoned(view, topic);
@@ -53,14 +52,14 @@ fn grow(
         .partitions
         .iter()
         .any(|state| state.is_reassigning() || !state.leader.is_some() || state.has_only_damaged_copies());
-    if factor >= wanted.replication_factor || is_unsettled {
+    if factor >= spec.replication_factor || is_unsettled {
         return None;
     }
     let mut records = Vec::new();
     let mut grown = topic.clone();
     // With one replica more than this, the topic still survives the loss of a broker.
-    let min_insync_replicas = wanted.min_insync_replicas.unwrap_or(0).min(factor);
-    let is_raised = min_insync_replicas > view.rules(topic, None, |rules, _| rules.min_insync_replicas);
+    let min_insync_replicas = spec.min_insync_replicas.unwrap_or(0).min(factor);
+    let is_raised = min_insync_replicas > view.with_rules(topic, None, |rules, _| rules.min_insync_replicas);
     if is_raised {
         if topic.partitions.iter().any(|state| state.in_sync_replicas.len() < min_insync_replicas) {
             return None;
@@ -80,9 +79,9 @@ fn grow(
             let added = next_replica(view, &state.replicas, &load, full)?;
             *load.entry(added).or_default() += 1;
             let target = [&*state.replicas, &[added]].concat();
-            view.rules(&grown, None, |rules, _| state.reassigned(&target, rules))
+            view.with_rules(&grown, None, |rules, _| state.reassigned(&target, rules))
         } else {
-            is_raised.then(|| view.rules(&grown, None, |rules, _| state.under_other_rules(rules)))
+            is_raised.then(|| view.with_rules(&grown, None, |rules, _| state.reevaluated(rules)))
         };
         records.extend(next.map(|state| MetadataRecord::PartitionChange {
             topic_id: topic.id,
@@ -99,7 +98,7 @@ fn cancel_abandoned(view: ClusterView<'_>, topic: &TopicImage) -> Vec<MetadataRe
         .indexed_partitions()
         .filter(|(_, state)| state.adding_replicas.iter().any(|id| view.image.broker(*id).is_none()));
     let canceled = abandoned.filter_map(|(partition, state)| {
-        let state = view.rules(topic, None, |rules, _| state.reassignment_cancelled(rules))?;
+        let state = view.with_rules(topic, None, |rules, _| state.reassignment_cancelled(rules))?;
         Some(MetadataRecord::PartitionChange { topic_id: topic.id, partition, state: state.into() })
     });
     canceled.collect()
@@ -133,7 +132,7 @@ mod tests {
     use super::*;
     use crate::{BrokerRegistration, MetadataImage, PartitionImage};
 
-    const WANTED: InternalTopic =
+    const SPEC: InternalTopic =
         InternalTopic { name: "t", replication_factor: 3, min_insync_replicas: Some(2) };
 
     const FULL: BrokerId = BrokerId(5);
@@ -167,9 +166,9 @@ mod tests {
     }
 
     /// The replicas and `min.insync.replicas` after one decision.
-    fn grown(image: &mut MetadataImage) -> (Vec<i32>, Option<String>) {
+    fn grow_once(image: &mut MetadataImage) -> (Vec<i32>, Option<String>) {
         let view = ClusterView { image, defaults: &TopicDefaults::default(), planted: Planted::default() };
-        let records = grow_internal_topics(view, &[WANTED], &[FULL].into()).records;
+        let records = grow_internal_topics(view, &[SPEC], &[FULL].into()).records;
         image.replay_all(&records).unwrap();
         let topic = image.topic("t").unwrap();
         (
@@ -181,30 +180,33 @@ mod tests {
     #[test]
     fn one_replica_is_added_at_a_time_in_another_rack() {
         let mut image = cluster(&[Some("a"), Some("a"), None, Some("b")], &[1], &[1]);
-        assert_eq!(grown(&mut image), (vec![1, 4], None));
-        assert_eq!(grown(&mut image), (vec![1, 4], None), "the reassignment is still in progress");
+        assert_eq!(grow_once(&mut image), (vec![1, 4], None));
+        assert_eq!(grow_once(&mut image), (vec![1, 4], None), "the reassignment is still in progress");
     }
 
     #[test]
     fn a_broker_that_is_unregistered_while_it_is_added_is_replaced() {
         let mut image = cluster(&[Some("a"); 3], &[1], &[1]);
-        assert_eq!(grown(&mut image).0, [1, 2]);
+        assert_eq!(grow_once(&mut image).0, [1, 2]);
         image.replay(&MetadataRecord::UnregisterBroker { broker_id: BrokerId(2), broker_epoch: 0 }).unwrap();
-        assert_eq!([grown(&mut image).0, grown(&mut image).0], [vec![1], vec![1, 3]]);
+        assert_eq!([grow_once(&mut image).0, grow_once(&mut image).0], [vec![1], vec![1, 3]]);
     }
 
     #[test]
     fn min_isr_is_raised_with_the_third_replica_if_the_isr_meets_it() {
         let racks = [Some("a"); 4];
-        assert_eq!(grown(&mut cluster(&racks, &[1, 2], &[1, 2])), (vec![1, 2, 3], Some("2".to_owned())));
-        assert_eq!(grown(&mut cluster(&racks, &[1, 2], &[1])), (vec![1, 2], None));
+        assert_eq!(grow_once(&mut cluster(&racks, &[1, 2], &[1, 2])), (vec![1, 2, 3], Some("2".to_owned())));
+        assert_eq!(grow_once(&mut cluster(&racks, &[1, 2], &[1])), (vec![1, 2], None));
     }
 
     #[test]
     fn nothing_changes_without_a_free_broker_or_with_enough_replicas() {
-        assert_eq!(grown(&mut cluster(&[Some("a"), Some("a"), None], &[1, 2], &[1, 2])), (vec![1, 2], None));
+        assert_eq!(
+            grow_once(&mut cluster(&[Some("a"), Some("a"), None], &[1, 2], &[1, 2])),
+            (vec![1, 2], None)
+        );
         let only_full = [Some("a"), None, None, None, Some("a")];
-        assert_eq!(grown(&mut cluster(&only_full, &[1], &[1])), (vec![1], None));
-        assert_eq!(grown(&mut cluster(&[Some("a"); 4], &[1, 2, 3], &[1, 2, 3])), (vec![1, 2, 3], None));
+        assert_eq!(grow_once(&mut cluster(&only_full, &[1], &[1])), (vec![1], None));
+        assert_eq!(grow_once(&mut cluster(&[Some("a"); 4], &[1, 2, 3], &[1, 2, 3])), (vec![1, 2, 3], None));
     }
 }

@@ -11,7 +11,7 @@ use storage::TopicIdPartition;
 use uuid::Uuid;
 
 use super::Decision;
-use super::replication::{ClusterView, check_broker_epoch, one_change};
+use super::replication::{ClusterView, check_broker_epoch, partition_change};
 use crate::image::{BrokerRegistration, MetadataImage};
 use crate::log_dirs::ReplicaDirectory;
 use crate::record::MetadataRecord;
@@ -30,14 +30,15 @@ impl DirectoryChooser {
         let replicas = self.replicas.entry(broker.id).or_insert_with(|| {
             let mut replicas = vec![0; dirs.count()];
             let states = image.topics().flat_map(|topic| &topic.partitions);
-            let held = states.filter(|state| state.replicas.contains(&broker.id));
-            held.filter_map(|state| dirs.position(state.directory_of(broker.id)))
-                .for_each(|at| replicas[at] += 1);
+            let assigned = states.filter(|state| state.replicas.contains(&broker.id));
+            assigned
+                .filter_map(|state| dirs.position(state.directory_of(broker.id)))
+                .for_each(|index| replicas[index] += 1);
             replicas
         });
-        let load = |at: &usize| replicas[*at] * broker.shards / dirs.shards_at(*at, broker.shards);
+        let load = |index: &usize| replicas[*index] * broker.shards / dirs.shards_at(*index, broker.shards);
         let position = (0..dirs.count())
-            .min_by_key(|at| (image.is_directory_cordoned(broker.id, *at), load(at)))
+            .min_by_key(|index| (image.is_directory_cordoned(broker.id, *index), load(index)))
             .unwrap_or(0);
         replicas[position] += 1;
         dirs.id_at(position)
@@ -71,14 +72,13 @@ pub fn place_added_replicas(image: &MetadataImage, records: &mut [MetadataRecord
 /// A replica in an offline directory leaves the ISR like one on a fenced broker, and may lead again if the
 /// directory returns. A replica in a lost directory starts empty in another one. A move that the broker's
 /// last process has left unfinished is cancelled.
-pub fn settle_directories(view: ClusterView<'_>, broker: BrokerId) -> Decision<()> {
+pub fn reconcile_directories(view: ClusterView<'_>, broker: BrokerId) -> Decision<()> {
     let Some(registration) = view.image.broker(broker) else { return Decision::unchanged(()) };
     let (dirs, chooser) = (&registration.log_dirs, RefCell::new(DirectoryChooser::default()));
-    let records = view.changes(None, |state, rules, _| {
+    let records = view.partition_changes(None, |state, rules, _| {
         let directory = state.directory_of(broker);
         if dirs.is_lost(directory) {
-            let mut next =
-                state.without_data_of(broker, rules).unwrap_or_else(|| state.under_other_rules(rules));
+            let mut next = state.after_data_loss(broker, rules).unwrap_or_else(|| state.reevaluated(rules));
             // An unclean election would prefer this replica as last known eligible. It is empty, so any other
             // replica is better.
             if next.last_known_eligible_leader_replicas.contains(&broker) {
@@ -97,7 +97,7 @@ pub fn settle_directories(view: ClusterView<'_>, broker: BrokerId) -> Decision<(
         } else if state.is_suspended(broker) {
             Some(state.with_directory(ReplicaDirectory { broker, directory, is_suspended: false }, rules))
         } else {
-            dirs.position(directory).is_none().then(|| state.without(broker, rules)).flatten()
+            dirs.position(directory).is_none().then(|| state.without_broker(broker, rules)).flatten()
         }
     });
     Decision { records, reply: () }
@@ -131,5 +131,5 @@ pub fn set_replica_directory(
     {
         return Err(CoordError::InvalidRequest("The replica cannot move to this directory.".to_owned()));
     }
-    Ok(one_change(id, view.rules(topic, None, |rules, _| state.with_directory(replica, rules))))
+    Ok(partition_change(id, view.with_rules(topic, None, |rules, _| state.with_directory(replica, rules))))
 }

@@ -17,9 +17,9 @@ mod producer_ids;
 mod reassignments;
 mod rebalance;
 mod replication;
+mod reserved_topics;
 mod restore;
 mod security;
-mod single_logs;
 #[cfg(test)]
 mod testing;
 mod tiering;
@@ -35,8 +35,8 @@ pub use features::{
     finalized_levels, requires_format_2, update_features,
 };
 pub use internal_topics::{InternalTopic, grow_internal_topics};
-pub use log_dirs::{place_added_replicas, set_replica_directory, settle_directories};
-pub use nodes::{forget_node, note_directory};
+pub use log_dirs::{place_added_replicas, reconcile_directories, set_replica_directory};
+pub use nodes::{register_node_directory, unregister_node};
 pub use partitions::{
     CreatePartitions, CreatePartitionsReply, MAX_PARTITIONS_PER_REQUEST, create_partitions,
 };
@@ -46,7 +46,7 @@ pub use rebalance::{Move, cancel_moves, is_settled, placement, racks, replace_re
 pub use replication::{
     BrokerHeartbeat, BrokerHeartbeatReply, ClusterView, alter_partitions, alter_replica_configs,
     balance_leaders, broker_heartbeat, elect_missing_leaders, elect_replica_leader, fence_broker,
-    reassign_partition, reassignments, register_replica_broker, relieve_full_brokers, unfence_broker,
+    move_leaders_off_full_disks, reassign_partition, reassignments, register_replica_broker, unfence_broker,
 };
 pub use restore::{EPOCH_JUMP, ID_JUMP, begin_restore, check_restorable, restore_metadata};
 pub use security::{

@@ -10,30 +10,30 @@ use crate::record::MetadataRecord;
 
 /// Records a node's data directory and address, and replies whether the directory has changed. A voter may
 /// not change it: the quorum relies on its votes and acknowledgements, which a new directory lacks.
-pub fn note_directory(
+pub fn register_node_directory(
     image: &MetadataImage,
     node: NodeDirectory,
     is_voter: bool,
 ) -> Result<Decision<bool>, CoordError> {
-    let known = image.node(node.id);
-    let is_other = known.is_some_and(|known| known.directory != node.directory);
-    if is_other && is_voter {
+    let existing = image.node(node.id);
+    let has_changed = existing.is_some_and(|existing| existing.directory != node.directory);
+    if has_changed && is_voter {
         return Err(CoordError::InvalidVoterKey(format!(
             "Node {} is a voter in the metadata quorum with a different data directory. It has lost its disk and \
              must be removed from the quorum before it can rejoin.",
             node.id
         )));
     }
-    if known == Some(&node) {
+    if existing == Some(&node) {
         return Ok(Decision::unchanged(false));
     }
-    Ok(Decision { records: vec![MetadataRecord::NodeDirectory(node)], reply: is_other })
+    Ok(Decision { records: vec![MetadataRecord::NodeDirectory(node)], reply: has_changed })
 }
 
 /// Removes a node's directory and address. Requires format version 2.
-pub fn forget_node(image: &MetadataImage, id: BrokerId) -> Result<Decision<()>, CoordError> {
-    let known = image.node(id).ok_or(CoordError::ControllerIdNotRegistered(id.0))?;
-    let tombstone = NodeDirectory { directory: Uuid::nil(), ..known.clone() };
+pub fn unregister_node(image: &MetadataImage, id: BrokerId) -> Result<Decision<()>, CoordError> {
+    let existing = image.node(id).ok_or(CoordError::ControllerIdNotRegistered(id.0))?;
+    let tombstone = NodeDirectory { directory: Uuid::nil(), ..existing.clone() };
     Ok(Decision { records: vec![MetadataRecord::NodeDirectory(tombstone)], reply: () })
 }
 
@@ -45,21 +45,26 @@ mod tests {
         NodeDirectory { id: BrokerId(1), directory: Uuid::from_u128(directory), host: "h".to_owned(), port }
     }
 
-    fn note(image: &mut MetadataImage, directory: u128, port: u16, is_voter: bool) -> Option<(bool, usize)> {
-        let decision = note_directory(image, node(directory, port), is_voter).ok()?;
+    fn register(
+        image: &mut MetadataImage,
+        directory: u128,
+        port: u16,
+        is_voter: bool,
+    ) -> Option<(bool, usize)> {
+        let decision = register_node_directory(image, node(directory, port), is_voter).ok()?;
         image.replay_all(&decision.records).unwrap();
         Some((decision.reply, decision.records.len()))
     }
 
     #[test]
-    fn a_voter_keeps_its_directory_and_others_may_come_with_a_new_one() {
+    fn only_a_non_voter_may_change_its_directory() {
         let mut image = MetadataImage::new();
-        assert_eq!(note(&mut image, 7, 1, true), Some((false, 1)), "the first directory is recorded");
-        assert_eq!(note(&mut image, 7, 1, true), Some((false, 0)));
-        assert_eq!(note(&mut image, 7, 2, true), Some((false, 1)), "the address may change");
-        assert_eq!(note(&mut image, 8, 2, true), None);
+        assert_eq!(register(&mut image, 7, 1, true), Some((false, 1)), "the first directory is recorded");
+        assert_eq!(register(&mut image, 7, 1, true), Some((false, 0)));
+        assert_eq!(register(&mut image, 7, 2, true), Some((false, 1)), "the address may change");
+        assert_eq!(register(&mut image, 8, 2, true), None);
         assert_eq!(image.node(BrokerId(1)), Some(&node(7, 2)));
-        assert_eq!(note(&mut image, 8, 2, false), Some((true, 1)));
-        assert_eq!(note(&mut image, 8, 2, true), Some((false, 0)));
+        assert_eq!(register(&mut image, 8, 2, false), Some((true, 1)));
+        assert_eq!(register(&mut image, 8, 2, true), Some((false, 0)));
     }
 }

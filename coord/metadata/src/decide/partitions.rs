@@ -51,7 +51,7 @@ pub fn create_partitions(
         |command| {
             let mut record = add_partitions(image, command, validate_only, context)?;
             if let Some(MetadataRecord::Partitions { topic_id, partitions, .. }) = &mut record {
-                count_added(image, &mut added, partitions.len())?;
+                reserve_partitions(image, &mut added, partitions.len())?;
                 slots.assign(image.topic_by_id(*topic_id).map(AsRef::as_ref), partitions);
             }
             records.extend(record);
@@ -69,7 +69,7 @@ fn add_partitions(
     context: &mut DecideContext<'_>,
 ) -> Result<Option<MetadataRecord>, CoordError> {
     let topic = image.topic(&command.topic).ok_or(CoordError::UnknownTopicOrPartition)?;
-    super::single_logs::check_new_partitions(&topic.name)?;
+    super::reserved_topics::check_new_partitions(&topic.name)?;
     super::restore::check_not_restoring(image)?;
     if &*topic.name == coord_base::names::REMOTE_LOGS_TOPIC {
         return Err(CoordError::InvalidPartitions(
@@ -77,33 +77,33 @@ fn add_partitions(
         ));
     }
     let current = topic.partitions.len() as i32;
-    let wanted = command.count;
-    if wanted == current {
-        let text = format!("Topic already has {current} partition(s).");
-        return Err(CoordError::InvalidPartitions(text));
+    let requested = command.count;
+    if requested == current {
+        let message = format!("Topic already has {current} partition(s).");
+        return Err(CoordError::InvalidPartitions(message));
     }
-    if wanted < current {
-        let text = format!(
-            "The topic {} currently has {current} partition(s); {wanted} would not be an increase.",
+    if requested < current {
+        let message = format!(
+            "The topic {} currently has {current} partition(s); {requested} would not be an increase.",
             command.topic
         );
-        return Err(CoordError::InvalidPartitions(text));
+        return Err(CoordError::InvalidPartitions(message));
     }
-    let additional = (wanted - current) as usize;
+    let additional = (requested - current) as usize;
     check_count(additional)?;
-    if format!("{}-{}", topic.name, wanted - 1).len() > FILE_NAME_BYTES_MAX {
-        let text = format!("The topic's name is too long for the directories of {wanted} partitions.");
-        return Err(CoordError::InvalidPartitions(text));
+    if format!("{}-{}", topic.name, requested - 1).len() > FILE_NAME_BYTES_MAX {
+        let message = format!("The topic's name is too long for the directories of {requested} partitions.");
+        return Err(CoordError::InvalidPartitions(message));
     }
     let factor = topic.partitions[0].replicas.len();
-    let placed: Vec<Box<[BrokerId]>> = match &command.assignments {
+    let replica_lists: Vec<Box<[BrokerId]>> = match &command.assignments {
         Some(assignments) => {
             if assignments.len() != additional {
-                let text = format!(
+                let message = format!(
                     "Attempted to add {additional} additional partition(s), but only {} assignment(s) were specified.",
                     assignments.len()
                 );
-                return Err(CoordError::InvalidReplicaAssignment(text));
+                return Err(CoordError::InvalidReplicaAssignment(message));
             }
             for brokers in assignments {
                 check_manual_assignment(image, brokers, Some(factor))?;
@@ -113,7 +113,7 @@ fn add_partitions(
         }
         None => placement::place(image, additional, factor as i16, context.random)?,
     };
-    let partitions = with_eligible_leaders(new_partitions(image, placed, current)?, &topic.configs);
+    let partitions = with_eligible_leaders(new_partitions(image, replica_lists, current)?, &topic.configs);
     if validate_only {
         return Ok(None);
     }
@@ -122,22 +122,26 @@ fn add_partitions(
 }
 
 /// Adds `count` to the partitions that a request has `added` so far, unless that exceeds the cluster's limit.
-pub(super) fn count_added(image: &MetadataImage, added: &mut usize, more: usize) -> Result<(), CoordError> {
+pub(super) fn reserve_partitions(
+    image: &MetadataImage,
+    added: &mut usize,
+    count: usize,
+) -> Result<(), CoordError> {
     let current = image.partition_count() + *added;
-    if current + more > MAX_PARTITIONS_PER_BROKER * image.brokers().len().max(1) {
+    if current + count > MAX_PARTITIONS_PER_BROKER * image.brokers().len().max(1) {
         return Err(CoordError::PolicyViolation(format!(
-            "The cluster has {current} partitions and cannot add {more}: the limit is {MAX_PARTITIONS_PER_BROKER} per broker."
+            "The cluster has {current} partitions and cannot add {count}: the limit is {MAX_PARTITIONS_PER_BROKER} per broker."
         )));
     }
-    *added += more;
+    *added += count;
     Ok(())
 }
 
 /// Rejects a request that creates too many partitions.
 pub(super) fn check_count(partitions: usize) -> Result<(), CoordError> {
     if partitions > MAX_PARTITIONS_PER_REQUEST {
-        let text = "Excessively large number of partitions per request.";
-        return Err(CoordError::PolicyViolation(text.to_owned()));
+        let message = "Excessively large number of partitions per request.";
+        return Err(CoordError::PolicyViolation(message.to_owned()));
     }
     Ok(())
 }
@@ -148,7 +152,7 @@ pub(super) fn check_manual_assignment(
     brokers: &[BrokerId],
     factor: Option<usize>,
 ) -> Result<(), CoordError> {
-    let invalid = |text: String| Err(CoordError::InvalidReplicaAssignment(text));
+    let invalid = |message: String| Err(CoordError::InvalidReplicaAssignment(message));
     if brokers.is_empty() {
         return invalid("The manual partition assignment includes an empty replica list.".to_owned());
     }
@@ -191,10 +195,13 @@ pub(super) fn check_not_cordoned<'a>(
 /// The initial states of partitions with these replicas, numbered from `first_index`.
 pub(super) fn new_partitions(
     image: &MetadataImage,
-    placed: Vec<Box<[BrokerId]>>,
+    replica_lists: Vec<Box<[BrokerId]>>,
     first_index: i32,
 ) -> Result<Vec<PartitionImage>, CoordError> {
-    (first_index..).zip(placed).map(|(index, replicas)| new_partition(image, replicas, index)).collect()
+    (first_index..)
+        .zip(replica_lists)
+        .map(|(index, replicas)| new_partition(image, replicas, index))
+        .collect()
 }
 
 /// A new partition with too few in-sync replicas commits nothing, so its other replicas are eligible leaders.
@@ -203,8 +210,8 @@ pub(super) fn with_eligible_leaders(
     mut partitions: Vec<PartitionImage>,
     configs: &BTreeMap<String, String>,
 ) -> Vec<Arc<PartitionImage>> {
-    let needed = replication_config(configs, &TopicDefaults::default()).min_insync_replicas;
-    for state in partitions.iter_mut().filter(|state| state.in_sync_replicas.len() < needed) {
+    let min_isr = replication_config(configs, &TopicDefaults::default()).min_insync_replicas;
+    for state in partitions.iter_mut().filter(|state| state.in_sync_replicas.len() < min_isr) {
         let others = state.replicas.iter().filter(|id| !state.in_sync_replicas.contains(id));
         state.eligible_leader_replicas = others.copied().collect();
     }

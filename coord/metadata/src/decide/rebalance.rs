@@ -7,14 +7,14 @@ use coord_base::types::{BrokerId, PartitionId};
 use storage::TopicIdPartition;
 
 use super::{ClusterView, Decision, Reassignment, reassign_partition};
-use crate::balance::{Placed, Racks, Room, loads, replacement};
+use crate::balance::{DiskBudget, PartitionPlacement, Racks, loads, replacement};
 use crate::{MetadataImage, PartitionImage};
 
 /// One step of a plan.
 #[derive(Debug, Clone)]
 pub struct Move {
     /// The partition's placement when the plan was made.
-    pub from: Placed,
+    pub from: PartitionPlacement,
     /// Its new replicas.
     pub to: Vec<i32>,
 }
@@ -25,29 +25,29 @@ pub fn racks(image: &MetadataImage) -> Racks {
 }
 
 /// The target placement of all partitions, with zero sizes.
-pub fn placement(image: &MetadataImage) -> Vec<Placed> {
-    let placed = image.topics().flat_map(|topic| {
-        topic.indexed_partitions().map(|(index, state)| Placed {
+pub fn placement(image: &MetadataImage) -> Vec<PartitionPlacement> {
+    let placements = image.topics().flat_map(|topic| {
+        topic.indexed_partitions().map(|(index, state)| PartitionPlacement {
             topic: topic.name.clone(),
             partition: index.0,
             replicas: target(state),
             bytes: 0,
         })
     });
-    placed.collect()
+    placements.collect()
 }
 
 /// Whether no reassignment is making progress, so that a plan starts from where the replicas will stay.
 pub fn is_settled(image: &MetadataImage) -> bool {
-    ongoing(image) == 0
+    ongoing_count(image) == 0
 }
 
 /// Starts the next of the `planned` moves. Those of partitions that have changed since the plan was made are
 /// dropped.
 pub fn start_moves(view: ClusterView<'_>, planned: &mut VecDeque<Move>, moves_max: usize) -> Decision<()> {
     let mut records = Vec::new();
-    let room = moves_max.saturating_sub(ongoing(view.image));
-    while records.len() < room
+    let available_moves = moves_max.saturating_sub(ongoing_count(view.image));
+    while records.len() < available_moves
         && let Some(Move { from, to }) = planned.pop_front()
     {
         let Some(topic) = view.image.topic(&from.topic) else { continue };
@@ -80,17 +80,17 @@ pub fn cancel_moves(view: ClusterView<'_>, full: &BTreeSet<BrokerId>) -> Decisio
 pub fn replace_replicas(
     view: ClusterView<'_>,
     dead: &BTreeSet<BrokerId>,
-    space: &mut Room,
+    budget: &mut DiskBudget,
     size: impl Fn(&str, i32) -> u64,
     moves_max: usize,
 ) -> Decision<usize> {
     let racks = racks(view.image);
     let (mut records, mut known_loads) = (Vec::new(), None);
-    let room = moves_max.saturating_sub(ongoing(view.image));
+    let available_moves = moves_max.saturating_sub(ongoing_count(view.image));
     for topic in view.image.topics() {
         // Without a leader there is nothing to copy, and the dead broker may have the only complete replica.
         for (index, state) in topic.indexed_partitions().filter(|(_, state)| state.leader.is_some()) {
-            if records.len() >= room || !state.replicas.iter().any(|id| dead.contains(id)) {
+            if records.len() >= available_moves || !state.replicas.iter().any(|id| dead.contains(id)) {
                 continue;
             }
             let loads =
@@ -98,19 +98,19 @@ pub fn replace_replicas(
             let bytes = size(&topic.name, index.0);
             let from = target(state);
             let mut racks = racks.clone();
-            racks.retain(|id, _| from.contains(id) || space.fits(*id, bytes));
+            racks.retain(|id, _| from.contains(id) || budget.fits(*id, bytes));
             let mut replicas = from.clone();
-            for place in 0..replicas.len() {
-                if dead.contains(&BrokerId(replicas[place]))
-                    && let Some(to) = replacement(&replicas, replicas[place], &racks, loads)
+            for position in 0..replicas.len() {
+                if dead.contains(&BrokerId(replicas[position]))
+                    && let Some(to) = replacement(&replicas, replicas[position], &racks, loads)
                 {
-                    replicas[place] = to;
+                    replicas[position] = to;
                     loads.entry(to).or_default().replicas += 1;
                 }
             }
             // A reassignment with a dead broker among its targets would never complete.
             if replicas != from && replicas.iter().all(|id| !dead.contains(&BrokerId(*id))) {
-                replicas.iter().filter(|id| !from.contains(id)).for_each(|id| space.take(*id, bytes));
+                replicas.iter().filter(|id| !from.contains(id)).for_each(|id| budget.charge(*id, bytes));
                 let decision = reassign(view, TopicIdPartition::new(topic.id, index), &replicas);
                 records.extend(decision.into_iter().flat_map(|decision| decision.records));
             }
@@ -130,7 +130,7 @@ fn target(state: &PartitionImage) -> Vec<i32> {
 
 /// Counts the reassignments that are copying data. Those that only wait for a fenced broker or a leader do
 /// not count.
-fn ongoing(image: &MetadataImage) -> usize {
+fn ongoing_count(image: &MetadataImage) -> usize {
     let is_copying = |state: &&PartitionImage| {
         state.is_reassigning()
             && state.leader.is_some()

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::heartbeats::FullDisks;
 use crate::image::{MetadataImage, TopicImage};
-use crate::partition::{InSyncProposal, PartitionImage, PartitionRules};
+use crate::partition::{IsrProposal, PartitionImage, PartitionRules};
 use crate::record::MetadataRecord;
 
 /// The metadata image and the broker-level topic defaults, which must be the same on all controllers.
@@ -34,22 +34,22 @@ pub struct ClusterView<'a> {
 
 /// A broker status that the current decision establishes, but that the image does not reflect yet.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Seen {
+pub(super) struct PendingBrokerStatus {
     broker: BrokerId,
     is_active: bool,
 }
 
 impl ClusterView<'_> {
     /// Calls `run` with the partition rules of `topic`. `pending` overrides a broker's status in the image.
-    pub(super) fn rules<R>(
+    pub(super) fn with_rules<R>(
         &self,
         topic: &TopicImage,
-        seen: Option<Seen>,
+        pending: Option<PendingBrokerStatus>,
         run: impl FnOnce(&PartitionRules<'_>, ReplicationConfig) -> R,
     ) -> R {
         let config = replication_config(&topic.configs, self.defaults);
-        let is_active = |id| match seen {
-            Some(seen) if seen.broker == id => seen.is_active,
+        let is_active = |id| match pending {
+            Some(pending) if pending.broker == id => pending.is_active,
             _ => self.image.is_active(id),
         };
         let broker_epoch = |id| self.image.broker(id).map(|broker| broker.broker_epoch);
@@ -64,14 +64,14 @@ impl ClusterView<'_> {
     }
 
     /// Returns a record for each partition for which `change` returns a new state.
-    pub(super) fn changes(
+    pub(super) fn partition_changes(
         &self,
-        seen: Option<Seen>,
+        pending: Option<PendingBrokerStatus>,
         change: impl Fn(&PartitionImage, &PartitionRules<'_>, ReplicationConfig) -> Option<PartitionImage>,
     ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         for topic in self.image.topics() {
-            self.rules(topic, seen, |rules, config| {
+            self.with_rules(topic, pending, |rules, config| {
                 for (partition, state) in topic.indexed_partitions() {
                     if let Some(state) = change(state, rules, config) {
                         records.push(MetadataRecord::PartitionChange {
@@ -110,10 +110,10 @@ pub fn register_replica_broker(
     if decision.records.is_empty() {
         return Ok(decision);
     }
-    let seen = Seen { broker, is_active: false };
-    decision.records.extend(view.changes(Some(seen), |state, rules, _| match is_intact {
-        true => state.without(broker, rules),
-        false => state.without_data_of(broker, rules),
+    let pending = PendingBrokerStatus { broker, is_active: false };
+    decision.records.extend(view.partition_changes(Some(pending), |state, rules, _| match is_intact {
+        true => state.without_broker(broker, rules),
+        false => state.after_data_loss(broker, rules),
     }));
     Ok(decision)
 }
@@ -167,8 +167,10 @@ pub fn fence_broker(
 ) -> Result<Decision<()>, CoordError> {
     let mut decision = set_fencing(view.image, broker, broker_epoch, true)?;
     if !decision.records.is_empty() {
-        let seen = Seen { broker, is_active: false };
-        decision.records.extend(view.changes(Some(seen), |state, rules, _| state.without(broker, rules)));
+        let pending = PendingBrokerStatus { broker, is_active: false };
+        decision.records.extend(
+            view.partition_changes(Some(pending), |state, rules, _| state.without_broker(broker, rules)),
+        );
     }
     Ok(decision)
 }
@@ -181,12 +183,12 @@ pub fn unfence_broker(
 ) -> Result<Decision<()>, CoordError> {
     let mut decision = set_fencing(view.image, broker, broker_epoch, false)?;
     if !decision.records.is_empty() {
-        let seen = Seen { broker, is_active: true };
-        decision.records.extend(view.changes(Some(seen), |state, rules, config| {
+        let pending = PendingBrokerStatus { broker, is_active: true };
+        decision.records.extend(view.partition_changes(Some(pending), |state, rules, config| {
             state
                 .replicas
                 .contains(&broker)
-                .then(|| state.elected(rules, config.allows_unclean_election))
+                .then(|| state.with_elected_leader(rules, config.allows_unclean_election))
                 .flatten()
         }));
     }
@@ -195,8 +197,9 @@ pub fn unfence_broker(
 
 /// Elects leaders for all partitions that have none or a damaged one, uncleanly where the topic allows it.
 pub fn elect_missing_leaders(view: ClusterView<'_>) -> Decision<()> {
-    let records =
-        view.changes(None, |state, rules, config| state.elected(rules, config.allows_unclean_election));
+    let records = view.partition_changes(None, |state, rules, config| {
+        state.with_elected_leader(rules, config.allows_unclean_election)
+    });
     Decision { records, reply: () }
 }
 
@@ -204,7 +207,7 @@ pub fn elect_missing_leaders(view: ClusterView<'_>) -> Decision<()> {
 pub fn alter_partitions(
     view: ClusterView<'_>,
     broker_epoch: i64,
-    proposals: &[(TopicIdPartition, InSyncProposal<'_>)],
+    proposals: &[(TopicIdPartition, IsrProposal<'_>)],
 ) -> Result<Decision<Vec<Result<PartitionImage, CoordError>>>, CoordError> {
     let mut records = Vec::new();
     let mut reply = Vec::with_capacity(proposals.len());
@@ -215,7 +218,7 @@ pub fn alter_partitions(
         check_broker_epoch(view.image, proposal.sender, broker_epoch)?;
         let outcome = view.partition(*id).and_then(|(topic, state)| {
             let state = changed.get(id).unwrap_or(state);
-            view.rules(topic, None, |rules, _| state.with_in_sync_replicas(proposal, rules))
+            view.with_rules(topic, None, |rules, _| state.with_in_sync_replicas(proposal, rules))
         });
         if let Ok(state) = &outcome {
             changed.insert(*id, state.clone());
@@ -247,7 +250,7 @@ pub fn elect_replica_leader(
     election: ElectionType,
 ) -> Result<Decision<()>, CoordError> {
     let (topic, state) = view.partition(id)?;
-    let next = view.rules(topic, None, |rules, _| match election {
+    let next = view.with_rules(topic, None, |rules, _| match election {
         ElectionType::Preferred if state.replicas.first() == Some(&state.leader) => {
             Err(CoordError::ElectionNotNeeded)
         }
@@ -255,23 +258,26 @@ pub fn elect_replica_leader(
             state.with_preferred_leader(rules).ok_or(CoordError::PreferredLeaderNotAvailable)
         }
         ElectionType::Unclean if state.leader.is_some() => Err(CoordError::ElectionNotNeeded),
-        ElectionType::Unclean => state.elected(rules, true).ok_or(CoordError::EligibleLeadersNotAvailable),
+        ElectionType::Unclean => {
+            state.with_elected_leader(rules, true).ok_or(CoordError::EligibleLeadersNotAvailable)
+        }
     })?;
-    Ok(one_change(id, next))
+    Ok(partition_change(id, next))
 }
 
 /// Moves leadership from replicas on full disks to other ISR members. A partition without such a member keeps
 /// its leader, so that it stays readable. Replies with the number of leader changes.
-pub fn relieve_full_brokers(view: ClusterView<'_>, full: &FullDisks) -> Decision<usize> {
-    let records = view.changes(None, |state, rules, _| state.led_elsewhere(full, rules));
+pub fn move_leaders_off_full_disks(view: ClusterView<'_>, full: &FullDisks) -> Decision<usize> {
+    let records =
+        view.partition_changes(None, |state, rules, _| state.with_leader_off_full_disk(full, rules));
     Decision { reply: records.len(), records }
 }
 
 /// Returns up to `limit` partitions to their preferred leaders, unless those are on `full` disks
 /// (`auto.leader.rebalance.enable`). Replies with the number of leader changes.
 pub fn balance_leaders(view: ClusterView<'_>, full: &FullDisks, limit: usize) -> Decision<usize> {
-    let mut records = view.changes(None, |state, rules, _| {
-        state.with_preferred_leader(rules).filter(|next| !full.holds(next, next.leader))
+    let mut records = view.partition_changes(None, |state, rules, _| {
+        state.with_preferred_leader(rules).filter(|next| !full.contains_replica(next, next.leader))
     });
     records.truncate(limit);
     Decision { reply: records.len(), records }
@@ -299,15 +305,15 @@ pub fn alter_replica_configs(
             Some(value) => changed.configs.insert(config.clone(), value.clone()),
             None => changed.configs.remove(config),
         };
-        let needed = |topic: &TopicImage, replicas| {
-            view.rules(topic, None, |rules, _| rules.effective_min_insync_replicas(replicas))
+        let min_isr = |topic: &TopicImage, replicas| {
+            view.with_rules(topic, None, |rules, _| rules.effective_min_insync_replicas(replicas))
         };
-        view.rules(&changed, None, |rules, _| {
+        view.with_rules(&changed, None, |rules, _| {
             for (partition, state) in topic.indexed_partitions() {
                 // A leader in format version 1 also counts the replicas that are being added.
                 let replicas = state.replicas.len();
-                if needed(topic, replicas) != needed(&changed, replicas) {
-                    let state = state.under_other_rules(rules);
+                if min_isr(topic, replicas) != min_isr(&changed, replicas) {
+                    let state = state.reevaluated(rules);
                     changes.push(MetadataRecord::PartitionChange {
                         topic_id: *topic_id,
                         partition,
@@ -329,7 +335,7 @@ pub fn reassign_partition(
     allow_replication_factor_change: bool,
 ) -> Result<Decision<()>, CoordError> {
     let (topic, state) = view.partition(id)?;
-    let next = view.rules(topic, None, |rules, _| match reassignment {
+    let next = view.with_rules(topic, None, |rules, _| match reassignment {
         Reassignment::Cancel if !state.is_reassigning() => Err(CoordError::NoReassignmentInProgress),
         Reassignment::Cancel => match state.reassignment_cancelled(rules) {
             Some(next) => Ok(Some(next)),
@@ -347,7 +353,7 @@ pub fn reassign_partition(
                     target.len()
                 )));
             }
-            if state.reassignment_loses_all(target) {
+            if state.reassignment_drops_complete_replicas(target) {
                 return Err(CoordError::InvalidReplicaAssignment(
                     "The reassignment would remove the only replicas that have all committed records."
                         .to_owned(),
@@ -362,10 +368,10 @@ pub fn reassign_partition(
             Ok(state.reassigned(target, rules))
         }
     })?;
-    Ok(next.map_or_else(|| Decision::unchanged(()), |next| one_change(id, next)))
+    Ok(next.map_or_else(|| Decision::unchanged(()), |next| partition_change(id, next)))
 }
 
-pub(super) fn one_change(id: TopicIdPartition, state: PartitionImage) -> Decision<()> {
+pub(super) fn partition_change(id: TopicIdPartition, state: PartitionImage) -> Decision<()> {
     let TopicIdPartition { topic_id, partition } = id;
     let records = vec![MetadataRecord::PartitionChange { topic_id, partition, state: state.into() }];
     Decision { records, reply: () }
@@ -376,8 +382,8 @@ pub fn reassignments(
     image: &MetadataImage,
 ) -> impl Iterator<Item = (&TopicImage, PartitionId, &PartitionImage)> {
     image.topics().flat_map(|topic| {
-        let under_way = topic.indexed_partitions().filter(|(_, state)| state.is_reassigning());
-        under_way.map(move |(partition, state)| (&**topic, partition, state))
+        let in_progress = topic.indexed_partitions().filter(|(_, state)| state.is_reassigning());
+        in_progress.map(move |(partition, state)| (&**topic, partition, state))
     })
 }
 

@@ -32,8 +32,8 @@ pub(super) fn check_not_restoring(image: &MetadataImage) -> Result<(), CoordErro
 /// Checks that the cluster is empty and ready for a restore.
 pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
     check_not_restoring(image)?;
-    let is_in_the_way = |name: &str| !REPLACED_TOPICS.contains(&name) && name != REMOTE_LOGS_TOPIC;
-    let problem = if let Some(topic) = image.topics().find(|topic| is_in_the_way(&topic.name)) {
+    let blocks_restore = |name: &str| !REPLACED_TOPICS.contains(&name) && name != REMOTE_LOGS_TOPIC;
+    let problem = if let Some(topic) = image.topics().find(|topic| blocks_restore(&topic.name)) {
         match image.backup().filter(|backup| backup.owner >> 32 > 0) {
             Some(backup) => format!(
                 "This cluster is already restored from backup {:016x}. Another restore needs an empty cluster.",
@@ -85,7 +85,7 @@ pub fn begin_restore(
     );
     let credentials = &image.security().credentials;
     let deletions = credentials.users().filter(|user| Some(*user) != requester).flat_map(|user| {
-        credentials.of(user).map(move |(mechanism, _)| AlterCredential {
+        credentials.for_user(user).map(move |(mechanism, _)| AlterCredential {
             user: user.to_owned(),
             mechanism: mechanism.wire(),
             credential: None,
@@ -112,7 +112,7 @@ pub fn restore_metadata(
             MetadataRecord::Topic { topic_id, name, configs, partitions } if image.topic(&name).is_none() => {
                 let topic =
                     TopicImage { id: topic_id, name, partitions, configs: configs.into_iter().collect() };
-                records.push(place_anew(image, &topic, &mut slots, context, |saved, state| {
+                records.push(place_topic(image, &topic, &mut slots, context, |saved, state| {
                     state.leader_epoch.0 = saved.leader_epoch.0.saturating_add(epoch_jump)
                 })?);
             }
@@ -122,7 +122,7 @@ pub fn restore_metadata(
                 ..
             } if !resource_name.is_empty() => {}
             MetadataRecord::ScramCredential { ref user, mechanism, .. }
-                if image.security().credentials.of(user).any(|(known, _)| known == mechanism) => {}
+                if image.security().credentials.for_user(user).any(|(known, _)| known == mechanism) => {}
             MetadataRecord::DeletedTopics { .. }
                 if image.format_version() >= storage::data_dir::FormatVersion::V3 =>
             {
@@ -140,7 +140,7 @@ pub fn restore_metadata(
 }
 
 /// The record that creates `topic` on this cluster's brokers, with as many of its replicas as they can hold.
-pub(super) fn place_anew(
+pub(super) fn place_topic(
     image: &MetadataImage,
     topic: &TopicImage,
     slots: &mut SlotAssigner,
@@ -154,13 +154,13 @@ pub(super) fn place_anew(
         .max()
         .unwrap_or(1);
     let place = if topic.is_internal() { placement::place_internal } else { placement::place };
-    let placed = place(
+    let replica_lists = place(
         image,
         topic.partitions.len(),
         factor.min(image.brokers().len()).max(1) as i16,
         context.random,
     )?;
-    let mut partitions = new_partitions(image, placed, 0)?;
+    let mut partitions = new_partitions(image, replica_lists, 0)?;
     topic.partitions.iter().zip(&mut partitions).for_each(|(old, new)| set_epochs(old, new));
     let mut partitions = with_eligible_leaders(partitions, &topic.configs);
     slots.assign(None, &mut partitions);

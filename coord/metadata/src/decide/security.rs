@@ -15,7 +15,7 @@ use crate::record::MetadataRecord;
 
 /// The record that enables `security.version`, if it is off. Older releases cannot read security records, so
 /// only a single node enables it automatically.
-fn opening(image: &MetadataImage) -> Result<Vec<MetadataRecord>, CoordError> {
+fn enable_security_records(image: &MetadataImage) -> Result<Vec<MetadataRecord>, CoordError> {
     if image.features().get(SECURITY_VERSION).is_some_and(|level| *level > 0) {
         return Ok(Vec::new());
     }
@@ -29,14 +29,14 @@ fn opening(image: &MetadataImage) -> Result<Vec<MetadataRecord>, CoordError> {
 }
 
 /// Prepends the record that enables `security.version`, if needed and if `records` is not empty.
-pub(super) fn opened(
+pub(super) fn with_security_enabled(
     image: &MetadataImage,
     records: Vec<MetadataRecord>,
 ) -> Result<Vec<MetadataRecord>, CoordError> {
     if records.is_empty() {
         return Ok(records);
     }
-    let mut all = opening(image)?;
+    let mut all = enable_security_records(image)?;
     all.extend(records);
     Ok(all)
 }
@@ -66,20 +66,20 @@ pub fn create_acls(
         Ok(())
     });
     let reply = outcomes.collect();
-    Ok(Decision { records: opened(image, records)?, reply })
+    Ok(Decision { records: with_security_enabled(image, records)?, reply })
 }
 
 /// Deletes the entries that match the filters, and replies with the matches of each filter. An entry that
 /// matches two filters is listed under both.
 pub fn delete_acls(image: &MetadataImage, filters: &[AclFilter]) -> Decision<Vec<Vec<AclBinding>>> {
     let acls = &image.security().acls;
-    let found: Vec<Vec<AclBinding>> =
+    let matched: Vec<Vec<AclBinding>> =
         filters.iter().map(|filter| acls.find(filter).cloned().collect()).collect();
-    let gone: BTreeSet<&AclBinding> = found.iter().flatten().collect();
-    let records = gone
+    let removed: BTreeSet<&AclBinding> = matched.iter().flatten().collect();
+    let records = removed
         .into_iter()
         .map(|entry| MetadataRecord::AccessControlEntry { entry: entry.clone(), is_removed: true });
-    Decision { records: records.collect(), reply: found }
+    Decision { records: records.collect(), reply: matched }
 }
 
 /// A change of one user's password for one mechanism.
@@ -112,8 +112,8 @@ pub fn alter_credentials(
     let mut deleted = BTreeSet::new();
     let outcomes = by_user.into_iter().map(|(user, changes)| {
         let removes_all = changes.iter().all(|change| change.credential.is_none())
-            && changes.len() == image.security().credentials.of(&user).count();
-        let outcome = records_of_user(image, changes).map(|of_user| records.extend(of_user));
+            && changes.len() == image.security().credentials.for_user(&user).count();
+        let outcome = credential_records(image, changes).map(|user_records| records.extend(user_records));
         if removes_all && outcome.is_ok() {
             deleted.insert(user.clone());
         }
@@ -126,10 +126,10 @@ pub fn alter_credentials(
     records.extend(
         revoked.map(|token| MetadataRecord::DelegationToken { token: token.clone(), is_removed: true }),
     );
-    Ok(Decision { records: opened(image, records)?, reply })
+    Ok(Decision { records: with_security_enabled(image, records)?, reply })
 }
 
-fn records_of_user(
+fn credential_records(
     image: &MetadataImage,
     changes: Vec<AlterCredential>,
 ) -> Result<Vec<MetadataRecord>, CoordError> {
@@ -141,13 +141,13 @@ fn records_of_user(
         }
         let mechanism = Mechanism::from_wire(mechanism).ok_or(CoordError::UnsupportedSaslMechanism)?;
         if !seen.insert(mechanism) {
-            let text = "A user credential cannot be altered twice in the same request";
-            return Err(CoordError::DuplicateResource(text.to_owned()));
+            let message = "A user credential cannot be altered twice in the same request";
+            return Err(CoordError::DuplicateResource(message.to_owned()));
         }
         match &credential {
             None if image.security().credentials.get(&user, mechanism).is_none() => {
-                let text = "Attempt to delete a user credential that does not exist";
-                return Err(CoordError::ResourceNotFound(text.to_owned()));
+                let message = "Attempt to delete a user credential that does not exist";
+                return Err(CoordError::ResourceNotFound(message.to_owned()));
             }
             None => {}
             Some(credential) if credential.iterations < ITERATIONS_MIN => {
@@ -184,7 +184,7 @@ pub fn alter_quotas(
     let mut records = Vec::new();
     let outcomes = commands.into_iter().map(|AlterQuotas { entity, changes }| {
         let entity = entity?;
-        let mut of_entity = Vec::new();
+        let mut entity_records = Vec::new();
         for (name, value) in changes {
             let key = QuotaKey::from_name(&name)
                 .ok_or_else(|| CoordError::InvalidRequest(format!("Invalid configuration key {name}")))?;
@@ -194,17 +194,17 @@ pub fn alter_quotas(
             let current = image.security().quotas.get(&entity, key);
             if current != value {
                 let value = value.map(QuotaValue);
-                of_entity.push(MetadataRecord::ClientQuota { entity: entity.clone(), key, value });
+                entity_records.push(MetadataRecord::ClientQuota { entity: entity.clone(), key, value });
             }
         }
-        records.extend(of_entity);
+        records.extend(entity_records);
         Ok(())
     });
     let reply = outcomes.collect();
     if validate_only {
         records.clear();
     }
-    Ok(Decision { records: opened(image, records)?, reply })
+    Ok(Decision { records: with_security_enabled(image, records)?, reply })
 }
 
 #[cfg(test)]
@@ -233,15 +233,15 @@ mod tests {
     #[test]
     fn entries_are_added_once_found_and_removed() {
         let mut image = MetadataImage::new();
-        let wrong = AclBinding { principal: "p".into(), ..entry("t") };
-        let wanted = || vec![Ok(entry("t")), Ok(wrong.clone()), Ok(entry("t")), Ok(entry("u"))];
-        let created = create_acls(&image, wanted()).unwrap();
+        let invalid = AclBinding { principal: "p".into(), ..entry("t") };
+        let entries = || vec![Ok(entry("t")), Ok(invalid.clone()), Ok(entry("t")), Ok(entry("u"))];
+        let created = create_acls(&image, entries()).unwrap();
         assert_eq!(created.reply.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, true, true]);
         replay(&mut image, &created.records);
         assert_eq!(image.security().acls.len(), 2);
-        assert_eq!(create_acls(&image, wanted()).unwrap().records, []);
-        let of_t = AclFilter { resource_name: Some("t".into()), ..AclFilter::ALL };
-        let deleted = delete_acls(&image, &[of_t, AclFilter::ALL]);
+        assert_eq!(create_acls(&image, entries()).unwrap().records, []);
+        let filter_t = AclFilter { resource_name: Some("t".into()), ..AclFilter::ALL };
+        let deleted = delete_acls(&image, &[filter_t, AclFilter::ALL]);
         assert_eq!(deleted.reply, [vec![entry("t")], vec![entry("t"), entry("u")]]);
         replay(&mut image, &deleted.records);
         assert!(image.security().acls.is_empty());
@@ -255,15 +255,15 @@ mod tests {
             let node = NodeDirectory { id: BrokerId(id as i32), directory, host: "h".into(), port: 1 };
             image.replay(&MetadataRecord::NodeDirectory(node)).unwrap();
         }
-        let refused = create_acls(&image, vec![Ok(entry("t"))]).unwrap_err();
-        assert!(matches!(refused, CoordError::UnsupportedVersion(_)));
+        let error = create_acls(&image, vec![Ok(entry("t"))]).unwrap_err();
+        assert!(matches!(error, CoordError::UnsupportedVersion(_)));
         let level = MetadataRecord::FeatureLevel { feature: SECURITY_VERSION.into(), level: 1 };
         image.replay(&level).unwrap();
         assert_eq!(create_acls(&image, vec![Ok(entry("t"))]).unwrap().records.len(), 1);
     }
 
     #[test]
-    fn a_user_has_all_changes_or_none() {
+    fn the_changes_of_one_user_are_atomic() {
         let mut image = MetadataImage::new();
         let credential = |iterations| {
             Some(ScramCredential { salt: vec![1, 2], iterations, keys: Mechanism::Sha256.keys(b"salted") })
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_end_with_the_last_credential_of_their_owner_or_requester() {
+    fn tokens_are_revoked_with_the_last_credential_of_their_owner_or_requester() {
         let mut image = MetadataImage::new();
         for (owner, requester) in [("a", "a"), ("a", "b"), ("c", "b"), ("c", "c")] {
             let token = DelegationToken {
@@ -311,7 +311,7 @@ mod tests {
                 renewers: vec![Principal::user("a")],
                 issued_ms: 0,
                 expires_ms: 1,
-                ends_ms: 1,
+                max_timestamp_ms: 1,
             };
             image.replay(&MetadataRecord::DelegationToken { token, is_removed: false }).unwrap();
         }
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn quotas_are_changed_entity_by_entity() {
+    fn quotas_are_altered_independently_per_entity() {
         let mut image = MetadataImage::new();
         let entity = QuotaEntity::from_parts([("user", Some("a"))]);
         let alter = |changes: &[(&str, Option<f64>)]| AlterQuotas {
@@ -348,8 +348,8 @@ mod tests {
         replay(&mut image, &altered.records);
         let found = image.security().quotas.find("a", "c", QuotaKey::ProducerByteRate);
         assert_eq!(found.map(|(_, value)| value), Some(5.0));
-        let gone = alter_quotas(&image, vec![alter(&[("producer_byte_rate", None)])], false).unwrap();
-        replay(&mut image, &gone.records);
+        let removed = alter_quotas(&image, vec![alter(&[("producer_byte_rate", None)])], false).unwrap();
+        replay(&mut image, &removed.records);
         assert!(image.security().quotas.is_empty());
     }
 }

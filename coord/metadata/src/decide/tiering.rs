@@ -36,10 +36,10 @@ impl TieringRules {
 
 /// Carries the tiering epoch over to the new configs. Disabling tiering raises it, so the remote records are
 /// deleted even if their leader sees only a later config.
-pub(super) fn carry_epoch(current: &Configs, wanted: &mut Configs) {
-    let disables = is_true(current, "remote.storage.enable") && !is_true(wanted, "remote.storage.enable");
+pub(super) fn carry_epoch(current: &Configs, requested: &mut Configs) {
+    let disables = is_true(current, "remote.storage.enable") && !is_true(requested, "remote.storage.enable");
     let epoch = coord_base::config::topic::tiering_epoch(current) + u64::from(disables);
-    wanted.extend(
+    requested.extend(
         (epoch > 0).then(|| (coord_base::config::topic::TIERING_EPOCH.to_owned(), epoch.to_string())),
     );
 }
@@ -48,25 +48,25 @@ pub(super) fn carry_epoch(current: &Configs, wanted: &mut Configs) {
 pub(super) fn check_configs(
     topic: &str,
     current: &Configs,
-    wanted: &Configs,
+    requested: &Configs,
     rules: TieringRules,
 ) -> Result<(), CoordError> {
-    let policy = wanted.get("cleanup.policy").map_or("", String::as_str);
+    let policy = requested.get("cleanup.policy").map_or("", String::as_str);
     let (was_tiered, is_tiered) =
-        (is_true(current, "remote.storage.enable"), is_true(wanted, "remote.storage.enable"));
-    let [was_compacted, is_compacted] = [current, wanted].map(|configs| {
+        (is_true(current, "remote.storage.enable"), is_true(requested, "remote.storage.enable"));
+    let [was_compacted, is_compacted] = [current, requested].map(|configs| {
         configs.get("cleanup.policy").map_or(rules.compacts, |policy| {
             coord_base::config::definition::list_elements(policy).any(|element| element == "compact")
         })
     });
-    let allows_unclean = wanted.get("unclean.leader.election.enable").is_none_or(|value| value != "false");
+    let allows_unclean = requested.get("unclean.leader.election.enable").is_none_or(|value| value != "false");
     let problem = if topic == REMOTE_LOGS_TOPIC && (policy != "compact" || allows_unclean) {
         "The catalog of tiered storage requires cleanup.policy=compact and unclean.leader.election.enable=false."
     } else if was_compacted && was_tiered && !is_tiered {
         "A compacted topic cannot stop being tiered, because its compacted records are only in the bucket. Copy it to another topic instead."
-    } else if is_compacted && is_tiered && is_true(wanted, "remote.log.copy.disable") {
+    } else if is_compacted && is_tiered && is_true(requested, "remote.log.copy.disable") {
         "remote.log.copy.disable=true would stop the compaction of this topic."
-    } else if was_tiered && !is_tiered && !is_true(wanted, "remote.log.delete.on.disable") {
+    } else if was_tiered && !is_tiered && !is_true(requested, "remote.log.delete.on.disable") {
         "Disabling tiered storage deletes the remote data, and requires remote.log.delete.on.disable=true. To keep the data and only stop uploads, set remote.log.copy.disable=true instead."
     } else if !is_tiered {
         return Ok(());
@@ -79,7 +79,7 @@ pub(super) fn check_configs(
             .into_iter()
             // A topic that `remote_tier_all_topics` has tiered may have such limits already.
             .filter(|unit| !was_tiered || check_limits(current, *unit).is_ok())
-            .try_for_each(|unit| check_limits(wanted, unit))
+            .try_for_each(|unit| check_limits(requested, unit))
             .map_err(CoordError::InvalidConfig);
     };
     Err(CoordError::InvalidConfig(problem.to_owned()))
@@ -144,11 +144,11 @@ pub fn clone_topic(
         &Configs::from([("remote.storage.enable".into(), "true".into())]),
         TieringRules::ALLOWED,
     )?;
-    super::partitions::count_added(image, &mut 0, source.partitions.len())?;
+    super::partitions::reserve_partitions(image, &mut 0, source.partitions.len())?;
     let mut copy = TopicImage { id, name: Arc::from(name), ..source.clone() };
     copy.configs.remove(coord_base::config::topic::MIGRATION_SOURCE);
     let record =
-        super::restore::place_anew(image, &copy, &mut SlotAssigner::new(image), context, |_, state| {
+        super::restore::place_topic(image, &copy, &mut SlotAssigner::new(image), context, |_, state| {
             (state.leader_epoch, state.last_unclean_epoch) = (epoch, epoch)
         })?;
     Ok(Decision { records: vec![record], reply: () })

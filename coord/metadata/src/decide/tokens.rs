@@ -4,7 +4,7 @@ use coord_base::error::CoordError;
 use coord_base::security::{DelegationToken, Principal};
 
 use super::Decision;
-use super::security::opened;
+use super::security::with_security_enabled;
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
@@ -31,29 +31,29 @@ pub enum TokenChange {
 /// tokens.
 pub fn create_token(image: &MetadataImage, token: DelegationToken) -> Result<Decision<()>, CoordError> {
     let (tokens, mut records) = (&image.security().tokens, Vec::new());
-    if check_token_count(tokens.iter(), &token).is_err() {
-        check_token_count(tokens.iter().filter(|old| !old.has_expired(token.issued_ms)), &token)?;
+    if check_token_limits(tokens.iter(), &token).is_err() {
+        check_token_limits(tokens.iter().filter(|old| !old.has_expired(token.issued_ms)), &token)?;
         records = remove_expired_tokens(image, token.issued_ms).records;
     }
     records.push(MetadataRecord::DelegationToken { token, is_removed: false });
-    Ok(Decision { records: opened(image, records)?, reply: () })
+    Ok(Decision { records: with_security_enabled(image, records)?, reply: () })
 }
 
 /// Checks that `new` and `existing` fit within the memory limits. Any authenticated client can request
 /// tokens, and every node keeps all of them in memory.
-fn check_token_count<'a>(
+fn check_token_limits<'a>(
     existing: impl Iterator<Item = &'a DelegationToken>,
     new: &DelegationToken,
 ) -> Result<(), CoordError> {
-    let (mut total, mut of_requester) = (token_bytes(new), token_bytes(new));
+    let (mut total, mut requester_total) = (token_bytes(new), token_bytes(new));
     for token in existing {
         let bytes = token_bytes(token);
         total += bytes;
         if token.requester == new.requester {
-            of_requester += bytes;
+            requester_total += bytes;
         }
     }
-    let (scope, limit) = match (of_requester > MAX_TOKEN_BYTES_PER_REQUESTER, total > MAX_TOKEN_BYTES) {
+    let (scope, limit) = match (requester_total > MAX_TOKEN_BYTES_PER_REQUESTER, total > MAX_TOKEN_BYTES) {
         (true, _) => (new.requester.as_str(), MAX_TOKEN_BYTES_PER_REQUESTER),
         (false, true) => ("the cluster", MAX_TOKEN_BYTES),
         (false, false) => return Ok(()),
@@ -77,12 +77,12 @@ fn token_bytes(token: &DelegationToken) -> usize {
 pub fn alter_token(
     image: &MetadataImage,
     id: &str,
-    by: &Principal,
+    principal: &Principal,
     change: TokenChange,
     now_ms: i64,
 ) -> Result<Decision<i64>, CoordError> {
     let mut token = image.security().tokens.get(id).cloned().ok_or(CoordError::TokenNotFound)?;
-    if !token.is_of(by) {
+    if !token.is_owner_or_renewer(principal) {
         return Err(CoordError::TokenOwnerMismatch);
     }
     let is_removed = change == TokenChange::Remove;
@@ -90,7 +90,7 @@ pub fn alter_token(
         TokenChange::Remove => now_ms,
         TokenChange::ExpireAt { .. } if token.has_expired(now_ms) => return Err(CoordError::TokenExpired),
         TokenChange::ExpireAt { ms } => {
-            token.expires_ms = ms.min(token.ends_ms);
+            token.expires_ms = ms.min(token.max_timestamp_ms);
             token.expires_ms
         }
     };
@@ -112,7 +112,7 @@ mod tests {
     use crate::decide::testing::replay;
 
     #[test]
-    fn tokens_are_limited_for_each_requester_and_in_total_and_expired_ones_make_room() {
+    fn tokens_are_limited_per_requester_and_in_total_and_expired_ones_are_evicted() {
         let mut image = MetadataImage::new();
         let mut create = |id: usize, requester: usize, issued_ms: i64| {
             let requester = Principal::user(&format!("user-{requester}"));
@@ -124,23 +124,23 @@ mod tests {
                 renewers: vec![Principal::user(&"x".repeat(10_000)); 100],
                 issued_ms,
                 expires_ms: issued_ms + 100,
-                ends_ms: issued_ms + 100,
+                max_timestamp_ms: issued_ms + 100,
             };
             let created = create_token(&image, token).map_err(|error| error.code())?;
             image.replay_all(&created.records).unwrap();
             Ok(image.security().tokens.iter().count())
         };
-        let refused = Err(protocol::ErrorCode::POLICY_VIOLATION);
-        assert_eq!([create(0, 0, 0), create(1, 0, 0), create(2, 0, 0)], [Ok(1), Ok(2), refused]);
+        let rejected = Err(protocol::ErrorCode::POLICY_VIOLATION);
+        assert_eq!([create(0, 0, 0), create(1, 0, 0), create(2, 0, 0)], [Ok(1), Ok(2), rejected]);
         for id in 2..16 {
             assert_eq!(create(id, id, 0), Ok(id + 1));
         }
-        assert_eq!(create(16, 16, 100), refused);
+        assert_eq!(create(16, 16, 100), rejected);
         assert_eq!(create(16, 16, 101), Ok(1));
     }
 
     #[test]
-    fn a_token_is_renewed_by_its_people_until_its_end() {
+    fn a_renewer_can_extend_a_token_up_to_its_maximum_lifetime() {
         let [alice, bob, eve] = ["alice", "bob", "eve"].map(Principal::user);
         let mut image = MetadataImage::new();
         let token = DelegationToken {
@@ -150,12 +150,12 @@ mod tests {
             renewers: vec![bob.clone()],
             issued_ms: 1,
             expires_ms: 100,
-            ends_ms: 200,
+            max_timestamp_ms: 200,
         };
         let created = create_token(&image, token).unwrap();
         replay(&mut image, &created.records);
-        let renew = |image: &MetadataImage, by: &Principal, ms, now_ms| {
-            alter_token(image, "t", by, TokenChange::ExpireAt { ms }, now_ms)
+        let renew = |image: &MetadataImage, principal: &Principal, ms, now_ms| {
+            alter_token(image, "t", principal, TokenChange::ExpireAt { ms }, now_ms)
         };
         assert_eq!(renew(&image, &eve, 150, 50), Err(CoordError::TokenOwnerMismatch));
         assert_eq!(renew(&image, &bob, 150, 101), Err(CoordError::TokenExpired));

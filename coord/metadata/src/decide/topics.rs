@@ -85,7 +85,7 @@ pub fn create_topics(
         |topic| {
             let plan = plan_topic(image, topic, options, &new_collisions, context)?;
             if !names::is_internal(&topic.name) {
-                super::partitions::count_added(image, &mut added, plan.partitions.len())?;
+                super::partitions::reserve_partitions(image, &mut added, plan.partitions.len())?;
             }
             if let Some(key) = names::collision_key(&topic.name) {
                 new_collisions.insert(key, &topic.name);
@@ -172,7 +172,7 @@ fn plan_topic(
     } else {
         assigned_partitions(image, topic)?
     };
-    super::single_logs::check_creation(&topic.name, partitions.len(), &configs)?;
+    super::reserved_topics::check_creation(&topic.name, partitions.len(), &configs)?;
     Ok(TopicPlan { configs, partitions })
 }
 
@@ -187,14 +187,14 @@ pub(super) fn check_name(
     super::restore::check_not_restoring(image)?;
     names::validate(name)?;
     if name == names::CLUSTER_METADATA_TOPIC {
-        let text = format!("Creation of internal topic {name} is prohibited.");
-        return Err(CoordError::InvalidRequest(text));
+        let message = format!("Creation of internal topic {name} is prohibited.");
+        return Err(CoordError::InvalidRequest(message));
     }
     let in_request = names::collision_key(name).and_then(|key| new_collisions.get(&key).copied());
     match image.colliding_topic(name).or(in_request) {
         Some(existing) => {
-            let text = format!("Topic '{name}' collides with existing topic: {existing}");
-            Err(CoordError::InvalidTopic(text))
+            let message = format!("Topic '{name}' collides with existing topic: {existing}");
+            Err(CoordError::InvalidTopic(message))
         }
         None => Ok(()),
     }
@@ -204,8 +204,8 @@ fn check_configs(configs: &[(String, Option<String>)]) -> Result<BTreeMap<String
     let nulls: Vec<&str> =
         configs.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.as_str()).collect();
     if !nulls.is_empty() {
-        let text = format!("Null value not supported for topic configs: {}", nulls.join(","));
-        return Err(CoordError::InvalidConfig(text));
+        let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
+        return Err(CoordError::InvalidConfig(message));
     }
     let configs: BTreeMap<String, String> =
         configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
@@ -214,7 +214,7 @@ fn check_configs(configs: &[(String, Option<String>)]) -> Result<BTreeMap<String
 }
 
 fn assigned_partitions(image: &MetadataImage, topic: &NewTopic) -> Result<Vec<PartitionImage>, CoordError> {
-    let invalid = |text: &str| Err(CoordError::InvalidRequest(text.to_owned()));
+    let invalid = |message: &str| Err(CoordError::InvalidRequest(message.to_owned()));
     if topic.replication_factor != -1 {
         return invalid(
             "A manual partition assignment was specified, but replication factor was not set to -1.",
@@ -227,8 +227,8 @@ fn assigned_partitions(image: &MetadataImage, topic: &NewTopic) -> Result<Vec<Pa
     let mut factor = None;
     for (index, brokers) in &topic.assignments {
         if by_index.contains_key(index) {
-            let text = format!("Found multiple manual partition assignments for partition {index}");
-            return Err(CoordError::InvalidReplicaAssignment(text));
+            let message = format!("Found multiple manual partition assignments for partition {index}");
+            return Err(CoordError::InvalidReplicaAssignment(message));
         }
         check_manual_assignment(image, brokers, factor)?;
         check_not_cordoned(image, brokers)?;
@@ -236,8 +236,8 @@ fn assigned_partitions(image: &MetadataImage, topic: &NewTopic) -> Result<Vec<Pa
         by_index.insert(*index, new_partition(image, brokers.as_slice().into(), *index)?);
     }
     if by_index.keys().copied().ne(0..by_index.len() as i32) {
-        let text = "partitions should be a consecutive 0-based integer sequence";
-        return Err(CoordError::InvalidReplicaAssignment(text.to_owned()));
+        let message = "partitions should be a consecutive 0-based integer sequence";
+        return Err(CoordError::InvalidReplicaAssignment(message.to_owned()));
     }
     Ok(by_index.into_values().collect())
 }
@@ -249,12 +249,12 @@ fn place_partitions(
     context: &mut DecideContext<'_>,
 ) -> Result<Vec<PartitionImage>, CoordError> {
     if topic.replication_factor < -1 || topic.replication_factor == 0 {
-        let text = "Replication factor must be larger than 0, or -1 to use the default value.";
-        return Err(CoordError::InvalidReplicationFactor(text.to_owned()));
+        let message = "Replication factor must be larger than 0, or -1 to use the default value.";
+        return Err(CoordError::InvalidReplicationFactor(message.to_owned()));
     }
     if topic.num_partitions < -1 || topic.num_partitions == 0 {
-        let text = "Number of partitions was set to an invalid non-positive value.";
-        return Err(CoordError::InvalidPartitions(text.to_owned()));
+        let message = "Number of partitions was set to an invalid non-positive value.";
+        return Err(CoordError::InvalidPartitions(message.to_owned()));
     }
     let or_default = |value: i32, default: i32| if value == -1 { default } else { value };
     let count = or_default(topic.num_partitions, options.default_partitions);
@@ -298,12 +298,12 @@ pub struct DeletedTopic {
 /// selector that appears twice fails once; a topic that is named both by name and by id fails under both.
 pub fn delete_topics(image: &MetadataImage, selectors: &[TopicSelector]) -> Decision<DeleteTopicsReply> {
     let mut appearances: HashMap<&TopicSelector, usize> = HashMap::new();
-    let mut chosen: HashMap<Uuid, usize> = HashMap::new();
+    let mut selections: HashMap<Uuid, usize> = HashMap::new();
     for selector in selectors {
         let count = appearances.entry(selector).or_default();
         *count += 1;
         if let (1, Some(topic)) = (*count, find(image, selector)) {
-            *chosen.entry(topic.id).or_default() += 1;
+            *selections.entry(topic.id).or_default() += 1;
         }
     }
     let mut removed: HashSet<Uuid> = HashSet::new();
@@ -314,15 +314,15 @@ pub fn delete_topics(image: &MetadataImage, selectors: &[TopicSelector]) -> Deci
         let by_name = matches!(selector, TopicSelector::Name(_));
         let outcome = match find(image, selector) {
             _ if count > 1 => {
-                let text = if by_name { "Duplicate topic name." } else { "Duplicate topic id." };
-                Err(CoordError::InvalidRequest(text.to_owned()))
+                let message = if by_name { "Duplicate topic name." } else { "Duplicate topic id." };
+                Err(CoordError::InvalidRequest(message.to_owned()))
             }
             _ if image.restoring().is_some() => Err(CoordError::Restoring),
             None if by_name => Err(CoordError::UnknownTopicOrPartition),
             None => Err(CoordError::UnknownTopicId),
-            Some(topic) if chosen[&topic.id] > 1 => {
-                let text = "The provided topic name maps to an ID that was already supplied.";
-                Err(CoordError::InvalidRequest(text.to_owned()))
+            Some(topic) if selections[&topic.id] > 1 => {
+                let message = "The provided topic name maps to an ID that was already supplied.";
+                Err(CoordError::InvalidRequest(message.to_owned()))
             }
             Some(topic) => {
                 if removed.insert(topic.id) {

@@ -73,7 +73,7 @@ impl<'a> BrokerLoad<'a> {
     }
 
     /// Sets the level for the `extras` replicas that the topic gains.
-    fn settle_level(&mut self) {
+    fn compute_level(&mut self) {
         let usable = self.shards.iter().filter(|shard| !shard.is_excluded);
         self.level = usable.clone().map(|shard| shard.topic_replicas).min().unwrap_or(0);
         loop {
@@ -85,7 +85,7 @@ impl<'a> BrokerLoad<'a> {
         }
     }
 
-    fn has_room(&self, slot: u32) -> bool {
+    fn has_capacity(&self, slot: u32) -> bool {
         let shard = self.shard(slot);
         !shard.is_excluded && shard.topic_replicas < self.level + usize::from(self.extras > 0)
     }
@@ -103,7 +103,7 @@ impl<'a> BrokerLoad<'a> {
     fn cost(&self, slot: u32, is_leader: bool) -> [usize; 4] {
         let shard = self.shard(slot);
         let leaders = if is_leader { shard.topic_leaders } else { 0 };
-        [usize::from(!self.has_room(slot)), leaders, shard.topic_replicas, shard.replicas]
+        [usize::from(!self.has_capacity(slot)), leaders, shard.topic_replicas, shard.replicas]
     }
 }
 
@@ -134,7 +134,7 @@ impl<'a> SlotAssigner<'a> {
         let mut ordered: Vec<_> = partitions.iter_mut().map(Arc::make_mut).collect();
         ordered.sort_by_key(|partition| partition.replicas[0]);
         for partition in ordered {
-            self.place(partition);
+            self.assign_partition(partition);
         }
     }
 
@@ -174,27 +174,27 @@ impl<'a> SlotAssigner<'a> {
         for broker in partitions.iter().flat_map(|partition| &partition.replicas) {
             self.brokers.get_mut(broker).expect("replicas are on registered brokers").extras += 1;
         }
-        self.brokers.values_mut().for_each(BrokerLoad::settle_level);
+        self.brokers.values_mut().for_each(BrokerLoad::compute_level);
     }
 
-    fn place(&mut self, partition: &mut PartitionImage) {
+    fn assign_partition(&mut self, partition: &mut PartitionImage) {
         let replicas = partition.replicas.clone();
         let first = self.next_slot;
         let candidates = |count: usize| (0..count as u32).map(move |step| first + step);
         let loads: Vec<&BrokerLoad<'_>> = replicas.iter().map(|broker| &self.brokers[broker]).collect();
-        let most_shards = loads.iter().map(|load| load.shards.len()).max().unwrap_or(1);
+        let max_shards = loads.iter().map(|load| load.shards.len()).max().unwrap_or(1);
         let total_cost = |slot: &u32| {
             let costs = loads.iter().enumerate().map(|(rank, load)| load.cost(*slot, rank == 0));
             costs.fold([0; 4], |sum, cost| std::array::from_fn(|i| sum[i] + cost[i]))
         };
-        let shared = candidates(most_shards.min(CANDIDATES_MAX)).min_by_key(total_cost).unwrap_or(first);
+        let shared = candidates(max_shards.min(CANDIDATES_MAX)).min_by_key(total_cost).unwrap_or(first);
         self.next_slot = shared + 1;
 
         let mut exceptions = Vec::new();
         for (rank, broker) in replicas.iter().enumerate() {
             let load = self.brokers.get_mut(broker).expect("replicas are on registered brokers");
             let mut slot = shared;
-            if !load.has_room(shared) {
+            if !load.has_capacity(shared) {
                 let best = candidates(load.shards.len()).min_by_key(|slot| load.cost(*slot, rank == 0));
                 slot = best.unwrap_or(first);
             }

@@ -23,7 +23,7 @@ pub(super) struct Cluster {
     pub(super) network: Vec<(BrokerId, BrokerId, Vec<u8>)>,
     seed: u64,
     /// A node whose inbound and outbound messages are dropped.
-    pub(super) cut_off: Option<BrokerId>,
+    pub(super) isolated: Option<BrokerId>,
     /// A node that is isolated and receives no ticks.
     pub(super) frozen: Option<BrokerId>,
     /// A voter was rolled back, so Raft no longer guarantees agreement.
@@ -52,7 +52,7 @@ impl Cluster {
             controllers: BTreeMap::new(),
             network: Vec::new(),
             seed,
-            cut_off: None,
+            isolated: None,
             frozen: None,
             may_diverge: false,
             committed: BTreeMap::new(),
@@ -108,7 +108,7 @@ impl Cluster {
         controller.image =
             recovered.snapshot.as_ref().map_or(Vec::new(), |snapshot| decode_image(&snapshot.data));
         let config = QuorumConfig {
-            me: id,
+            node_id: id,
             election_ticks: 10,
             heartbeat_ticks: 2,
             message_bytes_max: 200,
@@ -116,7 +116,7 @@ impl Cluster {
             seed: self.seed,
         };
         controller.node = Some(QuorumNode::new(config, &recovered).expect("a valid journal"));
-        self.carry_out(id);
+        self.process_output(id);
     }
 
     pub(super) fn back_up(&self, id: BrokerId) -> Vec<Vec<u8>> {
@@ -130,18 +130,18 @@ impl Cluster {
     }
 
     /// Crashes a node. Only its first `surviving` unsynced writes reach the disk.
-    pub(super) fn crash(&mut self, id: BrokerId, kept: usize) {
+    pub(super) fn crash(&mut self, id: BrokerId, surviving: usize) {
         let controller = self.controllers.get_mut(&id).expect("a controller");
         controller.node = None;
-        let kept = kept.min(controller.unsynced.len());
-        let kept: Vec<Persist> = controller.unsynced.drain(..kept).collect();
-        kept.into_iter().for_each(|persist| write(controller, persist));
+        let surviving = surviving.min(controller.unsynced.len());
+        let surviving: Vec<Persist> = controller.unsynced.drain(..surviving).collect();
+        surviving.into_iter().for_each(|persist| write(controller, persist));
         controller.unsynced.clear();
     }
 
     fn input<R>(&mut self, id: BrokerId, input: impl FnOnce(&mut QuorumNode) -> R) -> Option<R> {
         let result = self.controllers.get_mut(&id)?.node.as_mut().map(input);
-        self.carry_out(id);
+        self.process_output(id);
         result
     }
 
@@ -163,18 +163,20 @@ impl Cluster {
         self.input(id, |node| node.change_members(change)).expect("the node is up")
     }
 
-    pub(super) fn hand_over(&mut self, id: BrokerId, to: BrokerId) {
-        self.input(id, |node| node.hand_over(to)).expect("the node is up").expect("the node is the leader");
+    pub(super) fn transfer_leadership(&mut self, id: BrokerId, to: BrokerId) {
+        self.input(id, |node| node.transfer_leadership(to))
+            .expect("the node is up")
+            .expect("the node is the leader");
     }
 
     /// Reports to `id` that `peer` is down.
-    pub(super) fn gone(&mut self, id: BrokerId, of: BrokerId) {
-        self.input(id, |node| node.gone(of));
+    pub(super) fn report_down(&mut self, id: BrokerId, peer: BrokerId) {
+        self.input(id, |node| node.on_peer_down(peer));
     }
 
     pub(super) fn snapshot(&mut self, id: BrokerId) {
         let image = encode_image(&self.controllers[&id].image);
-        self.input(id, |node| node.snapshot_taken(image));
+        self.input(id, |node| node.compact(image));
     }
 
     pub(super) fn receive(
@@ -193,16 +195,16 @@ impl Cluster {
         {
             let number = persist.number;
             write(controller, persist);
-            self.input(id, |node| node.persisted(number));
+            self.input(id, |node| node.on_persisted(number));
         }
     }
 
-    pub(super) fn deliver(&mut self, at: usize, keeps_copy: bool) {
-        let (from, to, bytes) = match keeps_copy {
-            true => self.network[at].clone(),
-            false => self.network.remove(at),
+    pub(super) fn deliver(&mut self, index: usize, duplicate: bool) {
+        let (from, to, bytes) = match duplicate {
+            true => self.network[index].clone(),
+            false => self.network.remove(index),
         };
-        if [self.cut_off, self.frozen].iter().flatten().any(|id| *id == from || *id == to) {
+        if [self.isolated, self.frozen].iter().flatten().any(|id| *id == from || *id == to) {
             return;
         }
         let message = QuorumMessage::decode(&bytes).expect("it was encoded here");
@@ -212,7 +214,7 @@ impl Cluster {
             received => received.expect("the message is accepted"),
         }
         if is_snapshot {
-            self.input(from, |node| node.snapshot_sent(to, true));
+            self.input(from, |node| node.report_snapshot(to, true));
         }
     }
 
@@ -239,7 +241,7 @@ impl Cluster {
             if let Some(id) = self
                 .ids()
                 .into_iter()
-                .find(|id| self.frozen != Some(*id) && self.is_up(*id) && self.node(*id).may_decide())
+                .find(|id| self.frozen != Some(*id) && self.is_up(*id) && self.node(*id).is_active_leader())
             {
                 return id;
             }
@@ -247,7 +249,7 @@ impl Cluster {
         panic!("no leader was elected");
     }
 
-    fn carry_out(&mut self, id: BrokerId) {
+    fn process_output(&mut self, id: BrokerId) {
         let controller = self.controllers.get_mut(&id).expect("a controller");
         let Some(node) = &mut controller.node else { return };
         let output = node.output();

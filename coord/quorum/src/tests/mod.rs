@@ -17,11 +17,11 @@ const C: BrokerId = BrokerId(2);
 const D: BrokerId = BrokerId(3);
 
 #[test]
-fn a_single_controller_leads_at_its_first_tick_and_commits_what_is_on_its_disk() {
+fn a_single_controller_leads_at_its_first_tick_and_commits_synced_entries() {
     let mut cluster = Cluster::new(1, 7);
     cluster.tick(A);
     cluster.sync(A);
-    assert!(cluster.node(A).may_decide());
+    assert!(cluster.node(A).is_active_leader());
     let position = cluster.propose(A, 1).unwrap();
     assert!(cluster.applied(A) < position.index, "it is not on disk yet");
     cluster.sync(A);
@@ -32,11 +32,11 @@ fn a_single_controller_leads_at_its_first_tick_and_commits_what_is_on_its_disk()
     cluster.tick(A);
     cluster.sync(A);
     assert_eq!(cluster.image(A), [1]);
-    assert!(cluster.node(A).may_decide());
+    assert!(cluster.node(A).is_active_leader());
 }
 
 #[test]
-fn what_a_single_controller_has_not_synced_is_not_committed_after_a_crash() {
+fn an_unsynced_entry_of_a_single_controller_is_not_committed_after_a_crash() {
     let mut cluster = Cluster::new(1, 7);
     cluster.tick(A);
     cluster.sync(A);
@@ -49,7 +49,7 @@ fn what_a_single_controller_has_not_synced_is_not_committed_after_a_crash() {
 }
 
 #[test]
-fn two_of_three_go_on_and_one_of_three_does_not() {
+fn a_majority_makes_progress_and_a_minority_does_not() {
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.elect();
     let others: Vec<BrokerId> = [A, B, C].into_iter().filter(|id| *id != leader).collect();
@@ -69,17 +69,17 @@ fn two_of_three_go_on_and_one_of_three_does_not() {
 }
 
 #[test]
-fn a_controller_that_was_cut_off_does_not_disturb_the_others_when_it_comes_back() {
+fn an_isolated_controller_does_not_disrupt_the_quorum_when_it_rejoins() {
     let mut cluster = Cluster::new(3, 3);
     let leader = cluster.elect();
     let term = cluster.node(leader).term();
-    let cut_off = [A, B, C].into_iter().find(|id| *id != leader).unwrap();
-    cluster.cut_off = Some(cut_off);
+    let isolated = [A, B, C].into_iter().find(|id| *id != leader).unwrap();
+    cluster.isolated = Some(isolated);
     cluster.settle(80);
-    cluster.cut_off = None;
+    cluster.isolated = None;
     cluster.settle(80);
     assert_eq!((cluster.node(leader).leader(), cluster.node(leader).term()), (leader, term));
-    assert_eq!(cluster.node(cut_off).term(), term);
+    assert_eq!(cluster.node(isolated).term(), term);
 }
 
 #[test]
@@ -94,47 +94,47 @@ fn a_read_is_confirmed_only_by_a_majority_and_writes_nothing() {
         assert_eq!(cluster.reads[&leader], ConfirmedRead { number, index });
         assert_eq!(cluster.node(leader).last_index(), index);
 
-        cluster.cut_off = Some(leader);
+        cluster.isolated = Some(leader);
         let later = cluster.read_index(leader).unwrap();
         cluster.settle(80);
-        cluster.cut_off = None;
+        cluster.isolated = None;
         cluster.settle(80);
         assert_eq!(cluster.reads[&leader].number, if voters == 1 { later } else { number });
     }
 }
 
 #[test]
-fn a_leader_that_is_known_to_be_gone_is_replaced_within_a_few_ticks() {
+fn a_leader_reported_down_is_replaced_within_a_few_ticks() {
     for seed in storage::sweep::seeds(0..20) {
         let mut cluster = Cluster::new(3, seed);
         let leader = cluster.elect();
         cluster.settle(5);
         cluster.crash(leader, 0);
         let others: Vec<BrokerId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
-        others.iter().for_each(|id| cluster.gone(*id, leader));
+        others.iter().for_each(|id| cluster.report_down(*id, leader));
         cluster.settle(4);
-        let heirs = others.iter().filter(|id| cluster.node(**id).may_decide()).count();
+        let leaders = others.iter().filter(|id| cluster.node(**id).is_active_leader()).count();
         // If both campaign in the same tick, a later round decides.
         let is_tie = others.iter().all(|id| !cluster.node(*id).leader().is_some());
-        assert!(heirs == 1 || is_tie, "seed {seed}: {heirs} lead");
+        assert!(leaders == 1 || is_tie, "seed {seed}: {leaders} lead");
         assert!(others.contains(&cluster.elect()));
     }
 }
 
 #[test]
-fn one_that_alone_takes_the_leader_for_gone_does_not_disturb_it() {
+fn a_false_leader_down_report_does_not_depose_the_leader() {
     let mut cluster = Cluster::new(3, 7);
     let leader = cluster.elect();
     cluster.settle(5);
     let term = cluster.node(leader).term();
     let other = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
-    cluster.gone(other, leader);
+    cluster.report_down(other, leader);
     cluster.settle(40);
     assert_eq!((cluster.node(leader).term(), cluster.node(other).leader()), (term, leader));
 }
 
 #[test]
-fn a_controller_joins_by_snapshot_learns_votes_and_leaves() {
+fn a_controller_joins_by_snapshot_is_promoted_and_replaces_the_leader() {
     let mut cluster = Cluster::new(1, 5);
     cluster.tick(A);
     cluster.sync(A);
@@ -157,14 +157,14 @@ fn a_controller_joins_by_snapshot_learns_votes_and_leaves() {
     cluster.settle(20);
     assert_eq!(cluster.node(B).members().voters, [A, B]);
     assert_eq!(cluster.node(A).member_status().len(), 2);
-    cluster.cut_off = Some(B);
-    let waits = cluster.propose(A, 99).unwrap();
+    cluster.isolated = Some(B);
+    let pending = cluster.propose(A, 99).unwrap();
     cluster.settle(2);
-    assert!(cluster.applied(A) < waits.index, "both votes are needed now");
-    cluster.cut_off = None;
+    assert!(cluster.applied(A) < pending.index, "both votes are needed now");
+    cluster.isolated = None;
     cluster.settle(40);
     assert!(matches!(cluster.change(A, MemberChange::Remove(A)), Err(QuorumError::InvalidChange(..))));
-    cluster.hand_over(A, B);
+    cluster.transfer_leadership(A, B);
     cluster.settle(20);
     assert_eq!(cluster.node(A).leader(), B);
     cluster.change(B, MemberChange::Remove(A)).unwrap();
@@ -175,7 +175,7 @@ fn a_controller_joins_by_snapshot_learns_votes_and_leaves() {
     cluster.crash(B, 0);
     cluster.restart(B);
     cluster.settle(3);
-    assert!(cluster.node(B).may_decide());
+    assert!(cluster.node(B).is_active_leader());
     assert_eq!(cluster.node(B).members().voters, [B]);
 }
 
@@ -197,7 +197,7 @@ fn a_quorum_whose_members_all_respond_survives_its_leader_right_after_a_promotio
 }
 
 #[test]
-fn a_voter_that_is_demoted_learns_on_and_the_others_do_without_its_vote() {
+fn a_demoted_voter_keeps_replicating_and_no_longer_counts_towards_the_majority() {
     let mut cluster = Cluster::new(3, 9);
     let leader = cluster.elect();
     let others: Vec<BrokerId> = [A, B, C].into_iter().filter(|id| *id != leader).collect();
@@ -214,41 +214,41 @@ fn a_voter_that_is_demoted_learns_on_and_the_others_do_without_its_vote() {
     assert!(cluster.applied(leader) >= entry.index);
     assert_eq!(cluster.image(others[0]), cluster.image(leader), "a learner keeps replicating");
     // Two voters are left, and both are needed.
-    cluster.cut_off = Some(others[1]);
-    let waits = cluster.propose(leader, 8).unwrap();
+    cluster.isolated = Some(others[1]);
+    let pending = cluster.propose(leader, 8).unwrap();
     cluster.settle(2);
-    assert!(cluster.applied(leader) < waits.index);
+    assert!(cluster.applied(leader) < pending.index);
 }
 
 #[test]
-fn a_controller_that_has_yet_to_write_a_snapshot_does_not_stand_for_election() {
+fn a_controller_does_not_campaign_before_a_received_snapshot_is_durable() {
     let mut cluster = Cluster::new(3, 3);
     let leader = cluster.elect();
-    let behind = [A, B, C].into_iter().find(|id| *id != leader).unwrap();
-    cluster.cut_off = Some(behind);
+    let lagging = [A, B, C].into_iter().find(|id| *id != leader).unwrap();
+    cluster.isolated = Some(lagging);
     for number in 0..5 {
         cluster.propose(leader, number).unwrap();
         cluster.settle(2);
     }
     cluster.snapshot(leader);
     cluster.settle(2);
-    cluster.cut_off = None;
+    cluster.isolated = None;
     for _ in 0..100 {
-        for id in [A, B, C].into_iter().filter(|id| *id != behind) {
+        for id in [A, B, C].into_iter().filter(|id| *id != lagging) {
             cluster.tick(id);
             cluster.sync(id);
         }
         while !cluster.network.is_empty() {
             cluster.deliver(0, false);
         }
-        if cluster.image(behind).len() == 5 {
+        if cluster.image(lagging).len() == 5 {
             break;
         }
     }
-    assert_eq!(cluster.image(behind).len(), 5, "it has the snapshot, in memory");
-    (0..60).for_each(|_| cluster.tick(behind));
+    assert_eq!(cluster.image(lagging).len(), 5, "it has the snapshot, in memory");
+    (0..60).for_each(|_| cluster.tick(lagging));
     cluster.settle(20);
-    assert_eq!(cluster.image(behind), cluster.image(leader));
+    assert_eq!(cluster.image(lagging), cluster.image(leader));
 }
 
 #[test]
@@ -275,11 +275,11 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 #[test]
-fn messages_survive_encoding_and_damaged_ones_are_refused() {
+fn messages_round_trip_and_corrupt_ones_are_rejected() {
     let mut cluster = Cluster::new(3, 9);
     cluster.elect();
-    let mut seen = cluster.sample.clone();
-    assert!(seen.len() > 10);
+    let mut messages = cluster.sample.clone();
+    assert!(messages.len() > 10);
     // Cover snapshot messages too.
     let mut joined = Cluster::new(1, 5);
     joined.tick(A);
@@ -288,9 +288,9 @@ fn messages_survive_encoding_and_damaged_ones_are_refused() {
     joined.change(A, MemberChange::AddLearner(D)).unwrap();
     joined.sync(A);
     joined.settle(20);
-    seen.extend(joined.sample.iter().cloned());
-    assert!(seen.iter().any(|bytes| QuorumMessage::decode(bytes).unwrap().is_snapshot()));
-    for bytes in seen {
+    messages.extend(joined.sample.iter().cloned());
+    assert!(messages.iter().any(|bytes| QuorumMessage::decode(bytes).unwrap().is_snapshot()));
+    for bytes in messages {
         let message = QuorumMessage::decode(&bytes).unwrap();
         assert_eq!(message.encode(), bytes);
         for end in 0..bytes.len() {
@@ -302,19 +302,19 @@ fn messages_survive_encoding_and_damaged_ones_are_refused() {
 }
 
 #[test]
-fn messages_for_others_or_from_others_than_they_say_are_refused() {
+fn messages_with_the_wrong_recipient_or_sender_are_rejected() {
     let mut cluster = Cluster::new(3, 9);
     cluster.elect();
     let message = QuorumMessage::decode(&cluster.sample[0]).unwrap();
     let (from, to) = (message.from(), message.to());
     let third = [A, B, C].into_iter().find(|id| *id != from && *id != to).unwrap();
-    assert_eq!(cluster.receive(third, from, message.clone()), Err(MessageError::NotForMe(to)));
-    assert_eq!(cluster.receive(to, third, message), Err(MessageError::NotFromThere(from)));
+    assert_eq!(cluster.receive(third, from, message.clone()), Err(MessageError::WrongRecipient(to)));
+    assert_eq!(cluster.receive(to, third, message), Err(MessageError::WrongSender(from)));
     assert_eq!(bootstrap(&[A], Bytes::new()).len(), 1);
 }
 
 #[test]
-fn who_has_lost_what_it_has_acknowledged_is_told_and_does_not_break() {
+fn a_node_that_lost_acknowledged_entries_returns_an_error_instead_of_panicking() {
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.elect();
     for number in 0..5 {
@@ -325,7 +325,7 @@ fn who_has_lost_what_it_has_acknowledged_is_told_and_does_not_break() {
     cluster.crash(wiped, 0);
     // The node restarts with the same id and an empty disk.
     cluster.join(wiped);
-    let mut told = 0;
+    let mut errors = 0;
     for _ in 0..10 {
         cluster.tick(leader);
         for (from, to, bytes) in std::mem::take(&mut cluster.network) {
@@ -333,11 +333,11 @@ fn who_has_lost_what_it_has_acknowledged_is_told_and_does_not_break() {
             if to == wiped
                 && matches!(cluster.receive(to, from, message), Err(MessageError::LostEntries { .. }))
             {
-                told += 1;
+                errors += 1;
             }
         }
     }
-    assert!(told > 0);
+    assert!(errors > 0);
 }
 
 #[test]
@@ -345,11 +345,11 @@ fn a_restored_voter_does_not_commit_the_entry_that_another_has_replaced() {
     let mut cluster = Cluster::new(3, 1);
     let restored = cluster.elect();
     cluster.settle(5);
-    cluster.cut_off = Some(restored);
+    cluster.isolated = Some(restored);
     let replaced = cluster.propose(restored, 7).unwrap();
     cluster.settle(60);
     let (backup, leader) = (cluster.back_up(restored), cluster.elect());
-    cluster.cut_off = None;
+    cluster.isolated = None;
     cluster.settle(10);
     assert_eq!(cluster.applied(restored), replaced.index);
     cluster.restore(restored, backup);

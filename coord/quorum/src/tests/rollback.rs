@@ -8,7 +8,7 @@ use super::schedule::Random;
 const SEEDS: u64 = 300;
 
 /// A quorum in which only `intact` still has some committed entries.
-struct Accident {
+struct RollbackScenario {
     cluster: Cluster,
     random: Random,
     intact: BrokerId,
@@ -18,23 +18,24 @@ struct Accident {
     proposals: u64,
 }
 
-impl Accident {
+impl RollbackScenario {
     fn new(seed: u64) -> Self {
         let mut random = Random(seed);
         let first = random.below(3) as i32;
-        let [intact, restored, behind] = [0, 1, 2].map(|step| BrokerId((first + step) % 3));
-        let (cluster, others) = (Cluster::new(3, seed), [restored, behind]);
-        let mut it = Accident { cluster, random, intact, others, acknowledged: Vec::new(), proposals: 0 };
-        it.work(&[intact, restored, behind]);
-        let backup = it.cluster.back_up(restored);
-        it.cluster.crash(behind, 0);
-        it.commit();
-        it.work(&[intact, restored]);
-        it.acknowledged = it.cluster.image(intact).to_vec();
-        it.cluster.may_diverge = true;
-        it.cluster.restore(restored, backup);
-        it.cluster.restart(behind);
-        it
+        let [intact, restored, lagging] = [0, 1, 2].map(|step| BrokerId((first + step) % 3));
+        let (cluster, others) = (Cluster::new(3, seed), [restored, lagging]);
+        let mut scenario =
+            RollbackScenario { cluster, random, intact, others, acknowledged: Vec::new(), proposals: 0 };
+        scenario.run_workload(&[intact, restored, lagging]);
+        let backup = scenario.cluster.back_up(restored);
+        scenario.cluster.crash(lagging, 0);
+        scenario.commit();
+        scenario.run_workload(&[intact, restored]);
+        scenario.acknowledged = scenario.cluster.image(intact).to_vec();
+        scenario.cluster.may_diverge = true;
+        scenario.cluster.restore(restored, backup);
+        scenario.cluster.restart(lagging);
+        scenario
     }
 
     fn commit(&mut self) {
@@ -46,7 +47,7 @@ impl Accident {
     }
 
     /// Commits entries and restarts the `running` nodes, in random order.
-    fn work(&mut self, running: &[BrokerId]) {
+    fn run_workload(&mut self, running: &[BrokerId]) {
         self.cluster.elect();
         for _ in 0..self.random.below(5) {
             match self.random.below(2) {
@@ -64,7 +65,8 @@ impl Accident {
 #[test]
 fn nothing_is_lost_while_the_intact_voter_is_reachable() {
     for seed in storage::sweep::seeds(0..SEEDS) {
-        let Accident { mut cluster, mut random, intact, acknowledged, .. } = Accident::new(seed);
+        let RollbackScenario { mut cluster, mut random, intact, acknowledged, .. } =
+            RollbackScenario::new(seed);
         if random.below(2) == 0 {
             cluster.crash(intact, 0);
             cluster.restart(intact);
@@ -81,20 +83,20 @@ fn nothing_is_lost_while_the_intact_voter_is_reachable() {
 }
 
 #[test]
-fn no_node_gives_up_a_committed_entry_and_every_difference_is_reported() {
+fn no_node_loses_a_committed_entry_and_every_divergence_is_reported() {
     let (seeds, mut reported) = (storage::sweep::seeds(0..SEEDS).end, 0);
     for seed in 0..seeds {
-        let mut it = Accident::new(seed);
-        let (intact, others) = (it.intact, it.others);
-        it.cluster.crash(intact, 0);
-        it.cluster.network.clear();
-        it.work(&others);
-        let committed = others.map(|id| it.cluster.image(id).to_vec());
-        let cluster = &mut it.cluster;
+        let mut scenario = RollbackScenario::new(seed);
+        let (intact, others) = (scenario.intact, scenario.others);
+        scenario.cluster.crash(intact, 0);
+        scenario.cluster.network.clear();
+        scenario.run_workload(&others);
+        let committed = others.map(|id| scenario.cluster.image(id).to_vec());
+        let cluster = &mut scenario.cluster;
         cluster.restart(intact);
         cluster.settle(100);
 
-        for (id, before) in others.iter().zip(&committed).chain([(&intact, &it.acknowledged)]) {
+        for (id, before) in others.iter().zip(&committed).chain([(&intact, &scenario.acknowledged)]) {
             assert!(cluster.image(*id).starts_with(before), "seed {seed}: node {id} has lost entries");
         }
         let following: Vec<_> =
@@ -105,7 +107,10 @@ fn no_node_gives_up_a_committed_entry_and_every_difference_is_reported() {
         if following.len() == 2 {
             let leader = cluster.elect();
             let members = cluster.node(leader).member_status();
-            assert!(members.iter().all(|it| it.has_diverged != following.contains(&it.id)), "seed {seed}");
+            assert!(
+                members.iter().all(|member| member.has_diverged != following.contains(&member.id)),
+                "seed {seed}"
+            );
             reported += 1;
         }
     }
@@ -116,15 +121,17 @@ fn no_node_gives_up_a_committed_entry_and_every_difference_is_reported() {
 fn a_frozen_leader_does_not_stop_a_majority_that_has_the_same_term() {
     let mut equal_terms = 0;
     for seed in storage::sweep::seeds(0..SEEDS) {
-        let mut it = Accident::new(seed);
-        let (intact, others) = (it.intact, it.others);
-        it.cluster.network.clear();
-        it.cluster.frozen = Some(intact);
-        it.work(&others);
-        it.commit();
-        let leader = it.cluster.elect();
-        let cluster = &mut it.cluster;
-        if cluster.node(intact).may_decide() && cluster.node(intact).term() == cluster.node(leader).term() {
+        let mut scenario = RollbackScenario::new(seed);
+        let (intact, others) = (scenario.intact, scenario.others);
+        scenario.cluster.network.clear();
+        scenario.cluster.frozen = Some(intact);
+        scenario.run_workload(&others);
+        scenario.commit();
+        let leader = scenario.cluster.elect();
+        let cluster = &mut scenario.cluster;
+        if cluster.node(intact).is_active_leader()
+            && cluster.node(intact).term() == cluster.node(leader).term()
+        {
             equal_terms += 1;
             cluster.frozen = None;
             cluster.propose(intact, u64::MAX).unwrap();

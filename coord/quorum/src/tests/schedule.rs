@@ -22,20 +22,22 @@ pub(super) fn run(seed: u64) -> Cluster {
     for step in 0..600u64 {
         let id = BrokerId(random.below(nodes) as i32);
         if random.below(fault_chance) == 0 {
-            fault(&mut cluster, id, &mut random);
+            inject_fault(&mut cluster, id, &mut random);
             continue;
         }
         match random.below(16) {
             0..=6 if !cluster.network.is_empty() => {
-                let at = random.below(cluster.network.len().min(8));
-                let keeps_copy = random.below(20) == 0;
-                cluster.deliver(at, keeps_copy);
+                let index = random.below(cluster.network.len().min(8));
+                let duplicate = random.below(20) == 0;
+                cluster.deliver(index, duplicate);
             }
             0..=9 => cluster.tick(id),
             10..=13 => cluster.sync(id),
             _ => {
-                let leader =
-                    cluster.ids().into_iter().find(|id| cluster.is_up(*id) && cluster.node(*id).may_decide());
+                let leader = cluster
+                    .ids()
+                    .into_iter()
+                    .find(|id| cluster.is_up(*id) && cluster.node(*id).is_active_leader());
                 if let Some(leader) = leader {
                     // The node may have been deposed without knowing it.
                     let _ = cluster.propose(leader, step);
@@ -47,22 +49,22 @@ pub(super) fn run(seed: u64) -> Cluster {
     cluster
 }
 
-fn fault(cluster: &mut Cluster, id: BrokerId, random: &mut Random) {
+fn inject_fault(cluster: &mut Cluster, id: BrokerId, random: &mut Random) {
     match random.below(8) {
         0..=1 if cluster.is_up(id) => cluster.crash(id, random.below(4)),
         0..=2 if !cluster.is_up(id) => cluster.restart(id),
         3 => cluster.snapshot(id),
-        4 => cluster.cut_off = if cluster.cut_off.is_some() { None } else { Some(id) },
+        4 => cluster.isolated = if cluster.isolated.is_some() { None } else { Some(id) },
         5..=6 if !cluster.network.is_empty() => {
-            let at = random.below(cluster.network.len());
-            cluster.network.remove(at);
+            let index = random.below(cluster.network.len());
+            cluster.network.remove(index);
         }
         _ => cluster.network.clear(),
     }
 }
 
 fn heal(cluster: &mut Cluster) {
-    cluster.cut_off = None;
+    cluster.isolated = None;
     for id in cluster.ids() {
         if !cluster.is_up(id) {
             cluster.restart(id);

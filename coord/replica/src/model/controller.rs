@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coord_base::error::CoordError;
 use coord_base::types::BrokerId;
-use coord_metadata::{InSyncProposal, PartitionImage, PartitionRules};
+use coord_metadata::{IsrProposal, PartitionImage, PartitionRules};
 use storage::planted::{Planted, PlantedBug};
 
 use super::super::{AlterPartition, PartitionState};
@@ -66,12 +66,13 @@ impl Controller {
         decide(&self.partition, &rules)
     }
 
-    fn settle(&mut self, next: Option<PartitionImage>) {
+    fn apply_and_elect(&mut self, next: Option<PartitionImage>) {
         if let Some(next) = next {
             self.partition = next;
         }
         let unclean = self.planted.has(PlantedBug::UncleanElection);
-        if let Some(next) = self.with_rules(|partition, rules| partition.elected(rules, unclean)) {
+        if let Some(next) = self.with_rules(|partition, rules| partition.with_elected_leader(rules, unclean))
+        {
             self.partition = next;
         }
         self.publish();
@@ -84,39 +85,39 @@ impl Controller {
         self.next_broker_epoch += 1;
         self.brokers.insert(id, Broker { epoch, is_active: false });
         let next = self.with_rules(|partition, rules| match is_intact {
-            true => partition.without(id, rules),
-            false => partition.without_data_of(id, rules),
+            true => partition.without_broker(id, rules),
+            false => partition.after_data_loss(id, rules),
         });
-        self.settle(next);
+        self.apply_and_elect(next);
         epoch
     }
 
     pub(super) fn fence(&mut self, id: BrokerId) {
         self.brokers.get_mut(&id).expect("a node").is_active = false;
-        let next = self.with_rules(|partition, rules| partition.without(id, rules));
-        self.settle(next);
+        let next = self.with_rules(|partition, rules| partition.without_broker(id, rules));
+        self.apply_and_elect(next);
     }
 
     pub(super) fn unfence(&mut self, id: BrokerId) {
         self.brokers.get_mut(&id).expect("a node").is_active = true;
-        self.settle(None);
+        self.apply_and_elect(None);
     }
 
     pub(super) fn elect_preferred(&mut self) {
         if let Some(next) = self.with_rules(|partition, rules| partition.with_preferred_leader(rules)) {
-            self.settle(Some(next));
+            self.apply_and_elect(Some(next));
         }
     }
 
     pub(super) fn alter(&mut self, sender: BrokerId, proposal: &AlterPartition) -> Result<(), CoordError> {
-        let wanted = InSyncProposal {
+        let request = IsrProposal {
             sender,
             leader_epoch: proposal.leader_epoch,
             partition_epoch: proposal.partition_epoch,
             in_sync_replicas: &proposal.in_sync_replicas,
         };
-        let next = self.with_rules(|partition, rules| partition.with_in_sync_replicas(&wanted, rules))?;
-        self.settle(Some(next));
+        let next = self.with_rules(|partition, rules| partition.with_in_sync_replicas(&request, rules))?;
+        self.apply_and_elect(Some(next));
         Ok(())
     }
 }

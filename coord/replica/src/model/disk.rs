@@ -15,7 +15,7 @@ pub(super) struct Batch {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Content {
+pub(super) struct LogContent {
     pub(super) start: i64,
     pub(super) batches: Vec<Batch>,
 }
@@ -28,7 +28,7 @@ enum Write {
     AdvanceStart(Offset),
 }
 
-impl Content {
+impl LogContent {
     pub(super) fn end(&self) -> Offset {
         self.batches.last().map_or(Offset(self.start), |batch| batch.span.end_offset)
     }
@@ -64,8 +64,8 @@ impl Content {
 /// The log in memory, and the part that survives a crash.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Disk {
-    pub(super) memory: Content,
-    pub(super) durable: Content,
+    pub(super) memory: LogContent,
+    pub(super) durable: LogContent,
     unsynced: VecDeque<Write>,
     /// The sync in flight: the number of writes that it covers, and the generation and end offset that it
     /// will report.
@@ -103,11 +103,11 @@ impl Disk {
 
     pub(super) fn end_sync(&mut self) -> Option<(LogGeneration, Offset)> {
         let (writes, generation, end) = self.syncing.take()?;
-        self.keep(writes);
+        self.persist(writes);
         Some((generation, end))
     }
 
-    fn keep(&mut self, writes: usize) {
+    fn persist(&mut self, writes: usize) {
         for write in self.unsynced.drain(..writes) {
             self.durable.apply(write);
         }
@@ -115,8 +115,8 @@ impl Disk {
 
     /// Simulates a power failure: a random prefix of the unsynced writes reaches the disk.
     pub(super) fn crash(&mut self, random: u64) {
-        let kept = (random % (self.unsynced.len() as u64 + 1)) as usize;
-        self.keep(kept);
+        let surviving = (random % (self.unsynced.len() as u64 + 1)) as usize;
+        self.persist(surviving);
         self.unsynced.clear();
         self.syncing = None;
         self.memory = self.durable.clone();
@@ -127,8 +127,8 @@ impl Disk {
     }
 
     /// Reads up to `max_batches` batches, starting at `from`.
-    pub(super) fn read(&self, from: Offset, at_most: usize) -> Vec<Batch> {
+    pub(super) fn read(&self, from: Offset, max_batches: usize) -> Vec<Batch> {
         let from = self.memory.batches.partition_point(|batch| batch.span.base_offset < from);
-        self.memory.batches[from..].iter().copied().take(at_most).collect()
+        self.memory.batches[from..].iter().copied().take(max_batches).collect()
     }
 }

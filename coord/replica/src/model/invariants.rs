@@ -6,7 +6,7 @@ use coord_base::types::{BrokerId, LeaderEpoch};
 use storage::Offset;
 
 use super::controller::Controller;
-use super::disk::{Batch, Content};
+use super::disk::{Batch, LogContent};
 use super::world::Node;
 
 /// Every batch that any replica has exposed as committed, and the leader of every epoch.
@@ -27,12 +27,16 @@ impl Oracle {
 
     /// Checks that the batches below a replica's high watermark equal those exposed before, and records the
     /// new ones.
-    pub(super) fn shown(&mut self, content: &Content, high_watermark: Offset) -> Result<(), String> {
+    pub(super) fn record_high_watermark(
+        &mut self,
+        content: &LogContent,
+        high_watermark: Offset,
+    ) -> Result<(), String> {
         if high_watermark > content.end() {
             return Err(format!("high watermark {high_watermark} is beyond the end {}", content.end()));
         }
-        let shown = content.batches.iter().filter(|batch| batch.span.end_offset <= high_watermark);
-        for batch in shown {
+        let visible = content.batches.iter().filter(|batch| batch.span.end_offset <= high_watermark);
+        for batch in visible {
             if batch.span.base_offset >= self.committed_end() {
                 self.committed.push(*batch);
                 continue;
@@ -40,7 +44,7 @@ impl Oracle {
             let known =
                 self.committed.binary_search_by_key(&batch.span.base_offset, |known| known.span.base_offset);
             match known {
-                Ok(at) if self.committed[at] == *batch => {}
+                Ok(index) if self.committed[index] == *batch => {}
                 _ => return Err(format!("{batch:?} is visible where a different batch was committed")),
             }
         }
@@ -48,7 +52,7 @@ impl Oracle {
     }
 
     /// Checks that an epoch has only one leader, with one broker epoch.
-    pub(super) fn leads(
+    pub(super) fn record_leader(
         &mut self,
         epoch: LeaderEpoch,
         id: BrokerId,
@@ -71,17 +75,18 @@ impl Oracle {
                 // The controller does not know about the wipe yet.
                 continue;
             }
-            self.has_all(&node.disk.durable).map_err(|lacks| format!("candidate {id} lacks {lacks:?}"))?;
+            self.check_complete(&node.disk.durable)
+                .map_err(|missing| format!("candidate {id} lacks {missing:?}"))?;
         }
         Ok(())
     }
 
-    fn has_all(&self, content: &Content) -> Result<(), Batch> {
+    fn check_complete(&self, content: &LogContent) -> Result<(), Batch> {
         let start = Offset(content.start);
         let from = self.committed.partition_point(|batch| batch.span.base_offset < start);
         let expected = &self.committed[from..];
-        match expected.iter().enumerate().find(|(at, batch)| content.batches.get(*at) != Some(batch)) {
-            Some((_, lacking)) => Err(*lacking),
+        match expected.iter().enumerate().find(|(index, batch)| content.batches.get(*index) != Some(batch)) {
+            Some((_, missing)) => Err(*missing),
             None => Ok(()),
         }
     }
@@ -99,7 +104,8 @@ impl Oracle {
             if ends != (end, end, end) {
                 return Err(format!("node {} ends at {ends:?}, committed is {end}", node.id));
             }
-            self.has_all(&node.disk.durable).map_err(|lacks| format!("node {} lacks {lacks:?}", node.id))?;
+            self.check_complete(&node.disk.durable)
+                .map_err(|missing| format!("node {} lacks {missing:?}", node.id))?;
         }
         Ok(())
     }

@@ -39,14 +39,14 @@ fn no_schedule_breaks_an_invariant_and_everything_settles_once_faults_end() {
         let (outcome, _) = run(seed, Planted::default(), false);
         match outcome {
             Ok(counts) => {
-                counts.into_iter().for_each(|(what, count)| *totals.entry(what).or_insert(0) += count)
+                counts.into_iter().for_each(|(event, count)| *totals.entry(event).or_insert(0) += count)
             }
             Err(problem) => fail(seed, Planted::default(), &problem),
         }
     }
     // A run in which nothing happens proves nothing.
-    for what in ["elections", "commits", "crashes", "in-sync changes", "truncations", "wipes"] {
-        assert!(totals.get(what).copied().unwrap_or(0) >= seeds / 4, "{what}: {totals:?}");
+    for event in ["elections", "commits", "crashes", "in-sync changes", "truncations", "wipes"] {
+        assert!(totals.get(event).copied().unwrap_or(0) >= seeds / 4, "{event}: {totals:?}");
     }
     println!("{seeds} seeds: {totals:?}");
 }
@@ -59,7 +59,7 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 /// Bugs that need consumers or the shell, which only the simulator has.
-const LEFT_TO_THE_SIMULATOR: [PlantedBug; 4] = [
+const SIMULATOR_ONLY_BUGS: [PlantedBug; 4] = [
     PlantedBug::QuietEpochUnknown,
     PlantedBug::AnsweredBeforeCommit,
     PlantedBug::FrameTooLarge,
@@ -71,9 +71,9 @@ const LEFT_TO_THE_SIMULATOR: [PlantedBug; 4] = [
 #[cfg_attr(not(debug_assertions), ignore = "planted bugs need debug assertions")]
 fn random_schedules_find_the_planted_bugs() {
     let mut found = BTreeMap::new();
-    let is_meant = |bug: &PlantedBug| bug.is_of_replication() && !LEFT_TO_THE_SIMULATOR.contains(bug);
-    for bug in PlantedBug::ALL.into_iter().filter(is_meant) {
-        let budget = if directed::KNOWS.contains(&bug) { 0 } else { 3_000 };
+    let is_in_scope = |bug: &PlantedBug| bug.affects_replication() && !SIMULATOR_ONLY_BUGS.contains(bug);
+    for bug in PlantedBug::ALL.into_iter().filter(is_in_scope) {
+        let budget = if directed::COVERED_BUGS.contains(&bug) { 0 } else { 3_000 };
         let first = (0..budget).find(|seed| run(*seed, Planted::bug(bug), false).0.is_err());
         assert!(first.is_some() || budget == 0, "{bug:?} is not found by {budget} seeds");
         found.insert(format!("{bug:?}"), first);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use coord_base::types::BrokerId;
 use storage::planted::Planted;
 
-use super::world::{Checked, World};
+use super::world::{CheckResult, World};
 
 const STEPS: u64 = 500;
 const NODES: u64 = 3;
@@ -39,42 +39,42 @@ pub(super) type Outcome = Result<BTreeMap<&'static str, u64>, String>;
 
 /// Runs one seed. Returns the event counts or the first violated invariant, and the trace if `with_trace` is
 /// set.
-pub(super) fn run(seed: u64, planted: Planted, traces: bool) -> (Outcome, Vec<String>) {
+pub(super) fn run(seed: u64, planted: Planted, with_trace: bool) -> (Outcome, Vec<String>) {
     let mut random = Random::new(seed);
     let min_insync_replicas = if random.one_in(4) { 1 } else { 2 };
     let mut world = World::new(NODES as i32, min_insync_replicas, planted);
-    world.trace = traces.then(Vec::new);
+    world.trace = with_trace.then(Vec::new);
     let outcome = drive(&mut world, &mut random, min_insync_replicas);
     (outcome.map(|()| std::mem::take(&mut world.counts)), world.trace.unwrap_or_default())
 }
 
-fn drive(world: &mut World, random: &mut Random, min_insync_replicas: usize) -> Checked {
+fn drive(world: &mut World, random: &mut Random, min_insync_replicas: usize) -> CheckResult {
     // The fault rate varies by seed, because little is committed under constant faults.
     let fault_chance = 8 << random.below(4);
     for _ in 0..STEPS {
         match random.one_in(fault_chance) {
-            true => fault(world, random, min_insync_replicas)?,
-            false => progress(world, random)?,
+            true => inject_fault(world, random, min_insync_replicas)?,
+            false => normal_step(world, random)?,
         }
         world.check()?;
     }
     world.heal()
 }
 
-fn progress(world: &mut World, random: &mut Random) -> Checked {
+fn normal_step(world: &mut World, random: &mut Random) -> CheckResult {
     let node = random.below(NODES) as usize;
     match random.below(20) {
         0..=7 if !world.network.is_empty() => {
-            let at = random.below(world.network.len() as u64) as usize;
-            let keeps_copy = random.one_in(12);
-            world.deliver(at, keeps_copy)
+            let index = random.below(world.network.len() as u64) as usize;
+            let duplicate = random.one_in(12);
+            world.deliver(index, duplicate)
         }
         0..=9 => {
             let ready: Vec<BrokerId> = world.nodes[node].ready.iter().copied().collect();
             let peer = BrokerId(random.below(NODES) as i32);
             let to = if ready.is_empty() { peer } else { ready[random.below(ready.len() as u64) as usize] };
-            let at_most = random.below(4) as usize;
-            world.send(node, to, at_most);
+            let max_batches = random.below(4) as usize;
+            world.send(node, to, max_batches);
             Ok(())
         }
         10..=11 => world.produce(node, 1 + random.below(3) as i64),
@@ -83,7 +83,7 @@ fn progress(world: &mut World, random: &mut Random) -> Checked {
             Ok(())
         }
         14..=15 => world.end_sync(node),
-        16..=17 => world.hear(node),
+        16..=17 => world.apply_next_state(node),
         18 => {
             world.now_ms += random.below(8) as i64;
             world.tick(node)
@@ -95,28 +95,28 @@ fn progress(world: &mut World, random: &mut Random) -> Checked {
     }
 }
 
-fn fault(world: &mut World, random: &mut Random, min_insync_replicas: usize) -> Checked {
+fn inject_fault(world: &mut World, random: &mut Random, min_insync_replicas: usize) -> CheckResult {
     let node = random.below(NODES) as usize;
     let kind = random.below(24);
-    world.note(|| format!("fault {kind} on {node}"));
+    world.add_trace(|| format!("fault {kind} on {node}"));
     match kind {
         0..=3 if world.is_up(node) => world.crash(node, random.bits()),
         0..=5 => {
             if !world.is_up(node) && min_insync_replicas > 1 && random.one_in(3) {
                 world.wipe(node);
             }
-            let heard = world.nodes[node].metadata_at as u64;
-            let back = random.below(6);
-            world.restart(node, heard.saturating_sub(back) as usize);
+            let applied = world.nodes[node].metadata_index as u64;
+            let rewind = random.below(6);
+            world.restart(node, applied.saturating_sub(rewind) as usize);
         }
         6..=8 => world.fence(node),
         9 => world.elect_preferred(),
-        10 => return world.retain(node),
+        10 => return world.apply_retention(node),
         11 => world.now_ms += random.below(120) as i64,
         12..=15 => return world.open_channel(node, BrokerId(random.below(NODES) as i32)),
         16..=22 if !world.network.is_empty() => {
-            let at = random.below(world.network.len() as u64) as usize;
-            world.network.swap_remove(at);
+            let index = random.below(world.network.len() as u64) as usize;
+            world.network.swap_remove(index);
         }
         _ => world.network.clear(),
     }

@@ -7,10 +7,10 @@ use coord_base::types::{BrokerId, LeaderEpoch};
 use storage::MonotonicMs;
 use storage::planted::Planted;
 
-use super::super::message::Addressed;
+use super::super::message::AddressedReply;
 use super::super::{
-    AlterPartition, AlterRefusal, Append, AppendOutcome, BatchSpan, Effect, Replica, ReplicaConfig, Reply,
-    Role,
+    AlterPartition, AlterPartitionError, Append, AppendOutcome, BatchSpan, Effect, Replica, ReplicaConfig,
+    Reply, Role,
 };
 use super::controller::Controller;
 use super::disk::{Batch, Disk};
@@ -25,19 +25,36 @@ pub(super) struct Node {
     /// Whether the disk was wiped and the controller does not know yet.
     pub(super) is_wiped: bool,
     /// The index of the next state in the controller's history that the node applies.
-    pub(super) metadata_at: usize,
+    pub(super) metadata_index: usize,
     /// The length of the history that includes the node's registration.
-    registered_at: usize,
+    registration_index: usize,
     /// The followers for which a message is due.
     pub(super) ready: BTreeSet<BrokerId>,
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum Message {
-    Append { from: BrokerId, to: BrokerId, append: Append, batches: Vec<Batch> },
-    Reply { from: BrokerId, to: BrokerId, reply: Reply },
-    Alter { from: BrokerId, proposal: AlterPartition },
-    AlterRefused { to: BrokerId, leader_epoch: LeaderEpoch, partition_epoch: i32, refusal: AlterRefusal },
+    Append {
+        from: BrokerId,
+        to: BrokerId,
+        append: Append,
+        batches: Vec<Batch>,
+    },
+    Reply {
+        from: BrokerId,
+        to: BrokerId,
+        reply: Reply,
+    },
+    Alter {
+        from: BrokerId,
+        proposal: AlterPartition,
+    },
+    AlterRejected {
+        to: BrokerId,
+        leader_epoch: LeaderEpoch,
+        partition_epoch: i32,
+        error: AlterPartitionError,
+    },
 }
 
 pub(super) struct World {
@@ -52,7 +69,7 @@ pub(super) struct World {
     planted: Planted,
 }
 
-pub(super) type Checked = Result<(), String>;
+pub(super) type CheckResult = Result<(), String>;
 
 impl World {
     pub(super) fn new(nodes: i32, min_insync_replicas: usize, planted: Planted) -> Self {
@@ -77,17 +94,17 @@ impl World {
                 replica: Some(replica),
                 disk,
                 is_wiped: false,
-                metadata_at: 0,
-                registered_at: 0,
+                metadata_index: 0,
+                registration_index: 0,
                 ready: BTreeSet::new(),
             });
         }
         world
     }
 
-    fn config(&self, me: BrokerId, broker_epoch: i64) -> ReplicaConfig {
+    fn config(&self, broker_id: BrokerId, broker_epoch: i64) -> ReplicaConfig {
         ReplicaConfig {
-            me,
+            broker_id,
             broker_epoch,
             replica_lag_time_max_ms: 100,
             slow_replica_time_max_ms: 30,
@@ -97,21 +114,21 @@ impl World {
         }
     }
 
-    pub(super) fn note(&mut self, text: impl FnOnce() -> String) {
+    pub(super) fn add_trace(&mut self, text: impl FnOnce() -> String) {
         if let Some(trace) = &mut self.trace {
             trace.push(text());
         }
     }
 
-    fn count(&mut self, what: &'static str, by: u64) {
-        *self.counts.entry(what).or_insert(0) += by;
+    fn count(&mut self, event: &'static str, amount: u64) {
+        *self.counts.entry(event).or_insert(0) += amount;
     }
 
     pub(super) fn is_up(&self, node: usize) -> bool {
         self.nodes[node].replica.is_some()
     }
 
-    pub(super) fn leads(&self, node: usize) -> bool {
+    pub(super) fn is_leader(&self, node: usize) -> bool {
         self.nodes[node].replica.as_ref().is_some_and(|replica| matches!(replica.role(), Role::Leader { .. }))
     }
 
@@ -120,44 +137,46 @@ impl World {
         &mut self,
         node: usize,
         input: impl FnOnce(&mut Replica, MonotonicMs, &mut Vec<Effect>),
-    ) -> Checked {
+    ) -> CheckResult {
         let mut effects = Vec::new();
         let now_ms = self.now_ms;
         let Some(replica) = &mut self.nodes[node].replica else { return Ok(()) };
         input(replica, now_ms, &mut effects);
-        self.carry_out(node, effects)
+        self.apply_effects(node, effects)
     }
 
-    fn carry_out(&mut self, node: usize, effects: Vec<Effect>) -> Checked {
+    fn apply_effects(&mut self, node: usize, effects: Vec<Effect>) -> CheckResult {
         let id = self.nodes[node].id;
         for effect in effects {
-            self.note(|| format!("      {id}: {effect:?}"));
+            self.add_trace(|| format!("      {id}: {effect:?}"));
             match effect {
                 Effect::Replicate { to } => {
                     self.nodes[node].ready.insert(to);
                 }
-                Effect::Reply(Addressed { to, reply }) => {
+                Effect::Reply(AddressedReply { to, reply }) => {
                     self.network.push(Message::Reply { from: id, to, reply });
                 }
                 Effect::HighWatermark(high_watermark) => {
                     let before = self.oracle.committed();
-                    self.oracle.shown(&self.nodes[node].disk.memory, high_watermark)?;
+                    self.oracle.record_high_watermark(&self.nodes[node].disk.memory, high_watermark)?;
                     self.count("commits", (self.oracle.committed() - before) as u64);
                 }
                 Effect::AlterPartition(proposal) => self.network.push(Message::Alter { from: id, proposal }),
-                Effect::RoleChanged(role) => self.role_changed(node, role)?,
+                Effect::RoleChanged(role) => self.on_role_changed(node, role)?,
                 Effect::MetadataBehind(_) => {}
             }
         }
         Ok(())
     }
 
-    fn role_changed(&mut self, node: usize, role: Role) -> Checked {
+    fn on_role_changed(&mut self, node: usize, role: Role) -> CheckResult {
         let node = &mut self.nodes[node];
         node.ready.retain(|_| matches!(role, Role::Leader { .. }));
         let replica = node.replica.as_mut().expect("the replica has just produced an effect");
         match role {
-            Role::Leader { .. } => self.oracle.leads(replica.leader_epoch(), node.id, node.broker_epoch),
+            Role::Leader { .. } => {
+                self.oracle.record_leader(replica.leader_epoch(), node.id, node.broker_epoch)
+            }
             Role::Follower { .. } => {
                 if let Some(to) = replica.truncate_to_high_watermark() {
                     node.disk.truncate(to);
@@ -169,11 +188,11 @@ impl World {
     }
 
     /// Runs a controller action, and traces and counts its changes.
-    fn controller_acts(&mut self, act: impl FnOnce(&mut Controller)) {
+    fn run_controller(&mut self, action: impl FnOnce(&mut Controller)) {
         let before = self.controller.partition.clone();
-        act(&mut self.controller);
+        action(&mut self.controller);
         let after = self.controller.partition.clone();
-        self.note(|| format!("      controller: {after:?}"));
+        self.add_trace(|| format!("      controller: {after:?}"));
         let elected = after.leader_epoch != before.leader_epoch && after.leader.is_some();
         self.count("elections", u64::from(elected));
         self.count("in-sync changes", u64::from(after.in_sync_replicas != before.in_sync_replicas));
@@ -181,7 +200,7 @@ impl World {
 
     // ---- steps
 
-    pub(super) fn produce(&mut self, node: usize, records: i64) -> Checked {
+    pub(super) fn produce(&mut self, node: usize, records: i64) -> CheckResult {
         let number = self.next_batch;
         self.next_batch += 1;
         let Some(replica) = &self.nodes[node].replica else { return Ok(()) };
@@ -196,20 +215,20 @@ impl World {
         };
         self.nodes[node].disk.append(Batch { span, number });
         self.input(node, |replica, now_ms, effects| {
-            replica.appended(base_offset, base_offset + records, now_ms, effects);
+            replica.on_leader_append(base_offset, base_offset + records, now_ms, effects);
         })
     }
 
     /// Sends the next message to one follower, if one is due.
-    pub(super) fn send(&mut self, node: usize, to: BrokerId, at_most: usize) {
+    pub(super) fn send(&mut self, node: usize, to: BrokerId, max_batches: usize) {
         let from = &mut self.nodes[node];
         from.ready.remove(&to);
         let Some(replica) = &mut from.replica else { return };
         let Some(append) = replica.next_append(to) else { return };
-        let at_least = usize::from(append.previous_epoch == LeaderEpoch::UNKNOWN);
-        let batches = from.disk.read(append.previous_end, at_most.max(at_least));
+        let min_batches = usize::from(append.previous_epoch == LeaderEpoch::UNKNOWN);
+        let batches = from.disk.read(append.previous_end, max_batches.max(min_batches));
         let end = batches.last().map_or(append.previous_end, |batch| batch.span.end_offset);
-        replica.sent(to, end);
+        replica.on_sent(to, end);
         if end < replica.log().end() {
             from.ready.insert(to);
         }
@@ -217,51 +236,49 @@ impl World {
         self.network.push(Message::Append { from, to, append, batches });
     }
 
-    pub(super) fn deliver(&mut self, at: usize, keeps_copy: bool) -> Checked {
-        let message = match keeps_copy {
-            true => self.network[at].clone(),
-            false => self.network.swap_remove(at),
+    pub(super) fn deliver(&mut self, index: usize, duplicate: bool) -> CheckResult {
+        let message = match duplicate {
+            true => self.network[index].clone(),
+            false => self.network.swap_remove(index),
         };
-        self.note(|| format!("   {message:?}"));
+        self.add_trace(|| format!("   {message:?}"));
         match message {
-            Message::Append { from, to, append, batches } => {
-                self.append_received(from, to, &append, &batches)
-            }
+            Message::Append { from, to, append, batches } => self.on_append(from, to, &append, &batches),
             Message::Reply { from, to, reply } => self.input(to.0 as usize, |replica, now_ms, effects| {
-                replica.replied(from, &reply, now_ms, effects);
+                replica.on_reply(from, &reply, now_ms, effects);
             }),
             Message::Alter { from, proposal } => {
-                self.alter_received(from, &proposal);
+                self.on_alter_partition(from, &proposal);
                 Ok(())
             }
-            Message::AlterRefused { to, leader_epoch, partition_epoch, refusal } => {
+            Message::AlterRejected { to, leader_epoch, partition_epoch, error } => {
                 self.input(to.0 as usize, |replica, now_ms, effects| {
-                    replica.alter_refused(leader_epoch, partition_epoch, refusal, now_ms, effects);
+                    replica.on_alter_partition_rejected(
+                        leader_epoch,
+                        partition_epoch,
+                        error,
+                        now_ms,
+                        effects,
+                    );
                 })
             }
         }
     }
 
-    fn append_received(
-        &mut self,
-        from: BrokerId,
-        to: BrokerId,
-        append: &Append,
-        batches: &[Batch],
-    ) -> Checked {
+    fn on_append(&mut self, from: BrokerId, to: BrokerId, append: &Append, batches: &[Batch]) -> CheckResult {
         let node = to.0 as usize;
         let spans: Vec<BatchSpan> = batches.iter().map(|batch| batch.span).collect();
         let mut effects = Vec::new();
         let Some(replica) = &mut self.nodes[node].replica else { return Ok(()) };
-        let outcome = replica.append_received(from, append, &spans, &mut effects);
-        self.note(|| format!("      {to}: {outcome:?}"));
+        let outcome = replica.on_append(from, append, &spans, &mut effects);
+        self.add_trace(|| format!("      {to}: {outcome:?}"));
         match outcome {
-            AppendOutcome::Refused => {}
+            AppendOutcome::Rejected => {}
             AppendOutcome::Diverged { common_end } => {
                 self.count("truncations", 1);
                 self.nodes[node].disk.truncate(common_end);
-                self.nodes[node].replica.as_mut().expect("up").truncated_to(common_end);
-                return self.append_received(from, to, append, batches);
+                self.nodes[node].replica.as_mut().expect("up").on_truncated(common_end);
+                return self.on_append(from, to, append, batches);
             }
             AppendOutcome::Corrupt(problem) => return Err(format!("node {to}: {problem}")),
             AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset } => {
@@ -272,22 +289,26 @@ impl World {
                 batches[skip..].iter().for_each(|batch| disk.append(*batch));
                 log_start_offset.into_iter().for_each(|to| disk.advance_start(to));
                 let end = self.nodes[node].replica.as_ref().expect("up").log().end();
-                assert_eq!(self.nodes[node].disk.memory.end(), end, "the replica's log end matches the disk's");
+                assert_eq!(
+                    self.nodes[node].disk.memory.end(),
+                    end,
+                    "the replica's log end matches the disk's"
+                );
             }
         }
-        self.carry_out(node, effects)
+        self.apply_effects(node, effects)
     }
 
-    fn alter_received(&mut self, from: BrokerId, proposal: &AlterPartition) {
+    fn on_alter_partition(&mut self, from: BrokerId, proposal: &AlterPartition) {
         let mut outcome = Ok(());
-        self.controller_acts(|controller| outcome = controller.alter(from, proposal));
-        let refusal = match outcome {
+        self.run_controller(|controller| outcome = controller.alter(from, proposal));
+        let error = match outcome {
             Ok(()) => return,
-            Err(CoordError::IneligibleReplica) => AlterRefusal::Ineligible,
-            Err(_) => AlterRefusal::Outdated,
+            Err(CoordError::IneligibleReplica) => AlterPartitionError::Ineligible,
+            Err(_) => AlterPartitionError::Outdated,
         };
         let AlterPartition { leader_epoch, partition_epoch, .. } = *proposal;
-        self.network.push(Message::AlterRefused { to: from, leader_epoch, partition_epoch, refusal });
+        self.network.push(Message::AlterRejected { to: from, leader_epoch, partition_epoch, error });
     }
 
     pub(super) fn begin_sync(&mut self, node: usize) {
@@ -297,45 +318,45 @@ impl World {
         }
     }
 
-    pub(super) fn end_sync(&mut self, node: usize) -> Checked {
+    pub(super) fn end_sync(&mut self, node: usize) -> CheckResult {
         match self.nodes[node].disk.end_sync() {
             Some((generation, end)) => {
-                self.input(node, |replica, _, effects| replica.synced(generation, end, effects))
+                self.input(node, |replica, _, effects| replica.on_synced(generation, end, effects))
             }
             None => Ok(()),
         }
     }
 
     /// Delivers the next partition state to a node.
-    pub(super) fn hear(&mut self, node: usize) -> Checked {
-        let at = self.nodes[node].metadata_at;
-        let Some(state) = self.controller.history.get(at).cloned() else { return Ok(()) };
+    pub(super) fn apply_next_state(&mut self, node: usize) -> CheckResult {
+        let index = self.nodes[node].metadata_index;
+        let Some(state) = self.controller.history.get(index).cloned() else { return Ok(()) };
         if !self.is_up(node) {
             return Ok(());
         }
-        self.note(|| format!("      {node} applies {state:?}"));
-        self.nodes[node].metadata_at += 1;
-        self.input(node, |replica, now_ms, effects| replica.state_changed(&state, now_ms, effects))
+        self.add_trace(|| format!("      {node} applies {state:?}"));
+        self.nodes[node].metadata_index += 1;
+        self.input(node, |replica, now_ms, effects| replica.on_state_changed(&state, now_ms, effects))
     }
 
-    pub(super) fn tick(&mut self, node: usize) -> Checked {
+    pub(super) fn tick(&mut self, node: usize) -> CheckResult {
         self.input(node, |replica, now_ms, effects| replica.tick(now_ms, effects))
     }
 
-    pub(super) fn open_channel(&mut self, node: usize, peer: BrokerId) -> Checked {
-        self.input(node, |replica, _, effects| replica.channel_opened(peer, effects))
+    pub(super) fn open_channel(&mut self, node: usize, peer: BrokerId) -> CheckResult {
+        self.input(node, |replica, _, effects| replica.on_channel_opened(peer, effects))
     }
 
     /// Deletes the leader's oldest batch if it is committed.
-    pub(super) fn retain(&mut self, node: usize) -> Checked {
-        if !self.leads(node) {
+    pub(super) fn apply_retention(&mut self, node: usize) -> CheckResult {
+        if !self.is_leader(node) {
             return Ok(());
         }
         let node = &mut self.nodes[node];
         let replica = node.replica.as_mut().expect("a leader is up");
         let Some(first) = node.disk.memory.batches.first() else { return Ok(()) };
         if first.span.end_offset <= replica.high_watermark() {
-            replica.log_start_advanced(first.span.end_offset);
+            replica.on_log_start_advanced(first.span.end_offset);
             node.disk.advance_start(first.span.end_offset);
         }
         Ok(())
@@ -365,51 +386,51 @@ impl World {
     }
 
     /// Starts a new process, which registers and replays the metadata from an earlier state.
-    pub(super) fn restart(&mut self, node: usize, metadata_at: usize) {
+    pub(super) fn restart(&mut self, node: usize, metadata_index: usize) {
         if self.is_up(node) {
             return;
         }
         let (id, is_intact) = (self.nodes[node].id, !self.nodes[node].is_wiped);
         let mut broker_epoch = 0;
-        self.controller_acts(|controller| broker_epoch = controller.register(id, is_intact));
+        self.run_controller(|controller| broker_epoch = controller.register(id, is_intact));
         let config = self.config(id, broker_epoch);
-        let registered_at = self.controller.history.len();
+        let registration_index = self.controller.history.len();
         let node = &mut self.nodes[node];
         node.broker_epoch = broker_epoch;
         node.is_wiped = false;
-        node.registered_at = registered_at;
-        node.metadata_at = metadata_at.min(node.metadata_at);
+        node.registration_index = registration_index;
+        node.metadata_index = metadata_index.min(node.metadata_index);
         node.replica = Some(Replica::new(config, node.disk.memory.positions()));
     }
 
     /// Unfences the broker once it has replayed its own registration.
     pub(super) fn heartbeat(&mut self, node: usize) {
         let id = self.nodes[node].id;
-        let has_caught_up = self.nodes[node].metadata_at >= self.nodes[node].registered_at;
+        let has_caught_up = self.nodes[node].metadata_index >= self.nodes[node].registration_index;
         if self.is_up(node) && has_caught_up && !self.controller.is_active(id) {
-            self.controller_acts(|controller| controller.unfence(id));
+            self.run_controller(|controller| controller.unfence(id));
         }
     }
 
     pub(super) fn fence(&mut self, node: usize) {
         let id = self.nodes[node].id;
         if self.controller.is_active(id) {
-            self.controller_acts(|controller| controller.fence(id));
+            self.run_controller(|controller| controller.fence(id));
         }
     }
 
     pub(super) fn elect_preferred(&mut self) {
-        self.controller_acts(Controller::elect_preferred);
+        self.run_controller(Controller::elect_preferred);
     }
 
-    pub(super) fn check(&self) -> Checked {
+    pub(super) fn check(&self) -> CheckResult {
         self.oracle.check_candidates(&self.controller, &self.nodes)
     }
 
     // ---- recovery
 
     /// Runs without faults, and checks that all replicas converge.
-    pub(super) fn heal(&mut self) -> Checked {
+    pub(super) fn heal(&mut self) -> CheckResult {
         let all: Vec<usize> = (0..self.nodes.len()).collect();
         for node in &all {
             self.restart(*node, usize::MAX);
@@ -417,8 +438,8 @@ impl World {
         for round in 0..60 {
             self.now_ms += 10;
             for node in &all {
-                while self.nodes[*node].metadata_at < self.controller.history.len() {
-                    self.hear(*node)?;
+                while self.nodes[*node].metadata_index < self.controller.history.len() {
+                    self.apply_next_state(*node)?;
                 }
                 self.heartbeat(*node);
                 if round == 2 {
@@ -427,7 +448,7 @@ impl World {
                     }
                 }
                 if round == 30
-                    && self.leads(*node)
+                    && self.is_leader(*node)
                     && self.controller.partition.leader == self.nodes[*node].id
                 {
                     self.produce(*node, 1)?;

@@ -4,7 +4,7 @@
 //! decimals are numbers.
 
 use super::model::{Avro, Kind, Type, TypeId};
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 use crate::json::quoted;
 use crate::source::{NESTING_MAX, RECORD_BYTES_MAX};
 
@@ -14,7 +14,7 @@ struct Decoder<'a> {
     json: String,
 }
 
-pub fn decode(schema: &Avro, payload: &[u8]) -> Result<String, Invalid> {
+pub fn decode(schema: &Avro, payload: &[u8]) -> Result<String, SchemaError> {
     // Confluent's serializers omit the length of top-level bytes.
     if let root @ Type { kind: Kind::Bytes, .. } = &schema.types[schema.root] {
         return Ok(binary(root, payload));
@@ -27,12 +27,12 @@ pub fn decode(schema: &Avro, payload: &[u8]) -> Result<String, Invalid> {
     }
 }
 
-fn truncated() -> Invalid {
+fn truncated() -> SchemaError {
     invalid!("unexpected end of data")
 }
 
 /// Reads a zigzag varint.
-pub fn read_long(input: &mut &[u8]) -> Result<i64, Invalid> {
+pub fn read_long(input: &mut &[u8]) -> Result<i64, SchemaError> {
     let mut bits = 0_u64;
     for shift in (0..64).step_by(7) {
         let byte = *input.split_off_first().ok_or_else(truncated)?;
@@ -45,37 +45,37 @@ pub fn read_long(input: &mut &[u8]) -> Result<i64, Invalid> {
 }
 
 impl<'a> Decoder<'a> {
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Invalid> {
+    fn take(&mut self, length: usize) -> Result<&'a [u8], SchemaError> {
         self.input.split_off(..length).ok_or_else(truncated)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], SchemaError> {
         self.take(N)?.try_into().map_err(|_| truncated())
     }
 
-    fn bytes(&mut self) -> Result<&'a [u8], Invalid> {
+    fn bytes(&mut self) -> Result<&'a [u8], SchemaError> {
         let length = read_long(&mut self.input)?;
         self.take(usize::try_from(length).map_err(|_| invalid!("negative length {length}"))?)
     }
 
-    fn string(&mut self) -> Result<String, Invalid> {
-        std::str::from_utf8(self.bytes()?).map(quoted).map_err(Invalid::new)
+    fn string(&mut self) -> Result<String, SchemaError> {
+        std::str::from_utf8(self.bytes()?).map(quoted).map_err(SchemaError::new)
     }
 
-    fn choice<T>(&mut self, among: &'a [T]) -> Result<&'a T, Invalid> {
+    fn choice<T>(&mut self, options: &'a [T]) -> Result<&'a T, SchemaError> {
         let index = read_long(&mut self.input)?;
         usize::try_from(index)
             .ok()
-            .and_then(|index| among.get(index))
+            .and_then(|index| options.get(index))
             .ok_or_else(|| invalid!("index {index} is out of range"))
     }
 
-    fn value(&mut self, id: TypeId, depth: usize) -> Result<(), Invalid> {
+    fn value(&mut self, id: TypeId, depth: usize) -> Result<(), SchemaError> {
         if depth > NESTING_MAX || self.json.len() > RECORD_BYTES_MAX {
             return Err(invalid!("the record exceeds {NESTING_MAX} levels or {RECORD_BYTES_MAX} bytes"));
         }
-        let own = &self.schema.types[id];
-        let scalar = match &own.kind {
+        let ty = &self.schema.types[id];
+        let scalar = match &ty.kind {
             Kind::Null => "null".to_owned(),
             Kind::Boolean => match self.array()? {
                 [byte @ (0 | 1)] => (byte == 1).to_string(),
@@ -87,8 +87,8 @@ impl<'a> Decoder<'a> {
             Kind::Long => read_long(&mut self.input)?.to_string(),
             Kind::Float => float(format!("{:?}", f32::from_le_bytes(self.array()?))),
             Kind::Double => float(format!("{:?}", f64::from_le_bytes(self.array()?))),
-            Kind::Bytes => binary(own, self.bytes()?),
-            Kind::Fixed(size) => binary(own, self.take(*size)?),
+            Kind::Bytes => binary(ty, self.bytes()?),
+            Kind::Fixed(size) => binary(ty, self.take(*size)?),
             Kind::String => self.string()?,
             Kind::Enum { symbols, .. } => quoted(self.choice(symbols)?),
             Kind::Array(items) => return self.blocks(*items, false, depth + 1),
@@ -114,7 +114,7 @@ impl<'a> Decoder<'a> {
         self.json.push(bracket);
     }
 
-    fn union(&mut self, branches: &'a [TypeId], depth: usize) -> Result<(), Invalid> {
+    fn union(&mut self, branches: &'a [TypeId], depth: usize) -> Result<(), SchemaError> {
         let (schema, branch) = (self.schema, *self.choice(branches)?);
         let is_null = |id: TypeId| matches!(schema.types[id].kind, Kind::Null);
         if is_null(branch) || branches.iter().all(|other| *other == branch || is_null(*other)) {
@@ -124,7 +124,7 @@ impl<'a> Decoder<'a> {
         self.value(branch, depth + 1).map(|()| self.close('}'))
     }
 
-    fn blocks(&mut self, element: TypeId, has_keys: bool, depth: usize) -> Result<(), Invalid> {
+    fn blocks(&mut self, element: TypeId, has_keys: bool, depth: usize) -> Result<(), SchemaError> {
         self.json.push(if has_keys { '{' } else { '[' });
         while let count @ (..=-1 | 1..) = read_long(&mut self.input)? {
             if count < 0 {
@@ -153,7 +153,7 @@ fn float(text: String) -> String {
     }
 }
 
-fn binary(own: &Type, bytes: &[u8]) -> String {
-    let number = own.decimal().and_then(|(_, scale)| super::decimal::to_number(scale, bytes));
+fn binary(ty: &Type, bytes: &[u8]) -> String {
+    let number = ty.decimal().and_then(|(_, scale)| super::decimal::to_number(scale, bytes));
     number.unwrap_or_else(|| quoted(&bytes.iter().copied().map(char::from).collect::<String>()))
 }

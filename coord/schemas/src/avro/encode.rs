@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::decimal;
 use super::decode::read_long;
 use super::model::{Avro, Field, Kind, Type, TypeId};
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 use crate::json::Json;
 use crate::source::{NESTING_MAX, RECORD_BYTES_MAX};
 
@@ -23,7 +23,7 @@ struct Encoder<'a> {
     is_standard: bool,
 }
 
-pub fn encode(schema: &Avro, json: &Json, is_standard: bool) -> Result<Vec<u8>, Invalid> {
+pub fn encode(schema: &Avro, json: &Json, is_standard: bool) -> Result<Vec<u8>, SchemaError> {
     let mut encoder = Encoder { schema, output: Vec::new(), steps: 0, is_default: false, is_standard };
     encoder.value(schema.root, json, 0)?;
     // Confluent's serializers omit the length of top-level bytes.
@@ -35,10 +35,10 @@ pub fn encode(schema: &Avro, json: &Json, is_standard: bool) -> Result<Vec<u8>, 
 }
 
 /// Checks that each default has its field's type.
-pub fn check_defaults(schema: &Avro) -> Result<(), Invalid> {
+pub fn check_defaults(schema: &Avro) -> Result<(), SchemaError> {
     let mut encoder = Encoder { schema, output: Vec::new(), steps: 0, is_default: true, is_standard: true };
-    for own in &schema.types[schema.first_own..] {
-        let Kind::Record { fields, .. } = &own.kind else { continue };
+    for ty in &schema.types[schema.first_own..] {
+        let Kind::Record { fields, .. } = &ty.kind else { continue };
         for field in fields {
             let checked =
                 field.default.as_ref().map_or(Ok(()), |default| encoder.value(field.type_id, default, 0));
@@ -68,13 +68,13 @@ impl Encoder<'_> {
         self.output.extend(bytes);
     }
 
-    fn value(&mut self, id: TypeId, json: &Json, depth: usize) -> Result<(), Invalid> {
+    fn value(&mut self, id: TypeId, json: &Json, depth: usize) -> Result<(), SchemaError> {
         self.steps += 1;
         if depth > NESTING_MAX || self.steps > STEPS_MAX || self.output.len() > RECORD_BYTES_MAX {
             return Err(invalid!("the record is too large or too deeply nested"));
         }
-        let own = &self.schema.types[id];
-        match (&own.kind, json) {
+        let ty = &self.schema.types[id];
+        match (&ty.kind, json) {
             (Kind::Union(branches), _) => return self.union(branches, json, depth),
             (Kind::Record { fields, .. }, Json::Object(members)) => {
                 return self.record(fields, members, depth + 1);
@@ -95,7 +95,7 @@ impl Encoder<'_> {
                 }
                 self.output.extend(members.first().map(|_| 0));
             }
-            _ => self.scalar(own, json).ok_or_else(|| mismatch(&self.expected(id), json))?,
+            _ => self.scalar(ty, json).ok_or_else(|| mismatch(&self.expected(id), json))?,
         }
         Ok(())
     }
@@ -107,8 +107,8 @@ impl Encoder<'_> {
         }
     }
 
-    fn scalar(&mut self, own: &Type, json: &Json) -> Option<()> {
-        match (&own.kind, json) {
+    fn scalar(&mut self, ty: &Type, json: &Json) -> Option<()> {
+        match (&ty.kind, json) {
             (Kind::Null, Json::Null) => {}
             (Kind::Boolean, Json::Bool(value)) => self.output.push(u8::from(*value)),
             (Kind::Int, _) => write_long(&mut self.output, json.number::<i32>()?.into()),
@@ -124,7 +124,7 @@ impl Encoder<'_> {
                 self.count(symbols.iter().position(|symbol| symbol == text)?)
             }
             (_, Json::String(text))
-                if let Some((precision, _)) = own.decimal().filter(|_| !self.is_default)
+                if let Some((precision, _)) = ty.decimal().filter(|_| !self.is_default)
                     && !(self.is_standard && decimal::is_encoding(precision, text, &latin1(text)?)) =>
             {
                 return None;
@@ -134,10 +134,10 @@ impl Encoder<'_> {
                 self.output.extend(latin1(text).filter(|bytes| bytes.len() == *size)?)
             }
             (Kind::Bytes, Json::Number(digits)) if !self.is_default => {
-                self.bytes(&decimal::to_bytes(own.decimal()?, digits)?)
+                self.bytes(&decimal::to_bytes(ty.decimal()?, digits)?)
             }
             (Kind::Fixed(size @ ..RECORD_BYTES_MAX), Json::Number(digits)) if !self.is_default => {
-                let bytes = decimal::to_bytes(own.decimal()?, digits)?;
+                let bytes = decimal::to_bytes(ty.decimal()?, digits)?;
                 let sign = if bytes[0] < 0x80 { 0 } else { 0xff };
                 self.output.extend(std::iter::repeat_n(sign, size.checked_sub(bytes.len())?).chain(bytes));
             }
@@ -156,7 +156,12 @@ impl Encoder<'_> {
         }
     }
 
-    fn record(&mut self, fields: &[Field], members: &[(String, Json)], depth: usize) -> Result<(), Invalid> {
+    fn record(
+        &mut self,
+        fields: &[Field],
+        members: &[(String, Json)],
+        depth: usize,
+    ) -> Result<(), SchemaError> {
         let mut given: BTreeMap<&str, &Json> = members.iter().map(|(key, value)| (&**key, value)).collect();
         let is_default = self.is_default;
         for field in fields {
@@ -178,7 +183,7 @@ impl Encoder<'_> {
             .map_or(Ok(()), |key| Err(invalid!("unknown field {key:?}")))
     }
 
-    fn union(&mut self, branches: &[TypeId], json: &Json, depth: usize) -> Result<(), Invalid> {
+    fn union(&mut self, branches: &[TypeId], json: &Json, depth: usize) -> Result<(), SchemaError> {
         let (schema, start) = (self.schema, self.output.len());
         let wrapped = match json.members() {
             [(name, value)] if !self.is_default => {
@@ -209,7 +214,7 @@ impl Encoder<'_> {
     }
 }
 
-fn mismatch(expected: &str, json: &Json) -> Invalid {
+fn mismatch(expected: &str, json: &Json) -> SchemaError {
     match json {
         Json::Array(_) => invalid!("expected {expected}, got an array"),
         Json::Object(_) => invalid!("expected {expected}, got an object"),

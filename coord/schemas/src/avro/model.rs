@@ -1,6 +1,6 @@
 //! A schema as a graph of types.
 
-use crate::error::Invalid;
+use crate::error::SchemaError;
 use crate::json::Json;
 
 /// An index into [`Avro::types`].
@@ -12,7 +12,7 @@ pub struct Avro {
     /// Types below this one come from references.
     pub first_own: TypeId,
     /// The first invalid name.
-    pub defect: Option<Invalid>,
+    pub defect: Option<SchemaError>,
 }
 
 #[derive(Default)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{Annotations, Avro, Field, Kind, Type, TypeId, split_name};
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 use crate::json::Json;
 use crate::source::{NameBudget, Source};
 
@@ -17,9 +17,9 @@ struct Parser {
     budget: NameBudget,
 }
 
-pub fn parse(source: &Source) -> Result<Avro, Invalid> {
+pub fn parse(source: &Source) -> Result<Avro, SchemaError> {
     let schema = Avro { types: Vec::new(), root: 0, first_own: 0, defect: None };
-    let mut parser = Parser { schema, names: BTreeMap::new(), budget: NameBudget::of(source) };
+    let mut parser = Parser { schema, names: BTreeMap::new(), budget: NameBudget::for_source(source) };
     for (name, text) in &source.references {
         parser.document(text).map_err(|error| error.within(&format!("reference {name}")))?;
     }
@@ -28,9 +28,9 @@ pub fn parse(source: &Source) -> Result<Avro, Invalid> {
 }
 
 impl Parser {
-    fn document(&mut self, text: &str) -> Result<(), Invalid> {
+    fn document(&mut self, text: &str) -> Result<(), SchemaError> {
         (self.schema.first_own, self.schema.defect) = (self.schema.types.len(), None);
-        self.schema.root = self.any(&Json::parse_commented(text)?, "")?;
+        self.schema.root = self.parse_type(&Json::parse_commented(text)?, "")?;
         Ok(())
     }
 
@@ -40,7 +40,7 @@ impl Parser {
         self.schema.types.len() - 1
     }
 
-    fn any(&mut self, json: &Json, namespace: &str) -> Result<TypeId, Invalid> {
+    fn parse_type(&mut self, json: &Json, namespace: &str) -> Result<TypeId, SchemaError> {
         let name = match json {
             Json::String(name) => name,
             Json::Object(_) => text(json, "type")?,
@@ -51,8 +51,12 @@ impl Parser {
             (Json::Object(_), "record" | "error" | "enum" | "fixed") => {
                 return self.named(json, name, namespace);
             }
-            (Json::Object(_), "array") => Some(Kind::Array(self.any(required(json, "items")?, namespace)?)),
-            (Json::Object(_), "map") => Some(Kind::Map(self.any(required(json, "values")?, namespace)?)),
+            (Json::Object(_), "array") => {
+                Some(Kind::Array(self.parse_type(required(json, "items")?, namespace)?))
+            }
+            (Json::Object(_), "map") => {
+                Some(Kind::Map(self.parse_type(required(json, "values")?, namespace)?))
+            }
             _ => Kind::primitive(name),
         };
         if let Some(kind) = kind {
@@ -62,9 +66,11 @@ impl Parser {
         known.copied().ok_or_else(|| invalid!("undefined type {name:?}"))
     }
 
-    fn union(&mut self, branches: &[Json], namespace: &str) -> Result<TypeId, Invalid> {
-        let branches =
-            branches.iter().map(|branch| self.any(branch, namespace)).collect::<Result<Vec<_>, _>>()?;
+    fn union(&mut self, branches: &[Json], namespace: &str) -> Result<TypeId, SchemaError> {
+        let branches = branches
+            .iter()
+            .map(|branch| self.parse_type(branch, namespace))
+            .collect::<Result<Vec<_>, _>>()?;
         if branches.iter().any(|id| matches!(self.schema.types[*id].kind, Kind::Union(_))) {
             return Err(invalid!("a union cannot contain a union"));
         }
@@ -72,7 +78,7 @@ impl Parser {
         Ok(self.add(Kind::Union(branches), &Json::Null))
     }
 
-    fn named(&mut self, json: &Json, kind: &str, outer: &str) -> Result<TypeId, Invalid> {
+    fn named(&mut self, json: &Json, kind: &str, outer: &str) -> Result<TypeId, SchemaError> {
         let name =
             qualified(text(json, "name")?, json.get("namespace").and_then(Json::as_str).unwrap_or(outer));
         let namespace = split_name(&name).0;
@@ -100,7 +106,7 @@ impl Parser {
         Ok(id)
     }
 
-    fn enumeration(&mut self, json: &Json) -> Result<Kind, Invalid> {
+    fn enumeration(&mut self, json: &Json) -> Result<Kind, SchemaError> {
         let symbols = texts(required(json, "symbols")?, "symbols")?;
         symbols.iter().for_each(|symbol| self.check_name(symbol));
         check_unique("symbol", symbols.iter().map(String::as_str).collect())?;
@@ -112,7 +118,7 @@ impl Parser {
         }
     }
 
-    fn fields(&mut self, json: &Json, namespace: &str) -> Result<Vec<Field>, Invalid> {
+    fn fields(&mut self, json: &Json, namespace: &str) -> Result<Vec<Field>, SchemaError> {
         let mut fields = Vec::new();
         for field in
             required(json, "fields")?.as_array().ok_or_else(|| invalid!("\"fields\" must be an array"))?
@@ -126,7 +132,7 @@ impl Parser {
         Ok(fields)
     }
 
-    fn field(&mut self, json: &Json, name: &str, namespace: &str) -> Result<Field, Invalid> {
+    fn field(&mut self, json: &Json, name: &str, namespace: &str) -> Result<Field, SchemaError> {
         self.check_name(name);
         let order = json.get("order").map(|order| order.as_str().unwrap_or_default().to_lowercase());
         if !matches!(order.as_deref(), None | Some("ascending" | "descending" | "ignore")) {
@@ -134,7 +140,7 @@ impl Parser {
         }
         Ok(Field {
             name: name.to_owned(),
-            type_id: self.any(required(json, "type")?, namespace)?,
+            type_id: self.parse_type(required(json, "type")?, namespace)?,
             default: json.get("default").cloned(),
             order: order.filter(|order| order != "ascending"),
             annotations: annotations(json, &FIELD_KEYS)?,
@@ -152,7 +158,7 @@ impl Parser {
     }
 }
 
-fn fixed(json: &Json) -> Result<Kind, Invalid> {
+fn fixed(json: &Json) -> Result<Kind, SchemaError> {
     let size = required(json, "size")?.number::<i32>().and_then(|size| usize::try_from(size).ok());
     size.map(Kind::Fixed).ok_or_else(|| invalid!("\"size\" must be a non-negative integer"))
 }
@@ -164,7 +170,7 @@ fn qualified(name: &str, namespace: &str) -> String {
     }
 }
 
-fn annotations(json: &Json, reserved: &[&str]) -> Result<Annotations, Invalid> {
+fn annotations(json: &Json, reserved: &[&str]) -> Result<Annotations, SchemaError> {
     Ok(Annotations {
         doc: json.get("doc").and_then(Json::as_str).map(str::to_owned),
         aliases: json.get("aliases").map_or(Ok(Vec::new()), |aliases| texts(aliases, "aliases"))?,
@@ -176,24 +182,25 @@ fn custom(json: &Json, reserved: &[&str]) -> Vec<(String, Json)> {
     json.members().iter().filter(|(key, _)| !reserved.contains(&key.as_str())).cloned().collect()
 }
 
-fn required<'a>(json: &'a Json, key: &str) -> Result<&'a Json, Invalid> {
+fn required<'a>(json: &'a Json, key: &str) -> Result<&'a Json, SchemaError> {
     json.get(key).ok_or_else(|| invalid!("missing {key:?} in {json}"))
 }
 
-fn text<'a>(json: &'a Json, key: &str) -> Result<&'a str, Invalid> {
+fn text<'a>(json: &'a Json, key: &str) -> Result<&'a str, SchemaError> {
     required(json, key)?.as_str().ok_or_else(|| invalid!("{key:?} must be a string in {json}"))
 }
 
-fn texts(json: &Json, key: &str) -> Result<Vec<String>, Invalid> {
-    let texts =
-        json.as_array().and_then(|all| all.iter().map(|one| one.as_str().map(str::to_owned)).collect());
+fn texts(json: &Json, key: &str) -> Result<Vec<String>, SchemaError> {
+    let texts = json
+        .as_array()
+        .and_then(|all| all.iter().map(|element| element.as_str().map(str::to_owned)).collect());
     texts.ok_or_else(|| invalid!("{key:?} must be an array of strings"))
 }
 
-fn check_unique(what: &str, names: Vec<&str>) -> Result<(), Invalid> {
+fn check_unique(kind: &str, names: Vec<&str>) -> Result<(), SchemaError> {
     let mut seen = BTreeSet::new();
     names
         .into_iter()
         .find(|name| !seen.insert(*name))
-        .map_or(Ok(()), |name| Err(invalid!("duplicate {what} {name:?}")))
+        .map_or(Ok(()), |name| Err(invalid!("duplicate {kind} {name:?}")))
 }

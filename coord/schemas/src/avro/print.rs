@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::model::{Annotations, Avro, Field, Kind, TypeId, split_name};
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 use crate::json::Json;
 use crate::numbers;
 use crate::source::{Form, NESTING_MAX};
@@ -17,8 +17,9 @@ struct Printer<'a> {
     printed: BTreeSet<&'a str>,
 }
 
-pub fn print(schema: &Avro, form: Form, resolve: bool) -> Result<String, Invalid> {
-    let mut json = Printer { schema, form, resolve, printed: BTreeSet::new() }.any(schema.root, "", 0)?;
+pub fn print(schema: &Avro, form: Form, resolve: bool) -> Result<String, SchemaError> {
+    let mut json =
+        Printer { schema, form, resolve, printed: BTreeSet::new() }.print_type(schema.root, "", 0)?;
     if form == Form::Identity {
         numbers::canonicalize(&mut json);
     }
@@ -35,29 +36,29 @@ fn relative<'a>(name: &'a str, outer: &str) -> &'a str {
 }
 
 impl<'a> Printer<'a> {
-    fn any(&mut self, id: TypeId, mut outer: &'a str, depth: usize) -> Result<Json, Invalid> {
+    fn print_type(&mut self, id: TypeId, mut outer: &'a str, depth: usize) -> Result<Json, SchemaError> {
         if depth > NESTING_MAX {
             return Err(invalid!("nesting exceeds {NESTING_MAX} levels with the references"));
         }
-        let own = &self.schema.types[id];
-        let mut members = vec![member("type", own.kind.name())];
-        if let Some(name) = &own.name {
+        let ty = &self.schema.types[id];
+        let mut members = vec![member("type", ty.kind.name())];
+        if let Some(name) = &ty.name {
             if id < self.schema.first_own && !self.resolve || !self.printed.insert(name) {
                 return Ok(relative(name, outer).into());
             }
             let (namespace, simple) = split_name(name);
             members.push(member("name", simple));
             members.extend((namespace != outer).then(|| member("namespace", namespace)));
-            members.extend(own.annotations.doc.as_deref().map(|doc| member("doc", doc)));
+            members.extend(ty.annotations.doc.as_deref().map(|doc| member("doc", doc)));
             outer = namespace;
         }
-        match &own.kind {
+        match &ty.kind {
             Kind::Union(branches) => {
-                let branches = branches.iter().map(|branch| self.any(*branch, outer, depth + 1));
+                let branches = branches.iter().map(|branch| self.print_type(*branch, outer, depth + 1));
                 return branches.collect::<Result<_, _>>().map(Json::Array);
             }
-            Kind::Array(items) => members.push(member("items", self.any(*items, outer, depth + 1)?)),
-            Kind::Map(values) => members.push(member("values", self.any(*values, outer, depth + 1)?)),
+            Kind::Array(items) => members.push(member("items", self.print_type(*items, outer, depth + 1)?)),
+            Kind::Map(values) => members.push(member("values", self.print_type(*values, outer, depth + 1)?)),
             Kind::Fixed(size) => members.push(member("size", Json::Number(size.to_string()))),
             Kind::Enum { symbols, default } => {
                 members.push(member(
@@ -70,17 +71,17 @@ impl<'a> Printer<'a> {
                 let fields = fields.iter().map(|field| self.field(field, outer, depth + 1));
                 members.push(member("fields", Json::Array(fields.collect::<Result<_, _>>()?)));
             }
-            primitive if own.annotations.custom.is_empty() => return Ok(primitive.name().into()),
+            primitive if ty.annotations.custom.is_empty() => return Ok(primitive.name().into()),
             _ => {}
         }
-        members.extend(self.custom(&own.annotations));
-        members.extend(self.aliases(&own.annotations, outer));
+        members.extend(self.custom(&ty.annotations));
+        members.extend(self.aliases(&ty.annotations, outer));
         Ok(Json::Object(members))
     }
 
-    fn field(&mut self, field: &Field, outer: &'a str, depth: usize) -> Result<Json, Invalid> {
+    fn field(&mut self, field: &Field, outer: &'a str, depth: usize) -> Result<Json, SchemaError> {
         let mut members =
-            vec![member("name", &*field.name), member("type", self.any(field.type_id, outer, depth)?)];
+            vec![member("name", &*field.name), member("type", self.print_type(field.type_id, outer, depth)?)];
         members.extend(field.annotations.doc.as_deref().map(|doc| member("doc", doc)));
         members.extend(field.default.as_ref().map(|default| member("default", self.default(field, default))));
         members.extend(field.order.as_deref().map(|order| member("order", order)));
@@ -123,11 +124,11 @@ impl<'a> Printer<'a> {
     }
 
     fn aliases(&self, annotations: &Annotations, namespace: &str) -> Option<(String, Json)> {
-        let spelled = |alias: &String| match alias.contains('.') || namespace.is_empty() {
+        let format_alias = |alias: &String| match alias.contains('.') || namespace.is_empty() {
             true => relative(alias, namespace).to_owned(),
             false => format!(".{alias}"),
         };
-        let mut aliases: Vec<String> = annotations.aliases.iter().map(spelled).collect();
+        let mut aliases: Vec<String> = annotations.aliases.iter().map(format_alias).collect();
         if self.form != Form::Written {
             aliases.sort();
         }

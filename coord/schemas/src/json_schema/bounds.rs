@@ -27,7 +27,7 @@ fn type_of(value: &Value) -> &'static str {
 pub fn types(schema: &Value) -> Vec<&'static str> {
     let is_allowed = |name: &&str| match (&schema["type"], values(schema)) {
         (Value::String(only), _) => only == name,
-        (Value::Array(all), _) => all.iter().any(|one| one == name),
+        (Value::Array(all), _) => all.iter().any(|entry| entry == name),
         (_, Some(values)) => values.iter().any(|value| type_of(value) == *name),
         _ => *name != "integer",
     };
@@ -45,17 +45,17 @@ pub fn narrowing(reader: &Value, writer: &Value, kind: &str) -> Option<(&'static
     if !(allowed.contains(&kind) || kind == "integer" && allowed.contains(&"number")) {
         return Some(("TYPE_NARROWED", format!("the reader does not accept type {kind}")));
     }
-    if let Some(ours) = values(reader) {
-        let Some(theirs) = values(writer) else {
+    if let Some(in_reader) = values(reader) {
+        let Some(in_writer) = values(writer) else {
             return Some(("ENUM_ADDED", "only the reader restricts the values".to_owned()));
         };
         let is_known = |value: &Value| {
-            ours.iter().any(|known| known == value || compare(known, value) == Some(Ordering::Equal))
+            in_reader.iter().any(|known| known == value || compare(known, value) == Some(Ordering::Equal))
         };
         let is_of_kind = |value: &&Value| {
             type_of(value) == kind || value.is_number() && ["number", "integer"].contains(&kind)
         };
-        if let Some(value) = theirs.iter().filter(is_of_kind).find(|value| !is_known(value)) {
+        if let Some(value) = in_writer.iter().filter(is_of_kind).find(|value| !is_known(value)) {
             return Some(("ENUM_ARRAY_NARROWED", format!("the reader lacks the value {value}")));
         }
     }
@@ -67,7 +67,7 @@ pub fn narrowing(reader: &Value, writer: &Value, kind: &str) -> Option<(&'static
         _ => &[],
     };
     let holds = |keyword: &str| {
-        let implied_by = |theirs: &Value| is_implied(keyword, &reader[keyword], theirs);
+        let implied_by = |in_writer: &Value| is_implied(keyword, &reader[keyword], in_writer);
         implied_by(&writer[keyword])
             || match keyword {
                 "maximum" => implied_by(&writer["exclusiveMaximum"]),
@@ -77,21 +77,23 @@ pub fn narrowing(reader: &Value, writer: &Value, kind: &str) -> Option<(&'static
             }
     };
     let keyword = keywords.iter().find(|keyword| !holds(keyword))?;
-    let theirs = writer.get(keyword).map_or_else(|| "none".to_owned(), Value::to_string);
+    let in_writer = writer.get(keyword).map_or_else(|| "none".to_owned(), Value::to_string);
     Some((
         "CONSTRAINT_NARROWED",
-        format!("the reader has {keyword} {}, the writer {theirs}", reader[keyword]),
+        format!("the reader has {keyword} {}, the writer {in_writer}", reader[keyword]),
     ))
 }
 
-fn is_implied(keyword: &str, ours: &Value, theirs: &Value) -> bool {
+fn is_implied(keyword: &str, in_reader: &Value, in_writer: &Value) -> bool {
     match keyword {
-        _ if ours.is_null() || *ours == false || ours == theirs => true,
-        "multipleOf" => theirs.as_f64().zip(ours.as_f64()).is_some_and(|(multiple, divisor)| {
+        _ if in_reader.is_null() || *in_reader == false || in_reader == in_writer => true,
+        "multipleOf" => in_writer.as_f64().zip(in_reader.as_f64()).is_some_and(|(multiple, divisor)| {
             let quotient = multiple / divisor;
             (quotient - quotient.round()).abs() <= 4.0 * f64::EPSILON * quotient
         }),
-        _ if keyword.to_lowercase().contains("max") => compare(ours, theirs).is_some_and(Ordering::is_ge),
-        _ => compare(ours, theirs).is_some_and(Ordering::is_le),
+        _ if keyword.to_lowercase().contains("max") => {
+            compare(in_reader, in_writer).is_some_and(Ordering::is_ge)
+        }
+        _ => compare(in_reader, in_writer).is_some_and(Ordering::is_le),
     }
 }

@@ -6,7 +6,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
 use url::Url;
 
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 use crate::source::NameBudget;
 
 /// Keywords whose values are data.
@@ -54,7 +54,7 @@ pub struct Links {
 
 impl Links {
     /// Scans `documents`, each of which is paired with its reference name.
-    pub fn of(documents: &[(String, Value)], budget: NameBudget) -> Result<Links, Invalid> {
+    pub fn new(documents: &[(String, Value)], budget: NameBudget) -> Result<Links, SchemaError> {
         let mut links = Links { budget, ..Links::default() };
         let root = Url::parse("reference:///").expect("a valid URL");
         for (index, (name, document)) in documents.iter().enumerate() {
@@ -65,7 +65,7 @@ impl Links {
         Ok(links)
     }
 
-    fn visit(&mut self, value: &Value, at: Location, base: &Url) -> Result<(), Invalid> {
+    fn visit(&mut self, value: &Value, at: Location, base: &Url) -> Result<(), SchemaError> {
         let child = |at: &Location, key: &str| (at.0, format!("{}/{}", at.1, escaped(key)));
         for (index, element) in value.as_array().into_iter().flatten().enumerate() {
             self.budget.take(if element.is_boolean() { at.1.len() } else { 0 })?;
@@ -98,7 +98,10 @@ impl Links {
     }
 
     /// Each object with a `$ref`, and its target. References to metaschemas are omitted.
-    pub fn targets(&mut self, documents: &[(String, Value)]) -> Result<Vec<(Location, Location)>, Invalid> {
+    pub fn targets(
+        &mut self,
+        documents: &[(String, Value)],
+    ) -> Result<Vec<(Location, Location)>, SchemaError> {
         let mut targets = Vec::new();
         for (from, base, text) in &self.referring {
             match self.target(documents, from.0, base, text) {

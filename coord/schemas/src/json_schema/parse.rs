@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::dialect::{DECIMAL_PLACES, adapt};
 use super::links::{LITERALS, Links, Location, document_url, object_at, url_of};
 use super::relax::relax;
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 use crate::json::Json;
 use crate::numbers;
 use crate::source::{NameBudget, Source};
@@ -21,11 +21,11 @@ pub struct JsonSchema {
     objects: Vec<Location>,
     /// Each object with a `$ref`, and its target.
     refs: Vec<(Location, Location)>,
-    validator: OnceCell<Result<(Schemas, SchemaIndex), Invalid>>,
+    validator: OnceCell<Result<(Schemas, SchemaIndex), SchemaError>>,
 }
 
 impl JsonSchema {
-    pub fn parse(source: &Source) -> Result<JsonSchema, Invalid> {
+    pub fn parse(source: &Source) -> Result<JsonSchema, SchemaError> {
         let text = Json::parse(source.text.as_bytes())?;
         if !matches!(text, Json::Object(_) | Json::Bool(_)) {
             return Err(invalid!("a JSON Schema must be an object or a boolean"));
@@ -37,7 +37,7 @@ impl JsonSchema {
                 serde_json::from_str(text).map_err(|error| invalid!("reference {name}: {error}"))?,
             ));
         }
-        let mut links = Links::of(&named, NameBudget::of(source))?;
+        let mut links = Links::new(&named, NameBudget::for_source(source))?;
         let refs = links.targets(&named)?;
         let mut documents: Vec<Value> = named.into_iter().map(|(_, document)| document).collect();
         for (from, target) in &refs {
@@ -70,22 +70,22 @@ impl JsonSchema {
         )
     }
 
-    pub fn defect(&self) -> Option<Invalid> {
+    pub fn defect(&self) -> Option<SchemaError> {
         self.validator().err()
     }
 
-    pub fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
+    pub fn validate(&self, payload: &[u8]) -> Result<(), SchemaError> {
         let (schemas, root) = self.validator()?;
-        let text = std::str::from_utf8(payload).map_err(Invalid::new)?;
+        let text = std::str::from_utf8(payload).map_err(SchemaError::new)?;
         let value: Value = serde_json::from_str(text).map_err(|error| invalid!("invalid JSON: {error}"))?;
         schemas.validate(&value, *root).map_err(|error| first_cause(&error))
     }
 
-    fn validator(&self) -> Result<&(Schemas, SchemaIndex), Invalid> {
-        self.validator.get_or_init(|| self.compile()).as_ref().map_err(Invalid::clone)
+    fn validator(&self) -> Result<&(Schemas, SchemaIndex), SchemaError> {
+        self.validator.get_or_init(|| self.compile()).as_ref().map_err(SchemaError::clone)
     }
 
-    fn compile(&self) -> Result<(Schemas, SchemaIndex), Invalid> {
+    fn compile(&self) -> Result<(Schemas, SchemaIndex), SchemaError> {
         let mut documents = self.documents.clone();
         let mut inexact = Vec::new();
         for location in &self.objects {
@@ -101,7 +101,7 @@ impl JsonSchema {
         compiler.enable_format_assertions();
         DECIMAL_PLACES.into_iter().for_each(|format| compiler.register_format(format));
         for (index, document) in documents.into_iter().enumerate() {
-            compiler.add_resource(&document_url(index), document).map_err(Invalid::new)?;
+            compiler.add_resource(&document_url(index), document).map_err(SchemaError::new)?;
         }
         match compiler.compile(&document_url(0), &mut schemas) {
             Ok(root) => Ok((schemas, root)),
@@ -128,7 +128,7 @@ fn sort_required(json: &mut Json) {
     }
 }
 
-fn first_cause(mut error: &boon::ValidationError<'_, '_>) -> Invalid {
+fn first_cause(mut error: &boon::ValidationError<'_, '_>) -> SchemaError {
     while let Some(cause) = error.causes.first() {
         error = cause;
     }

@@ -17,22 +17,26 @@ struct Checker<'a> {
 }
 
 pub fn problems(reader: &Protobuf, writer: &Protobuf) -> Vec<String> {
-    let (ours, theirs) = (reader.file.package_name(), writer.file.package_name());
-    if ours != theirs {
-        return vec![format!("PACKAGE_CHANGED: the reader has package {ours:?}, the writer {theirs:?}")];
+    let (reader_package, writer_package) = (reader.file.package_name(), writer.file.package_name());
+    if reader_package != writer_package {
+        return vec![format!(
+            "PACKAGE_CHANGED: the reader has package {reader_package:?}, the writer {writer_package:?}"
+        )];
     }
     let mut checker = Checker { reader, writer, pending: Vec::new(), problems: Vec::new() };
-    for written in writer.messages() {
-        match reader.file.parent_pool().get_message_by_name(written.full_name()) {
-            Some(read) => checker.pending.push((read, written)),
-            None => checker.fail("MESSAGE_REMOVED", written.full_name(), "the reader lacks this message"),
+    for writer_message in writer.messages() {
+        match reader.file.parent_pool().get_message_by_name(writer_message.full_name()) {
+            Some(reader_message) => checker.pending.push((reader_message, writer_message)),
+            None => {
+                checker.fail("MESSAGE_REMOVED", writer_message.full_name(), "the reader lacks this message")
+            }
         }
     }
     let mut seen = BTreeSet::new();
-    while let Some((read, written)) = checker.pending.pop() {
-        if seen.insert([&read, &written].map(|message| message.full_name().to_owned())) {
-            checker.fields(&read, &written);
-            checker.oneofs(&read, &written);
+    while let Some((reader_message, writer_message)) = checker.pending.pop() {
+        if seen.insert([&reader_message, &writer_message].map(|message| message.full_name().to_owned())) {
+            checker.fields(&reader_message, &writer_message);
+            checker.oneofs(&reader_message, &writer_message);
         }
     }
     checker.problems
@@ -46,40 +50,46 @@ impl Checker<'_> {
     }
 
     fn fields(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
-        for (one, other, rule) in
+        for (message, other, rule) in
             [(reader, writer, "REQUIRED_FIELD_ADDED"), (writer, reader, "REQUIRED_FIELD_REMOVED")]
         {
-            for field in
-                one.fields().filter(|field| field.is_required() && other.get_field(field.number()).is_none())
+            for field in message
+                .fields()
+                .filter(|field| field.is_required() && other.get_field(field.number()).is_none())
             {
                 self.fail(rule, field.full_name(), "only one of the schemas has this required field");
             }
         }
-        for (ours, theirs) in
-            reader.fields().filter_map(|ours| Some((ours.clone(), writer.get_field(ours.number())?)))
+        for (reader_field, writer_field) in reader
+            .fields()
+            .filter_map(|reader_field| Some((reader_field.clone(), writer.get_field(reader_field.number())?)))
         {
-            let (read, written) = (ours.kind(), theirs.kind());
-            let rule = match (read.as_message(), written.as_message()) {
-                _ if ours.is_map() != theirs.is_map() || ours.is_group() != theirs.is_group() => {
+            let (reader_type, writer_type) = (reader_field.kind(), writer_field.kind());
+            let rule = match (reader_type.as_message(), writer_type.as_message()) {
+                _ if reader_field.is_map() != writer_field.is_map()
+                    || reader_field.is_group() != writer_field.is_group() =>
+                {
                     "FIELD_KIND_CHANGED"
                 }
-                (Some(read), Some(written)) if ours.is_map() || have_same_name(read, written) => {
-                    self.pending.push((read.clone(), written.clone()));
+                (Some(reader_type), Some(writer_type))
+                    if reader_field.is_map() || have_same_name(reader_type, writer_type) =>
+                {
+                    self.pending.push((reader_type.clone(), writer_type.clone()));
                     continue;
                 }
                 (Some(_), Some(_)) => "FIELD_NAMED_TYPE_CHANGED",
-                (None, None) if representative(&read) != representative(&written) => {
+                (None, None) if representative(&reader_type) != representative(&writer_type) => {
                     "FIELD_SCALAR_KIND_CHANGED"
                 }
                 (None, None) => {
-                    if representative(&read) != Kind::Bytes
-                        && label(self.reader, &ours)
-                            .zip(label(self.writer, &theirs))
+                    if representative(&reader_type) != Kind::Bytes
+                        && label(self.reader, &reader_field)
+                            .zip(label(self.writer, &writer_field))
                             .is_some_and(|(a, b)| a != b)
                     {
                         self.fail(
                             "FIELD_NUMERIC_LABEL_CHANGED",
-                            ours.full_name(),
+                            reader_field.full_name(),
                             "the label of a numeric field differs",
                         );
                     }
@@ -89,8 +99,8 @@ impl Checker<'_> {
             };
             self.fail(
                 rule,
-                ours.full_name(),
-                &format!("{read:?} cannot read {written:?} in field {}", ours.number()),
+                reader_field.full_name(),
+                &format!("{reader_type:?} cannot read {writer_type:?} in field {}", reader_field.number()),
             );
         }
     }
@@ -132,8 +142,8 @@ impl Checker<'_> {
 }
 
 /// The type of a field may move to another package.
-fn have_same_name(one: &MessageDescriptor, other: &MessageDescriptor) -> bool {
-    local_name(one.full_name(), one.package_name()) == local_name(other.full_name(), other.package_name())
+fn have_same_name(a: &MessageDescriptor, b: &MessageDescriptor) -> bool {
+    local_name(a.full_name(), a.package_name()) == local_name(b.full_name(), b.package_name())
 }
 
 /// The label, if the text has one.

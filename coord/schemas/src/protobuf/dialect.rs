@@ -18,7 +18,7 @@ use prost_reflect::{ReflectMessage, Value};
 use super::editions::Edition;
 use super::print::camel_case;
 use super::proto3_default::Proto3Default;
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 use crate::source::NESTING_MAX;
 use crate::tokens::{Token, is_in_word, tokens};
 
@@ -42,7 +42,7 @@ pub struct Notes {
     pub visibilities: BTreeMap<String, String>,
 }
 
-pub fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, Notes), Invalid> {
+pub fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, Notes), SchemaError> {
     let mut rewriter = Rewriter { original: text, ..Rewriter::default() };
     rewriter.file()?;
     let Rewriter { text, notes, has_escapes, defaults, .. } = rewriter;
@@ -55,7 +55,7 @@ pub fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, Notes), Inv
     if has_escapes {
         let mut message = file.transcode_to_dynamic();
         message.fields_mut().for_each(|(_, value)| unescape(value));
-        file = message.transcode_to().map_err(Invalid::new)?;
+        file = message.transcode_to().map_err(SchemaError::new)?;
     }
     defaults.into_iter().try_for_each(|default| default.apply(&mut file))?;
     file.message_type.iter_mut().for_each(separate_derived_names);
@@ -78,7 +78,7 @@ struct Rewriter<'a> {
 }
 
 impl<'a> Rewriter<'a> {
-    fn file(&mut self) -> Result<(), Invalid> {
+    fn file(&mut self) -> Result<(), SchemaError> {
         let (mut statement, mut open_brackets) = (Vec::<Token<'a>>::new(), 0);
         for token in tokens(self.original) {
             let is_value = open_brackets > 0 || statement.last().is_some_and(|last| last.text == "=");
@@ -100,7 +100,7 @@ impl<'a> Rewriter<'a> {
     }
 
     /// A statement ends with a semicolon or with a brace of a block.
-    fn statement(&mut self, tokens: &[Token<'a>]) -> Result<(), Invalid> {
+    fn statement(&mut self, tokens: &[Token<'a>]) -> Result<(), SchemaError> {
         let words: Vec<&'a str> = tokens.iter().map(|token| token.text).collect();
         let mut new: Vec<Cow<'a, str>> = words.iter().map(|word| escaped(word, is_qualified(word))).collect();
         match words[..] {
@@ -143,7 +143,7 @@ impl<'a> Rewriter<'a> {
         Ok(())
     }
 
-    fn edition_as_proto2(&mut self, words: &[&str], new: &mut [Cow<'_, str>]) -> Result<(), Invalid> {
+    fn edition_as_proto2(&mut self, words: &[&str], new: &mut [Cow<'_, str>]) -> Result<(), SchemaError> {
         let has_fields = matches!(self.blocks.last(), Some(("message" | "extend", _)));
         match *words {
             ["import", "option", ..] => new[1] = "".into(),

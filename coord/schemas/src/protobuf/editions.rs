@@ -14,7 +14,7 @@ use prost_reflect::{
 };
 
 use super::parse::has_similar_names;
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 
 /// The `syntax` of a descriptor that has an edition.
 pub const SYNTAX: &str = "editions";
@@ -30,15 +30,15 @@ const EDITIONS: [Edition; 2] =
     [Edition { name: "2023", number: 1000 }, Edition { name: "2024", number: 1001 }];
 
 impl Edition {
-    pub fn named(name: &str) -> Result<Edition, Invalid> {
+    pub fn named(name: &str) -> Result<Edition, SchemaError> {
         let found = EDITIONS.into_iter().find(|edition| edition.name == name);
         found.ok_or_else(|| invalid!("edition {name:?} is not supported; use 2023 or 2024"))
     }
 
     /// The edition of an encoded file descriptor.
-    pub fn decode(encoded: &[u8]) -> Result<Edition, Invalid> {
+    pub fn decode(encoded: &[u8]) -> Result<Edition, SchemaError> {
         let file = DynamicMessage::decode(FileDescriptorProto::default().descriptor(), encoded);
-        let number = enum_number(&file.map_err(Invalid::new)?, "edition");
+        let number = enum_number(&file.map_err(SchemaError::new)?, "edition");
         let found = EDITIONS.into_iter().find(|edition| edition.number == number);
         found.ok_or_else(|| invalid!("the edition with number {number} is not supported; use 2023 or 2024"))
     }
@@ -150,14 +150,14 @@ fn has_enum_with_nonzero_default(message: &DescriptorProto) -> bool {
 pub fn with_features_applied(
     declared: &DescriptorPool,
     editions: &BTreeMap<String, Edition>,
-) -> Result<DescriptorPool, Invalid> {
+) -> Result<DescriptorPool, SchemaError> {
     let mut pool = DescriptorPool::new();
     for file in declared.files() {
         let mut proto = file.file_descriptor_proto().clone();
         if editions.contains_key(file.name()) {
             DEFAULTS.apply_to_file(&mut proto, &file);
         }
-        pool.add_file_descriptor_proto(proto).map_err(Invalid::new)?;
+        pool.add_file_descriptor_proto(proto).map_err(SchemaError::new)?;
     }
     Ok(pool)
 }

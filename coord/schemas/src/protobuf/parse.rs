@@ -10,7 +10,7 @@ use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor, Syntax};
 use super::built_in::{self, META, META_NUMBER};
 use super::dialect::{self, Notes};
 use super::editions::{self, Edition};
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 use crate::source::{NESTING_MAX, NameBudget, Source};
 
 /// The file name that Confluent's clients expect in a descriptor.
@@ -37,11 +37,11 @@ pub struct Protobuf {
 }
 
 impl Protobuf {
-    pub fn parse(source: &Source) -> Result<Protobuf, Invalid> {
+    pub fn parse(source: &Source) -> Result<Protobuf, SchemaError> {
         let (pool, written_types, written_messages, proto3_files, editions) = Default::default();
         let mut linker = Linker {
             source,
-            budget: NameBudget::of(source),
+            budget: NameBudget::for_source(source),
             pool,
             written_types,
             written_messages,
@@ -58,7 +58,7 @@ impl Protobuf {
         Ok(Protobuf { file, declared, visibilities, written_types, written_messages, proto3_files, editions })
     }
 
-    pub fn defect(&self) -> Option<Invalid> {
+    pub fn defect(&self) -> Option<SchemaError> {
         let file = self.declared.file_descriptor_proto();
         let is_empty = file.message_type.is_empty()
             && file.enum_type.is_empty()
@@ -85,14 +85,14 @@ impl Protobuf {
 
     /// The map entry types that must be printed explicitly, because they shift the index of a later message.
     pub fn pinned_entries(&self) -> BTreeSet<String> {
-        let of_parent = |parent: MessageDescriptor| {
+        let leading_children = |parent: MessageDescriptor| {
             let children: Vec<_> = parent.child_messages().collect();
             children.into_iter().rev().skip_while(MessageDescriptor::is_map_entry)
         };
         let pinned = self
             .messages()
             .into_iter()
-            .flat_map(of_parent)
+            .flat_map(leading_children)
             .filter(|it| it.is_map_entry() && self.is_written(it));
         pinned.map(|entry| entry.full_name().to_owned()).collect()
     }
@@ -147,14 +147,14 @@ struct Linker<'a> {
 }
 
 impl Linker<'_> {
-    fn add(&mut self, name: &str, text: &str, depth: usize) -> Result<Notes, Invalid> {
+    fn add(&mut self, name: &str, text: &str, depth: usize) -> Result<Notes, SchemaError> {
         let text = text.trim_start_matches('\u{feff}');
         let Ok(mut encoded) = BASE64_STANDARD.decode(text.trim()) else {
             let (mut file, notes) = dialect::parse(name, text)?;
             let changes = self.changes_for_pool(name, &file, &notes, depth)?;
             file.syntax = changes.syntax;
             file.dependency.extend(changes.dependency);
-            return self.pool.add_file_descriptor_proto(file).map(|()| notes).map_err(Invalid::new);
+            return self.pool.add_file_descriptor_proto(file).map(|()| notes).map_err(SchemaError::new);
         };
         let file = FileDescriptorProto::decode(&*encoded)
             .map_err(|error| invalid!("expected .proto text or a file descriptor in base64: {error}"))?;
@@ -167,7 +167,7 @@ impl Linker<'_> {
         // The decoded form lacks custom options, so the pool gets the bytes. A second name replaces the
         // first.
         encoded.extend(self.changes_for_pool(name, &file, &notes, depth)?.encode_to_vec());
-        self.pool.decode_file_descriptor_proto(&*encoded).map(|()| notes).map_err(Invalid::new)
+        self.pool.decode_file_descriptor_proto(&*encoded).map(|()| notes).map_err(SchemaError::new)
     }
 
     /// Prepares the pool for a file. Returns the name, the syntax and the further imports that the file must
@@ -178,7 +178,7 @@ impl Linker<'_> {
         file: &FileDescriptorProto,
         notes: &Notes,
         depth: usize,
-    ) -> Result<FileDescriptorProto, Invalid> {
+    ) -> Result<FileDescriptorProto, SchemaError> {
         self.prepare(file, depth)?;
         self.proto3_files.extend((file.syntax() == "proto3").then(|| name.to_owned()));
         if let Some(edition) = notes.edition {
@@ -207,7 +207,7 @@ impl Linker<'_> {
     }
 
     /// Rejects input that would make the pool panic, and adds the imports.
-    fn prepare(&mut self, file: &FileDescriptorProto, depth: usize) -> Result<(), Invalid> {
+    fn prepare(&mut self, file: &FileDescriptorProto, depth: usize) -> Result<(), SchemaError> {
         if !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3" | editions::SYNTAX)) {
             return Err(invalid!(
                 "syntax {:?} is not supported; use proto2, proto3 or an edition",
@@ -219,11 +219,11 @@ impl Linker<'_> {
             file.service.iter().map(|it| (1 + it.method.len()) * (file.package().len() + it.name().len()));
         let names = file.package().split('.').count() + file.extension.len() + enum_names(&file.enum_type);
         self.budget.take(names * file.package().len() + methods.sum::<usize>())?;
-        self.note_types(file.package(), &file.message_type, 0)?;
+        self.record_types(file.package(), &file.message_type, 0)?;
         file.dependency.iter().try_for_each(|name| self.import(name, depth + 1))
     }
 
-    fn import(&mut self, name: &str, depth: usize) -> Result<(), Invalid> {
+    fn import(&mut self, name: &str, depth: usize) -> Result<(), SchemaError> {
         if depth > NESTING_MAX || name == ROOT {
             return Err(invalid!("imports are circular, or exceed {NESTING_MAX} levels"));
         }
@@ -234,7 +234,7 @@ impl Linker<'_> {
             let mut file = known.file_descriptor_proto().clone();
             editions::add_recent_features(&mut file);
             self.prepare(&file, depth)?;
-            return self.pool.add_file_descriptor_proto(file).map_err(Invalid::new);
+            return self.pool.add_file_descriptor_proto(file).map_err(SchemaError::new);
         }
         let referenced = self.source.references.iter().rfind(|(known, _)| known == name);
         let text = referenced.map(|(_, text)| text.clone()).or_else(|| built_in::source(name));
@@ -242,7 +242,12 @@ impl Linker<'_> {
         self.add(name, &text, depth).map(drop).map_err(|error| error.within(name))
     }
 
-    fn note_types(&mut self, scope: &str, messages: &[DescriptorProto], depth: usize) -> Result<(), Invalid> {
+    fn record_types(
+        &mut self,
+        scope: &str,
+        messages: &[DescriptorProto],
+        depth: usize,
+    ) -> Result<(), SchemaError> {
         for message in messages {
             if depth >= MESSAGE_NESTING_MAX {
                 return Err(invalid!("nesting of messages exceeds {MESSAGE_NESTING_MAX} levels"));
@@ -260,7 +265,7 @@ impl Linker<'_> {
                     self.written_types.insert(format!("{name}.{}", field.name()), written.clone());
                 }
             }
-            self.note_types(name, &message.nested_type, depth + 1)?;
+            self.record_types(name, &message.nested_type, depth + 1)?;
         }
         Ok(())
     }

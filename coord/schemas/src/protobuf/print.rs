@@ -271,7 +271,7 @@ impl Printer<'_> {
                 self.line(&format!("map<{}> {name} = {number};", types.join(", ")));
             }
             Kind::Message(group)
-                if field.r#type() == Type::Group && is_beside(group.full_name(), full_name) =>
+                if field.r#type() == Type::Group && have_same_scope(group.full_name(), full_name) =>
             {
                 self.open(&format!("{label}group {} = {number}", group.name()));
                 self.body(group);
@@ -328,8 +328,8 @@ impl Printer<'_> {
 }
 
 /// Whether two full names have the same scope.
-fn is_beside(one: &str, other: &str) -> bool {
-    one.rsplit_once('.').map(|(scope, _)| scope) == other.rsplit_once('.').map(|(scope, _)| scope)
+fn have_same_scope(a: &str, b: &str) -> bool {
+    a.rsplit_once('.').map(|(scope, _)| scope) == b.rsplit_once('.').map(|(scope, _)| scope)
 }
 
 fn range_line(keyword: &str, first: i64, last: i64, max: i64) -> String {

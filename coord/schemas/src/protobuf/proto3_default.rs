@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use prost_reflect::prost_types::FileDescriptorProto;
 
-use crate::error::{Invalid, invalid};
+use crate::error::{SchemaError, invalid};
 
 /// A default that was removed from the text.
 pub struct Proto3Default<'a> {
@@ -45,7 +45,7 @@ impl<'a> Proto3Default<'a> {
     }
 
     /// Gives the default to its field in the parsed file.
-    pub fn apply(self, file: &mut FileDescriptorProto) -> Result<(), Invalid> {
+    pub fn apply(self, file: &mut FileDescriptorProto) -> Result<(), SchemaError> {
         let Proto3Default { messages, field_type, field, literal } = self;
         let invalid = || invalid!("field {field} has an invalid default");
         let text = format!("message M {{ optional {field_type} f = 1 [default = {literal}]; }}");

@@ -9,7 +9,7 @@ use super::subject::topic_of;
 
 /// A topic may use this multiple of the remaining free capacity, that is, at most three quarters of what
 /// other topics leave.
-const HELD_PER_FREE: usize = 3;
+const MAX_USED_TO_FREE_RATIO: usize = 3;
 /// Contexts keep their highest id forever, so their names may take only this fraction of the capacity.
 const CONTEXTS_FRACTION: usize = 8;
 
@@ -42,7 +42,7 @@ impl State {
             return Err(Overflow::Contexts);
         }
         let total = self.memory_bytes() + growth;
-        let share = HELD_PER_FREE * capacity.checked_sub(total).ok_or(Overflow::Registry)?;
+        let share = MAX_USED_TO_FREE_RATIO * capacity.checked_sub(total).ok_or(Overflow::Registry)?;
         // No topic uses more than the total, so only a nearly full registry is scanned.
         if total <= share {
             return Ok(());

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use serde_json::Value;
 
 use super::error::{Code, Error};
-use super::queries::{Deleted, Selector};
+use super::queries::{DeletedFilter, Selector};
 use super::record::Record;
 use super::schema::{Schema, Version, object_bytes, positive};
 use super::settings::{Compatibility, Config, Mode};
@@ -41,7 +41,7 @@ impl Placement {
 }
 
 fn not_permitted<T>(message: String) -> Result<T, Error> {
-    Err(Code::NotPermitted.because(message))
+    Err(Code::NotPermitted.with_message(message))
 }
 
 impl State {
@@ -63,13 +63,13 @@ impl State {
         &self,
         subject: &str,
         schema: &Schema,
-        wanted: Placement,
+        requested: Placement,
     ) -> Result<(Arc<Version>, Vec<Record>), Error> {
         subject::check(subject)?;
         self.check_writable(subject)?;
         let (context, guid, is_import) =
             (context_of(subject), schema.guid(), self.mode(subject) == Mode::Import);
-        if is_import != wanted.id.is_some() {
+        if is_import != requested.id.is_some() {
             let rule = if is_import {
                 "is in IMPORT mode, which requires a positive id"
             } else {
@@ -78,9 +78,9 @@ impl State {
             return not_permitted(format!("Subject '{subject}' {rule}"));
         }
         let shared = self.with_guid(guid).find(|known| known.context() == context && known.schema == *schema);
-        let id = wanted.id.or(shared.map(|known| known.id)).or(self.last_used_id(context).checked_add(1));
+        let id = requested.id.or(shared.map(|known| known.id)).or(self.last_used_id(context).checked_add(1));
         let next = self.last_number(subject).checked_add(1);
-        let Some((id, number)) = id.zip(wanted.version.or(next)) else {
+        let Some((id, number)) = id.zip(requested.version.or(next)) else {
             return not_permitted(format!(
                 "The ids or versions of subject '{subject}' have reached {}",
                 i32::MAX
@@ -88,7 +88,7 @@ impl State {
         };
         if !is_import && Some(number) != next {
             return Err(Code::InvalidSchema
-                .because(format!("Version {number} is not the next version of subject '{subject}'")));
+                .with_message(format!("Version {number} is not the next version of subject '{subject}'")));
         }
         let guid = self.with_id(context, id).next().map_or(guid, |known| known.guid);
         let (subject, schema) = (subject.into(), schema.clone());
@@ -105,11 +105,11 @@ impl State {
             return not_permitted(format!("Cannot overwrite a schema: {conflict}"));
         }
         let is_deleted = |(target, number): &(String, i32)| {
-            self.version(target, Selector::Number(*number), Deleted::Hidden).is_err()
+            self.version(target, Selector::Number(*number), DeletedFilter::Hidden).is_err()
         };
         if let Some((target, number)) = version.targets().find(is_deleted).filter(|_| !is_import) {
             return Err(Code::InvalidSchema
-                .because(format!("Invalid reference: subject '{target}' version {number} is deleted")));
+                .with_message(format!("Invalid reference: subject '{target}' version {number} is deleted")));
         }
         let listing = (!context.is_empty() && !self.contexts.contains(context))
             .then(|| Record::Context(context.to_owned(), true));
@@ -126,7 +126,7 @@ impl State {
 
     /// The highest version number of a subject, soft-deleted versions included; 0 if it has none.
     pub fn last_number(&self, subject: &str) -> i32 {
-        self.versions_of(subject, Deleted::Included).next_back().map_or(0, |last| last.number)
+        self.versions_of(subject, DeletedFilter::Included).next_back().map_or(0, |last| last.number)
     }
 
     /// The highest id that this cluster, or one that it was restored from, may have issued.
@@ -141,9 +141,9 @@ impl State {
         if let Some(other) =
             self.with_id(version.context(), *id).next().filter(|other| other.schema != version.schema)
         {
-            let Version { subject: other, number: theirs, .. } = &**other;
+            let Version { subject: other, number: other_number, .. } = &**other;
             return Some(format!(
-                "id {id} stands for different schemas in '{subject}' version {number} and '{other}' version {theirs}"
+                "id {id} stands for different schemas in '{subject}' version {number} and '{other}' version {other_number}"
             ));
         }
         let other = self.versions.get(&(subject.clone(), *number)).filter(|other| other.id != *id)?;
@@ -157,11 +157,14 @@ impl State {
         selector: Selector,
         is_permanent: bool,
     ) -> Result<(i32, Vec<Record>), Error> {
-        let deleted =
-            if selector == Selector::Latest && !is_permanent { Deleted::Hidden } else { Deleted::Included };
+        let deleted = if selector == Selector::Latest && !is_permanent {
+            DeletedFilter::Hidden
+        } else {
+            DeletedFilter::Included
+        };
         let version = self.version(subject, selector, deleted)?;
         let name = format!("Subject '{subject}' version {}", version.number);
-        check_step(
+        check_delete_order(
             &name,
             version.is_deleted,
             is_permanent,
@@ -169,7 +172,7 @@ impl State {
         )?;
         self.check_deletable(subject, &[version], is_permanent)?;
         let soft = || vec![Record::Schema(version.soft_deleted())];
-        Ok((version.number, if is_permanent { self.removal(subject, &[version]) } else { soft() }))
+        Ok((version.number, if is_permanent { self.removal_records(subject, &[version]) } else { soft() }))
     }
 
     /// Deletes all versions, and returns their numbers.
@@ -178,20 +181,21 @@ impl State {
         subject: &str,
         is_permanent: bool,
     ) -> Result<(Vec<i32>, Vec<Record>), Error> {
-        let last = self.version(subject, Selector::Latest, Deleted::Included)?.number;
-        let is_deleted = self.versions_of(subject, Deleted::Hidden).next().is_none();
-        check_step(
+        let last = self.version(subject, Selector::Latest, DeletedFilter::Included)?.number;
+        let is_deleted = self.versions_of(subject, DeletedFilter::Hidden).next().is_none();
+        check_delete_order(
             &format!("Subject '{subject}'"),
             is_deleted,
             is_permanent,
             [Code::SubjectSoftDeleted, Code::SubjectNotSoftDeleted],
         )?;
-        let versions: Vec<_> =
-            self.versions_of(subject, if is_permanent { Deleted::Only } else { Deleted::Hidden }).collect();
+        let versions: Vec<_> = self
+            .versions_of(subject, if is_permanent { DeletedFilter::Only } else { DeletedFilter::Hidden })
+            .collect();
         self.check_deletable(subject, &versions, is_permanent)?;
         // It covers every version, so that it can replace an earlier one in compaction.
         let records = if is_permanent {
-            self.removal(subject, &versions)
+            self.removal_records(subject, &versions)
         } else {
             vec![Record::DeleteSubject(subject.to_owned(), last)]
         };
@@ -212,24 +216,25 @@ impl State {
                 self.referrers_of(version).filter(stays).find(|referrer| is_permanent || !referrer.is_deleted)
             {
                 let (number, id) = (version.number, referrer.id);
-                return Err(Code::Referenced
-                    .because(format!("Subject '{subject}' version {number} is referenced by schema {id}")));
+                return Err(Code::Referenced.with_message(format!(
+                    "Subject '{subject}' version {number} is referenced by schema {id}"
+                )));
             }
         }
         Ok(())
     }
 
-    fn removal(&self, subject: &str, versions: &[&Arc<Version>]) -> Vec<Record> {
+    fn removal_records(&self, subject: &str, versions: &[&Arc<Version>]) -> Vec<Record> {
         let context = context_of(subject);
         let mut records = vec![Record::MaxId(context.to_owned(), self.max_id(context))];
         records.extend(versions.iter().map(|version| Record::Remove(subject.to_owned(), version.number)));
-        if self.versions_of(subject, Deleted::Included).count() == versions.len() {
-            records.extend(self.without_settings(subject));
+        if self.versions_of(subject, DeletedFilter::Included).count() == versions.len() {
+            records.extend(self.settings_tombstones(subject));
         }
         records
     }
 
-    fn without_settings(&self, scope: &str) -> impl Iterator<Item = Record> {
+    fn settings_tombstones(&self, scope: &str) -> impl Iterator<Item = Record> {
         let config = self.own_config(scope).map(|_| Record::Config(scope.to_owned(), None));
         config.into_iter().chain(self.own_mode(scope).map(|_| Record::Mode(scope.to_owned(), None)))
     }
@@ -242,10 +247,10 @@ impl State {
         }
         if self.in_scope(prefix).next().is_some() {
             return Err(Code::ContextNotEmpty
-                .because(format!("Context '{}' has subjects", subject::context_name(prefix))));
+                .with_message(format!("Context '{}' has subjects", subject::context_name(prefix))));
         }
         let listing = self.contexts.get(prefix).map(|prefix| Record::Context(prefix.clone(), false));
-        Ok(self.without_settings(prefix).chain(listing).collect())
+        Ok(self.settings_tombstones(prefix).chain(listing).collect())
     }
 
     /// Sets the fields of a `PUT /config` request, and keeps the others.
@@ -271,7 +276,7 @@ impl State {
                 ) => {}
                 _ => {
                     return Err(Code::InvalidConfig
-                        .because(format!("Config {key:.100} is not supported, or has the wrong type")));
+                        .with_message(format!("Config {key:.100} is not supported, or has the wrong type")));
                 }
             }
             config.insert(key.clone(), value.clone());
@@ -279,7 +284,7 @@ impl State {
         // Earlier releases had no limit, so a config that exceeds it may still shrink.
         let bytes = object_bytes(&config);
         if bytes > self.own_config(scope).map_or(0, object_bytes).max(CONFIG_BYTES_MAX) {
-            return Err(Code::TooLarge.because(format!(
+            return Err(Code::TooLarge.with_message(format!(
                 "The config needs {bytes} bytes of memory, but the limit is {CONFIG_BYTES_MAX}"
             )));
         }
@@ -300,18 +305,19 @@ impl State {
 }
 
 /// Checks that a hard delete follows a soft delete, and that a soft delete is not repeated.
-fn check_step(
+fn check_delete_order(
     name: &str,
     is_deleted: bool,
     is_permanent: bool,
     [repeated, premature]: [Code; 2],
 ) -> Result<(), Error> {
     match (is_deleted, is_permanent) {
-        (true, false) => Err(repeated.because(format!(
+        (true, false) => Err(repeated.with_message(format!(
             "{name} is already soft-deleted. Set permanent=true to delete it permanently."
         ))),
         (false, true) => {
-            Err(premature.because(format!("{name} must be soft-deleted before it is deleted permanently.")))
+            Err(premature
+                .with_message(format!("{name} must be soft-deleted before it is deleted permanently.")))
         }
         _ => Ok(()),
     }

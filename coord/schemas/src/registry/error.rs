@@ -1,10 +1,9 @@
 //! The errors of Confluent's REST API.
 
-use crate::error::Invalid;
+use crate::error::SchemaError;
 
 /// An `error_code`. Its first three digits are the HTTP status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Code {
     Forbidden = 40301,
     SubjectNotFound = 40401,
@@ -42,7 +41,7 @@ pub struct Error {
 
 impl Code {
     /// An error with this code.
-    pub fn because(self, message: impl Into<String>) -> Error {
+    pub fn with_message(self, message: impl Into<String>) -> Error {
         Error { code: self, message: message.into() }
     }
 
@@ -57,8 +56,8 @@ impl Code {
     }
 }
 
-impl From<Invalid> for Error {
-    fn from(error: Invalid) -> Error {
-        Code::InvalidSchema.because(format!("Invalid schema: {error}"))
+impl From<SchemaError> for Error {
+    fn from(error: SchemaError) -> Error {
+        Code::InvalidSchema.with_message(format!("Invalid schema: {error}"))
     }
 }

@@ -14,7 +14,7 @@ impl State {
     /// After an import, this registry is authoritative for the ids up to its highest. Those that it lacks are
     /// returned as soft-deleted, so that records can still be decoded. It is also authoritative for settings,
     /// except for subjects and contexts that only have later ids.
-    pub fn missing_of_former(&self, former: &State) -> State {
+    pub fn missing_entries_of(&self, former: &State) -> State {
         let is_new = |scope: &str| {
             !scope.is_empty()
                 && self.in_scope(scope).next().is_none()
@@ -42,13 +42,13 @@ impl State {
     /// settings, and changes none for the schemas that it has. Returns the scopes whose settings remain
     /// different.
     pub fn yield_to(&mut self, target: &State) -> Vec<String> {
-        let is_deleted_there = |(key, version): &(&Key, &Arc<Version>)| {
-            target.versions.get(*key).is_some_and(|theirs| theirs.is_deleted && theirs.id == version.id)
+        let is_deleted_in_target = |(key, version): &(&Key, &Arc<Version>)| {
+            target.versions.get(*key).is_some_and(|existing| existing.is_deleted && existing.id == version.id)
         };
         let deletes: Vec<_> = self
             .versions
             .iter()
-            .filter(is_deleted_there)
+            .filter(is_deleted_in_target)
             .map(|(_, version)| Record::Schema(version.soft_deleted()))
             .collect();
         deletes.into_iter().for_each(|record| self.replay(record));

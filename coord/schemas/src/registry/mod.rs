@@ -28,7 +28,7 @@ mod transfer;
 pub use capacity::Overflow;
 pub use changes::Placement;
 pub use error::{Code, Error};
-pub use queries::{Deleted, Selector};
+pub use queries::{DeletedFilter, Selector};
 pub use record::Record;
 pub use replica::{Position, Replica};
 pub use schema::{Fingerprint, Reference, Schema, Version, object_bytes};

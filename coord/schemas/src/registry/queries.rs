@@ -21,7 +21,7 @@ const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
 
 /// How a query treats soft-deleted versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Deleted {
+pub enum DeletedFilter {
     /// Omits them.
     Hidden,
     /// Includes them.
@@ -30,10 +30,10 @@ pub enum Deleted {
     Only,
 }
 
-impl Deleted {
+impl DeletedFilter {
     /// Whether the query includes a version.
     pub fn admits(self, version: &Version) -> bool {
-        self == Deleted::Included || version.is_deleted == (self == Deleted::Only)
+        self == DeletedFilter::Included || version.is_deleted == (self == DeletedFilter::Only)
     }
 }
 
@@ -52,7 +52,7 @@ impl Selector {
             Ok(number @ 1..) => Ok(Selector::Number(number)),
             _ if text == "-1" || text.eq_ignore_ascii_case("latest") => Ok(Selector::Latest),
             _ => Err(Code::InvalidVersion
-                .because(format!("Invalid version {text:?}; expected \"latest\" or 1 to {}", i32::MAX))),
+                .with_message(format!("Invalid version {text:?}; expected \"latest\" or 1 to {}", i32::MAX))),
         }
     }
 }
@@ -78,7 +78,7 @@ impl State {
     pub fn versions_of(
         &self,
         subject: &str,
-        deleted: Deleted,
+        deleted: DeletedFilter,
     ) -> impl DoubleEndedIterator<Item = &Arc<Version>> + use<'_> {
         let subject: Arc<str> = subject.into();
         let versions =
@@ -90,15 +90,15 @@ impl State {
         &self,
         subject: &str,
         selector: Selector,
-        deleted: Deleted,
+        deleted: DeletedFilter,
     ) -> Result<&Arc<Version>, Error> {
         let latest = self.versions_of(subject, deleted).next_back();
-        let latest =
-            latest.ok_or_else(|| Code::SubjectNotFound.because(format!("Subject '{subject}' not found.")))?;
+        let latest = latest
+            .ok_or_else(|| Code::SubjectNotFound.with_message(format!("Subject '{subject}' not found.")))?;
         let Selector::Number(number) = selector else { return Ok(latest) };
         let found =
             self.versions.get(&(latest.subject.clone(), number)).filter(|version| deleted.admits(version));
-        found.ok_or_else(|| Code::VersionNotFound.because(format!("Version {number} not found.")))
+        found.ok_or_else(|| Code::VersionNotFound.with_message(format!("Version {number} not found.")))
     }
 
     fn indexed<T: Ord + Clone>(
@@ -123,7 +123,8 @@ impl State {
         if !context.is_empty() || name.is_empty() || self.contexts.iter().all(String::is_empty) {
             return context;
         }
-        if self.versions_of(name, Deleted::Included).next().is_some() && self.with_id("", id).next().is_some()
+        if self.versions_of(name, DeletedFilter::Included).next().is_some()
+            && self.with_id("", id).next().is_some()
         {
             return "";
         }
@@ -247,7 +248,7 @@ impl State {
                 || bytes > REFERENCED_BYTES_MAX
                 || depth >= NESTING_MAX
             {
-                return Err(Code::TooLarge.because(format!(
+                return Err(Code::TooLarge.with_message(format!(
                     "The references exceed {REFERENCES_MAX} schemas, {REFERENCED_BYTES_MAX} bytes or {NESTING_MAX} levels"
                 )));
             }

@@ -54,8 +54,9 @@ impl Record {
     /// Reads a key and its value; `None` for an unknown key type.
     pub fn from_json(key: &Value, value: &Value) -> Result<Option<Record>, Error> {
         let scope = || qualify(key["subject"].as_str().unwrap_or_default(), "");
-        let kind =
-            key["keytype"].as_str().ok_or_else(|| Code::InvalidSchema.because("a key lacks \"keytype\""))?;
+        let kind = key["keytype"]
+            .as_str()
+            .ok_or_else(|| Code::InvalidSchema.with_message("a key lacks \"keytype\""))?;
         Ok(Some(match (kind, value.as_object()) {
             ("SCHEMA", None) => Record::Remove(scope(), positive(key, "version")?),
             ("SCHEMA", _) => Record::Schema(Version::from_json(value)?.into()),
@@ -87,7 +88,7 @@ impl Record {
         }
         let [key, value] = [key, value].map(|json| {
             let parsed = serde_json::from_slice(json.filter(|json| !json.is_empty()).unwrap_or(b"null"));
-            parsed.map_err(|error| Code::InvalidSchema.because(format!("invalid JSON: {error}")))
+            parsed.map_err(|error| Code::InvalidSchema.with_message(format!("invalid JSON: {error}")))
         });
         Record::from_json(&key?, &value?)
     }

@@ -26,17 +26,17 @@ pub struct Position(Uuid, i64, i32);
 
 impl Position {
     /// The position at which `request` starts.
-    pub fn of(request: &SchemaLogRequest<'_>) -> Position {
+    pub fn from_request(request: &SchemaLogRequest<'_>) -> Position {
         Position(request.topic_id, request.next_offset, request.last_epoch)
     }
 }
 
 fn unreadable(error: impl std::fmt::Display) -> Error {
-    Code::Storage.because(format!("Cannot read the log of the schema registry: {error}"))
+    Code::Storage.with_message(format!("Cannot read the log of the schema registry: {error}"))
 }
 
 fn decode(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Record, Error> {
-    Record::decode(key, value)?.ok_or_else(|| Code::InvalidSchema.because("unknown key type"))
+    Record::decode(key, value)?.ok_or_else(|| Code::InvalidSchema.with_message("unknown key type"))
 }
 
 impl Replica {
@@ -79,7 +79,7 @@ impl Replica {
         }
         let batch = match records {
             [] => Vec::new(),
-            _ => builder.build().map_err(|error| Code::TooLarge.because(error.to_string()))?.into(),
+            _ => builder.build().map_err(|error| Code::TooLarge.with_message(error.to_string()))?.into(),
         };
         let Replica { topic_id, next_offset, last_epoch, .. } = *self;
         Ok(SchemaLogRequest {

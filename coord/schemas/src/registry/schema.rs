@@ -70,7 +70,7 @@ fn integer(value: &Value) -> Option<i32> {
 /// An id or a version number.
 pub(super) fn positive(json: &Value, key: &str) -> Result<i32, Error> {
     integer(&json[key]).filter(|number| *number > 0).ok_or_else(|| {
-        Code::InvalidVersion.because(format!("{key} must be an integer from 1 to {}", i32::MAX))
+        Code::InvalidVersion.with_message(format!("{key} must be an integer from 1 to {}", i32::MAX))
     })
 }
 
@@ -218,7 +218,7 @@ impl Version {
         let schema = Schema::from_json(json)?;
         let name = json["subject"]
             .as_str()
-            .ok_or_else(|| Code::InvalidSubject.because("subject must be a string"))?;
+            .ok_or_else(|| Code::InvalidSubject.with_message("subject must be a string"))?;
         Ok(Version {
             subject: subject::qualify(name, "").into(),
             number: positive(json, "version")?,

@@ -28,7 +28,7 @@ impl Compatibility {
         let (is_backward, is_forward) =
             (matches!(direction, "BACKWARD" | "FULL"), matches!(direction, "FORWARD" | "FULL"));
         if !is_backward && !is_forward && name != "NONE" {
-            return Err(Code::InvalidConfig.because(
+            return Err(Code::InvalidConfig.with_message(
                 "Invalid compatibility level; expected NONE, BACKWARD, FORWARD, FULL, BACKWARD_TRANSITIVE, FORWARD_TRANSITIVE or FULL_TRANSITIVE",
             ));
         }
@@ -65,7 +65,7 @@ impl Mode {
         let mut all = [Mode::ReadWrite, Mode::ReadOnly, Mode::ReadOnlyOverride, Mode::Import].into_iter();
         all.find(|mode| mode.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
             Code::InvalidMode
-                .because("Invalid mode; expected READWRITE, READONLY, READONLY_OVERRIDE or IMPORT")
+                .with_message("Invalid mode; expected READWRITE, READONLY, READONLY_OVERRIDE or IMPORT")
         })
     }
 }

@@ -54,14 +54,14 @@ pub fn check_scope(qualified: &str) -> Result<(), Error> {
     } else {
         return Ok(());
     };
-    Err(Code::InvalidSubject.because(format!("Invalid subject: {problem}")))
+    Err(Code::InvalidSubject.with_message(format!("Invalid subject: {problem}")))
 }
 
 /// Checks the name of a new subject.
 pub fn check(qualified: &str) -> Result<(), Error> {
     match split(qualified).1 {
         name @ ("" | "." | ".." | "__GLOBAL") => {
-            Err(Code::InvalidSubject.because(format!("Invalid subject {name:?}")))
+            Err(Code::InvalidSubject.with_message(format!("Invalid subject {name:?}")))
         }
         _ => check_scope(qualified),
     }

@@ -50,7 +50,7 @@ impl State {
                 Record::Schema(version) => {
                     subject::check_scope(&version.subject)?;
                     if let Some(conflict) = self.conflict(version).or_else(|| added.conflict(version)) {
-                        return Err(Code::NotPermitted.because(format!("Cannot import: {conflict}")));
+                        return Err(Code::NotPermitted.with_message(format!("Cannot import: {conflict}")));
                     }
                 }
                 Record::MaxId(..) if added.contains(record) => continue,
@@ -61,7 +61,7 @@ impl State {
                     subject::check_scope(scope)?;
                 }
                 Record::Imported => {}
-                _ => return Err(Code::NotPermitted.because("An import cannot delete schemas")),
+                _ => return Err(Code::NotPermitted.with_message("An import cannot delete schemas")),
             }
             added.replay(record.clone());
             new.push(record.clone());

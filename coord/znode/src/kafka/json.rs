@@ -46,11 +46,12 @@ fn numbers(ids: &[BrokerId]) -> Vec<i32> {
 
 /// `/brokers/topics/T`, version 3.
 pub fn topic(topic: &TopicImage) -> String {
-    let replicas = |of: fn(&PartitionImage) -> &[BrokerId], with_empty: bool| -> BTreeMap<String, Vec<i32>> {
-        let partitions =
-            topic.indexed_partitions().map(|(index, image)| (index.0.to_string(), numbers(of(image))));
-        partitions.filter(|(_, ids)| with_empty || !ids.is_empty()).collect()
-    };
+    let replicas =
+        |field: fn(&PartitionImage) -> &[BrokerId], with_empty: bool| -> BTreeMap<String, Vec<i32>> {
+            let partitions =
+                topic.indexed_partitions().map(|(index, image)| (index.0.to_string(), numbers(field(image))));
+            partitions.filter(|(_, ids)| with_empty || !ids.is_empty()).collect()
+        };
     json!({
         "version": 3,
         "topic_id": uuid_text(topic.id),
@@ -82,15 +83,15 @@ pub fn configs(configs: &BTreeMap<String, String>) -> String {
 
 /// `/admin/reassign_partitions`: the reassignments in progress, or `None` if there are none.
 pub fn reassignments(image: &MetadataImage) -> Option<String> {
-    let moving = image.topics().flat_map(|topic| {
-        let moving = topic.indexed_partitions().filter(|(_, partition)| partition.is_reassigning());
-        moving.map(|(index, partition)| {
+    let reassigning = image.topics().flat_map(|topic| {
+        let reassigning = topic.indexed_partitions().filter(|(_, partition)| partition.is_reassigning());
+        reassigning.map(|(index, partition)| {
             let replicas: Vec<i32> = partition.target_replicas().iter().map(|id| id.0).collect();
             json!({ "topic": &*topic.name, "partition": index.0, "replicas": replicas })
         })
     });
-    let moving: Vec<Value> = moving.collect();
-    (!moving.is_empty()).then(|| json!({ "version": 1, "partitions": moving }).to_string())
+    let reassigning: Vec<Value> = reassigning.collect();
+    (!reassigning.is_empty()).then(|| json!({ "version": 1, "partitions": reassigning }).to_string())
 }
 
 /// Parses the data of a config node. Returns `None` if it is malformed.
@@ -113,12 +114,12 @@ pub fn read_assignment(data: &[u8]) -> Option<BTreeMap<i32, Vec<BrokerId>>> {
 }
 
 /// Topic, partition index and, if specified, the new replicas.
-pub type Moves = Vec<(String, i32, Option<Vec<BrokerId>>)>;
+pub type PartitionEntries = Vec<(String, i32, Option<Vec<BrokerId>>)>;
 
 /// Parses the partitions of a reassignment or an election.
-pub fn read_partitions(data: &[u8]) -> Option<Moves> {
+pub fn read_partitions(data: &[u8]) -> Option<PartitionEntries> {
     let value: Value = serde_json::from_slice(data).ok()?;
-    let one = |value: &Value| {
+    let parse_entry = |value: &Value| {
         let index = i32::try_from(value.get("partition")?.as_i64()?).ok()?;
         let replicas = value.get("replicas").map(read_ids);
         if replicas == Some(None) {
@@ -126,5 +127,5 @@ pub fn read_partitions(data: &[u8]) -> Option<Moves> {
         }
         Some((value.get("topic")?.as_str()?.to_owned(), index, replicas.flatten()))
     };
-    value.get("partitions")?.as_array()?.iter().map(one).collect()
+    value.get("partitions")?.as_array()?.iter().map(parse_entry).collect()
 }

@@ -21,11 +21,11 @@ use protocol::zookeeper::{Acl, EventKind, OpCode, Reply};
 
 use super::access::Identities;
 use super::path;
-use super::read::Found;
+use super::read::NodeData;
 use super::record::ZnodeRecord;
 
 pub(super) use write::staged_bytes;
-pub use write::{Asked, Written};
+pub use write::{AdminRequest, WriteOutcome};
 
 /// Kafka's top-level znodes.
 const ROOTS: [&str; 7] =
@@ -50,7 +50,7 @@ pub fn is_below_root(path: &str) -> bool {
 }
 
 /// Whether a path, without the chroot, is reserved for the cluster's metadata.
-pub fn is_shown(path: &str) -> bool {
+pub fn is_virtual(path: &str) -> bool {
     let mut names = path.split('/').skip(1);
     let (first, second) = (names.next(), names.next());
     let shared = SHARED.iter().find(|(root, _)| first == Some(root));
@@ -61,48 +61,48 @@ pub fn is_shown(path: &str) -> bool {
 /// The cluster's topics, configs and brokers as virtual znodes.
 #[derive(Debug)]
 pub struct View {
-    is_on: bool,
+    is_enabled: bool,
     /// Empty for the root.
     chroot: String,
     /// This broker requires authentication or enforces ACLs.
     is_protected: bool,
     /// Some broker has a SASL listener.
-    has_logins: bool,
+    has_sasl_listener: bool,
     image: Rc<MetadataImage>,
     controller: i32,
     /// The zxid of the last change, shared by all virtual nodes.
     zxid: i64,
     /// Whether a watch was ever set on the view. Only then do changes get a zxid.
-    is_followed: bool,
+    is_watched: bool,
     /// The sequence number of the next config change notification.
-    announced: i32,
+    next_notification: i32,
 }
 
 impl View {
-    pub fn new(is_on: bool, chroot: &str) -> Self {
+    pub fn new(is_enabled: bool, chroot: &str) -> Self {
         View {
-            is_on,
+            is_enabled,
             chroot: chroot.to_owned(),
             is_protected: false,
-            has_logins: false,
+            has_sasl_listener: false,
             image: Rc::default(),
             controller: -1,
             zxid: 0,
-            is_followed: false,
-            announced: 0,
+            is_watched: false,
+            next_notification: 0,
         }
     }
 
     /// Whether a path is served from the view instead of the tree.
-    pub fn is_shown(&self, path: &str) -> bool {
-        self.is_on && path.strip_prefix(&self.chroot).is_some_and(is_shown)
+    pub fn is_virtual(&self, path: &str) -> bool {
+        self.is_enabled && path.strip_prefix(&self.chroot).is_some_and(is_virtual)
     }
 
     /// Whether a path is an ancestor of virtual nodes that applications may use too. It always exists, and is
     /// stored on the first write to it or below it.
     pub fn is_shared(&self, path: &str) -> bool {
         let root = path.strip_prefix(&self.chroot).and_then(|rest| rest.strip_prefix('/'));
-        self.is_on
+        self.is_enabled
             && path.len() > 1
             && (path::is_within(&self.chroot, path) || SHARED.iter().any(|(name, _)| root == Some(name)))
     }
@@ -125,18 +125,18 @@ impl View {
     /// only the super user has access.
     pub fn acl(&self) -> &'static [Acl<'static>] {
         static OPEN: [Acl<'static>; 1] = [Acl::OPEN];
-        if self.is_protected || self.has_logins { &[] } else { &OPEN }
+        if self.is_protected || self.has_sasl_listener { &[] } else { &OPEN }
     }
 
     /// Whether a client may read and write virtual nodes.
-    pub fn admits(&self, who: &Identities) -> bool {
-        who.are_super() || !self.acl().is_empty()
+    pub fn admits(&self, identities: &Identities) -> bool {
+        identities.is_super() || !self.acl().is_empty()
     }
 
     /// The children that the view adds to `/` or to a shared node for this client.
-    pub fn added_children(&self, path: &str, who: &Identities) -> Vec<String> {
-        let has_some = path == "/" && self.is_on || self.is_shared(path);
-        if has_some && self.admits(who) { self.children(path) } else { Vec::new() }
+    pub fn added_children(&self, path: &str, identities: &Identities) -> Vec<String> {
+        let has_virtual_children = path == "/" && self.is_enabled || self.is_shared(path);
+        if has_virtual_children && self.admits(identities) { self.children(path) } else { Vec::new() }
     }
 
     /// The zxid of the last change.
@@ -144,23 +144,23 @@ impl View {
         self.zxid
     }
 
-    pub fn changed(&mut self, zxid: i64) {
+    pub fn set_zxid(&mut self, zxid: i64) {
         self.zxid = zxid;
     }
 
     /// Makes future changes get a zxid, because a client watches the view.
-    pub fn follow(&mut self) {
-        self.is_followed = true;
+    pub fn mark_watched(&mut self) {
+        self.is_watched = true;
     }
 
     /// The record to append so that a change of the view gets a zxid.
-    pub fn seen(&self) -> ZnodeRecord {
-        ZnodeRecord::Seen(self.image.next_offset())
+    pub fn offset_record(&self) -> ZnodeRecord {
+        ZnodeRecord::MetadataOffset(self.image.next_offset())
     }
 
     /// Whether the image or the controller differs from the view's.
-    pub fn is_news(&self, image: &Rc<MetadataImage>, controller: i32) -> bool {
-        self.is_on && (controller != self.controller || image.next_offset() != self.image.next_offset())
+    pub fn is_outdated(&self, image: &Rc<MetadataImage>, controller: i32) -> bool {
+        self.is_enabled && (controller != self.controller || image.next_offset() != self.image.next_offset())
     }
 
     /// Switches to new metadata. Returns whether the change needs a zxid, and the events for the `watched`
@@ -171,33 +171,34 @@ impl View {
         controller: i32,
         watched: &[String],
     ) -> (bool, Vec<(String, EventKind)>) {
-        let look = |view: &View, path: &String| {
+        let snapshot = |view: &View, path: &String| {
             (view.find(path).map(|found| found.data.map(std::borrow::Cow::into_owned)), view.children(path))
         };
-        let former: Vec<_> = watched.iter().map(|path| look(self, path)).collect();
+        let previous: Vec<_> = watched.iter().map(|path| snapshot(self, path)).collect();
         self.image = Rc::clone(image);
         self.controller = controller;
         let mut endpoints = image.brokers().flat_map(|broker| &broker.endpoints);
-        self.has_logins = endpoints.any(|endpoint| SASL_PROTOCOLS.contains(&endpoint.security_protocol));
+        self.has_sasl_listener =
+            endpoints.any(|endpoint| SASL_PROTOCOLS.contains(&endpoint.security_protocol));
         let mut events = Vec::new();
-        for (path, (former_data, former_children)) in watched.iter().zip(former) {
-            let (data, children) = look(self, path);
-            let mut tell = |kind| events.push((path.clone(), kind));
-            match (former_data, data) {
+        for (path, (previous_data, previous_children)) in watched.iter().zip(previous) {
+            let (data, children) = snapshot(self, path);
+            let mut emit = |kind| events.push((path.clone(), kind));
+            match (previous_data, data) {
                 (None, None) => {}
-                (None, Some(_)) => tell(EventKind::Created),
-                (Some(_), None) => tell(EventKind::Deleted),
-                (Some(former), Some(data)) => {
-                    if former != data {
-                        tell(EventKind::DataChanged);
+                (None, Some(_)) => emit(EventKind::Created),
+                (Some(_), None) => emit(EventKind::Deleted),
+                (Some(previous), Some(data)) => {
+                    if previous != data {
+                        emit(EventKind::DataChanged);
                     }
-                    if former_children != children {
-                        tell(EventKind::ChildrenChanged);
+                    if previous_children != children {
+                        emit(EventKind::ChildrenChanged);
                     }
                 }
             }
         }
-        (self.is_followed, events)
+        (self.is_watched, events)
     }
 
     /// The response to a successful write with opcode `kind`.
@@ -209,12 +210,12 @@ impl View {
                 Reply::Created(path.to_owned().into(), stat())
             }
             OpCode::SET_DATA => Reply::Stat(stat()),
-            _ => Reply::Nothing,
+            _ => Reply::Empty,
         }
     }
 
     /// Returns the data and stat of a virtual node.
-    pub fn find<'a>(&self, path: &str) -> Option<Found<'a>> {
+    pub fn find<'a>(&self, path: &str) -> Option<NodeData<'a>> {
         let node = self.node(path)?;
         let children = i32::try_from(node.children.len()).unwrap_or(i32::MAX);
         let stat = protocol::zookeeper::Stat {
@@ -227,7 +228,7 @@ impl View {
             cversion: children,
             ..Default::default()
         };
-        Some(Found { data: node.data.map(|data| data.into_bytes().into()), stat })
+        Some(NodeData { data: node.data.map(|data| data.into_bytes().into()), stat })
     }
 
     /// The names of a node's children, in order.

@@ -7,34 +7,34 @@ use coord_base::security::quotas::{EntityName, QuotaEntity, QuotaKey};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use super::View;
-use super::read::{DEFAULT, Shown};
-use super::{json, write::Asked};
+use super::read::{DEFAULT, VirtualNode};
+use super::{json, write::AdminRequest};
 
 /// The characters that Kafka's `Sanitizer` escapes.
-const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
 
-fn name_of(text: &str) -> EntityName {
+fn decode_name(text: &str) -> EntityName {
     match text {
         DEFAULT => EntityName::Default,
         text => EntityName::Named(percent_decode_str(text).decode_utf8_lossy().into_owned()),
     }
 }
 
-fn text_of(name: &EntityName) -> String {
+fn encode_name(name: &EntityName) -> String {
     match name {
         EntityName::Default => DEFAULT.to_owned(),
-        EntityName::Named(name) => utf8_percent_encode(name, PLAIN).to_string(),
+        EntityName::Named(name) => utf8_percent_encode(name, ESCAPED).to_string(),
     }
 }
 
 /// The quota entity for these path components below `/config`.
 pub(super) fn entity(names: &[&str]) -> Option<QuotaEntity> {
-    let of = |name: &str| Some(name_of(name));
+    let decode = |name: &str| Some(decode_name(name));
     Some(match names {
-        ["users", user] => QuotaEntity { user: of(user), ..QuotaEntity::default() },
-        ["users", user, "clients", id] => QuotaEntity { user: of(user), client_id: of(id), ip: None },
-        ["clients", id] => QuotaEntity { client_id: of(id), ..QuotaEntity::default() },
-        ["ips", ip] => QuotaEntity { ip: of(ip), ..QuotaEntity::default() },
+        ["users", user] => QuotaEntity { user: decode(user), ..QuotaEntity::default() },
+        ["users", user, "clients", id] => QuotaEntity { user: decode(user), client_id: decode(id), ip: None },
+        ["clients", id] => QuotaEntity { client_id: decode(id), ..QuotaEntity::default() },
+        ["ips", ip] => QuotaEntity { ip: decode(ip), ..QuotaEntity::default() },
         _ => return None,
     })
 }
@@ -47,22 +47,27 @@ impl View {
     }
 
     /// The virtual node for these path components below `/config`.
-    pub(super) fn quota_node(&self, names: &[&str]) -> Option<Shown> {
+    pub(super) fn quota_node(&self, names: &[&str]) -> Option<VirtualNode> {
         let entities = || self.image.security().quotas.iter().map(|(entity, _)| entity);
-        let folder =
-            |names: BTreeSet<String>| Shown { children: names.into_iter().collect(), ..Shown::default() };
-        let texts =
-            |of: fn(&QuotaEntity) -> Option<&EntityName>| entities().filter_map(of).map(text_of).collect();
+        let directory = |names: BTreeSet<String>| VirtualNode {
+            children: names.into_iter().collect(),
+            ..VirtualNode::default()
+        };
+        let encoded_names = |part: fn(&QuotaEntity) -> Option<&EntityName>| {
+            entities().filter_map(part).map(encode_name).collect()
+        };
         Some(match names {
-            ["users"] => folder(texts(|entity| entity.user.as_ref())),
+            ["users"] => directory(encoded_names(|entity| entity.user.as_ref())),
             ["clients"] => {
-                folder(texts(|entity| entity.client_id.as_ref().filter(|_| entity.user.is_none())))
+                directory(encoded_names(|entity| entity.client_id.as_ref().filter(|_| entity.user.is_none())))
             }
-            ["ips"] => folder(texts(|entity| entity.ip.as_ref())),
+            ["ips"] => directory(encoded_names(|entity| entity.ip.as_ref())),
             ["users", user, "clients"] => {
-                let user = Some(name_of(user));
-                let of_user = entities().filter(|entity| entity.user == user);
-                folder(of_user.filter_map(|entity| entity.client_id.as_ref()).map(text_of).collect())
+                let user = Some(decode_name(user));
+                let user_entities = entities().filter(|entity| entity.user == user);
+                directory(
+                    user_entities.filter_map(|entity| entity.client_id.as_ref()).map(encode_name).collect(),
+                )
             }
             names => {
                 let entity = entity(names)?;
@@ -74,20 +79,20 @@ impl View {
                     return None;
                 }
                 let children = if has_clients { vec!["clients".to_owned()] } else { Vec::new() };
-                Shown { data: Some(json::configs(&configs)), children, ..Shown::default() }
+                VirtualNode { data: Some(json::configs(&configs)), children, ..VirtualNode::default() }
             }
         })
     }
 
     /// Builds the request that replaces the entity's quotas with those in `data`, removing all others.
     /// Returns `None` if `data` is malformed.
-    pub(super) fn quotas_written(&self, entity: QuotaEntity, data: &[u8]) -> Option<Asked> {
+    pub(super) fn quota_request(&self, entity: QuotaEntity, data: &[u8]) -> Option<AdminRequest> {
         let written = json::read_configs(data)?;
         let mut quotas: BTreeMap<String, Option<f64>> =
             self.quotas_of(&entity).into_keys().map(|name| (name, None)).collect();
         for (name, value) in written {
             quotas.insert(name, Some(value.trim().parse().ok()?));
         }
-        Some(Asked::AlterQuotas { entity, quotas })
+        Some(AdminRequest::AlterQuotas { entity, quotas })
     }
 }

@@ -60,7 +60,7 @@ fn create<'a>(path: &'a str, data: &'a str, flags: i32) -> Op<'a> {
 }
 
 #[test]
-fn brokers_and_topics_look_as_kafka_keeps_them() {
+fn brokers_and_topics_use_kafkas_znode_formats() {
     let view = view();
     assert_eq!(view.children("/brokers/ids"), ["4"]);
     let broker = text(&view, "/brokers/ids/4");
@@ -82,75 +82,78 @@ fn brokers_and_topics_look_as_kafka_keeps_them() {
 }
 
 #[test]
-fn a_topics_configs_are_written_before_it_and_come_along() {
+fn staged_configs_are_included_when_the_topic_is_created() {
     let (mut view, mut staged) = (view(), BTreeMap::new());
     let configs = r#"{"version":1,"config":{"cleanup.policy":"compact","x":7}}"#;
     let set = Op::SetData { path: "/config/topics/new", data: Some(configs.as_bytes()), version: -1 };
     assert_eq!(view.write(&set, &mut staged), Err(ErrorCode::NO_NODE));
-    let kept = view.write(&create("/config/topics/new", configs, 0), &mut staged);
-    assert_eq!(kept, Ok(Written::Done(Reply::Path("/config/topics/new".into()))));
+    let config_outcome = view.write(&create("/config/topics/new", configs, 0), &mut staged);
+    assert_eq!(config_outcome, Ok(WriteOutcome::Done(Reply::Path("/config/topics/new".into()))));
     let replicas = r#"{"partitions":{"1":[5],"0":[4]},"version":1}"#;
-    let asked = view.write(&create("/brokers/topics/new", replicas, 0), &mut staged);
+    let topic_outcome = view.write(&create("/brokers/topics/new", replicas, 0), &mut staged);
     let configs =
         [("cleanup.policy", "compact"), ("x", "7")].map(|(name, value)| (name.into(), value.into()));
-    let expected = Asked::CreateTopic {
+    let expected = AdminRequest::CreateTopic {
         topic: "new".into(),
         assignment: vec![vec![BrokerId(4)], vec![BrokerId(5)]],
         configs: configs.into(),
     };
-    assert_eq!(asked, Ok(Written::Asks(expected)));
+    assert_eq!(topic_outcome, Ok(WriteOutcome::Forward(expected)));
     assert!(staged.is_empty());
     let gap = view.write(&create("/brokers/topics/new", r#"{"partitions":{"1":[5]}}"#, 0), &mut staged);
     assert_eq!(gap, Err(ErrorCode::BAD_ARGUMENTS));
 }
 
 #[test]
-fn what_tools_write_becomes_requests_and_everything_else_is_refused() {
+fn supported_writes_become_admin_requests_and_others_are_rejected() {
     let (mut view, mut staged) = (view(), BTreeMap::new());
-    let mut ask = |path: &str, data: &str| view.write(&create(path, data, 0), &mut staged);
+    let mut write = |path: &str, data: &str| view.write(&create(path, data, 0), &mut staged);
     let partitions = r#"{"partitions":[{"topic":"t","partition":0,"replicas":[5,4]}]}"#;
-    let moved = Asked::Reassign { partitions: vec![("t".into(), 0, vec![BrokerId(5), BrokerId(4)])] };
-    assert_eq!(ask("/admin/reassign_partitions", partitions), Ok(Written::Asks(moved)));
-    let elected = Asked::Elect { partitions: vec![("t".into(), 0)] };
-    assert_eq!(ask("/admin/preferred_replica_election", partitions), Ok(Written::Asks(elected)));
+    let moved = AdminRequest::Reassign { partitions: vec![("t".into(), 0, vec![BrokerId(5), BrokerId(4)])] };
+    assert_eq!(write("/admin/reassign_partitions", partitions), Ok(WriteOutcome::Forward(moved)));
+    let elected = AdminRequest::Elect { partitions: vec![("t".into(), 0)] };
+    assert_eq!(write("/admin/preferred_replica_election", partitions), Ok(WriteOutcome::Forward(elected)));
     assert_eq!(
-        ask("/admin/delete_topics/t", ""),
-        Ok(Written::Asks(Asked::DeleteTopic { topic: "t".into() }))
+        write("/admin/delete_topics/t", ""),
+        Ok(WriteOutcome::Forward(AdminRequest::DeleteTopic { topic: "t".into() }))
     );
-    let quota = Asked::AlterQuotas {
+    let quota = AdminRequest::AlterQuotas {
         entity: QuotaEntity::from_parts([("user", Some("a b")), ("client-id", None)]).expect("an entity"),
         quotas: [("producer_byte_rate".into(), Some(1024.0))].into(),
     };
     let written = r#"{"version":1,"config":{"producer_byte_rate":"1024"}}"#;
-    assert_eq!(ask("/config/users/a%20b/clients/<default>", written), Ok(Written::Asks(quota)));
-    let broker = Asked::AlterConfigs {
+    assert_eq!(write("/config/users/a%20b/clients/<default>", written), Ok(WriteOutcome::Forward(quota)));
+    let broker = AdminRequest::AlterConfigs {
         kind: ConfigResourceType::Broker,
         name: String::new(),
         configs: [("a".into(), "b".into())].into(),
     };
-    assert_eq!(ask("/config/brokers/<default>", r#"{"config":{"a":"b"}}"#), Ok(Written::Asks(broker)));
-    assert_eq!(ask("/admin/delete_topics/x", ""), Err(ErrorCode::NO_NODE));
-    assert_eq!(ask("/admin/reassign_partitions", "nonsense"), Err(ErrorCode::BAD_ARGUMENTS));
-    assert_eq!(ask("/brokers/ids/4", "{}"), Err(ErrorCode::NODE_EXISTS));
-    assert_eq!(ask("/brokers/ids/9", "{}"), Err(ErrorCode::NO_AUTH));
-    let announced =
-        |n| Ok(Written::Done(Reply::Path(format!("/config/changes/config_change_000000000{n}").into())));
+    assert_eq!(
+        write("/config/brokers/<default>", r#"{"config":{"a":"b"}}"#),
+        Ok(WriteOutcome::Forward(broker))
+    );
+    assert_eq!(write("/admin/delete_topics/x", ""), Err(ErrorCode::NO_NODE));
+    assert_eq!(write("/admin/reassign_partitions", "nonsense"), Err(ErrorCode::BAD_ARGUMENTS));
+    assert_eq!(write("/brokers/ids/4", "{}"), Err(ErrorCode::NODE_EXISTS));
+    assert_eq!(write("/brokers/ids/9", "{}"), Err(ErrorCode::NO_AUTH));
+    let notification =
+        |n| Ok(WriteOutcome::Done(Reply::Path(format!("/config/changes/config_change_000000000{n}").into())));
     for n in 0..2 {
         let change = create("/config/changes/config_change_", "{}", 2);
-        assert_eq!(view.write(&change, &mut staged), announced(n));
+        assert_eq!(view.write(&change, &mut staged), notification(n));
     }
 }
 
 #[test]
-fn who_watches_hears_of_changes_and_of_nothing_else() {
+fn only_watched_paths_that_changed_produce_events() {
     let mut view = view();
-    view.follow();
+    view.mark_watched();
     let mut image = MetadataImage::clone(&view.image);
     image.replay(&MetadataRecord::RemoveTopic { topic_id: TOPIC }).expect("the topic exists");
     let watched =
         ["/brokers/topics", "/brokers/topics/t", "/brokers/ids", "/config/topics/x"].map(str::to_owned);
-    let (is_change, events) = view.update(&Rc::new(image), 4, &watched);
-    assert!(is_change);
+    let (needs_zxid, events) = view.update(&Rc::new(image), 4, &watched);
+    assert!(needs_zxid);
     let expected =
         [(EventKind::ChildrenChanged, "/brokers/topics"), (EventKind::Deleted, "/brokers/topics/t")];
     assert_eq!(events, expected.map(|(kind, path)| (path.to_owned(), kind)));

@@ -14,7 +14,7 @@ use super::{View, json, quotas};
 /// A metadata change for the shell to request from the controller. The result goes to
 /// [`super::super::ZnodeCoordinator::on_admin_response`].
 #[derive(Debug, Clone, PartialEq)]
-pub enum Asked {
+pub enum AdminRequest {
     /// CreateTopics.
     CreateTopic {
         topic: String,
@@ -31,15 +31,9 @@ pub enum Asked {
         assignment: Vec<Vec<BrokerId>>,
     },
     /// DeleteTopics.
-    DeleteTopic {
-        topic: String,
-    },
+    DeleteTopic { topic: String },
     /// AlterConfigs, which replaces all configs of the resource.
-    AlterConfigs {
-        kind: ConfigResourceType,
-        name: String,
-        configs: BTreeMap<String, String>,
-    },
+    AlterConfigs { kind: ConfigResourceType, name: String, configs: BTreeMap<String, String> },
     /// AlterClientQuotas.
     AlterQuotas {
         entity: QuotaEntity,
@@ -60,28 +54,28 @@ pub enum Asked {
 
 /// The outcome of a write to a virtual node.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Written {
+pub enum WriteOutcome {
     /// The write is complete.
     Done(Reply<'static>),
     /// The write must be forwarded to the controller.
-    Asks(Asked),
+    Forward(AdminRequest),
 }
 
 /// A session's configs for topics that do not exist yet. Kafka's tools write a topic's configs before the
 /// topic.
-pub type Staged = BTreeMap<String, BTreeMap<String, String>>;
+pub type StagedConfigs = BTreeMap<String, BTreeMap<String, String>>;
 /// The maximum number of topics with staged configs per session.
 const STAGED_MAX: usize = 1_000;
 
 /// The estimated memory of staged configs.
-pub fn staged_bytes(staged: &Staged) -> usize {
+pub fn staged_bytes(staged: &StagedConfigs) -> usize {
     const TOPIC_BYTES: usize = 640;
     const CONFIG_BYTES: usize = 96;
-    let of_topic = |(topic, configs): (&String, &BTreeMap<String, String>)| {
+    let topic_bytes = |(topic, configs): (&String, &BTreeMap<String, String>)| {
         let configs = configs.iter().map(|(name, value)| CONFIG_BYTES + name.len() + value.len());
         TOPIC_BYTES + topic.len() + configs.sum::<usize>()
     };
-    staged.iter().map(of_topic).sum()
+    staged.iter().map(topic_bytes).sum()
 }
 
 /// The configs without the tiering epoch and those that `kafka-reassign-partitions --throttle` sets.
@@ -93,9 +87,9 @@ fn without_throttles(configs: &BTreeMap<String, String>) -> impl Iterator<Item =
 }
 
 /// Returns the replicas by partition index, or `None` if there are no partitions or their indexes have gaps.
-fn in_order(assignment: BTreeMap<i32, Vec<BrokerId>>) -> Option<Vec<Vec<BrokerId>>> {
-    let is_whole = !assignment.is_empty() && assignment.keys().copied().eq(0..assignment.len() as i32);
-    is_whole.then(|| assignment.into_values().collect())
+fn contiguous_assignment(assignment: BTreeMap<i32, Vec<BrokerId>>) -> Option<Vec<Vec<BrokerId>>> {
+    let is_contiguous = !assignment.is_empty() && assignment.keys().copied().eq(0..assignment.len() as i32);
+    is_contiguous.then(|| assignment.into_values().collect())
 }
 
 impl View {
@@ -103,12 +97,12 @@ impl View {
     ///
     /// # Errors
     /// The error code for the client's response.
-    pub fn write(&mut self, op: &Op<'_>, staged: &mut Staged) -> Result<Written, ErrorCode> {
+    pub fn write(&mut self, op: &Op<'_>, staged: &mut StagedConfigs) -> Result<WriteOutcome, ErrorCode> {
         let path = op.path();
         if let Op::Create { kind, flags, .. } = op
-            && let Some(announced) = self.announce(*kind, path, *flags)
+            && let Some(reply) = self.config_change_notification(*kind, path, *flags)
         {
-            return Ok(Written::Done(announced));
+            return Ok(WriteOutcome::Done(reply));
         }
         if !super::path::is_valid(path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
@@ -129,49 +123,58 @@ impl View {
             }
             // The nodes that Kafka's tools delete are already absent, and no other may be deleted.
             Op::Delete { .. } if self.find(path).is_none() => return Err(ErrorCode::NO_NODE),
-            Op::Check { .. } => return Ok(Written::Done(Reply::Nothing)),
+            Op::Check { .. } => return Ok(WriteOutcome::Done(Reply::Empty)),
             _ => return Err(ErrorCode::NO_AUTH),
         };
-        match self.ask(path, data, staged)? {
-            Some(asked) if self.harms_internal_topic(&asked) => Err(ErrorCode::NO_AUTH),
-            Some(asked) => Ok(Written::Asks(asked)),
-            None => Ok(Written::Done(self.reply(kind, path))),
+        match self.admin_request(path, data, staged)? {
+            Some(request) if self.alters_internal_topic(&request) => Err(ErrorCode::NO_AUTH),
+            Some(request) => Ok(WriteOutcome::Forward(request)),
+            None => Ok(WriteOutcome::Done(self.reply(kind, path))),
         }
     }
 
     /// Internal topics belong to their coordinators. The visible ones may only be reassigned and throttled.
-    fn harms_internal_topic(&self, asked: &Asked) -> bool {
-        match asked {
-            Asked::CreateTopic { topic, .. }
-            | Asked::CreatePartitions { topic, .. }
-            | Asked::DeleteTopic { topic } => topic_names::is_internal(topic),
-            Asked::AlterConfigs { kind: ConfigResourceType::Topic, name, configs } => {
+    fn alters_internal_topic(&self, request: &AdminRequest) -> bool {
+        match request {
+            AdminRequest::CreateTopic { topic, .. }
+            | AdminRequest::CreatePartitions { topic, .. }
+            | AdminRequest::DeleteTopic { topic } => topic_names::is_internal(topic),
+            AdminRequest::AlterConfigs { kind: ConfigResourceType::Topic, name, configs } => {
                 let only_throttles = self.image.topic(name).is_some_and(|topic| {
                     name != ZNODES_TOPIC && without_throttles(&topic.configs).eq(without_throttles(configs))
                 });
                 topic_names::is_internal(name) && !only_throttles
             }
-            Asked::Reassign { partitions } => partitions.iter().any(|(topic, ..)| topic == ZNODES_TOPIC),
-            Asked::AlterConfigs { .. } | Asked::AlterQuotas { .. } | Asked::Elect { .. } => false,
+            AdminRequest::Reassign { partitions } => {
+                partitions.iter().any(|(topic, ..)| topic == ZNODES_TOPIC)
+            }
+            AdminRequest::AlterConfigs { .. }
+            | AdminRequest::AlterQuotas { .. }
+            | AdminRequest::Elect { .. } => false,
         }
     }
 
     /// Acknowledges the sequential node with which Kafka's tools announce a config change. Brokers do not
     /// watch it, so it is not stored.
-    fn announce(&mut self, kind: i32, path: &str, flags: i32) -> Option<Reply<'static>> {
+    fn config_change_notification(&mut self, kind: i32, path: &str, flags: i32) -> Option<Reply<'static>> {
         let is_sequential = CreateMode::from_flags(flags).is_some_and(CreateMode::is_sequential);
         if !is_sequential || !path.strip_prefix(&self.chroot)?.starts_with("/config/changes/") {
             return None;
         }
-        let path = format!("{path}{:010}", self.announced);
-        self.announced = self.announced.wrapping_add(1);
+        let path = format!("{path}{:010}", self.next_notification);
+        self.next_notification = self.next_notification.wrapping_add(1);
         Some(match kind {
             OpCode::CREATE => Reply::Path(path.into()),
             _ => Reply::Created(path.into(), Default::default()),
         })
     }
 
-    fn ask(&self, path: &str, data: &[u8], staged: &mut Staged) -> Result<Option<Asked>, ErrorCode> {
+    fn admin_request(
+        &self,
+        path: &str,
+        data: &[u8],
+        staged: &mut StagedConfigs,
+    ) -> Result<Option<AdminRequest>, ErrorCode> {
         let bad = ErrorCode::BAD_ARGUMENTS;
         Ok(Some(match self.names(path).as_slice() {
             ["config", "topics", topic] => {
@@ -183,45 +186,52 @@ impl View {
                     staged.insert((*topic).to_owned(), configs);
                     return Ok(None);
                 }
-                Asked::AlterConfigs { kind: ConfigResourceType::Topic, name: (*topic).to_owned(), configs }
+                AdminRequest::AlterConfigs {
+                    kind: ConfigResourceType::Topic,
+                    name: (*topic).to_owned(),
+                    configs,
+                }
             }
-            ["config", "brokers", name] => Asked::AlterConfigs {
+            ["config", "brokers", name] => AdminRequest::AlterConfigs {
                 kind: ConfigResourceType::Broker,
                 name: if *name == DEFAULT { String::new() } else { (*name).to_owned() },
                 configs: json::read_configs(data).ok_or(bad)?,
             },
             ["config", rest @ ..] if quotas::entity(rest).is_some() => {
                 let entity = quotas::entity(rest).expect("checked by the guard");
-                self.quotas_written(entity, data).ok_or(bad)?
+                self.quota_request(entity, data).ok_or(bad)?
             }
             ["brokers", "topics", topic] => {
-                let mut assignment = json::read_assignment(data).and_then(in_order).ok_or(bad)?;
+                let mut assignment =
+                    json::read_assignment(data).and_then(contiguous_assignment).ok_or(bad)?;
                 match self.image.topic(topic) {
-                    None => Asked::CreateTopic {
+                    None => AdminRequest::CreateTopic {
                         topic: (*topic).to_owned(),
                         assignment,
                         configs: staged.remove(*topic).unwrap_or_default(),
                     },
-                    Some(known) if assignment.len() > known.partitions.len() => Asked::CreatePartitions {
-                        topic: (*topic).to_owned(),
-                        count: assignment.len() as i32,
-                        assignment: assignment.split_off(known.partitions.len()),
-                    },
+                    Some(existing) if assignment.len() > existing.partitions.len() => {
+                        AdminRequest::CreatePartitions {
+                            topic: (*topic).to_owned(),
+                            count: assignment.len() as i32,
+                            assignment: assignment.split_off(existing.partitions.len()),
+                        }
+                    }
                     Some(_) => return Err(bad),
                 }
             }
             ["admin", "delete_topics", topic] => {
                 self.image.topic(topic).ok_or(ErrorCode::NO_NODE)?;
-                Asked::DeleteTopic { topic: (*topic).to_owned() }
+                AdminRequest::DeleteTopic { topic: (*topic).to_owned() }
             }
             ["admin", "reassign_partitions"] => {
                 let moves = json::read_partitions(data).ok_or(bad)?;
                 let moves = moves.into_iter().map(|(topic, index, replicas)| Some((topic, index, replicas?)));
-                Asked::Reassign { partitions: moves.collect::<Option<_>>().ok_or(bad)? }
+                AdminRequest::Reassign { partitions: moves.collect::<Option<_>>().ok_or(bad)? }
             }
             ["admin", "preferred_replica_election"] => {
                 let partitions = json::read_partitions(data).ok_or(bad)?;
-                Asked::Elect {
+                AdminRequest::Elect {
                     partitions: partitions.into_iter().map(|(topic, index, _)| (topic, index)).collect(),
                 }
             }

@@ -18,14 +18,14 @@ pub(super) struct Server {
     settings: Rc<ZnodeSettings>,
     /// The encoded records, by offset.
     pub(super) log: BTreeMap<i64, (Bytes, Option<Bytes>)>,
-    end: i64,
+    log_end_offset: i64,
     now_ms: i64,
     /// How far the wall clock has jumped.
     pub(super) clock_ahead_ms: i64,
     pub(super) is_replicated: bool,
     /// Whether appended records are committed immediately.
-    pub(super) commits: bool,
-    pub(super) refuses: bool,
+    pub(super) auto_commit: bool,
+    pub(super) rejects_appends: bool,
     inbox: HashMap<ConnectionId, VecDeque<Vec<u8>>>,
     pub(super) closed: Vec<ConnectionId>,
     next_connection: u64,
@@ -41,27 +41,27 @@ pub(super) struct Client {
 }
 
 /// A received response or event: its header, and its body or error.
-pub(super) type Told = (ReplyHeader, Result<Vec<u8>, ErrorCode>);
+pub(super) type ReceivedFrame = (ReplyHeader, Result<Vec<u8>, ErrorCode>);
 
 impl Server {
     pub(super) fn new() -> Self {
-        Self::with(ZnodeSettings::default())
+        Self::with_settings(ZnodeSettings::default())
     }
 
-    pub(super) fn with(settings: ZnodeSettings) -> Self {
+    pub(super) fn with_settings(settings: ZnodeSettings) -> Self {
         let settings = Rc::new(settings);
         let mut core = ZnodeCoordinator::new(Rc::clone(&settings), [7; 32]);
-        assert!(core.loaded(Now::default()).is_empty());
+        assert!(core.on_loaded(Now::default()).is_empty());
         Server {
             core,
             settings,
             log: BTreeMap::new(),
-            end: 0,
+            log_end_offset: 0,
             now_ms: 0,
             clock_ahead_ms: 0,
             is_replicated: false,
-            commits: true,
-            refuses: false,
+            auto_commit: true,
+            rejects_appends: false,
             inbox: HashMap::new(),
             closed: Vec::new(),
             next_connection: 0,
@@ -79,19 +79,19 @@ impl Server {
     /// Runs a decision, appends and replays its records, delivers its responses and checks the invariants.
     pub(super) fn decide(&mut self, decision: impl FnOnce(&mut ZnodeCoordinator, Now) -> Output) {
         let now = self.now();
-        self.core.prepare(self.end, self.is_replicated);
+        self.core.prepare(self.log_end_offset, self.is_replicated);
         let output = decision(&mut self.core, now);
-        if self.refuses && !output.records.is_empty() {
-            let _ = self.core.append_refused(output, protocol::ErrorCode::COORDINATOR_NOT_AVAILABLE, now);
+        if self.rejects_appends && !output.records.is_empty() {
+            let _ = self.core.on_append_rejected(output, protocol::ErrorCode::COORDINATOR_NOT_AVAILABLE, now);
         } else {
             for record in &output.records {
-                self.log.insert(self.end, record.encode().unwrap());
-                self.end += 1;
+                self.log.insert(self.log_end_offset, record.encode().unwrap());
+                self.log_end_offset += 1;
                 self.core.replay(record);
             }
         }
-        self.core.settle();
-        if self.commits {
+        self.core.flush_responses();
+        if self.auto_commit {
             self.commit();
         }
         self.deliver();
@@ -99,27 +99,27 @@ impl Server {
     }
 
     pub(super) fn commit(&mut self) {
-        self.core.committed(self.end, self.now());
+        self.core.on_committed(self.log_end_offset, self.now());
         self.deliver();
     }
 
     fn deliver(&mut self) {
-        for (connection, delivery) in self.core.deliveries() {
+        for (connection, delivery) in self.core.take_deliveries() {
             let mut bytes = &delivery.bytes[..];
             while !bytes.is_empty() {
                 let length = u32::from_be_bytes(bytes[..4].try_into().unwrap()) as usize;
                 self.inbox.entry(connection).or_default().push_back(bytes[4..4 + length].to_vec());
                 bytes = &bytes[4 + length..];
             }
-            if delivery.is_end {
+            if delivery.should_close {
                 self.closed.push(connection);
-                self.core.disconnected(connection);
+                self.core.on_disconnected(connection);
             }
         }
     }
 
     /// Advances the clock, and runs the timers that become due.
-    pub(super) fn pass(&mut self, ms: i64) {
+    pub(super) fn advance(&mut self, ms: i64) {
         let until = self.now_ms + ms;
         while let Some(due) = self.core.next_deadline_ms().filter(|due| due.0 <= until) {
             self.now_ms = due.0.max(self.now_ms);
@@ -129,14 +129,14 @@ impl Server {
     }
 
     /// Advances the clock without running timers, as in a process stall.
-    pub(super) fn stand_still(&mut self, ms: i64) {
+    pub(super) fn stall(&mut self, ms: i64) {
         self.now_ms += ms;
     }
 
     pub(super) fn connection(&mut self) -> ConnectionId {
         self.next_connection += 1;
         let connection = ConnectionId(self.next_connection);
-        self.core.connected(connection, "10.0.0.1:999".parse().unwrap(), self.now());
+        self.core.on_connected(connection, "10.0.0.1:999".parse().unwrap(), self.now());
         connection
     }
 
@@ -186,7 +186,7 @@ impl Server {
     }
 
     /// Takes the client's next frame.
-    pub(super) fn hear(&mut self, client: &Client) -> Option<Told> {
+    pub(super) fn receive(&mut self, client: &Client) -> Option<ReceivedFrame> {
         let frame = self.inbox.get_mut(&client.connection)?.pop_front()?;
         let mut reader = Reader::new(&frame);
         let header = ReplyHeader::read(&mut reader).unwrap();
@@ -196,7 +196,7 @@ impl Server {
 
     /// Takes the client's next frame, which must be a watch event.
     pub(super) fn event(&mut self, client: &Client) -> Option<(EventKind, String)> {
-        let (header, body) = self.hear(client)?;
+        let (header, body) = self.receive(client)?;
         assert_eq!(header.xid, xid::EVENT);
         let body = body.unwrap();
         let event = Event::read(&mut Reader::new(&body)).unwrap();
@@ -204,39 +204,39 @@ impl Server {
     }
 
     /// Sends a request and passes its response, which must be the client's next frame, to `inspect`.
-    pub(super) fn ask<R>(
+    pub(super) fn call<R>(
         &mut self,
         client: &Client,
         request: &Request<'_>,
-        look: impl FnOnce(Reply<'_>) -> R,
+        inspect: impl FnOnce(Reply<'_>) -> R,
     ) -> Result<R, ErrorCode> {
         self.send(client, 5, request);
-        let (header, body) = self.hear(client).expect("a response");
+        let (header, body) = self.receive(client).expect("a response");
         assert_eq!(header.xid, 5);
         let body = body?;
         let mut reader = Reader::new(&body);
         let reply = Reply::read(request.kind(), &mut reader).unwrap();
         assert_eq!(reader.remaining(), 0);
-        Ok(look(reply))
+        Ok(inspect(reply))
     }
 
     pub(super) fn create(&mut self, client: &Client, path: &str, flags: i32) -> Result<String, ErrorCode> {
-        self.ask(client, &Request::Op(create(path, b"x", flags)), |reply| match reply {
+        self.call(client, &Request::Op(create(path, b"x", flags)), |reply| match reply {
             Reply::Path(path) => path.into_owned(),
             other => panic!("{other:?}"),
         })
     }
 
     pub(super) fn delete(&mut self, client: &Client, path: &str) -> Result<(), ErrorCode> {
-        self.ask(client, &Request::Op(Op::Delete { path, version: -1 }), |_| ())
+        self.call(client, &Request::Op(Op::Delete { path, version: -1 }), |_| ())
     }
 
     pub(super) fn set(&mut self, client: &Client, path: &str, data: &[u8]) -> Result<(), ErrorCode> {
-        self.ask(client, &Request::Op(Op::SetData { path, data: Some(data), version: -1 }), |_| ())
+        self.call(client, &Request::Op(Op::SetData { path, data: Some(data), version: -1 }), |_| ())
     }
 
     pub(super) fn exists(&mut self, client: &Client, path: &str, watch: bool) -> bool {
-        self.ask(client, &Request::Exists { path, watch }, |_| ()).is_ok()
+        self.call(client, &Request::Exists { path, watch }, |_| ()).is_ok()
     }
 
     pub(super) fn children(
@@ -245,15 +245,15 @@ impl Server {
         path: &str,
         watch: bool,
     ) -> Result<Vec<String>, ErrorCode> {
-        self.ask(client, &Request::GetChildren { path, watch, with_stat: false }, |reply| match reply {
+        self.call(client, &Request::GetChildren { path, watch, with_stat: false }, |reply| match reply {
             Reply::Names(names) => names.into_iter().map(std::borrow::Cow::into_owned).collect(),
             other => panic!("{other:?}"),
         })
     }
 
     /// Restarts the server from its log. With `compact`, the log is compacted first.
-    pub(super) fn restart(&mut self, compacts: bool) {
-        if compacts {
+    pub(super) fn restart(&mut self, compact: bool) {
+        if compact {
             let latest: HashMap<Bytes, i64> =
                 self.log.iter().map(|(offset, (key, _))| (key.clone(), *offset)).collect();
             self.log.retain(|offset, (key, value)| latest[key] == *offset && value.is_some());
@@ -264,7 +264,7 @@ impl Server {
         }
         self.core = core;
         self.inbox.clear();
-        self.decide(|core, now| core.loaded(now));
+        self.decide(|core, now| core.on_loaded(now));
     }
 
     /// Formats the path, stat and state of every stored node.

@@ -6,19 +6,19 @@ use super::super::ZnodeSettings;
 use super::harness::{Server, create};
 
 fn with_memory(memory_bytes: usize) -> Server {
-    Server::with(ZnodeSettings { memory_bytes, ..ZnodeSettings::default() })
+    Server::with_settings(ZnodeSettings { memory_bytes, ..ZnodeSettings::default() })
 }
 
 #[test]
-fn sessions_beyond_the_limit_are_refused_until_others_end() {
+fn sessions_beyond_the_limit_are_rejected_until_others_end() {
     let mut server = with_memory(10_000);
     let clients: Vec<_> = (0..1_000).map(|_| server.connect()).collect();
     let request =
         ConnectRequest { last_zxid_seen: 0, timeout_ms: 1, session_id: 0, password: &[], read_only: None };
-    let (connection, refused) = server.connect_with(&request);
-    assert!(refused.is_none() && server.closed == [connection]);
+    let (connection, rejected) = server.connect_with(&request);
+    assert!(rejected.is_none() && server.closed == [connection]);
     let resumed = server.reconnect(&clients[0]);
-    server.ask(&resumed, &Request::Close, |_| ()).unwrap();
+    server.call(&resumed, &Request::Close, |_| ()).unwrap();
     assert!(server.connect_with(&request).1.is_some());
 }
 
@@ -28,7 +28,7 @@ fn identities_of_all_connections_are_bounded_and_short_ones_always_fit() {
     let long = format!("{}:password", "u".repeat(60_000));
     let mut log_in = |credentials: &str| {
         let client = server.connect();
-        server.ask(&client, &Request::Auth { scheme: "digest", credentials: credentials.as_bytes() }, |_| ())
+        server.call(&client, &Request::Auth { scheme: "digest", credentials: credentials.as_bytes() }, |_| ())
     };
     assert_eq!([log_in(&long), log_in(&long), log_in("a:b")], [Ok(()), Err(ErrorCode::AUTH_FAILED), Ok(())]);
 }
@@ -40,19 +40,19 @@ fn distinct_acls_and_indexed_paths_count_as_memory() {
     let parent = format!("/{}", "p".repeat(10_000));
     server.create(&client, &parent, 0).unwrap();
     server.create(&client, &format!("{parent}/first"), 0).unwrap();
-    let before = server.core.figures().bytes;
+    let before = server.core.stats().bytes;
     let path = format!("{parent}/ephemeral");
     server.create(&client, &path, 1).unwrap();
-    let with_node = server.core.figures().bytes;
+    let with_node = server.core.stats().bytes;
     assert!(with_node > before + 10_000);
     for round in 0..3 {
         let own = Acl { scheme: "digest".into(), id: format!("{round:0300}:x").into(), ..Acl::OPEN };
         let change = Request::SetAcl { path: &path, acl: vec![Acl::OPEN, own], version: -1 };
-        server.ask(&client, &change, |_| ()).unwrap();
-        assert!((300..900).contains(&(server.core.figures().bytes - with_node)));
+        server.call(&client, &change, |_| ()).unwrap();
+        assert!((300..900).contains(&(server.core.stats().bytes - with_node)));
     }
     server.delete(&client, &path).unwrap();
-    assert_eq!(server.core.figures().bytes, before);
+    assert_eq!(server.core.stats().bytes, before);
 }
 
 #[test]
@@ -61,11 +61,11 @@ fn configs_of_topics_that_are_never_created_are_bounded_over_all_sessions() {
     let configs = format!(r#"{{"config":{{"a":"{}"}}}}"#, "x".repeat(1_000_000));
     let stage = |server: &mut Server| {
         let client = server.connect();
-        server.ask(&client, &Request::Op(create("/config/topics/t", configs.as_bytes(), 0)), |_| ())
+        server.call(&client, &Request::Op(create("/config/topics/t", configs.as_bytes(), 0)), |_| ())
     };
     assert_eq!((0..20).filter(|_| stage(&mut server).is_ok()).count(), 16);
     assert_eq!(stage(&mut server), Err(ErrorCode::QUOTA_EXCEEDED));
-    server.pass(11_000);
+    server.advance(11_000);
     assert_eq!(stage(&mut server), Ok(()));
 }
 
@@ -76,19 +76,20 @@ fn events_for_many_watchers_do_not_pile_up_without_bound() {
     server.create(&writer, &path, 0).unwrap();
     for _ in 0..100 {
         let watcher = server.connect();
-        server.ask(&watcher, &Request::AddWatch { path: "/", mode: 1 }, |_| ()).unwrap();
+        server.call(&watcher, &Request::AddWatch { path: "/", mode: 1 }, |_| ()).unwrap();
     }
-    server.commits = false;
+    server.auto_commit = false;
     server.send(&writer, 1, &Request::Multi(vec![Op::SetData { path: &path, data: None, version: -1 }; 10]));
     assert!(server.core.outbox.bytes() <= 64 << 20);
     assert!((1..100).contains(&server.closed.len()), "{}", server.closed.len());
     server.commit();
-    assert!(server.hear(&writer).unwrap().1.is_ok());
+    assert!(server.receive(&writer).unwrap().1.is_ok());
 }
 
 #[test]
-fn on_a_nearly_full_disk_sessions_and_locks_work_and_data_is_refused() {
-    let mut server = Server::with(ZnodeSettings { reserve_bytes: 10_000, ..ZnodeSettings::default() });
+fn on_a_nearly_full_disk_sessions_and_locks_work_and_large_writes_are_rejected() {
+    let mut server =
+        Server::with_settings(ZnodeSettings { reserve_bytes: 10_000, ..ZnodeSettings::default() });
     server.core.set_low_on_space(true);
     let client = server.connect();
     server.create(&client, "/a", 0).unwrap();
@@ -99,10 +100,10 @@ fn on_a_nearly_full_disk_sessions_and_locks_work_and_data_is_refused() {
         server.set(&client, "/a", &[0; 1_000])
     };
     assert_eq!((0..20).filter(|_| write().is_ok()).count(), 7);
-    server.pass(11_000);
+    server.advance(11_000);
     let client = server.connect();
     assert!(!server.exists(&client, "/lock", false), "its session has expired");
     server.delete(&client, "/a").unwrap();
     server.core.set_low_on_space(false);
-    server.ask(&client, &Request::Op(create("/a", &[0; 50_000], 0)), |_| ()).unwrap();
+    server.call(&client, &Request::Op(create("/a", &[0; 50_000], 0)), |_| ()).unwrap();
 }

@@ -24,9 +24,9 @@ enum Step {
     Delete { path: usize, client: usize },
     Read { path: usize, client: usize },
     Watch { path: usize, recursive: bool, client: usize },
-    Protect { path: usize, address: u8, client: usize },
-    End { client: usize },
-    Restart { compacts: bool },
+    SetAcl { path: usize, address: u8, client: usize },
+    CloseSession { client: usize },
+    Restart { compact: bool },
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -37,16 +37,16 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (path(), client()).prop_map(|(path, client)| Step::Delete { path, client }),
         3 => (path(), client()).prop_map(|(path, client)| Step::Read { path, client }),
         2 => (path(), any::<bool>(), client()).prop_map(|(path, recursive, client)| Step::Watch { path, recursive, client }),
-        2 => (path(), 0..3u8, client()).prop_map(|(path, address, client)| Step::Protect { path, address, client }),
-        1 => client().prop_map(|client| Step::End { client }),
-        1 => any::<bool>().prop_map(|compacts| Step::Restart { compacts }),
+        2 => (path(), 0..3u8, client()).prop_map(|(path, address, client)| Step::SetAcl { path, address, client }),
+        1 => client().prop_map(|client| Step::CloseSession { client }),
+        1 => any::<bool>().prop_map(|compact| Step::Restart { compact }),
     ]
 }
 
 impl Model {
     fn parent(path: &str) -> &str {
-        let at = path.rfind('/').unwrap();
-        if at == 0 { "/" } else { &path[..at] }
+        let slash = path.rfind('/').unwrap();
+        if slash == 0 { "/" } else { &path[..slash] }
     }
 
     fn has_children(&self, path: &str) -> bool {
@@ -54,7 +54,7 @@ impl Model {
     }
 
     fn create(&mut self, path: &str, flags: i32, owner: i64) -> Result<String, ErrorCode> {
-        let (_, _, above, creations) = *self
+        let (_, _, parent_owner, creations) = *self
             .nodes
             .get(Self::parent(path))
             .map(|(_, version, owner, creations)| (0, *version, *owner, *creations))
@@ -64,7 +64,7 @@ impl Model {
         if self.nodes.contains_key(&path) {
             return Err(ErrorCode::NODE_EXISTS);
         }
-        if above != 0 {
+        if parent_owner != 0 {
             return Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
         }
         self.nodes.get_mut(Self::parent(&path)).unwrap().3 += 1;
@@ -92,15 +92,19 @@ fn run(steps: Vec<Step>) {
         match step {
             Step::Create { path, flags, client } => {
                 let client = &clients[client];
-                let told =
-                    server.ask(client, &Request::Op(create(PATHS[path], b"x", flags)), |reply| match reply {
-                        Reply::Path(path) => path.into_owned(),
-                        other => panic!("{other:?}"),
-                    });
-                assert_eq!(told, model.create(PATHS[path], flags, client.session), "{path} {flags}");
+                let actual =
+                    server.call(
+                        client,
+                        &Request::Op(create(PATHS[path], b"x", flags)),
+                        |reply| match reply {
+                            Reply::Path(path) => path.into_owned(),
+                            other => panic!("{other:?}"),
+                        },
+                    );
+                assert_eq!(actual, model.create(PATHS[path], flags, client.session), "{path} {flags}");
             }
             Step::Set { path, version, client } => {
-                let told = server.ask(
+                let actual = server.call(
                     &clients[client],
                     &Request::Op(Op::SetData { path: PATHS[path], data: Some(b"new"), version }),
                     |reply| match reply {
@@ -116,13 +120,13 @@ fn run(steps: Vec<Step>) {
                         Ok(node.1)
                     }
                 };
-                assert_eq!(told, expected);
+                assert_eq!(actual, expected);
             }
             Step::Delete { path, client } => {
                 assert_eq!(server.delete(&clients[client], PATHS[path]), model.delete(PATHS[path]));
             }
             Step::Read { path, client } => {
-                let told = server.ask(
+                let actual = server.call(
                     &clients[client],
                     &Request::GetData { path: PATHS[path], watch: false },
                     |reply| match reply {
@@ -144,32 +148,32 @@ fn run(steps: Vec<Step>) {
                     .nodes
                     .get(PATHS[path])
                     .map(|(data, version, owner, _)| (data.clone(), *version, *owner, children));
-                assert_eq!(told, expected.ok_or(ErrorCode::NO_NODE));
+                assert_eq!(actual, expected.ok_or(ErrorCode::NO_NODE));
             }
             Step::Watch { path, recursive, client } => {
                 // Use a separate session, whose events are not read. Some watchers disconnect.
                 let watcher = server.connect();
                 let watch = Request::AddWatch { path: PATHS[path], mode: i32::from(recursive) };
-                assert_eq!(server.ask(&watcher, &watch, |_| ()), Ok(()));
+                assert_eq!(server.call(&watcher, &watch, |_| ()), Ok(()));
                 if client == 0 {
-                    server.core.disconnected(watcher.connection);
+                    server.core.on_disconnected(watcher.connection);
                 }
             }
-            Step::Protect { path, address, client } => {
+            Step::SetAcl { path, address, client } => {
                 let other = Acl { scheme: "ip".into(), id: format!("10.9.9.{address}").into(), ..Acl::OPEN };
                 let change = Request::SetAcl { path: PATHS[path], acl: vec![Acl::OPEN, other], version: -1 };
                 let expected = model.nodes.get(PATHS[path]).map(|_| ()).ok_or(ErrorCode::NO_NODE);
-                assert_eq!(server.ask(&clients[client], &change, |_| ()), expected);
+                assert_eq!(server.call(&clients[client], &change, |_| ()), expected);
             }
-            Step::End { client } => {
-                server.ask(&clients[client], &Request::Close, |_| ()).unwrap();
+            Step::CloseSession { client } => {
+                server.call(&clients[client], &Request::Close, |_| ()).unwrap();
                 let owner = clients[client].session;
                 model.nodes.retain(|_, node| node.2 != owner);
                 clients[client] = server.connect();
             }
-            Step::Restart { compacts } => {
+            Step::Restart { compact } => {
                 let before = server.dump();
-                server.restart(compacts);
+                server.restart(compact);
                 assert_eq!(server.dump(), before);
                 clients = clients.iter().map(|client| server.reconnect(client)).collect();
             }
@@ -181,7 +185,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(200) })]
 
     #[test]
-    fn every_answer_is_that_of_the_naive_tree_and_a_replay_gives_the_same_one(steps in vec(step(), 1..60)) {
+    fn responses_match_the_model_and_a_replay_restores_the_tree(steps in vec(step(), 1..60)) {
         run(steps);
     }
 }

@@ -9,21 +9,21 @@ use super::harness::{Client, Server, create};
 
 /// Creates `/p` and `/p/child`. `world:anyone` has `permissions` on `acl_path`, and all permissions on the
 /// other node.
-fn tree(on: &str, permissions: i32) -> (Server, Client) {
+fn tree(acl_path: &str, permissions: i32) -> (Server, Client) {
     let mut server = Server::new();
     let client = server.connect();
     server.create(&client, "/p", 0).unwrap();
     server.create(&client, "/p/child", 0).unwrap();
-    let change = Request::SetAcl { path: on, acl: vec![Acl { permissions, ..Acl::OPEN }], version: -1 };
-    server.ask(&client, &change, |_| ()).unwrap();
+    let change = Request::SetAcl { path: acl_path, acl: vec![Acl { permissions, ..Acl::OPEN }], version: -1 };
+    server.call(&client, &change, |_| ()).unwrap();
     (server, client)
 }
 
 fn is_denied(server: &mut Server, client: &Client, request: &Request<'_>) -> bool {
     let denial = OpResult::Error(ErrorCode::NO_AUTH);
-    let in_part =
-        server.ask(client, request, |reply| matches!(reply, Reply::Multi(all) if all.contains(&denial)));
-    matches!(in_part, Ok(true) | Err(ErrorCode::NO_AUTH))
+    let has_denied_op =
+        server.call(client, request, |reply| matches!(reply, Reply::Multi(all) if all.contains(&denial)));
+    matches!(has_denied_op, Ok(true) | Err(ErrorCode::NO_AUTH))
 }
 
 #[test]
@@ -50,13 +50,13 @@ fn each_request_needs_the_permission_that_zookeeper_requires() {
         (Request::GetAcl { path }, path, READ | ADMIN),
         (Request::SetAcl { path, acl: vec![Acl::OPEN], version: -1 }, path, ADMIN),
     ];
-    for (op, on, needed) in ops {
-        rows.push((Request::Multi(vec![op.clone()]), on, needed));
-        rows.push((Request::Op(op), on, needed));
+    for (op, acl_path, needed) in ops {
+        rows.push((Request::Multi(vec![op.clone()]), acl_path, needed));
+        rows.push((Request::Op(op), acl_path, needed));
     }
-    for (request, on, any_of) in rows {
+    for (request, acl_path, any_of) in rows {
         for permissions in [READ, WRITE, CREATE, DELETE, ADMIN, ALL & !any_of] {
-            let (mut server, client) = tree(on, permissions);
+            let (mut server, client) = tree(acl_path, permissions);
             let expected = permissions & any_of == 0;
             assert_eq!(is_denied(&mut server, &client, &request), expected, "{request:?} with {permissions}");
         }
@@ -69,17 +69,17 @@ fn watches_that_are_set_again_report_only_readable_nodes() {
         let (mut server, client) = tree("/p", permissions);
         let paths = [vec!["/p", "no path", "/brokers//"], vec!["/p"], vec!["/p"], vec![], vec![]];
         server.send(&client, xid::SET_WATCHES, &Request::SetWatches { relative_zxid: 0, paths });
-        let heard = std::iter::from_fn(|| server.hear(&client));
-        assert_eq!(heard.filter(|(header, _)| header.xid == xid::EVENT).count(), events);
+        let frames = std::iter::from_fn(|| server.receive(&client));
+        assert_eq!(frames.filter(|(header, _)| header.xid == xid::EVENT).count(), events);
     }
 }
 
 #[test]
 fn only_the_super_user_sees_a_protected_cluster() {
     let super_digest = super::super::access::digest(b"super:admin");
-    let mut server = Server::with(ZnodeSettings { super_digest, ..ZnodeSettings::default() });
+    let mut server = Server::with_settings(ZnodeSettings { super_digest, ..ZnodeSettings::default() });
     let (anonymous, admin) = (server.connect(), server.connect());
-    server.ask(&admin, &Request::Auth { scheme: "digest", credentials: b"super:admin" }, |_| ()).unwrap();
+    server.call(&admin, &Request::Auth { scheme: "digest", credentials: b"super:admin" }, |_| ()).unwrap();
     assert!(server.exists(&anonymous, "/brokers", false));
     server.core.set_acls_enforced(true);
     let path = "/brokers/topics";
@@ -99,8 +99,8 @@ fn only_the_super_user_sees_a_protected_cluster() {
     assert_eq!(server.children(&anonymous, "/", false).unwrap(), ["zookeeper"]);
     let paths =
         [vec!["/brokers/topics/absent"], vec![path, "/brokers/topics/absent"], vec![], vec![], vec![]];
-    server.ask(&anonymous, &Request::SetWatches { relative_zxid: 0, paths }, |_| ()).unwrap();
-    assert_eq!(server.core.figures().watches, 0);
+    server.call(&anonymous, &Request::SetWatches { relative_zxid: 0, paths }, |_| ()).unwrap();
+    assert_eq!(server.core.stats().watches, 0);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn the_session_secret_is_replaced_when_no_session_needs_it() {
     let (client, other) = (server.reconnect(&client), server.connect());
     assert_eq!((server.core.secret, client.timeout_ms), (first, 10_000));
     for client in [client, other] {
-        server.ask(&client, &Request::Close, |_| ()).unwrap();
+        server.call(&client, &Request::Close, |_| ()).unwrap();
     }
     let client = server.connect();
     assert_ne!(server.core.secret, first);

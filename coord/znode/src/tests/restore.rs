@@ -21,7 +21,7 @@ fn copy(path: &str, permissions: i32) -> NodeCopy<'_> {
 }
 
 fn restore(server: &mut Server, client: &Client, copy: NodeCopy<'_>) -> Result<(), ErrorCode> {
-    server.ask(client, &Request::RestoreNode(copy), |_| ())
+    server.call(client, &Request::RestoreNode(copy), |_| ())
 }
 
 #[test]
@@ -34,13 +34,13 @@ fn metadata_survives_compaction_and_counters_never_go_back() {
     }
     server.restart(true);
     let client = server.connect();
-    let stat = server.ask(&client, &Request::Exists { path: "/q", watch: false }, |reply| match reply {
+    let stat = server.call(&client, &Request::Exists { path: "/q", watch: false }, |reply| match reply {
         Reply::Stat(stat) => (stat.version, stat.aversion, stat.cversion, stat.ctime, stat.mtime),
         other => panic!("{other:?}"),
     });
     assert_eq!(stat, Ok((7, 3, 79, 11, 12)));
     let is_container = |reply: Reply<'_>| reply == Reply::Description(NodeKind::Container, 40);
-    assert_eq!(server.ask(&client, &Request::DescribeNode { path: "/q" }, is_container), Ok(true));
+    assert_eq!(server.call(&client, &Request::DescribeNode { path: "/q" }, is_container), Ok(true));
     assert_eq!(server.create(&client, "/q/n-", 2).unwrap(), "/q/n-0000000040");
     restore(&mut server, &client, copy("/q", ALL)).unwrap();
 }
@@ -57,7 +57,7 @@ fn only_the_connection_that_restored_a_read_only_parent_adds_children() {
     restore(&mut server, &importer, copy("/given", ADMIN)).unwrap();
     let change =
         Request::SetAcl { path: "/given", acl: vec![Acl { permissions: READ, ..Acl::OPEN }], version: -1 };
-    server.ask(&other, &change, |_| ()).unwrap();
+    server.call(&other, &change, |_| ()).unwrap();
     assert_eq!(restore(&mut server, &importer, copy("/given/a", ALL)), Err(ErrorCode::NO_AUTH));
 }
 
@@ -71,19 +71,19 @@ fn replacing_a_node_needs_the_permissions_for_all_that_it_changes() {
         restore(&mut server, &importer, copy(path, permissions)).unwrap();
     }
     server.create(&importer, "/lock", 1).unwrap();
-    let of_kind = |path, kind| NodeCopy { kind, ..copy(path, ALL) };
+    let with_kind = |path, kind| NodeCopy { kind, ..copy(path, ALL) };
     for (node, expected) in [
         (copy("/w", ALL), ErrorCode::NO_AUTH),
         (copy("/a", ALL), ErrorCode::NO_AUTH),
-        (of_kind("/d/x", NodeKind::TimeToLive(1)), ErrorCode::NO_AUTH),
+        (with_kind("/d/x", NodeKind::TimeToLive(1)), ErrorCode::NO_AUTH),
         (copy("/lock", ALL), ErrorCode::NODE_EXISTS),
         (copy("/lock/a", ALL), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS),
         (copy("/absent/a", ALL), ErrorCode::NO_NODE),
         (copy("/admin/delete_topics/t", ALL), ErrorCode::BAD_ARGUMENTS),
         (copy("/a//b", ALL), ErrorCode::BAD_ARGUMENTS),
-        (of_kind("/zookeeper/quota", NodeKind::Container), ErrorCode::BAD_ARGUMENTS),
-        (of_kind("/new", NodeKind::Ephemeral), ErrorCode::BAD_ARGUMENTS),
-        (of_kind("/new", NodeKind::TimeToLive(0)), ErrorCode::BAD_ARGUMENTS),
+        (with_kind("/zookeeper/quota", NodeKind::Container), ErrorCode::BAD_ARGUMENTS),
+        (with_kind("/new", NodeKind::Ephemeral), ErrorCode::BAD_ARGUMENTS),
+        (with_kind("/new", NodeKind::TimeToLive(0)), ErrorCode::BAD_ARGUMENTS),
     ] {
         let path = node.path;
         assert_eq!(restore(&mut server, &other, node), Err(expected), "{path}");
@@ -92,13 +92,14 @@ fn replacing_a_node_needs_the_permissions_for_all_that_it_changes() {
 
 #[test]
 fn a_container_waits_for_the_children_that_are_being_imported() {
-    let mut server = Server::with(super::super::ZnodeSettings { tick_ms: 50_000, ..Default::default() });
+    let mut server =
+        Server::with_settings(super::super::ZnodeSettings { tick_ms: 50_000, ..Default::default() });
     let (importer, other) = (server.connect(), server.connect());
     restore(&mut server, &importer, NodeCopy { creations: 1, kind: NodeKind::Container, ..copy("/c", ALL) })
         .unwrap();
-    server.pass(61_000);
+    server.advance(61_000);
     assert!(server.exists(&other, "/c", false));
-    server.ask(&importer, &Request::Close, |_| ()).unwrap();
-    server.pass(61_000);
+    server.call(&importer, &Request::Close, |_| ()).unwrap();
+    server.advance(61_000);
     assert!(!server.exists(&other, "/c", false));
 }

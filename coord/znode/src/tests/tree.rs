@@ -6,7 +6,7 @@ use super::super::ZnodeSettings;
 use super::harness::{Client, Server, create};
 
 fn stat(server: &mut Server, client: &Client, path: &str) -> Stat {
-    let stat = server.ask(client, &Request::Exists { path, watch: false }, |reply| match reply {
+    let stat = server.call(client, &Request::Exists { path, watch: false }, |reply| match reply {
         Reply::Stat(stat) => stat,
         other => panic!("{other:?}"),
     });
@@ -31,7 +31,7 @@ fn sequential_names_count_all_children_that_were_ever_created() {
 }
 
 #[test]
-fn changes_below_a_node_show_in_its_stat_and_changes_of_data_in_its_own() {
+fn the_stat_tracks_child_changes_and_data_changes_separately() {
     let mut server = Server::new();
     let client = server.connect();
     server.create(&client, "/a", 0).unwrap();
@@ -56,9 +56,9 @@ fn absent_data_and_empty_data_differ() {
     for (path, data) in [("/none", None), ("/empty", Some(&b""[..]))] {
         let op =
             Op::Create { kind: OpCode::CREATE, path, data, acl: vec![Acl::OPEN], flags: 0, ttl_ms: None };
-        server.ask(&client, &Request::Op(op), |_| ()).unwrap();
+        server.call(&client, &Request::Op(op), |_| ()).unwrap();
         let read = Request::GetData { path, watch: false };
-        let found = server.ask(&client, &read, |reply| match reply {
+        let found = server.call(&client, &read, |reply| match reply {
             Reply::Data(data, _) => data.map(|data| data.to_vec()),
             other => panic!("{other:?}"),
         });
@@ -67,35 +67,35 @@ fn absent_data_and_empty_data_differ() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_zookeepers_errors() {
+fn invalid_operations_are_rejected_with_zookeepers_errors() {
     let mut server = Server::new();
     let client = server.connect();
     server.create(&client, "/a", 0).unwrap();
     server.create(&client, "/e", 1).unwrap();
-    let mut refused = |path: &str, flags| server.create(&client, path, flags).unwrap_err();
-    assert_eq!(refused("/a", 0), ErrorCode::NODE_EXISTS);
-    assert_eq!(refused("/", 0), ErrorCode::NODE_EXISTS);
-    assert_eq!(refused("/x/y", 0), ErrorCode::NO_NODE);
-    assert_eq!(refused("/a/", 0), ErrorCode::BAD_ARGUMENTS);
-    assert_eq!(refused("a", 0), ErrorCode::BAD_ARGUMENTS);
-    assert_eq!(refused("/a/b", 9), ErrorCode::BAD_ARGUMENTS);
-    assert_eq!(refused("/a/b", 5), ErrorCode::BAD_ARGUMENTS, "TTL mode without a TTL");
-    assert_eq!(refused("/e/b", 0), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
+    let mut rejected = |path: &str, flags| server.create(&client, path, flags).unwrap_err();
+    assert_eq!(rejected("/a", 0), ErrorCode::NODE_EXISTS);
+    assert_eq!(rejected("/", 0), ErrorCode::NODE_EXISTS);
+    assert_eq!(rejected("/x/y", 0), ErrorCode::NO_NODE);
+    assert_eq!(rejected("/a/", 0), ErrorCode::BAD_ARGUMENTS);
+    assert_eq!(rejected("a", 0), ErrorCode::BAD_ARGUMENTS);
+    assert_eq!(rejected("/a/b", 9), ErrorCode::BAD_ARGUMENTS);
+    assert_eq!(rejected("/a/b", 5), ErrorCode::BAD_ARGUMENTS, "TTL mode without a TTL");
+    assert_eq!(rejected("/e/b", 0), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
     server.create(&client, "/a/b", 0).unwrap();
     assert_eq!(server.delete(&client, "/a"), Err(ErrorCode::NOT_EMPTY));
     assert_eq!(server.delete(&client, "/zookeeper"), Err(ErrorCode::BAD_ARGUMENTS));
     assert_eq!(server.delete(&client, "/none"), Err(ErrorCode::NO_NODE));
     let old = Request::Op(Op::SetData { path: "/a", data: None, version: 3 });
-    assert_eq!(server.ask(&client, &old, |_| ()), Err(ErrorCode::BAD_VERSION));
-    assert_eq!(server.ask(&client, &Request::Reconfig, |_| ()), Err(ErrorCode::RECONFIG_DISABLED));
+    assert_eq!(server.call(&client, &old, |_| ()), Err(ErrorCode::BAD_VERSION));
+    assert_eq!(server.call(&client, &Request::Reconfig, |_| ()), Err(ErrorCode::RECONFIG_DISABLED));
 }
 
 #[test]
-fn a_transaction_happens_whole_or_not_at_all() {
+fn a_transaction_is_atomic() {
     let mut server = Server::new();
     let client = server.connect();
     let results = |server: &mut Server, ops| {
-        let found = server.ask(&client, &Request::Multi(ops), |reply| match reply {
+        let found = server.call(&client, &Request::Multi(ops), |reply| match reply {
             Reply::Multi(results) => results.iter().map(|result| format!("{result:?}")).collect::<Vec<_>>(),
             other => panic!("{other:?}"),
         });
@@ -125,34 +125,34 @@ fn a_transaction_happens_whole_or_not_at_all() {
 }
 
 #[test]
-fn only_who_is_meant_may() {
+fn an_acl_grants_access_only_to_matching_clients() {
     let mut server = Server::new();
-    let (owner, stranger) = (server.connect(), server.connect());
+    let (owner, anonymous) = (server.connect(), server.connect());
     let auth = Request::Auth { scheme: "digest", credentials: b"user:secret" };
     server.send(&owner, -4, &auth);
-    assert_eq!(server.hear(&owner).unwrap().0.xid, -4);
+    assert_eq!(server.receive(&owner).unwrap().0.xid, -4);
     let own = Acl { permissions: permission::ALL, scheme: "auth".into(), id: "".into() };
     let op =
         Op::Create { kind: OpCode::CREATE, path: "/own", data: None, acl: vec![own], flags: 0, ttl_ms: None };
-    server.ask(&owner, &Request::Op(op), |_| ()).unwrap();
+    server.call(&owner, &Request::Op(op), |_| ()).unwrap();
     let read = Request::GetData { path: "/own", watch: true };
-    assert!(server.ask(&owner, &read, |_| ()).is_ok());
-    assert_eq!(server.ask(&stranger, &read, |_| ()), Err(ErrorCode::NO_AUTH));
-    assert_eq!(server.create(&stranger, "/own/a", 0), Err(ErrorCode::NO_AUTH));
+    assert!(server.call(&owner, &read, |_| ()).is_ok());
+    assert_eq!(server.call(&anonymous, &read, |_| ()), Err(ErrorCode::NO_AUTH));
+    assert_eq!(server.create(&anonymous, "/own/a", 0), Err(ErrorCode::NO_AUTH));
     let open = Request::SetAcl { path: "/own", acl: vec![Acl::OPEN], version: 0 };
-    assert_eq!(server.ask(&stranger, &open, |_| ()), Err(ErrorCode::NO_AUTH));
-    server.ask(&owner, &open, |_| ()).unwrap();
-    assert!(server.ask(&stranger, &read, |_| ()).is_ok());
-    assert_eq!(server.ask(&owner, &open, |_| ()), Err(ErrorCode::BAD_VERSION));
+    assert_eq!(server.call(&anonymous, &open, |_| ()), Err(ErrorCode::NO_AUTH));
+    server.call(&owner, &open, |_| ()).unwrap();
+    assert!(server.call(&anonymous, &read, |_| ()).is_ok());
+    assert_eq!(server.call(&owner, &open, |_| ()), Err(ErrorCode::BAD_VERSION));
     let unknown = Request::Auth { scheme: "kerberos", credentials: b"" };
-    server.send(&stranger, -4, &unknown);
-    assert_eq!(server.hear(&stranger).unwrap().1, Err(ErrorCode::AUTH_FAILED));
-    assert_eq!(server.closed, [stranger.connection]);
+    server.send(&anonymous, -4, &unknown);
+    assert_eq!(server.receive(&anonymous).unwrap().1, Err(ErrorCode::AUTH_FAILED));
+    assert_eq!(server.closed, [anonymous.connection]);
 }
 
 #[test]
-fn a_full_tree_refuses_what_makes_it_larger_and_nothing_else() {
-    let mut server = Server::with(ZnodeSettings { memory_bytes: 2_000, ..ZnodeSettings::default() });
+fn a_full_tree_rejects_only_writes_that_grow_it() {
+    let mut server = Server::with_settings(ZnodeSettings { memory_bytes: 2_000, ..ZnodeSettings::default() });
     let client = server.connect();
     let mut created = 0;
     while server.create(&client, &format!("/{created}"), 0).is_ok() {
@@ -169,8 +169,9 @@ fn a_full_tree_refuses_what_makes_it_larger_and_nothing_else() {
 }
 
 #[test]
-fn quotas_count_what_is_below_them_and_hard_ones_refuse() {
-    let mut server = Server::with(ZnodeSettings { enforces_quotas: true, ..ZnodeSettings::default() });
+fn quotas_track_their_subtree_and_hard_limits_are_enforced() {
+    let mut server =
+        Server::with_settings(ZnodeSettings { enforces_quotas: true, ..ZnodeSettings::default() });
     let client = server.connect();
     server.create(&client, "/a", 0).unwrap();
     server.create(&client, "/a/1", 0).unwrap();
@@ -180,7 +181,7 @@ fn quotas_count_what_is_below_them_and_hard_ones_refuse() {
         b"count=-1,bytes=-1;byteHardLimit=-1;countHardLimit=3",
         0,
     );
-    server.ask(&client, &Request::Op(limits), |_| ()).unwrap();
+    server.call(&client, &Request::Op(limits), |_| ()).unwrap();
     server.create(&client, "/zookeeper/quota/a/zookeeper_stats", 0).unwrap();
     server.create(&client, "/a/2", 0).unwrap();
     assert_eq!(server.create(&client, "/a/3", 0), Err(ErrorCode::QUOTA_EXCEEDED));
@@ -191,7 +192,7 @@ fn quotas_count_what_is_below_them_and_hard_ones_refuse() {
         }
         let client = server.connect();
         let stats = Request::GetData { path: "/zookeeper/quota/a/zookeeper_stats", watch: false };
-        let found = server.ask(&client, &stats, |reply| match reply {
+        let found = server.call(&client, &stats, |reply| match reply {
             Reply::Data(Some(data), _) => String::from_utf8(data.into_owned()).unwrap(),
             other => panic!("{other:?}"),
         });
@@ -200,49 +201,49 @@ fn quotas_count_what_is_below_them_and_hard_ones_refuse() {
 }
 
 #[test]
-fn short_requests_cannot_ask_for_gigabytes() {
+fn small_requests_cannot_allocate_gigabytes() {
     let mut server = Server::new();
     let client = server.connect();
     server.create(&client, "/large", 0).unwrap();
     server.set(&client, "/large", &vec![1; 1 << 20]).unwrap();
-    let first_refused = |reply: Reply<'_>| {
+    let first_rejected = |reply: Reply<'_>| {
         let Reply::Multi(results) = reply else { panic!("{reply:?}") };
         results.iter().position(|result| *result == OpResult::Error(ErrorCode::QUOTA_EXCEEDED))
     };
     let reads = Request::MultiRead(vec![Op::GetData { path: "/large" }; 100]);
-    assert_eq!(server.ask(&client, &reads, first_refused), Ok(Some(33)));
+    assert_eq!(server.call(&client, &reads, first_rejected), Ok(Some(33)));
 
     let credentials = format!("{}:password", "u".repeat(60_000));
     let login = Request::Auth { scheme: "digest", credentials: credentials.as_bytes() };
-    server.ask(&client, &login, |_| ()).unwrap();
+    server.call(&client, &login, |_| ()).unwrap();
     let own = |entries| Request::SetAcl {
         path: "/large",
         acl: vec![Acl { scheme: "auth".into(), ..Acl::OPEN }; entries],
         version: -1,
     };
-    assert_eq!(server.ask(&client, &own(2), |_| ()), Err(ErrorCode::INVALID_ACL));
-    server.ask(&client, &own(1), |_| ()).unwrap();
+    assert_eq!(server.call(&client, &own(2), |_| ()), Err(ErrorCode::INVALID_ACL));
+    server.call(&client, &own(1), |_| ()).unwrap();
     let writes = Request::Multi(vec![Op::SetData { path: "/large", data: None, version: -1 }; 100]);
-    assert_eq!(server.ask(&client, &writes, first_refused), Ok(Some(70)));
+    assert_eq!(server.call(&client, &writes, first_rejected), Ok(Some(70)));
 
-    server.commits = false;
+    server.auto_commit = false;
     server.send(&client, 0, &Request::Op(create("/other", b"", 0)));
     (1..=100).for_each(|xid| server.send(&client, xid, &Request::GetData { path: "/large", watch: false }));
     server.commit();
-    assert_eq!(std::iter::from_fn(|| server.hear(&client)).count(), 33);
+    assert_eq!(std::iter::from_fn(|| server.receive(&client)).count(), 33);
     assert_eq!(server.closed, [client.connection]);
 }
 
 #[test]
-fn names_count_as_memory_and_all_of_it_comes_back() {
+fn names_count_as_memory_and_deletion_releases_all_of_it() {
     let mut server = Server::new();
     let client = server.connect();
-    let (empty, long) = (server.core.figures().bytes, format!("/a/{}", "n".repeat(10_000)));
+    let (empty, long) = (server.core.stats().bytes, format!("/a/{}", "n".repeat(10_000)));
     server.create(&client, "/a", 0).unwrap();
     server.create(&client, &long, 0).unwrap();
     server.set(&client, "/a", &[1; 5_000]).unwrap();
-    assert!(server.core.figures().bytes > empty + 15_000);
+    assert!(server.core.stats().bytes > empty + 15_000);
     server.delete(&client, &long).unwrap();
     server.delete(&client, "/a").unwrap();
-    assert_eq!(server.core.figures().bytes, empty);
+    assert_eq!(server.core.stats().bytes, empty);
 }

@@ -39,7 +39,7 @@ impl<T: Transport> Client<T> {
         let mut connection = self.any().await?;
         let response = connection.call(&request).await?;
         check(|| "listing ACLs".to_owned(), response.error_code, response.error_message.as_deref())?;
-        let mut found = Vec::new();
+        let mut bindings = Vec::new();
         for resource in &response.resources {
             for entry in &resource.acls {
                 // ACLs with types or operations from a newer Kafka version are omitted.
@@ -50,7 +50,7 @@ impl<T: Transport> Client<T> {
                     Permission::from_wire(entry.permission_type),
                 );
                 if let (Some(resource_type), Some(pattern_type), Some(operation), Some(permission)) = known {
-                    found.push(AclBinding {
+                    bindings.push(AclBinding {
                         resource_type,
                         resource_name: resource.resource_name.to_string(),
                         pattern_type,
@@ -62,7 +62,7 @@ impl<T: Transport> Client<T> {
                 }
             }
         }
-        Ok(found)
+        Ok(bindings)
     }
 
     pub async fn add_acls(&self, entries: &[AclBinding]) -> Result<(), ClientError> {

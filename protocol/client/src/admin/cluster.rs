@@ -1,6 +1,6 @@
 //! The cluster's brokers and features.
 
-use protocol::client::{PRODUCE_REFUSAL_CONFIG, address_text};
+use protocol::client::{PRODUCE_REJECTION_CONFIG, address_text};
 use protocol::messages::describe_cluster::DescribeClusterBroker;
 use protocol::messages::describe_configs::DescribeConfigsResource;
 use protocol::messages::metadata::MetadataResponseBroker;
@@ -139,8 +139,8 @@ impl<T: Transport> Client<T> {
 
     /// The reason that a broker rejects produce requests. `None` if it accepts them, is unreachable, or is
     /// another implementation.
-    pub async fn produce_refusal(&self, broker: i32) -> Result<Option<String>, ClientError> {
-        self.broker_status(broker, PRODUCE_REFUSAL_CONFIG).await
+    pub async fn produce_rejection_reason(&self, broker: i32) -> Result<Option<String>, ClientError> {
+        self.broker_status(broker, PRODUCE_REJECTION_CONFIG).await
     }
 
     /// The reason that tiered storage is failing on a broker. `None` if it works, or the broker is

@@ -144,14 +144,14 @@ impl<T: Transport> Client<T> {
     ) -> Result<Vec<ConfigEntry>, ClientError> {
         let mut connection = self.config_connection(resource).await?;
         let version = connection.version::<DescribeConfigsRequest<'_>>().unwrap_or_default();
-        let wanted = DescribeConfigsResource {
+        let requested = DescribeConfigsResource {
             resource_type: resource.kind.wire(),
             resource_name: resource.name.as_str().into(),
             configuration_keys: None,
             ..Default::default()
         };
         let request = DescribeConfigsRequest {
-            resources: vec![wanted],
+            resources: vec![requested],
             include_synonyms: true,
             include_documentation: documentation && version >= 3,
             ..Default::default()
@@ -191,9 +191,9 @@ impl<T: Transport> Client<T> {
         let results: BTreeMap<&str, _> =
             response.results.iter().map(|result| (result.resource_name.as_ref(), result)).collect();
         let value = |topic: &str| {
-            let what = || format!("describing the configuration of topic '{topic}'");
-            let result = results.get(topic).ok_or_else(|| missing_result(what()))?;
-            check(what, result.error_code, result.error_message.as_deref())?;
+            let action = || format!("describing the configuration of topic '{topic}'");
+            let result = results.get(topic).ok_or_else(|| missing_result(action()))?;
+            check(action, result.error_code, result.error_message.as_deref())?;
             let config = result.configs.iter().find(|config| config.name == name);
             Ok(config.and_then(|config| config.value.as_deref()).map(str::to_owned))
         };
@@ -218,8 +218,8 @@ impl<T: Transport> Client<T> {
         let mut connection = self.controller().await?;
         let response = connection.call(&request).await?;
         for result in &response.responses {
-            let what = || format!("changing the configuration of topic '{}'", result.resource_name);
-            check(what, result.error_code, result.error_message.as_deref())?;
+            let action = || format!("changing the configuration of topic '{}'", result.resource_name);
+            check(action, result.error_code, result.error_message.as_deref())?;
         }
         Ok(())
     }
@@ -250,8 +250,8 @@ impl<T: Transport> Client<T> {
         let mut connection = self.config_connection(resource).await?;
         let response = connection.call(&request).await?;
         for result in &response.responses {
-            let what = || format!("changing the configuration of {resource}");
-            check(what, result.error_code, result.error_message.as_deref())?;
+            let action = || format!("changing the configuration of {resource}");
+            check(action, result.error_code, result.error_message.as_deref())?;
         }
         Ok(())
     }
@@ -269,7 +269,7 @@ impl<T: Transport> Client<T> {
 }
 
 fn entry(config: &DescribeConfigsResourceResult<'_>, resource: &ConfigResource) -> ConfigEntry {
-    let own = match (resource.kind, resource.name.as_str()) {
+    let own_source = match (resource.kind, resource.name.as_str()) {
         (ResourceKind::Topic, _) => 1,
         (ResourceKind::Broker, "") => 3,
         (ResourceKind::Broker, _) => 2,
@@ -281,7 +281,7 @@ fn entry(config: &DescribeConfigsResourceResult<'_>, resource: &ConfigResource) 
         name: config.name.to_string(),
         value: text(&config.value),
         source: source_text(config.config_source),
-        is_own: config.config_source == own,
+        is_own: config.config_source == own_source,
         is_read_only: config.read_only,
         is_sensitive: config.is_sensitive,
         kind: type_text(config.config_type),

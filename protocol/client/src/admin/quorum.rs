@@ -17,7 +17,7 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// A voter is unresponsive if its last fetch is this much older than the newest one. Kafka's followers fetch
 /// twice a second.
-const SILENCE_MS: i64 = 5000;
+const UNRESPONSIVE_AFTER_MS: i64 = 5000;
 
 /// The metadata quorum as its leader reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,13 +37,14 @@ impl Quorum {
     pub fn is_responding(&self, member: &QuorumMember) -> bool {
         let latest_ms =
             self.members.iter().filter_map(|member| member.last_fetch_ms).max().unwrap_or_default();
-        member.id == self.leader || member.last_fetch_ms.is_some_and(|ms| latest_ms - ms <= SILENCE_MS)
+        member.id == self.leader
+            || member.last_fetch_ms.is_some_and(|ms| latest_ms - ms <= UNRESPONSIVE_AFTER_MS)
     }
 
     /// The voters that have not fetched from the leader recently.
-    pub fn silent_voters(&self) -> impl Iterator<Item = i32> {
-        let is_silent = |member: &&QuorumMember| member.is_voter && !self.is_responding(member);
-        self.members.iter().filter(is_silent).map(|member| member.id)
+    pub fn unresponsive_voters(&self) -> impl Iterator<Item = i32> {
+        let is_unresponsive = |member: &&QuorumMember| member.is_voter && !self.is_responding(member);
+        self.members.iter().filter(is_unresponsive).map(|member| member.id)
     }
 
     /// How many entries a member is behind the leader.
@@ -84,12 +85,12 @@ impl<T: Transport> Client<T> {
         };
         let response =
             connection.call(&DescribeQuorumRequest { topics: vec![topic], ..Default::default() }).await?;
-        let what = || "describing the metadata quorum".to_owned();
-        check(what, response.error_code, response.error_message.as_deref())?;
-        let Some(found) = response.topics.iter().flat_map(|topic| &topic.partitions).next() else {
+        let action = || "describing the metadata quorum".to_owned();
+        check(action, response.error_code, response.error_message.as_deref())?;
+        let Some(partition) = response.topics.iter().flat_map(|topic| &topic.partitions).next() else {
             return Ok(None);
         };
-        check(what, found.error_code, found.error_message.as_deref())?;
+        check(action, partition.error_code, partition.error_message.as_deref())?;
         let member = |is_voter: bool| {
             move |state: &ReplicaState| QuorumMember {
                 id: state.replica_id,
@@ -101,15 +102,15 @@ impl<T: Transport> Client<T> {
                 last_fetch_ms: Some(state.last_fetch_timestamp).filter(|ms| *ms >= 0),
             }
         };
-        let mut members: Vec<QuorumMember> = found.current_voters.iter().map(member(true)).collect();
+        let mut members: Vec<QuorumMember> = partition.current_voters.iter().map(member(true)).collect();
         members.sort_by_key(|member| member.id);
         let voters = members.len();
-        members.extend(found.observers.iter().map(member(false)));
+        members.extend(partition.observers.iter().map(member(false)));
         members[voters..].sort_by_key(|member| member.id);
         Ok(Some(Quorum {
-            leader: found.leader_id,
-            epoch: found.leader_epoch,
-            high_watermark: found.high_watermark,
+            leader: partition.leader_id,
+            epoch: partition.leader_epoch,
+            high_watermark: partition.high_watermark,
             members,
         }))
     }

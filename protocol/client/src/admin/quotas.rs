@@ -29,7 +29,7 @@ impl<T: Transport> Client<T> {
         });
         let mut entries: Vec<_> = entries.collect();
         // Kafka's order varies. This puts the user before the client id.
-        entries.iter_mut().for_each(|entry| entry.entity.sort_by(|one, other| other.0.cmp(&one.0)));
+        entries.iter_mut().for_each(|entry| entry.entity.sort_by(|a, b| b.0.cmp(&a.0)));
         Ok(entries)
     }
 

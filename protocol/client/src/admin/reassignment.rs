@@ -48,12 +48,12 @@ impl<T: Transport> Client<T> {
         let request = ListPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
         let mut connection = self.controller().await?;
         let response = connection.call(&request).await?;
-        let what = || "listing reassignments".to_owned();
-        check(what, response.error_code, response.error_message.as_deref())?;
-        let mut found = Vec::new();
+        let action = || "listing reassignments".to_owned();
+        check(action, response.error_code, response.error_message.as_deref())?;
+        let mut reassignments = Vec::new();
         for topic in &response.topics {
             for partition in &topic.partitions {
-                found.push(Reassignment {
+                reassignments.push(Reassignment {
                     partition: TopicPartition::new(topic.name.as_ref(), partition.partition_index),
                     replicas: partition.replicas.clone(),
                     adding: partition.adding_replicas.clone(),
@@ -61,8 +61,8 @@ impl<T: Transport> Client<T> {
                 });
             }
         }
-        found.sort_by(|a, b| a.partition.cmp(&b.partition));
-        Ok(found)
+        reassignments.sort_by(|a, b| a.partition.cmp(&b.partition));
+        Ok(reassignments)
     }
 
     /// Like [`Client::reassignments`], but empty if the broker does not support the request.
@@ -180,8 +180,8 @@ impl<T: Transport> Client<T> {
         for topic in &response.responses {
             for row in &topic.partitions {
                 let partition = TopicPartition::new(topic.name.as_ref(), row.partition_index);
-                let what = || format!("reassigning {partition}");
-                let result = check(what, row.error_code, row.error_message.as_deref());
+                let action = || format!("reassigning {partition}");
+                let result = check(action, row.error_code, row.error_message.as_deref());
                 results.insert(partition, result);
             }
         }

@@ -86,8 +86,8 @@ impl<T: Transport> Client<T> {
         for result in &response.results {
             let is_offline = result.error_code == protocol::ErrorCode::KAFKA_STORAGE_ERROR.code();
             if !is_offline {
-                let doing = || format!("describing log directory {} of broker {broker}", result.log_dir);
-                check(doing, result.error_code, None)?;
+                let action = || format!("describing log directory {} of broker {broker}", result.log_dir);
+                check(action, result.error_code, None)?;
             }
             let mut replicas = Vec::new();
             for topic in &result.topics {

@@ -71,7 +71,7 @@ pub struct RestoreProgress {
     /// The total bytes to write, as far as known.
     pub total_bytes: u64,
     /// The error that the restore is currently retrying after, if any.
-    pub obstacle: Option<String>,
+    pub blocking_error: Option<String>,
 }
 
 /// The remote part of a partition.
@@ -129,11 +129,11 @@ impl<T: Transport> Client<T> {
         let mut connection = self.controller().await?;
         let response = connection.call(&RestoreClusterRequest::default()).await?;
         check(|| "following the restore".to_owned(), response.error_code, response.error_message.as_deref())?;
-        let obstacle = response.obstacle.as_deref().map(str::to_owned);
+        let blocking_error = response.obstacle.as_deref().map(str::to_owned);
         Ok(response.is_restoring.then_some(RestoreProgress {
             done_bytes: response.done_bytes as u64,
             total_bytes: response.total_bytes as u64,
-            obstacle,
+            blocking_error,
         }))
     }
 
@@ -152,7 +152,7 @@ impl<T: Transport> Client<T> {
         &self,
         brokers: &std::collections::BTreeSet<i32>,
     ) -> BTreeMap<TopicPartition, TieredLog> {
-        let ask = async |broker: &i32| {
+        let describe = async |broker: &i32| {
             let mut connection = self.broker(*broker).await.ok()?;
             let response = connection.call(&DescribeTieredLogsRequest::default()).await.ok()?;
             let logs = response.logs.iter().map(|log| {
@@ -167,6 +167,11 @@ impl<T: Transport> Client<T> {
             });
             Some(logs.collect::<Vec<_>>())
         };
-        futures::future::join_all(brokers.iter().map(ask)).await.into_iter().flatten().flatten().collect()
+        futures::future::join_all(brokers.iter().map(describe))
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
     }
 }

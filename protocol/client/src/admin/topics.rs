@@ -72,9 +72,9 @@ impl<T: Transport> Client<T> {
         };
         let mut connection = self.controller().await?;
         let response = connection.call(&request).await?;
-        let what = || format!("creating topic '{}'", topic.name);
-        let result = response.topics.first().ok_or_else(|| missing_result(what()))?;
-        check(what, result.error_code, result.error_message.as_deref())?;
+        let action = || format!("creating topic '{}'", topic.name);
+        let result = response.topics.first().ok_or_else(|| missing_result(action()))?;
+        check(action, result.error_code, result.error_message.as_deref())?;
         let configs = result.configs.iter().flatten();
         Ok(CreatedTopic {
             id: result.topic_id,
@@ -136,10 +136,10 @@ impl<T: Transport> Client<T> {
         };
         let mut connection = self.controller().await?;
         let response = connection.call(&request).await?;
-        let what = || format!("increasing the partition count of topic '{topic}' to {count}");
+        let action = || format!("increasing the partition count of topic '{topic}' to {count}");
         response
             .results
             .iter()
-            .try_for_each(|result| check(what, result.error_code, result.error_message.as_deref()))
+            .try_for_each(|result| check(action, result.error_code, result.error_message.as_deref()))
     }
 }

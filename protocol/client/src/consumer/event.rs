@@ -33,10 +33,7 @@ pub enum ConsumeError<E> {
     Client(#[from] ClientError),
     /// A record batch is corrupt.
     #[error("{partition}: invalid record batch: {source}")]
-    InvalidBatch {
-        partition: TopicPartition,
-        source: BatchError,
-    },
+    InvalidBatch { partition: TopicPartition, source: BatchError },
     /// The handler failed.
     #[error(transparent)]
     Handler(E),

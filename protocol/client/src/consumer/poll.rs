@@ -158,11 +158,11 @@ fn deliver<E>(
     check(|| format!("fetching {partition} at offset {}", position.next), data.error_code, None)?;
     let invalid = |source| ConsumeError::InvalidBatch { partition: partition.clone(), source };
     let bytes = data.records.as_ref().map(|records| records.contiguous()).unwrap_or_default();
-    let mut aborted = AbortedTransactions::of(data.aborted_transactions.as_deref());
-    for batch in iter_batches(&bytes).tolerate_cut_tail() {
+    let mut aborted = AbortedTransactions::new(data.aborted_transactions.as_deref());
+    for batch in iter_batches(&bytes).allow_truncated_tail() {
         let batch = batch.map_err(invalid)?;
         batch.check_crc().map_err(invalid)?;
-        if !aborted.has(&batch) && !batch.is_control() {
+        if !aborted.is_aborted(&batch) && !batch.is_control() {
             let payload = decompress(&batch, MAX_DECOMPRESSED_BYTES).map_err(invalid)?;
             for record in RecordIter::new(&batch, &payload) {
                 let record = record.map_err(invalid)?;

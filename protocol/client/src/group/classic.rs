@@ -134,9 +134,9 @@ impl ClassicMember {
             ..Default::default()
         };
         let response = coordinator.call_in(&request, COMMIT_VERSIONS).await?;
-        let what = || format!("committing offsets for group '{}'", self.group);
+        let action = || format!("committing offsets for group '{}'", self.group);
         let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
-        results.try_for_each(|result| check(what, result.error_code, None))
+        results.try_for_each(|result| check(action, result.error_code, None))
     }
 
     /// Leaves the group, so that the other members need not wait for the session timeout. Not retried.
@@ -244,8 +244,8 @@ impl Subscription {
     /// Fails only if the topic name is too long for the protocol.
     fn encode_message<'m>(&self, message: &impl Message<'m>) -> Result<Vec<u8>, ClientError> {
         encode_versioned(message, CONSUMER_PROTOCOL_VERSION).map(Vec::from).map_err(|error| {
-            ClientError::Refused {
-                what: "encoding the subscription".to_owned(),
+            ClientError::Rejected {
+                action: "encoding the subscription".to_owned(),
                 code: ErrorCode::INVALID_TOPIC_EXCEPTION,
                 message: Some(error.to_string()),
             }

@@ -88,8 +88,8 @@ impl Member {
         };
         let result = client.with_coordinator(CoordinatorType::Group, &self.group, async |connection| {
             let response = connection.call(&request).await?;
-            let what = || format!("joining group '{}'", self.group);
-            check(what, response.error_code, response.error_message.as_deref())?;
+            let action = || format!("joining group '{}'", self.group);
+            check(action, response.error_code, response.error_message.as_deref())?;
             let assignment = response.assignment.as_ref().map(|assignment| {
                 let topics = assignment.topic_partitions.iter();
                 topics.map(|topic| (topic.topic_id, topic.partitions.clone())).collect::<Vec<_>>()
@@ -133,8 +133,8 @@ impl Member {
         };
         let result = client.with_coordinator(CoordinatorType::Group, &self.group, async |connection| {
             let response = connection.call(&request).await?;
-            let what = || format!("leaving group '{}'", self.group);
-            check(what, response.error_code, response.error_message.as_deref())
+            let action = || format!("leaving group '{}'", self.group);
+            check(action, response.error_code, response.error_message.as_deref())
         });
         match result.await {
             Err(error) if is_fenced(&error) => Ok(()),

@@ -12,6 +12,6 @@ pub use classic::{ClassicMember, Subscription};
 pub use describe::{GroupDescription, GroupListing, GroupMember};
 pub use member::{Heartbeat, Member};
 pub(crate) use member::{JOIN_EPOCH, LEAVE_EPOCH, is_fenced};
-pub use offsets::{Committed, CommittedOffsets};
+pub use offsets::{CommittedOffset, CommittedOffsets};
 pub use reset::{PartitionReset, ResetPlan, ResetTarget};
 pub use share::ShareConfigs;

@@ -23,7 +23,7 @@ const NO_MEMBER: (&str, i32) = ("", -1);
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedOffset {
     /// The offset of the next record to consume.
     pub offset: i64,
     /// The metadata that the consumer committed with it.
@@ -31,7 +31,7 @@ pub struct Committed {
 }
 
 /// The committed offsets of one group.
-pub type CommittedOffsets = BTreeMap<TopicPartition, Committed>;
+pub type CommittedOffsets = BTreeMap<TopicPartition, CommittedOffset>;
 
 impl<T: Transport> Client<T> {
     /// All committed offsets of a group.
@@ -44,7 +44,7 @@ impl<T: Transport> Client<T> {
                 return fetch_single(connection, group).await;
             }
             let mut results = fetch_batched(connection, &[group]).await?;
-            results.remove(group).unwrap_or_else(|| Err(missing_result(fetching(group))))
+            results.remove(group).unwrap_or_else(|| Err(missing_result(fetch_action(group))))
         })
         .await
     }
@@ -67,9 +67,9 @@ impl<T: Transport> Client<T> {
         member: Option<(&str, i32)>,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<(), ClientError> {
-        let offsets = offsets
-            .iter()
-            .map(|(partition, &offset)| (partition.clone(), Committed { offset, metadata: String::new() }));
+        let offsets = offsets.iter().map(|(partition, &offset)| {
+            (partition.clone(), CommittedOffset { offset, metadata: String::new() })
+        });
         self.commit_with_metadata(group, member, &offsets.collect()).await
     }
 
@@ -106,10 +106,10 @@ impl<T: Transport> Client<T> {
             let response = connection.call_in(&request, COMMIT_VERSIONS).await?;
             for topic in &response.topics {
                 for result in &topic.partitions {
-                    let what = || {
+                    let action = || {
                         format!("committing {}-{} for group '{group}'", topic.name, result.partition_index)
                     };
-                    check(what, result.error_code, None)?;
+                    check(action, result.error_code, None)?;
                 }
             }
             Ok(())
@@ -150,7 +150,7 @@ impl<T: Transport> Client<T> {
     }
 }
 
-fn fetching(group: &str) -> String {
+fn fetch_action(group: &str) -> String {
     format!("fetching offsets of group '{group}'")
 }
 
@@ -163,13 +163,13 @@ fn collect_offsets<'a>(
     error_code: i16,
     rows: impl Iterator<Item = OffsetRow<'a>>,
 ) -> Result<CommittedOffsets, ClientError> {
-    check(|| fetching(group), error_code, None)?;
+    check(|| fetch_action(group), error_code, None)?;
     let mut offsets = BTreeMap::new();
     for (topic, partition, error_code, offset, metadata) in rows {
-        check(|| fetching(group), error_code, None)?;
+        check(|| fetch_action(group), error_code, None)?;
         if offset >= 0 {
             let metadata = metadata.unwrap_or_default().to_owned();
-            offsets.insert(TopicPartition::new(topic, partition), Committed { offset, metadata });
+            offsets.insert(TopicPartition::new(topic, partition), CommittedOffset { offset, metadata });
         }
     }
     Ok(offsets)

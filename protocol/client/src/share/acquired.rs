@@ -59,7 +59,7 @@ pub(super) fn deliver<E>(
     let invalid = |source| ConsumeError::InvalidBatch { partition: partition.clone(), source };
     acquired.sort_by_key(|(offsets, _)| offsets.start);
     let (mut acquired, mut received_end) = (acquired.into_iter().peekable(), 0);
-    for batch in iter_batches(batches).tolerate_cut_tail() {
+    for batch in iter_batches(batches).allow_truncated_tail() {
         let batch = batch.map_err(invalid)?;
         received_end = batch.next_offset();
         if acquired.peek().is_none_or(|(offsets, _)| offsets.start >= received_end) {

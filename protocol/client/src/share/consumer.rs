@@ -216,8 +216,8 @@ impl<S: Stream> ShareConsumer<S> {
     }
 
     fn error(&self, code: ErrorCode, message: &str) -> ClientError {
-        ClientError::Refused {
-            what: format!("share group '{}'", self.member.group),
+        ClientError::Rejected {
+            action: format!("share group '{}'", self.member.group),
             code,
             message: Some(message.to_owned()),
         }

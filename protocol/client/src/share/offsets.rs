@@ -17,8 +17,8 @@ use protocol::messages::{
 
 use crate::error::missing_result;
 use crate::{
-    Client, ClientError, Committed, CommittedOffsets, Connection, CoordinatorType, Stream, TopicPartition,
-    Transport, check,
+    Client, ClientError, CommittedOffset, CommittedOffsets, Connection, CoordinatorType, Stream,
+    TopicPartition, Transport, check,
 };
 
 /// A share group's progress in one partition.
@@ -49,7 +49,9 @@ impl ShareOffsets {
     pub fn to_committed(&self) -> CommittedOffsets {
         let known = self.0.iter().filter_map(|(partition, offset)| Some((partition, offset.start_offset?)));
         known
-            .map(|(partition, offset)| (partition.clone(), Committed { offset, metadata: String::new() }))
+            .map(|(partition, offset)| {
+                (partition.clone(), CommittedOffset { offset, metadata: String::new() })
+            })
             .collect()
     }
 }
@@ -61,7 +63,7 @@ impl<T: Transport> Client<T> {
             describe(connection, &[group])
                 .await?
                 .remove(group)
-                .unwrap_or_else(|| Err(missing_result(describing(group))))
+                .unwrap_or_else(|| Err(missing_result(describe_action(group))))
         })
         .await
     }
@@ -112,8 +114,8 @@ impl<T: Transport> Client<T> {
             for topic in &response.responses {
                 for result in &topic.partitions {
                     let (topic, index) = (&topic.topic_name, result.partition_index);
-                    let what = || format!("setting the offset of {topic}-{index} in share group '{group}'");
-                    check(what, result.error_code, result.error_message.as_deref())?;
+                    let action = || format!("setting the offset of {topic}-{index} in share group '{group}'");
+                    check(action, result.error_code, result.error_message.as_deref())?;
                 }
             }
             Ok(())
@@ -138,8 +140,9 @@ impl<T: Transport> Client<T> {
                 response.error_message.as_deref(),
             )?;
             for topic in &response.responses {
-                let what = || format!("deleting offsets of '{}' in share group '{group}'", topic.topic_name);
-                check(what, topic.error_code, topic.error_message.as_deref())?;
+                let action =
+                    || format!("deleting offsets of '{}' in share group '{group}'", topic.topic_name);
+                check(action, topic.error_code, topic.error_message.as_deref())?;
             }
             Ok(())
         })
@@ -147,7 +150,7 @@ impl<T: Transport> Client<T> {
     }
 }
 
-fn describing(group: &str) -> String {
+fn describe_action(group: &str) -> String {
     format!("fetching offsets of share group '{group}'")
 }
 
@@ -166,12 +169,12 @@ async fn describe(
 }
 
 fn offsets_of(group: &ResponseGroup<'_>) -> Result<ShareOffsets, ClientError> {
-    let what = || describing(&group.group_id);
-    check(what, group.error_code, group.error_message.as_deref())?;
+    let action = || describe_action(&group.group_id);
+    check(action, group.error_code, group.error_message.as_deref())?;
     let mut offsets = BTreeMap::new();
     for topic in &group.topics {
         for row in &topic.partitions {
-            check(what, row.error_code, row.error_message.as_deref())?;
+            check(action, row.error_code, row.error_message.as_deref())?;
             let [start_offset, lag] = [row.start_offset, row.lag].map(|value| (value >= 0).then_some(value));
             offsets.insert(
                 TopicPartition::new(&*topic.topic_name, row.partition_index),

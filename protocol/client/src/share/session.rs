@@ -84,15 +84,15 @@ impl<S: Stream> ShareSession<S> {
     pub(super) async fn fetch<E>(
         &mut self,
         member: &ShareMember,
-        wanted: &Partitions,
+        assigned: &Partitions,
         options: ShareFetchOptions,
         handle: &mut impl FnMut(ShareRecord<'_>) -> Result<Acknowledgement, E>,
     ) -> Result<(), ConsumeError<E>> {
-        let known = std::mem::replace(&mut self.partitions, wanted.keys().copied().collect());
-        let added = wanted.keys().filter(|key| known.binary_search(key).is_err());
+        let known = std::mem::replace(&mut self.partitions, assigned.keys().copied().collect());
+        let added = assigned.keys().filter(|key| known.binary_search(key).is_err());
         let added = added
             .map(|&(id, partition_index)| (id, FetchPartition { partition_index, ..Default::default() }));
-        let forgotten = known.iter().copied().filter(|key| !wanted.contains_key(key));
+        let forgotten = known.iter().copied().filter(|key| !assigned.contains_key(key));
         let request = ShareFetchRequest {
             group_id: Some(member.group.as_str().into()),
             member_id: Some(member.id.as_str().into()),
@@ -129,9 +129,9 @@ impl<S: Stream> ShareSession<S> {
         for topic in &response.responses {
             for data in &topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
-                let Some(partition) = wanted.get(&key) else { continue };
-                let what = || format!("fetching {partition} for share group '{}'", member.group);
-                result = result.and(check(what, data.error_code, data.error_message.as_deref()));
+                let Some(partition) = assigned.get(&key) else { continue };
+                let action = || format!("fetching {partition} for share group '{}'", member.group);
+                result = result.and(check(action, data.error_code, data.error_message.as_deref()));
                 if data.acquired_records.is_empty() {
                     continue;
                 }
@@ -196,15 +196,15 @@ impl<S: Stream> ShareSession<S> {
             }),
             ..Default::default()
         };
-        let what = || format!("acknowledging records of share group '{}'", member.group);
+        let action = || format!("acknowledging records of share group '{}'", member.group);
         let response = self.connection.call(&request).await?;
-        check(what, response.error_code, response.error_message.as_deref())?;
+        check(action, response.error_code, response.error_message.as_deref())?;
         self.is_broken = false;
         let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
         if results.clone().count() < count {
-            return Err(missing_result(what()));
+            return Err(missing_result(action()));
         }
-        results.try_for_each(|result| check(what, result.error_code, result.error_message.as_deref()))
+        results.try_for_each(|result| check(action, result.error_code, result.error_message.as_deref()))
     }
 
     /// Returns the request's epoch. The session counts as broken until the response arrives.

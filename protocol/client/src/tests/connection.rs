@@ -58,7 +58,7 @@ fn malformed_responses_are_protocol_errors() {
 #[test]
 fn a_connection_is_reused_until_a_request_times_out() {
     let cluster = Cluster::new(&[1]);
-    cluster.on(ApiKey::DescribeClientQuotas, |_, _| Reply::Silence);
+    cluster.on(ApiKey::DescribeClientQuotas, |_, _| Reply::NoResponse);
     let client = cluster.client();
     run(client.brokers()).expect("reachable");
     let error = run(client.quotas()).expect_err("no response");

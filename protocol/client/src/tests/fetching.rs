@@ -36,18 +36,18 @@ fn partition(index: i32) -> TopicPartition {
     TopicPartition::new("t", index)
 }
 
-fn fetched(cluster: &Cluster, call: &Call) -> Reply {
+fn fetch_response(cluster: &Cluster, call: &Call) -> Reply {
     let request: FetchRequest<'_> = call.request();
     let topic_id = request.topics[0].topic_id;
-    let respond = |wanted: &FetchPartition<'_>| {
-        let mut data = PartitionData { partition_index: wanted.partition, ..Default::default() };
+    let respond = |requested: &FetchPartition<'_>| {
+        let mut data = PartitionData { partition_index: requested.partition, ..Default::default() };
         if call.version >= 13 && topic_id != cluster.topic_id.get() {
             data.error_code = ErrorCode::UNKNOWN_TOPIC_ID.0;
-        } else if cluster.leaders.borrow()["t"].get(wanted.partition as usize) != Some(&call.broker) {
+        } else if cluster.leaders.borrow()["t"].get(requested.partition as usize) != Some(&call.broker) {
             data.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
-        } else if !(START..=END).contains(&wanted.fetch_offset) {
+        } else if !(START..=END).contains(&requested.fetch_offset) {
             data.error_code = ErrorCode::OFFSET_OUT_OF_RANGE.0;
-        } else if wanted.fetch_offset < END {
+        } else if requested.fetch_offset < END {
             let mut batch = BatchBuilder::new(BatchOptions { base_offset: START, ..Default::default() });
             for _ in START..END {
                 batch.append(0, None, Some(b"value"), &[]);
@@ -64,12 +64,12 @@ fn fetched(cluster: &Cluster, call: &Call) -> Reply {
 
 fn cluster(leaders: &[i32]) -> Cluster {
     let cluster = Cluster::new(leaders);
-    cluster.on(ApiKey::Fetch, fetched);
+    cluster.on(ApiKey::Fetch, fetch_response);
     cluster.on(ApiKey::ListOffsets, |_, call| {
         let request: ListOffsetsRequest<'_> = call.request();
-        let partitions = request.topics[0].partitions.iter().map(|wanted| ListOffsetsPartitionResponse {
-            partition_index: wanted.partition_index,
-            offset: if wanted.timestamp == LATEST_TIMESTAMP { END } else { START },
+        let partitions = request.topics[0].partitions.iter().map(|requested| ListOffsetsPartitionResponse {
+            partition_index: requested.partition_index,
+            offset: if requested.timestamp == LATEST_TIMESTAMP { END } else { START },
             ..Default::default()
         });
         let topic = ListOffsetsTopicResponse {

@@ -11,7 +11,7 @@ use protocol::{ApiKey, ErrorCode};
 use super::mock::{Call, Cluster, Reply, TIMEOUT, run};
 use crate::{ClientError, CoordinatorType, Heartbeat, Member, OFFSETS_TOPIC, TopicPartition, Transport};
 
-fn deleted(call: &Call, code: ErrorCode) -> Reply {
+fn delete_groups_response(call: &Call, code: ErrorCode) -> Reply {
     let results = vec![DeletableGroupResult { error_code: code.0, ..Default::default() }];
     call.reply(&DeleteGroupsResponse { results, ..Default::default() })
 }
@@ -22,7 +22,7 @@ fn requests_follow_a_coordinator_that_moves_and_loads() {
     cluster.on(ApiKey::DeleteGroups, |cluster, call| {
         cluster.coordinator.set(2);
         let codes = [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS];
-        deleted(
+        delete_groups_response(
             call,
             codes.get(cluster.calls(ApiKey::DeleteGroups).len() - 1).copied().unwrap_or(ErrorCode::NONE),
         )
@@ -39,7 +39,7 @@ fn a_request_whose_response_is_lost_is_not_repeated_but_the_coordinator_is_looke
     let cluster = Cluster::new(&[1]);
     cluster.on(ApiKey::DeleteGroups, |cluster, call| {
         cluster.coordinator.set(2);
-        if call.broker == 1 { Reply::Disconnect } else { deleted(call, ErrorCode::NONE) }
+        if call.broker == 1 { Reply::Disconnect } else { delete_groups_response(call, ErrorCode::NONE) }
     });
     let client = cluster.client();
     assert!(matches!(run(client.delete_group("g")), Err(ClientError::Connection { .. })));

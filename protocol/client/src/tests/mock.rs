@@ -61,7 +61,7 @@ fn without_length(segments: &[Bytes]) -> Bytes {
 pub enum Reply {
     Frame(Bytes),
     /// The request times out.
-    Silence,
+    NoResponse,
     Disconnect,
 }
 
@@ -281,7 +281,7 @@ impl Stream for MockStream {
         let kind = match self.reply.take().expect("a request was sent") {
             Reply::Frame(frame) => return Ok(frame),
             Reply::Disconnect => io::ErrorKind::ConnectionReset,
-            Reply::Silence => {
+            Reply::NoResponse => {
                 self.cluster.sleep(timeout).await;
                 io::ErrorKind::TimedOut
             }

@@ -12,7 +12,7 @@ use protocol::{ApiKey, ErrorCode};
 use super::mock::{Call, Cluster, Reply, TIMEOUT, run};
 use crate::{ClientError, OffsetSpec, PartitionsByBroker, ProduceBatch, RETRY_BACKOFF, TopicPartition};
 
-fn produced(call: &Call, code: ErrorCode) -> Reply {
+fn produce_response(call: &Call, code: ErrorCode) -> Reply {
     let partition = PartitionProduceResponse { error_code: code.0, base_offset: 7, ..Default::default() };
     let topic = TopicProduceResponse { partition_responses: Few::one(partition), ..Default::default() };
     call.reply(&ProduceResponse { responses: Few::one(topic), ..Default::default() })
@@ -45,7 +45,10 @@ fn produce_follows_a_leader_that_moves() {
     let cluster = Cluster::new(&[2]);
     cluster.on(ApiKey::Produce, |cluster, call| {
         cluster.leaders.borrow_mut().insert("t", vec![3]);
-        produced(call, if call.broker == 3 { ErrorCode::NONE } else { ErrorCode::NOT_LEADER_OR_FOLLOWER })
+        produce_response(
+            call,
+            if call.broker == 3 { ErrorCode::NONE } else { ErrorCode::NOT_LEADER_OR_FOLLOWER },
+        )
     });
     assert_eq!(produce(&cluster, TIMEOUT).expect("written"), Some(7));
     assert_eq!((cluster.receivers(ApiKey::Produce), cluster.now.get()), (vec![2, 3], RETRY_BACKOFF));
@@ -56,7 +59,7 @@ fn a_duplicate_after_a_lost_response_is_a_success() {
     let cluster = Cluster::new(&[2]);
     cluster.on(ApiKey::Produce, |cluster, call| match cluster.calls(ApiKey::Produce).len() {
         1 => Reply::Disconnect,
-        _ => produced(call, ErrorCode::DUPLICATE_SEQUENCE_NUMBER),
+        _ => produce_response(call, ErrorCode::DUPLICATE_SEQUENCE_NUMBER),
     });
     produce(&cluster, TIMEOUT).expect("written");
     assert_eq!(cluster.receivers(ApiKey::Produce), [2, 2]);
@@ -70,7 +73,7 @@ fn produce_retries_only_retriable_errors_and_only_until_the_timeout() {
         (ErrorCode::MESSAGE_TOO_LARGE, TIMEOUT, 1),
     ] {
         let cluster = Cluster::new(&[2]);
-        cluster.on(ApiKey::Produce, move |_, call| produced(call, code));
+        cluster.on(ApiKey::Produce, move |_, call| produce_response(call, code));
         assert_eq!(produce(&cluster, retry_timeout).expect_err("rejected").code(), Some(code));
         assert_eq!(cluster.calls(ApiKey::Produce).len(), attempts, "{code:?}");
     }

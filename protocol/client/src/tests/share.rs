@@ -25,7 +25,7 @@ fn start() -> (Cluster, Client<Cluster>, ShareConsumer<MockStream>) {
 }
 
 /// Responds with the error `code`, or with the record at offset 0 if it is NONE.
-fn fetched(call: &Call, code: ErrorCode) -> Reply {
+fn share_fetch_response(call: &Call, code: ErrorCode) -> Reply {
     let mut data = share_fetch::PartitionData { error_code: code.0, ..Default::default() };
     if code.is_none() {
         let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -54,9 +54,9 @@ fn a_consumer_follows_its_leader_and_reports_acknowledgements_that_were_lost_wit
     cluster.on(ApiKey::ShareFetch, |cluster, call| {
         cluster.leaders.borrow_mut().insert("t", vec![3]);
         match cluster.calls(ApiKey::ShareFetch).len() {
-            1 => fetched(call, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            1 => share_fetch_response(call, ErrorCode::NOT_LEADER_OR_FOLLOWER),
             3 => Reply::Disconnect,
-            _ => fetched(call, ErrorCode::NONE),
+            _ => share_fetch_response(call, ErrorCode::NONE),
         }
     });
     assert_eq!([(); 3].map(|()| poll(&client, &mut consumer).unwrap()), [0, 1, 0]);
@@ -71,7 +71,8 @@ fn a_consumer_follows_its_leader_and_reports_acknowledgements_that_were_lost_wit
 #[test]
 fn a_failing_partition_is_not_mistaken_for_an_empty_one() {
     let (cluster, client, mut consumer) = start();
-    cluster.on(ApiKey::ShareFetch, |_, call| fetched(call, ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    cluster
+        .on(ApiKey::ShareFetch, |_, call| share_fetch_response(call, ErrorCode::COORDINATOR_NOT_AVAILABLE));
     while poll(&client, &mut consumer).is_ok() {
         assert!(!consumer.is_idle() && cluster.now() <= TIMEOUT);
     }

@@ -135,7 +135,7 @@ fn without_every_coordinator_a_transaction_is_aborted_only_by_force() {
         |cluster| drop(cluster.leaders.borrow_mut().insert("__transaction_state", vec![3, -1])),
         // Metadata no longer lists the broker, but still names it as a leader.
         |cluster| cluster.down.borrow_mut().extend([3]),
-        |cluster| cluster.on(ApiKey::DescribeTransactions, |_, _| Reply::Silence),
+        |cluster| cluster.on(ApiKey::DescribeTransactions, |_, _| Reply::NoResponse),
         |cluster| {
             let error_code = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.0;
             cluster.on(ApiKey::ListTransactions, move |_, call| {

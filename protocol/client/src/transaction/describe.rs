@@ -91,8 +91,8 @@ impl<T: Transport> Client<T> {
         let response = connection.call(request).await?;
         check(|| format!("listing transactions on broker {broker}"), response.error_code, None)?;
         if let Some(unknown) = response.unknown_state_filters.first() {
-            return Err(ClientError::Refused {
-                what: format!("listing transactions in state '{unknown}'"),
+            return Err(ClientError::Rejected {
+                action: format!("listing transactions in state '{unknown}'"),
                 code: ErrorCode::INVALID_REQUEST,
                 message: Some("unknown transaction state".to_owned()),
             });
@@ -110,7 +110,7 @@ impl<T: Transport> Client<T> {
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, ClientError> {
         let described = self.with_coordinator(CoordinatorType::Transaction, id, async |connection| {
             let mut results = describe(connection, -1, &[id]).await?;
-            results.remove(id).unwrap_or_else(|| Err(missing_result(describing(id))))
+            results.remove(id).unwrap_or_else(|| Err(missing_result(describe_action(id))))
         });
         let description = described.await?;
         let coordinator = self.coordinator(CoordinatorType::Transaction, id).await?;
@@ -147,7 +147,7 @@ impl<T: Transport> Client<T> {
     }
 }
 
-fn describing(id: &str) -> String {
+fn describe_action(id: &str) -> String {
     format!("describing transactional id '{id}'")
 }
 
@@ -161,19 +161,20 @@ async fn describe(
         connection.call(&DescribeTransactionsRequest { transactional_ids, ..Default::default() }).await?;
     let results = response.transaction_states.iter().map(|state| {
         let id = state.transactional_id.to_string();
-        let result = check(|| describing(&id), state.error_code, None).map(|()| TransactionDescription {
-            id: id.clone(),
-            coordinator,
-            state: state.transaction_state.to_string(),
-            producer: (state.producer_id, state.producer_epoch),
-            timeout_ms: state.transaction_timeout_ms,
-            started_ms: Some(state.transaction_start_time_ms).filter(|ms| *ms >= 0),
-            partitions: state
-                .topics
-                .iter()
-                .map(|topic| (topic.topic.to_string(), topic.partitions.clone()))
-                .collect(),
-        });
+        let result =
+            check(|| describe_action(&id), state.error_code, None).map(|()| TransactionDescription {
+                id: id.clone(),
+                coordinator,
+                state: state.transaction_state.to_string(),
+                producer: (state.producer_id, state.producer_epoch),
+                timeout_ms: state.transaction_timeout_ms,
+                started_ms: Some(state.transaction_start_time_ms).filter(|ms| *ms >= 0),
+                partitions: state
+                    .topics
+                    .iter()
+                    .map(|topic| (topic.topic.to_string(), topic.partitions.clone()))
+                    .collect(),
+            });
         (id, result)
     });
     Ok(results.collect())

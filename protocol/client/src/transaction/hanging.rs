@@ -31,7 +31,7 @@ pub struct OpenTransaction {
 
 impl OpenTransaction {
     /// How many offsets the transaction withholds from `read_committed` consumers.
-    pub fn held_back(&self, high_watermark: i64) -> i64 {
+    pub fn blocked_offsets(&self, high_watermark: i64) -> i64 {
         high_watermark.saturating_sub(self.start_offset).max(0)
     }
 }
@@ -89,8 +89,8 @@ impl<T: Transport> Client<T> {
             for topic in &response.topics {
                 for result in &topic.partitions {
                     let partition = TopicPartition::new(topic.name.as_ref(), result.partition_index);
-                    let what = || format!("describing producers of {partition}");
-                    if let Err(error) = check(what, result.error_code, result.error_message.as_deref()) {
+                    let action = || format!("describing producers of {partition}");
+                    if let Err(error) = check(action, result.error_code, result.error_message.as_deref()) {
                         open.push(Err(error));
                         continue;
                     }

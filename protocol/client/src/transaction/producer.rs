@@ -136,7 +136,7 @@ impl<T: Transport> TransactionalProducer<T> {
 
     async fn attempt(&mut self, operation: &Operation<'_>) -> Result<(), ClientError> {
         let id = self.transactional_id.as_str();
-        let what = || format!("{} for transactional id '{id}'", operation.description());
+        let action = || format!("{} for transactional id '{id}'", operation.description());
         let connection = match &mut self.connection {
             Some(connection) => connection,
             none => none.insert(self.client.dedicated_connection(CoordinatorType::Transaction, id).await?),
@@ -150,7 +150,7 @@ impl<T: Transport> TransactionalProducer<T> {
                     ..Default::default()
                 };
                 let response = connection.call(&request).await?;
-                check(what, response.error_code, None)?;
+                check(action, response.error_code, None)?;
                 self.id_and_epoch = (response.producer_id, response.producer_epoch);
             }
             Operation::AddPartitions { topic, partitions } => {
@@ -170,7 +170,7 @@ impl<T: Transport> TransactionalProducer<T> {
                 for result in topics.flat_map(|topic| &topic.results_by_partition) {
                     // If one partition is rejected, the others report this code.
                     if ErrorCode(result.partition_error_code) != ErrorCode::OPERATION_NOT_ATTEMPTED {
-                        check(what, result.partition_error_code, None)?;
+                        check(action, result.partition_error_code, None)?;
                     }
                 }
             }
@@ -188,7 +188,7 @@ impl<T: Transport> TransactionalProducer<T> {
                 };
                 let version = connection.require_version::<EndTxnRequest<'_>>(versions)?;
                 let response = connection.call_in(&request, version..=version).await?;
-                check(what, response.error_code, None)?;
+                check(action, response.error_code, None)?;
                 if !END_VERSIONS_WITHOUT_EPOCH.contains(&version) {
                     self.id_and_epoch = (response.producer_id, response.producer_epoch);
                 }

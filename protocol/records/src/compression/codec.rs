@@ -95,10 +95,7 @@ impl FromStr for Compression {
 pub enum CompressionError {
     /// The input is not valid for the codec.
     #[error("corrupt {codec} data: {reason}")]
-    Damaged {
-        codec: Compression,
-        reason: String,
-    },
+    Corrupt { codec: Compression, reason: String },
     /// The output exceeds the caller's limit. Nothing beyond the limit was kept.
     #[error("decompressed {codec} data exceeds {limit} bytes")]
     TooLarge {
@@ -116,8 +113,8 @@ pub enum CompressionError {
 }
 
 impl CompressionError {
-    pub(super) fn damaged(codec: Compression, reason: impl fmt::Display) -> Self {
-        Self::Damaged { codec, reason: reason.to_string() }
+    pub(super) fn corrupt(codec: Compression, reason: impl fmt::Display) -> Self {
+        Self::Corrupt { codec, reason: reason.to_string() }
     }
 
     pub(super) fn compress(codec: Compression, reason: impl fmt::Display) -> Self {
@@ -139,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn undefined_ids_and_names_are_refused() {
+    fn undefined_ids_and_names_are_rejected() {
         for id in 5..=u8::MAX {
             assert_eq!(Compression::from_id(id), None);
         }

@@ -16,11 +16,11 @@ pub struct Compressor {
 }
 
 enum Encoder {
-    Plain(Bounded),
-    Gzip(Box<GzEncoder<Bounded>>),
-    Snappy(Box<snappy::Writer<Bounded>>),
-    Lz4(Box<FrameEncoder<Bounded>>),
-    Zstd(zstd::Writer<Bounded>),
+    Plain(BoundedWriter),
+    Gzip(Box<GzEncoder<BoundedWriter>>),
+    Snappy(Box<snappy::Writer<BoundedWriter>>),
+    Lz4(Box<FrameEncoder<BoundedWriter>>),
+    Zstd(zstd::Writer<BoundedWriter>),
 }
 
 impl Compressor {
@@ -35,7 +35,7 @@ impl Compressor {
         out: Vec<u8>,
         max_bytes: usize,
     ) -> Result<Self, CompressionError> {
-        let out = Bounded { out, max_bytes };
+        let out = BoundedWriter { out, max_bytes };
         let encoder = match codec {
             Compression::None => Encoder::Plain(out),
             Compression::Gzip => Encoder::Gzip(Box::new(GzEncoder::new(out, gzip::level(level)?))),
@@ -50,15 +50,15 @@ impl Compressor {
     ///
     /// # Errors
     /// [`CompressionError::TooLarge`] if the output would exceed the limit; [`CompressionError::Compress`].
-    pub fn write(&mut self, piece: &[u8]) -> Result<(), CompressionError> {
+    pub fn write(&mut self, chunk: &[u8]) -> Result<(), CompressionError> {
         let written = match &mut self.encoder {
-            Encoder::Plain(out) => out.write_all(piece),
-            Encoder::Gzip(encoder) => encoder.write_all(piece),
-            Encoder::Snappy(encoder) => encoder.write_all(piece),
-            Encoder::Lz4(encoder) => encoder.write_all(piece),
-            Encoder::Zstd(encoder) => encoder.write_all(piece),
+            Encoder::Plain(out) => out.write_all(chunk),
+            Encoder::Gzip(encoder) => encoder.write_all(chunk),
+            Encoder::Snappy(encoder) => encoder.write_all(chunk),
+            Encoder::Lz4(encoder) => encoder.write_all(chunk),
+            Encoder::Zstd(encoder) => encoder.write_all(chunk),
         };
-        written.map_err(|error| failure(self.codec, self.max_bytes, &error))
+        written.map_err(|error| map_io_error(self.codec, self.max_bytes, &error))
     }
 
     /// Flushes the encoder and returns the output.
@@ -73,11 +73,11 @@ impl Compressor {
             Encoder::Lz4(encoder) => encoder.finish().map_err(io::Error::from),
             Encoder::Zstd(encoder) => encoder.finish(),
         };
-        finished.map(|bounded| bounded.out).map_err(|error| failure(self.codec, self.max_bytes, &error))
+        finished.map(|bounded| bounded.out).map_err(|error| map_io_error(self.codec, self.max_bytes, &error))
     }
 }
 
-fn failure(codec: Compression, max_bytes: usize, error: &io::Error) -> CompressionError {
+fn map_io_error(codec: Compression, max_bytes: usize, error: &io::Error) -> CompressionError {
     match error.kind() {
         io::ErrorKind::FileTooLarge => CompressionError::TooLarge { codec, limit: max_bytes },
         _ => CompressionError::compress(codec, error),
@@ -85,18 +85,18 @@ fn failure(codec: Compression, max_bytes: usize, error: &io::Error) -> Compressi
 }
 
 /// A buffer whose writes fail once it would exceed `max_bytes`.
-struct Bounded {
+struct BoundedWriter {
     out: Vec<u8>,
     max_bytes: usize,
 }
 
-impl Write for Bounded {
-    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        if self.out.len() + piece.len() > self.max_bytes {
+impl Write for BoundedWriter {
+    fn write(&mut self, chunk: &[u8]) -> io::Result<usize> {
+        if self.out.len() + chunk.len() > self.max_bytes {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        self.out.extend_from_slice(piece);
-        Ok(piece.len())
+        self.out.extend_from_slice(chunk);
+        Ok(chunk.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -120,22 +120,22 @@ mod tests {
     }
 
     #[test]
-    fn pieces_come_back_as_one_and_a_result_that_is_too_large_is_given_up() {
+    fn chunked_input_round_trips_and_oversized_output_is_rejected() {
         let plain = noise(200_000);
         for codec in Compression::ALL {
             let compress = |max_bytes| {
                 let mut compressor = Compressor::new(codec, None, b"head".to_vec(), max_bytes)?;
-                for piece in plain.chunks(7_001) {
-                    compressor.write(piece)?;
+                for chunk in plain.chunks(7_001) {
+                    compressor.write(chunk)?;
                 }
                 compressor.finish()
             };
-            let whole = compress(300_000).unwrap();
-            let payload = whole.strip_prefix(b"head").unwrap();
+            let output = compress(300_000).unwrap();
+            let payload = output.strip_prefix(b"head").unwrap();
             assert_eq!(decompress_bounded(codec, payload, plain.len()).unwrap(), plain, "{codec}");
-            assert!(compress(whole.len()).is_ok(), "{codec}");
-            let refused = compress(whole.len() - 1);
-            assert_eq!(refused, Err(CompressionError::TooLarge { codec, limit: whole.len() - 1 }), "{codec}");
+            assert!(compress(output.len()).is_ok(), "{codec}");
+            let result = compress(output.len() - 1);
+            assert_eq!(result, Err(CompressionError::TooLarge { codec, limit: output.len() - 1 }), "{codec}");
         }
     }
 }

@@ -17,7 +17,7 @@ pub struct DecompressionLimit {
 
 impl DecompressionLimit {
     /// The output size up to which `max_ratio` is not enforced.
-    pub const FREE_BYTES: usize = 16 << 20;
+    pub const RATIO_EXEMPT_BYTES: usize = 16 << 20;
 
     /// An absolute limit without a ratio limit.
     pub fn bytes(max_bytes: usize) -> Self {
@@ -26,7 +26,7 @@ impl DecompressionLimit {
 
     /// The maximum output size for `compressed_len` bytes of input.
     pub fn for_input(self, compressed_len: usize) -> usize {
-        self.max_bytes.min(compressed_len.saturating_mul(self.max_ratio).max(Self::FREE_BYTES))
+        self.max_bytes.min(compressed_len.saturating_mul(self.max_ratio).max(Self::RATIO_EXEMPT_BYTES))
     }
 }
 

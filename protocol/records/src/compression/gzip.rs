@@ -20,7 +20,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn fill(&mut self) -> Result<&[u8], CompressionError> {
-        self.decoder.fill_buf().map_err(|error| CompressionError::damaged(Compression::Gzip, error))
+        self.decoder.fill_buf().map_err(|error| CompressionError::corrupt(Compression::Gzip, error))
     }
 
     pub(super) fn consume(&mut self, len: usize) {
@@ -40,8 +40,12 @@ pub(super) fn level(level: Option<i32>) -> Result<Level, CompressionError> {
     }
 }
 
-pub(super) fn compress(wanted: Option<i32>, input: &[u8], out: &mut Vec<u8>) -> Result<(), CompressionError> {
-    let mut encoder = GzEncoder::new(out, level(wanted)?);
+pub(super) fn compress(
+    requested_level: Option<i32>,
+    input: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), CompressionError> {
+    let mut encoder = GzEncoder::new(out, level(requested_level)?);
     encoder
         .write_all(input)
         .and_then(|()| encoder.finish())

@@ -84,15 +84,15 @@ impl<'a> Reader<'a> {
 
     fn read_header(&mut self) -> Result<(), CompressionError> {
         if self.take_u32()? != MAGIC {
-            return Err(damaged("not an LZ4 frame"));
+            return Err(corrupt("not an LZ4 frame"));
         }
         let descriptor = self.rest;
         let [flags, block_descriptor] = *self.take::<2>()?;
         if flags & VERSION_MASK != VERSION_1 || flags & RESERVED_OR_DICTIONARY != 0 {
-            return Err(damaged(format_args!("unsupported frame flags {flags:#04x}")));
+            return Err(corrupt(format_args!("unsupported frame flags {flags:#04x}")));
         }
         if flags & INDEPENDENT_BLOCKS == 0 {
-            return Err(damaged("dependent blocks are not supported by Kafka"));
+            return Err(corrupt("dependent blocks are not supported by Kafka"));
         }
         self.flags = flags;
         self.max_block_bytes = match block_descriptor {
@@ -100,7 +100,7 @@ impl<'a> Reader<'a> {
             0x50 => 256 << 10,
             0x60 => 1 << 20,
             0x70 => 4 << 20,
-            _ => return Err(damaged(format_args!("unsupported block descriptor {block_descriptor:#04x}"))),
+            _ => return Err(corrupt(format_args!("unsupported block descriptor {block_descriptor:#04x}"))),
         };
         if flags & CONTENT_SIZE != 0 {
             self.take::<8>()?;
@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
         let hashed = &descriptor[..descriptor.len() - self.rest.len()];
         let [checksum] = *self.take::<1>()?;
         if checksum != (xxhash32(hashed) >> 8) as u8 {
-            return Err(damaged("frame header checksum mismatch"));
+            return Err(corrupt("frame header checksum mismatch"));
         }
         Ok(())
     }
@@ -121,22 +121,22 @@ impl<'a> Reader<'a> {
         }
         let (stored, length) = (length & STORED != 0, (length & !STORED) as usize);
         if length > self.max_block_bytes {
-            return Err(damaged("block exceeds the frame's maximum block size"));
+            return Err(corrupt("block exceeds the frame's maximum block size"));
         }
-        let (bytes, rest) = self.rest.split_at_checked(length).ok_or_else(|| damaged("truncated block"))?;
+        let (bytes, rest) = self.rest.split_at_checked(length).ok_or_else(|| corrupt("truncated block"))?;
         self.rest = rest;
         if self.flags & BLOCK_CHECKSUM != 0 && self.take_u32()? != xxhash32(bytes) {
-            return Err(damaged("block checksum mismatch"));
+            return Err(corrupt("block checksum mismatch"));
         }
         self.block = if stored {
             Block::Stored(bytes)
         } else {
-            let room = self.max_block_bytes.min(length * MAX_EXPANSION);
-            if self.buffer.len() < room {
-                self.buffer.resize(room, 0);
+            let capacity = self.max_block_bytes.min(length * MAX_EXPANSION);
+            if self.buffer.len() < capacity {
+                self.buffer.resize(capacity, 0);
             }
             Block::Decompressed(
-                lz4_flex::block::decompress_into(bytes, &mut self.buffer[..room]).map_err(damaged)?,
+                lz4_flex::block::decompress_into(bytes, &mut self.buffer[..capacity]).map_err(corrupt)?,
             )
         };
         if self.flags & CONTENT_CHECKSUM != 0 {
@@ -150,17 +150,17 @@ impl<'a> Reader<'a> {
     fn finish(&mut self) -> Result<(), CompressionError> {
         self.block = Block::Stored(&[]);
         if self.flags & CONTENT_CHECKSUM != 0 && self.take_u32()? != self.content_hash.finish() as u32 {
-            return Err(damaged("content checksum mismatch"));
+            return Err(corrupt("content checksum mismatch"));
         }
         if !self.rest.is_empty() {
-            return Err(damaged("trailing bytes after the frame"));
+            return Err(corrupt("trailing bytes after the frame"));
         }
         self.finished = true;
         Ok(())
     }
 
     fn take<const N: usize>(&mut self) -> Result<&'a [u8; N], CompressionError> {
-        let (bytes, rest) = self.rest.split_first_chunk::<N>().ok_or_else(|| damaged("truncated frame"))?;
+        let (bytes, rest) = self.rest.split_first_chunk::<N>().ok_or_else(|| corrupt("truncated frame"))?;
         self.rest = rest;
         Ok(bytes)
     }
@@ -181,10 +181,10 @@ pub enum Lz4HeaderChecksum {
 }
 
 /// Recomputes the header checksum of a frame. Does nothing if the frame is too short to have one.
-pub fn seal_lz4_header(frame: &mut [u8], covers: Lz4HeaderChecksum) {
+pub fn rewrite_lz4_header_checksum(frame: &mut [u8], coverage: Lz4HeaderChecksum) {
     let Some(flags) = frame.get(4) else { return };
     let end = if flags & CONTENT_SIZE != 0 { 14 } else { 6 };
-    let start = if covers == Lz4HeaderChecksum::WithMagic { 0 } else { 4 };
+    let start = if coverage == Lz4HeaderChecksum::WithMagic { 0 } else { 4 };
     if let Some((hashed, [checksum, ..])) = frame.split_at_mut_checked(end) {
         *checksum = (xxhash32(&hashed[start..]) >> 8) as u8;
     }
@@ -194,8 +194,8 @@ fn xxhash32(bytes: &[u8]) -> u32 {
     XxHash32::oneshot(0, bytes)
 }
 
-fn damaged(reason: impl std::fmt::Display) -> CompressionError {
-    CompressionError::damaged(Compression::Lz4, reason)
+fn corrupt(reason: impl std::fmt::Display) -> CompressionError {
+    CompressionError::corrupt(Compression::Lz4, reason)
 }
 
 /// A frame encoder with the settings of Kafka's clients.

@@ -24,4 +24,4 @@ pub use codec::{Compression, CompressionError};
 pub use compress::compress;
 pub use compressor::Compressor;
 pub use decompress::{DecompressionLimit, Decompressor, decompress_bounded};
-pub use lz4::{Lz4HeaderChecksum, seal_lz4_header};
+pub use lz4::{Lz4HeaderChecksum, rewrite_lz4_header_checksum};

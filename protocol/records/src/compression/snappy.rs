@@ -50,24 +50,24 @@ impl<'a> Reader<'a> {
     /// Returns the next chunk, or `None` after skipping a header.
     fn next_chunk(&mut self) -> Result<Option<&'a [u8]>, CompressionError> {
         if self.rest.starts_with(&MAGIC) {
-            self.rest = self.rest.get(HEADER_BYTES..).ok_or_else(|| damaged("truncated header"))?;
+            self.rest = self.rest.get(HEADER_BYTES..).ok_or_else(|| corrupt("truncated header"))?;
             return Ok(None);
         }
         let (length, rest) =
-            self.rest.split_first_chunk::<4>().ok_or_else(|| damaged("truncated chunk length"))?;
+            self.rest.split_first_chunk::<4>().ok_or_else(|| corrupt("truncated chunk length"))?;
         let length = u32::from_be_bytes(*length) as usize;
         if length == 0 {
-            return Err(damaged("empty chunk"));
+            return Err(corrupt("empty chunk"));
         }
-        let (chunk, rest) = rest.split_at_checked(length).ok_or_else(|| damaged("truncated chunk"))?;
+        let (chunk, rest) = rest.split_at_checked(length).ok_or_else(|| corrupt("truncated chunk"))?;
         self.rest = rest;
         Ok(Some(chunk))
     }
 
     fn decode(&mut self, chunk: &[u8]) -> Result<(), CompressionError> {
-        let length = snap::raw::decompress_len(chunk).map_err(damaged)?;
+        let length = snap::raw::decompress_len(chunk).map_err(corrupt)?;
         if length > chunk.len().saturating_mul(MAX_EXPANSION) {
-            return Err(damaged(format_args!(
+            return Err(corrupt(format_args!(
                 "a block of {} bytes cannot decompress to the declared {length} bytes",
                 chunk.len()
             )));
@@ -76,14 +76,14 @@ impl<'a> Reader<'a> {
         self.block.resize(length, 0);
         snap::raw::Decoder::new().decompress(chunk, &mut self.block).map_err(|error| {
             self.block.clear();
-            damaged(error)
+            corrupt(error)
         })?;
         Ok(())
     }
 }
 
-fn damaged(reason: impl std::fmt::Display) -> CompressionError {
-    CompressionError::damaged(Compression::Snappy, reason)
+fn corrupt(reason: impl std::fmt::Display) -> CompressionError {
+    CompressionError::corrupt(Compression::Snappy, reason)
 }
 
 pub(super) fn compress(input: &[u8], out: &mut Vec<u8>) -> Result<(), CompressionError> {
@@ -117,18 +117,18 @@ pub(super) struct Writer<W> {
     encoder: snap::raw::Encoder,
     has_header: bool,
     /// Uncompressed bytes that do not fill a chunk yet.
-    gathered: Vec<u8>,
+    pending: Vec<u8>,
     compressed: Vec<u8>,
 }
 
 impl<W: Write> Writer<W> {
     pub(super) fn new(out: W) -> Self {
         let encoder = snap::raw::Encoder::new();
-        Self { out, encoder, has_header: false, gathered: Vec::new(), compressed: Vec::new() }
+        Self { out, encoder, has_header: false, pending: Vec::new(), compressed: Vec::new() }
     }
 
     pub(super) fn finish(mut self) -> io::Result<W> {
-        if !self.gathered.is_empty() || !self.has_header {
+        if !self.pending.is_empty() || !self.has_header {
             self.write_chunk()?;
         }
         Ok(self.out)
@@ -139,23 +139,23 @@ impl<W: Write> Writer<W> {
         if !std::mem::replace(&mut self.has_header, true) {
             self.compressed.extend_from_slice(&HEADER);
         }
-        if !self.gathered.is_empty() {
-            compress_chunk(&mut self.encoder, &self.gathered, &mut self.compressed)
+        if !self.pending.is_empty() {
+            compress_chunk(&mut self.encoder, &self.pending, &mut self.compressed)
                 .map_err(io::Error::other)?;
-            self.gathered.clear();
+            self.pending.clear();
         }
         self.out.write_all(&self.compressed)
     }
 }
 
 impl<W: Write> Write for Writer<W> {
-    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        let taken = piece.len().min(CHUNK_BYTES - self.gathered.len());
-        self.gathered.extend_from_slice(&piece[..taken]);
-        if self.gathered.len() == CHUNK_BYTES {
+    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
+        let len = buf.len().min(CHUNK_BYTES - self.pending.len());
+        self.pending.extend_from_slice(&buf[..len]);
+        if self.pending.len() == CHUNK_BYTES {
             self.write_chunk()?;
         }
-        Ok(taken)
+        Ok(len)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -17,21 +17,21 @@ use super::{Compression, CompressionError};
 /// The size of the buffer for decompressed data: at most one zstd block.
 const BLOCK_BYTES: usize = 64 << 10;
 /// A decoder that has produced more output than this is not cached, because its window may be large.
-const KEPT_DECODER_BYTES: usize = 8 << 20;
+const MAX_CACHED_DECODER_OUTPUT_BYTES: usize = 8 << 20;
 
 thread_local! {
-    static DECODER: RefCell<Option<Box<KeptDecoder>>> = const { RefCell::new(None) };
+    static DECODER: RefCell<Option<Box<CachedDecoder>>> = const { RefCell::new(None) };
     static ENCODER: RefCell<Option<CCtx<'static>>> = const { RefCell::new(None) };
 }
 
-struct KeptDecoder {
+struct CachedDecoder {
     decoder: Decoder<'static>,
     block: Vec<u8>,
 }
 
 /// Reads frames block by block.
 pub(super) struct Reader<'a> {
-    kept: Option<Box<KeptDecoder>>,
+    cached: Option<Box<CachedDecoder>>,
     rest: &'a [u8],
     ready: usize,
     consumed: usize,
@@ -42,38 +42,38 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(input: &'a [u8]) -> Result<Self, CompressionError> {
-        let kept = match DECODER.take() {
-            Some(kept) => kept,
-            None => Box::new(KeptDecoder {
-                decoder: Decoder::new().map_err(damaged)?,
+        let cached = match DECODER.take() {
+            Some(cached) => cached,
+            None => Box::new(CachedDecoder {
+                decoder: Decoder::new().map_err(corrupt)?,
                 block: vec![0; BLOCK_BYTES],
             }),
         };
-        Ok(Self { kept: Some(kept), rest: input, ready: 0, consumed: 0, total: 0, between_frames: true })
+        Ok(Self { cached: Some(cached), rest: input, ready: 0, consumed: 0, total: 0, between_frames: true })
     }
 
     pub(super) fn fill(&mut self) -> Result<&[u8], CompressionError> {
-        let kept = self.kept.as_mut().expect("the decoder stays until the reader is dropped");
+        let cached = self.cached.as_mut().expect("the decoder stays until the reader is dropped");
         while self.consumed == self.ready {
             if self.between_frames {
                 if self.rest.is_empty() {
                     break;
                 }
-                kept.decoder.reinit().map_err(damaged)?;
+                cached.decoder.reinit().map_err(corrupt)?;
             }
             let mut input = InBuffer::around(self.rest);
-            let mut output = OutBuffer::around(&mut kept.block[..]);
-            let hint = kept.decoder.run(&mut input, &mut output).map_err(damaged)?;
+            let mut output = OutBuffer::around(&mut cached.block[..]);
+            let hint = cached.decoder.run(&mut input, &mut output).map_err(corrupt)?;
             let (read, written) = (input.pos(), output.pos());
             self.rest = &self.rest[read..];
             (self.ready, self.consumed) = (written, 0);
             self.total += written;
             self.between_frames = hint == 0;
             if read == 0 && written == 0 && !self.between_frames {
-                return Err(damaged("truncated frame"));
+                return Err(corrupt("truncated frame"));
             }
         }
-        Ok(&kept.block[self.consumed..self.ready])
+        Ok(&cached.block[self.consumed..self.ready])
     }
 
     pub(super) fn consume(&mut self, len: usize) {
@@ -83,29 +83,34 @@ impl<'a> Reader<'a> {
 
 impl Drop for Reader<'_> {
     fn drop(&mut self) {
-        if self.total <= KEPT_DECODER_BYTES {
-            DECODER.set(self.kept.take());
+        if self.total <= MAX_CACHED_DECODER_OUTPUT_BYTES {
+            DECODER.set(self.cached.take());
         }
     }
 }
 
-fn damaged(reason: impl std::fmt::Display) -> CompressionError {
-    CompressionError::damaged(Compression::Zstd, reason)
+fn corrupt(reason: impl std::fmt::Display) -> CompressionError {
+    CompressionError::corrupt(Compression::Zstd, reason)
 }
 
 /// A streaming writer for one frame.
 pub(super) type Writer<W> = zstd::stream::write::Encoder<'static, W>;
 
-pub(super) fn writer<W: Write>(wanted: Option<i32>, out: W) -> Result<Writer<W>, CompressionError> {
-    Writer::new(out, level(wanted)).map_err(|error| CompressionError::compress(Compression::Zstd, error))
+pub(super) fn writer<W: Write>(requested_level: Option<i32>, out: W) -> Result<Writer<W>, CompressionError> {
+    Writer::new(out, level(requested_level))
+        .map_err(|error| CompressionError::compress(Compression::Zstd, error))
 }
 
 fn level(level: Option<i32>) -> i32 {
     level.or(Compression::Zstd.default_level()).unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)
 }
 
-pub(super) fn compress(wanted: Option<i32>, input: &[u8], out: &mut Vec<u8>) -> Result<(), CompressionError> {
-    let level = level(wanted);
+pub(super) fn compress(
+    requested_level: Option<i32>,
+    input: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), CompressionError> {
+    let level = level(requested_level);
     let start = out.len();
     out.resize(start + zstd::zstd_safe::compress_bound(input.len()), 0);
     let written = ENCODER.with_borrow_mut(|encoder| {

@@ -8,7 +8,7 @@ use crate::records::{BatchError, RecordFault, TimestampType};
 /// The size of the offset and size fields that precede a message.
 const ENTRY_BYTES: usize = 12;
 /// The position of the magic byte in an entry, which is the same as in a record batch.
-const MAGIC_AT: usize = 16;
+const MAGIC_OFFSET: usize = 16;
 const CODEC_MASK: u8 = 0b111;
 const LOG_APPEND_TIME: u8 = 1 << 3;
 /// The lowest codec id that message sets do not support.
@@ -26,8 +26,8 @@ pub enum Magic {
 impl Magic {
     /// The format of the message set at the start of `bytes`, or `None` if they do not start with a message
     /// set.
-    pub fn of(bytes: &[u8]) -> Option<Magic> {
-        match bytes.get(MAGIC_AT) {
+    pub fn detect(bytes: &[u8]) -> Option<Magic> {
+        match bytes.get(MAGIC_OFFSET) {
             Some(0) => Some(Magic::V0),
             Some(1) => Some(Magic::V1),
             _ => None,
@@ -97,12 +97,12 @@ fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
 
 /// Whether the first message is a wrapper. Clients send a wrapper as the only message of its set.
 pub fn is_wrapper(message_set: &[u8]) -> bool {
-    message_set.get(MAGIC_AT + 1).is_some_and(|attributes| attributes & CODEC_MASK != 0)
+    message_set.get(MAGIC_OFFSET + 1).is_some_and(|attributes| attributes & CODEC_MASK != 0)
 }
 
 /// Recomputes the CRC of the first message, if it is complete. For tests.
-pub fn seal_message(message_set: &mut [u8]) {
-    let size = Fields(message_set.get(8..12).unwrap_or_default()).i32();
+pub fn update_message_crc(message_set: &mut [u8]) {
+    let size = FieldReader(message_set.get(8..12).unwrap_or_default()).i32();
     let message =
         size.and_then(|size| message_set.get_mut(ENTRY_BYTES..)?.get_mut(..usize::try_from(size).ok()?));
     if let Some((crc, rest)) = message.and_then(|message| message.split_at_mut_checked(4)) {
@@ -132,9 +132,9 @@ impl<'a> Messages<'a> {
     fn read(&mut self) -> Result<Message<'a>, BatchError> {
         let available = self.rest.len();
         let truncated = |needed| BatchError::Truncated { needed, available };
-        let magic = *self.rest.get(MAGIC_AT).ok_or(truncated(ENTRY_BYTES + Magic::V0.overhead()))?;
-        let magic = Magic::of(self.rest).ok_or(BatchError::UnknownMagic(magic as i8))?;
-        let mut entry = Fields(self.rest);
+        let magic = *self.rest.get(MAGIC_OFFSET).ok_or(truncated(ENTRY_BYTES + Magic::V0.overhead()))?;
+        let magic = Magic::detect(self.rest).ok_or(BatchError::UnknownMagic(magic as i8))?;
+        let mut entry = FieldReader(self.rest);
         let fault = |fault| BatchError::MalformedRecord { index: self.index, fault };
         let (Some(offset), Some(size)) = (entry.i64(), entry.i32()) else {
             return Err(truncated(ENTRY_BYTES));
@@ -144,14 +144,15 @@ impl<'a> Messages<'a> {
             self.rest[8..12].try_into().expect("four bytes"),
         )))?;
         let message = entry.take(size).ok_or(truncated(ENTRY_BYTES + size))?;
-        let (stored, computed) = (Fields(message).i32().unwrap_or_default() as u32, crc32(&message[4..]));
+        let (stored, computed) =
+            (FieldReader(message).i32().unwrap_or_default() as u32, crc32(&message[4..]));
         if stored != computed {
             return Err(BatchError::CrcMismatch { stored, computed });
         }
         let attributes = message[5];
         let codec = attributes & CODEC_MASK;
         let compression = Compression::from_id(codec).filter(|_| codec < FIRST_UNKNOWN_CODEC);
-        let mut fields = Fields(&message[6..]);
+        let mut fields = FieldReader(&message[6..]);
         let (timestamp_type, timestamp) = match magic {
             Magic::V0 => (TimestampType::CreateTime, -1),
             Magic::V1 if attributes & LOG_APPEND_TIME != 0 => {
@@ -193,9 +194,9 @@ impl<'a> Iterator for Messages<'a> {
 }
 
 /// A cursor that reads big-endian fields from a slice.
-struct Fields<'a>(&'a [u8]);
+struct FieldReader<'a>(&'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     fn take(&mut self, len: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;

@@ -24,6 +24,6 @@ mod down;
 mod message;
 mod up;
 
-pub use down::{Converted, DownConversion, down_convert};
-pub use message::{Magic, Message, Messages, is_wrapper, messages, seal_message};
+pub use down::{ConvertedRecords, DownConversion, down_convert};
+pub use message::{Magic, Message, Messages, is_wrapper, messages, update_message_crc};
 pub use up::{UpConversion, up_convert};

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use super::message::{Magic, Message, messages};
-use crate::compression::{Compression, Lz4HeaderChecksum, decompress_bounded, seal_lz4_header};
+use crate::compression::{Compression, Lz4HeaderChecksum, decompress_bounded, rewrite_lz4_header_checksum};
 use crate::records::{BatchBuilder, BatchError, BatchOptions, RecordFault, TimestampType};
 
 /// Limits of [`up_convert`].
@@ -14,7 +14,7 @@ pub struct UpConversion {
     /// `max.message.bytes`: the limit on the wire size of each message, or of the wrapper.
     pub max_message_bytes: usize,
     /// The limit on the decompressed size of a wrapper's messages.
-    pub max_plain_bytes: usize,
+    pub max_decompressed_bytes: usize,
 }
 
 /// Converts a message set to one record batch with the same codec. The topic's rules are not checked, so the
@@ -27,7 +27,7 @@ pub struct UpConversion {
 pub fn up_convert(message_set: &[u8], limits: UpConversion) -> Result<Bytes, BatchError> {
     let first = messages(message_set).next().ok_or(NO_RECORDS)??;
     if first.compression == Compression::None {
-        return batch(message_set, Compression::None, |message| {
+        return build_batch(message_set, Compression::None, |message| {
             check(message, limits)?;
             Ok(message.compression == Compression::None)
         });
@@ -36,8 +36,8 @@ pub fn up_convert(message_set: &[u8], limits: UpConversion) -> Result<Bytes, Bat
     if first.size() < message_set.len() {
         return Err(WRAPPER);
     }
-    let plain = unwrap(&first, limits.max_plain_bytes)?;
-    batch(&plain, first.compression, |inner| {
+    let uncompressed = decompress_wrapper(&first, limits.max_decompressed_bytes)?;
+    build_batch(&uncompressed, first.compression, |inner| {
         Ok(inner.compression == Compression::None && inner.magic == first.magic)
     })
 }
@@ -58,25 +58,25 @@ fn check(message: &Message<'_>, limits: UpConversion) -> Result<(), BatchError> 
 }
 
 /// Decompresses the inner messages of a wrapper.
-fn unwrap(wrapper: &Message<'_>, max_bytes: usize) -> Result<Vec<u8>, BatchError> {
+fn decompress_wrapper(wrapper: &Message<'_>, max_bytes: usize) -> Result<Vec<u8>, BatchError> {
     let mut compressed = Cow::Borrowed(wrapper.value.ok_or(WRAPPER)?);
     if wrapper.magic == Magic::V0 && wrapper.compression == Compression::Lz4 {
-        seal_lz4_header(compressed.to_mut(), Lz4HeaderChecksum::Standard);
+        rewrite_lz4_header_checksum(compressed.to_mut(), Lz4HeaderChecksum::Standard);
     }
     Ok(decompress_bounded(wrapper.compression, &compressed, max_bytes)?)
 }
 
 /// Builds a batch from uncompressed messages, each of which must satisfy `is_allowed`.
-fn batch(
-    plain: &[u8],
+fn build_batch(
+    uncompressed: &[u8],
     compression: Compression,
-    may_be_there: impl Fn(&Message<'_>) -> Result<bool, BatchError>,
+    is_allowed: impl Fn(&Message<'_>) -> Result<bool, BatchError>,
 ) -> Result<Bytes, BatchError> {
     let options = BatchOptions { compression, ..BatchOptions::default() };
-    let mut builder = BatchBuilder::with_capacity(options, plain.len());
-    for message in messages(plain) {
+    let mut builder = BatchBuilder::with_capacity(options, uncompressed.len());
+    for message in messages(uncompressed) {
         let message = message?;
-        if !may_be_there(&message)? {
+        if !is_allowed(&message)? {
             return Err(BatchError::MalformedRecord {
                 index: builder.record_count(),
                 fault: RecordFault::Wrapper,

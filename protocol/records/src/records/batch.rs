@@ -15,7 +15,7 @@ use super::{
 use crate::compression::{Compression, decompress_bounded};
 
 /// The position of the magic byte, which is the same in all of Kafka's formats.
-const MAGIC_AT: usize = 16;
+const MAGIC_OFFSET: usize = 16;
 
 /// One whole batch of format v2. Its length has been checked, its contents have not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl<'a> BatchView<'a> {
     /// [`BatchError::UnknownMagic`].
     pub fn parse(bytes: &'a [u8]) -> Result<BatchView<'a>, BatchError> {
         let truncated = |needed| BatchError::Truncated { needed, available: bytes.len() };
-        let magic = *bytes.get(MAGIC_AT).ok_or_else(|| truncated(BATCH_HEADER_BYTES))?;
+        let magic = *bytes.get(MAGIC_OFFSET).ok_or_else(|| truncated(BATCH_HEADER_BYTES))?;
         match magic as i8 {
             MAGIC_V2 => {}
             old @ (0 | 1) => return Err(BatchError::OldMagic(old)),
@@ -250,7 +250,7 @@ pub fn decompress<'a>(batch: &BatchView<'a>, max_bytes: usize) -> Result<Cow<'a,
 
 /// Iterates over consecutive batches, as in a log segment or a fetch response.
 pub fn iter_batches(bytes: &[u8]) -> Batches<'_> {
-    Batches { bytes, position: 0, cut_tail: CutTail::Error, failed: false }
+    Batches { bytes, position: 0, truncated_tail: TruncatedTail::Error, failed: false }
 }
 
 /// The iterator returned by [`iter_batches`]. It ends after the first error, because the next batch cannot be
@@ -259,20 +259,20 @@ pub fn iter_batches(bytes: &[u8]) -> Batches<'_> {
 pub struct Batches<'a> {
     bytes: &'a [u8],
     position: usize,
-    cut_tail: CutTail,
+    truncated_tail: TruncatedTail,
     failed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum CutTail {
+enum TruncatedTail {
     Error,
     End,
 }
 
 impl<'a> Batches<'a> {
     /// Treats a truncated last batch as the end of the input, as readers of fetch responses must.
-    pub fn tolerate_cut_tail(self) -> Self {
-        Self { cut_tail: CutTail::End, ..self }
+    pub fn allow_truncated_tail(self) -> Self {
+        Self { truncated_tail: TruncatedTail::End, ..self }
     }
 
     /// The byte position of the next batch, or of the batch that failed to parse.
@@ -296,8 +296,8 @@ impl<'a> Iterator for Batches<'a> {
             }
             Err(error) => {
                 self.failed = true;
-                let cut = matches!(error, BatchError::Truncated { .. });
-                (!cut || self.cut_tail == CutTail::Error).then_some(Err(error))
+                let is_truncated = matches!(error, BatchError::Truncated { .. });
+                (!is_truncated || self.truncated_tail == TruncatedTail::Error).then_some(Err(error))
             }
         }
     }

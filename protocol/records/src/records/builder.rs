@@ -234,7 +234,7 @@ impl BatchBuilder {
             compress(compression, self.options.level, &records[BATCH_HEADER_BYTES..], &mut self.buffer)?;
         }
         let header = self.header(compression);
-        Ok(sealed(header, self.buffer))
+        Ok(finish_batch(header, self.buffer))
     }
 
     fn header(&self, compression: Compression) -> BatchHeader {
@@ -267,7 +267,7 @@ impl BatchBuilder {
 
 /// Payloads up to this uncompressed size are compressed in one call, which is faster than streaming and
 /// matches the ratio that producers achieve.
-const AT_ONCE_BYTES: usize = 1 << 20;
+const ONE_SHOT_MAX_BYTES: usize = 1 << 20;
 
 /// Recompresses a batch with another codec, as a topic's `compression.type` requires.
 /// `max_decompressed_bytes` limits the decompressed records, and `max_bytes` the resulting batch. Large
@@ -283,72 +283,74 @@ pub fn recompress(
     batch: &BatchView<'_>,
     codec: Compression,
     level: Option<i32>,
-    max_plain_bytes: usize,
+    max_decompressed_bytes: usize,
     max_bytes: usize,
 ) -> Result<Bytes, BatchError> {
     let too_large = || BatchError::TooLargeRecompressed { codec, max: max_bytes };
     let buffer =
-        recompressed(batch, codec, level, max_plain_bytes, max_bytes).map_err(|error| match error {
-            BatchError::Compression(CompressionError::TooLarge { codec: of, limit })
-                if (of, limit) == (codec, max_bytes) =>
-            {
-                too_large()
+        recompress_payload(batch, codec, level, max_decompressed_bytes, max_bytes).map_err(|error| {
+            match error {
+                BatchError::Compression(CompressionError::TooLarge { codec: failed_codec, limit })
+                    if (failed_codec, limit) == (codec, max_bytes) =>
+                {
+                    too_large()
+                }
+                error => error,
             }
-            error => error,
         })?;
     if buffer.len() > max_bytes {
         return Err(too_large());
     }
     let mut header = *batch.header();
     header.attributes.set(batch.attributes().with_compression(codec).0);
-    Ok(sealed(header, buffer))
+    Ok(finish_batch(header, buffer))
 }
 
 /// Returns space for the header, followed by the recompressed records.
-fn recompressed(
+fn recompress_payload(
     batch: &BatchView<'_>,
     codec: Compression,
     level: Option<i32>,
-    max_plain_bytes: usize,
+    max_decompressed_bytes: usize,
     max_bytes: usize,
 ) -> Result<Vec<u8>, BatchError> {
     let mut buffer = vec![0; BATCH_HEADER_BYTES];
-    let before = batch.compression()?;
-    if before == Compression::None {
+    let source_codec = batch.compression()?;
+    if source_codec == Compression::None {
         compress(codec, level, batch.payload(), &mut buffer)?;
         return Ok(buffer);
     }
-    let mut records = Decompressor::new(before, batch.payload(), max_plain_bytes)?;
-    let mut first = Vec::new();
-    while first.len() < AT_ONCE_BYTES {
-        let piece = records.fill()?;
-        if piece.is_empty() && codec != Compression::None {
-            compress(codec, level, &first, &mut buffer)?;
+    let mut records = Decompressor::new(source_codec, batch.payload(), max_decompressed_bytes)?;
+    let mut buffered = Vec::new();
+    while buffered.len() < ONE_SHOT_MAX_BYTES {
+        let chunk = records.fill()?;
+        if chunk.is_empty() && codec != Compression::None {
+            compress(codec, level, &buffered, &mut buffer)?;
             return Ok(buffer);
         }
-        if piece.is_empty() {
+        if chunk.is_empty() {
             break;
         }
-        first.extend_from_slice(piece);
-        let len = piece.len();
+        buffered.extend_from_slice(chunk);
+        let len = chunk.len();
         records.consume(len);
     }
     let mut compressor = Compressor::new(codec, level, buffer, max_bytes)?;
-    compressor.write(&first)?;
-    drop(first);
+    compressor.write(&buffered)?;
+    drop(buffered);
     loop {
-        let piece = records.fill()?;
-        if piece.is_empty() {
+        let chunk = records.fill()?;
+        if chunk.is_empty() {
             return Ok(compressor.finish()?);
         }
-        compressor.write(piece)?;
-        let len = piece.len();
+        compressor.write(chunk)?;
+        let len = chunk.len();
         records.consume(len);
     }
 }
 
 /// Writes the header into the space at the start of `buffer`, with the final length and CRC.
-fn sealed(mut header: BatchHeader, mut buffer: Vec<u8>) -> Bytes {
+fn finish_batch(mut header: BatchHeader, mut buffer: Vec<u8>) -> Bytes {
     let length = i32::try_from(buffer.len() - LOG_OVERHEAD_BYTES).expect("a batch is smaller than 2 GiB");
     header.length.set(length);
     buffer[..BATCH_HEADER_BYTES].copy_from_slice(header.as_bytes());

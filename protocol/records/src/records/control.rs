@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_marker_is_read_from_its_batch_and_from_no_other() {
+    fn a_marker_is_read_only_from_a_nonempty_control_batch() {
         for committed in [false, true] {
             let marker = EndTxnMarker { committed, coordinator_epoch: 7 };
             let bytes = end_txn_marker(5, 2, marker, 1_000);

@@ -26,10 +26,7 @@ pub enum BatchError {
     UnknownMagic(i8),
     /// The stored CRC does not match the computed one.
     #[error("The record batch is corrupt (stored crc = {stored}, computed crc = {computed})")]
-    CrcMismatch {
-        stored: u32,
-        computed: u32,
-    },
+    CrcMismatch { stored: u32, computed: u32 },
     /// Larger than `max.message.bytes`.
     #[error("The record batch size of {size} bytes exceeds the maximum of {max}")]
     TooLarge {
@@ -58,10 +55,7 @@ pub enum BatchError {
     BaseOffset(i64),
     /// The record count and the offset range are inconsistent, or one of them is not positive.
     #[error("The record count {record_count} is inconsistent with the last offset delta {last_offset_delta}")]
-    RecordCount {
-        record_count: i32,
-        last_offset_delta: i32,
-    },
+    RecordCount { record_count: i32, last_offset_delta: i32 },
     /// Clients may not write control records.
     #[error("Clients are not allowed to write control records")]
     ControlBatch,
@@ -70,10 +64,7 @@ pub enum BatchError {
     DeleteHorizon,
     /// A producer id without a sequence.
     #[error("Invalid sequence number {base_sequence} in a record batch with producer id {producer_id}")]
-    Sequence {
-        producer_id: i64,
-        base_sequence: i32,
-    },
+    Sequence { producer_id: i64, base_sequence: i32 },
     /// Only brokers write LogAppendTime.
     #[error("Producers should not set the timestamp type to LogAppendTime")]
     LogAppendTime,
@@ -92,7 +83,7 @@ pub enum BatchError {
     },
     /// Bytes remain after the last record.
     #[error("Incorrect declared batch size: bytes remain after the last record")]
-    BytesBehindRecords,
+    BytesAfterRecords,
     /// A record of a compressed batch is larger than the topic allows.
     #[error(
         "record {index} has {size} bytes after decompression, but max.decompressed.message.bytes is {max}"
@@ -148,7 +139,7 @@ pub enum RecordFault {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RecordErrors {
     /// Whether any of the errors is an out-of-range timestamp.
-    pub(super) timestamp: bool,
+    pub(super) has_invalid_timestamp: bool,
     /// How many records are affected.
     pub total: u32,
     /// The first [`RecordErrors::MAX_LISTED`] of them.
@@ -169,7 +160,7 @@ impl RecordErrors {
 
     /// The partition's error message in the response, with Kafka's wording.
     pub fn message(&self) -> String {
-        if self.timestamp {
+        if self.has_invalid_timestamp {
             "One or more records have been rejected due to invalid timestamp".to_owned()
         } else {
             format!("One or more records have been rejected due to {} record errors in total", self.total)
@@ -190,7 +181,7 @@ impl BatchError {
             | Self::TooLargeRecompressed { .. }
             | Self::Compression(CompressionError::TooLarge { .. }) => ErrorCode::MESSAGE_TOO_LARGE,
             Self::LogAppendTime => ErrorCode::INVALID_TIMESTAMP,
-            Self::Records(errors) if errors.timestamp => ErrorCode::INVALID_TIMESTAMP,
+            Self::Records(errors) if errors.has_invalid_timestamp => ErrorCode::INVALID_TIMESTAMP,
             Self::UnsupportedCompression(_) => ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
             Self::Truncated { .. }
             | Self::OldMagic(_)
@@ -202,7 +193,7 @@ impl BatchError {
             | Self::Sequence { .. }
             | Self::Compression(_)
             | Self::MalformedRecord { .. }
-            | Self::BytesBehindRecords
+            | Self::BytesAfterRecords
             | Self::RecordTooLarge { .. }
             | Self::Records(_) => ErrorCode::INVALID_RECORD,
         }

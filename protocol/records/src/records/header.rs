@@ -124,24 +124,24 @@ impl Attributes {
         self.with(Self::LOG_APPEND_TIME, timestamp_type == TimestampType::LogAppendTime)
     }
 
-    pub fn with_transactional(self, yes: bool) -> Self {
-        self.with(Self::TRANSACTIONAL, yes)
+    pub fn with_transactional(self, enabled: bool) -> Self {
+        self.with(Self::TRANSACTIONAL, enabled)
     }
 
-    pub fn with_control(self, yes: bool) -> Self {
-        self.with(Self::CONTROL, yes)
+    pub fn with_control(self, enabled: bool) -> Self {
+        self.with(Self::CONTROL, enabled)
     }
 
-    pub fn with_delete_horizon(self, yes: bool) -> Self {
-        self.with(Self::DELETE_HORIZON, yes)
+    pub fn with_delete_horizon(self, enabled: bool) -> Self {
+        self.with(Self::DELETE_HORIZON, enabled)
     }
 
     fn has(self, bit: i16) -> bool {
         self.0 & bit != 0
     }
 
-    fn with(self, bit: i16, yes: bool) -> Self {
-        Self(if yes { self.0 | bit } else { self.0 & !bit })
+    fn with(self, bit: i16, enabled: bool) -> Self {
+        Self(if enabled { self.0 | bit } else { self.0 & !bit })
     }
 }
 

@@ -5,27 +5,27 @@ use super::schema_id::IdSink;
 use super::{
     error::{BatchError, RecordFault},
     varint::{unzigzag32, unzigzag64},
-    walk::{Outline, walk_record},
+    walk::{RecordSummary, walk_record},
 };
 use crate::compression::{CompressionError, Decompressor};
 
 /// A failure to read a record.
 #[derive(Debug)]
-pub(super) enum Stop {
+pub(super) enum ReadError {
     Fault(RecordFault),
     Compression(CompressionError),
 }
 
-impl From<RecordFault> for Stop {
+impl From<RecordFault> for ReadError {
     fn from(fault: RecordFault) -> Self {
         Self::Fault(fault)
     }
 }
 
-impl Stop {
+impl ReadError {
     /// Converts this to the error for the record at `index`.
     #[cold]
-    pub(super) fn at(self, index: i32) -> BatchError {
+    pub(super) fn into_batch_error(self, index: i32) -> BatchError {
         match self {
             Self::Fault(fault) => BatchError::MalformedRecord { index, fault },
             Self::Compression(error) => BatchError::Compression(error),
@@ -36,14 +36,14 @@ impl Stop {
 /// A sequential source of record bytes.
 pub(super) trait Input {
     /// Scans one record.
-    fn record(&mut self, ids: &mut impl IdSink) -> Result<Outline, Stop>;
+    fn record(&mut self, ids: &mut impl IdSink) -> Result<RecordSummary, ReadError>;
     /// Bytes read so far.
     fn position(&self) -> u64;
-    fn byte(&mut self) -> Result<u8, Stop>;
-    fn skip(&mut self, len: usize) -> Result<(), Stop>;
-    fn at_end(&mut self) -> Result<bool, Stop>;
+    fn byte(&mut self) -> Result<u8, ReadError>;
+    fn skip(&mut self, len: usize) -> Result<(), ReadError>;
+    fn at_end(&mut self) -> Result<bool, ReadError>;
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Stop> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], ReadError> {
         let mut bytes = [0; N];
         bytes.iter_mut().try_for_each(|byte| self.byte().map(|read| *byte = read))?;
         Ok(bytes)
@@ -51,7 +51,7 @@ pub(super) trait Input {
 
     /// Reads a zigzag varint of at most 5 bytes.
     #[inline(always)]
-    fn varint(&mut self) -> Result<i32, Stop> {
+    fn varint(&mut self) -> Result<i32, ReadError> {
         let first = self.byte()?;
         if first < 0x80 {
             return Ok(unzigzag32(u32::from(first)));
@@ -72,7 +72,7 @@ pub(super) trait Input {
 
     /// Reads a zigzag varint of at most 10 bytes.
     #[inline(always)]
-    fn varlong(&mut self) -> Result<i64, Stop> {
+    fn varlong(&mut self) -> Result<i64, ReadError> {
         let first = self.byte()?;
         if first < 0x80 {
             return Ok(unzigzag64(u64::from(first)));
@@ -106,7 +106,7 @@ impl<'a> SliceInput<'a> {
 
     /// The next `len` bytes.
     #[inline]
-    pub(super) fn take(&mut self, len: usize) -> Result<&'a [u8], Stop> {
+    pub(super) fn take(&mut self, len: usize) -> Result<&'a [u8], ReadError> {
         let start = self.position;
         self.skip(len)?;
         Ok(&self.bytes[start..self.position])
@@ -119,12 +119,12 @@ impl<'a> SliceInput<'a> {
 
 impl Input for SliceInput<'_> {
     #[inline]
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Stop> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], ReadError> {
         Ok(self.take(N)?.try_into().expect("N bytes were taken"))
     }
 
     #[inline(always)]
-    fn record(&mut self, ids: &mut impl IdSink) -> Result<Outline, Stop> {
+    fn record(&mut self, ids: &mut impl IdSink) -> Result<RecordSummary, ReadError> {
         walk_record(self, ids)
     }
 
@@ -134,14 +134,14 @@ impl Input for SliceInput<'_> {
     }
 
     #[inline]
-    fn byte(&mut self) -> Result<u8, Stop> {
+    fn byte(&mut self) -> Result<u8, ReadError> {
         let byte = *self.bytes.get(self.position).ok_or(RecordFault::Truncated)?;
         self.position += 1;
         Ok(byte)
     }
 
     #[inline]
-    fn skip(&mut self, len: usize) -> Result<(), Stop> {
+    fn skip(&mut self, len: usize) -> Result<(), ReadError> {
         if len > self.bytes.len() - self.position {
             return Err(RecordFault::Truncated.into());
         }
@@ -150,7 +150,7 @@ impl Input for SliceInput<'_> {
     }
 
     #[inline]
-    fn at_end(&mut self) -> Result<bool, Stop> {
+    fn at_end(&mut self) -> Result<bool, ReadError> {
         Ok(self.position == self.bytes.len())
     }
 }
@@ -167,8 +167,8 @@ impl<'a> StreamInput<'a> {
     }
 
     /// The next decompressed bytes; empty only at the end of the input.
-    fn fill(&mut self) -> Result<&[u8], Stop> {
-        self.source.fill().map_err(Stop::Compression)
+    fn fill(&mut self) -> Result<&[u8], ReadError> {
+        self.source.fill().map_err(ReadError::Compression)
     }
 
     fn consume(&mut self, len: usize) {
@@ -180,10 +180,10 @@ impl<'a> StreamInput<'a> {
 impl Input for StreamInput<'_> {
     /// Nearly all records lie entirely within the current decompressed block, and are scanned as a slice.
     /// Only a record that crosses a block boundary is read byte by byte.
-    fn record(&mut self, ids: &mut impl IdSink) -> Result<Outline, Stop> {
+    fn record(&mut self, ids: &mut impl IdSink) -> Result<RecordSummary, ReadError> {
         let mut ready = SliceInput::new(self.fill()?);
         match walk_record(&mut ready, ids) {
-            Err(Stop::Fault(RecordFault::Truncated)) => walk_record(self, ids),
+            Err(ReadError::Fault(RecordFault::Truncated)) => walk_record(self, ids),
             record => {
                 let length = ready.position;
                 self.consume(length);
@@ -196,25 +196,25 @@ impl Input for StreamInput<'_> {
         self.position
     }
 
-    fn byte(&mut self) -> Result<u8, Stop> {
+    fn byte(&mut self) -> Result<u8, ReadError> {
         let byte = *self.fill()?.first().ok_or(RecordFault::Truncated)?;
         self.consume(1);
         Ok(byte)
     }
 
-    fn skip(&mut self, mut len: usize) -> Result<(), Stop> {
+    fn skip(&mut self, mut len: usize) -> Result<(), ReadError> {
         while len > 0 {
-            let there = self.fill()?.len().min(len);
-            if there == 0 {
+            let available = self.fill()?.len().min(len);
+            if available == 0 {
                 return Err(RecordFault::Truncated.into());
             }
-            self.consume(there);
-            len -= there;
+            self.consume(available);
+            len -= available;
         }
         Ok(())
     }
 
-    fn at_end(&mut self) -> Result<bool, Stop> {
+    fn at_end(&mut self) -> Result<bool, ReadError> {
         Ok(self.fill()?.is_empty())
     }
 }

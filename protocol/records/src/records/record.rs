@@ -4,7 +4,7 @@ use super::{
     batch::BatchView,
     error::{BatchError, RecordFault},
     header::TimestampType,
-    input::{Input, SliceInput, Stop},
+    input::{Input, ReadError, SliceInput},
 };
 
 /// One record; key, value and headers are slices of the (decompressed) batch.
@@ -54,7 +54,7 @@ impl<'a> RecordIter<'a> {
         }
     }
 
-    fn read(&mut self) -> Result<Record<'a>, Stop> {
+    fn read(&mut self) -> Result<Record<'a>, ReadError> {
         let start = self.input.position();
         let length = usize::try_from(self.input.varint()?).map_err(|_| RecordFault::Size)?;
         let mut body = SliceInput::new(self.input.take(length)?);
@@ -84,11 +84,11 @@ impl<'a> Iterator for RecordIter<'a> {
             return None;
         }
         let item = if self.index < self.count {
-            self.read().map_err(|stop| stop.at(self.index))
+            self.read().map_err(|error| error.into_batch_error(self.index))
         } else if self.input.rest().is_empty() {
             return None;
         } else {
-            Err(BatchError::BytesBehindRecords)
+            Err(BatchError::BytesAfterRecords)
         };
         self.index = self.index.saturating_add(1);
         self.failed = item.is_err();
@@ -100,7 +100,7 @@ impl<'a> Iterator for RecordIter<'a> {
 #[derive(Debug, Clone, Default)]
 pub struct RecordHeaders<'a> {
     input: Option<SliceInput<'a>>,
-    left: usize,
+    remaining: usize,
 }
 
 /// One header of a record.
@@ -113,19 +113,19 @@ pub struct RecordHeader<'a> {
 
 impl<'a> RecordHeaders<'a> {
     /// Validates all headers up front, so that iteration cannot fail.
-    fn checked(count: i32, bytes: &'a [u8]) -> Result<Self, Stop> {
-        let left = usize::try_from(count).map_err(|_| RecordFault::HeaderCount)?;
+    fn checked(count: i32, bytes: &'a [u8]) -> Result<Self, ReadError> {
+        let remaining = usize::try_from(count).map_err(|_| RecordFault::HeaderCount)?;
         let mut input = SliceInput::new(bytes);
-        if left > bytes.len() / 2 {
+        if remaining > bytes.len() / 2 {
             return Err(RecordFault::HeaderCount.into());
         }
-        for _ in 0..left {
+        for _ in 0..remaining {
             header(&mut input)?;
         }
         if !input.at_end()? {
             return Err(RecordFault::Size.into());
         }
-        Ok(Self { input: Some(SliceInput::new(bytes)), left })
+        Ok(Self { input: Some(SliceInput::new(bytes)), remaining })
     }
 }
 
@@ -133,23 +133,23 @@ impl<'a> Iterator for RecordHeaders<'a> {
     type Item = RecordHeader<'a>;
 
     fn next(&mut self) -> Option<RecordHeader<'a>> {
-        self.left = self.left.checked_sub(1)?;
+        self.remaining = self.remaining.checked_sub(1)?;
         header(self.input.as_mut()?).ok()
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
+        (self.remaining, Some(self.remaining))
     }
 }
 
 impl ExactSizeIterator for RecordHeaders<'_> {}
 
-fn header<'a>(input: &mut SliceInput<'a>) -> Result<RecordHeader<'a>, Stop> {
+fn header<'a>(input: &mut SliceInput<'a>) -> Result<RecordHeader<'a>, ReadError> {
     let length = usize::try_from(input.varint()?).map_err(|_| RecordFault::NegativeLength)?;
     Ok(RecordHeader { key: input.take(length)?, value: nullable(input)? })
 }
 
-fn nullable<'a>(input: &mut SliceInput<'a>) -> Result<Option<&'a [u8]>, Stop> {
+fn nullable<'a>(input: &mut SliceInput<'a>) -> Result<Option<&'a [u8]>, ReadError> {
     match input.varint()? {
         -1 => Ok(None),
         length => {

@@ -8,7 +8,7 @@ use std::fmt;
 
 use uuid::Uuid;
 
-use super::input::{Input, Stop};
+use super::input::{Input, ReadError};
 use super::record::Record;
 
 /// The key or the value of a record.
@@ -33,7 +33,7 @@ impl Part {
     }
 
     /// The record's key or value.
-    pub fn of<'a>(self, record: &Record<'a>) -> Option<&'a [u8]> {
+    pub fn get<'a>(self, record: &Record<'a>) -> Option<&'a [u8]> {
         [record.key, record.value][self as usize]
     }
 
@@ -54,9 +54,9 @@ pub enum SchemaId {
 
 impl SchemaId {
     /// The id of a key or value, and its payload; `None` if it is null or has no id.
-    pub fn of<'a>(record: &Record<'a>, part: Part) -> Option<(SchemaId, Cow<'a, [u8]>)> {
+    pub fn from_record<'a>(record: &Record<'a>, part: Part) -> Option<(SchemaId, Cow<'a, [u8]>)> {
         let header = record.headers.clone().filter(|header| header.key == part.header()).last();
-        let bytes = part.of(record)?;
+        let bytes = part.get(record)?;
         match header {
             // Protobuf's message indexes follow the id there too.
             Some(header) => {
@@ -97,10 +97,10 @@ impl fmt::Display for SchemaId {
 pub(super) trait IdSink {
     fn wants(&self, part: Part) -> bool;
     /// Consumes `length` bytes that should start with an id. Returns false if the sink already has that id.
-    fn read(&mut self, input: &mut impl Input, part: Part, length: usize) -> Result<bool, Stop>;
+    fn read(&mut self, input: &mut impl Input, part: Part, length: usize) -> Result<bool, ReadError>;
     /// Adds the id of the last `read` that returned true. A header overrides a prefix, so this waits for the
     /// end of the record.
-    fn keep(&mut self, part: Part);
+    fn commit(&mut self, part: Part);
 }
 
 impl IdSink for () {
@@ -109,11 +109,11 @@ impl IdSink for () {
         false
     }
 
-    fn read(&mut self, input: &mut impl Input, _: Part, length: usize) -> Result<bool, Stop> {
+    fn read(&mut self, input: &mut impl Input, _: Part, length: usize) -> Result<bool, ReadError> {
         input.skip(length).map(|()| false)
     }
 
-    fn keep(&mut self, _: Part) {}
+    fn commit(&mut self, _: Part) {}
 }
 
 /// The distinct schema ids of a batch.
@@ -155,7 +155,7 @@ impl IdSink for SchemaIds {
     }
 
     #[inline(always)]
-    fn read(&mut self, input: &mut impl Input, part: Part, length: usize) -> Result<bool, Stop> {
+    fn read(&mut self, input: &mut impl Input, part: Part, length: usize) -> Result<bool, ReadError> {
         let (id, read) = match length {
             ..5 => (None, 0),
             _ => match input.byte()? {
@@ -175,7 +175,7 @@ impl IdSink for SchemaIds {
     }
 
     #[cold]
-    fn keep(&mut self, part: Part) {
+    fn commit(&mut self, part: Part) {
         let id = self.candidates[part as usize];
         if let Some(SchemaId::Number(number)) = id {
             self.last_number[part as usize] = number.cast_unsigned().into();
@@ -225,8 +225,8 @@ mod tests {
             validate_collecting(&bytes, &ValidationLimits::default(), 0, &mut ids)?;
             let (batch, mut seen) = (BatchView::parse(&bytes)?, Vec::new());
             for record in RecordIter::new(&batch, batch.payload()).flatten() {
-                let parts = Part::BOTH.into_iter().filter(|part| wanted[*part as usize] && part.of(&record).is_some());
-                seen.extend(parts.map(|part| Some((part, SchemaId::of(&record, part)?.0))));
+                let parts = Part::BOTH.into_iter().filter(|part| wanted[*part as usize] && part.get(&record).is_some());
+                seen.extend(parts.map(|part| Some((part, SchemaId::from_record(&record, part)?.0))));
             }
             prop_assert_eq!(ids.all().map(|all| BTreeSet::from_iter(all.to_vec())), seen.into_iter().collect::<Option<_>>());
         }

@@ -12,8 +12,8 @@ use super::{
     batch::BatchView,
     error::{BatchError, RecordError, RecordErrors, RecordFault},
     header::{NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, TimestampType, sequence_after},
-    input::{Input, SliceInput, Stop, StreamInput},
-    walk::Outline,
+    input::{Input, ReadError, SliceInput, StreamInput},
+    walk::RecordSummary,
 };
 use crate::compression::{Compression, DecompressionLimit, Decompressor};
 
@@ -216,17 +216,17 @@ fn validate_into(
 
     let mut validated = ValidatedBatch::from_header(&batch, compression);
     if limits.depth == Depth::Records {
-        let mut rules = Rules::new(&batch, limits, now_ms);
+        let mut validator = RecordValidator::new(&batch, limits, now_ms);
         if compression == Compression::None {
-            rules.check_all(&mut SliceInput::new(batch.payload()), u32::MAX, ids)?;
+            validator.check_all(&mut SliceInput::new(batch.payload()), u32::MAX, ids)?;
         } else {
             let limit = limits.decompression.for_input(batch.payload().len());
             let source = Decompressor::new(compression, batch.payload(), limit)?;
-            rules.check_all(&mut StreamInput::new(source), limits.max_decompressed_message_bytes, ids)?;
+            validator.check_all(&mut StreamInput::new(source), limits.max_decompressed_message_bytes, ids)?;
         }
         if limits.origin != Origin::Replication {
-            validated.max_timestamp = rules.max_timestamp;
-            validated.max_timestamp_offset_delta = rules.max_timestamp_offset_delta;
+            validated.max_timestamp = validator.max_timestamp;
+            validated.max_timestamp_offset_delta = validator.max_timestamp_offset_delta;
         }
     }
     Ok(validated)
@@ -264,7 +264,7 @@ fn check_header(batch: &BatchView<'_>, origin: Origin) -> Result<(), BatchError>
 }
 
 /// Validates individual records, and tracks their max timestamp and errors.
-struct Rules {
+struct RecordValidator {
     record_count: i32,
     last_offset_delta: i32,
     dense_offsets: bool,
@@ -277,10 +277,10 @@ struct Rules {
     errors: Option<Box<RecordErrors>>,
 }
 
-impl Rules {
+impl RecordValidator {
     fn new(batch: &BatchView<'_>, limits: &ValidationLimits, now_ms: i64) -> Self {
-        let ruled = limits.origin != Origin::Replication;
-        let window = if ruled && limits.message_timestamp_type == TimestampType::CreateTime {
+        let enforce_rules = limits.origin != Origin::Replication;
+        let window = if enforce_rules && limits.message_timestamp_type == TimestampType::CreateTime {
             (
                 now_ms.saturating_sub(limits.message_timestamp_before_max_ms),
                 now_ms.saturating_add(limits.message_timestamp_after_max_ms),
@@ -291,10 +291,10 @@ impl Rules {
         Self {
             record_count: batch.record_count(),
             last_offset_delta: batch.last_offset_delta(),
-            dense_offsets: ruled,
+            dense_offsets: enforce_rules,
             base_timestamp: batch.base_timestamp(),
             window,
-            require_keys: ruled && limits.require_keys && !batch.is_control(),
+            require_keys: enforce_rules && limits.require_keys && !batch.is_control(),
             max_timestamp: NO_TIMESTAMP,
             max_timestamp_offset_delta: -1,
             errors: None,
@@ -309,14 +309,14 @@ impl Rules {
     ) -> Result<(), BatchError> {
         let mut previous_offset_delta = -1;
         for index in 0..self.record_count {
-            let record = input.record(ids).map_err(|stop| stop.at(index))?;
+            let record = input.record(ids).map_err(|error| error.into_batch_error(index))?;
             let in_order = if self.dense_offsets {
                 record.offset_delta == index
             } else {
                 record.offset_delta > previous_offset_delta && record.offset_delta <= self.last_offset_delta
             };
             if !in_order {
-                return Err(Stop::from(RecordFault::OffsetDelta).at(index));
+                return Err(ReadError::from(RecordFault::OffsetDelta).into_batch_error(index));
             }
             if record.size > max_record_bytes {
                 return Err(BatchError::RecordTooLarge { index, size: record.size, max: max_record_bytes });
@@ -324,8 +324,8 @@ impl Rules {
             previous_offset_delta = record.offset_delta;
             self.check(index, record);
         }
-        if !input.at_end().map_err(|stop| stop.at(self.record_count))? {
-            return Err(BatchError::BytesBehindRecords);
+        if !input.at_end().map_err(|error| error.into_batch_error(self.record_count))? {
+            return Err(BatchError::BytesAfterRecords);
         }
         match self.errors.take() {
             Some(errors) => Err(BatchError::Records(errors)),
@@ -334,28 +334,28 @@ impl Rules {
     }
 
     #[inline]
-    fn check(&mut self, index: i32, record: Outline) {
+    fn check(&mut self, index: i32, record: RecordSummary) {
         let timestamp = self.base_timestamp.wrapping_add(record.timestamp_delta);
         if timestamp > self.max_timestamp {
             self.max_timestamp = timestamp;
             self.max_timestamp_offset_delta = record.offset_delta;
         }
         if self.require_keys && !record.has_key {
-            self.refuse_keyless(index);
+            self.reject_keyless(index);
         } else if (timestamp < self.window.0 || timestamp > self.window.1) && timestamp != NO_TIMESTAMP {
-            self.refuse_timestamp(index, timestamp);
+            self.reject_timestamp(index, timestamp);
         }
     }
 
     #[cold]
-    fn refuse_keyless(&mut self, batch_index: i32) {
-        self.refuse(batch_index, false, || "Compacted topic cannot accept message without key".to_owned());
+    fn reject_keyless(&mut self, batch_index: i32) {
+        self.reject(batch_index, false, || "Compacted topic cannot accept message without key".to_owned());
     }
 
     #[cold]
-    fn refuse_timestamp(&mut self, batch_index: i32, timestamp: i64) {
+    fn reject_timestamp(&mut self, batch_index: i32, timestamp: i64) {
         let (first, last) = self.window;
-        self.refuse(batch_index, true, || {
+        self.reject(batch_index, true, || {
             format!(
                 "Timestamp {timestamp} of message with offset {batch_index} is out of range. \
                  The timestamp should be within [{first}, {last}]"
@@ -363,10 +363,10 @@ impl Rules {
         });
     }
 
-    fn refuse(&mut self, batch_index: i32, timestamp: bool, message: impl FnOnce() -> String) {
+    fn reject(&mut self, batch_index: i32, is_timestamp_error: bool, message: impl FnOnce() -> String) {
         let errors = self.errors.get_or_insert_default();
         errors.total += 1;
-        errors.timestamp |= timestamp;
+        errors.has_invalid_timestamp |= is_timestamp_error;
         if errors.listed.len() < RecordErrors::MAX_LISTED {
             errors.listed.push(RecordError { batch_index, message: message() });
         }

@@ -8,12 +8,12 @@
 use super::schema_id::{IdSink, Part};
 use super::{
     error::RecordFault,
-    input::{Input, Stop},
+    input::{Input, ReadError},
 };
 
 /// The fields of a record that validation needs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Outline {
+pub(super) struct RecordSummary {
     /// The size in bytes, excluding the length field.
     pub(super) size: u32,
     pub(super) timestamp_delta: i64,
@@ -23,7 +23,10 @@ pub(super) struct Outline {
 
 /// Scans one record and checks that its fields add up to exactly its declared length.
 #[inline(always)]
-pub(super) fn walk_record(input: &mut impl Input, sink: &mut impl IdSink) -> Result<Outline, Stop> {
+pub(super) fn walk_record(
+    input: &mut impl Input,
+    sink: &mut impl IdSink,
+) -> Result<RecordSummary, ReadError> {
     let length = u64::try_from(input.varint()?).map_err(|_| RecordFault::Size)?;
     let end = input.position() + length;
     input.byte()?;
@@ -39,12 +42,12 @@ pub(super) fn walk_record(input: &mut impl Input, sink: &mut impl IdSink) -> Res
         return Err(RecordFault::Size.into());
     }
     if has_key && is_new_key {
-        sink.keep(Part::Key);
+        sink.commit(Part::Key);
     }
     if has_value && is_new_value {
-        sink.keep(Part::Value);
+        sink.commit(Part::Value);
     }
-    Ok(Outline { size: length as u32, timestamp_delta, offset_delta, has_key })
+    Ok(RecordSummary { size: length as u32, timestamp_delta, offset_delta, has_key })
 }
 
 /// Scans a record's headers. `is_new` indicates for each part whether its schema id is new to the sink; the
@@ -56,15 +59,15 @@ fn walk_headers(
     end: u64,
     sink: &mut impl IdSink,
     mut is_new: [bool; 2],
-) -> Result<[bool; 2], Stop> {
+) -> Result<[bool; 2], ReadError> {
     // A header takes at least two bytes.
-    let room = end.saturating_sub(input.position()) / 2;
-    if count < 0 || count as u64 > room {
+    let max_headers = end.saturating_sub(input.position()) / 2;
+    if count < 0 || count as u64 > max_headers {
         return Err(RecordFault::HeaderCount.into());
     }
     for _ in 0..count {
         let key_length = input.varint()?;
-        let key_length = within(input, key_length, end)?;
+        let key_length = checked_length(input, key_length, end)?;
         let mut part =
             Part::BOTH.into_iter().find(|part| sink.wants(*part) && part.header().len() == key_length);
         match part {
@@ -94,10 +97,10 @@ fn skip_nullable(
     end: u64,
     sink: &mut impl IdSink,
     part: Option<Part>,
-) -> Result<(bool, bool), Stop> {
+) -> Result<(bool, bool), ReadError> {
     let length = match input.varint()? {
         -1 => return Ok((false, false)),
-        length => within(input, length, end)?,
+        length => checked_length(input, length, end)?,
     };
     match part.filter(|part| sink.wants(*part)) {
         Some(part) => Ok((true, sink.read(input, part, length)?)),
@@ -107,7 +110,7 @@ fn skip_nullable(
 
 /// Checks that `length` bytes fit into the record.
 #[inline]
-fn within(input: &impl Input, length: i32, end: u64) -> Result<usize, Stop> {
+fn checked_length(input: &impl Input, length: i32, end: u64) -> Result<usize, ReadError> {
     let length = usize::try_from(length).map_err(|_| RecordFault::NegativeLength)?;
     if input.position() + length as u64 > end {
         return Err(RecordFault::Size.into());

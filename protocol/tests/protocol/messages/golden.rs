@@ -79,7 +79,7 @@ fn a_produce_request_with_one_batch_in_the_first_flexible_version() {
 }
 
 #[test]
-fn the_answer_to_an_unknown_version_of_api_versions() {
+fn the_response_to_an_unsupported_version_of_api_versions() {
     let message = ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION.code(),
         api_keys: vec![api_versions::ApiVersion {
@@ -96,7 +96,7 @@ fn the_answer_to_an_unknown_version_of_api_versions() {
 }
 
 #[test]
-fn a_flexible_answer_has_tags_in_its_header_but_api_versions_has_not() {
+fn flexible_response_headers_have_tags_except_for_api_versions() {
     let heartbeat = encode_response(7, &HeartbeatResponse::default(), 4).unwrap().concat();
     assert_eq!(heartbeat, hex("0000000c 00000007 00 00000000 0000 00"));
     let versions = encode_response(7, &ApiVersionsResponse::default(), 3).unwrap().concat();
@@ -104,7 +104,7 @@ fn a_flexible_answer_has_tags_in_its_header_but_api_versions_has_not() {
 }
 
 #[test]
-fn a_committed_offset_as_it_lies_in_the_offsets_topic() {
+fn a_committed_offset_as_stored_in_the_offsets_topic() {
     let key = hex("0001 0005 67726f7570 0005 746f706963 00000003");
     record(&key, OffsetCommitKey { group: "group".into(), topic: "topic".into(), partition: 3 }, 1);
     let value = hex("0003 000000000000002a 00000005 0001 6d 0000018bcfe56800");
@@ -127,7 +127,7 @@ fn a_committed_offset_as_it_lies_in_the_offsets_topic() {
 }
 
 #[test]
-fn a_classic_group_as_it_lies_in_the_offsets_topic() {
+fn a_classic_group_as_stored_in_the_offsets_topic() {
     record(&hex("0002 0005 67726f7570"), GroupMetadataKey { group: "group".into() }, 2);
     let value = hex("0003 0008 636f6e73756d6572 00000001 0005 72616e6765 0001 6d 0000018bcfe56800
         00000001 0001 6d ffff 0001 63 0002 2f68 0000ea60 0000afc8 00000002 aabb 00000001 cc");
@@ -155,7 +155,7 @@ fn a_classic_group_as_it_lies_in_the_offsets_topic() {
 }
 
 #[test]
-fn a_member_of_a_new_group_with_its_classic_metadata_in_a_tag() {
+fn a_consumer_group_member_with_its_classic_metadata_in_a_tag() {
     let value = hex("0000 00 00 02 63 03 2f68 02 02 74 00 0000ea60 00
         01 00 10 01 0000afc8 02 06 72616e6765 02 aa 00 00");
     let classic = group_log::ClassicMemberMetadata {
@@ -183,7 +183,7 @@ fn a_member_of_a_new_group_with_its_classic_metadata_in_a_tag() {
 }
 
 #[test]
-fn a_transaction_as_it_lies_in_the_transactions_topic() {
+fn a_transaction_as_stored_in_the_transaction_state_topic() {
     record(&hex("0000 0003 74786e"), TransactionLogKey { transactional_id: "txn".into() }, 0);
     let value = hex("0001 0000000000000bb8 0004 0000ea60 01 02 02 74 03 00000000 00000001 00
         0000018bcfe56800 0000018bcfe56800 01 02 02 0002");
@@ -231,7 +231,7 @@ fn unknown_tagged_fields_survive_and_keep_their_order() {
 }
 
 #[test]
-fn tagged_fields_out_of_order_are_sorted_and_the_last_duplicate_counts() {
+fn unordered_tagged_fields_are_sorted_and_the_last_duplicate_wins() {
     let bytes = hex("02 67 00000001 02 6d 00 03 0b 01 aa 09 01 bb 0b 01 cc");
     let message = HeartbeatRequest::decode(&mut protocol::Decoder::new(&bytes), 4).unwrap();
     let fields: Vec<_> = message.unknown_tagged_fields.iter().collect();
@@ -242,9 +242,9 @@ fn tagged_fields_out_of_order_are_sorted_and_the_last_duplicate_counts() {
 fn a_field_that_is_not_ignorable_cannot_be_dropped_silently() {
     let message =
         FetchRequest { forgotten_topics_data: vec![fetch::ForgottenTopic::default()], ..Default::default() };
-    let refused = encode_request(1, None, &message, 6);
+    let result = encode_request(1, None, &message, 6);
     assert!(matches!(
-        refused,
+        result,
         Err(protocol::EncodeError::FieldNotInVersion { field: "forgotten_topics_data", .. })
     ));
     let message = FetchRequest { rack_id: "r1".into(), ..Default::default() };
@@ -252,7 +252,7 @@ fn a_field_that_is_not_ignorable_cannot_be_dropped_silently() {
 }
 
 #[test]
-fn a_request_with_bytes_behind_it_can_be_refused() {
+fn trailing_bytes_after_a_request_are_rejected() {
     let mut frame = encode_request(1, None, &HeartbeatRequest::default(), 4).unwrap().concat();
     frame.push(0);
     let (_, mut d) = decode_request_header(&frame[4..]).unwrap();
@@ -262,12 +262,12 @@ fn a_request_with_bytes_behind_it_can_be_refused() {
 
 #[test]
 fn an_http_request_is_an_unknown_api() {
-    let refused = decode_request_header(b"GET / HTTP/1.1\r\n").map(|(header, _)| header);
-    assert_eq!(refused, Err(protocol::DecodeError::UnknownApiKey(0x4745)));
+    let result = decode_request_header(b"GET / HTTP/1.1\r\n").map(|(header, _)| header);
+    assert_eq!(result, Err(protocol::DecodeError::UnknownApiKey(0x4745)));
 }
 
 #[test]
-fn requests_and_answers_of_the_first_versions() {
+fn requests_and_responses_in_the_oldest_versions() {
     let partition = list_offsets::ListOffsetsPartition {
         partition_index: 2,
         timestamp: -2,

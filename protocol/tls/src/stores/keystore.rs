@@ -33,8 +33,11 @@ impl Keystore<'_> {
             store.keys = Store::read(key, self.password, with_keys)?.keys;
         }
         let key_source = self.key.unwrap_or(self.certificates);
-        let parsed: Result<Vec<_>, _> =
-            store.certificates.iter().map(|der| X509Certificate::from_der(der).map(|(_, one)| one)).collect();
+        let parsed: Result<Vec<_>, _> = store
+            .certificates
+            .iter()
+            .map(|der| X509Certificate::from_der(der).map(|(_, cert)| cert))
+            .collect();
         let parsed =
             parsed.map_err(|error| format!("{}: invalid certificate: {error}", self.certificates))?;
         let (mut candidates, mut problem) = (Vec::new(), format!("{key_source} contains no private key"));
@@ -48,7 +51,7 @@ impl Keystore<'_> {
             problem =
                 format!("the key in {key_source} does not belong to a certificate in {}", self.certificates);
             let public = key.public_key();
-            let leaves = parsed.iter().filter(|one| public.as_deref() == Some(one.public_key().raw));
+            let leaves = parsed.iter().filter(|cert| public.as_deref() == Some(cert.public_key().raw));
             candidates.extend(leaves.map(|leaf| (leaf, key.clone())));
         }
         let rank =
@@ -58,15 +61,15 @@ impl Keystore<'_> {
     }
 }
 
-fn is_issuer(issuer: &X509Certificate<'_>, of: &X509Certificate<'_>) -> bool {
-    issuer.subject().to_string().eq_ignore_ascii_case(&of.issuer().to_string())
+fn is_issuer(issuer: &X509Certificate<'_>, issued: &X509Certificate<'_>) -> bool {
+    issuer.subject().to_string().eq_ignore_ascii_case(&issued.issuer().to_string())
 }
 
 /// The leaf and all of its issuers, nearest first. A cross-signed CA has several certificates.
 fn chain_of(leaf: &X509Certificate<'_>, all: &[X509Certificate<'_>]) -> Vec<CertificateDer<'static>> {
     let (mut chain, mut next) = (vec![leaf], 0);
     while let Some(issued) = chain.get(next).copied() {
-        for issuer in all.iter().filter(|one| is_issuer(one, issued)) {
+        for issuer in all.iter().filter(|cert| is_issuer(cert, issued)) {
             if chain.iter().all(|known| known.as_raw() != issuer.as_raw()) {
                 chain.push(issuer);
             }

@@ -1,6 +1,6 @@
 //! Open files of the simulated disk.
 
-use super::{Change, InodeId, Pending, SimDisk, SimOp};
+use super::{Change, InodeId, PendingChange, SimDisk, SimOp};
 use crate::{
     disk::{BLOCK, DiskFile, DiskResult, FrozenBuf, OpenMode},
     error::{DiskError, DiskOperation},
@@ -25,7 +25,7 @@ impl SimFile {
     /// Returns the modification time in ms, and whether the file has another hard link.
     pub(super) fn status(&self) -> (i64, bool) {
         let state = self.disk.state.borrow();
-        (state.inodes[&self.id].modified_ms, state.is_shared(self.id))
+        (state.inodes[&self.id].modified_ms, state.is_hard_linked(self.id))
     }
 
     fn fail(&self, op: impl Into<DiskOperation>) -> impl FnOnce(io::Error) -> DiskError + '_ {
@@ -33,7 +33,7 @@ impl SimFile {
         move |source| DiskError::new(op, &self.path, source)
     }
 
-    fn writable(&self) -> io::Result<()> {
+    fn check_writable(&self) -> io::Result<()> {
         if self.mode.write { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EBADF)) }
     }
 }
@@ -47,9 +47,12 @@ impl DiskFile for SimFile {
         let change_id = {
             let state = &mut *self.disk.state.borrow_mut();
             let change = Change::Write { pos, data: buf.slice(..len).to_vec() };
-            self.writable().and_then(|()| state.mutating()).map_err(self.fail("write"))?;
-            state.injected(SimOp::Write).map_err(self.fail("write"))?;
-            if state.copied_on_write.is_some_and(|e| self.path.extension().is_some_and(|own| own == e)) {
+            self.check_writable().and_then(|()| state.begin_mutation()).map_err(self.fail("write"))?;
+            state.inject_fault(SimOp::Write).map_err(self.fail("write"))?;
+            if state
+                .cow_extension
+                .is_some_and(|e| self.path.extension().is_some_and(|extension| extension == e))
+            {
                 return Err(self.fail("write")(io::ErrorKind::StorageFull.into()));
             }
             // From here on the data may reach the disk, even if the machine crashes during this operation.
@@ -57,7 +60,7 @@ impl DiskFile for SimFile {
         };
         self.disk.delay(SimOp::Write).await;
         let state = &mut *self.disk.state.borrow_mut();
-        state.alive().map_err(self.fail("write"))?;
+        state.check_alive().map_err(self.fail("write"))?;
         let written_through = self.mode.dsync && !state.lying_sync;
         let inode = state.inode(self.id);
         for pending in inode.unsynced.iter_mut().filter(|pending| pending.id == change_id) {
@@ -72,7 +75,7 @@ impl DiskFile for SimFile {
     async fn read_at(&self, pos: u64, len: usize) -> DiskResult<Bytes> {
         self.disk.delay(SimOp::Read).await;
         let state = &mut *self.disk.state.borrow_mut();
-        state.alive().and_then(|()| state.injected(SimOp::Read)).map_err(self.fail("read"))?;
+        state.check_alive().and_then(|()| state.inject_fault(SimOp::Read)).map_err(self.fail("read"))?;
         let content = &state.inode(self.id).current;
         let start = (pos as usize).min(content.len());
         let end = (start + len).min(content.len());
@@ -83,11 +86,11 @@ impl DiskFile for SimFile {
         let covered = {
             let state = &mut *self.disk.state.borrow_mut();
             state
-                .mutating()
-                .and_then(|()| state.injected(SimOp::Sync))
+                .begin_mutation()
+                .and_then(|()| state.inject_fault(SimOp::Sync))
                 .map_err(self.fail(DiskOperation::Sync("sync")))?;
-            state.alive().map_err(self.fail(DiskOperation::Sync("sync")))?;
-            let returned = |pending: &&Pending| pending.returned;
+            state.check_alive().map_err(self.fail(DiskOperation::Sync("sync")))?;
+            let returned = |pending: &&PendingChange| pending.returned;
             state
                 .inode(self.id)
                 .unsynced
@@ -98,7 +101,7 @@ impl DiskFile for SimFile {
         };
         self.disk.delay(SimOp::Sync).await;
         let state = &mut *self.disk.state.borrow_mut();
-        state.alive().map_err(self.fail(DiskOperation::Sync("sync")))?;
+        state.check_alive().map_err(self.fail(DiskOperation::Sync("sync")))?;
         if !state.lying_sync {
             state.inode(self.id).mark_durable(|pending| covered.contains(&pending.id));
         }
@@ -112,7 +115,7 @@ impl DiskFile for SimFile {
     async fn truncate(&self, len: u64) -> DiskResult<()> {
         self.disk
             .meta("truncate", &self.path, |state| {
-                self.writable()?;
+                self.check_writable()?;
                 if state.is_full && len > state.inode(self.id).current.len() as u64 {
                     return Err(io::ErrorKind::StorageFull.into());
                 }
@@ -125,11 +128,11 @@ impl DiskFile for SimFile {
     async fn len(&self) -> DiskResult<u64> {
         self.disk.delay(SimOp::Meta).await;
         let state = &mut *self.disk.state.borrow_mut();
-        state.alive().map_err(self.fail("stat"))?;
+        state.check_alive().map_err(self.fail("stat"))?;
         Ok(state.inode(self.id).current.len() as u64)
     }
 
-    async fn is_shared(&self) -> DiskResult<bool> {
+    async fn is_hard_linked(&self) -> DiskResult<bool> {
         Ok(self.status().1)
     }
 

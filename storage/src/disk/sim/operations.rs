@@ -3,7 +3,7 @@
 use super::{Inode, NameChange, SimDisk, SimFile, SimOp, State};
 use crate::{
     disk::{
-        BLOCK, DirEntry, Disk, DiskFile, DiskResult, IoBuf, NameStep, OpenMode, Surveyed, SurveyedFile,
+        BLOCK, DirEntry, DirScan, Disk, DiskFile, DiskResult, FsOperation, IoBuf, OpenMode, ScannedFile,
         block_align,
     },
     error::{DiskError, DiskOperation},
@@ -25,7 +25,7 @@ impl Disk for SimDisk {
         self.delay(SimOp::Meta).await;
         let state = &mut *self.state.borrow_mut();
         let id = (|| {
-            state.alive()?;
+            state.check_alive()?;
             match state.lookup(path) {
                 Ok(_) if mode.create && mode.exclusive => Err(io::ErrorKind::AlreadyExists.into()),
                 Ok(id) => Ok(id),
@@ -33,9 +33,9 @@ impl Disk for SimDisk {
                     if !path.parent().is_some_and(|parent| state.dirs.contains(parent)) {
                         return Err(io::Error::from(io::ErrorKind::NotFound));
                     }
-                    state.mutating()?;
-                    state.injected(SimOp::Meta)?;
-                    state.alive()?;
+                    state.begin_mutation()?;
+                    state.inject_fault(SimOp::Meta)?;
+                    state.check_alive()?;
                     let id = state.next_inode;
                     state.next_inode += 1;
                     state.inodes.insert(id, Inode::default());
@@ -52,8 +52,8 @@ impl Disk for SimDisk {
     async fn list(&self, dir: &Path) -> DiskResult<Vec<DirEntry>> {
         self.delay(SimOp::Meta).await;
         let state = self.state.borrow();
-        let known = if state.dirs.contains(dir) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) };
-        state.alive().and(known).map_err(|source| DiskError::new("list", dir, source))?;
+        let exists = if state.dirs.contains(dir) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) };
+        state.check_alive().and(exists).map_err(|source| DiskError::new("list", dir, source))?;
         let is_child = |path: &&PathBuf| path.parent() == Some(dir);
         let name =
             |path: &PathBuf| path.file_name().expect("children have names").to_string_lossy().into_owned();
@@ -65,22 +65,22 @@ impl Disk for SimDisk {
         Ok(entries)
     }
 
-    async fn survey(&self, dirs: Vec<PathBuf>, file: &'static str) -> DiskResult<Vec<Surveyed>> {
-        let mut all = Vec::with_capacity(dirs.len());
+    async fn scan_dirs(&self, dirs: Vec<PathBuf>, file: &'static str) -> DiskResult<Vec<DirScan>> {
+        let mut listings = Vec::with_capacity(dirs.len());
         for dir in dirs {
-            let mut surveyed = Surveyed::default();
+            let mut listing = DirScan::default();
             for entry in self.list(&dir).await?.into_iter().filter(|entry| !entry.is_dir) {
                 let opened = self.open(&dir.join(&entry.name), OpenMode::READ).await?;
                 if entry.name == file {
-                    surveyed.content = Some(opened.read_at(0, BLOCK).await?.to_vec());
+                    listing.content = Some(opened.read_at(0, BLOCK).await?.to_vec());
                 }
                 let (name, bytes) = (entry.name, opened.len().await?);
                 let (modified_ms, is_shared) = opened.status();
-                surveyed.files.push(SurveyedFile { name, bytes, modified_ms, is_shared });
+                listing.files.push(ScannedFile { name, bytes, modified_ms, is_hard_linked: is_shared });
             }
-            all.push(surveyed);
+            listings.push(listing);
         }
-        Ok(all)
+        Ok(listings)
     }
 
     async fn create_dir_all(&self, dir: &Path) -> DiskResult<()> {
@@ -91,10 +91,10 @@ impl Disk for SimDisk {
         .await
     }
 
-    async fn carry_out(&self, steps: Vec<NameStep>) -> DiskResult<()> {
+    async fn execute_batch(&self, steps: Vec<FsOperation>) -> DiskResult<()> {
         for step in steps {
             match step {
-                NameStep::CreateDir(dir) => {
+                FsOperation::CreateDir(dir) => {
                     self.meta("create directory", &dir, |state| {
                         if !dir.parent().is_some_and(|parent| state.dirs.contains(parent)) {
                             return Err(io::ErrorKind::NotFound.into());
@@ -104,7 +104,7 @@ impl Disk for SimDisk {
                     })
                     .await?;
                 }
-                NameStep::WriteFile(path, content) => {
+                FsOperation::WriteFile(path, content) => {
                     let file = self.open(&path, OpenMode::CREATE).await?;
                     file.truncate(0).await?;
                     if !content.is_empty() {
@@ -114,7 +114,7 @@ impl Disk for SimDisk {
                     }
                     file.truncate(content.len() as u64).await?;
                 }
-                NameStep::Rename { from, to } => self.rename(&from, &to).await?,
+                FsOperation::Rename { from, to } => self.rename(&from, &to).await?,
             }
         }
         Ok(())
@@ -163,7 +163,7 @@ impl Disk for SimDisk {
         .await
     }
 
-    async fn give_back(&self, path: &Path) -> DiskResult<()> {
+    async fn remove_in_background(&self, path: &Path) -> DiskResult<()> {
         let is_dir = self.state.borrow().dirs.contains(path);
         if !is_dir {
             return self.remove(path).await;
@@ -213,16 +213,18 @@ impl Disk for SimDisk {
         let fail = |source| DiskError::new(op, dir, source);
         let (covered, names) = {
             let state = &mut *self.state.borrow_mut();
-            let counted =
-                state.mutating().and_then(|()| state.injected(SimOp::Sync)).and_then(|()| state.alive());
-            counted.map_err(fail)?;
+            let result = state
+                .begin_mutation()
+                .and_then(|()| state.inject_fault(SimOp::Sync))
+                .and_then(|()| state.check_alive());
+            result.map_err(fail)?;
             let pending = state.inodes.values().flat_map(|inode| &inode.unsynced);
             let covered: BTreeSet<_> = pending.filter(|p| p.returned).map(|p| p.id).collect();
             (covered, state.unsynced_names.len())
         };
         self.delay(SimOp::Sync).await;
         let state = &mut *self.state.borrow_mut();
-        state.alive().map_err(fail)?;
+        state.check_alive().map_err(fail)?;
         if !state.lying_sync {
             // A concurrent directory sync may have persisted some of the changes already.
             let names = names.min(state.unsynced_names.len());
@@ -243,7 +245,7 @@ impl Disk for SimDisk {
     async fn free_space(&self, path: &Path) -> DiskResult<u64> {
         self.delay(SimOp::Meta).await;
         let state = self.state.borrow();
-        state.alive().map_err(|source| DiskError::new("stat the file system of", path, source))?;
+        state.check_alive().map_err(|source| DiskError::new("stat the file system of", path, source))?;
         let lengths = state.names.values().map(|id| state.inodes[id].current.len() as u64);
         Ok(state.free_space.saturating_sub(if state.counts_files { lengths.sum() } else { 0 }))
     }

@@ -14,15 +14,21 @@ use std::{
 
 const SURVIVALS: [Survival; 3] = [Survival::Nothing, Survival::AnySubset, Survival::Everything];
 
-fn load(seed: u64, written_of_ten: u64) -> Load {
-    Load { seed, rounds: 25, largest: 6000, written_of_ten, shuts_down: seed.is_multiple_of(2) }
+fn load(seed: u64, unsynced_tenths: u64) -> Workload {
+    Workload {
+        seed,
+        rounds: 25,
+        max_payload_bytes: 6000,
+        unsynced_tenths,
+        shuts_down: seed.is_multiple_of(2),
+    }
 }
 
 /// Crashes at the given operation, then runs several more cycles of restart and crash.
-fn crash_and_go_on(
+fn crash_and_restart(
     crash_at: u64,
     survival: Survival,
-    written_of_ten: u64,
+    unsynced_tenths: u64,
     prepare: impl Fn(&SimDisk),
 ) -> Result<(), String> {
     let mut random = Random(crash_at * 1000 + survival as u64);
@@ -30,40 +36,40 @@ fn crash_and_go_on(
     let mut disk = SimDisk::new(random.next());
     prepare(&disk);
     disk.crash_at(crash_at);
-    for life in 0..4 {
+    for run in 0..4 {
         // Errors are expected once the disk has stopped, for example while the journal was being opened.
-        match live(&disk, &model, load(crash_at + life, written_of_ten)) {
-            Err(promise) if !disk.has_stopped() => return Err(format!("run{life}: {promise}")),
-            Ok(Err(error)) if !disk.has_stopped() => return Err(format!("run{life}: {error}")),
+        match open_and_run(&disk, &model, load(crash_at + run, unsynced_tenths)) {
+            Err(violation) if !disk.has_stopped() => return Err(format!("run{run}: {violation}")),
+            Ok(Err(error)) if !disk.has_stopped() => return Err(format!("run{run}: {error}")),
             _ => {}
         }
         disk = disk.crash(survival, random.next());
         model.borrow_mut().failed = None;
         // A scan must work without a prior `Journal::open`.
         if !disk.files().is_empty() {
-            verify(&disk, &model).map_err(|promise| format!("after run {life}: {promise}"))?;
+            verify(&disk, &model).map_err(|violation| format!("after run {run}: {violation}"))?;
         }
         prepare(&disk);
-        if life < 2 {
+        if run < 2 {
             disk.crash_at(1 + random.below(150));
         }
     }
     Ok(())
 }
 
-fn operations_of_a_whole_life(written_of_ten: u64) -> u64 {
+fn operations_per_run(unsynced_tenths: u64) -> u64 {
     let model: SharedModel = Rc::new(RefCell::new(Default::default()));
     let disk = SimDisk::new(1);
-    live(&disk, &model, load(1, written_of_ten)).expect("invariants hold").expect("a healthy disk");
+    open_and_run(&disk, &model, load(1, unsynced_tenths)).expect("invariants hold").expect("a healthy disk");
     disk.operations()
 }
 
-fn crash_everywhere(written_of_ten: u64) {
-    let operations = operations_of_a_whole_life(written_of_ten);
+fn crash_at_every_operation(unsynced_tenths: u64) {
+    let operations = operations_per_run(unsynced_tenths);
     for crash_at in (1..=operations).step_by(crate::sweep::stride()) {
         for survival in SURVIVALS {
-            if let Err(promise) = crash_and_go_on(crash_at, survival, written_of_ten, |_| {}) {
-                panic!("crash at operation {crash_at} of {operations}, {survival:?}: {promise}");
+            if let Err(violation) = crash_and_restart(crash_at, survival, unsynced_tenths, |_| {}) {
+                panic!("crash at operation {crash_at} of {operations}, {survival:?}: {violation}");
             }
         }
     }
@@ -71,38 +77,38 @@ fn crash_everywhere(written_of_ten: u64) {
 
 #[test]
 fn every_synced_commit_survives_a_crash_at_any_operation() {
-    crash_everywhere(0);
+    crash_at_every_operation(0);
 }
 
 #[test]
-fn every_synced_commit_survives_a_crash_at_any_operation_among_commits_that_are_only_written() {
-    crash_everywhere(6);
+fn every_synced_commit_survives_a_crash_at_any_operation_among_unsynced_commits() {
+    crash_at_every_operation(6);
 }
 
 #[test]
-fn written_commits_that_are_lost_leave_no_holes_and_no_false_alarm() {
-    crash_everywhere(10);
+fn lost_unsynced_commits_leave_no_gaps_and_are_not_reported_as_damage() {
+    crash_at_every_operation(10);
 }
 
 #[test]
-fn these_tests_notice_a_disk_that_lies_about_syncs() {
-    let noticed = (10..80)
+fn these_tests_detect_a_disk_that_ignores_syncs() {
+    let detected = (10..80)
         .filter(|crash_at| {
-            crash_and_go_on(*crash_at, Survival::Nothing, 0, SimDisk::lie_about_syncs).is_err()
+            crash_and_restart(*crash_at, Survival::Nothing, 0, SimDisk::lie_about_syncs).is_err()
         })
         .count();
-    assert!(noticed > 50, "{noticed} of 70 runs detected the ignored syncs");
+    assert!(detected > 50, "{detected} of 70 runs detected the ignored syncs");
 }
 
 #[test]
-fn a_disk_error_in_any_operation_is_final_and_takes_nothing_that_was_acknowledged() {
-    let operations = operations_of_a_whole_life(3);
+fn a_disk_error_in_any_operation_is_fatal_and_loses_no_acknowledged_data() {
+    let operations = operations_per_run(3);
     for op in [SimOp::Write, SimOp::Sync, SimOp::Meta] {
         for successes in 0..operations {
             let model: SharedModel = Rc::new(RefCell::new(Default::default()));
             let disk = SimDisk::new(successes);
             disk.fail_after(op, successes);
-            let outcome = live(&disk, &model, load(successes, 3));
+            let outcome = open_and_run(&disk, &model, load(successes, 3));
             let has_failed = model.borrow().failed.is_some();
             if let Ok(outcome) = &outcome {
                 assert!(!has_failed || outcome.is_err(), "{op:?} {successes}: a waiter was not notified");
@@ -112,7 +118,7 @@ fn a_disk_error_in_any_operation_is_final_and_takes_nothing_that_was_acknowledge
             }
             let disk = disk.crash(Survival::AnySubset, successes);
             if !journal_files(&disk).is_empty() {
-                verify(&disk, &model).unwrap_or_else(|promise| panic!("{op:?} {successes}: {promise}"));
+                verify(&disk, &model).unwrap_or_else(|violation| panic!("{op:?} {successes}: {violation}"));
             }
         }
     }
@@ -121,7 +127,7 @@ fn a_disk_error_in_any_operation_is_final_and_takes_nothing_that_was_acknowledge
 #[test]
 fn the_sweeps_reach_pipelined_commits() {
     let model = SharedModel::default();
-    live(&SimDisk::new(1), &model, Load { rounds: 100, ..load(2, 0) }).unwrap().unwrap();
+    open_and_run(&SimDisk::new(1), &model, Workload { rounds: 100, ..load(2, 0) }).unwrap().unwrap();
     assert!(model.borrow().overlapped > 0);
 }
 
@@ -132,13 +138,14 @@ fn a_commit_that_overtakes_its_predecessor_is_not_acknowledged_and_does_not_surv
     let pipelined = JournalConfig { pipelining: Pipelining::Always, ..config() };
     with_journal(&disk, pipelined, &model, |journal, _| async move {
         let is_first = Cell::new(true);
-        paced.set_pace(move |op| match op == SimOp::Write && is_first.replace(false) {
+        paced.set_latency(move |op| match op == SimOp::Write && is_first.replace(false) {
             true => pending().boxed_local(),
             false => ready(()).boxed_local(),
         });
         for offset in 0..3 {
-            let _ = append(&journal, &shared, batch_of(partition(0), offset), Durability::Sync, &[7; 100])
-                .unwrap();
+            let _ =
+                append(&journal, &shared, batch_header(partition(0), offset), Durability::Sync, &[7; 100])
+                    .unwrap();
             for _ in 0..20 {
                 yield_now().await;
             }
@@ -151,6 +158,6 @@ fn a_commit_that_overtakes_its_predecessor_is_not_acknowledged_and_does_not_surv
     let has_payload = |content: Vec<u8>| content.windows(50).any(|bytes| bytes == [7; 50]);
     assert!(journal_files(&disk).iter().any(|path| has_payload(disk.content(path).unwrap())));
     assert_eq!(verify(&disk, &model).unwrap(), []);
-    live(&disk, &model, Load { rounds: 1, ..load(1, 0) }).unwrap().unwrap();
+    open_and_run(&disk, &model, Workload { rounds: 1, ..load(1, 0) }).unwrap().unwrap();
     verify(&disk.crash(Survival::Nothing, 1), &model).unwrap();
 }

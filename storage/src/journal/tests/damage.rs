@@ -19,16 +19,16 @@ fn config() -> JournalConfig {
 
 /// Writes `commits` commits with two entries each: one for partition 0, and one for partition 1, 2 or 3 in
 /// rotation.
-fn journal_of(commits: u64) -> (SimDisk, SharedModel) {
+fn journal_with_commits(commits: u64) -> (SimDisk, SharedModel) {
     let model: SharedModel = Rc::new(RefCell::new(Default::default()));
     let disk = SimDisk::new(11);
     let shared = model.clone();
     with_journal(&disk, config(), &model, move |journal, _| async move {
         for i in 0..commits {
             for partition in [partition(0), partition(1 + i % 3)] {
-                let header = batch_of(partition, i as i64);
-                let appended =
-                    append(&journal, &shared, header, Durability::Sync, &[i as u8; 3000]).expect("journal has space");
+                let header = batch_header(partition, i as i64);
+                let appended = append(&journal, &shared, header, Durability::Sync, &[i as u8; 3000])
+                    .expect("journal has space");
                 assert_eq!(appended.commit, CommitSeq(i + 1));
             }
             journal.durable(CommitSeq(i + 1)).await.expect("a healthy disk");
@@ -38,7 +38,7 @@ fn journal_of(commits: u64) -> (SimDisk, SharedModel) {
     (disk, model)
 }
 
-fn scan(disk: &SimDisk) -> (Vec<Known>, Vec<Damage>, CommitSeq) {
+fn scan(disk: &SimDisk) -> (Vec<ModelEntry>, Vec<Damage>, CommitSeq) {
     LocalPool::new().run_until(async {
         let mut scan = Scan::open(disk.clone(), dir()).await.expect("opens");
         let entries = read_all(&mut scan).await.expect("reads");
@@ -48,16 +48,16 @@ fn scan(disk: &SimDisk) -> (Vec<Known>, Vec<Damage>, CommitSeq) {
 
 /// The file and position of a commit of [`journal_with_commits`]. Each takes two blocks, and a file holds
 /// seven.
-fn place_of(commit: u64) -> (PathBuf, u64) {
+fn commit_position(commit: u64) -> (PathBuf, u64) {
     let per_file = 7;
     let path = dir().join(format!("{:020}.journal", 1 + (commit - 1) / per_file));
     (path, (BLOCK as u64) * (1 + 2 * ((commit - 1) % per_file)))
 }
 
 #[test]
-fn a_damaged_payload_names_its_partition_and_leaves_the_others_their_entries() {
-    let (disk, model) = journal_of(10);
-    let (path, position) = place_of(4);
+fn a_damaged_payload_affects_only_its_partition() {
+    let (disk, model) = journal_with_commits(10);
+    let (path, position) = commit_position(4);
     // Corrupt the payload of the second entry, which belongs to partition 1.
     disk.corrupt(&path, position + 96 + 56 + 3000 + 56 + 100, 0x40);
     let (entries, damage, last) = scan(&disk);
@@ -70,14 +70,15 @@ fn a_damaged_payload_names_its_partition_and_leaves_the_others_their_entries() {
     };
     assert_eq!(damage, [expected]);
     assert_eq!(last, CommitSeq(10));
-    let is_left = |known: &&Known| known.header.partition != partition(1) || known.commit < CommitSeq(4);
-    assert_eq!(entries, model.borrow().appended.iter().filter(is_left).cloned().collect::<Vec<_>>());
+    let survives =
+        |entry: &&ModelEntry| entry.header.partition != partition(1) || entry.commit < CommitSeq(4);
+    assert_eq!(entries, model.borrow().appended.iter().filter(survives).cloned().collect::<Vec<_>>());
 }
 
 #[test]
-fn a_damaged_commit_header_in_the_middle_is_reported_as_incomplete_knowledge() {
-    let (disk, _) = journal_of(10);
-    let (path, position) = place_of(3);
+fn a_damaged_commit_header_is_reported_with_an_incomplete_partition_list() {
+    let (disk, _) = journal_with_commits(10);
+    let (path, position) = commit_position(3);
     disk.corrupt(&path, position + 90, 0x01);
     let (_, damage, last) = scan(&disk);
     assert_eq!(damage.len(), 1);
@@ -87,9 +88,9 @@ fn a_damaged_commit_header_in_the_middle_is_reported_as_incomplete_knowledge() {
 }
 
 #[test]
-fn damage_at_the_end_of_one_file_is_seen_by_the_commits_of_the_next() {
-    let (disk, _) = journal_of(9);
-    let (path, position) = place_of(7);
+fn damage_at_the_end_of_a_file_is_detected_from_the_next_file() {
+    let (disk, _) = journal_with_commits(9);
+    let (path, position) = commit_position(7);
     disk.corrupt(&path, position, 0x01);
     let (_, damage, _) = scan(&disk);
     assert_eq!(damage.len(), 1);
@@ -97,15 +98,15 @@ fn damage_at_the_end_of_one_file_is_seen_by_the_commits_of_the_next() {
 }
 
 #[test]
-fn a_file_whose_header_is_damaged_still_gives_its_commits() {
-    let (disk, model) = journal_of(10);
-    disk.corrupt(&place_of(1).0, 20, 0xff);
+fn commits_are_recovered_from_a_file_with_a_damaged_header() {
+    let (disk, model) = journal_with_commits(10);
+    disk.corrupt(&commit_position(1).0, 20, 0xff);
     verify(&disk, &model).expect("nothing is lost");
 }
 
 #[test]
 fn a_flipped_bit_anywhere_is_reported_or_costs_at_most_the_last_commit() {
-    let (disk, model) = journal_of(10);
+    let (disk, model) = journal_with_commits(10);
     let appended = model.borrow().appended.clone();
     let mut reported = 0;
     for file in journal_files(&disk) {
@@ -115,7 +116,7 @@ fn a_flipped_bit_anywhere_is_reported_or_costs_at_most_the_last_commit() {
             if damage.is_empty() {
                 assert!(last >= CommitSeq(9), "{} {position}: ends at {last}", file.display());
                 let expected: Vec<_> =
-                    appended.iter().filter(|known| known.commit <= last).cloned().collect();
+                    appended.iter().filter(|candidate| candidate.commit <= last).cloned().collect();
                 assert_eq!(entries, expected, "{} {position}", file.display());
             } else {
                 reported += 1;
@@ -133,8 +134,8 @@ fn a_flipped_bit_anywhere_is_reported_or_costs_at_most_the_last_commit() {
 
 #[test]
 fn a_missing_file_is_damage() {
-    let (disk, _) = journal_of(17);
-    LocalPool::new().run_until(crate::disk::Disk::remove(&disk, &place_of(8).0)).expect("removed");
+    let (disk, _) = journal_with_commits(17);
+    LocalPool::new().run_until(crate::disk::Disk::remove(&disk, &commit_position(8).0)).expect("removed");
     let (_, damage, last) = scan(&disk);
     assert_eq!(damage.len(), 1);
     assert_eq!(damage[0].commits, CommitSeq(8)..=CommitSeq(14));
@@ -143,9 +144,9 @@ fn a_missing_file_is_damage() {
 }
 
 #[test]
-fn a_damaged_file_is_set_aside_when_it_is_released_and_the_journal_goes_on() {
-    let (disk, _) = journal_of(10);
-    let (path, position) = place_of(4);
+fn a_damaged_file_is_quarantined_on_release_and_the_journal_continues() {
+    let (disk, _) = journal_with_commits(10);
+    let (path, position) = commit_position(4);
     disk.corrupt(&path, position + 200, 0x40);
     let damaged = disk.content(&path).expect("the file");
     LocalPool::new().run_until(async {
@@ -154,40 +155,41 @@ fn a_damaged_file_is_set_aside_when_it_is_released_and_the_journal_goes_on() {
         assert_eq!(scan.damage().len(), 1);
         journal.release(scan.last());
         let work = async {
-            let header = batch_of(partition(0), 77);
-            let appended = journal.add_entry(&header, Durability::Sync, &[b"after"], |_| {}).expect("journal has space");
+            let header = batch_header(partition(0), 77);
+            let appended =
+                journal.add_entry(&header, Durability::Sync, &[b"after"], |_| {}).expect("journal has space");
             journal.durable(appended.commit).await.expect("a healthy disk");
             journal.shutdown().await.expect("a healthy disk");
         };
-        let (ran, ()) = futures::join!(journal.run(), work);
-        ran.expect("a healthy disk");
+        let (result, ()) = futures::join!(journal.run(), work);
+        result.expect("a healthy disk");
     });
-    let aside = path.with_extension("journal.damaged");
-    assert_eq!(disk.content(&aside).expect("quarantined, not deleted"), damaged);
+    let quarantine_path = path.with_extension("journal.damaged");
+    assert_eq!(disk.content(&quarantine_path).expect("quarantined, not deleted"), damaged);
     let (entries, damage, last) = scan(&disk);
     assert_eq!((entries.len(), damage.len(), last), (1, 0, CommitSeq(11)));
 }
 
 #[test]
-fn another_journal_s_file_is_not_taken_for_ours() {
-    let (disk, _) = journal_of(3);
+fn a_commit_of_another_journal_is_rejected() {
+    let (disk, _) = journal_with_commits(3);
     let model: SharedModel = Rc::new(RefCell::new(Default::default()));
-    let stranger = SimDisk::new(5);
-    let mut strange = config();
-    strange.new_journal_id = uuid::Uuid::from_u128(0xbad);
+    let foreign_disk = SimDisk::new(5);
+    let mut foreign_config = config();
+    foreign_config.new_journal_id = uuid::Uuid::from_u128(0xbad);
     let shared = model.clone();
-    with_journal(&stranger, strange, &model, move |journal, _| async move {
-        let appended =
-            append(&journal, &shared, batch_of(partition(0), 0), Durability::Sync, b"x").expect("journal has space");
+    with_journal(&foreign_disk, foreign_config, &model, move |journal, _| async move {
+        let appended = append(&journal, &shared, batch_header(partition(0), 0), Durability::Sync, b"x")
+            .expect("journal has space");
         journal.durable(appended.commit).await.expect("a healthy disk");
     })
     .expect("invariants hold");
     // Overwrite commit 2 with the other journal's commit.
-    let (path, position) = place_of(2);
-    let theirs = stranger.content(&place_of(1).0).expect("a file");
-    let ours = disk.content(&path).expect("a file");
+    let (path, position) = commit_position(2);
+    let foreign_content = foreign_disk.content(&commit_position(1).0).expect("a file");
+    let own_content = disk.content(&path).expect("a file");
     for i in 0..BLOCK as u64 {
-        let xor = theirs[BLOCK + i as usize] ^ ours[(position + i) as usize];
+        let xor = foreign_content[BLOCK + i as usize] ^ own_content[(position + i) as usize];
         disk.corrupt(&path, position + i, xor);
     }
     let (entries, damage, _) = scan(&disk);
@@ -196,7 +198,7 @@ fn another_journal_s_file_is_not_taken_for_ours() {
 }
 
 /// Rewrites every header in a journal file with format version 1.
-fn make_version_1(disk: &SimDisk, path: &Path) {
+fn downgrade_to_version_1(disk: &SimDisk, path: &Path) {
     let content = disk.content(path).expect("a journal file");
     for (at, checksum_at) in (0..content.len()).step_by(4096).filter_map(|at| match &content[at..at + 8] {
         b"JRNLFILE" => Some((at, at + 76)),
@@ -214,12 +216,13 @@ fn make_version_1(disk: &SimDisk, path: &Path) {
 
 #[test]
 fn a_journal_of_the_first_format_version_is_read_and_continued() {
-    let (disk, model) = journal_of(10);
-    journal_files(&disk).iter().for_each(|path| make_version_1(&disk, path));
+    let (disk, model) = journal_with_commits(10);
+    journal_files(&disk).iter().for_each(|path| downgrade_to_version_1(&disk, path));
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
-        let header = batch_of(partition(0), 10);
-        let appended = append(&journal, &shared, header, Durability::Sync, &[1; 3000]).expect("journal has space");
+        let header = batch_header(partition(0), 10);
+        let appended =
+            append(&journal, &shared, header, Durability::Sync, &[1; 3000]).expect("journal has space");
         journal.durable(appended.commit).await.expect("a healthy disk");
     })
     .expect("the old entries are recovered and appends continue");

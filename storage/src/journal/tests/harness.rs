@@ -38,7 +38,7 @@ pub fn partition(i: u64) -> TopicIdPartition {
     TopicIdPartition::new(Uuid::from_u128(u128::from(i / 2 + 1)), PartitionId((i % 2) as i32))
 }
 
-pub fn batch_of(partition: TopicIdPartition, base_offset: i64) -> EntryHeader {
+pub fn batch_header(partition: TopicIdPartition, base_offset: i64) -> EntryHeader {
     EntryHeader {
         kind: EntryKind::Batch,
         partition,
@@ -50,7 +50,7 @@ pub fn batch_of(partition: TopicIdPartition, base_offset: i64) -> EntryHeader {
 
 /// An entry in the model.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Known {
+pub struct ModelEntry {
     pub commit: CommitSeq,
     pub header: EntryHeader,
     pub payload: Vec<u8>,
@@ -60,7 +60,7 @@ pub struct Known {
 #[derive(Default)]
 pub struct Model {
     /// Everything appended, in order.
-    pub appended: Vec<Known>,
+    pub appended: Vec<ModelEntry>,
     /// All commits up to this one must survive a crash.
     pub guaranteed: CommitSeq,
     /// All commits up to this one may be absent from the journal.
@@ -96,7 +96,7 @@ impl Model {
     }
 
     /// Compares a scan with the model, and drops the entries that were legitimately lost from the model.
-    pub fn check(&mut self, scanned: &[Known], scan: &Scan<SimDisk>) -> Result<(), String> {
+    pub fn check(&mut self, scanned: &[ModelEntry], scan: &Scan<SimDisk>) -> Result<(), String> {
         if !scan.damage().is_empty() {
             return Err(format!("a crash was reported as damage: {:?}", scan.damage()));
         }
@@ -106,13 +106,13 @@ impl Model {
         if scan.last() < self.guaranteed {
             return Err(format!("ends at {}, acknowledged was {}", scan.last(), self.guaranteed));
         }
-        self.appended.retain(|known| known.commit <= scan.last());
+        self.appended.retain(|entry| entry.commit <= scan.last());
         let expected: Vec<_> =
-            self.appended.iter().filter(|known| known.commit > scan.released()).cloned().collect();
+            self.appended.iter().filter(|entry| entry.commit > scan.released()).cloned().collect();
         if scanned != expected {
-            let differs = scanned.iter().zip(&expected).position(|(a, b)| a != b);
+            let mismatch = scanned.iter().zip(&expected).position(|(a, b)| a != b);
             return Err(format!(
-                "{} entries, expected {} (released {}, last {}), first difference at {differs:?}",
+                "{} entries, expected {} (released {}, last {}), first difference at {mismatch:?}",
                 scanned.len(),
                 expected.len(),
                 scan.released(),
@@ -125,17 +125,21 @@ impl Model {
     }
 }
 
-pub async fn read_all<D: Disk>(scan: &mut Scan<D>) -> Result<Vec<Known>, StorageError> {
-    let mut all = Vec::new();
+pub async fn read_all<D: Disk>(scan: &mut Scan<D>) -> Result<Vec<ModelEntry>, StorageError> {
+    let mut entries = Vec::new();
     let mut previous = CommitSeq::NONE;
     while let Some(commit) = scan.next().await? {
         assert!(commit.seq > previous, "commits in order");
         previous = commit.seq;
         for entry in commit.entries {
-            all.push(Known { commit: commit.seq, header: entry.header, payload: entry.payload.to_vec() });
+            entries.push(ModelEntry {
+                commit: commit.seq,
+                header: entry.header,
+                payload: entry.payload.to_vec(),
+            });
         }
     }
-    Ok(all)
+    Ok(entries)
 }
 
 /// Opens and checks the journal, then runs `work` concurrently with its loops.
@@ -143,7 +147,7 @@ pub fn with_journal<R: 'static, F: Future<Output = R> + 'static>(
     disk: &SimDisk,
     config: JournalConfig,
     model: &SharedModel,
-    work: impl FnOnce(Journal<SimDisk>, Vec<Known>) -> F + 'static,
+    work: impl FnOnce(Journal<SimDisk>, Vec<ModelEntry>) -> F + 'static,
 ) -> Result<R, String> {
     let mut pool = LocalPool::new();
     let spawner = pool.spawner();
@@ -203,7 +207,7 @@ pub fn append(
     let appended = journal.add_entry(&header, durability, &[front, back], stamp)?;
     let mut payload = payload.to_vec();
     stamp(&mut payload);
-    model.borrow_mut().appended.push(Known { commit: appended.commit, header, payload });
+    model.borrow_mut().appended.push(ModelEntry { commit: appended.commit, header, payload });
     Ok(appended)
 }
 
@@ -233,27 +237,31 @@ pub fn release(journal: &Journal<SimDisk>, model: &SharedModel, up_to: CommitSeq
 }
 
 #[derive(Clone, Copy)]
-pub struct Load {
+pub struct Workload {
     pub seed: u64,
     pub rounds: u64,
-    pub largest: u64,
+    pub max_payload_bytes: u64,
     /// The number of appends out of ten that use `Durability::Write`.
-    pub written_of_ten: u64,
+    pub unsynced_tenths: u64,
     pub shuts_down: bool,
 }
 
 /// Appends, waits, releases and syncs at random, until the last round or a failure.
-pub async fn run_load(journal: Journal<SimDisk>, model: SharedModel, load: Load) -> Result<(), JournalError> {
+pub async fn run_workload(
+    journal: Journal<SimDisk>,
+    model: SharedModel,
+    load: Workload,
+) -> Result<(), JournalError> {
     let mut random = Random(load.seed);
     let mut offset = 1000 * load.seed as i64 % 1_000_000;
     for _ in 0..load.rounds {
         let mut last = CommitSeq::NONE;
         for _ in 0..1 + random.below(3) {
-            let len = random.below(load.largest) as usize;
+            let len = random.below(load.max_payload_bytes) as usize;
             let payload: Vec<u8> = (0..len).map(|i| (i as u64 ^ random.0) as u8).collect();
             let durability =
-                if random.below(10) < load.written_of_ten { Durability::Write } else { Durability::Sync };
-            let header = batch_of(partition(random.below(6)), offset);
+                if random.below(10) < load.unsynced_tenths { Durability::Write } else { Durability::Sync };
+            let header = batch_header(partition(random.below(6)), offset);
             offset += 1;
             last = append_or_flush(&journal, &model, header, durability, &payload).await?.commit;
         }
@@ -283,16 +291,20 @@ pub async fn run_load(journal: Journal<SimDisk>, model: SharedModel, load: Load)
 
 /// Opens the journal and runs a workload, pipelined for half of the seeds. The outer error is a violated
 /// guarantee or a failure to open; the inner one is a journal failure.
-pub fn live(disk: &SimDisk, model: &SharedModel, load: Load) -> Result<Result<(), JournalError>, String> {
+pub fn open_and_run(
+    disk: &SimDisk,
+    model: &SharedModel,
+    load: Workload,
+) -> Result<Result<(), JournalError>, String> {
     let shared = model.clone();
     let pipelining = if load.seed % 4 < 2 { Pipelining::Off } else { Pipelining::Always };
     with_journal(disk, JournalConfig { pipelining, ..config() }, model, move |journal, _| {
-        run_load(journal, shared, load)
+        run_workload(journal, shared, load)
     })
 }
 
 /// Checks the journal against the model without opening it for writing.
-pub fn verify(disk: &SimDisk, model: &SharedModel) -> Result<Vec<Known>, String> {
+pub fn verify(disk: &SimDisk, model: &SharedModel) -> Result<Vec<ModelEntry>, String> {
     LocalPool::new().run_until(async {
         let mut scan = Scan::open(disk.clone(), dir()).await.map_err(|error| error.to_string())?;
         let scanned = read_all(&mut scan).await.map_err(|error| error.to_string())?;

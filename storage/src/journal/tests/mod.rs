@@ -3,4 +3,4 @@
 mod crash;
 mod damage;
 mod harness;
-mod running;
+mod operation;

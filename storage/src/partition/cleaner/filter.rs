@@ -23,7 +23,7 @@
 
 use super::{
     offset_map::OffsetMap,
-    outcomes::{Outcomes, Progress},
+    transactions::{AbortedRanges, FilterState},
 };
 use crate::{partition::index::IndexedBatch, planted::PlantedBug, types::Offset};
 use ahash::AHashMap;
@@ -38,7 +38,7 @@ const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadBatch {
     /// The byte position of the batch in the input.
-    pub at: usize,
+    pub position: usize,
     pub error: BatchError,
 }
 
@@ -73,15 +73,16 @@ impl std::ops::AddAssign for CleanStats {
 ///
 /// # Errors
 /// [`BadBatch`]: the bytes are damaged.
-pub fn note_keys(
+pub fn map_keys(
     map: &mut OffsetMap,
-    outcomes: &Outcomes,
+    aborted_ranges: &AbortedRanges,
     bytes: &[u8],
     from: Offset,
 ) -> Result<Option<Offset>, BadBatch> {
     let mut full_at = None;
-    each_batch(bytes, |batch| {
-        let is_aborted = outcomes.is_aborted(batch) && !outcomes.planted.has(PlantedBug::AbortedKeysCount);
+    for_each_batch(bytes, |batch| {
+        let is_aborted =
+            aborted_ranges.is_aborted(batch) && !aborted_ranges.planted.has(PlantedBug::AbortedKeysCount);
         if batch.last_offset() < from.0 || batch.is_control() || is_aborted {
             return Ok(ControlFlow::Continue(()));
         }
@@ -109,14 +110,14 @@ pub type ReadPiece = (u64, Bytes);
 ///
 /// # Errors
 /// The position of the damaged piece, and the bad batch within it.
-pub fn note_all(
+pub fn map_pieces(
     map: &mut OffsetMap,
-    outcomes: &Outcomes,
+    aborted_ranges: &AbortedRanges,
     pieces: &[ReadPiece],
     from: Offset,
 ) -> Result<Option<Offset>, (u64, BadBatch)> {
     for (position, bytes) in pieces {
-        if let Some(full_at) = note_keys(map, outcomes, bytes, from).map_err(|bad| (*position, bad))? {
+        if let Some(full_at) = map_keys(map, aborted_ranges, bytes, from).map_err(|bad| (*position, bad))? {
             return Ok(Some(full_at));
         }
     }
@@ -127,13 +128,13 @@ pub fn note_all(
 ///
 /// # Errors
 /// The position of the damaged piece, and the bad batch within it.
-pub fn filter_all(
+pub fn filter_pieces(
     rules: &FilterRules,
-    progress: &mut Progress,
+    state: &mut FilterState,
     pieces: &[ReadPiece],
-) -> Result<Vec<Filtered>, (u64, BadBatch)> {
+) -> Result<Vec<FilterResult>, (u64, BadBatch)> {
     let filtered = pieces.iter().map(|(position, bytes)| {
-        let filtered = filter(rules, progress, bytes);
+        let filtered = filter(rules, state, bytes);
         filtered.map_err(|bad| (*position, bad))
     });
     filtered.collect()
@@ -153,14 +154,14 @@ pub struct FilterRules {
     /// Whether all replicas are in sync.
     pub is_fully_replicated: bool,
     /// The last offsets of each active producer, by producer id.
-    pub last_of_producer: AHashMap<i64, LastOfProducer>,
+    pub last_records: AHashMap<i64, LastRecord>,
     /// The aborted transactions in the cleaned range.
-    pub outcomes: Arc<Outcomes>,
+    pub aborted_ranges: Arc<AbortedRanges>,
 }
 
 impl FilterRules {
     /// Whether the batch's tombstones or marker may be removed.
-    fn is_behind_horizon(&self, batch: &BatchView<'_>) -> bool {
+    fn is_past_delete_horizon(&self, batch: &BatchView<'_>) -> bool {
         self.is_fully_replicated
             && batch.delete_horizon_ms().is_some_and(|horizon_ms| self.now_ms >= horizon_ms)
     }
@@ -168,16 +169,16 @@ impl FilterRules {
 
 /// The offsets of a producer whose batches are retained, so that its state can be rebuilt from the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LastOfProducer {
+pub struct LastRecord {
     /// The offset of the last record that has a sequence number, if known.
-    pub in_sequence: Option<i64>,
+    pub last_data_offset: Option<i64>,
     /// The offset of the producer's last record or marker.
-    pub of_all: i64,
+    pub last_offset: i64,
 }
 
 /// The batches that remain after filtering.
 #[derive(Debug, Default)]
-pub struct Filtered {
+pub struct FilterResult {
     /// The concatenated batches.
     pub bytes: Vec<u8>,
     /// Their index data, with positions relative to the start of `bytes`.
@@ -191,25 +192,26 @@ pub struct Filtered {
 ///
 /// # Errors
 /// [`BadBatch`]: the bytes are damaged.
-pub fn filter(rules: &FilterRules, progress: &mut Progress, bytes: &Bytes) -> Result<Filtered, BadBatch> {
-    let mut filtered =
-        Filtered { bytes: Vec::with_capacity(bytes.len()), is_unchanged: true, ..Filtered::default() };
+pub fn filter(rules: &FilterRules, state: &mut FilterState, bytes: &Bytes) -> Result<FilterResult, BadBatch> {
+    let mut filtered = FilterResult {
+        bytes: Vec::with_capacity(bytes.len()),
+        is_unchanged: true,
+        ..FilterResult::default()
+    };
     filtered.stats.bytes_read = bytes.len() as u64;
-    each_batch(bytes, |batch| {
-        let fate = match (
-            progress.begins_epoch(batch),
-            filter_batch(rules, progress, batch, &mut filtered.stats)?,
-        ) {
-            (true, Fate::Drop) => epoch_placeholder(batch)?,
-            (_, fate) => fate,
-        };
-        match fate {
-            Fate::Keep => filtered.push(batch.bytes()),
-            Fate::Replace(with) => {
+    for_each_batch(bytes, |batch| {
+        let action =
+            match (state.begins_epoch(batch), filter_batch(rules, state, batch, &mut filtered.stats)?) {
+                (true, BatchAction::Drop) => epoch_placeholder(batch)?,
+                (_, action) => action,
+            };
+        match action {
+            BatchAction::Keep => filtered.push(batch.bytes()),
+            BatchAction::Replace(replacement) => {
                 filtered.is_unchanged = false;
-                filtered.push(&with);
+                filtered.push(&replacement);
             }
-            Fate::Drop => filtered.is_unchanged = false,
+            BatchAction::Drop => filtered.is_unchanged = false,
         }
         Ok(ControlFlow::Continue(()))
     })?;
@@ -217,16 +219,16 @@ pub fn filter(rules: &FilterRules, progress: &mut Progress, bytes: &Bytes) -> Re
     Ok(filtered)
 }
 
-impl Filtered {
+impl FilterResult {
     fn push(&mut self, batch: &[u8]) {
         let view = BatchView::parse(batch).expect("the batch was just parsed or built");
-        self.batches.push(IndexedBatch::of(self.bytes.len() as u64, &view));
+        self.batches.push(IndexedBatch::new(self.bytes.len() as u64, &view));
         self.bytes.extend_from_slice(batch);
     }
 }
 
 /// The filter's decision for a batch.
-enum Fate {
+enum BatchAction {
     Keep,
     Replace(Bytes),
     Drop,
@@ -234,74 +236,75 @@ enum Fate {
 
 fn filter_batch(
     rules: &FilterRules,
-    progress: &mut Progress,
+    state: &mut FilterState,
     batch: &BatchView<'_>,
     stats: &mut CleanStats,
-) -> Result<Fate, BatchError> {
+) -> Result<BatchAction, BatchError> {
     stats.records_read += batch.record_count().max(0) as u64;
-    let has_batches = progress.note(batch) && !rules.outcomes.planted.has(PlantedBug::MarkerCleanedTooEarly);
+    let has_batches =
+        state.on_batch(batch) && !rules.aborted_ranges.planted.has(PlantedBug::MarkerCleanedTooEarly);
     let is_marker = batch.is_control();
     if batch.base_offset() >= rules.map_end.0 || is_marker && has_batches {
         stats.records_kept += batch.record_count().max(0) as u64;
-        return Ok(Fate::Keep);
+        return Ok(BatchAction::Keep);
     }
     if is_marker {
         return filter_marker(rules, batch, stats);
     }
-    if rules.outcomes.is_aborted(batch) {
-        return match stays_empty(rules, batch) {
-            true if batch.record_count() > 0 => emptied(batch),
-            true => Ok(Fate::Keep),
-            false => Ok(Fate::Drop),
+    if rules.aborted_ranges.is_aborted(batch) {
+        return match should_retain_empty(rules, batch) {
+            true if batch.record_count() > 0 => replace_with_empty(batch),
+            true => Ok(BatchAction::Keep),
+            false => Ok(BatchAction::Drop),
         };
     }
     let payload = decompress(batch, MAX_DECOMPRESSED_BYTES)?;
-    let mut verdicts = Vec::with_capacity(batch.record_count().max(0) as usize);
+    let mut decisions = Vec::with_capacity(batch.record_count().max(0) as usize);
     let mut has_tombstone = false;
     for record in RecordIter::new(batch, &payload) {
         let record = record?;
-        let stays = record_stays(rules, batch, &record, stats);
-        has_tombstone |= stays && record.value.is_none() && record.offset < rules.map_end.0;
-        verdicts.push(stays);
+        let is_retained = should_retain_record(rules, batch, &record, stats);
+        has_tombstone |= is_retained && record.value.is_none() && record.offset < rules.map_end.0;
+        decisions.push(is_retained);
     }
-    let kept = verdicts.iter().filter(|stays| **stays).count();
+    let kept = decisions.iter().filter(|is_retained| **is_retained).count();
     stats.records_kept += kept as u64;
     if kept == 0 {
-        return match stays_empty(rules, batch) {
-            false => Ok(Fate::Drop),
-            true if verdicts.is_empty() => Ok(Fate::Keep),
-            true => emptied(batch),
+        return match should_retain_empty(rules, batch) {
+            false => Ok(BatchAction::Drop),
+            true if decisions.is_empty() => Ok(BatchAction::Keep),
+            true => replace_with_empty(batch),
         };
     }
     let sets_horizon = has_tombstone && batch.delete_horizon_ms().is_none();
-    if kept == verdicts.len() && !sets_horizon {
-        return Ok(Fate::Keep);
+    if kept == decisions.len() && !sets_horizon {
+        return Ok(BatchAction::Keep);
     }
     let horizon = match sets_horizon {
         true => Some(rules.now_ms.saturating_add(rules.delete_retention_ms)),
         false => batch.delete_horizon_ms(),
     };
     let mut builder = BatchBuilder::replacing(batch, horizon)?;
-    for (record, stays) in RecordIter::new(batch, &payload).zip(verdicts) {
-        if stays {
+    for (record, is_retained) in RecordIter::new(batch, &payload).zip(decisions) {
+        if is_retained {
             builder.append_record(&record?);
         }
     }
-    Ok(Fate::Replace(builder.build()?))
+    Ok(BatchAction::Replace(builder.build()?))
 }
 
 /// Replaces the batch with one that has the same header and no records.
-fn emptied(batch: &BatchView<'_>) -> Result<Fate, BatchError> {
-    Ok(Fate::Replace(BatchBuilder::replacing(batch, None)?.build()?))
+fn replace_with_empty(batch: &BatchView<'_>) -> Result<BatchAction, BatchError> {
+    Ok(BatchAction::Replace(BatchBuilder::replacing(batch, None)?.build()?))
 }
 
 /// An empty batch with the offsets and the leader epoch of `batch`. It has no producer, so it opens no
 /// transaction.
-fn epoch_placeholder(batch: &BatchView<'_>) -> Result<Fate, BatchError> {
+fn epoch_placeholder(batch: &BatchView<'_>) -> Result<BatchAction, BatchError> {
     if batch.is_placeholder() {
-        return Ok(Fate::Keep);
+        return Ok(BatchAction::Keep);
     }
-    Ok(Fate::Replace(BatchBuilder::placeholder_for(batch).build()?))
+    Ok(BatchAction::Replace(BatchBuilder::placeholder_for(batch).build()?))
 }
 
 /// Filters a marker whose transaction has no batches left. A producer's last marker is retained for its
@@ -310,26 +313,26 @@ fn filter_marker(
     rules: &FilterRules,
     batch: &BatchView<'_>,
     stats: &mut CleanStats,
-) -> Result<Fate, BatchError> {
-    let last = rules.last_of_producer.get(&batch.producer_id());
-    let is_needed =
-        last.is_some_and(|last| last.of_all == batch.last_offset()) || batch.next_offset() == rules.map_end.0;
-    if rules.is_behind_horizon(batch) && !is_needed {
-        return Ok(Fate::Drop);
+) -> Result<BatchAction, BatchError> {
+    let last = rules.last_records.get(&batch.producer_id());
+    let is_needed = last.is_some_and(|last| last.last_offset == batch.last_offset())
+        || batch.next_offset() == rules.map_end.0;
+    if rules.is_past_delete_horizon(batch) && !is_needed {
+        return Ok(BatchAction::Drop);
     }
     stats.records_kept += 1;
     if batch.delete_horizon_ms().is_some() {
-        return Ok(Fate::Keep);
+        return Ok(BatchAction::Keep);
     }
     let horizon_ms = rules.now_ms.saturating_add(rules.delete_retention_ms);
     let mut builder = BatchBuilder::replacing(batch, Some(horizon_ms))?;
     for record in RecordIter::new(batch, batch.payload()) {
         builder.append_record(&record?);
     }
-    Ok(Fate::Replace(builder.build()?))
+    Ok(BatchAction::Replace(builder.build()?))
 }
 
-fn record_stays(
+fn should_retain_record(
     rules: &FilterRules,
     batch: &BatchView<'_>,
     record: &Record<'_>,
@@ -345,34 +348,34 @@ fn record_stays(
     if rules.map.get(key).is_some_and(|latest| latest.0 > record.offset) {
         return false;
     }
-    let is_expired = record.value.is_none() && rules.is_behind_horizon(batch);
+    let is_expired = record.value.is_none() && rules.is_past_delete_horizon(batch);
     stats.tombstones_removed += u64::from(is_expired);
     !is_expired
 }
 
 /// Whether a batch without records is still needed.
-fn stays_empty(rules: &FilterRules, batch: &BatchView<'_>) -> bool {
+fn should_retain_empty(rules: &FilterRules, batch: &BatchView<'_>) -> bool {
     let is_last_of_producer = batch.has_producer_id()
-        && rules.last_of_producer.get(&batch.producer_id()).and_then(|last| last.in_sequence)
+        && rules.last_records.get(&batch.producer_id()).and_then(|last| last.last_data_offset)
             == Some(batch.last_offset());
     is_last_of_producer || batch.next_offset() == rules.map_end.0
 }
 
 /// Visits each batch after verifying its CRC. Rewritten batches get a new CRC, which must not hide
 /// corruption.
-fn each_batch(
+fn for_each_batch(
     bytes: &[u8],
     mut visit: impl FnMut(&BatchView<'_>) -> Result<ControlFlow<()>, BatchError>,
 ) -> Result<(), BadBatch> {
-    let mut at = 0;
-    while at < bytes.len() {
-        let bad = |error| BadBatch { at, error };
-        let batch = BatchView::parse(&bytes[at..]).map_err(bad)?;
+    let mut position = 0;
+    while position < bytes.len() {
+        let bad = |error| BadBatch { position, error };
+        let batch = BatchView::parse(&bytes[position..]).map_err(bad)?;
         batch.check_crc().map_err(bad)?;
         if visit(&batch).map_err(bad)?.is_break() {
             break;
         }
-        at += batch.size();
+        position += batch.size();
     }
     Ok(())
 }

@@ -28,11 +28,11 @@ pub trait CleanerHost {
         F: FnOnce() -> R + Send + 'static;
 
     /// Waits until `bytes` more may be read or written (`log.cleaner.io.max.bytes.per.second`).
-    async fn pace(&self, bytes: usize);
+    async fn throttle(&self, bytes: usize);
 
     /// Whether all replicas of a partition are in sync.
     fn is_fully_replicated(&self, id: TopicIdPartition) -> bool;
 
     /// Returns a new random key for the hash function of an offset map.
-    fn secret(&self) -> [u8; 16];
+    fn random_hash_key(&self) -> [u8; 16];
 }

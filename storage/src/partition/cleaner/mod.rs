@@ -23,21 +23,21 @@
 //! | `remote` | rewriting the chunks of a tiered log |
 //! | `swap` | crash-safe replacement of segments |
 
-pub mod decide;
 pub mod filter;
 mod host;
 pub mod offset_map;
-pub mod outcomes;
-mod output;
 mod pass;
-mod pieces;
+pub mod policy;
+mod reader;
 mod remote;
 pub(crate) mod swap;
+pub mod transactions;
+mod writer;
 
 pub use filter::CleanStats;
 pub use host::{CleanerConfig, CleanerHost};
 pub use offset_map::OffsetMap;
-pub(crate) use output::Output;
 pub use pass::CleanReport;
-pub(crate) use pass::{clean, is_of_this_log};
+pub(crate) use pass::{clean, is_log_specific};
 pub use remote::{Compactor, Rewrite, due_for_compaction};
+pub(crate) use writer::SegmentWriter;

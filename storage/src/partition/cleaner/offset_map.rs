@@ -37,8 +37,8 @@ impl OffsetMap {
     /// Creates a map for up to `keys` keys, or as many as fit in `max_bytes`. `secret` is the hash key, which
     /// must be random and unique to this map.
     pub fn new(keys: u64, max_bytes: usize, secret: &[u8; 16]) -> Self {
-        let wanted = (keys as f64 / LOAD_FACTOR).ceil() as u64 + 1;
-        let slots = (max_bytes / ENTRY_BYTES).min(usize::try_from(wanted).unwrap_or(usize::MAX)).max(2);
+        let needed_slots = (keys as f64 / LOAD_FACTOR).ceil() as u64 + 1;
+        let slots = (max_bytes / ENTRY_BYTES).min(usize::try_from(needed_slots).unwrap_or(usize::MAX)).max(2);
         // One slot always stays empty, so that probing terminates.
         let max_len = ((slots as f64 * LOAD_FACTOR) as usize).clamp(1, slots - 1);
         // Zeroed memory from the system costs nothing before it is touched.
@@ -108,7 +108,7 @@ mod tests {
     use std::collections::HashMap;
 
     #[test]
-    fn a_full_map_refuses_new_keys_and_goes_on_with_those_it_has() {
+    fn a_full_map_rejects_new_keys_but_updates_existing_ones() {
         let mut map = OffsetMap::new(1_000_000, 10 * ENTRY_BYTES, &[1; 16]);
         assert_eq!((map.capacity(), map.heap_bytes()), (9, 240));
         for i in 0..9u8 {
@@ -135,7 +135,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_answers_what_a_map_of_whole_keys_answers(
+        fn lookups_match_a_map_of_whole_keys(
             keys in prop::collection::vec(prop::collection::vec(0u8..4, 0..4), 1..300),
             secret: [u8; 16],
         ) {

@@ -10,16 +10,16 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use protocol::records::iter_batches;
 
-use crate::aborted::Aborted;
-use crate::partition::cleaner::filter::{BadBatch, FilterRules, filter, note_keys};
-use crate::partition::cleaner::outcomes::{Outcomes, Progress};
+use crate::aborted::AbortedTxnEntry;
+use crate::partition::cleaner::filter::{BadBatch, FilterRules, filter, map_keys};
+use crate::partition::cleaner::transactions::{AbortedRanges, FilterState};
 use crate::partition::cleaner::{CleanerConfig, CleanerHost, OffsetMap};
 use crate::remote::codec::FormatError;
 use crate::remote::{ChunkBuilder, Downloads, Extent, Footer, Manifest, RemoteError};
 use crate::{LogConfig, Offset, TopicIdPartition};
 
 const REQUEST_BLOCKS: usize = 4;
-const REQUESTS_AT_ONCE: usize = 4;
+const CONCURRENT_REQUESTS: usize = 4;
 
 /// Returns the prefix of `chunks` that a pass would rewrite, if one is due.
 pub fn due_for_compaction<'a>(
@@ -53,19 +53,22 @@ pub struct Compactor<'a, H> {
 /// The state of a pass between two chunks.
 pub struct Rewrite {
     rules: FilterRules,
-    progress: Progress,
+    filter_state: FilterState,
     /// The aborted transactions that the current output chunk must still list.
-    aborted: Vec<Aborted>,
+    aborted: Vec<AbortedTxnEntry>,
 }
 
 impl<H: CleanerHost> Compactor<'_, H> {
     fn blocks(&self, footer: &Footer) -> impl Stream<Item = Result<Bytes, RemoteError>> + Unpin {
         let load = async |blocks: &[crate::remote::Block]| {
-            self.host.pace(blocks.iter().map(|block| block.bytes as usize).sum()).await;
+            self.host.throttle(blocks.iter().map(|block| block.bytes as usize).sum()).await;
             stream::iter(self.downloads.load_blocks(self.id, footer.object, blocks).await)
         };
         Box::pin(
-            stream::iter(footer.blocks.chunks(REQUEST_BLOCKS)).map(load).buffered(REQUESTS_AT_ONCE).flatten(),
+            stream::iter(footer.blocks.chunks(REQUEST_BLOCKS))
+                .map(load)
+                .buffered(CONCURRENT_REQUESTS)
+                .flatten(),
         )
     }
 
@@ -82,17 +85,22 @@ impl<H: CleanerHost> Compactor<'_, H> {
         now_ms: i64,
     ) -> Result<Rewrite, RemoteError> {
         let Range { start, end: mut map_end } = dirty;
-        let mut map =
-            OffsetMap::new((map_end.0 - start.0) as u64, cleaner.dedupe_buffer_bytes, &self.host.secret());
+        let mut map = OffsetMap::new(
+            (map_end.0 - start.0) as u64,
+            cleaner.dedupe_buffer_bytes,
+            &self.host.random_hash_key(),
+        );
         'chunks: for chunk in chunks.iter().filter(|chunk| chunk.end > start) {
             let footer = self.downloads.footer(self.id, chunk).await?;
-            let (outcomes, mut blocks) =
-                (Arc::new(Outcomes::new(&footer.aborted, self.config.planted)), self.blocks(&footer));
+            let (aborted_ranges, mut blocks) =
+                (Arc::new(AbortedRanges::new(&footer.aborted, self.config.planted)), self.blocks(&footer));
             while let Some(block) = blocks.try_next().await? {
-                let outcomes = Arc::clone(&outcomes);
+                let aborted_ranges = Arc::clone(&aborted_ranges);
                 let full_at;
-                (full_at, map) =
-                    self.host.compute(move || (note_keys(&mut map, &outcomes, &block, start), map)).await;
+                (full_at, map) = self
+                    .host
+                    .compute(move || (map_keys(&mut map, &aborted_ranges, &block, start), map))
+                    .await;
                 if let Some(offset) = full_at.map_err(|_| self.corrupt(chunk))? {
                     map_end = offset;
                     break 'chunks;
@@ -105,10 +113,10 @@ impl<H: CleanerHost> Compactor<'_, H> {
             now_ms,
             delete_retention_ms: self.config.delete_retention_ms,
             is_fully_replicated: self.host.is_fully_replicated(self.id),
-            last_of_producer: Default::default(),
-            outcomes: Arc::default(),
+            last_records: Default::default(),
+            aborted_ranges: Arc::default(),
         };
-        Ok(Rewrite { rules, progress: Progress::default(), aborted: Vec::new() })
+        Ok(Rewrite { rules, filter_state: FilterState::default(), aborted: Vec::new() })
     }
 
     /// Filters the next chunk and passes the retained batches to `write`.
@@ -119,7 +127,7 @@ impl<H: CleanerHost> Compactor<'_, H> {
         mut write: impl AsyncFnMut(Bytes) -> Result<(), E>,
     ) -> Result<Rewrite, E> {
         let footer = self.downloads.footer(self.id, chunk).await?;
-        state.enter(chunk.end, &footer.aborted, self.config);
+        state.start_chunk(chunk.end, &footer.aborted, self.config);
         let mut blocks = self.blocks(&footer);
         while let Some(block) = blocks.try_next().await? {
             let kept;
@@ -138,18 +146,18 @@ impl Rewrite {
 
     /// Starts the next chunk. Aborted batches can remain only in the last one. In a clone, the markers listed
     /// in an earlier footer may be those of its source.
-    fn enter(&mut self, chunk_end: Offset, aborted: &[Aborted], config: &LogConfig) {
+    fn start_chunk(&mut self, chunk_end: Offset, aborted: &[AbortedTxnEntry], config: &LogConfig) {
         let end = self.end();
-        self.rules.outcomes = Arc::new(Outcomes::new(aborted, config.planted));
+        self.rules.aborted_ranges = Arc::new(AbortedRanges::new(aborted, config.planted));
         self.aborted =
-            aborted.iter().copied().filter(|entry| chunk_end >= end && entry.marker >= end).collect();
+            aborted.iter().copied().filter(|entry| chunk_end >= end && entry.marker_offset >= end).collect();
     }
 
     /// The last batch of the pass is retained with its records, so that consumers reach the end of the log.
     /// Some clients fail on an empty batch.
     fn filter(&mut self, block: &Bytes) -> Result<Bytes, BadBatch> {
-        let (filtered, mut kept) = (filter(&self.rules, &mut self.progress, block)?, Vec::new());
-        self.progress.take_aborted_with_batches();
+        let (filtered, mut kept) = (filter(&self.rules, &mut self.filter_state, block)?, Vec::new());
+        self.filter_state.take_aborted_with_batches();
         for batch in iter_batches(&filtered.bytes).flatten() {
             if batch.record_count() > 0 {
                 kept.extend_from_slice(batch.bytes());
@@ -183,18 +191,18 @@ mod tests {
             now_ms: 0,
             delete_retention_ms: 0,
             is_fully_replicated: true,
-            last_of_producer: Default::default(),
-            outcomes: Arc::default(),
+            last_records: Default::default(),
+            aborted_ranges: Arc::default(),
         };
-        let mut state = Rewrite { rules, progress: Progress::default(), aborted: Vec::new() };
-        let abort = |producer, first, marker| Aborted {
+        let mut state = Rewrite { rules, filter_state: FilterState::default(), aborted: Vec::new() };
+        let abort = |producer, first, marker| AbortedTxnEntry {
             producer_id: ProducerId(producer),
             first_offset: Offset(first),
-            marker: Offset(marker),
+            marker_offset: Offset(marker),
             last_stable_offset: Offset(first),
         };
-        state.enter(Offset(1), &[abort(1, 0, 100)], &LogConfig::default());
-        state.enter(Offset(10), &[abort(2, 4, 5), abort(2, 9, 12)], &LogConfig::default());
+        state.start_chunk(Offset(1), &[abort(1, 0, 100)], &LogConfig::default());
+        state.start_chunk(Offset(10), &[abort(2, 4, 5), abort(2, 9, 12)], &LogConfig::default());
         let object = Manifest::new(1, LeaderEpoch(0), Offset::ZERO).object(1);
         let (_, footer) = state.finish(ChunkBuilder::new(object, Offset::ZERO, 100, 0));
         assert_eq!(Footer::from_bytes(&footer).unwrap().aborted, [abort(2, 9, 12)]);

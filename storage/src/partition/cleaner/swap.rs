@@ -18,8 +18,8 @@ use std::{
     rc::Rc,
 };
 
-use crate::aborted::Aborted;
-use crate::disk::{DELETED_ENDING, Disk, DiskFile, OpenMode};
+use crate::aborted::AbortedTxnEntry;
+use crate::disk::{DELETED_FILE_SUFFIX, Disk, DiskFile, OpenMode};
 use crate::error::StorageError;
 use crate::partition::aborted;
 use crate::partition::directory::{remove_segment, write_file};
@@ -27,9 +27,11 @@ use crate::partition::index::SegmentIndex;
 use crate::partition::log::LogInner;
 use crate::partition::repair::RepairOutcome;
 use crate::partition::segment::{SegmentMeta, file_name, parse_file_name};
-use crate::retained::Place;
+use crate::retained::SegmentPosition;
 use crate::store::ShardStore;
 use crate::types::Offset;
+
+const LOGGER: &str = "storage::partition::cleaner::swap";
 
 const CLEANED_SUFFIX: &str = "log.cleaned";
 const SWAP_SUFFIX: &str = "swap";
@@ -43,7 +45,7 @@ pub(crate) struct NewSegment {
     pub repair: Option<RepairOutcome>,
     pub segment: SegmentMeta,
     pub index: SegmentIndex,
-    pub aborted: Vec<Aborted>,
+    pub aborted: Vec<AbortedTxnEntry>,
 }
 
 /// Name of a segment that is being written.
@@ -63,7 +65,7 @@ fn parse_swap_name(name: &str) -> Option<(Offset, Offset)> {
 }
 
 /// Whether recovery may add this file to the log to complete a swap.
-pub(crate) fn is_of_swap(name: &str) -> bool {
+pub(crate) fn is_swap_file(name: &str) -> bool {
     parse_swap_name(name).is_some()
         || parse_file_name(name).is_some_and(|(_, suffix)| suffix == CLEANED_ABORTED_SUFFIX)
 }
@@ -76,13 +78,13 @@ pub(crate) async fn recover<D: Disk>(
     names: impl Iterator<Item = &str> + Clone,
 ) -> Result<bool, StorageError> {
     let mut has_changed = false;
-    let is_exchanged = |base| names.clone().filter_map(parse_swap_name).any(|(swapped, _)| swapped == base);
+    let has_swap_file = |base| names.clone().filter_map(parse_swap_name).any(|(swapped, _)| swapped == base);
     for name in names.clone() {
-        if name.ends_with(DELETED_ENDING) {
-            disk.give_back(&directory.join(name)).await?;
+        if name.ends_with(DELETED_FILE_SUFFIX) {
+            disk.remove_in_background(&directory.join(name)).await?;
         }
         let is_unfinished = parse_file_name(name).is_some_and(|(base, suffix)| match suffix {
-            CLEANED_ABORTED_SUFFIX => !is_exchanged(base),
+            CLEANED_ABORTED_SUFFIX => !has_swap_file(base),
             suffix => suffix == CLEANED_SUFFIX,
         });
         if is_unfinished {
@@ -97,29 +99,29 @@ pub(crate) async fn recover<D: Disk>(
             matches!(suffix, "log" | "index" | "timeindex").then_some(offset)
         };
         let offsets = || names.clone().filter_map(segment);
-        let doomed: Vec<Offset> = offsets().filter(|offset| (base..end).contains(offset)).collect();
+        let replaced: Vec<Offset> = offsets().filter(|offset| (base..end).contains(offset)).collect();
         let is_first = offsets().all(|offset| offset >= base);
         let file = disk.open(&directory.join(swap_name(base, end)), OpenMode::READ).await?;
         let is_empty = file.len().await? == 0;
         file.close().await?;
         let cleaned_aborted = file_name(base, CLEANED_ABORTED_SUFFIX);
         let has_aborted = names.clone().any(|name| name == cleaned_aborted);
-        complete(disk, directory, (base, end), &doomed, has_aborted, is_empty && !is_first).await?;
-        tracing::info!(directory = %directory.display(), %base, %end, "completed an interrupted segment swap");
+        complete_swap(disk, directory, (base, end), &replaced, has_aborted, is_empty && !is_first).await?;
+        tracing::info!(target: LOGGER, directory = %directory.display(), %base, %end, "completed an interrupted segment swap");
     }
     Ok(has_changed)
 }
 
 /// Performs steps 3 and 4 of the swap.
-async fn complete<D: Disk>(
+async fn complete_swap<D: Disk>(
     disk: &D,
     directory: &Path,
     (base, end): (Offset, Offset),
-    doomed: &[Offset],
+    replaced: &[Offset],
     has_aborted: bool,
-    goes_too: bool,
+    removes_new: bool,
 ) -> Result<(), StorageError> {
-    for offset in doomed {
+    for offset in replaced {
         assert!(
             *offset == base || (base..end).contains(offset),
             "segment {offset} is not replaced by {base} to {end}"
@@ -133,7 +135,7 @@ async fn complete<D: Disk>(
         disk.sync_dir(directory).await?;
     }
     let swap = directory.join(swap_name(base, end));
-    match goes_too {
+    match removes_new {
         true => disk.remove(&swap).await?,
         false => disk.rename(&swap, &directory.join(file_name(base, "log"))).await?,
     }
@@ -143,14 +145,14 @@ async fn complete<D: Disk>(
 
 /// Clears the state set by [`LogInner::prepare_swap`] when dropped, whether or not the segments were
 /// replaced.
-struct Announced<'a, D: Disk>(&'a LogInner<D>, &'a [SegmentMeta]);
+struct PreparedSwapGuard<'a, D: Disk>(&'a LogInner<D>, &'a [SegmentMeta]);
 
-impl<D: Disk> Drop for Announced<'_, D> {
+impl<D: Disk> Drop for PreparedSwapGuard<'_, D> {
     fn drop(&mut self) {
         let mut state = self.0.state.borrow_mut();
         self.1
             .iter()
-            .for_each(|old| state.segment_flagged(old.base_offset, |segment| segment.size_after_swap = None));
+            .for_each(|old| state.update_segment(old.base_offset, |segment| segment.size_after_swap = None));
     }
 }
 
@@ -179,62 +181,67 @@ impl<D: Disk> LogInner<D> {
         };
         let shared = &self.shared;
         // If recovery completes the swap, it must not find spans of the old segments.
-        self.drain(Place::new(old[0].base_offset, 0)..Place::new(end, 0)).await?;
+        self.drain(SegmentPosition::new(old[0].base_offset, 0)..SegmentPosition::new(end, 0)).await?;
         shared.retained.sync_tombstones().await?;
         let _lock = shared.maintenance.lock().await;
-        let Some(at) = self.find_closed(old, end, truncations) else { return Ok(false) };
+        let Some(first_index) = self.find_closed_segments(old, end, truncations) else { return Ok(false) };
         let (disk, directory, base) = (&shared.disk, self.directory(), new.base_offset);
         let swap = directory.join(swap_name(base, end));
-        let is_prepared = self.announce_swap(store, old, &new, end, repair.as_ref()).await;
+        let prepared = self.prepare_swap(store, old, &new, end, repair.as_ref()).await;
         // Later checkpoints list whichever files exist at that time.
-        let _announced = Announced(self, old);
-        is_prepared?;
+        let _guard = PreparedSwapGuard(self, old);
+        prepared?;
         if has_aborted {
             let path = directory.join(file_name(base, CLEANED_ABORTED_SUFFIX));
             write_file(disk, &path, &aborted::encode(&aborted)).await?;
         }
         disk.rename(&path, &swap).await?;
 
-        self.state.borrow_mut().swap_began();
-        let doomed: Vec<Offset> = old.iter().map(|s| s.base_offset).collect();
-        let goes_too = new.size == 0 && at > 0 && repair.is_none();
-        let exchanged = async {
+        self.state.borrow_mut().begin_swap();
+        let replaced: Vec<Offset> = old.iter().map(|s| s.base_offset).collect();
+        let removes_new = new.size == 0 && first_index > 0 && repair.is_none();
+        let result = async {
             disk.sync_dir(&directory).await?;
-            complete(disk, &directory, (base, end), &doomed, has_aborted, goes_too).await
+            complete_swap(disk, &directory, (base, end), &replaced, has_aborted, removes_new).await
         };
-        let exchanged = exchanged.await;
+        let result = result.await;
 
         for segment in old {
             shared.files.remove(self.segment_key(segment));
         }
-        shared.read_ahead.borrow_mut().forget(self.index);
-        if let Err(error) = exchanged {
+        shared.read_ahead.borrow_mut().remove_log(self.index);
+        if let Err(error) = result {
             self.take_offline(format!(
                 "segment swap failed and will be completed at the next start: {error}"
             ));
-            self.state.borrow_mut().swap_ended();
+            self.state.borrow_mut().abort_swap();
             shared.fail(&error);
-            shared.swapped.notify_all();
+            shared.swap_completed.notify_all();
             return Err(error);
         }
-        let new = self.state.borrow_mut().swapped(at..at + old.len(), new, !goes_too, end);
+        let new = self.state.borrow_mut().complete_swap(
+            first_index..first_index + old.len(),
+            new,
+            !removes_new,
+            end,
+        );
         if let Some(outcome) = &repair {
-            self.state.borrow_mut().repaired(outcome, base..end);
+            self.state.borrow_mut().complete_repair(outcome, base..end);
         }
-        if !goes_too {
+        if !removes_new {
             let index = Rc::new(index);
             shared.files.put_index(self.segment_key(&new), index.clone());
             if let Err(error) = self.write_index_files(base, &index).await {
-                tracing::warn!(%error, "cannot write index; it will be rebuilt on demand");
+                tracing::warn!(target: LOGGER, %error, "cannot write index; it will be rebuilt on demand");
             }
         }
-        shared.swapped.notify_all();
+        shared.swap_completed.notify_all();
         Ok(true)
     }
 
     /// Writes a checkpoint that lets recovery accept either `old` or `new`, with the corresponding gaps and
     /// damage.
-    async fn announce_swap(
+    async fn prepare_swap(
         &self,
         store: &ShardStore<D>,
         old: &[SegmentMeta],
@@ -245,38 +252,38 @@ impl<D: Disk> LogInner<D> {
         {
             let mut state = self.state.borrow_mut();
             match repair {
-                Some(outcome) => state.repair_announced(outcome, end),
-                None => state.gaps_allowed(end),
+                Some(outcome) => state.prepare_repair(outcome, end),
+                None => state.allow_gaps_below(end),
             }
             if !state.records_integrity {
                 return Ok(());
             }
             for segment in old {
-                state.segment_flagged(segment.base_offset, |segment| {
+                state.update_segment(segment.base_offset, |segment| {
                     segment.size_after_swap =
                         Some(if segment.base_offset == new.base_offset { new.size } else { 0 });
                     segment.has_aborted |= new.has_aborted && repair.is_some();
                 });
             }
         }
-        self.settle_checkpoint(store).await
+        self.sync_and_checkpoint(store).await
     }
 
     /// Returns the index of `old` among the closed segments, if they are unchanged and end at `end`. Sizes
     /// alone do not prove that: after a truncation, new segments may have grown to the same size.
-    fn find_closed(&self, old: &[SegmentMeta], end: Offset, truncations: u64) -> Option<usize> {
+    fn find_closed_segments(&self, old: &[SegmentMeta], end: Offset, truncations: u64) -> Option<usize> {
         let state = self.state.borrow();
-        if !state.is_online() || self.shared.switches.closing.get() || state.truncations != truncations {
+        if !state.is_online() || self.shared.flags.closing.get() || state.truncations != truncations {
             return None;
         }
-        let at = state.segments.iter().position(|s| s.base_offset == old[0].base_offset)?;
-        let found = state.segments.get(at..at + old.len())?;
+        let first_index = state.segments.iter().position(|s| s.base_offset == old[0].base_offset)?;
+        let found = state.segments.get(first_index..first_index + old.len())?;
         let are_same = found
             .iter()
             .zip(old)
             .all(|(a, b)| (a.base_offset, a.revision, a.size) == (b.base_offset, b.revision, b.size));
-        let next = state.segments.get(at + old.len())?;
-        (are_same && next.base_offset == end).then_some(at)
+        let next = state.segments.get(first_index + old.len())?;
+        (are_same && next.base_offset == end).then_some(first_index)
     }
 }
 
@@ -288,7 +295,7 @@ mod tests {
     use std::path::PathBuf;
 
     #[test]
-    fn names_say_which_offsets_a_segment_stands_for() {
+    fn swap_file_names_contain_the_replaced_offset_range() {
         let name = swap_name(Offset(12), Offset(345));
         assert_eq!(name, "00000000000000000012.00000000000000000345.swap");
         assert_eq!(parse_swap_name(&name), Some((Offset(12), Offset(345))));
@@ -300,7 +307,7 @@ mod tests {
 
     /// Returns the file names after the recovery of a directory with these files. The `full` ones have one
     /// block.
-    fn recovered(empty: &[&str], full: &[&str]) -> Vec<String> {
+    fn files_after_recovery(empty: &[&str], full: &[&str]) -> Vec<String> {
         block_on(async {
             let disk = SimDisk::new(1);
             let directory = PathBuf::from("/d");
@@ -312,37 +319,40 @@ mod tests {
                 }
             }
             recover(&disk, &directory, empty.iter().chain(full).copied()).await.unwrap();
-            let left = disk.list(&directory).await.unwrap();
-            left.into_iter().map(|entry| entry.name).collect()
+            let remaining = disk.list(&directory).await.unwrap();
+            remaining.into_iter().map(|entry| entry.name).collect()
         })
     }
 
     #[test]
-    fn what_was_not_finished_goes_and_what_was_begun_is_completed() {
+    fn recovery_removes_unfinished_files_and_completes_committed_swaps() {
         let log = |n: i64| file_name(Offset(n), "log");
         let index = |n: i64| file_name(Offset(n), "index");
         let swap = |a: i64, b: i64| swap_name(Offset(a), Offset(b));
-        assert_eq!(recovered(&[], &[&cleaned_name(Offset(0)), &log(0), &index(0)]), [index(0), log(0)]);
-        let all = [log(0), index(0), log(10), log(20), index(20), swap(0, 20)];
-        let all: Vec<&str> = all.iter().map(String::as_str).collect();
-        assert_eq!(recovered(&[], &all), [log(0), index(20), log(20)]);
-        assert_eq!(recovered(&[], &[&log(20), &swap(0, 20)]), [log(0), log(20)]);
-        assert_eq!(recovered(&[&swap(10, 20)], &[&log(0), &log(10), &log(20)]), [log(0), log(20)]);
-        assert_eq!(recovered(&[&swap(0, 20)], &[&log(0), &log(10), &log(20)]), [log(0), log(20)]);
+        assert_eq!(
+            files_after_recovery(&[], &[&cleaned_name(Offset(0)), &log(0), &index(0)]),
+            [index(0), log(0)]
+        );
+        let files = [log(0), index(0), log(10), log(20), index(20), swap(0, 20)];
+        let files: Vec<&str> = files.iter().map(String::as_str).collect();
+        assert_eq!(files_after_recovery(&[], &files), [log(0), index(20), log(20)]);
+        assert_eq!(files_after_recovery(&[], &[&log(20), &swap(0, 20)]), [log(0), log(20)]);
+        assert_eq!(files_after_recovery(&[&swap(10, 20)], &[&log(0), &log(10), &log(20)]), [log(0), log(20)]);
+        assert_eq!(files_after_recovery(&[&swap(0, 20)], &[&log(0), &log(10), &log(20)]), [log(0), log(20)]);
     }
 
     #[test]
-    fn what_is_told_of_aborted_transactions_goes_with_its_segment() {
+    fn the_transaction_index_is_swapped_with_its_segment() {
         let log = |n: i64| file_name(Offset(n), "log");
-        let (told, cleaned) =
+        let (txn_index, cleaned) =
             (file_name(Offset(0), "txnindex"), file_name(Offset(0), CLEANED_ABORTED_SUFFIX));
-        assert_eq!(recovered(&[], &[&cleaned, &log(0), &told]), [log(0), told.clone()]);
-        let all = [log(0), told.clone(), log(10), log(20), cleaned, swap_name(Offset(0), Offset(20))];
-        let all: Vec<&str> = all.iter().map(String::as_str).collect();
-        assert_eq!(recovered(&[], &all), [log(0), told.clone(), log(20)]);
+        assert_eq!(files_after_recovery(&[], &[&cleaned, &log(0), &txn_index]), [log(0), txn_index.clone()]);
+        let files = [log(0), txn_index.clone(), log(10), log(20), cleaned, swap_name(Offset(0), Offset(20))];
+        let files: Vec<&str> = files.iter().map(String::as_str).collect();
+        assert_eq!(files_after_recovery(&[], &files), [log(0), txn_index.clone(), log(20)]);
         // The index had already been renamed at the time of the crash.
-        let all = [told.clone(), log(20), swap_name(Offset(0), Offset(20))];
-        let all: Vec<&str> = all.iter().map(String::as_str).collect();
-        assert_eq!(recovered(&[], &all), [log(0), told, log(20)]);
+        let files = [txn_index.clone(), log(20), swap_name(Offset(0), Offset(20))];
+        let files: Vec<&str> = files.iter().map(String::as_str).collect();
+        assert_eq!(files_after_recovery(&[], &files), [log(0), txn_index, log(20)]);
     }
 }

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 impl LogState {
     /// Sets whether checkpoints list the log's segments and damage.
-    pub fn format_changed(&mut self, records_integrity: bool) {
+    pub fn set_records_integrity(&mut self, records_integrity: bool) {
         let log = &mut self.log;
         log.records_integrity = records_integrity;
         // With repair available, a gap that compaction does not explain counts as damage.
@@ -22,15 +22,16 @@ impl LogState {
     }
 
     /// Updates a segment's integrity metadata, if the segment still exists.
-    pub fn segment_flagged(&mut self, base_offset: Offset, flag: impl FnOnce(&mut SegmentMeta)) {
-        if let Ok(at) = self.log.segments.binary_search_by_key(&base_offset, |segment| segment.base_offset) {
-            flag(&mut self.log.segments[at]);
-            self.segments_changed();
+    pub fn update_segment(&mut self, base_offset: Offset, update: impl FnOnce(&mut SegmentMeta)) {
+        if let Ok(index) = self.log.segments.binary_search_by_key(&base_offset, |segment| segment.base_offset)
+        {
+            update(&mut self.log.segments[index]);
+            self.on_segments_changed();
         }
     }
 
     /// Recounts the corrupt segments, and drops the missing ranges below the first segment.
-    pub(super) fn segments_changed(&mut self) {
+    pub(super) fn on_segments_changed(&mut self) {
         let log = &mut self.log;
         log.corrupt_segments = log.segments.iter().filter(|segment| segment.is_corrupt).count();
         if let Some(first) = log.segments.first() {
@@ -38,25 +39,25 @@ impl LogState {
         }
     }
 
-    pub fn damage_changed(&mut self, change: impl FnOnce(&mut Damage)) {
+    pub fn update_damage(&mut self, change: impl FnOnce(&mut Damage)) {
         change(&mut self.log.damage);
     }
 
-    pub fn damaged_files_changed(&mut self, has_some: bool) {
-        self.log.has_damaged_files = has_some;
+    pub fn set_has_damaged_files(&mut self, value: bool) {
+        self.log.has_damaged_files = value;
     }
 
     /// Permits gaps in the offsets below `below`.
-    pub fn gaps_allowed(&mut self, below: Offset) {
+    pub fn allow_gaps_below(&mut self, below: Offset) {
         self.log.gaps_below = self.log.gaps_below.max(below);
     }
 
     /// Prepares the replacement of a damaged segment that ends at `end`. The resulting state is valid for
     /// both the old and the new file.
-    pub fn repair_announced(&mut self, outcome: &RepairOutcome, end: Offset) {
-        self.gaps_allowed(outcome.gaps_below);
+    pub fn prepare_repair(&mut self, outcome: &RepairOutcome, end: Offset) {
+        self.allow_gaps_below(outcome.gaps_below);
         let log = &mut self.log;
-        outcome.lacked.iter().for_each(|range| log.damage.add(range.clone()));
+        outcome.previously_missing.iter().for_each(|range| log.damage.add(range.clone()));
         if outcome.is_mixed {
             log.damage.mixed_below = log.damage.mixed_below.max(log.gaps_below).max(end);
         }
@@ -66,9 +67,9 @@ impl LogState {
     }
 
     /// Records that the repaired segment with these offsets has replaced the damaged one.
-    pub fn repaired(&mut self, outcome: &RepairOutcome, offsets: Range<Offset>) {
+    pub fn complete_repair(&mut self, outcome: &RepairOutcome, offsets: Range<Offset>) {
         // The other replica may have compacted them with any committed record.
-        self.rewriting(self.log.high_watermark);
+        self.mark_rewritten(self.log.high_watermark);
         let log = &mut self.log;
         log.damage.remove(offsets);
         log.has_unrecorded_repair = true;
@@ -79,19 +80,19 @@ impl LogState {
         log.waiters.wake_all();
     }
 
-    pub fn unrecorded_repair_changed(&mut self, has_one: bool) {
-        self.log.has_unrecorded_repair = has_one;
+    pub fn set_has_unrecorded_repair(&mut self, value: bool) {
+        self.log.has_unrecorded_repair = value;
     }
 
     /// Marks these offsets as missing.
-    pub fn records_lost(&mut self, offsets: Range<Offset>) {
+    pub fn mark_missing(&mut self, offsets: Range<Offset>) {
         self.log.damage.add(offsets);
     }
 
     /// Turns the missing offsets within `lost` into an accepted gap.
-    pub fn loss_accepted(&mut self, lost: Range<Offset>) {
-        let end = self.log.damage.within(lost.clone()).last().map(|last| last.end);
-        self.gaps_allowed(end.unwrap_or_default());
+    pub fn accept_loss(&mut self, lost: Range<Offset>) {
+        let end = self.log.damage.missing_within(lost.clone()).last().map(|last| last.end);
+        self.allow_gaps_below(end.unwrap_or_default());
         self.log.damage.remove(lost);
         self.log.waiters.wake_all();
     }

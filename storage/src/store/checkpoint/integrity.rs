@@ -10,7 +10,7 @@
 //! A segment's flags are 1 (has aborted transactions), 2 (corrupt), 4 (being replaced, so it has either of
 //! two sizes), 8 (the checksum follows) and 16 (the timestamp follows).
 
-use super::{Reader, Unreadable};
+use super::{MalformedRecord, Reader};
 use crate::{
     partition::{damage::Damage, segment::SegmentMeta},
     types::Offset,
@@ -71,7 +71,7 @@ impl Integrity {
         }
     }
 
-    pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, Unreadable> {
+    pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, MalformedRecord> {
         let (gaps_below, mixed_below, flags) = (Offset(r.i64()?), Offset(r.i64()?), r.u8()?);
         let mut damage = Damage { missing: Vec::new(), mixed_below, is_incomplete: flags & INCOMPLETE != 0 };
         for _ in 0..r.u32()? {

@@ -8,10 +8,10 @@
 //! ```
 //! A producer is listed only if its state cannot be derived from its `producer` entry.
 
-use super::{PartitionCheckpoint, Reader, Unreadable, put_producer};
-use crate::aborted::Aborted;
+use super::{MalformedRecord, PartitionCheckpoint, Reader, put_producer};
+use crate::aborted::AbortedTxnEntry;
 use crate::partition::producer_state::ProducerEntry;
-use crate::partition::transactions::Undo;
+use crate::partition::transactions::UndoEntry;
 use crate::types::{Offset, ProducerId};
 
 const NONE: i64 = -1;
@@ -21,41 +21,45 @@ impl PartitionCheckpoint {
     pub(super) fn has_transactions(&self) -> bool {
         !self.undo.is_empty()
             || !self.aborted.is_empty()
-            || self.producers.iter().any(|producer| !producer.is_told_by_batches())
+            || self.producers.iter().any(|producer| !producer.is_derivable_from_batches())
     }
 
     pub(super) fn put_transactions(&self, out: &mut Vec<u8>) {
-        let told: Vec<_> = self.producers.iter().filter(|producer| !producer.is_told_by_batches()).collect();
-        put_u32(out, told.len());
-        for producer in told {
+        let listed: Vec<_> =
+            self.producers.iter().filter(|producer| !producer.is_derivable_from_batches()).collect();
+        put_u32(out, listed.len());
+        for producer in listed {
             put_i64(out, producer.producer_id.0);
-            put_more(out, producer);
+            put_transaction_state(out, producer);
         }
         put_u32(out, self.undo.len());
         for undo in &self.undo {
-            put_i64(out, undo.at.0);
+            put_i64(out, undo.offset.0);
             put_i64(out, undo.producer_id.0);
             out.push(u8::from(undo.before.is_some()));
             if let Some(before) = &undo.before {
                 put_producer(out, before);
-                put_more(out, before);
+                put_transaction_state(out, before);
             }
         }
         put_u32(out, self.aborted.len());
         for aborted in &self.aborted {
-            let Aborted { producer_id, first_offset, marker, last_stable_offset } = aborted;
+            let AbortedTxnEntry { producer_id, first_offset, marker_offset: marker, last_stable_offset } =
+                aborted;
             for value in [producer_id.0, first_offset.0, marker.0, last_stable_offset.0] {
                 put_i64(out, value);
             }
         }
     }
 
-    pub(super) fn read_transactions(&mut self, r: &mut Reader<'_>) -> Result<(), Unreadable> {
+    pub(super) fn read_transactions(&mut self, r: &mut Reader<'_>) -> Result<(), MalformedRecord> {
         // Both lists are sorted by producer id.
         let mut producers = self.producers.iter_mut();
         for _ in 0..r.u32()? {
             let id = ProducerId(r.i64()?);
-            r.more(producers.find(|producer| producer.producer_id == id).ok_or(Unreadable)?)?;
+            r.read_transaction_state(
+                producers.find(|producer| producer.producer_id == id).ok_or(MalformedRecord)?,
+            )?;
         }
         for _ in 0..r.u32()? {
             let (at, producer_id) = (Offset(r.i64()?), ProducerId(r.i64()?));
@@ -63,17 +67,17 @@ impl PartitionCheckpoint {
                 0 => None,
                 _ => {
                     let mut before = r.producer()?;
-                    r.more(&mut before)?;
+                    r.read_transaction_state(&mut before)?;
                     Some(before)
                 }
             };
-            self.undo.push(Undo { at, producer_id, before });
+            self.undo.push(UndoEntry { offset: at, producer_id, before });
         }
         for _ in 0..r.u32()? {
-            self.aborted.push(Aborted {
+            self.aborted.push(AbortedTxnEntry {
                 producer_id: ProducerId(r.i64()?),
                 first_offset: Offset(r.i64()?),
-                marker: Offset(r.i64()?),
+                marker_offset: Offset(r.i64()?),
                 last_stable_offset: Offset(r.i64()?),
             });
         }
@@ -82,7 +86,7 @@ impl PartitionCheckpoint {
 }
 
 impl Reader<'_> {
-    fn more(&mut self, producer: &mut ProducerEntry) -> Result<(), Unreadable> {
+    fn read_transaction_state(&mut self, producer: &mut ProducerEntry) -> Result<(), MalformedRecord> {
         producer.coordinator_epoch = Some(self.i32()?).filter(|epoch| *epoch >= 0);
         producer.transaction_start = Some(Offset(self.i64()?)).filter(|start| start.0 != NONE);
         (producer.last_offset, producer.last_timestamp_ms) = (Offset(self.i64()?), self.i64()?);
@@ -90,7 +94,7 @@ impl Reader<'_> {
     }
 }
 
-fn put_more(out: &mut Vec<u8>, producer: &ProducerEntry) {
+fn put_transaction_state(out: &mut Vec<u8>, producer: &ProducerEntry) {
     out.extend_from_slice(&producer.coordinator_epoch.unwrap_or(NONE as i32).to_le_bytes());
     put_i64(out, producer.transaction_start.map_or(NONE, |start| start.0));
     put_i64(out, producer.last_offset.0);

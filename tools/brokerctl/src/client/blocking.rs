@@ -34,7 +34,7 @@ pub struct Connection(PooledConnection<BlockingStream>);
 impl Connection {
     /// Connects to `host:port`, negotiates versions and authenticates.
     pub fn open(connector: &Connector, address: &str, timeout: Duration) -> Result<Connection, ClientError> {
-        let client = Client::new(Vec::new(), timeout).connecting_by(connector.clone());
+        let client = Client::new(Vec::new(), timeout).with_connector(connector.clone());
         block_on(client.0.connect(address)).map(Connection)
     }
 
@@ -63,7 +63,7 @@ impl Client {
 
     /// The same client with the TLS and SASL settings of `connector`.
     #[must_use]
-    pub fn connecting_by(self, connector: Connector) -> Client {
+    pub fn with_connector(self, connector: Connector) -> Client {
         let config =
             Config { credentials: connector.security.credentials.clone(), ..self.0.config().clone() };
         Client(kafka_client::Client::new(BlockingTransport::new(connector), config))
@@ -242,7 +242,7 @@ blocking! {
     fn features() -> ClientResult<Vec<Feature>>;
     fn is_cordoned(broker: i32) -> ClientResult<bool>;
     fn upgrade_features(levels: &[(&str, i16)], validate_only: bool) -> ClientResult<()>;
-    fn produce_refusal(broker: i32) -> ClientResult<Option<String>>;
+    fn produce_rejection_reason(broker: i32) -> ClientResult<Option<String>>;
     fn stray_partitions(broker: i32) -> ClientResult<Option<usize>>;
     fn tiered_replicas(broker: i32) -> ClientResult<Option<usize>>;
     fn tiering_failure(broker: i32) -> ClientResult<Option<String>>;

@@ -17,14 +17,15 @@ use protocol::client::parse_address;
 use protocol::escape::{printable, printable_lines};
 use protocol::redact;
 
-use super::look::without_colours;
+use super::terminal::strip_colors;
 use super::{Cli, CtlError, GlobalArgs, run as run_command};
 
 /// The paths to fetch from a broker's admin port.
 const PAGES: [&str; 4] = ["/v1/node", "/v1/shards", "/health/ready", "/metrics"];
-const MOST_PAGE_BYTES: u64 = 16 << 20;
+const MAX_PAGE_BYTES: u64 = 16 << 20;
 /// Keywords that typically precede a secret.
-const SECRETS: [&str; 7] = ["password", "passwd", "secret", "token", "credential", "authorization", "jaas"];
+const SECRET_KEYWORDS: [&str; 7] =
+    ["password", "passwd", "secret", "token", "credential", "authorization", "jaas"];
 const HIDDEN: &str = "(hidden)";
 
 /// Options of `bundle`.
@@ -50,10 +51,10 @@ pub struct BundleArgs {
 /// Runs `bundle`. A failure to collect a section is recorded in that section.
 pub fn run(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let Some(path) = &args.output else { return write(args, global, out).map_err(CtlError::stdout) };
-    let failed = |source| CtlError::Io { what: path.display().to_string(), source };
+    let io_error = |source| CtlError::Io { context: path.display().to_string(), source };
     let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(path).map_err(failed)?;
-    write(args, global, &mut file).map_err(failed)?;
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(path).map_err(io_error)?;
+    write(args, global, &mut file).map_err(io_error)?;
     writeln!(out, "wrote {}; review it before sharing it", path.display()).map_err(CtlError::stdout)
 }
 
@@ -65,21 +66,21 @@ fn write(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> io::Res
         std::env::consts::OS,
         std::env::consts::ARCH
     )?;
-    let mut lines: Vec<Vec<String>> =
+    let mut commands: Vec<Vec<String>> =
         ["cluster --verbose", "topic list --internal", "group list", "txn list", "config get broker all"]
             .iter()
             .map(|line| line.split(' ').map(str::to_owned).collect())
             .collect();
     let brokers = global.client().and_then(|mut client| Ok(client.brokers()?)).unwrap_or_default();
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
-    lines.extend(brokers.keys().map(|id| words(&["config", "get", "broker", &id.to_string()])));
-    lines.extend(args.topic.iter().map(|topic| words(&["topic", "describe", topic])));
-    for line in lines {
-        section(out, &format!("brokerctl {}", line.join(" ")), &printed(&line, global))?;
+    commands.extend(brokers.keys().map(|id| words(&["config", "get", "broker", &id.to_string()])));
+    commands.extend(args.topic.iter().map(|topic| words(&["topic", "describe", topic])));
+    for line in commands {
+        section(out, &format!("brokerctl {}", line.join(" ")), &command_output(&line, global))?;
     }
     for address in &args.admin {
         for page in PAGES {
-            let text = get(address, page).unwrap_or_else(|error| format!("failed: {error}"));
+            let text = http_get(address, page).unwrap_or_else(|error| format!("failed: {error}"));
             section(out, &format!("http://{address}{page}"), &text)?;
         }
     }
@@ -91,11 +92,11 @@ fn write(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> io::Res
 }
 
 fn section(out: &mut dyn Write, title: &str, text: &str) -> io::Result<()> {
-    writeln!(out, "\n==== {}\n{}", printable(title), printable_lines(without_secrets(text).trim_end()))
+    writeln!(out, "\n==== {}\n{}", printable(title), printable_lines(redact_secrets(text).trim_end()))
 }
 
 /// Runs a subcommand and returns its output, followed by its error if it fails.
-fn printed(line: &[String], global: &GlobalArgs) -> String {
+fn command_output(line: &[String], global: &GlobalArgs) -> String {
     let words = std::iter::once("brokerctl").chain(line.iter().map(String::as_str));
     let mut cli = match Cli::try_parse_from(words) {
         Ok(cli) => cli,
@@ -104,7 +105,7 @@ fn printed(line: &[String], global: &GlobalArgs) -> String {
     cli.global = GlobalArgs { json: false, is_conversation: false, ..global.clone() };
     let mut out = Vec::new();
     let outcome = run_command(&cli, &mut io::empty(), &mut out);
-    let mut text = without_colours(&String::from_utf8_lossy(&out));
+    let mut text = strip_colors(&String::from_utf8_lossy(&out));
     if let Err(error) = outcome {
         text.push_str(&format!("failed: {}", printable(&error.to_string())));
     }
@@ -112,16 +113,16 @@ fn printed(line: &[String], global: &GlobalArgs) -> String {
 }
 
 /// Sends an HTTP GET request and returns the response body.
-fn get(address: &str, page: &str) -> io::Result<String> {
-    const PATIENCE: Duration = Duration::from_secs(10);
+fn http_get(address: &str, page: &str) -> io::Result<String> {
+    const TIMEOUT: Duration = Duration::from_secs(10);
     let target = address.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
-    let mut stream = TcpStream::connect_timeout(&target, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&target, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     write!(stream, "GET {page} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = Vec::new();
-    stream.take(MOST_PAGE_BYTES).read_to_end(&mut answer)?;
-    let answer = String::from_utf8_lossy(&answer);
-    Ok(answer.split_once("\r\n\r\n").map_or(&*answer, |(_, body)| body).to_owned())
+    let mut response = Vec::new();
+    stream.take(MAX_PAGE_BYTES).read_to_end(&mut response)?;
+    let response = String::from_utf8_lossy(&response);
+    Ok(response.split_once("\r\n\r\n").map_or(&*response, |(_, body)| body).to_owned())
 }
 
 /// The last lines of a file.
@@ -137,8 +138,8 @@ fn tail(path: &PathBuf, count: usize) -> io::Result<String> {
 }
 
 /// Redacts anything that resembles a password, a token or a PEM block.
-fn without_secrets(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
+fn redact_secrets(text: &str) -> String {
+    let mut redacted = String::with_capacity(text.len());
     let mut is_in_key = false;
     for line in text.lines() {
         if line.contains("-----BEGIN") {
@@ -147,31 +148,31 @@ fn without_secrets(text: &str) -> String {
         match is_in_key {
             true if line.contains("-----END") => {
                 is_in_key = false;
-                shown.push_str(HIDDEN);
-                shown.push('\n');
+                redacted.push_str(HIDDEN);
+                redacted.push('\n');
             }
             true => {}
             false => {
-                shown.push_str(&without_secret(&redact::message(line)));
-                shown.push('\n');
+                redacted.push_str(&redact_line(&redact::message(line)));
+                redacted.push('\n');
             }
         }
     }
-    shown
+    redacted
 }
 
 /// Redacts the rest of the line after a secret keyword and a separator, unless it has only numbers, booleans
 /// and nulls.
-fn without_secret(line: &str) -> String {
+fn redact_line(line: &str) -> String {
     let lower = line.to_ascii_lowercase();
-    let named = SECRETS.iter().filter_map(|word| Some(lower.find(word)? + word.len())).min();
-    let value = named.and_then(|from| Some(from + line[from..].find(['=', ':', '"'])? + 1));
-    let Some(at) = value else { return line.to_owned() };
+    let keyword_end = SECRET_KEYWORDS.iter().filter_map(|word| Some(lower.find(word)? + word.len())).min();
+    let value = keyword_end.and_then(|from| Some(from + line[from..].find(['=', ':', '"'])? + 1));
+    let Some(value_start) = value else { return line.to_owned() };
     let harmless =
         |word: &str| word.parse::<f64>().is_ok() || matches!(word, "true" | "false" | "null" | "-" | "");
-    match line[at..].split([' ', '=', ':', '"', ',', '{', '}']).all(harmless) {
+    match line[value_start..].split([' ', '=', ':', '"', ',', '{', '}']).all(harmless) {
         true => line.to_owned(),
-        false => format!("{}{HIDDEN}", &line[..at]),
+        false => format!("{}{HIDDEN}", &line[..value_start]),
     }
 }
 
@@ -181,7 +182,7 @@ mod tests {
 
     #[test]
     fn secrets_are_hidden_and_numbers_are_not() {
-        for (line, shown) in [
+        for (line, redacted) in [
             ("password=abc and more", "password=(hidden)"),
             (r#"{"sasl.jaas.config": "x y"}"#, r#"{"sasl.jaas.config"(hidden)"#),
             ("Authorization: Bearer abc", "Authorization:(hidden)"),
@@ -190,10 +191,10 @@ mod tests {
             ("the token is used up", "the token is used up"),
             ("ready 1=2", "ready 1=2"),
         ] {
-            assert_eq!(without_secret(line), shown);
+            assert_eq!(redact_line(line), redacted);
         }
         let key = "a\n-----BEGIN PRIVATE KEY-----\nMII\n-----END PRIVATE KEY-----\nb";
-        assert_eq!(without_secrets(key), "a\n(hidden)\nb\n");
-        assert_eq!(without_secrets("url=https://ann:b@idp"), "url=https://[hidden]@idp\n");
+        assert_eq!(redact_secrets(key), "a\n(hidden)\nb\n");
+        assert_eq!(redact_secrets("url=https://ann:b@idp"), "url=https://[hidden]@idp\n");
     }
 }

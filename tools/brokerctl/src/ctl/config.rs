@@ -43,7 +43,7 @@ pub enum ConfigCommand {
 
 /// Arguments that identify a config resource.
 #[derive(Debug, Args)]
-struct Whose {
+struct ResourceArgs {
     /// Resource type
     #[arg(value_enum)]
     kind: ResourceKind,
@@ -51,7 +51,7 @@ struct Whose {
     name: String,
 }
 
-impl Whose {
+impl ResourceArgs {
     fn resource(&self) -> Result<ConfigResource, CtlError> {
         let name = match (self.kind, self.name.as_str()) {
             (ResourceKind::Broker, ALL_BROKERS) => String::new(),
@@ -70,7 +70,7 @@ impl Whose {
 #[derive(Debug, Args)]
 pub struct GetArgs {
     #[command(flatten)]
-    whose: Whose,
+    whose: ResourceArgs,
     /// Configs to show [default: those that are set explicitly]
     #[arg(value_name = "CONFIG")]
     settings: Vec<String>,
@@ -86,7 +86,7 @@ pub struct GetArgs {
 #[derive(Debug, Args)]
 pub struct SetArgs {
     #[command(flatten)]
-    whose: Whose,
+    whose: ResourceArgs,
     /// Configs to set; NAME+=ITEM appends to a list and NAME-=ITEM removes from it
     #[arg(required = true, value_name = "NAME=VALUE", value_parser = parse_change)]
     changes: Vec<ConfigChange>,
@@ -99,7 +99,7 @@ pub struct SetArgs {
 #[derive(Debug, Args)]
 pub struct UnsetArgs {
     #[command(flatten)]
-    whose: Whose,
+    whose: ResourceArgs,
     /// Configs to remove
     #[arg(required = true, value_name = "CONFIG")]
     settings: Vec<String>,
@@ -187,8 +187,8 @@ fn json_entry(entry: &ConfigEntry) -> serde_json::Value {
 
 fn write_verbose(entry: &ConfigEntry, out: &mut dyn Write) -> std::io::Result<()> {
     writeln!(out, "{} = {}", printable(&entry.name), printable(&value_text(entry)))?;
-    let fixed = if entry.is_read_only { ", read-only" } else { "" };
-    writeln!(out, "  type: {}, source: {}{fixed}", entry.kind, entry.source)?;
+    let read_only = if entry.is_read_only { ", read-only" } else { "" };
+    writeln!(out, "  type: {}, source: {}{read_only}", entry.kind, entry.source)?;
     // List the fallback values in order of precedence, down to the default.
     for (name, value, source) in entry.synonyms.iter().skip(usize::from(entry.is_set())) {
         let value = value.as_deref().unwrap_or("(none)");
@@ -201,13 +201,13 @@ fn write_verbose(entry: &ConfigEntry, out: &mut dyn Write) -> std::io::Result<()
 }
 
 fn alter(
-    whose: &Whose,
+    target: &ResourceArgs,
     changes: Vec<ConfigChange>,
     check: bool,
     global: &GlobalArgs,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let resource = whose.resource()?;
+    let resource = target.resource()?;
     let mut client = global.client()?;
     if resource.kind == ResourceKind::Topic {
         client.topic(&resource.name, false)?;
@@ -227,9 +227,9 @@ fn alter(
         ConfigOperation::Subtract => format!("set {}-={}", change.name, change.value),
         ConfigOperation::Unset => format!("unset {}", change.name),
     };
-    let done: Vec<String> = changes.iter().map(text).collect();
+    let descriptions: Vec<String> = changes.iter().map(text).collect();
     let verb = if check { "would " } else { "" };
-    let line = format!("{resource}: {verb}{}", done.join(", "));
+    let line = format!("{resource}: {verb}{}", descriptions.join(", "));
     writeln!(out, "{}", printable(&line)).map_err(CtlError::stdout)
 }
 

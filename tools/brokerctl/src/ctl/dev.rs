@@ -17,31 +17,31 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::table::count_text;
-use super::{CtlError, GlobalArgs, ask};
+use super::{CtlError, GlobalArgs, prompt};
 
-const FILE: &str = "dev.json";
-const LOOK: Duration = Duration::from_millis(50);
+const SPEC_FILE: &str = "dev.json";
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait for a node to start or stop.
-const PATIENCE: Duration = Duration::from_secs(60);
+const NODE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The offset of a node's inter-node port from its client port.
-const CLUSTER_PORTS: u16 = 10_000;
+const CLUSTER_PORT_OFFSET: u16 = 10_000;
 /// The offset of a node's admin port from its client port. The default of 9092 yields 9644.
-const ADMIN_PORTS: u16 = 552;
+const ADMIN_PORT_OFFSET: u16 = 552;
 /// The number of log lines shown when a node fails to start.
-const LAST_WORDS: usize = 5;
+const LOG_TAIL_LINES: usize = 5;
 
 #[derive(Debug, Subcommand)]
 pub enum DevCommand {
     /// Start all stopped nodes and wait until they are ready
     Start(StartArgs),
     /// Stop all nodes gracefully and keep their data
-    Stop(FolderArgs),
+    Stop(DirArgs),
     /// Show which nodes are running
-    Status(FolderArgs),
+    Status(DirArgs),
     /// Stop all nodes and delete their data
     Purge {
         #[command(flatten)]
-        folder: FolderArgs,
+        folder: DirArgs,
         /// Skip the confirmation prompt (shown only on a terminal)
         #[arg(long, short)]
         yes: bool,
@@ -50,7 +50,7 @@ pub enum DevCommand {
 
 /// The location of the cluster's directory.
 #[derive(Debug, Args)]
-pub struct FolderArgs {
+pub struct DirArgs {
     /// Directory for the cluster's data and logs [default: ~/.local/share/brokerctl/dev]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -60,7 +60,7 @@ pub struct FolderArgs {
 #[derive(Debug, Args)]
 pub struct StartArgs {
     #[command(flatten)]
-    folder: FolderArgs,
+    folder: DirArgs,
     /// Number of brokers [default: 1]
     #[arg(long, short, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: Option<u16>,
@@ -83,18 +83,18 @@ pub struct StartArgs {
 
 /// The contents of `dev.json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Shape {
+struct ClusterSpec {
     nodes: u16,
     port: u16,
 }
 
-struct Dev {
+struct DevCluster {
     dir: PathBuf,
-    shape: Shape,
+    spec: ClusterSpec,
 }
 
-fn failed(path: &Path) -> impl Fn(io::Error) -> CtlError + '_ {
-    move |source| CtlError::Io { what: path.display().to_string(), source }
+fn io_error(path: &Path) -> impl Fn(io::Error) -> CtlError + '_ {
+    move |source| CtlError::Io { context: path.display().to_string(), source }
 }
 
 pub fn run(
@@ -105,15 +105,15 @@ pub fn run(
 ) -> Result<(), CtlError> {
     match command {
         DevCommand::Start(args) => {
-            let dev = Dev::begin(args)?;
+            let dev = DevCluster::open_or_create(args)?;
             dev.start(args)?;
             dev.show(global.json, out)
         }
-        DevCommand::Status(folder) => Dev::find(folder)?.show(global.json, out),
-        DevCommand::Stop(folder) => {
-            let dev = Dev::find(folder)?;
+        DevCommand::Status(dir_args) => DevCluster::open(dir_args)?.show(global.json, out),
+        DevCommand::Stop(dir_args) => {
+            let dev = DevCluster::open(dir_args)?;
             let stopped = dev.stop()?;
-            say(
+            write_result(
                 global.json,
                 out,
                 json!({ "stopped": stopped }),
@@ -121,24 +121,32 @@ pub fn run(
             )
         }
         DevCommand::Purge { folder, yes } => {
-            let dev = Dev::find(folder)?;
+            let dev = DevCluster::open(folder)?;
             let dir = dev.dir.display().to_string();
-            if global.is_conversation && !yes && !ask::agrees(input, &format!("Delete all data in {dir}?"))? {
-                return Err(CtlError::Refused("canceled; nothing was deleted".to_owned()));
+            if global.is_conversation
+                && !yes
+                && !prompt::confirm(input, &format!("Delete all data in {dir}?"))?
+            {
+                return Err(CtlError::Rejected("canceled; nothing was deleted".to_owned()));
             }
             dev.stop()?;
-            fs::remove_dir_all(&dev.dir).map_err(failed(&dev.dir))?;
-            say(global.json, out, json!({ "deleted": dir }), &format!("deleted {dir}"))
+            fs::remove_dir_all(&dev.dir).map_err(io_error(&dev.dir))?;
+            write_result(global.json, out, json!({ "deleted": dir }), &format!("deleted {dir}"))
         }
     }
 }
 
-fn say(is_json: bool, out: &mut dyn Write, value: serde_json::Value, text: &str) -> Result<(), CtlError> {
+fn write_result(
+    is_json: bool,
+    out: &mut dyn Write,
+    value: serde_json::Value,
+    text: &str,
+) -> Result<(), CtlError> {
     let line = if is_json { value.to_string() } else { text.to_owned() };
     writeln!(out, "{line}").map_err(CtlError::stdout)
 }
 
-impl FolderArgs {
+impl DirArgs {
     fn dir(&self) -> Result<PathBuf, CtlError> {
         let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/share"));
         let data = || std::env::var_os("XDG_DATA_HOME").map(PathBuf::from).or_else(home);
@@ -146,34 +154,34 @@ impl FolderArgs {
         let dir =
             dir.ok_or_else(|| CtlError::Usage("cannot determine the home directory; use --dir".to_owned()))?;
         // The nodes may have a different working directory.
-        std::path::absolute(&dir).map_err(failed(&dir))
+        std::path::absolute(&dir).map_err(io_error(&dir))
     }
 }
 
-impl Dev {
-    fn find(folder: &FolderArgs) -> Result<Dev, CtlError> {
-        let dir = folder.dir()?;
-        let text = fs::read_to_string(dir.join(FILE)).map_err(|_| {
+impl DevCluster {
+    fn open(args: &DirArgs) -> Result<DevCluster, CtlError> {
+        let dir = args.dir()?;
+        let text = fs::read_to_string(dir.join(SPEC_FILE)).map_err(|_| {
             CtlError::NotFound(format!(
                 "no cluster found in {}; create one with 'brokerctl dev start'",
                 dir.display()
             ))
         })?;
-        let shape = serde_json::from_str(&text)
-            .map_err(|error| CtlError::Data(format!("{}: {error}", dir.join(FILE).display())))?;
-        Ok(Dev { dir, shape })
+        let spec = serde_json::from_str(&text)
+            .map_err(|error| CtlError::Data(format!("{}: {error}", dir.join(SPEC_FILE).display())))?;
+        Ok(DevCluster { dir, spec })
     }
 
     /// Opens the cluster in the directory, or creates one if the directory is empty or missing.
-    fn begin(args: &StartArgs) -> Result<Dev, CtlError> {
+    fn open_or_create(args: &StartArgs) -> Result<DevCluster, CtlError> {
         let dir = args.folder.dir()?;
-        if dir.join(FILE).exists() {
-            let dev = Dev::find(&args.folder)?;
-            let Shape { nodes, port } = dev.shape;
-            if args.nodes.is_some_and(|wanted| wanted != nodes)
-                || args.port.is_some_and(|wanted| wanted != port)
+        if dir.join(SPEC_FILE).exists() {
+            let dev = DevCluster::open(&args.folder)?;
+            let ClusterSpec { nodes, port } = dev.spec;
+            if args.nodes.is_some_and(|requested| requested != nodes)
+                || args.port.is_some_and(|requested| requested != port)
             {
-                return Err(CtlError::Refused(format!(
+                return Err(CtlError::Rejected(format!(
                     "the cluster in {} already has {} starting at port {port}; delete it with 'brokerctl dev purge', or use another --dir",
                     dir.display(),
                     count_text(nodes.into(), "node")
@@ -185,10 +193,10 @@ impl Dev {
         if !is_empty {
             return Err(CtlError::Usage(format!("directory {} is not empty", dir.display())));
         }
-        fs::create_dir_all(&dir).map_err(failed(&dir))?;
-        let shape = Shape { nodes: args.nodes.unwrap_or(1), port: args.port.unwrap_or(9092) };
+        fs::create_dir_all(&dir).map_err(io_error(&dir))?;
+        let spec = ClusterSpec { nodes: args.nodes.unwrap_or(1), port: args.port.unwrap_or(9092) };
         // The directory may be inside a Git repository.
-        fs::write(dir.join(".gitignore"), "*\n").map_err(failed(&dir))?;
+        fs::write(dir.join(".gitignore"), "*\n").map_err(io_error(&dir))?;
         let secret = dir.join("secret");
         File::options()
             .write(true)
@@ -199,78 +207,86 @@ impl Dev {
             .and_then(|mut file| {
                 writeln!(file, "{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple())
             })
-            .map_err(failed(&secret))?;
-        fs::write(dir.join(FILE), serde_json::to_string(&shape).expect("two numbers"))
-            .map_err(failed(&dir))?;
-        Ok(Dev { dir, shape })
+            .map_err(io_error(&secret))?;
+        fs::write(dir.join(SPEC_FILE), serde_json::to_string(&spec).expect("two numbers"))
+            .map_err(io_error(&dir))?;
+        Ok(DevCluster { dir, spec })
     }
 
     fn nodes(&self) -> impl Iterator<Item = u16> + use<> {
-        1..=self.shape.nodes
+        1..=self.spec.nodes
     }
 
-    fn home(&self, node: u16) -> PathBuf {
+    fn node_dir(&self, node: u16) -> PathBuf {
         self.dir.join(node.to_string())
     }
 
     fn port(&self, node: u16) -> u16 {
-        self.shape.port + node - 1
+        self.spec.port + node - 1
     }
 
     /// Returns the node's pid if it is running. Checks the command line, because the pid may have been
     /// reused.
     fn pid(&self, node: u16) -> Option<u32> {
-        let home = self.home(node);
-        let pid: u32 = fs::read_to_string(home.join("pid")).ok()?.trim().parse().ok()?;
+        let node_dir = self.node_dir(node);
+        let pid: u32 = fs::read_to_string(node_dir.join("pid")).ok()?.trim().parse().ok()?;
         let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-        let data = home.join("data");
+        let data = node_dir.join("data");
         let words = command.split(|byte| *byte == 0);
         words.into_iter().any(|word| word == data.as_os_str().as_encoded_bytes()).then_some(pid)
     }
 
     fn start(&self, args: &StartArgs) -> Result<(), CtlError> {
-        let program = program(args.broker.as_deref())?;
+        let program = find_broker_executable(args.broker.as_deref())?;
         let stopped: Vec<u16> = self.nodes().filter(|node| self.pid(*node).is_none()).collect();
         for node in &stopped {
             self.launch(*node, &program, args)?;
         }
         for node in stopped {
-            let deadline = Instant::now() + PATIENCE;
-            while !self.home(node).join("ready.json").exists() {
+            let deadline = Instant::now() + NODE_TIMEOUT;
+            while !self.node_dir(node).join("ready.json").exists() {
                 if self.pid(node).is_none() || Instant::now() > deadline {
-                    let log = fs::read_to_string(self.home(node).join("log")).unwrap_or_default();
+                    let log = fs::read_to_string(self.node_dir(node).join("log")).unwrap_or_default();
                     let lines: Vec<&str> = log.lines().collect();
-                    let last = lines[lines.len().saturating_sub(LAST_WORDS)..].join("\n");
+                    let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
                     return Err(CtlError::Data(format!(
                         "node {node} failed to start; its log ends with:\n{last}"
                     )));
                 }
-                sleep(LOOK);
+                sleep(POLL_INTERVAL);
             }
         }
         Ok(())
     }
 
     fn launch(&self, node: u16, program: &Path, args: &StartArgs) -> Result<(), CtlError> {
-        let home = self.home(node);
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&home).map_err(failed(&home))?;
-        let _ = fs::remove_file(home.join("ready.json"));
-        let log = File::options().create(true).append(true).open(home.join("log")).map_err(failed(&home))?;
+        let node_dir = self.node_dir(node);
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&node_dir).map_err(io_error(&node_dir))?;
+        let _ = fs::remove_file(node_dir.join("ready.json"));
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(node_dir.join("log"))
+            .map_err(io_error(&node_dir))?;
         let port = self.port(node);
         let mut command = Command::new(program);
         command.arg("--node-id").arg(node.to_string());
-        command.arg("--data-dir").arg(home.join("data")).arg("--ready-file").arg(home.join("ready.json"));
+        command
+            .arg("--data-dir")
+            .arg(node_dir.join("data"))
+            .arg("--ready-file")
+            .arg(node_dir.join("ready.json"));
         command.arg("--memory").arg(&args.memory);
         for (flag, port) in [("--schema-registry", args.schema_registry), ("--http-proxy", args.http_proxy)] {
             command.args(port.filter(|_| node == 1).map(|port| format!("{flag}=127.0.0.1:{port}")));
         }
         command.arg("--listen").arg(format!("127.0.0.1:{port}"));
-        command.arg("--admin").arg(format!("127.0.0.1:{}", port + ADMIN_PORTS));
-        if self.shape.nodes > 1 {
-            let voter = |node| format!("{node}@127.0.0.1:{}", self.port(node) + CLUSTER_PORTS);
+        command.arg("--admin").arg(format!("127.0.0.1:{}", port + ADMIN_PORT_OFFSET));
+        if self.spec.nodes > 1 {
+            let voter = |node| format!("{node}@127.0.0.1:{}", self.port(node) + CLUSTER_PORT_OFFSET);
             let voters: Vec<String> = self.nodes().map(voter).collect();
             // With two nodes, `min.insync.replicas` is 1, so that writes do not require both to be up.
-            let replicas = self.shape.nodes.min(3);
+            let replicas = self.spec.nodes.min(3);
             for setting in [
                 format!("controller_quorum_voters={}", voters.join(",")),
                 format!("cluster_secret_file={}", self.dir.join("secret").display()),
@@ -281,11 +297,11 @@ impl Dev {
                 command.arg("--set").arg(setting);
             }
         }
-        let errors = log.try_clone().map_err(failed(&home))?;
+        let errors = log.try_clone().map_err(io_error(&node_dir))?;
         // A separate process group keeps Ctrl-C in this terminal from reaching the broker.
         let child = command.stdin(Stdio::null()).stdout(log).stderr(errors).process_group(0).spawn();
-        let child = child.map_err(failed(program))?;
-        fs::write(home.join("pid"), format!("{}\n", child.id())).map_err(failed(&home))
+        let child = child.map_err(io_error(program))?;
+        fs::write(node_dir.join("pid"), format!("{}\n", child.id())).map_err(io_error(&node_dir))
     }
 
     /// Stops the running nodes one at a time, so that each can transfer its leaderships. Returns the number
@@ -295,16 +311,16 @@ impl Dev {
         for node in self.nodes() {
             let Some(pid) = self.pid(node) else { continue };
             // Use the shell builtin, because a `kill` executable may not be installed.
-            let told = Command::new("sh").args(["-c", "kill \"$0\"", &pid.to_string()]).status();
-            told.map_err(failed(Path::new("sh")))?;
-            let deadline = Instant::now() + PATIENCE;
+            let status = Command::new("sh").args(["-c", "kill \"$0\"", &pid.to_string()]).status();
+            status.map_err(io_error(Path::new("sh")))?;
+            let deadline = Instant::now() + NODE_TIMEOUT;
             while self.pid(node).is_some() {
                 if Instant::now() > deadline {
-                    return Err(CtlError::Refused(format!(
+                    return Err(CtlError::Rejected(format!(
                         "timed out waiting for node {node} (pid {pid}) to stop"
                     )));
                 }
-                sleep(LOOK);
+                sleep(POLL_INTERVAL);
             }
             stopped += 1;
         }
@@ -314,7 +330,7 @@ impl Dev {
     fn show(&self, is_json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
         let mut rows = Vec::new();
         for node in self.nodes() {
-            let (address, log) = (format!("127.0.0.1:{}", self.port(node)), self.home(node).join("log"));
+            let (address, log) = (format!("127.0.0.1:{}", self.port(node)), self.node_dir(node).join("log"));
             let pid = self.pid(node);
             if is_json {
                 rows.push(json!({ "node": node, "pid": pid, "address": address, "log": log }));
@@ -338,14 +354,14 @@ impl Dev {
     }
 }
 
-fn program(named: Option<&Path>) -> Result<PathBuf, CtlError> {
-    if let Some(named) = named {
-        return std::path::absolute(named).map_err(failed(named));
+fn find_broker_executable(explicit: Option<&Path>) -> Result<PathBuf, CtlError> {
+    if let Some(explicit) = explicit {
+        return std::path::absolute(explicit).map_err(io_error(explicit));
     }
-    let beside = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.join("broker")));
+    let sibling = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.join("broker")));
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let on_path = std::env::split_paths(&path).map(|folder| folder.join("broker"));
-    beside.into_iter().chain(on_path).find(|program| program.is_file()).ok_or_else(|| {
+    let on_path = std::env::split_paths(&path).map(|dir| dir.join("broker"));
+    sibling.into_iter().chain(on_path).find(|program| program.is_file()).ok_or_else(|| {
         CtlError::NotFound(
             "cannot find the 'broker' executable next to brokerctl or on the PATH; specify it with --broker"
                 .to_owned(),

@@ -64,24 +64,24 @@ pub fn run(command: &DiskCommand, global: &GlobalArgs, out: &mut dyn Write) -> R
     // Opening the directory would create it.
     read(&target.data_dir)?;
     let _lock = data_dir::open(&target.data_dir)
-        .map_err(|error| CtlError::Refused(format!("{error}; stop the broker first")))?;
+        .map_err(|error| CtlError::Rejected(format!("{error}; stop the broker first")))?;
     let (mut list, path) = (read(&target.data_dir)?, normalize(&target.directory));
-    let refused =
-        |why: &str| CtlError::Refused(format!("{} {why}; see 'brokerctl disk list'", path.display()));
-    let listed = list.at(&path).ok_or_else(|| refused("is not an additional directory of this broker"))?;
+    let reject =
+        |reason: &str| CtlError::Rejected(format!("{} {reason}; see 'brokerctl disk list'", path.display()));
+    let entry = list.by_path(&path).ok_or_else(|| reject("is not an additional directory of this broker"))?;
     match command {
-        DiskCommand::Retry(_) if listed.state != DirectoryState::Failed => {
-            return Err(refused("has not failed"));
+        DiskCommand::Retry(_) if entry.state != DirectoryState::Failed => {
+            return Err(reject("has not failed"));
         }
-        _ if listed.problem.is_empty() => {
-            return Err(refused("was online at the last start, so start the broker once without it"));
+        _ if entry.problem.is_empty() => {
+            return Err(reject("was online at the last start, so start the broker once without it"));
         }
         _ => {}
     }
     if let Some(state) = state {
-        listed.state = state;
+        entry.state = state;
         write(&list, &target.data_dir)
-            .map_err(|error| CtlError::Refused(format!("cannot update the list of directories: {error}")))?;
+            .map_err(|error| CtlError::Rejected(format!("cannot update the list of directories: {error}")))?;
     }
     match global.json {
         true => show(&list, global, out),
@@ -90,10 +90,10 @@ pub fn run(command: &DiskCommand, global: &GlobalArgs, out: &mut dyn Write) -> R
 }
 
 fn read(data_dir: &Path) -> Result<DirectoryList, CtlError> {
-    let refused = |why: String| CtlError::Refused(format!("{}: {why}", data_dir.display()));
-    let list = DirectoryList::read(data_dir).map_err(|error| refused(error.to_string()))?;
+    let reject = |reason: String| CtlError::Rejected(format!("{}: {reason}", data_dir.display()));
+    let list = DirectoryList::read(data_dir).map_err(|error| reject(error.to_string()))?;
     list.ok_or_else(|| {
-        refused("not the data_dir of a broker that has had several data directories".to_owned())
+        reject("not the data_dir of a broker that has had several data directories".to_owned())
     })
 }
 
@@ -105,18 +105,18 @@ fn write(list: &DirectoryList, data_dir: &Path) -> std::io::Result<()> {
 }
 
 fn show(list: &DirectoryList, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
-    let row = |listed: &ListedDirectory| {
-        let state = match listed.state {
-            DirectoryState::Active if listed.problem.is_empty() => "online",
+    let row = |entry: &ListedDirectory| {
+        let state = match entry.state {
+            DirectoryState::Active if entry.problem.is_empty() => "online",
             DirectoryState::Active => "offline",
             DirectoryState::Failed => "failed",
             DirectoryState::Replaced => "replaced",
         };
         vec![
-            listed.path.display().to_string(),
-            protocol::uuid_text(listed.id),
+            entry.path.display().to_string(),
+            protocol::uuid_text(entry.id),
             state.to_owned(),
-            listed.problem.clone(),
+            entry.problem.clone(),
         ]
     };
     let rows: Vec<Vec<String>> = list.directories.iter().map(row).collect();

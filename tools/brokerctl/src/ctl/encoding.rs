@@ -27,7 +27,7 @@ pub enum Encoding {
 
 impl Encoding {
     /// Converts a key or value to text.
-    pub fn show<'a>(self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
+    pub fn to_text<'a>(self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
         match self {
             Encoding::String => Ok(bytes.into()),
             Encoding::Hex => Ok(HEXLOWER.encode(bytes).into_bytes().into()),
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_encoding_reads_what_it_shows() {
+    fn every_encoding_round_trips() {
         for (encoding, bytes, text) in [
             (Encoding::String, "é\u{0}".as_bytes(), "é\u{0}"),
             (Encoding::Hex, &[0xff, 0x00][..], "ff00"),
@@ -134,7 +134,7 @@ mod tests {
             (Encoding::Int32, &[0xff, 0xff, 0xff, 0xfe], "-2"),
             (Encoding::Int64, &[0, 0, 0, 0, 0, 0, 1, 0], "256"),
         ] {
-            assert_eq!(encoding.show(bytes).expect("shown").as_ref(), text.as_bytes(), "{encoding:?}");
+            assert_eq!(encoding.to_text(bytes).expect("shown").as_ref(), text.as_bytes(), "{encoding:?}");
             assert_eq!(encoding.read(text.as_bytes()).expect("read").as_ref(), bytes, "{encoding:?}");
             let json = encoding.to_json_text(Some(bytes)).expect("JSON");
             let value = RawJson::parse(json.as_bytes()).expect("JSON");
@@ -143,14 +143,14 @@ mod tests {
     }
 
     #[test]
-    fn json_is_put_on_one_line_and_stays_the_same() {
+    fn json_is_compacted_losslessly() {
         let json = b"{ \"b\": 1.10,\n  \"a \\\" \\\\\": [ 12345678901234567890123 , \" x\" ] }";
-        let shown = Encoding::Json.show(json).expect("JSON");
+        let shown = Encoding::Json.to_text(json).expect("JSON");
         assert_eq!(String::from_utf8_lossy(&shown), r#"{"b":1.10,"a \" \\":[12345678901234567890123," x"]}"#);
     }
 
     #[test]
-    fn bytes_that_are_not_what_they_should_be_are_refused_with_a_reason() {
+    fn invalid_input_is_rejected_with_a_reason() {
         for (encoding, text) in [
             (Encoding::Hex, "abc"),
             (Encoding::Hex, "zz"),
@@ -160,11 +160,11 @@ mod tests {
         ] {
             assert!(encoding.read(text.as_bytes()).is_err(), "{encoding:?} accepted {text}");
         }
-        assert!(Encoding::Int64.show(b"1234").is_err_and(|reason| reason.contains("8 bytes")));
+        assert!(Encoding::Int64.to_text(b"1234").is_err_and(|reason| reason.contains("8 bytes")));
     }
 
     #[test]
-    fn bytes_that_are_no_text_become_hex_in_json() {
+    fn invalid_utf8_becomes_hex_in_json() {
         assert_eq!(Encoding::String.to_json(None), Ok(Value::Null));
         assert_eq!(Encoding::String.to_json(Some("é".as_bytes())), Ok(json!("é")));
         assert_eq!(Encoding::String.to_json(Some(&[0xff, 0x00])), Ok(json!({ "hex": "ff00" })));

@@ -26,7 +26,7 @@ pub enum CtlError {
     Data(String),
     /// The operation is unsafe, or impossible in the current state.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The requested resource does not exist.
     #[error("{0}")]
     NotFound(String),
@@ -35,7 +35,7 @@ pub enum CtlError {
     Unreachable(String),
     /// Producing failed before the end of the input.
     #[error("{cause}; {}", written_text(*.written))]
-    Partly {
+    PartiallyProduced {
         cause: Box<CtlError>,
         /// The number of records produced before the failure.
         written: u64,
@@ -49,10 +49,10 @@ pub enum CtlError {
         outcome: &'static str,
     },
     /// An I/O error on a file or stream.
-    #[error("{what}: {source}")]
+    #[error("{context}: {source}")]
     Io {
         /// The file, stream or operation that failed.
-        what: String,
+        context: String,
         source: io::Error,
     },
 }
@@ -79,7 +79,7 @@ impl From<AbortError> for CtlError {
     fn from(error: AbortError) -> CtlError {
         match error {
             AbortError::NotOpen { .. } | AbortError::Ended(_) => CtlError::NotFound(error.to_string()),
-            AbortError::Unsafe(..) => CtlError::Refused(format!(
+            AbortError::Unsafe(..) => CtlError::Rejected(format!(
                 "{error}. Aborting a live transaction in one partition lets the other partitions commit; use --force to abort anyway"
             )),
             AbortError::Coordinators(error) | AbortError::Client(error) => CtlError::Client(error),
@@ -90,19 +90,21 @@ impl From<AbortError> for CtlError {
 impl CtlError {
     /// Standard output could not be written.
     pub fn stdout(source: io::Error) -> CtlError {
-        CtlError::Io { what: STDOUT.to_owned(), source }
+        CtlError::Io { context: STDOUT.to_owned(), source }
     }
 
     /// Whether the reader of standard output has closed it.
     pub fn is_stdout_closed(&self) -> bool {
-        matches!(self, CtlError::Io { what, source } if what == STDOUT && source.kind() == io::ErrorKind::BrokenPipe)
+        matches!(self, CtlError::Io { context, source } if context == STDOUT && source.kind() == io::ErrorKind::BrokenPipe)
     }
 
     /// The exit code, as `--help` documents it.
     pub fn exit_code(&self) -> u8 {
         match self {
-            CtlError::Data(_) | CtlError::Refused(_) | CtlError::LogDump(LogDumpError::Damaged(_)) => 1,
-            CtlError::Partly { cause, .. } | CtlError::WithOutcome { cause, .. } => cause.exit_code(),
+            CtlError::Data(_) | CtlError::Rejected(_) | CtlError::LogDump(LogDumpError::Damaged(_)) => 1,
+            CtlError::PartiallyProduced { cause, .. } | CtlError::WithOutcome { cause, .. } => {
+                cause.exit_code()
+            }
             CtlError::Usage(_) => 2,
             CtlError::Unreachable(_) => 3,
             CtlError::NotFound(_) => 4,
@@ -118,7 +120,7 @@ impl CtlError {
                 | ClientError::NoSuchPartition { .. }
                 | ClientError::NoSuchGroup { .. }
                 | ClientError::EmptyTransactionalId => 4,
-                ClientError::Refused { code, .. } => match *code {
+                ClientError::Rejected { code, .. } => match *code {
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                     | ErrorCode::GROUP_ID_NOT_FOUND
                     | ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => 4,
@@ -133,10 +135,12 @@ impl CtlError {
     }
 
     /// A suggested remedy, if the message does not already contain one.
-    pub fn advice(&self) -> Option<&'static str> {
+    pub fn hint(&self) -> Option<&'static str> {
         let error = match self {
             CtlError::Client(error) => error,
-            CtlError::Partly { cause, .. } | CtlError::WithOutcome { cause, .. } => return cause.advice(),
+            CtlError::PartiallyProduced { cause, .. } | CtlError::WithOutcome { cause, .. } => {
+                return cause.hint();
+            }
             _ => return None,
         };
         match error {
@@ -158,12 +162,12 @@ impl CtlError {
                 "stop the members first; a crashed member is removed after its session timeout. 'brokerctl group describe NAME' lists them",
             ),
             // The broker's message already names the policy.
-            ClientError::Refused { code: ErrorCode::POLICY_VIOLATION, message: Some(message), .. }
+            ClientError::Rejected { code: ErrorCode::POLICY_VIOLATION, message: Some(message), .. }
                 if !message.is_empty() =>
             {
                 None
             }
-            ClientError::Refused { code, .. } => code_advice(*code),
+            ClientError::Rejected { code, .. } => hint_for_code(*code),
             _ => None,
         }
     }
@@ -177,7 +181,7 @@ fn written_text(written: u64) -> String {
     }
 }
 
-fn code_advice(code: ErrorCode) -> Option<&'static str> {
+fn hint_for_code(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::TOPIC_ALREADY_EXISTS => {
             "change the topic with 'brokerctl topic alter', or use --if-not-exists to ignore this error"
@@ -224,16 +228,16 @@ mod tests {
 
     #[test]
     fn a_policy_violation_refers_to_the_broker_log_only_if_it_has_no_message() {
-        for (message, has_advice) in
+        for (message, has_hint) in
             [(Some("the topic is being migrated"), false), (Some(""), true), (None, true)]
         {
-            let refused = ClientError::Refused {
-                what: "producing to t-0".to_owned(),
+            let rejected = ClientError::Rejected {
+                action: "producing to t-0".to_owned(),
                 code: ErrorCode::POLICY_VIOLATION,
                 message: message.map(str::to_owned),
             };
-            let error = CtlError::Partly { cause: Box::new(refused.into()), written: 0 };
-            assert_eq!(error.advice().is_some(), has_advice, "{message:?}");
+            let error = CtlError::PartiallyProduced { cause: Box::new(rejected.into()), written: 0 };
+            assert_eq!(error.hint().is_some(), has_hint, "{message:?}");
         }
     }
 }

@@ -9,7 +9,7 @@ use protocol::records::Record;
 use super::time::utc_text;
 
 /// The `--help` text for the specifiers.
-pub const VERBS: &str = "\
+pub const FORMAT_HELP: &str = "\
 Format specifiers:
   %t topic      %p partition   %o offset    %T timestamp (ms)    %D timestamp (date and time in UTC)
   %k key        %K key length in bytes (-1 for null)
@@ -21,7 +21,7 @@ On a terminal, control characters other than tab and newline are escaped. Files 
 
 /// Literal text or one specifier of a format.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Piece {
+enum Token {
     Text(Vec<u8>),
     Topic,
     Partition,
@@ -39,11 +39,11 @@ enum Piece {
 
 /// A parsed format.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Format(Vec<Piece>);
+pub struct Format(Vec<Token>);
 
 /// A record prepared for formatting, with its key and value converted to text.
 #[derive(Debug, Clone)]
-pub struct Shown<'a> {
+pub struct DisplayRecord<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub record: &'a Record<'a>,
@@ -57,106 +57,105 @@ pub struct Shown<'a> {
     pub is_for_terminal: bool,
 }
 
-impl Shown<'_> {
+impl DisplayRecord<'_> {
     /// Escapes `bytes` if the output is a terminal.
-    fn part<'b>(&self, bytes: &'b [u8]) -> Cow<'b, [u8]> {
-        if self.is_for_terminal { harmless(bytes) } else { bytes.into() }
+    fn escaped<'b>(&self, bytes: &'b [u8]) -> Cow<'b, [u8]> {
+        if self.is_for_terminal { escape_for_terminal(bytes) } else { bytes.into() }
     }
 
-    fn part_or_null<'b>(&'b self, bytes: Option<&'b [u8]>) -> Cow<'b, [u8]> {
-        bytes.map_or(self.null.into(), |bytes| self.part(bytes))
+    fn escaped_or_null<'b>(&'b self, bytes: Option<&'b [u8]>) -> Cow<'b, [u8]> {
+        bytes.map_or(self.null.into(), |bytes| self.escaped(bytes))
     }
 }
 
 /// Escapes control characters other than newline and tab, and writes invalid UTF-8 as `\xHH`.
-fn harmless(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let is_harmful = |char: char| is_unprintable(char) && char != '\n' && char != '\t';
-    if std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(is_harmful)) {
+fn escape_for_terminal(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let needs_escape = |char: char| is_unprintable(char) && char != '\n' && char != '\t';
+    if std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(needs_escape)) {
         return bytes.into();
     }
-    let mut shown = String::with_capacity(bytes.len());
+    let mut output = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for char in chunk.valid().chars() {
-            match is_harmful(char) {
-                true => shown.extend(char.escape_default()),
-                false => shown.push(char),
+            match needs_escape(char) {
+                true => output.extend(char.escape_default()),
+                false => output.push(char),
             }
         }
-        shown.extend(chunk.invalid().iter().flat_map(|byte| byte.escape_ascii()).map(char::from));
+        output.extend(chunk.invalid().iter().flat_map(|byte| byte.escape_ascii()).map(char::from));
     }
-    shown.into_bytes().into()
+    output.into_bytes().into()
 }
 
 impl Format {
     /// Parses a format. The error names the invalid specifier or escape.
     pub fn parse(text: &str) -> Result<Format, String> {
-        let mut pieces = Vec::new();
-        let mut plain: Vec<u8> = Vec::new();
+        let mut tokens = Vec::new();
+        let mut literal: Vec<u8> = Vec::new();
         let mut chars = text.chars();
         while let Some(char) = chars.next() {
-            let piece = match char {
+            let token = match char {
                 '%' => match chars.next() {
                     Some('%') => {
-                        plain.push(b'%');
+                        literal.push(b'%');
                         continue;
                     }
-                    Some('H') => Piece::Header(header_name(&mut chars)?),
-                    Some(verb) => {
-                        verb_piece(verb).ok_or_else(|| format!("unknown format specifier %{verb}"))?
-                    }
+                    Some('H') => Token::Header(header_name(&mut chars)?),
+                    Some(specifier) => specifier_token(specifier)
+                        .ok_or_else(|| format!("unknown format specifier %{specifier}"))?,
                     None => return Err("incomplete format specifier: use %% for a percent sign".to_owned()),
                 },
                 '\\' => {
-                    plain.push(escape(&mut chars)?);
+                    literal.push(parse_escape(&mut chars)?);
                     continue;
                 }
                 _ => {
-                    plain.extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes());
+                    literal.extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes());
                     continue;
                 }
             };
-            if !plain.is_empty() {
-                pieces.push(Piece::Text(std::mem::take(&mut plain)));
+            if !literal.is_empty() {
+                tokens.push(Token::Text(std::mem::take(&mut literal)));
             }
-            pieces.push(piece);
+            tokens.push(token);
         }
-        if !plain.is_empty() {
-            pieces.push(Piece::Text(plain));
+        if !literal.is_empty() {
+            tokens.push(Token::Text(literal));
         }
-        Ok(Format(pieces))
+        Ok(Format(tokens))
     }
 
     /// Writes one record.
-    pub fn write(&self, shown: &Shown<'_>, out: &mut dyn Write) -> io::Result<()> {
-        let record = shown.record;
-        for piece in &self.0 {
-            match piece {
-                Piece::Text(text) => out.write_all(text)?,
-                Piece::Topic => out.write_all(shown.topic.as_bytes())?,
-                Piece::Partition => write!(out, "{}", shown.partition)?,
-                Piece::Offset => write!(out, "{}", record.offset)?,
-                Piece::Timestamp => write!(out, "{}", record.timestamp)?,
-                Piece::Date => out.write_all(utc_text(record.timestamp).as_bytes())?,
-                Piece::Key => out.write_all(&shown.part_or_null(shown.key.as_deref()))?,
-                Piece::KeyLength => write!(out, "{}", length(record.key))?,
-                Piece::Value => out.write_all(&shown.part_or_null(shown.value.as_deref()))?,
-                Piece::ValueLength => write!(out, "{}", length(record.value))?,
-                Piece::BinaryValueLength => out.write_all(&(length(record.value) as i32).to_be_bytes())?,
-                Piece::Headers => {
-                    for (number, header) in record.headers.clone().enumerate() {
-                        if number > 0 {
+    pub fn write(&self, view: &DisplayRecord<'_>, out: &mut dyn Write) -> io::Result<()> {
+        let record = view.record;
+        for token in &self.0 {
+            match token {
+                Token::Text(text) => out.write_all(text)?,
+                Token::Topic => out.write_all(view.topic.as_bytes())?,
+                Token::Partition => write!(out, "{}", view.partition)?,
+                Token::Offset => write!(out, "{}", record.offset)?,
+                Token::Timestamp => write!(out, "{}", record.timestamp)?,
+                Token::Date => out.write_all(utc_text(record.timestamp).as_bytes())?,
+                Token::Key => out.write_all(&view.escaped_or_null(view.key.as_deref()))?,
+                Token::KeyLength => write!(out, "{}", length(record.key))?,
+                Token::Value => out.write_all(&view.escaped_or_null(view.value.as_deref()))?,
+                Token::ValueLength => write!(out, "{}", length(record.value))?,
+                Token::BinaryValueLength => out.write_all(&(length(record.value) as i32).to_be_bytes())?,
+                Token::Headers => {
+                    for (index, header) in record.headers.clone().enumerate() {
+                        if index > 0 {
                             out.write_all(b",")?;
                         }
-                        out.write_all(&shown.part(header.key))?;
+                        out.write_all(&view.escaped(header.key))?;
                         out.write_all(b"=")?;
-                        out.write_all(&shown.part(header.value.unwrap_or(b"NULL")))?;
+                        out.write_all(&view.escaped(header.value.unwrap_or(b"NULL")))?;
                     }
                 }
-                Piece::Header(name) => {
-                    let wanted = record.headers.clone().filter(|header| header.key == name.as_bytes());
+                Token::Header(name) => {
+                    let matching = record.headers.clone().filter(|header| header.key == name.as_bytes());
                     // As in Kafka's `Headers.lastHeader`, the last header with the name wins.
-                    if let Some(header) = wanted.last() {
-                        out.write_all(&shown.part_or_null(header.value))?;
+                    if let Some(header) = matching.last() {
+                        out.write_all(&view.escaped_or_null(header.value))?;
                     }
                 }
             }
@@ -165,19 +164,19 @@ impl Format {
     }
 }
 
-fn verb_piece(verb: char) -> Option<Piece> {
-    Some(match verb {
-        't' => Piece::Topic,
-        'p' => Piece::Partition,
-        'o' => Piece::Offset,
-        'T' => Piece::Timestamp,
-        'D' => Piece::Date,
-        'k' => Piece::Key,
-        'K' => Piece::KeyLength,
-        's' => Piece::Value,
-        'S' => Piece::ValueLength,
-        'R' => Piece::BinaryValueLength,
-        'h' => Piece::Headers,
+fn specifier_token(specifier: char) -> Option<Token> {
+    Some(match specifier {
+        't' => Token::Topic,
+        'p' => Token::Partition,
+        'o' => Token::Offset,
+        'T' => Token::Timestamp,
+        'D' => Token::Date,
+        'k' => Token::Key,
+        'K' => Token::KeyLength,
+        's' => Token::Value,
+        'S' => Token::ValueLength,
+        'R' => Token::BinaryValueLength,
+        'h' => Token::Headers,
         _ => return None,
     })
 }
@@ -192,7 +191,7 @@ fn header_name(chars: &mut std::str::Chars<'_>) -> Result<String, String> {
 }
 
 /// Parses the escape sequence that follows a backslash.
-fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
+fn parse_escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
     match chars.next() {
         Some('n') => Ok(b'\n'),
         Some('r') => Ok(b'\r'),
@@ -211,7 +210,7 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
 }
 
 /// Parses a single-byte option, such as a delimiter.
-pub fn one_byte(text: &str) -> Result<u8, String> {
+pub fn parse_byte(text: &str) -> Result<u8, String> {
     match unescape(text)?[..] {
         [byte] => Ok(byte),
         _ => Err(format!("expected a single byte, got '{text}'")),
@@ -224,7 +223,7 @@ pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut chars = text.chars();
     while let Some(char) = chars.next() {
         match char {
-            '\\' => bytes.push(escape(&mut chars)?),
+            '\\' => bytes.push(parse_escape(&mut chars)?),
             _ => bytes.extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
@@ -240,7 +239,7 @@ mod tests {
     use super::*;
     use protocol::records::{BatchBuilder, BatchOptions, BatchView, RecordHeader, RecordIter};
 
-    fn show(format: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> String {
+    fn render(format: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> String {
         String::from_utf8(write(format, key, value, false)).expect("text")
     }
 
@@ -254,7 +253,7 @@ mod tests {
         let record = RecordIter::new(&batch, batch.payload()).next().expect("one").expect("valid record");
         let mut out = Vec::new();
         let format = Format::parse(format).expect("valid");
-        let shown = Shown {
+        let view = DisplayRecord {
             topic: "orders",
             partition: 3,
             record: &record,
@@ -263,12 +262,12 @@ mod tests {
             null: b"~",
             is_for_terminal,
         };
-        format.write(&shown, &mut out).expect("writing to a Vec cannot fail");
+        format.write(&view, &mut out).expect("writing to a Vec cannot fail");
         out
     }
 
     #[test]
-    fn a_program_gets_the_bytes_of_a_record_and_a_terminal_is_not_steered_by_them() {
+    fn control_characters_are_escaped_only_on_a_terminal() {
         let value = b"\x1b[2Ja\tb\r\n\xff";
         assert_eq!(write("%s", None, Some(value), false), value);
         assert_eq!(write("%s", None, Some("\u{202e}".as_bytes()), true), br"\u{202e}");
@@ -281,31 +280,31 @@ mod tests {
     }
 
     #[test]
-    fn every_verb_shows_its_part_of_the_record() {
-        let shown = show("%t/%p@%o %T %k(%K)=%s(%S) [%h] 100%%\\n", Some(b"key"), Some(b"value"));
-        assert_eq!(shown, "orders/3@41 1234 key(3)=value(5) [a=1,b=NULL] 100%\n");
+    fn each_specifier_prints_its_field() {
+        let output = render("%t/%p@%o %T %k(%K)=%s(%S) [%h] 100%%\\n", Some(b"key"), Some(b"value"));
+        assert_eq!(output, "orders/3@41 1234 key(3)=value(5) [a=1,b=NULL] 100%\n");
     }
 
     #[test]
-    fn a_single_header_a_date_and_a_binary_length_can_be_asked_for() {
-        assert_eq!(show("%H{a}|%H{b}|%H{c}|%D", None, None), "1|~||1970-01-01T00:00:01.234Z");
-        assert_eq!(show("%R", None, Some(b"AB")), "\0\0\0\u{2}");
+    fn single_header_date_and_binary_length_specifiers_are_supported() {
+        assert_eq!(render("%H{a}|%H{b}|%H{c}|%D", None, None), "1|~||1970-01-01T00:00:01.234Z");
+        assert_eq!(render("%R", None, Some(b"AB")), "\0\0\0\u{2}");
     }
 
     #[test]
     fn null_and_empty_differ_in_their_length() {
-        assert_eq!(show("%k:%K %s:%S", None, None), "~:-1 ~:-1");
-        assert_eq!(show("%k:%K %s:%S", Some(b""), Some(b"")), ":0 :0");
+        assert_eq!(render("%k:%K %s:%S", None, None), "~:-1 ~:-1");
+        assert_eq!(render("%k:%K %s:%S", Some(b""), Some(b"")), ":0 :0");
     }
 
     #[test]
     fn escapes_give_single_bytes() {
-        assert_eq!(show("\\x41\\t\\\\é", None, None), "A\t\\é");
+        assert_eq!(render("\\x41\\t\\\\é", None, None), "A\t\\é");
         assert_eq!(unescape("a\\tb"), Ok(b"a\tb".to_vec()));
     }
 
     #[test]
-    fn unknown_verbs_and_escapes_are_refused_by_name() {
+    fn unknown_specifiers_and_escapes_are_rejected() {
         assert_eq!(Format::parse("%q"), Err("unknown format specifier %q".to_owned()));
         assert_eq!(Format::parse("\\q"), Err("unknown escape \\q".to_owned()));
         for bad in ["%H", "%H{x", "%", "\\", "\\x4", "\\xzz", "\\x+1"] {

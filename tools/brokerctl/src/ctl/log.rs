@@ -10,7 +10,7 @@ use protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
 use super::cluster::{check_all_visible, log_dirs};
-use super::group::TopicChoice;
+use super::group::TopicSelector;
 use super::table::{count_text, write_table};
 use super::{CtlError, GlobalArgs};
 use crate::client::{Client, ClientError, DamageKind, DamagedRange, DamagedReplica, Topic, TopicPartition};
@@ -22,7 +22,7 @@ const SALVAGE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct VerifyArgs {
     /// Topics, each optionally with partitions, such as orders:0,3 [default: all]
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
-    topics: Vec<TopicChoice>,
+    topics: Vec<TopicSelector>,
 }
 
 /// Options of `log repair`.
@@ -30,7 +30,7 @@ pub struct VerifyArgs {
 pub struct RepairArgs {
     /// Topics, each optionally with partitions, such as orders:0,3 [default: all]
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
-    topics: Vec<TopicChoice>,
+    topics: Vec<TopicSelector>,
     /// Give up the records instead of only showing them
     #[arg(long)]
     execute: bool,
@@ -43,7 +43,7 @@ pub struct RepairArgs {
 pub fn damage_text(replica: &DamagedReplica) -> String {
     let ranges: Vec<String> = replica.ranges.iter().map(DamagedRange::to_string).collect();
     match &replica.offline_reason {
-        Some(why) => format!("offline: {why}"),
+        Some(reason) => format!("offline: {reason}"),
         None if ranges.is_empty() => "being aligned with the leader's log".to_owned(),
         None => ranges.join(", "),
     }
@@ -67,23 +67,26 @@ fn range_json(range: &DamagedRange) -> Value {
 }
 
 /// Returns the replicas of the selected partitions, as pairs of partition and broker id.
-fn replicas(client: &mut Client, choices: &[TopicChoice]) -> Result<Vec<(TopicPartition, i32)>, ClientError> {
-    let (topics, chosen): (Vec<Topic>, _) = match choices {
+fn replicas(
+    client: &mut Client,
+    selectors: &[TopicSelector],
+) -> Result<Vec<(TopicPartition, i32)>, ClientError> {
+    let (topics, selected): (Vec<Topic>, _) = match selectors {
         [] => {
             let (topics, brokers) = (client.topics()?, client.brokers()?);
-            let held = log_dirs(client, brokers.into_keys())?;
-            check_all_visible(client, &topics, &held)?;
+            let dirs = log_dirs(client, brokers.into_keys())?;
+            check_all_visible(client, &topics, &dirs)?;
             (topics, None)
         }
-        _ => TopicChoice::resolve(client, choices)
+        _ => TopicSelector::resolve(client, selectors)
             .map(|(topics, partitions)| (topics, Some(BTreeSet::from_iter(partitions))))?,
     };
     let mut replicas = Vec::new();
     for topic in &topics {
-        for found in &topic.partitions {
-            let partition = TopicPartition::new(&topic.name, found.index);
-            if chosen.as_ref().is_none_or(|chosen| chosen.contains(&partition)) {
-                replicas.extend(found.replicas.iter().map(|broker| (partition.clone(), *broker)));
+        for info in &topic.partitions {
+            let partition = TopicPartition::new(&topic.name, info.index);
+            if selected.as_ref().is_none_or(|selected| selected.contains(&partition)) {
+                replicas.extend(info.replicas.iter().map(|broker| (partition.clone(), *broker)));
             }
         }
     }
@@ -91,19 +94,19 @@ fn replicas(client: &mut Client, choices: &[TopicChoice]) -> Result<Vec<(TopicPa
 }
 
 /// The known damage among `replicas` on the brokers that are up.
-fn damaged(
+fn damaged_replicas(
     client: &mut Client,
     replicas: &[(TopicPartition, i32)],
 ) -> Result<Vec<DamagedReplica>, ClientError> {
-    let wanted: BTreeSet<_> = replicas.iter().map(|(partition, broker)| (partition, *broker)).collect();
+    let selected: BTreeSet<_> = replicas.iter().map(|(partition, broker)| (partition, *broker)).collect();
     let mut damaged = Vec::new();
     for broker in client.brokers()?.into_keys().filter(|id| replicas.iter().any(|(_, broker)| broker == id)) {
         match client.damaged_replicas(broker) {
             Err(ClientError::Unsupported { .. }) => {}
-            found => damaged.extend(found?),
+            result => damaged.extend(result?),
         }
     }
-    damaged.retain(|replica| wanted.contains(&(&replica.partition, replica.broker)));
+    damaged.retain(|replica| selected.contains(&(&replica.partition, replica.broker)));
     damaged.sort_by(|a, b| (&a.partition, a.broker).cmp(&(&b.partition, b.broker)));
     Ok(damaged)
 }
@@ -115,10 +118,10 @@ fn damaged_after_salvage(
     replicas: &[(TopicPartition, i32)],
     timeout: Duration,
 ) -> Result<Vec<DamagedReplica>, ClientError> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     loop {
-        let damaged = damaged(client, replicas)?;
-        if !damaged.iter().any(is_salvaging) || began.elapsed() >= timeout {
+        let damaged = damaged_replicas(client, replicas)?;
+        if !damaged.iter().any(is_salvaging) || started_at.elapsed() >= timeout {
             return Ok(damaged);
         }
         std::thread::sleep(SALVAGE_POLL_INTERVAL);
@@ -133,10 +136,10 @@ fn is_salvaging(replica: &DamagedReplica) -> bool {
 
 pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
-    let (replicas, up) = (replicas(&mut client, &args.topics)?, client.brokers()?);
+    let (replicas, live_brokers) = (replicas(&mut client, &args.topics)?, client.brokers()?);
     let (mut repaired, mut failed) = (Vec::new(), Vec::new());
     for (partition, broker) in &replicas {
-        if !up.contains_key(broker) {
+        if !live_brokers.contains_key(broker) {
             failed.push((partition, *broker, "the broker is down".to_owned()));
             continue;
         }
@@ -156,21 +159,21 @@ pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
             Err(error) => return Err(error.into()),
         }
     }
-    let damaged = damaged(&mut client, &replicas)?;
+    let damaged = damaged_replicas(&mut client, &replicas)?;
     let is_damaged = |partition: &TopicPartition, broker: i32| {
-        damaged.iter().any(|known| (&known.partition, known.broker) == (partition, broker))
+        damaged.iter().any(|entry| (&entry.partition, entry.broker) == (partition, broker))
     };
     repaired.retain(|(partition, broker)| !is_damaged(partition, *broker));
     failed.retain(|(partition, broker, _)| !is_damaged(partition, *broker));
     if global.json {
         let repaired: Vec<_> = repaired
             .iter()
-            .map(|(at, broker)| json!({ "topic": at.topic, "partition": at.partition, "broker": broker }))
+            .map(|(id, broker)| json!({ "topic": id.topic, "partition": id.partition, "broker": broker }))
             .collect();
-        let failed: Vec<_> = failed.iter().map(|(at, broker, why)| json!({ "topic": at.topic, "partition": at.partition, "broker": broker, "reason": why })).collect();
+        let failed: Vec<_> = failed.iter().map(|(id, broker, reason)| json!({ "topic": id.topic, "partition": id.partition, "broker": broker, "reason": reason })).collect();
         let damaged: Vec<_> = damaged.iter().map(damage_json).collect();
-        let shown = json!({ "replicas": replicas.len(), "damaged": damaged, "repaired": repaired, "not_verified": failed });
-        writeln!(out, "{shown}").map_err(CtlError::stdout)?;
+        let result = json!({ "replicas": replicas.len(), "damaged": damaged, "repaired": repaired, "not_verified": failed });
+        writeln!(out, "{result}").map_err(CtlError::stdout)?;
     } else {
         let row = |partition: &TopicPartition, broker: i32, state: String| {
             vec![partition.to_string(), broker.to_string(), state]
@@ -185,9 +188,9 @@ pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
             }),
         );
         rows.extend(
-            failed
-                .iter()
-                .map(|(partition, broker, why)| row(partition, *broker, format!("not verified: {why}"))),
+            failed.iter().map(|(partition, broker, reason)| {
+                row(partition, *broker, format!("not verified: {reason}"))
+            }),
         );
         match rows.is_empty() {
             true => writeln!(out, "Verified {}; no damage found.", count_text(replicas.len(), "replica")),
@@ -213,7 +216,7 @@ pub fn repair(args: &RepairArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
     let mut outcomes: Vec<(&DamagedReplica, DamagedRange, Option<String>)> = Vec::new();
     for leader in damaged.iter().filter(|replica| replica.is_leader) {
         for range in &leader.ranges {
-            let refusal = match client.accept_log_loss(leader, *range, args.force, !args.execute) {
+            let rejection = match client.accept_log_loss(leader, *range, args.force, !args.execute) {
                 Ok(()) => None,
                 Err(error)
                     if error.code().is_none_or(|code| code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED) =>
@@ -222,27 +225,27 @@ pub fn repair(args: &RepairArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
                 }
                 Err(error) => Some(error.to_string()),
             };
-            outcomes.push((leader, *range, refusal));
+            outcomes.push((leader, *range, rejection));
         }
     }
-    let waiting: Vec<_> =
+    let other_replicas: Vec<_> =
         damaged.iter().filter(|replica| !replica.is_leader || replica.ranges.is_empty()).collect();
     if global.json {
-        let loss = |(leader, range, refusal): &(&DamagedReplica, DamagedRange, Option<String>)| json!({ "topic": leader.partition.topic, "partition": leader.partition.partition, "range": range_json(range), "refusal": refusal });
-        let shown = json!({
+        let loss = |(leader, range, rejection): &(&DamagedReplica, DamagedRange, Option<String>)| json!({ "topic": leader.partition.topic, "partition": leader.partition.partition, "range": range_json(range), "refusal": rejection });
+        let result = json!({
             "executed": args.execute, "losses": outcomes.iter().map(loss).collect::<Vec<_>>(),
-            "other_damaged_replicas": waiting.iter().map(|replica| damage_json(replica)).collect::<Vec<_>>(),
+            "other_damaged_replicas": other_replicas.iter().map(|replica| damage_json(replica)).collect::<Vec<_>>(),
         });
-        writeln!(out, "{shown}").map_err(CtlError::stdout)?;
+        writeln!(out, "{result}").map_err(CtlError::stdout)?;
     } else {
-        write_repair(out, &outcomes, &waiting, args.execute).map_err(CtlError::stdout)?;
+        write_repair(out, &outcomes, &other_replicas, args.execute).map_err(CtlError::stdout)?;
     }
-    match outcomes.iter().filter(|(.., refusal)| refusal.is_some()).count() {
+    match outcomes.iter().filter(|(.., rejection)| rejection.is_some()).count() {
         0 => Ok(()),
-        _ if damaged.iter().any(is_salvaging) => Err(CtlError::Refused(
+        _ if damaged.iter().any(is_salvaging) => Err(CtlError::Rejected(
             "a corrupt segment is not salvaged yet; see the broker's log, and try again".to_owned(),
         )),
-        count => Err(CtlError::Refused(format!(
+        count => Err(CtlError::Rejected(format!(
             "{} cannot be given up; start any broker that is down and try again, or add --force if it is gone for good",
             count_text(count, "offset range")
         ))),
@@ -252,10 +255,10 @@ pub fn repair(args: &RepairArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
 fn write_repair(
     out: &mut dyn Write,
     outcomes: &[(&DamagedReplica, DamagedRange, Option<String>)],
-    waiting: &[&DamagedReplica],
+    other_replicas: &[&DamagedReplica],
     is_executed: bool,
 ) -> std::io::Result<()> {
-    if outcomes.is_empty() && waiting.is_empty() {
+    if outcomes.is_empty() && other_replicas.is_empty() {
         return writeln!(out, "No damage is known. 'brokerctl log verify' reads the logs to look for it.");
     }
     let row = |replica: &DamagedReplica, damage: String, action: &str| {
@@ -264,11 +267,11 @@ fn write_repair(
     let accepted = if is_executed { "given up" } else { "give up" };
     let mut rows: Vec<_> = outcomes
         .iter()
-        .map(|(leader, range, refusal)| {
-            row(leader, range.to_string(), refusal.as_deref().unwrap_or(accepted))
+        .map(|(leader, range, rejection)| {
+            row(leader, range.to_string(), rejection.as_deref().unwrap_or(accepted))
         })
         .collect();
-    rows.extend(waiting.iter().map(|replica| {
+    rows.extend(other_replicas.iter().map(|replica| {
         let action = if replica.offline_reason.is_some() {
             "none: see the broker's log"
         } else {
@@ -277,7 +280,7 @@ fn write_repair(
         row(replica, damage_text(replica), action)
     }));
     write_table(out, &["PARTITION", "BROKER", "DAMAGE", "ACTION"], &rows)?;
-    if !is_executed && outcomes.iter().any(|(.., refusal)| refusal.is_none()) {
+    if !is_executed && outcomes.iter().any(|(.., rejection)| rejection.is_none()) {
         writeln!(out, "No changes were made. Add --execute to give up these records for good.")?;
     }
     Ok(())

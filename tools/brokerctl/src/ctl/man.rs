@@ -22,8 +22,9 @@ pub struct ManArgs {
 
 pub fn run(args: &ManArgs, mut root: Command, out: &mut dyn Write) -> Result<(), CtlError> {
     if let Some(dir) = &args.dir {
-        let failed = |source| CtlError::Io { what: format!("cannot write to {}", dir.display()), source };
-        fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(root, dir)).map_err(failed)?;
+        let io_error =
+            |source| CtlError::Io { context: format!("cannot write to {}", dir.display()), source };
+        fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(root, dir)).map_err(io_error)?;
         return writeln!(out, "wrote man pages to {}", dir.display()).map_err(CtlError::stdout);
     }
     root.build();

@@ -29,7 +29,6 @@
 #[macro_use]
 mod output;
 
-mod ask;
 mod broker;
 mod bundle;
 mod cluster;
@@ -43,7 +42,6 @@ mod format;
 pub mod generate;
 mod group;
 mod log;
-mod look;
 mod man;
 mod migrate;
 mod partition;
@@ -51,6 +49,7 @@ mod pattern;
 mod produce;
 mod profile;
 mod progress;
+mod prompt;
 mod quorum;
 mod raw_json;
 mod rebuild;
@@ -59,6 +58,7 @@ mod schema;
 mod security;
 mod signals;
 mod table;
+mod terminal;
 mod time;
 mod topic;
 mod txn;
@@ -123,11 +123,11 @@ impl GlobalArgs {
     fn client(&self) -> Result<Client, CtlError> {
         let cluster = self.connect.cluster()?;
         // The cluster comes from the current profile rather than the command line, so show which one it is.
-        if let Some(name) = cluster.profile_in_use.filter(|_| io::stderr().is_terminal()) {
+        if let Some(name) = cluster.current_profile.filter(|_| io::stderr().is_terminal()) {
             notice!("profile {name}: {}", cluster.bootstrap.join(","));
         }
         let client = Client::new(cluster.bootstrap, Duration::from_secs(self.timeout));
-        Ok(client.connecting_by(cluster.connector))
+        Ok(client.with_connector(cluster.connector))
     }
 }
 
@@ -219,7 +219,7 @@ impl Command {
     }
 
     /// Whether a closed standard output can end the command before all its changes are made.
-    fn works_while_printing(&self) -> bool {
+    fn prints_between_changes(&self) -> bool {
         use topic::TopicCommand::{Alter, Delete};
         matches!(
             self,
@@ -249,21 +249,21 @@ pub fn main() -> ExitCode {
     let mut cli = Cli::try_parse().unwrap_or_else(|error| client_security::exit_with_usage(&error));
     let stdout = io::stdout();
     cli.global.is_for_terminal = stdout.is_terminal();
-    cli.global.is_conversation = look::is_conversation();
-    look::find_out();
+    cli.global.is_conversation = terminal::is_interactive();
+    terminal::detect();
     let mut out = io::BufWriter::with_capacity(256 << 10, stdout.lock());
     let outcome =
         run(&cli, &mut io::stdin().lock(), &mut out).and_then(|()| out.flush().map_err(CtlError::stdout));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         // The reader closed the pipe, as in 'brokerctl consume … | head', which is not a failure.
-        Err(error) if error.is_stdout_closed() && !cli.command.works_while_printing() => ExitCode::SUCCESS,
+        Err(error) if error.is_stdout_closed() && !cli.command.prints_between_changes() => ExitCode::SUCCESS,
         Err(error) => {
             // Flush the output that preceded the error.
             let _ = out.flush();
             // The message can contain untrusted names and text from the broker.
-            eprintln!("{} {}", look::error_prefix(), output::safe_line(&error.to_string()));
-            if let Some(advice) = error.advice() {
+            eprintln!("{} {}", terminal::error_prefix(), output::safe_line(&error.to_string()));
+            if let Some(advice) = error.hint() {
                 eprintln!("  hint: {advice}");
             }
             ExitCode::from(error.exit_code())

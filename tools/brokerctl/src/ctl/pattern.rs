@@ -9,7 +9,7 @@ use coord::pattern::NamePattern;
 pub struct Pattern {
     text: String,
     /// `None` for a literal name.
-    names: Option<NamePattern>,
+    matcher: Option<NamePattern>,
 }
 
 impl Pattern {
@@ -19,32 +19,33 @@ impl Pattern {
     /// Fails if the regular expression is invalid.
     pub fn parse(text: &str) -> Result<Pattern, String> {
         let regex = text.strip_prefix('/').and_then(|rest| rest.strip_suffix('/'));
-        let names = match regex {
+        let matcher = match regex {
             Some(regex) => Some(
-                NamePattern::compile(regex).map_err(|why| format!("invalid regular expression: {why}"))?,
+                NamePattern::compile(regex)
+                    .map_err(|reason| format!("invalid regular expression: {reason}"))?,
             ),
-            None if text.contains(['*', '?']) => Some(NamePattern::compile(&of_glob(text))?),
+            None if text.contains(['*', '?']) => Some(NamePattern::compile(&glob_to_regex(text))?),
             None => None,
         };
-        Ok(Pattern { text: text.to_owned(), names })
+        Ok(Pattern { text: text.to_owned(), matcher })
     }
 
     /// Returns the name if the pattern is a literal.
     pub fn name(&self) -> Option<&str> {
-        self.names.is_none().then_some(self.text.as_str())
+        self.matcher.is_none().then_some(self.text.as_str())
     }
 
     pub fn matches(&self, name: &str) -> bool {
-        match &self.names {
-            Some(names) => names.is_match(name),
+        match &self.matcher {
+            Some(matcher) => matcher.is_match(name),
             None => self.text == name,
         }
     }
 
     /// Whether the pattern's text starts with `prefix`, which shows that names with that prefix are selected
     /// deliberately.
-    pub fn begins_with(&self, beginning: &str) -> bool {
-        self.text.trim_start_matches('/').starts_with(beginning)
+    pub fn starts_with(&self, prefix: &str) -> bool {
+        self.text.trim_start_matches('/').starts_with(prefix)
     }
 }
 
@@ -55,7 +56,7 @@ impl fmt::Display for Pattern {
 }
 
 /// `*` matches any text, and `?` one character.
-fn of_glob(glob: &str) -> String {
+fn glob_to_regex(glob: &str) -> String {
     let mut regex = String::from("(?s)");
     for character in glob.chars() {
         match character {
@@ -78,26 +79,26 @@ fn escaped(character: char) -> String {
 mod tests {
     use super::*;
 
-    fn chosen<'a>(pattern: &str, names: &[&'a str]) -> Vec<&'a str> {
+    fn matching<'a>(pattern: &str, names: &[&'a str]) -> Vec<&'a str> {
         let pattern = Pattern::parse(pattern).expect("a pattern");
         names.iter().copied().filter(|name| pattern.matches(name)).collect()
     }
 
     #[test]
-    fn names_are_chosen_as_a_whole() {
+    fn patterns_match_whole_names() {
         let names = ["orders", "orders-1", "orders.1", "my-orders", "Orders"];
-        assert_eq!(chosen("orders", &names), ["orders"]);
-        assert_eq!(chosen("orders*", &names), ["orders", "orders-1", "orders.1"]);
-        assert_eq!(chosen("orders.?", &names), ["orders.1"]);
-        assert_eq!(chosen("/orders.1/", &names), ["orders-1", "orders.1"]);
-        assert_eq!(chosen("/(?i)orders/", &names), ["orders", "Orders"]);
-        assert_eq!(chosen("*", &["a\nb", "", "[x]"]), ["a\nb", "", "[x]"]);
-        assert_eq!(chosen("[?]*", &["[x] y", "x"]), ["[x] y"]);
+        assert_eq!(matching("orders", &names), ["orders"]);
+        assert_eq!(matching("orders*", &names), ["orders", "orders-1", "orders.1"]);
+        assert_eq!(matching("orders.?", &names), ["orders.1"]);
+        assert_eq!(matching("/orders.1/", &names), ["orders-1", "orders.1"]);
+        assert_eq!(matching("/(?i)orders/", &names), ["orders", "Orders"]);
+        assert_eq!(matching("*", &["a\nb", "", "[x]"]), ["a\nb", "", "[x]"]);
+        assert_eq!(matching("[?]*", &["[x] y", "x"]), ["[x] y"]);
     }
 
     #[test]
-    fn a_broken_regular_expression_is_refused_with_the_reason() {
-        assert!(Pattern::parse("/(/").is_err_and(|why| why.contains("invalid regular expression")));
+    fn an_invalid_regular_expression_is_rejected_with_a_reason() {
+        assert!(Pattern::parse("/(/").is_err_and(|reason| reason.contains("invalid regular expression")));
         assert_eq!(Pattern::parse("a(b").expect("a name").name(), Some("a(b"));
     }
 }

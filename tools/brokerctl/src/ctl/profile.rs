@@ -53,7 +53,7 @@ pub struct UseArgs {
 }
 
 pub fn run(command: &ProfileCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
-    run_with(Profiles::of_user()?, command, global, out)
+    run_with(Profiles::load()?, command, global, out)
 }
 
 fn run_with(
@@ -62,34 +62,34 @@ fn run_with(
     global: &GlobalArgs,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let done = match command {
+    let message = match command {
         ProfileCommand::List => return list(&profiles, global, out),
         ProfileCommand::Set(NameArgs { name }) => set(profiles, name, global)?,
-        ProfileCommand::Use(UseArgs { name, .. }) => choose(profiles, name.as_deref())?,
+        ProfileCommand::Use(UseArgs { name, .. }) => set_current(profiles, name.as_deref())?,
         ProfileCommand::Remove(NameArgs { name }) => remove(profiles, name)?,
     };
-    writeln!(out, "{done}").map_err(CtlError::stdout)
+    writeln!(out, "{message}").map_err(CtlError::stdout)
 }
 
 fn list(profiles: &Profiles, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let found: Result<Vec<(String, Profile)>, CtlError> =
         profiles.names().into_iter().map(|name| Ok((name.clone(), profiles.get(&name)?))).collect();
     let rows = found?.into_iter().map(|(name, Profile { bootstrap, command_config })| {
-        let is_in_use = profiles.current() == Some(&name);
+        let is_current = profiles.current() == Some(&name);
         let bootstrap = bootstrap.as_deref().map(redact::rejected);
-        (name, is_in_use, bootstrap, command_config.map(|file| file.display().to_string()))
+        (name, is_current, bootstrap, command_config.map(|file| file.display().to_string()))
     });
     if global.json {
         let rows: Vec<_> = rows
-            .map(|(name, is_in_use, bootstrap, file)| {
-                json!({ "name": name, "in_use": is_in_use, "bootstrap_server": bootstrap, "command_config": file })
+            .map(|(name, is_current, bootstrap, file)| {
+                json!({ "name": name, "in_use": is_current, "bootstrap_server": bootstrap, "command_config": file })
             })
             .collect();
         return writeln!(out, "{}", json!(rows)).map_err(CtlError::stdout);
     }
     let rows: Vec<Vec<String>> = rows
-        .map(|(name, is_in_use, bootstrap, file)| {
-            vec![name, if is_in_use { "yes" } else { "" }.to_owned(), cell(bootstrap), cell(file)]
+        .map(|(name, is_current, bootstrap, file)| {
+            vec![name, if is_current { "yes" } else { "" }.to_owned(), cell(bootstrap), cell(file)]
         })
         .collect();
     write_table(out, &["PROFILE", "CURRENT", "BOOTSTRAP", "COMMAND CONFIG"], &rows).map_err(CtlError::stdout)
@@ -102,7 +102,7 @@ fn set(mut profiles: Profiles, name: &str, global: &GlobalArgs) -> Result<String
         // Validate the file now rather than when the profile is first used.
         client_security::Settings::read(file)?;
         let file =
-            absolute(file).map_err(|source| CtlError::Io { what: file.display().to_string(), source })?;
+            absolute(file).map_err(|source| CtlError::Io { context: file.display().to_string(), source })?;
         profile.command_config = Some(file);
     }
     if profile == Profile::default() {
@@ -113,7 +113,7 @@ fn set(mut profiles: Profiles, name: &str, global: &GlobalArgs) -> Result<String
     Ok(format!("saved profile '{name}' to {}", profiles.file().display()))
 }
 
-fn choose(mut profiles: Profiles, name: Option<&str>) -> Result<String, CtlError> {
+fn set_current(mut profiles: Profiles, name: Option<&str>) -> Result<String, CtlError> {
     profiles.set_current(name)?;
     save(&profiles)?;
     let overriding = ["BROKERCTL_PROFILE", "BOOTSTRAP_SERVERS", "BROKERCTL_COMMAND_CONFIG"];
@@ -135,7 +135,7 @@ fn remove(mut profiles: Profiles, name: &str) -> Result<String, CtlError> {
         // An unknown name fails here with the list of profiles. Otherwise the profile is defined by a
         // separate file.
         let file = profiles.get(name)?.command_config.unwrap_or_default();
-        return Err(CtlError::Refused(format!(
+        return Err(CtlError::Rejected(format!(
             "profile '{name}' is defined by the file {}; delete that file to remove it",
             file.display()
         )));
@@ -145,8 +145,8 @@ fn remove(mut profiles: Profiles, name: &str) -> Result<String, CtlError> {
 }
 
 fn save(profiles: &Profiles) -> Result<(), CtlError> {
-    let what = || profiles.file().display().to_string();
-    profiles.save().map_err(|source| CtlError::Io { what: what(), source })
+    let path = || profiles.file().display().to_string();
+    profiles.save().map_err(|source| CtlError::Io { context: path(), source })
 }
 
 #[cfg(test)]
@@ -157,16 +157,17 @@ mod tests {
     use crate::ctl::{Cli, Command};
 
     #[test]
-    fn a_connection_is_written_down_used_and_removed() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let config = folder.path().join("staging.properties");
+    fn a_profile_is_saved_selected_and_removed() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let config = dir.path().join("staging.properties");
         std::fs::write(&config, "security.protocol=SSL\n").expect("writable");
-        let home = folder.path().display().to_string();
+        let home = dir.path().display().to_string();
         let brokerctl = |line: &str| {
             let cli = Cli::try_parse_from(["brokerctl", "profile"].into_iter().chain(line.split(' ')));
             let cli = cli.map_err(|error| (2, error.to_string()))?;
             let Command::Profile(command) = &cli.command else { unreachable!("the subcommand is profile") };
-            let profiles = Profiles::find(&|name| (name == "HOME").then(|| home.clone())).expect("valid profiles");
+            let profiles = Profiles::load_with_env(&|name| (name == "HOME").then(|| home.clone()))
+                .expect("valid profiles");
             let mut out = Vec::new();
             run_with(profiles, command, &cli.global, &mut out)
                 .map_err(|error| (error.exit_code(), error.to_string()))?;
@@ -185,7 +186,7 @@ mod tests {
             serde_json::from_str(&brokerctl("list --json").expect("listed")).expect("JSON");
         assert_eq!(listed.as_array().map(Vec::len), Some(1));
         assert_eq!((&listed[0]["name"], &listed[0]["in_use"]), (&"local".into(), &false.into()));
-        for (line, told) in [
+        for (line, expected) in [
             ("use staging", "available profiles: local"),
             ("remove staging", "available profiles: local"),
             ("set other", "specify --bootstrap"),
@@ -193,7 +194,7 @@ mod tests {
             ("use", "NAME"),
         ] {
             let (code, error) = brokerctl(line).expect_err(line);
-            assert!(code == 2 && error.contains(told), "{line}: {error}");
+            assert!(code == 2 && error.contains(expected), "{line}: {error}");
         }
     }
 }

@@ -5,19 +5,19 @@ use std::time::{Duration, Instant};
 
 use super::table::bytes_text;
 
-const INTERVAL: Duration = Duration::from_millis(200);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// Operations that finish within this time show no progress line.
-const SILENCE: Duration = Duration::from_millis(500);
+const INITIAL_DELAY: Duration = Duration::from_millis(500);
 
 /// A progress line on standard error, drawn only if that is a terminal.
 #[derive(Debug)]
 pub struct Progress {
     shown: bool,
     started: Instant,
-    next: Instant,
+    next_draw: Instant,
     drawn: bool,
     /// The plural noun for the counted items.
-    what: &'static str,
+    unit: &'static str,
     state: State,
 }
 
@@ -26,26 +26,26 @@ struct State {
     records: u64,
     bytes: u64,
     /// The completed and total amounts for the progress bar, in any unit.
-    share: Option<(u64, u64)>,
+    fraction: Option<(u64, u64)>,
 }
 
 impl Progress {
     /// Starts the clock. `enabled` should be false if the command's output goes to the same terminal.
-    pub fn new(wanted: bool) -> Progress {
+    pub fn new(enabled: bool) -> Progress {
         let now = Instant::now();
         Progress {
-            shown: wanted && std::io::stderr().is_terminal(),
+            shown: enabled && std::io::stderr().is_terminal(),
             started: now,
-            next: now + SILENCE,
+            next_draw: now + INITIAL_DELAY,
             drawn: false,
-            what: "records",
+            unit: "records",
             state: State::default(),
         }
     }
 
     /// Sets the noun for the counted items. The default is "records".
-    pub fn counting(self, what: &'static str) -> Progress {
-        Progress { what, ..self }
+    pub fn with_unit(self, unit: &'static str) -> Progress {
+        Progress { unit, ..self }
     }
 
     pub fn is_shown(&self) -> bool {
@@ -58,20 +58,20 @@ impl Progress {
         self.state.bytes += bytes;
     }
 
-    pub fn set_share(&mut self, done: u64, all: u64) {
-        self.state.share = Some((done, all));
+    pub fn set_fraction(&mut self, done: u64, total: u64) {
+        self.state.fraction = Some((done, total));
     }
 
     /// Redraws the line if a redraw is due.
     pub fn draw(&mut self) {
-        if !self.shown || Instant::now() < self.next {
+        if !self.shown || Instant::now() < self.next_draw {
             return;
         }
-        let text = line(self.state, self.what, self.started.elapsed());
+        let text = line(self.state, self.unit, self.started.elapsed());
         // Progress output is best effort.
         let _ = write!(std::io::stderr(), "\r\x1b[K{text}");
         self.drawn = true;
-        self.next = Instant::now() + INTERVAL;
+        self.next_draw = Instant::now() + REDRAW_INTERVAL;
     }
 }
 
@@ -83,16 +83,16 @@ impl Drop for Progress {
     }
 }
 
-fn line(state: State, what: &str, elapsed: Duration) -> String {
+fn line(state: State, unit: &str, elapsed: Duration) -> String {
     let rate = (state.bytes as f64 / elapsed.as_secs_f64().max(0.001)) as u64;
-    let mut text = format!("{} {what}  {}  {}/s", state.records, bytes_text(state.bytes), bytes_text(rate));
-    if let Some((done, all)) = state.share
-        && all > 0
+    let mut text = format!("{} {unit}  {}  {}/s", state.records, bytes_text(state.bytes), bytes_text(rate));
+    if let Some((done, total)) = state.fraction
+        && total > 0
     {
-        let done = done.min(all);
-        let filled = (done as u128 * 20 / u128::from(all)) as usize;
+        let done = done.min(total);
+        let filled = (done as u128 * 20 / u128::from(total)) as usize;
         let bar = "#".repeat(filled) + &".".repeat(20 - filled);
-        text = format!("[{bar}] {:>3} %  {text}", done as u128 * 100 / u128::from(all));
+        text = format!("[{bar}] {:>3} %  {text}", done as u128 * 100 / u128::from(total));
     }
     text
 }
@@ -102,15 +102,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_line_tells_counts_rate_and_share() {
-        let state = State { records: 10, bytes: 3_000_000, share: Some((1, 4)) };
+    fn the_line_shows_counts_rate_and_percentage() {
+        let state = State { records: 10, bytes: 3_000_000, fraction: Some((1, 4)) };
         assert_eq!(
             line(state, "records", Duration::from_secs(2)),
             "[#####...............]  25 %  10 records  3.0 MB  1.5 MB/s"
         );
-        let unknown = State { share: None, ..state };
+        let unknown = State { fraction: None, ..state };
         assert_eq!(line(unknown, "records", Duration::from_secs(2)), "10 records  3.0 MB  1.5 MB/s");
-        let over = State { share: Some((9, 4)), ..state };
+        let over = State { fraction: Some((9, 4)), ..state };
         assert!(line(over, "records", Duration::from_secs(2)).contains("100 %"));
     }
 }

@@ -8,7 +8,7 @@ use kafka_client::RebuiltRange;
 use serde_json::{Value, json};
 
 use super::cluster::points::parse_id;
-use super::group::TopicChoice;
+use super::group::TopicSelector;
 use super::table::write_table;
 use super::{CtlError, GlobalArgs};
 use crate::client::TopicPartition;
@@ -24,7 +24,7 @@ records. On a compacted topic, older chunks may bring back keys that were delete
 pub struct RebuildArgs {
     /// Tiered topics, each optionally with partitions, such as orders:0,3
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
-    topics: Vec<TopicChoice>,
+    topics: Vec<TopicSelector>,
     /// Take the offsets from this generation; repeat it to name several, the preferred one first
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     generation: Vec<u64>,
@@ -35,7 +35,7 @@ pub struct RebuildArgs {
 
 pub fn run(args: &RebuildArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
-    let (topics, partitions) = TopicChoice::resolve(&mut client, &args.topics)?;
+    let (topics, partitions) = TopicSelector::resolve(&mut client, &args.topics)?;
     let mut ranges: Vec<(TopicPartition, RebuiltRange)> = Vec::new();
     for partition in partitions {
         let topic = topics
@@ -47,13 +47,13 @@ pub fn run(args: &RebuildArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
         ranges.extend(found.into_iter().map(|range| (partition.clone(), range)));
     }
     let generation = |range: &RebuiltRange| range.generation.map(|id| format!("{id:016x}"));
-    let as_json = |(at, range): &(TopicPartition, RebuiltRange)| {
+    let as_json = |(topic_partition, range): &(TopicPartition, RebuiltRange)| {
         json!({
-            "topic": at.topic, "partition": at.partition, "start_offset": range.offsets.start, "end_offset": range.offsets.end,
+            "topic": topic_partition.topic, "partition": topic_partition.partition, "start_offset": range.offsets.start, "end_offset": range.offsets.end,
             "generation": generation(range), "used": range.is_chosen,
         })
     };
-    let row = |(at, range): &(TopicPartition, RebuiltRange)| {
+    let row = |(topic_partition, range): &(TopicPartition, RebuiltRange)| {
         let action = match range.generation {
             Some(_) if range.is_chosen && args.execute => "used",
             Some(_) if range.is_chosen => "use",
@@ -61,7 +61,12 @@ pub fn run(args: &RebuildArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
             None => "none: they stay missing",
         };
         let offsets = format!("{} to {}", range.offsets.start, range.offsets.end - 1);
-        vec![at.to_string(), offsets, generation(range).unwrap_or("-".to_owned()), action.to_owned()]
+        vec![
+            topic_partition.to_string(),
+            offsets,
+            generation(range).unwrap_or("-".to_owned()),
+            action.to_owned(),
+        ]
     };
     match ranges.is_empty() {
         _ if global.json => writeln!(

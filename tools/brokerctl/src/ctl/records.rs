@@ -55,24 +55,26 @@ pub fn run(command: &RecordsCommand, global: &GlobalArgs, out: &mut dyn Write) -
         true => client.delete_records(&topic, &plan)?,
         false => plan,
     };
-    let deleted = |partition: &TopicPartition, now: i64| now - start.get(partition).copied().unwrap_or(now);
+    let deleted = |partition: &TopicPartition, new_start: i64| {
+        new_start - start.get(partition).copied().unwrap_or(new_start)
+    };
     if global.json {
         let rows: Vec<_> = starts
             .iter()
-            .map(|(partition, now)| {
+            .map(|(partition, new_start)| {
                 json!({
-                    "topic": partition.topic, "partition": partition.partition, "log_start_offset": now,
-                    "log_end_offset": end.get(partition), "deleted_offsets": deleted(partition, *now),
+                    "topic": partition.topic, "partition": partition.partition, "log_start_offset": new_start,
+                    "log_end_offset": end.get(partition), "deleted_offsets": deleted(partition, *new_start),
                 })
             })
             .collect();
         return writeln!(out, "{}", json!({ "executed": args.execute, "partitions": rows }))
             .map_err(CtlError::stdout);
     }
-    let row = |(partition, now): (&TopicPartition, &i64)| {
-        let was = start.get(partition).copied().unwrap_or_default();
+    let row = |(partition, new_start): (&TopicPartition, &i64)| {
+        let old_start = start.get(partition).copied().unwrap_or_default();
         let end = end.get(partition).copied().unwrap_or_default();
-        [i64::from(partition.partition), was, *now, end, deleted(partition, *now)]
+        [i64::from(partition.partition), old_start, *new_start, end, deleted(partition, *new_start)]
             .iter()
             .map(i64::to_string)
             .collect()

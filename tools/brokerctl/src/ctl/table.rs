@@ -6,13 +6,13 @@ use std::io::{self, Write};
 
 use protocol::escape::{TRUSTED_ESCAPE, printable};
 
-use super::look::{Look, look};
+use super::terminal::{Style, style};
 
-const SPACE: usize = 2;
+const COLUMN_GAP: usize = 2;
 /// Columns are not shrunk below this width, so that they stay readable.
-const NARROWEST: usize = 8;
+const MIN_COLUMN_WIDTH: usize = 8;
 /// Pairs of a column heading and cell text that indicates a problem. Such cells are shown in red.
-const BAD: [(&str, &str); 6] = [
+const PROBLEM_CELLS: [(&str, &str); 6] = [
     ("STATE", "fenced"),
     ("STATE", "offline"),
     ("STATE", "under-replicated"),
@@ -23,10 +23,15 @@ const BAD: [(&str, &str); 6] = [
 
 /// Writes a table. Numeric columns are right-aligned, and control characters in cells are escaped.
 pub fn write_table(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
-    write_table_as(out, header, rows, look())
+    write_styled_table(out, header, rows, style())
 }
 
-fn write_table_as(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>], look: Look) -> io::Result<()> {
+fn write_styled_table(
+    out: &mut dyn Write,
+    header: &[&str],
+    rows: &[Vec<String>],
+    style: Style,
+) -> io::Result<()> {
     let columns = header.len();
     let rows: Vec<Vec<Cow<'_, str>>> =
         rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
@@ -36,25 +41,26 @@ fn write_table_as(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>], lo
     };
     let is_number =
         |cell: &str| !cell.is_empty() && cell.bytes().all(|b| b.is_ascii_digit() || b == b'-' || b == b'.');
-    let right: Vec<bool> = (0..columns)
+    let right_aligned: Vec<bool> = (0..columns)
         .map(|column| !rows.is_empty() && rows.iter().all(|row| is_number(&row[column])))
         .collect();
-    let widths = fitted((0..columns).map(width).collect(), &right, look.columns);
+    let widths = fit_widths((0..columns).map(width).collect(), &right_aligned, style.columns);
     let mut line = |cells: &[&str], paint: &dyn Fn(usize, &str) -> String| -> io::Result<()> {
-        let pieces: Vec<Vec<String>> =
-            cells.iter().zip(&widths).map(|(cell, width)| cut(cell, *width)).collect();
-        for number in 0..pieces.iter().map(Vec::len).max().unwrap_or(0) {
+        let fragments: Vec<Vec<String>> =
+            cells.iter().zip(&widths).map(|(cell, width)| wrap_cell(cell, *width)).collect();
+        for line_index in 0..fragments.iter().map(Vec::len).max().unwrap_or(0) {
             let mut text = String::new();
             // Avoid trailing whitespace.
-            let last =
-                pieces.iter().rposition(|pieces| pieces.get(number).is_some_and(|piece| !piece.is_empty()));
-            for (column, pieces) in pieces.iter().enumerate().take(last.map_or(0, |last| last + 1)) {
-                let piece = pieces.get(number).map_or("", String::as_str);
-                let space = if column > 0 { SPACE } else { 0 };
-                let padding = widths[column].saturating_sub(piece.chars().count());
-                let (before, after) = if right[column] { (padding, 0) } else { (0, padding) };
+            let last = fragments.iter().rposition(|fragments| {
+                fragments.get(line_index).is_some_and(|fragment| !fragment.is_empty())
+            });
+            for (column, fragments) in fragments.iter().enumerate().take(last.map_or(0, |last| last + 1)) {
+                let fragment = fragments.get(line_index).map_or("", String::as_str);
+                let space = if column > 0 { COLUMN_GAP } else { 0 };
+                let padding = widths[column].saturating_sub(fragment.chars().count());
+                let (before, after) = if right_aligned[column] { (padding, 0) } else { (0, padding) };
                 text.push_str(&" ".repeat(space + before));
-                text.push_str(&paint(column, piece));
+                text.push_str(&paint(column, fragment));
                 if Some(column) != last {
                     text.push_str(&" ".repeat(after));
                 }
@@ -65,25 +71,27 @@ fn write_table_as(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>], lo
         }
         Ok(())
     };
-    line(header, &|_, text| look.strong(text))?;
+    line(header, &|_, text| style.bold(text))?;
     for row in &rows {
         let cells: Vec<&str> = row.iter().map(|cell| &**cell).collect();
-        let is_bad = |column: usize| {
-            BAD.iter().any(|(heading, bad)| header[column] == *heading && cells[column].contains(bad))
+        let is_problem = |column: usize| {
+            PROBLEM_CELLS
+                .iter()
+                .any(|(heading, bad)| header[column] == *heading && cells[column].contains(bad))
         };
-        line(&cells, &|column, text| if is_bad(column) { look.bad(text) } else { text.to_owned() })?;
+        line(&cells, &|column, text| if is_problem(column) { style.red(text) } else { text.to_owned() })?;
     }
     Ok(())
 }
 
 /// Shrinks the widest non-numeric columns until the table fits into `columns` characters.
-fn fitted(mut widths: Vec<usize>, is_number: &[bool], columns: Option<usize>) -> Vec<usize> {
+fn fit_widths(mut widths: Vec<usize>, is_number: &[bool], columns: Option<usize>) -> Vec<usize> {
     let Some(columns) = columns else { return widths };
-    let spaces = SPACE * widths.len().saturating_sub(1);
+    let spaces = COLUMN_GAP * widths.len().saturating_sub(1);
     while widths.iter().sum::<usize>() + spaces > columns {
         let texts = widths.iter_mut().zip(is_number).filter(|(_, is_number)| !**is_number);
         match texts.map(|(width, _)| width).max() {
-            Some(widest) if *widest > NARROWEST => *widest -= 1,
+            Some(widest) if *widest > MIN_COLUMN_WIDTH => *widest -= 1,
             // The table does not fit; the terminal wraps its lines.
             _ => break,
         }
@@ -92,17 +100,17 @@ fn fitted(mut widths: Vec<usize>, is_number: &[bool], columns: Option<usize>) ->
 }
 
 /// Splits `text` into lines of at most `width` characters, preferably after a space or comma.
-fn cut(text: &str, width: usize) -> Vec<String> {
+fn wrap_cell(text: &str, width: usize) -> Vec<String> {
     let characters: Vec<char> = text.chars().collect();
-    let (mut pieces, mut rest) = (Vec::new(), &characters[..]);
+    let (mut fragments, mut rest) = (Vec::new(), &characters[..]);
     while rest.len() > width.max(1) {
-        let whole = &rest[..width.max(1)];
-        let at = whole.iter().rposition(|c| matches!(c, ' ' | ',')).map_or(whole.len(), |at| at + 1);
-        pieces.push(rest[..at].iter().collect::<String>().trim_end().to_owned());
+        let window = &rest[..width.max(1)];
+        let at = window.iter().rposition(|c| matches!(c, ' ' | ',')).map_or(window.len(), |at| at + 1);
+        fragments.push(rest[..at].iter().collect::<String>().trim_end().to_owned());
         rest = &rest[at..];
     }
-    pieces.push(rest.iter().collect());
-    pieces
+    fragments.push(rest.iter().collect());
+    fragments
 }
 
 /// Formats an optional value, with `-` for `None`.
@@ -116,8 +124,8 @@ pub fn list_text(numbers: &[i32]) -> String {
 }
 
 /// `1 member`, `2 members`.
-pub fn count_text(count: usize, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+pub fn count_text(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Wraps `text` at whitespace into lines of at most `width` characters. Longer words are not split.
@@ -158,14 +166,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_texts_are_broken_at_spaces() {
+    fn long_text_wraps_at_spaces() {
         assert_eq!(wrapped("one two three", 7), ["one two", "three"]);
         assert_eq!(wrapped("incomprehensible a", 5), ["incomprehensible", "a"]);
         assert!(wrapped(" ", 5).is_empty());
     }
 
     #[test]
-    fn bytes_have_one_decimal_and_the_unit_that_fits() {
+    fn sizes_have_one_decimal_and_a_suitable_unit() {
         for (bytes, text) in [
             (0, "0 B"),
             (999, "999 B"),
@@ -179,28 +187,26 @@ mod tests {
     }
 
     #[test]
-    fn long_cells_go_on_in_the_next_line_of_a_narrow_terminal() {
+    fn long_cells_wrap_on_a_narrow_terminal() {
         let rows = vec![
             vec!["a-topic-with-a-long-name".to_owned(), "1000000".to_owned(), "up".to_owned()],
             vec!["b".to_owned(), "2".to_owned(), "fenced, moving".to_owned()],
         ];
-        let shown = |columns, has_colours| {
+        let render = |columns, has_colors| {
             let mut out = Vec::new();
-            let look = Look { columns, has_colours };
-            write_table_as(&mut EscapingWriter(&mut out), &["TOPIC", "N", "STATE"], &rows, look)
+            let style = Style { columns, has_colors };
+            write_styled_table(&mut EscapingWriter(&mut out), &["TOPIC", "N", "STATE"], &rows, style)
                 .expect("writing to a Vec cannot fail");
             String::from_utf8(out).expect("text")
         };
-        let narrow = shown(Some(30), false);
+        let narrow = render(Some(30), false);
         assert_eq!(
             narrow,
             "TOPIC             N  STATE\na-topic-wi  1000000  up\nth-a-long-\nname\nb                 2  fenced,\n                     moving\n"
         );
-        assert!(shown(Some(200), false) == shown(None, false) && shown(None, false).lines().count() == 3);
-        let coloured = shown(None, true);
-        assert!(
-            coloured.contains("\x1b[1mTOPIC\x1b[0m") && coloured.contains("\x1b[31mfenced, moving\x1b[0m")
-        );
+        assert!(render(Some(200), false) == render(None, false) && render(None, false).lines().count() == 3);
+        let colored = render(None, true);
+        assert!(colored.contains("\x1b[1mTOPIC\x1b[0m") && colored.contains("\x1b[31mfenced, moving\x1b[0m"));
     }
 
     #[test]
@@ -216,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_line_up_and_numbers_stand_right() {
+    fn columns_are_aligned_and_numbers_are_right_aligned() {
         let mut out = Vec::new();
         let rows = vec![vec!["orders".to_owned(), "12".to_owned()], vec!["a".to_owned(), "5".to_owned()]];
         write_table(&mut out, &["TOPIC", "N"], &rows).expect("writing to a Vec cannot fail");

@@ -25,15 +25,15 @@ fn the_command_line_is_consistent() {
 }
 
 #[test]
-fn lines_go_in_and_come_out_again_with_their_keys_and_headers() {
+fn lines_round_trip_with_keys_and_headers() {
     let broker = FakeBroker::start().with_topic("t", 1);
     brokerctl(&broker, "produce t -K : -H from=test", "a:one\nb:two:three\n").expect("written");
-    let shown = brokerctl(&broker, r"consume t --format %o/%k/%s/%h\n", "").expect("read");
-    assert_eq!(shown, "0/a/one/from=test\n1/b/two:three/from=test\n");
+    let output = brokerctl(&broker, r"consume t --format %o/%k/%s/%h\n", "").expect("read");
+    assert_eq!(output, "0/a/one/from=test\n1/b/two:three/from=test\n");
 }
 
 #[test]
-fn every_compression_and_idempotence_give_the_same_lines_back() {
+fn lines_round_trip_with_every_codec_and_with_idempotence() {
     for options in ["-z gzip", "-z snappy", "-z lz4", "-z zstd", "--idempotent", "--acks 1"] {
         let broker = FakeBroker::start().with_topic("t", 1);
         brokerctl(&broker, &format!("produce t {options}"), "one\n\ntwo").expect("written");
@@ -45,14 +45,14 @@ fn every_compression_and_idempotence_give_the_same_lines_back() {
 fn equal_keys_go_to_the_same_partition_and_a_partition_can_be_chosen() {
     let broker = FakeBroker::start().with_topic("t", 4);
     brokerctl(&broker, "produce t --key k", "1\n2\n3\n").expect("written");
-    let shown = brokerctl(&broker, r"consume t --format %p", "").expect("read");
-    assert!(shown.len() == 3 && shown.chars().all(|partition| shown.starts_with(partition)), "{shown}");
+    let output = brokerctl(&broker, r"consume t --format %p", "").expect("read");
+    assert!(output.len() == 3 && output.chars().all(|partition| output.starts_with(partition)), "{output}");
     brokerctl(&broker, "produce t --partition 3", "x\n").expect("written");
     assert!(brokerctl(&broker, "consume t --partition 3", "").expect("read").ends_with("x\n"));
 }
 
 #[test]
-fn reading_starts_and_stops_where_it_was_told() {
+fn consume_honors_from_and_count() {
     let broker = FakeBroker::start().with_topic("t", 1);
     brokerctl(&broker, "produce t", "a\nb\nc\nd\n").expect("written");
     for (options, lines) in [
@@ -71,12 +71,12 @@ fn reading_starts_and_stops_where_it_was_told() {
 }
 
 #[test]
-fn json_tells_null_from_empty() {
+fn json_output_shows_null_keys_and_values() {
     let broker = FakeBroker::start().with_topic("t", 1);
     brokerctl(&broker, "produce t -K : --null-empty --null NULL", "k:\nNULL:no key\n").expect("written");
-    let shown = brokerctl(&broker, "--json consume t", "").expect("read");
+    let output = brokerctl(&broker, "--json consume t", "").expect("read");
     let rows: Vec<serde_json::Value> =
-        shown.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+        output.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     assert_eq!((&rows[0]["key"], &rows[0]["value"]), (&"k".into(), &serde_json::Value::Null));
     assert_eq!((&rows[1]["key"], &rows[1]["value"]), (&serde_json::Value::Null, &"no key".into()));
     assert_eq!(rows[1]["offset"], 1);
@@ -105,29 +105,29 @@ fn topics_are_created_listed_described_and_deleted() {
 }
 
 #[test]
-fn a_passing_error_and_a_broken_connection_are_tried_again() {
+fn produce_retries_after_a_transient_error_and_a_disconnect() {
     let broker = FakeBroker::start().with_topic("t", 1);
-    broker.refuse_next(&[NOT_LEADER]);
-    broker.hang_up(1);
+    broker.reject_next(&[NOT_LEADER]);
+    broker.disconnect_before_append(1);
     brokerctl(&broker, "produce t", "once\n").expect("written at the third try");
     assert_eq!(brokerctl(&broker, "consume t", "").expect("read"), "once\n");
-    assert_eq!((broker.produced(), broker.log("t", 0).map(|log| log.end)), (2, Some(1)));
+    assert_eq!((broker.produce_count(), broker.log("t", 0).map(|log| log.end)), (2, Some(1)));
 }
 
 #[test]
 fn a_topic_is_described_during_a_leader_change() {
     let broker = FakeBroker::start().with_topic("t", 1);
-    broker.refuse_offsets(2);
+    broker.reject_list_offsets(2);
     assert!(brokerctl(&broker, "topic describe t", "").expect("retried").contains("1 partition"));
 }
 
 #[test]
 fn a_record_whose_acknowledgement_is_lost_is_not_written_twice() {
     let broker = FakeBroker::start().with_topic("t", 1);
-    broker.lose_answers(1);
+    broker.disconnect_after_append(1);
     brokerctl(&broker, "produce t", "once\n").expect("written at the second try");
     assert_eq!(brokerctl(&broker, "consume t", "").expect("read"), "once\n");
-    assert_eq!(broker.produced(), 2);
+    assert_eq!(broker.produce_count(), 2);
 }
 
 #[test]
@@ -140,16 +140,16 @@ fn failures_have_their_own_exit_codes() {
     assert_eq!(code("produce t --acks 2"), 2);
     assert_eq!(code("produce t --file /does/not/exist"), 5);
     assert_eq!(code("log dump /does/not/exist"), 5);
-    broker.refuse_next(&[10]);
+    broker.reject_next(&[10]);
     assert_eq!(code("produce t"), 1, "MESSAGE_TOO_LARGE is not retriable");
-    let nobody = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-    let gone = nobody.local_addr().expect("bound").to_string();
-    drop(nobody);
-    assert_eq!(code(&format!("topic list --bootstrap {gone}")), 3);
+    let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
+    let closed_address = listener.local_addr().expect("bound").to_string();
+    drop(listener);
+    assert_eq!(code(&format!("topic list --bootstrap {closed_address}")), 3);
 }
 
 #[test]
-fn an_unknown_topic_is_answered_with_the_one_that_was_probably_meant() {
+fn an_unknown_topic_error_suggests_a_similar_name() {
     let broker = FakeBroker::start().with_topic("orders", 1).with_topic("payments", 1);
     let (code, message) = brokerctl(&broker, "consume ordres", "").expect_err("misspelt");
     assert_eq!((code, message.as_str()), (4, "topic 'ordres' does not exist; did you mean 'orders'?"));
@@ -170,7 +170,7 @@ fn several_topics_are_read_together() {
 }
 
 #[test]
-fn json_that_was_read_can_be_written_again() {
+fn json_output_can_be_produced_again() {
     let broker = FakeBroker::start().with_topic("a", 2).with_topic("b", 2);
     brokerctl(&broker, "produce a -K : -H h=1 --null NULL --partition 1", "k:v\nk:NULL\n").expect("written");
     let saved = brokerctl(&broker, "--json consume a", "").expect("read");
@@ -183,7 +183,7 @@ fn json_that_was_read_can_be_written_again() {
 }
 
 #[test]
-fn what_stands_before_a_line_that_cannot_be_read_is_written_and_counted() {
+fn records_before_an_invalid_line_are_produced_and_counted() {
     let broker = FakeBroker::start().with_topic("t", 1);
     for (options, input) in [
         ("--value-type int32", "1\n2\nthree\n4\n"),
@@ -200,7 +200,7 @@ fn what_stands_before_a_line_that_cannot_be_read_is_written_and_counted() {
 }
 
 #[test]
-fn lines_are_text_however_they_were_saved_and_keep_every_byte_when_told() {
+fn bom_and_crlf_are_stripped_unless_the_input_is_binary() {
     let broker = FakeBroker::start().with_topic("t", 1).with_topic("b", 1);
     let saved = "\u{feff}one\r\n\r\ntwo \r\nthree";
     brokerctl(&broker, "produce t", saved).expect("written");
@@ -215,34 +215,34 @@ fn lines_are_text_however_they_were_saved_and_keep_every_byte_when_told() {
 }
 
 #[test]
-fn a_topic_that_writing_has_made_is_told_and_can_be_forbidden() {
+fn topic_auto_creation_is_reported_and_can_be_disabled() {
     let broker = FakeBroker::start().with_topic("orders", 1);
-    broker.create_topics();
+    broker.enable_auto_create();
     let (code, message) = brokerctl(&broker, "produce ordres --no-create", "x\n").expect_err("misspelt");
     assert_eq!((code, message.as_str()), (4, "topic 'ordres' does not exist; did you mean 'orders'?"));
-    let made = |topic: &str| {
-        let told = brokerctl(&broker, &format!("--json produce {topic}"), "x\n").expect("written");
-        serde_json::from_str::<serde_json::Value>(&told).expect("JSON")["created"].clone()
+    let created = |topic: &str| {
+        let output = brokerctl(&broker, &format!("--json produce {topic}"), "x\n").expect("written");
+        serde_json::from_str::<serde_json::Value>(&output).expect("JSON")["created"].clone()
     };
     assert_eq!(
-        (made("orders"), made("greetings"), made("greetings")),
+        (created("orders"), created("greetings"), created("greetings")),
         (false.into(), true.into(), false.into())
     );
 }
 
 #[test]
-fn a_partition_without_leader_is_named_and_what_the_others_have_is_read_before() {
+fn an_offline_partition_is_reported_after_the_others_are_consumed() {
     let broker = FakeBroker::start().with_topic("t", 2);
     brokerctl(&broker, "produce t --partition 0", "a\n").expect("written");
     brokerctl(&broker, "produce t --partition 1", "b\n").expect("written");
-    broker.lead("t", 1, false);
+    broker.set_online("t", 1, false);
     let mut out = Vec::new();
     let words = ["brokerctl", "--bootstrap", &broker.address, "--timeout", "1", "consume", "t"];
     let error = run(&Cli::parse_from(words), &mut &b""[..], &mut out).expect_err("a partition is offline");
     assert_eq!((error.exit_code(), &out[..]), (3, &b"a\n"[..]));
     assert!(error.to_string().starts_with("partition 1 of 't' has no leader"), "{error}");
-    let (code, message) =
-        brokerctl(&broker, "records delete t --before latest --execute", "").expect_err("a partition is offline");
+    let (code, message) = brokerctl(&broker, "records delete t --before latest --execute", "")
+        .expect_err("a partition is offline");
     assert!(code == 3 && message.starts_with("partition 1 of 't' has no leader"), "{message}");
     assert_eq!(brokerctl(&broker, "consume t --partition 0", "").expect("read"), "a\n");
     brokerctl(&broker, "produce t", "c\n").expect("a keyless record goes to an online partition");
@@ -250,30 +250,30 @@ fn a_partition_without_leader_is_named_and_what_the_others_have_is_read_before()
 }
 
 #[test]
-fn whoever_follows_gets_what_comes_back_and_what_is_new() {
+fn follow_picks_up_recovered_and_new_partitions() {
     let broker = FakeBroker::start().with_topic("t", 2);
     brokerctl(&broker, "produce t --partition 0", "a\n").expect("written");
     brokerctl(&broker, "produce t --partition 1", "b\n").expect("written");
-    broker.lead("t", 1, false);
-    let shown = std::thread::scope(|scope| {
-        let following =
+    broker.set_online("t", 1, false);
+    let output = std::thread::scope(|scope| {
+        let consumer =
             scope.spawn(|| brokerctl(&broker, r"consume t --follow --count 3 --format %p%s\n", ""));
         let deadline = Instant::now() + Duration::from_secs(30);
-        while broker.fetched() == 0 {
+        while broker.fetch_count() == 0 {
             assert!(Instant::now() < deadline, "nothing is read");
             std::thread::sleep(Duration::from_millis(5));
         }
         broker.add_partition("t", broker.log("t", 0).expect("the topic"));
-        broker.lead("t", 1, true);
-        following.join().expect("no panic").expect("read")
+        broker.set_online("t", 1, true);
+        consumer.join().expect("no panic").expect("read")
     });
-    let mut lines: Vec<&str> = shown.lines().collect();
+    let mut lines: Vec<&str> = output.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["0a", "1b", "2a"]);
 }
 
 #[test]
-fn brokers_are_found_as_people_write_them() {
+fn common_bootstrap_address_formats_are_accepted() {
     let broker = FakeBroker::start().with_topic("t", 1);
     let port = broker.address.rsplit_once(':').expect("host:port").1;
     for address in [format!("PLAINTEXT://127.0.0.1:{port},"), format!("localhost:{port}")] {
@@ -283,7 +283,7 @@ fn brokers_are_found_as_people_write_them() {
 }
 
 #[test]
-fn numbers_and_other_delimiters_go_in_and_out() {
+fn integers_round_trip_with_a_custom_delimiter() {
     let broker = FakeBroker::start().with_topic("t", 1);
     brokerctl(&broker, r"produce t --delimiter ; --value-type int64", "1;-2").expect("written");
     assert_eq!(brokerctl(&broker, "consume t --value-type int64", "").expect("read"), "1\n-2\n");
@@ -326,10 +326,10 @@ fn completions_name_the_subcommands() {
 }
 
 #[test]
-fn a_closed_pipe_is_a_failure_where_it_can_cut_changes_short() {
+fn a_closed_pipe_is_a_failure_if_it_can_interrupt_changes() {
     let closed = || std::io::Error::from(std::io::ErrorKind::BrokenPipe);
     assert!(super::CtlError::stdout(closed()).is_stdout_closed());
-    assert!(!super::CtlError::Io { what: "a socket".to_owned(), source: closed() }.is_stdout_closed());
+    assert!(!super::CtlError::Io { context: "a socket".to_owned(), source: closed() }.is_stdout_closed());
     for (line, is_failure) in [
         ("consume t", false),
         ("topic list", false),
@@ -338,7 +338,7 @@ fn a_closed_pipe_is_a_failure_where_it_can_cut_changes_short() {
         ("partition move t --to 1", true),
     ] {
         let cli = Cli::parse_from(["brokerctl"].into_iter().chain(line.split(' ')));
-        assert_eq!(cli.command.works_while_printing(), is_failure, "{line}");
+        assert_eq!(cli.command.prints_between_changes(), is_failure, "{line}");
     }
 }
 

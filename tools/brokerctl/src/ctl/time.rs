@@ -32,7 +32,7 @@ const OFFSET: &[BorrowedFormatItem<'_>] = format_description!(
 );
 
 /// The accepted timestamp formats, for `--help` and errors.
-pub const MOMENT_HELP: &str = "2026-01-31, 2026-01-31T12:30:00Z, 2026-01-31T12:30+02:00 (UTC if there is no offset), \
+pub const TIMESTAMP_HELP: &str = "2026-01-31, 2026-01-31T12:30:00Z, 2026-01-31T12:30+02:00 (UTC if there is no offset), \
                                -90s, -15m, -2h or -7d relative to now, or milliseconds since the Unix epoch";
 
 /// The wall clock, in milliseconds since the Unix epoch.
@@ -42,17 +42,19 @@ pub fn now_ms() -> i64 {
 }
 
 /// Parses a timestamp into milliseconds since the Unix epoch. Relative times count back from `now_ms`.
-pub fn parse_moment(text: &str, now_ms: i64) -> Result<i64, String> {
+pub fn parse_timestamp_at(text: &str, now_ms: i64) -> Result<i64, String> {
     let parsed = match text.strip_prefix('-') {
         Some(ago) => duration_ms(ago).and_then(|ago| now_ms.checked_sub(ago)),
         None => unsigned(text).or_else(|| date_time_ms(text)),
     };
-    parsed.filter(|at| *at >= 0).ok_or_else(|| format!("invalid timestamp '{text}': expected {MOMENT_HELP}"))
+    parsed
+        .filter(|at| *at >= 0)
+        .ok_or_else(|| format!("invalid timestamp '{text}': expected {TIMESTAMP_HELP}"))
 }
 
 /// [`parse_timestamp_at`] relative to the wall clock, as a value parser for options.
-pub fn moment(text: &str) -> Result<i64, String> {
-    parse_moment(text, now_ms())
+pub fn parse_timestamp(text: &str) -> Result<i64, String> {
+    parse_timestamp_at(text, now_ms())
 }
 
 /// `90s`, `15m`, `2h` or `7d`.
@@ -133,7 +135,7 @@ mod tests {
             ("-2h", NOW - 7_200_000),
             ("-7d", NOW - 604_800_000),
         ] {
-            assert_eq!(parse_moment(text, NOW), Ok(ms), "{text}");
+            assert_eq!(parse_timestamp_at(text, NOW), Ok(ms), "{text}");
         }
     }
 
@@ -146,7 +148,7 @@ mod tests {
             ("2023-11-14T21:53:20-0020", NOW),
             ("2023-11-14T22:13:20+0000", NOW),
         ] {
-            assert_eq!(parse_moment(text, NOW), Ok(ms), "{text}");
+            assert_eq!(parse_timestamp_at(text, NOW), Ok(ms), "{text}");
         }
     }
 
@@ -180,7 +182,7 @@ mod tests {
             "99999999999999999999",
             "日本語日本語日本語",
         ] {
-            let error = parse_moment(text, NOW).expect_err(text);
+            let error = parse_timestamp_at(text, NOW).expect_err(text);
             assert!(error.starts_with(&format!("invalid timestamp '{text}'")), "{error}");
         }
     }

@@ -10,7 +10,7 @@ use std::{io::Write, path::Path};
 
 use super::{
     LogDumpError, Output,
-    index::{Batch, batches_beside, dump},
+    index::{Batch, dump, segment_batches},
     line::Line,
 };
 
@@ -19,7 +19,7 @@ const VERSION: i16 = 0;
 
 /// Prints an index of aborted transactions. Returns false if it is corrupt.
 pub(super) fn dump_aborted(path: &Path, output: &mut Output<'_, impl Write>) -> Result<bool, LogDumpError> {
-    let batches = batches_beside(path);
+    let batches = segment_batches(path);
     let mut previous = None;
     dump(path, output, false, |base_offset, entry: &[u8; 34], report| {
         let (version, values) = entry.split_first_chunk::<2>().expect("an entry has 34 bytes");
@@ -50,8 +50,8 @@ pub(super) fn dump_aborted(path: &Path, output: &mut Output<'_, impl Write>) -> 
             report.damage(format!("last offset {last_offset} does not increase"))?;
         }
         previous = Some(last_offset);
-        let is_there = |batches: &Vec<Batch>| is_aborted_at(batches, producer_id, last_offset);
-        if last_offset < base_offset || !batches.as_ref().is_none_or(is_there) {
+        let has_marker = |batches: &Vec<Batch>| is_aborted_at(batches, producer_id, last_offset);
+        if last_offset < base_offset || !batches.as_ref().is_none_or(has_marker) {
             report.damage(format!(
                 "the segment has no abort marker for producer id {producer_id} at offset {last_offset}"
             ))?;
@@ -64,5 +64,7 @@ pub(super) fn dump_aborted(path: &Path, output: &mut Output<'_, impl Write>) -> 
 /// marker batch, which hides its type, or removed it and left a gap.
 fn is_aborted_at(batches: &[Batch], producer_id: i64, offset: i64) -> bool {
     let next = batches.partition_point(|batch| batch.last_offset < offset);
-    batches.get(next).is_some_and(|batch| batch.base_offset > offset || batch.may_abort == Some(producer_id))
+    batches
+        .get(next)
+        .is_some_and(|batch| batch.base_offset > offset || batch.abort_producer_id == Some(producer_id))
 }

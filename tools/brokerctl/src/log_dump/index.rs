@@ -15,7 +15,7 @@ use protocol::records::{BatchView, EndTxnMarker};
 use super::{
     LogDumpError, Output, base_offset_of,
     line::Line,
-    segment::{Found, SegmentReader},
+    segment::{SegmentEntry, SegmentReader},
 };
 
 /// A batch of the segment that an index belongs to.
@@ -24,12 +24,12 @@ pub(super) struct Batch {
     pub(super) base_offset: i64,
     pub(super) last_offset: i64,
     /// The producer id, if this may be the marker of an aborted transaction.
-    pub(super) may_abort: Option<i64>,
+    pub(super) abort_producer_id: Option<i64>,
 }
 
 /// Prints an offset index. Returns false if it is corrupt.
 pub(super) fn dump_offsets(path: &Path, output: &mut Output<'_, impl Write>) -> Result<bool, LogDumpError> {
-    let batches = batches_beside(path);
+    let batches = segment_batches(path);
     let mut previous: Option<(i64, u32)> = None;
     dump(path, output, true, |base_offset, entry: &[u8; 8], report| {
         let (relative, position) = entry.split_at(4);
@@ -53,7 +53,7 @@ pub(super) fn dump_offsets(path: &Path, output: &mut Output<'_, impl Write>) -> 
 
 /// Prints a time index. Returns false if it is corrupt.
 pub(super) fn dump_times(path: &Path, output: &mut Output<'_, impl Write>) -> Result<bool, LogDumpError> {
-    let batches = batches_beside(path);
+    let batches = segment_batches(path);
     let mut previous: Option<(i64, i64)> = None;
     dump(path, output, true, |base_offset, entry: &[u8; 12], report| {
         let (timestamp, relative) = entry.split_first_chunk::<8>().expect("an entry has 12 bytes");
@@ -77,7 +77,7 @@ pub(super) fn dump_times(path: &Path, output: &mut Output<'_, impl Write>) -> Re
 pub(super) struct Report<'a, 'b, W> {
     name: &'a str,
     position: u64,
-    sound: bool,
+    is_valid: bool,
     output: &'a mut Output<'b, W>,
 }
 
@@ -87,7 +87,7 @@ impl<W: Write> Report<'_, '_, W> {
     }
 
     pub(super) fn damage(&mut self, reason: String) -> Result<(), LogDumpError> {
-        self.sound = false;
+        self.is_valid = false;
         Ok(self.output.print(&Line::Damage { path: self.name, position: self.position, reason })?)
     }
 }
@@ -98,45 +98,45 @@ pub(super) fn dump<const N: usize, W: Write>(
     path: &Path,
     output: &mut Output<'_, W>,
     is_preallocated: bool,
-    mut entry: impl FnMut(i64, &[u8; N], &mut Report<'_, '_, W>) -> Result<(), LogDumpError>,
+    mut visit: impl FnMut(i64, &[u8; N], &mut Report<'_, '_, W>) -> Result<(), LogDumpError>,
 ) -> Result<bool, LogDumpError> {
     let name = path.display().to_string();
     let bytes = fs::read(path).map_err(|source| LogDumpError::Read { path: path.to_owned(), source })?;
     output.detail(&Line::File { path: name.clone() })?;
     let base_offset = base_offset_of(path).unwrap_or(0);
-    let (entries, cut) = bytes.as_chunks::<N>();
+    let (entries, remainder) = bytes.as_chunks::<N>();
     // In a valid time index, only the first entry can be all zeros.
-    let is_room = |entry: &&[u8; N]| is_preallocated && entry.iter().all(|byte| *byte == 0);
-    let preallocated = entries.iter().rev().take_while(is_room).count();
+    let is_padding = |entry: &&[u8; N]| is_preallocated && entry.iter().all(|byte| *byte == 0);
+    let preallocated = entries.iter().rev().take_while(is_padding).count();
     let used = entries.len() - preallocated;
-    let mut report = Report { name: &name, position: 0, sound: true, output };
+    let mut report = Report { name: &name, position: 0, is_valid: true, output };
     for bytes in &entries[..used] {
-        entry(base_offset, bytes, &mut report)?;
+        visit(base_offset, bytes, &mut report)?;
         report.position += N as u64;
     }
-    if !cut.is_empty() && preallocated == 0 {
-        report.damage(format!("truncated entry of {} bytes", cut.len()))?;
+    if !remainder.is_empty() && preallocated == 0 {
+        report.damage(format!("truncated entry of {} bytes", remainder.len()))?;
     }
-    let sound = report.sound;
-    output.print(&Line::IndexSummary { path: &name, entries: used as u64, sound })?;
-    Ok(sound)
+    let is_valid = report.is_valid;
+    output.print(&Line::IndexSummary { path: &name, entries: used as u64, sound: is_valid })?;
+    Ok(is_valid)
 }
 
 /// Reads the batches of the index's segment, up to the first unreadable one. Returns `None` if the segment
 /// cannot be opened.
-pub(super) fn batches_beside(path: &Path) -> Option<Vec<Batch>> {
+pub(super) fn segment_batches(path: &Path) -> Option<Vec<Batch>> {
     let mut reader = SegmentReader::open(&path.with_extension("log")).ok()?;
     let mut batches = Vec::new();
     loop {
         let position = reader.position;
-        let Ok(Found::Batch(bytes)) = reader.next() else { return Some(batches) };
+        let Ok(SegmentEntry::Batch(bytes)) = reader.next() else { return Some(batches) };
         let batch = BatchView::parse(&bytes).expect("the reader has parsed it");
         let is_commit = EndTxnMarker::read(&batch).is_some_and(|marker| marker.committed);
         batches.push(Batch {
             position,
             base_offset: batch.base_offset(),
             last_offset: batch.last_offset(),
-            may_abort: (batch.is_control() && !is_commit).then(|| batch.producer_id()),
+            abort_producer_id: (batch.is_control() && !is_commit).then(|| batch.producer_id()),
         });
     }
 }

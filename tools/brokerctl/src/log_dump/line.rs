@@ -234,8 +234,8 @@ impl fmt::Display for Line<'_> {
     }
 }
 
-fn state(sound: bool) -> &'static str {
-    if sound { "valid" } else { "CORRUPT" }
+fn state(is_valid: bool) -> &'static str {
+    if is_valid { "valid" } else { "CORRUPT" }
 }
 
 impl fmt::Display for BatchLine {

@@ -16,7 +16,7 @@ use super::{
 };
 
 /// Limit on the decompressed size of one batch.
-const MAX_PLAIN_BYTES: usize = 1 << 30;
+const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 /// Prints a segment. Returns false if it is damaged.
 pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<bool, LogDumpError> {
@@ -24,79 +24,90 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
     let name = path.display().to_string();
     output.detail(&Line::File { path: name.clone() })?;
     let mut reader = SegmentReader::open(path).map_err(read_error)?;
-    let (mut batches, mut records, mut sound) = (0, 0, true);
+    let (mut batches, mut records, mut is_valid) = (0, 0, true);
     let mut next_offset = base_offset_of(path).unwrap_or(0);
-    let is_recycled = may_have_old_bytes(path).map_err(read_error)?;
+    let is_recycled = may_have_leftover_data(path).map_err(read_error)?;
     // The search for a valid batch never trusts the length of a corrupt one, which may span other batches.
     let mut search_from = 0;
     loop {
         let position = reader.position;
-        let mut damage = |output: &mut Output<'_, _>, reason: String| {
-            sound = false;
+        let mut report_damage = |output: &mut Output<'_, _>, reason: String| {
+            is_valid = false;
             output.print(&Line::Damage { path: &name, position, reason })
         };
-        let found = reader.next().map_err(read_error)?;
-        let is_old = is_recycled && found.breaks_off(next_offset);
+        let entry = reader.next().map_err(read_error)?;
+        let is_leftover = is_recycled && entry.is_discontinuity(next_offset);
         // In a live segment, leftover data is not damage. It is not searched, because its records may look
         // like batches.
         let may_be_hole =
-            if is_old { kind_of(path).is_none() } else { matches!(found, Found::NoBatch { .. }) };
+            if is_leftover { kind_of(path).is_none() } else { matches!(entry, SegmentEntry::Invalid { .. }) };
         if may_be_hole && reader.skip_damage(search_from, next_offset).map_err(read_error)? {
             // If the position is unchanged, a running broker has just written the batch.
             if reader.position != position {
-                damage(output, format!("no valid batch; continuing at position {}", reader.position))?;
+                report_damage(output, format!("no valid batch; continuing at position {}", reader.position))?;
             }
             continue;
         }
-        if is_old {
+        if is_leftover {
             output.print(&Line::OldBytes { path: &name, position, bytes: reader.len - position })?;
             reader.position = position;
             break;
         }
-        let bytes = match found {
-            Found::End => break,
-            Found::Zeros(bytes) => {
+        let bytes = match entry {
+            SegmentEntry::End => break,
+            SegmentEntry::Zeros(bytes) => {
                 output.detail(&Line::Padding { position, bytes })?;
                 break;
             }
-            Found::NoBatch { reason, rest } => {
-                damage(output, format!("{reason}; the remaining {rest} bytes cannot be read"))?;
+            SegmentEntry::Invalid { reason, remaining_bytes } => {
+                report_damage(
+                    output,
+                    format!("{reason}; the remaining {remaining_bytes} bytes cannot be read"),
+                )?;
                 break;
             }
-            Found::Batch(bytes) => bytes,
+            SegmentEntry::Batch(bytes) => bytes,
         };
         let batch = BatchView::parse(&bytes).expect("the reader has parsed it");
-        let checked = check(&bytes);
-        let printed = output.args.from.is_none_or(|from| batch.last_offset() >= from)
+        let validation = validate_batch(&bytes);
+        let is_in_range = output.args.from.is_none_or(|from| batch.last_offset() >= from)
             && output.args.to.is_none_or(|to| batch.base_offset() <= to);
-        if printed {
-            output.detail(&Line::Batch(BatchLine::new(&batch, position, checked.is_ok())))?;
+        if is_in_range {
+            output.detail(&Line::Batch(BatchLine::new(&batch, position, validation.is_ok())))?;
         }
         if batch.base_offset() < next_offset {
             let reason = format!(
                 "base offset {} is out of order, expected at least {next_offset}",
                 batch.base_offset()
             );
-            damage(output, reason)?;
+            report_damage(output, reason)?;
         }
-        match &checked {
-            Err(error) => damage(output, error.to_string())?,
-            Ok(()) if printed && output.args.records && !output.args.quiet => print_records(&batch, output)?,
+        match &validation {
+            Err(error) => report_damage(output, error.to_string())?,
+            Ok(()) if is_in_range && output.args.records && !output.args.quiet => {
+                print_records(&batch, output)?
+            }
             Ok(()) => {}
         }
-        search_from = if checked.is_ok() { reader.position } else { position + 1 };
-        if checked.is_ok() {
+        search_from = if validation.is_ok() { reader.position } else { position + 1 };
+        if validation.is_ok() {
             next_offset = next_offset.max(batch.next_offset());
         }
         batches += 1;
         records += u64::try_from(batch.record_count()).unwrap_or(0);
     }
-    output.print(&Line::SegmentSummary { path: &name, batches, records, bytes: reader.position, sound })?;
-    Ok(sound)
+    output.print(&Line::SegmentSummary {
+        path: &name,
+        batches,
+        records,
+        bytes: reader.position,
+        sound: is_valid,
+    })?;
+    Ok(is_valid)
 }
 
 /// Whether this is the last segment of a partition that recycles deleted segment files.
-fn may_have_old_bytes(path: &Path) -> io::Result<bool> {
+fn may_have_leftover_data(path: &Path) -> io::Result<bool> {
     if !path.with_file_name("recycled").exists() {
         return Ok(false);
     }
@@ -109,18 +120,18 @@ fn may_have_old_bytes(path: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-fn check(bytes: &[u8]) -> Result<(), BatchError> {
+fn validate_batch(bytes: &[u8]) -> Result<(), BatchError> {
     let mut limits = ValidationLimits {
         origin: Origin::Replication,
         max_message_bytes: usize::MAX,
         ..ValidationLimits::default()
     };
-    limits.decompression.max_bytes = MAX_PLAIN_BYTES;
+    limits.decompression.max_bytes = MAX_DECOMPRESSED_BYTES;
     validate(bytes, &limits, 0).map(drop)
 }
 
 fn print_records(batch: &BatchView<'_>, output: &mut Output<'_, impl Write>) -> Result<(), LogDumpError> {
-    let payload = decompress(batch, MAX_PLAIN_BYTES).expect("validation has decompressed it");
+    let payload = decompress(batch, MAX_DECOMPRESSED_BYTES).expect("validation has decompressed it");
     for record in RecordIter::new(batch, &payload).flatten() {
         output.detail(&Line::Record(RecordLine::new(batch, &record)))?;
     }
@@ -128,25 +139,28 @@ fn print_records(batch: &BatchView<'_>, output: &mut Output<'_, impl Write>) -> 
 }
 
 /// The contents of a segment at the reader's position.
-pub(super) enum Found {
+pub(super) enum SegmentEntry {
     /// A complete batch that has not been validated.
     Batch(Vec<u8>),
     /// Bytes that cannot be parsed as a batch.
-    NoBatch { reason: BatchError, rest: u64 },
+    Invalid {
+        reason: BatchError,
+        remaining_bytes: u64,
+    },
     /// Zeros up to the end of the file: segments are written in whole blocks.
     Zeros(u64),
     End,
 }
 
-impl Found {
+impl SegmentEntry {
     /// Whether this is unparsable data or a batch that starts before `next_offset`.
-    fn breaks_off(&self, next_offset: i64) -> bool {
+    fn is_discontinuity(&self, next_offset: i64) -> bool {
         match self {
-            Found::Batch(bytes) => {
+            SegmentEntry::Batch(bytes) => {
                 BatchView::parse(bytes).is_ok_and(|batch| batch.base_offset() < next_offset)
             }
-            Found::NoBatch { .. } => true,
-            Found::Zeros(_) | Found::End => false,
+            SegmentEntry::Invalid { .. } => true,
+            SegmentEntry::Zeros(_) | SegmentEntry::End => false,
         }
     }
 }
@@ -166,31 +180,33 @@ impl SegmentReader {
         Ok(Self { file: BufReader::with_capacity(1 << 20, file), len, position: 0 })
     }
 
-    pub(super) fn next(&mut self) -> io::Result<Found> {
-        let rest = self.len - self.position;
-        if rest == 0 {
-            return Ok(Found::End);
+    pub(super) fn next(&mut self) -> io::Result<SegmentEntry> {
+        let remaining_bytes = self.len - self.position;
+        if remaining_bytes == 0 {
+            return Ok(SegmentEntry::End);
         }
         let mut bytes = Vec::new();
         self.file.by_ref().take(BATCH_HEADER_BYTES as u64).read_to_end(&mut bytes)?;
         let needed = match BatchView::parse(&bytes) {
             Ok(batch) => batch.size(),
-            Err(BatchError::Truncated { needed, .. }) if needed as u64 <= rest => needed,
+            Err(BatchError::Truncated { needed, .. }) if needed as u64 <= remaining_bytes => needed,
             Err(BatchError::Truncated { needed, .. }) => {
-                let reason =
-                    BatchError::Truncated { needed, available: usize::try_from(rest).unwrap_or(usize::MAX) };
-                return self.no_batch(reason, rest, &bytes);
+                let reason = BatchError::Truncated {
+                    needed,
+                    available: usize::try_from(remaining_bytes).unwrap_or(usize::MAX),
+                };
+                return self.padding_or_invalid(reason, remaining_bytes, &bytes);
             }
-            Err(reason) => return self.no_batch(reason, rest, &bytes),
+            Err(reason) => return self.padding_or_invalid(reason, remaining_bytes, &bytes),
         };
         self.file.by_ref().take((needed - bytes.len()) as u64).read_to_end(&mut bytes)?;
         if bytes.len() < needed {
             // The file has shrunk while it was read.
             let reason = BatchError::Truncated { needed, available: bytes.len() };
-            return Ok(Found::NoBatch { reason, rest: bytes.len() as u64 });
+            return Ok(SegmentEntry::Invalid { reason, remaining_bytes: bytes.len() as u64 });
         }
         self.position += needed as u64;
-        Ok(Found::Batch(bytes))
+        Ok(SegmentEntry::Batch(bytes))
     }
 
     /// Moves to the first batch from position `from` on that has a valid checksum and does not precede
@@ -221,12 +237,17 @@ impl SegmentReader {
         self.file.by_ref().take(len as u64).read_to_end(&mut bytes).map(|_| bytes)
     }
 
-    fn no_batch(&mut self, reason: BatchError, rest: u64, seen: &[u8]) -> io::Result<Found> {
-        if seen.iter().all(|byte| *byte == 0) && self.only_zeros_follow()? {
-            return Ok(Found::Zeros(rest));
+    fn padding_or_invalid(
+        &mut self,
+        reason: BatchError,
+        remaining_bytes: u64,
+        header: &[u8],
+    ) -> io::Result<SegmentEntry> {
+        if header.iter().all(|byte| *byte == 0) && self.only_zeros_follow()? {
+            return Ok(SegmentEntry::Zeros(remaining_bytes));
         }
         self.file.seek(io::SeekFrom::Start(self.position))?;
-        Ok(Found::NoBatch { reason, rest })
+        Ok(SegmentEntry::Invalid { reason, remaining_bytes })
     }
 
     fn only_zeros_follow(&mut self) -> io::Result<bool> {

@@ -22,18 +22,18 @@ fn batch(base_offset: i64, compression: Compression) -> Vec<u8> {
 }
 
 /// Writes a partition of two segments, with offsets 0-3 and 10-11. The first has indexes.
-fn partition(directory: &Path) {
+fn write_partition(directory: &Path) {
     fs::create_dir_all(directory).unwrap();
     let first = batch(0, Compression::None);
     let second = batch(2, Compression::Zstd);
     let mut index = Vec::new();
     index.extend(2u32.to_be_bytes());
     index.extend((first.len() as u32).to_be_bytes());
-    let mut times = (NOW_MS + 1).to_be_bytes().to_vec();
-    times.extend(2u32.to_be_bytes());
+    let mut time_index = (NOW_MS + 1).to_be_bytes().to_vec();
+    time_index.extend(2u32.to_be_bytes());
     fs::write(directory.join("00000000000000000000.log"), [first, second].concat()).unwrap();
     fs::write(directory.join("00000000000000000000.index"), index).unwrap();
-    fs::write(directory.join("00000000000000000000.timeindex"), times).unwrap();
+    fs::write(directory.join("00000000000000000000.timeindex"), time_index).unwrap();
     let mut third = batch(10, Compression::Lz4);
     third.extend([0; 4096]);
     fs::write(directory.join("00000000000000000010.log"), third).unwrap();
@@ -50,7 +50,7 @@ fn args(path: &Path) -> LogDumpArgs {
     }
 }
 
-fn dumped(args: &LogDumpArgs) -> (String, Result<(), LogDumpError>) {
+fn run_dump(args: &LogDumpArgs) -> (String, Result<(), LogDumpError>) {
     let mut out = Vec::new();
     let result = dump(args, &mut out);
     (String::from_utf8(out).unwrap(), result)
@@ -63,37 +63,37 @@ fn a_dump_continues_after_holes() {
     let batches = [2, 10, 20].map(|offset| batch(offset, Compression::None));
     // The first header straddles two read windows.
     fs::write(&path, [vec![0; (1 << 20) - 5], batches.join(&[0; 5000][..])].concat()).unwrap();
-    let (text, result) = dumped(&args(&path));
+    let (text, result) = run_dump(&args(&path));
     assert!(matches!(result, Err(LogDumpError::Damaged(1))), "{result:?}");
     assert_eq!(["baseOffset: ", "continuing at"].map(|part| text.matches(part).count()), [3, 3], "{text}");
 }
 
 #[test]
-fn files_that_were_set_aside_are_dumped_only_by_name() {
+fn quarantined_files_are_dumped_only_when_named_explicitly() {
     let data = tempfile::tempdir().unwrap();
-    partition(data.path());
+    write_partition(data.path());
     for suffix in ["log.damaged", "log.1.damaged.lost", "salvaged", "salvaged.lost"] {
         let path = data.path().join(format!("00000000000000000020.{suffix}"));
         fs::write(&path, batch(20, Compression::None)).unwrap();
-        let (text, result) = dumped(&args(&path));
+        let (text, result) = run_dump(&args(&path));
         assert!(result.is_ok() && text.contains("baseOffset: 20 "), "{suffix}: {result:?} {text}");
     }
-    assert!(!dumped(&args(data.path())).0.contains("baseOffset: 20 "));
+    assert!(!run_dump(&args(data.path())).0.contains("baseOffset: 20 "));
 }
 
 #[test]
 fn a_data_directory_is_dumped_segment_by_segment_in_order() {
     let data = tempfile::tempdir().unwrap();
-    partition(&data.path().join("topics/orders-0"));
+    write_partition(&data.path().join("topics/orders-0"));
     fs::write(data.path().join("topics/orders-0/partition.metadata"), "x").unwrap();
-    let (text, result) = dumped(&args(data.path()));
+    let (text, result) = run_dump(&args(data.path()));
     result.unwrap();
-    let places: Vec<_> = text
+    let base_offsets: Vec<_> = text
         .lines()
         .filter_map(|line| line.strip_prefix("baseOffset: "))
         .map(|line| line.split(' ').next().unwrap())
         .collect();
-    assert_eq!(places, ["0", "2", "10"]);
+    assert_eq!(base_offsets, ["0", "2", "10"]);
     assert!(text.contains("compresscodec: zstd"), "{text}");
     assert!(text.contains("offset: 2 position: "), "{text}");
     assert!(text.contains("4096 zero bytes"), "{text}");
@@ -104,9 +104,9 @@ fn a_data_directory_is_dumped_segment_by_segment_in_order() {
 #[test]
 fn records_show_keys_values_headers_and_binary_values_in_hex() {
     let data = tempfile::tempdir().unwrap();
-    partition(data.path());
+    write_partition(data.path());
     let (text, result) =
-        dumped(&LogDumpArgs { records: true, from: Some(3), to: Some(9), ..args(data.path()) });
+        run_dump(&LogDumpArgs { records: true, from: Some(3), to: Some(9), ..args(data.path()) });
     result.unwrap();
     let records: Vec<_> = text.lines().filter(|line| line.starts_with('|')).collect();
     assert_eq!(
@@ -124,10 +124,10 @@ fn records_show_keys_values_headers_and_binary_values_in_hex() {
 }
 
 #[test]
-fn every_json_line_stands_for_itself() {
+fn every_json_line_is_a_complete_object() {
     let data = tempfile::tempdir().unwrap();
-    partition(data.path());
-    let (text, result) = dumped(&LogDumpArgs { records: true, json: true, ..args(data.path()) });
+    write_partition(data.path());
+    let (text, result) = run_dump(&LogDumpArgs { records: true, json: true, ..args(data.path()) });
     result.unwrap();
     let lines: Vec<serde_json::Value> =
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -150,7 +150,7 @@ fn a_flipped_bit_is_reported_with_its_batch_and_the_rest_is_still_read() {
     let size = bytes.len() / 3;
     bytes[size + 70] ^= 1;
     fs::write(&path, &bytes).unwrap();
-    let (text, result) = dumped(&LogDumpArgs { quiet: true, ..args(&path) });
+    let (text, result) = run_dump(&LogDumpArgs { quiet: true, ..args(&path) });
     assert!(matches!(result, Err(LogDumpError::Damaged(1))));
     assert!(text.contains(&format!("at position {size}: The record batch is corrupt")), "{text}");
     assert!(text.contains("3 batches, 6 records"), "{text}");
@@ -158,13 +158,13 @@ fn a_flipped_bit_is_reported_with_its_batch_and_the_rest_is_still_read() {
 }
 
 #[test]
-fn garbage_and_a_cut_tail_end_the_segment_where_they_begin() {
+fn garbage_or_a_truncated_tail_ends_the_segment() {
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("00000000000000000000.log");
     let good = batch(0, Compression::Gzip);
     for tail in [batch(2, Compression::None)[..90].to_vec(), vec![7; 5000], vec![1; 3]] {
         fs::write(&path, [good.clone(), tail.clone()].concat()).unwrap();
-        let (text, result) = dumped(&args(&path));
+        let (text, result) = run_dump(&args(&path));
         assert!(matches!(result, Err(LogDumpError::Damaged(1))));
         assert!(text.contains(&format!("at position {}: ", good.len())), "{text}");
         assert!(text.contains(&format!("the remaining {} bytes", tail.len())), "{text}");
@@ -173,46 +173,46 @@ fn garbage_and_a_cut_tail_end_the_segment_where_they_begin() {
 }
 
 #[test]
-fn offsets_that_go_back_are_damage() {
+fn out_of_order_offsets_are_reported_as_damage() {
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("00000000000000000002.log");
     fs::write(&path, [batch(2, Compression::None), batch(3, Compression::None)].concat()).unwrap();
-    let (text, result) = dumped(&args(&path));
+    let (text, result) = run_dump(&args(&path));
     assert!(result.is_err());
     assert!(text.contains("base offset 3 is out of order, expected at least 4"), "{text}");
 }
 
 #[test]
-fn index_entries_that_point_at_no_batch_are_damage() {
+fn dangling_index_entries_are_reported_as_damage() {
     let data = tempfile::tempdir().unwrap();
-    partition(data.path());
+    write_partition(data.path());
     let path = data.path().join("00000000000000000000.index");
     let mut bytes = fs::read(&path).unwrap();
     bytes.extend([0; 64]);
     fs::write(&path, &bytes).unwrap();
-    dumped(&args(&path)).1.expect("preallocated space is not damage");
+    run_dump(&args(&path)).1.expect("preallocated space is not damage");
     bytes[7] ^= 1;
     fs::write(&path, &bytes).unwrap();
-    let (text, result) = dumped(&args(&path));
+    let (text, result) = run_dump(&args(&path));
     assert!(matches!(result, Err(LogDumpError::Damaged(1))));
     assert!(text.contains("no batch with offset 2 starts at position"), "{text}");
 }
 
 #[test]
-fn transaction_markers_say_what_they_decide() {
+fn transaction_markers_show_their_result_and_coordinator_epoch() {
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("00000000000000000000.log");
     let marker = EndTxnMarker { committed: false, coordinator_epoch: 5 };
     let mut bytes = end_txn_marker(9, 1, marker, NOW_MS).to_vec();
     assign(&mut bytes, 0, 0, None);
     fs::write(&path, bytes).unwrap();
-    let (text, _) = dumped(&LogDumpArgs { records: true, ..args(&path) });
+    let (text, _) = run_dump(&LogDumpArgs { records: true, ..args(&path) });
     assert!(text.contains("endTxnMarker: ABORT coordinatorEpoch: 5"), "{text}");
 }
 
 /// Writes a transaction index of `entries`, and a segment in which producer 9 aborts at offset 2 and producer
 /// 8 commits at offset 3.
-fn aborted_partition(directory: &Path, entries: &[(i16, [i64; 4])]) {
+fn write_aborted_partition(directory: &Path, entries: &[(i16, [i64; 4])]) {
     let marker = |producer_id, committed, offset| {
         let marker = EndTxnMarker { committed, coordinator_epoch: 5 };
         let mut bytes = end_txn_marker(producer_id, 1, marker, NOW_MS).to_vec();
@@ -230,19 +230,19 @@ fn aborted_partition(directory: &Path, entries: &[(i16, [i64; 4])]) {
 }
 
 #[test]
-fn aborted_transactions_are_shown_in_the_words_of_kafkas_tool() {
+fn aborted_transactions_are_printed_in_the_format_of_kafka_dump_log() {
     let data = tempfile::tempdir().unwrap();
-    aborted_partition(data.path(), &[(0, [9, 0, 2, 3])]);
-    let (text, result) = dumped(&args(data.path()));
+    write_aborted_partition(data.path(), &[(0, [9, 0, 2, 3])]);
+    let (text, result) = run_dump(&args(data.path()));
     result.unwrap();
     let line = "version: 0 producerId: 9 firstOffset: 0 lastOffset: 2 lastStableOffset: 3\n";
     assert!(text.contains(line) && text.contains(".txnindex: 1 entries, valid"), "{text}");
-    let (text, _) = dumped(&LogDumpArgs { json: true, ..args(data.path()) });
+    let (text, _) = run_dump(&LogDumpArgs { json: true, ..args(data.path()) });
     assert!(text.contains(r#"{"type":"aborted_transaction","version":0,"producer_id":9,"#), "{text}");
 }
 
 #[test]
-fn a_damaged_index_of_aborted_transactions_is_named_with_the_place() {
+fn transaction_index_damage_is_reported_with_its_position() {
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("00000000000000000000.txnindex");
     let good = (0, [9, 0, 2, 3]);
@@ -255,34 +255,34 @@ fn a_damaged_index_of_aborted_transactions_is_named_with_the_place() {
         ((0, [8, 0, 3, 4]), "the segment has no abort marker for producer id 8 at offset 3"),
         ((0, [9, 0, 4, 4]), "the segment has no abort marker for producer id 9 at offset 4"),
     ] {
-        aborted_partition(data.path(), &[good, bad]);
-        let (text, result) = dumped(&LogDumpArgs { quiet: true, ..args(&path) });
+        write_aborted_partition(data.path(), &[good, bad]);
+        let (text, result) = run_dump(&LogDumpArgs { quiet: true, ..args(&path) });
         assert!(matches!(result, Err(LogDumpError::Damaged(1))), "{reason}");
         let line = format!("CORRUPT {} at position 34: {reason}\n", path.display());
         assert!(text.contains(&line), "{line} is missing in {text}");
     }
-    aborted_partition(data.path(), &[good, good]);
+    write_aborted_partition(data.path(), &[good, good]);
     let bytes = fs::read(&path).unwrap();
     fs::write(&path, &bytes[..50]).unwrap();
-    let (text, _) = dumped(&args(&path));
+    let (text, _) = run_dump(&args(&path));
     assert!(text.contains("at position 34: truncated entry of 16 bytes"), "{text}");
 }
 
 #[test]
-fn a_directory_without_segments_says_so() {
+fn a_directory_without_segments_is_an_error() {
     let data = tempfile::tempdir().unwrap();
-    assert!(matches!(dumped(&args(data.path())).1, Err(LogDumpError::NoFiles(_))));
+    assert!(matches!(run_dump(&args(data.path())).1, Err(LogDumpError::NoFiles(_))));
 }
 
 #[test]
-fn old_bytes_are_no_damage_in_the_last_segment_of_a_partition_that_recycles() {
-    for old in [batch(0, Compression::None), vec![7; 500]] {
+fn leftover_data_in_a_recycled_active_segment_is_not_damage() {
+    for leftover in [batch(0, Compression::None), vec![7; 500]] {
         let data = tempfile::tempdir().unwrap();
-        let content = [batch(10, Compression::None), old].concat();
+        let content = [batch(10, Compression::None), leftover].concat();
         fs::write(data.path().join("00000000000000000010.log"), content).unwrap();
-        assert!(dumped(&args(data.path())).1.is_err());
+        assert!(run_dump(&args(data.path())).1.is_err());
         fs::write(data.path().join("recycled"), "").unwrap();
-        let (text, result) = dumped(&args(data.path()));
+        let (text, result) = run_dump(&args(data.path()));
         assert!(
             result.is_ok()
                 && text.contains("leftover data in a recycled segment")
@@ -290,6 +290,6 @@ fn old_bytes_are_no_damage_in_the_last_segment_of_a_partition_that_recycles() {
             "{text}"
         );
         fs::write(data.path().join("00000000000000000012.log"), "").unwrap();
-        assert!(dumped(&args(data.path())).1.is_err(), "a closed segment has no leftover data");
+        assert!(run_dump(&args(data.path())).1.is_err(), "a closed segment has no leftover data");
     }
 }

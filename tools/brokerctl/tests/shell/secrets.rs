@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// Runs `brokerctl` and returns its standard output and standard error. No command gets as far as connecting.
-fn printed(dir: &Path, line: &str) -> String {
+fn run_brokerctl(dir: &Path, line: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_brokerctl"));
     command.args(line.split(' ')).current_dir(dir).env_clear().env("BROKERCTL_PROFILES", "profiles.toml");
     let output = command.output().expect("brokerctl runs");
@@ -39,15 +39,15 @@ fn errors_name_the_cause_and_no_secret() {
     ] {
         let dir = tempfile::tempdir().expect("a temporary directory");
         std::fs::write(dir.path().join(file), text).expect("written");
-        let printed = printed(dir.path(), line);
-        assert!(printed.contains(cause) && !printed.to_lowercase().contains("hunter2"), "{text}\n{printed}");
+        let output = run_brokerctl(dir.path(), line);
+        assert!(output.contains(cause) && !output.to_lowercase().contains("hunter2"), "{text}\n{output}");
     }
 }
 
 #[test]
 fn a_saved_profile_is_private_and_its_name_is_escaped() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let saved = printed(dir.path(), "profile set a\u{1b}\u{202e} -b 127.0.0.1:1");
+    let saved = run_brokerctl(dir.path(), "profile set a\u{1b}\u{202e} -b 127.0.0.1:1");
     assert!(saved.starts_with(r"saved profile 'a\u001b\u202e'"), "{saved:?}");
     let mode = dir.path().join("profiles.toml").metadata().expect("saved").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);

@@ -17,76 +17,77 @@ use std::io::BufRead;
 use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime};
 
-const POLL: Duration = Duration::from_millis(50);
+const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 // "config_errors" is omitted because the crate discards the broker's per-resource errors.
 const FEATURES: &str = "eager cooperative consumer exact static static_consumer fenced pattern commit commit_any committed \
     auto_commit none create_topic create_partitions produce list_groups delete_group configs replace_configs delete_records";
 
 /// The Kafka error code, or `None` for a client-side error, and the message.
-struct Refusal(Option<i32>, String);
+struct CommandError(Option<i32>, String);
 
-impl From<KafkaError> for Refusal {
-    fn from(error: KafkaError) -> Refusal {
-        Refusal(error.rdkafka_error_code().and_then(number), error.to_string())
+impl From<KafkaError> for CommandError {
+    fn from(error: KafkaError) -> CommandError {
+        CommandError(error.rdkafka_error_code().and_then(kafka_error_code), error.to_string())
     }
 }
 
-impl From<RDKafkaErrorCode> for Refusal {
-    fn from(code: RDKafkaErrorCode) -> Refusal {
-        Refusal(number(code), code.to_string())
+impl From<RDKafkaErrorCode> for CommandError {
+    fn from(code: RDKafkaErrorCode) -> CommandError {
+        CommandError(kafka_error_code(code), code.to_string())
     }
 }
 
-type Answer = Result<Value, Refusal>;
+type CommandResult = Result<Value, CommandError>;
 
 /// The Kafka error code, or `None` for librdkafka's own errors, which are negative.
-fn number(code: RDKafkaErrorCode) -> Option<i32> {
+fn kafka_error_code(code: RDKafkaErrorCode) -> Option<i32> {
     Some(code as i32).filter(|number| *number > 0)
 }
 
-fn say(message: &Value) {
+fn emit(message: &Value) {
     println!("{message}");
 }
 
-fn name(topic: &str, partition: i32) -> String {
+fn partition_name(topic: &str, partition: i32) -> String {
     format!("{topic}:{partition}")
 }
 
-fn split(name: &str) -> (&str, i32) {
+fn parse_partition_name(name: &str) -> (&str, i32) {
     let (topic, partition) = name.rsplit_once(':').expect("topic:partition");
     (topic, partition.parse().expect("a number"))
 }
 
 /// A consumer context that prints rebalance and error events.
-struct Told;
+struct EventReporter;
 
 fn now() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
-fn tell(kind: &str, partitions: &TopicPartitionList) {
-    let names: Vec<_> = partitions.elements().iter().map(|p| name(p.topic(), p.partition())).collect();
+fn emit_rebalance(kind: &str, partitions: &TopicPartitionList) {
+    let names: Vec<_> =
+        partitions.elements().iter().map(|p| partition_name(p.topic(), p.partition())).collect();
     let at = now().as_secs_f64();
-    say(&json!({"event": kind, "partitions": names, "at": at}));
+    emit(&json!({"event": kind, "partitions": names, "at": at}));
 }
 
-impl ClientContext for Told {
+impl ClientContext for EventReporter {
     fn error(&self, error: KafkaError, reason: &str) {
-        let code = error.rdkafka_error_code().and_then(number);
-        say(&json!({"event": "error", "code": code, "message": format!("{error}: {reason}")}));
+        let code = error.rdkafka_error_code().and_then(kafka_error_code);
+        emit(&json!({"event": "error", "code": code, "message": format!("{error}: {reason}")}));
     }
 }
 
-impl ConsumerContext for Told {
-    fn pre_rebalance(&self, consumer: &BaseConsumer<Told>, rebalance: &Rebalance<'_>) {
+impl ConsumerContext for EventReporter {
+    fn pre_rebalance(&self, consumer: &BaseConsumer<EventReporter>, rebalance: &Rebalance<'_>) {
         if let Rebalance::Revoke(partitions) = rebalance {
-            tell(if consumer.assignment_lost() { "lost" } else { "revoked" }, partitions);
+            emit_rebalance(if consumer.assignment_lost() { "lost" } else { "revoked" }, partitions);
         }
     }
 
-    fn post_rebalance(&self, _: &BaseConsumer<Told>, rebalance: &Rebalance<'_>) {
+    fn post_rebalance(&self, _: &BaseConsumer<EventReporter>, rebalance: &Rebalance<'_>) {
         if let Rebalance::Assign(partitions) = rebalance {
-            tell("assigned", partitions);
+            emit_rebalance("assigned", partitions);
         }
     }
 }
@@ -112,9 +113,9 @@ pub fn run(bootstrap: &str, client: &Client) -> ! {
         };
         match command {
             None => agent.poll(),
-            Some(command) => say(&match agent.answer(&command) {
+            Some(command) => emit(&match agent.handle(&command) {
                 Ok(result) => json!({"id": command["id"], "ok": result}),
-                Err(Refusal(code, text)) => json!({"id": command["id"], "error": code, "message": text}),
+                Err(CommandError(code, text)) => json!({"id": command["id"], "error": code, "message": text}),
             }),
         }
     }
@@ -123,11 +124,11 @@ pub fn run(bootstrap: &str, client: &Client) -> ! {
 struct Agent<'a> {
     bootstrap: &'a str,
     client: &'a Client,
-    member: Option<BaseConsumer<Told>>,
+    member: Option<BaseConsumer<EventReporter>>,
 }
 
 impl Agent<'_> {
-    fn answer(&mut self, command: &Value) -> Answer {
+    fn handle(&mut self, command: &Value) -> CommandResult {
         let text = |key: &str| command[key].as_str().unwrap_or_default();
         let count = |key: &str| command[key].as_i64().unwrap_or_default();
         match text("do") {
@@ -142,13 +143,14 @@ impl Agent<'_> {
             "create_topic" => {
                 let replicas = TopicReplication::Fixed(replication_factor());
                 let topic = NewTopic::new(text("topic"), count("partitions") as i32, replicas);
-                let answer = block_on(self.client.admin.create_topics([&topic], &AdminOptions::new()))?;
-                only(answer).map(|_| Value::Null).map_err(|(_, code)| code.into())
+                let response = block_on(self.client.admin.create_topics([&topic], &AdminOptions::new()))?;
+                single(response).map(|_| Value::Null).map_err(|(_, code)| code.into())
             }
             "create_partitions" => {
-                let wanted = NewPartitions::new(text("topic"), count("count") as usize);
-                let answer = block_on(self.client.admin.create_partitions([&wanted], &AdminOptions::new()))?;
-                only(answer).map(|_| Value::Null).map_err(|(_, code)| code.into())
+                let request = NewPartitions::new(text("topic"), count("count") as usize);
+                let response =
+                    block_on(self.client.admin.create_partitions([&request], &AdminOptions::new()))?;
+                single(response).map(|_| Value::Null).map_err(|(_, code)| code.into())
             }
             "produce" => {
                 let row = Row::new(count("partition") as i32, now().as_millis() as i64, b"v");
@@ -161,16 +163,17 @@ impl Agent<'_> {
                 Ok(Value::Object(states.collect()))
             }
             "delete_group" => {
-                let answer =
+                let response =
                     block_on(self.client.admin.delete_groups(&[text("group")], &AdminOptions::new()))?;
-                only(answer).map(|_| Value::Null).map_err(|(_, code)| code.into())
+                single(response).map(|_| Value::Null).map_err(|(_, code)| code.into())
             }
             "configs" => {
                 let resource = ResourceSpecifier::Topic(text("topic"));
-                let answer = block_on(self.client.admin.describe_configs([&resource], &AdminOptions::new()))?;
-                let entries = only(answer)?.entries;
+                let response =
+                    block_on(self.client.admin.describe_configs([&resource], &AdminOptions::new()))?;
+                let entries = single(response)?.entries;
                 if entries.is_empty() {
-                    return Err(Refusal(None, "the crate keeps the error to itself".to_owned()));
+                    return Err(CommandError(None, "the crate keeps the error to itself".to_owned()));
                 }
                 let entries = entries.into_iter();
                 Ok(Value::Object(entries.map(|entry| (entry.name, entry.value.into())).collect()))
@@ -181,25 +184,25 @@ impl Agent<'_> {
                 for (name, value) in command["set"].as_object().unwrap_or(&none) {
                     change = change.set(name, value.as_str().unwrap_or_default());
                 }
-                let answer = block_on(self.client.admin.alter_configs([&change], &AdminOptions::new()))?;
-                only(answer).map(|_| Value::Null).map_err(|(_, code)| code.into())
+                let response = block_on(self.client.admin.alter_configs([&change], &AdminOptions::new()))?;
+                single(response).map(|_| Value::Null).map_err(|(_, code)| code.into())
             }
             "delete_records" => {
                 let before = match count("before") {
                     -1 => Offset::End,
                     offset => Offset::Offset(offset),
                 };
-                let mut wanted = TopicPartitionList::new();
-                wanted.add_partition_offset(text("topic"), count("partition") as i32, before)?;
-                let answer = block_on(self.client.admin.delete_records(&wanted, &AdminOptions::new()))?;
-                first_error(&answer)?;
-                Ok(answer.elements()[0].offset().to_raw().into())
+                let mut request = TopicPartitionList::new();
+                request.add_partition_offset(text("topic"), count("partition") as i32, before)?;
+                let response = block_on(self.client.admin.delete_records(&request, &AdminOptions::new()))?;
+                first_error(&response)?;
+                Ok(response.elements()[0].offset().to_raw().into())
             }
-            verb => Err(Refusal(None, format!("no verb {verb}"))),
+            verb => Err(CommandError(None, format!("no verb {verb}"))),
         }
     }
 
-    fn join(&mut self, command: &Value) -> Answer {
+    fn join(&mut self, command: &Value) -> CommandResult {
         let text = |key: &str| command[key].as_str();
         let mut config = config(self.bootstrap);
         config
@@ -223,7 +226,7 @@ impl Agent<'_> {
                     if assignor == Some("eager") { "range" } else { "cooperative-sticky" },
                 ),
         };
-        let member: BaseConsumer<Told> = config.create_with_context(Told)?;
+        let member: BaseConsumer<EventReporter> = config.create_with_context(EventReporter)?;
         match text("pattern") {
             Some(pattern) => member.subscribe(&[&format!("^{pattern}")])?,
             None => {
@@ -237,71 +240,71 @@ impl Agent<'_> {
 
     fn poll(&self) {
         let Some(member) = &self.member else { return };
-        match member.poll(POLL) {
+        match member.poll(POLL_TIMEOUT) {
             None => {}
-            Some(Ok(message)) => say(&json!({
+            Some(Ok(message)) => emit(&json!({
                 "event": "record",
-                "partition": name(message.topic(), message.partition()),
+                "partition": partition_name(message.topic(), message.partition()),
                 "offset": message.offset(),
             })),
             Some(Err(error)) => {
                 // A fatal error hides its underlying cause.
                 let fatal = member.client().fatal_error().map(|(code, _)| code);
-                let code = fatal.or(error.rdkafka_error_code()).and_then(number);
-                say(&json!({"event": "error", "code": code, "message": error.to_string()}));
+                let code = fatal.or(error.rdkafka_error_code()).and_then(kafka_error_code);
+                emit(&json!({"event": "error", "code": code, "message": error.to_string()}));
             }
         }
     }
 
-    fn member(&self) -> Result<&BaseConsumer<Told>, Refusal> {
-        self.member.as_ref().ok_or_else(|| Refusal(None, "this agent has not joined".to_owned()))
+    fn member(&self) -> Result<&BaseConsumer<EventReporter>, CommandError> {
+        self.member.as_ref().ok_or_else(|| CommandError(None, "this agent has not joined".to_owned()))
     }
 
-    fn commit(&self, offsets: &Value, how: &str) -> Answer {
+    fn commit(&self, offsets: &Value, mode: &str) -> CommandResult {
         let member = self.member()?;
-        let mut wanted = TopicPartitionList::new();
+        let mut request = TopicPartitionList::new();
         for (name, value) in offsets.as_object().into_iter().flatten() {
-            let (topic, partition) = split(name);
-            let mut element = wanted.add_partition(topic, partition);
+            let (topic, partition) = parse_partition_name(name);
+            let mut element = request.add_partition(topic, partition);
             element.set_offset(Offset::Offset(value[0].as_i64().expect("an offset")))?;
             element.set_metadata(value[1].as_str().expect("metadata"));
         }
-        if how == "sync" {
-            member.commit(&wanted, CommitMode::Sync)?;
-            first_error(&wanted)?;
+        if mode == "sync" {
+            member.commit(&request, CommitMode::Sync)?;
+            first_error(&request)?;
             return Ok(Value::Null);
         }
         // The result of an asynchronous commit is not reported, so poll the committed offsets.
-        member.commit(&wanted, CommitMode::Async)?;
+        member.commit(&request, CommitMode::Async)?;
         let names =
             Value::Array(offsets.as_object().into_iter().flatten().map(|(name, _)| json!(name)).collect());
         let deadline = Instant::now() + DEADLINE;
         while self.committed(&names)? != *offsets {
             if Instant::now() > deadline {
-                return Err(Refusal(None, "an asynchronous commit is not to be seen".to_owned()));
+                return Err(CommandError(None, "an asynchronous commit is not to be seen".to_owned()));
             }
             self.poll();
         }
         Ok(Value::Null)
     }
 
-    fn committed(&self, partitions: &Value) -> Answer {
-        let mut wanted = TopicPartitionList::new();
+    fn committed(&self, partitions: &Value) -> CommandResult {
+        let mut request = TopicPartitionList::new();
         for name in partitions.as_array().into_iter().flatten().filter_map(Value::as_str) {
-            let (topic, partition) = split(name);
-            wanted.add_partition(topic, partition);
+            let (topic, partition) = parse_partition_name(name);
+            request.add_partition(topic, partition);
         }
-        let found = self.member()?.committed_offsets(wanted, DEADLINE)?;
+        let found = self.member()?.committed_offsets(request, DEADLINE)?;
         first_error(&found)?;
         let offset = |offset| if let Offset::Offset(offset) = offset { Some(offset) } else { None };
-        let told = found.elements().into_iter().map(|element| {
-            let key = name(element.topic(), element.partition());
+        let entries = found.elements().into_iter().map(|element| {
+            let key = partition_name(element.topic(), element.partition());
             (key, json!([offset(element.offset()), element.metadata()]))
         });
-        Ok(Value::Object(told.collect()))
+        Ok(Value::Object(entries.collect()))
     }
 }
 
-fn only<T>(answers: Vec<T>) -> T {
-    answers.into_iter().next().expect("one result per request")
+fn single<T>(results: Vec<T>) -> T {
+    results.into_iter().next().expect("one result per request")
 }

@@ -1,7 +1,7 @@
 //! The operations of the test client: create and delete topics, produce, consume and look up offsets.
 
 use crate::connection::config;
-use crate::row::{Row, order};
+use crate::row::{Row, sort};
 use futures_executor::block_on;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
@@ -27,12 +27,12 @@ impl ClientContext for Deliveries {}
 impl ProducerContext for Deliveries {
     type DeliveryOpaque = Box<usize>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, number: Box<usize>) {
+    fn delivery(&self, result: &DeliveryResult<'_>, index: Box<usize>) {
         let outcome = match result {
             Ok(message) => Ok((message.partition(), message.offset())),
             Err((error, _)) => Err(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown)),
         };
-        self.0.lock().expect("no panic in a callback").insert(*number, outcome);
+        self.0.lock().expect("no panic in a callback").insert(*index, outcome);
     }
 }
 
@@ -43,8 +43,8 @@ pub struct Client {
 
 /// The replication factor of the topics that the suite creates.
 pub fn replication_factor() -> i32 {
-    let given = std::env::var("REPLICATION_FACTOR");
-    given.map_or(1, |text| text.parse().expect("REPLICATION_FACTOR is a number"))
+    let value = std::env::var("REPLICATION_FACTOR");
+    value.map_or(1, |text| text.parse().expect("REPLICATION_FACTOR is a number"))
 }
 
 impl Client {
@@ -61,13 +61,13 @@ impl Client {
     ) -> Result<(), RDKafkaErrorCode> {
         let topic =
             NewTopic::new(name, partitions, TopicReplication::Fixed(replication)).set("retention.ms", "-1");
-        let answers = block_on(self.admin.create_topics([&topic], &AdminOptions::new())).expect("a response");
-        answers.into_iter().next().expect("one topic").map(drop).map_err(|(_, code)| code)
+        let results = block_on(self.admin.create_topics([&topic], &AdminOptions::new())).expect("a response");
+        results.into_iter().next().expect("one topic").map(drop).map_err(|(_, code)| code)
     }
 
     pub fn delete_topic(&self, name: &str) -> Result<(), RDKafkaErrorCode> {
-        let answers = block_on(self.admin.delete_topics(&[name], &AdminOptions::new())).expect("a response");
-        answers.into_iter().next().expect("one topic").map(drop).map_err(|(_, code)| code)
+        let results = block_on(self.admin.delete_topics(&[name], &AdminOptions::new())).expect("a response");
+        results.into_iter().next().expect("one topic").map(drop).map_err(|(_, code)| code)
     }
 
     /// Name and number of partitions of each topic.
@@ -91,26 +91,26 @@ impl Client {
         }
         let producer: BaseProducer<Deliveries> =
             config.create_with_context(Deliveries(outcomes.clone())).expect("a producer");
-        for (number, row) in rows.iter().enumerate() {
+        for (index, row) in rows.iter().enumerate() {
             let headers = row.headers.iter().fold(OwnedHeaders::new(), |headers, (name, value)| {
                 headers.insert(Header { key: name, value: value.as_ref() })
             });
-            let mut record = BaseRecord::<[u8], [u8], Box<usize>>::with_opaque_to(topic, Box::new(number))
+            let mut record = BaseRecord::<[u8], [u8], Box<usize>>::with_opaque_to(topic, Box::new(index))
                 .partition(row.partition)
                 .timestamp(row.timestamp)
                 .headers(headers);
             record.key = row.key.as_deref();
             record.payload = row.value.as_deref();
-            while let Err((error, back)) = producer.send(record) {
+            while let Err((error, unsent)) = producer.send(record) {
                 assert_eq!(error.rdkafka_error_code(), Some(RDKafkaErrorCode::QueueFull), "{error}");
                 producer.poll(Duration::from_millis(100));
-                record = back;
+                record = unsent;
             }
             producer.poll(Duration::ZERO);
         }
         producer.flush(DEADLINE).expect("everything is delivered in time");
         let outcomes = outcomes.lock().expect("no panic in a callback");
-        (0..rows.len()).map(|number| outcomes[&number]).collect()
+        (0..rows.len()).map(|index| outcomes[&index]).collect()
     }
 
     fn consumer(&self) -> BaseConsumer {
@@ -141,18 +141,18 @@ impl Client {
         while rows.len() < count {
             assert!(Instant::now() < deadline, "only {} of {count} records came in time", rows.len());
             if let Some(message) = consumer.poll(Duration::from_millis(200)) {
-                rows.push(Row::of(&message?));
+                rows.push(Row::from_message(&message?));
             }
         }
-        order(&mut rows);
+        sort(&mut rows);
         Ok(rows)
     }
 
     /// The offset of the first record whose timestamp is at least `timestamp`.
     pub fn offset_for_timestamp(&self, topic: &str, partition: i32, timestamp: i64) -> Offset {
-        let mut wanted = TopicPartitionList::new();
-        wanted.add_partition_offset(topic, partition, Offset::Offset(timestamp)).expect("a timestamp");
-        let found = self.consumer().offsets_for_times(wanted, DEADLINE).expect("offsets");
+        let mut request = TopicPartitionList::new();
+        request.add_partition_offset(topic, partition, Offset::Offset(timestamp)).expect("a timestamp");
+        let found = self.consumer().offsets_for_times(request, DEADLINE).expect("offsets");
         found.elements()[0].offset()
     }
 

@@ -14,9 +14,10 @@ use row::{Row, expected, load};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant, SystemTime};
 
-const ALL: [(i32, Offset); 3] = [(0, Offset::Beginning), (1, Offset::Beginning), (2, Offset::Beginning)];
+const ALL_FROM_BEGINNING: [(i32, Offset); 3] =
+    [(0, Offset::Beginning), (1, Offset::Beginning), (2, Offset::Beginning)];
 /// A timestamp in 2023. The suite's topics have unlimited retention, so the records do not expire.
-const SOME_TIME_MS: i64 = 1_700_000_000_000;
+const BASE_TIMESTAMP_MS: i64 = 1_700_000_000_000;
 
 fn main() {
     let bootstrap = std::env::var("BOOTSTRAP").expect("BOOTSTRAP is set");
@@ -74,37 +75,41 @@ impl Suite {
             }
         }
         self.test("records with neither key nor value, and headers without a value", |suite| {
-            let topic = suite.topic("nulls", 3);
+            let topic = suite.create_topic("nulls", 3);
             suite.client.produce(&topic, nulls, &[]).expect("written");
-            suite.reads(&topic, &ALL, &expected(nulls));
+            suite.assert_consumes(&topic, &ALL_FROM_BEGINNING, &expected(nulls));
         });
         self.test("an idempotent producer's records are there once and in order", Suite::idempotent);
         self.test("a record over max.message.bytes is refused, the next one is taken", Suite::too_large);
-        let topic = self.topic("read", 3);
+        let topic = self.create_topic("read", 3);
         self.client.produce(&topic, &self.rows, &[]).expect("written");
         self.test("consumes from the earliest offset", |suite| {
-            suite.reads(&topic, &[(1, Offset::Beginning)], &suite.from(1, 0));
+            suite.assert_consumes(&topic, &[(1, Offset::Beginning)], &suite.rows_from(1, 0));
         });
         self.test("consumes from the end backwards and from any offset", |suite| {
-            let last = suite.from(1, 0).len() as i64;
-            suite.reads(&topic, &[(1, Offset::OffsetTail(3))], &suite.from(1, last - 3));
-            let wanted = [suite.from(0, 17), suite.from(2, 40)].concat();
-            suite.reads(&topic, &[(0, Offset::Offset(17)), (2, Offset::Offset(40))], &wanted);
+            let last = suite.rows_from(1, 0).len() as i64;
+            suite.assert_consumes(&topic, &[(1, Offset::OffsetTail(3))], &suite.rows_from(1, last - 3));
+            let expected_rows = [suite.rows_from(0, 17), suite.rows_from(2, 40)].concat();
+            suite.assert_consumes(
+                &topic,
+                &[(0, Offset::Offset(17)), (2, Offset::Offset(40))],
+                &expected_rows,
+            );
         });
         self.test("consumes from the latest offset: only what comes afterwards", Suite::from_latest);
         self.test("finds offsets by timestamp and consumes from there", |suite| suite.from_timestamp(&topic));
         self.test("first and last offsets are told", |suite| {
             for partition in 0..3 {
-                let end = suite.from(partition, 0).len() as i64;
+                let end = suite.rows_from(partition, 0).len() as i64;
                 assert_eq!(suite.client.watermarks(&topic, partition).expect("watermarks"), (0, end));
             }
         });
-        self.test("20,000 small records in large batches, in order", Suite::many);
+        self.test("20,000 small records in large batches, in order", Suite::many_small_records);
         println!("{} passed, {} failed", self.passed, self.failed);
     }
 
     fn topics(&self) {
-        let name = self.topic("admin", 5);
+        let name = self.create_topic("admin", 5);
         eventually("the new topic is listed", || self.client.topics().get(&name) == Some(&5));
         let create = |name: &str, replication| self.client.create_topic(name, 1, replication);
         assert_eq!(create(&name, 1), Err(RDKafkaErrorCode::TopicAlreadyExists));
@@ -116,44 +121,51 @@ impl Suite {
     }
 
     fn round_trip(&self, compression: &str, acks: &str) {
-        let topic = self.topic(&format!("{compression}-{acks}"), 3);
+        let topic = self.create_topic(&format!("{compression}-{acks}"), 3);
         let settings = [("compression.type", compression), ("acks", acks)];
         let mut offsets = self.client.produce(&topic, &self.rows, &settings).expect("written");
-        let wanted = expected(&self.rows);
+        let expected_rows = expected(&self.rows);
         if acks != "0" {
             offsets.sort();
-            let dense: Vec<_> = wanted.iter().map(|row| (row.partition, row.offset)).collect();
+            let dense: Vec<_> = expected_rows.iter().map(|row| (row.partition, row.offset)).collect();
             assert!(offsets == dense, "acknowledged offsets are not 0, 1, 2, ...");
         }
-        self.reads(&topic, &ALL, &wanted);
+        self.assert_consumes(&topic, &ALL_FROM_BEGINNING, &expected_rows);
     }
 
     fn idempotent(&self) {
-        let topic = self.topic("idempotent", 3);
+        let topic = self.create_topic("idempotent", 3);
         for _ in 0..2 {
             let settings = [("enable.idempotence", "true"), ("compression.type", "lz4")];
             self.client.produce(&topic, &self.rows, &settings).expect("written");
         }
-        self.reads(&topic, &ALL, &expected(&[&self.rows[..], &self.rows[..]].concat()));
+        self.assert_consumes(
+            &topic,
+            &ALL_FROM_BEGINNING,
+            &expected(&[&self.rows[..], &self.rows[..]].concat()),
+        );
     }
 
     fn too_large(&self) {
-        let topic = self.topic("too-large", 1);
-        let big = Row::new(0, SOME_TIME_MS, &vec![7; 1_500_000]);
-        let refused = self.client.produce(&topic, &[big], &[("message.max.bytes", "4000000")]);
-        assert_eq!(refused, Err(RDKafkaErrorCode::MessageSizeTooLarge));
-        assert_eq!(self.client.produce(&topic, &[Row::new(0, SOME_TIME_MS, b"v")], &[]), Ok(vec![(0, 0)]));
+        let topic = self.create_topic("too-large", 1);
+        let big = Row::new(0, BASE_TIMESTAMP_MS, &vec![7; 1_500_000]);
+        let result = self.client.produce(&topic, &[big], &[("message.max.bytes", "4000000")]);
+        assert_eq!(result, Err(RDKafkaErrorCode::MessageSizeTooLarge));
+        assert_eq!(
+            self.client.produce(&topic, &[Row::new(0, BASE_TIMESTAMP_MS, b"v")], &[]),
+            Ok(vec![(0, 0)])
+        );
     }
 
     fn from_latest(&self) {
-        let topic = self.topic("latest", 1);
-        self.client.produce(&topic, &vec![Row::new(0, SOME_TIME_MS, b"old"); 5], &[]).expect("written");
+        let topic = self.create_topic("latest", 1);
+        self.client.produce(&topic, &vec![Row::new(0, BASE_TIMESTAMP_MS, b"old"); 5], &[]).expect("written");
         // There is no signal that the consumer has resolved the end offset, so keep producing until it has
         // read a record.
         let read = std::thread::scope(|scope| {
             let reader = scope.spawn(|| self.client.consume(&topic, &[(0, Offset::End)], 1));
             while !reader.is_finished() {
-                self.client.produce(&topic, &[Row::new(0, SOME_TIME_MS, b"new")], &[]).expect("written");
+                self.client.produce(&topic, &[Row::new(0, BASE_TIMESTAMP_MS, b"new")], &[]).expect("written");
             }
             reader.join().expect("a result").expect("a record")
         });
@@ -161,22 +173,22 @@ impl Suite {
     }
 
     fn from_timestamp(&self, topic: &str) {
-        let all = self.from(0, 0);
+        let all = self.rows_from(0, 0);
         let mark = all.iter().find(|row| row.key.as_deref() == Some(b"mark")).expect("the mark");
         let find = |timestamp| self.client.offset_for_timestamp(topic, 0, timestamp);
         assert_eq!(find(mark.timestamp), Offset::Offset(mark.offset));
         assert_eq!(find(mark.timestamp + 1), Offset::Offset(mark.offset + 1));
         assert_eq!(find(0), Offset::Offset(0));
         assert_eq!(find(mark.timestamp + 10_000_000), Offset::End);
-        self.reads(topic, &[(0, find(mark.timestamp))], &self.from(0, mark.offset));
+        self.assert_consumes(topic, &[(0, find(mark.timestamp))], &self.rows_from(0, mark.offset));
     }
 
-    fn many(&self) {
-        let topic = self.topic("many", 2);
-        let row = |i: i64| Row::new((i % 2) as i32, SOME_TIME_MS + i, format!("{i:0100}").as_bytes());
+    fn many_small_records(&self) {
+        let topic = self.create_topic("many", 2);
+        let row = |i: i64| Row::new((i % 2) as i32, BASE_TIMESTAMP_MS + i, format!("{i:0100}").as_bytes());
         let rows: Vec<Row> = (0..20_000).map(row).collect();
         self.client.produce(&topic, &rows, &[("compression.type", "zstd")]).expect("written");
-        self.reads(&topic, &[(0, Offset::Beginning), (1, Offset::Beginning)], &expected(&rows));
+        self.assert_consumes(&topic, &[(0, Offset::Beginning), (1, Offset::Beginning)], &expected(&rows));
     }
 
     fn test(&mut self, name: &str, body: impl FnOnce(&Suite)) {
@@ -190,7 +202,7 @@ impl Suite {
         }
     }
 
-    fn topic(&self, suffix: &str, partitions: i32) -> String {
+    fn create_topic(&self, suffix: &str, partitions: i32) -> String {
         let name = format!("{}-{suffix}", self.prefix);
         self.client.create_topic(&name, partitions, replication_factor()).expect("created");
         // A partition that is not ready yet loses records with acks=0, and reorders them without idempotence.
@@ -200,27 +212,27 @@ impl Suite {
         name
     }
 
-    fn from(&self, partition: i32, offset: i64) -> Vec<Row> {
+    fn rows_from(&self, partition: i32, offset: i64) -> Vec<Row> {
         expected(&self.rows)
             .into_iter()
             .filter(|row| row.partition == partition && row.offset >= offset)
             .collect()
     }
 
-    fn reads(&self, topic: &str, starts: &[(i32, Offset)], wanted: &[Row]) {
-        let got = self.client.consume(topic, starts, wanted.len()).expect("records");
-        assert_eq!(got.len(), wanted.len());
-        for (one, other) in got.iter().zip(wanted) {
-            let (one, other) = (one.line(), other.line());
-            assert!(one == other, "expected {other:.300}, got {one:.300}");
+    fn assert_consumes(&self, topic: &str, starts: &[(i32, Offset)], expected_rows: &[Row]) {
+        let consumed = self.client.consume(topic, starts, expected_rows.len()).expect("records");
+        assert_eq!(consumed.len(), expected_rows.len());
+        for (actual, expected) in consumed.iter().zip(expected_rows) {
+            let (actual, expected) = (actual.line(), expected.line());
+            assert!(actual == expected, "expected {expected:.300}, got {actual:.300}");
         }
     }
 }
 
-fn eventually(what: &str, condition: impl Fn() -> bool) {
+fn eventually(description: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {description}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

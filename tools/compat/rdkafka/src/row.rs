@@ -20,7 +20,7 @@ impl Row {
         Row { partition, offset: -1, timestamp, key: None, value: Some(value.to_vec()), headers: Vec::new() }
     }
 
-    pub fn of(message: &impl Message) -> Row {
+    pub fn from_message(message: &impl Message) -> Row {
         let headers = message.headers().map_or(Vec::new(), |headers| {
             headers.iter().map(|header| (header.key.to_owned(), header.value.map(<[u8]>::to_vec))).collect()
         });
@@ -38,9 +38,9 @@ impl Row {
         let pairs: Vec<String> = self
             .headers
             .iter()
-            .map(|(name, value)| format!("{}:{}", hex(name.as_bytes()), text(value.as_deref())))
+            .map(|(name, value)| format!("{}:{}", hex(name.as_bytes()), encode_nullable(value.as_deref())))
             .collect();
-        let (key, value) = (text(self.key.as_deref()), text(self.value.as_deref()));
+        let (key, value) = (encode_nullable(self.key.as_deref()), encode_nullable(self.value.as_deref()));
         format!(
             "{}\t{}\t{}\t{key}\t{value}\t{}",
             self.partition,
@@ -57,18 +57,18 @@ pub fn load(path: &str) -> Vec<Row> {
 }
 
 fn parse(line: &str) -> Row {
-    let column: Vec<&str> = line.split('\t').collect();
+    let columns: Vec<&str> = line.split('\t').collect();
     let header = |pair: &str| {
         let (name, value) = pair.split_once(':').expect("name:value");
-        (String::from_utf8(unhex(name)).expect("UTF-8 name"), untext(value))
+        (String::from_utf8(unhex(name)).expect("UTF-8 name"), decode_nullable(value))
     };
     Row {
-        partition: column[0].parse().expect("a partition"),
+        partition: columns[0].parse().expect("a partition"),
         offset: -1,
-        timestamp: column[1].parse().expect("a timestamp"),
-        key: untext(column[2]),
-        value: untext(column[3]),
-        headers: column[4].split(',').filter(|pair| !pair.is_empty()).map(header).collect(),
+        timestamp: columns[1].parse().expect("a timestamp"),
+        key: decode_nullable(columns[2]),
+        value: decode_nullable(columns[3]),
+        headers: columns[4].split(',').filter(|pair| !pair.is_empty()).map(header).collect(),
     }
 }
 
@@ -81,20 +81,20 @@ pub fn expected(rows: &[Row]) -> Vec<Row> {
         row.offset = *end;
         *end += 1;
     }
-    order(&mut out);
+    sort(&mut out);
     out
 }
 
-pub fn order(rows: &mut [Row]) {
+pub fn sort(rows: &mut [Row]) {
     rows.sort_by_key(|row| (row.partition, row.offset));
 }
 
-fn text(data: Option<&[u8]>) -> String {
+fn encode_nullable(data: Option<&[u8]>) -> String {
     data.map_or("~".to_owned(), hex)
 }
 
-fn untext(word: &str) -> Option<Vec<u8>> {
-    (word != "~").then(|| unhex(word))
+fn decode_nullable(encoded: &str) -> Option<Vec<u8>> {
+    (encoded != "~").then(|| unhex(encoded))
 }
 
 fn hex(data: &[u8]) -> String {
@@ -104,9 +104,9 @@ fn hex(data: &[u8]) -> String {
     })
 }
 
-fn unhex(word: &str) -> Vec<u8> {
-    (0..word.len())
+fn unhex(encoded: &str) -> Vec<u8> {
+    (0..encoded.len())
         .step_by(2)
-        .map(|i| u8::from_str_radix(&word[i..i + 2], 16).expect("hexadecimal"))
+        .map(|i| u8::from_str_radix(&encoded[i..i + 2], 16).expect("hexadecimal"))
         .collect()
 }

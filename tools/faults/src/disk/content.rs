@@ -33,7 +33,7 @@ struct Version {
 }
 
 /// The blocks and length that a sync makes durable when it completes.
-pub struct Sync {
+pub struct PendingSync {
     blocks: Vec<(u64, Option<Block>)>,
     len: u64,
     is_range: bool,
@@ -61,30 +61,30 @@ impl Content {
     /// Reads up to `len` bytes at `pos`, or fewer at the end of the file.
     pub fn read(&self, pos: u64, len: usize) -> Vec<u8> {
         let end = self.current.len.min(pos.saturating_add(len as u64));
-        let mut found = Vec::with_capacity(end.saturating_sub(pos) as usize);
-        let mut at = pos;
-        while at < end {
-            let (index, within) = (at / BLOCK as u64, (at % BLOCK as u64) as usize);
-            let take = (BLOCK - within).min((end - at) as usize);
-            found.extend_from_slice(&self.current.bytes(index)[within..within + take]);
-            at += take as u64;
+        let mut data = Vec::with_capacity(end.saturating_sub(pos) as usize);
+        let mut position = pos;
+        while position < end {
+            let (index, block_offset) = (position / BLOCK as u64, (position % BLOCK as u64) as usize);
+            let chunk_len = (BLOCK - block_offset).min((end - position) as usize);
+            data.extend_from_slice(&self.current.bytes(index)[block_offset..block_offset + chunk_len]);
+            position += chunk_len as u64;
         }
-        found
+        data
     }
 
     /// Writes `data`, unsynced.
     pub fn write(&mut self, pos: u64, data: &[u8]) {
         let mut done = 0;
         while done < data.len() {
-            let at = pos + done as u64;
-            let (index, within) = (at / BLOCK as u64, (at % BLOCK as u64) as usize);
-            let take = (BLOCK - within).min(data.len() - done);
+            let position = pos + done as u64;
+            let (index, block_offset) = (position / BLOCK as u64, (position % BLOCK as u64) as usize);
+            let chunk_len = (BLOCK - block_offset).min(data.len() - done);
             let mut bytes = *self.current.bytes(index);
-            bytes[within..within + take].copy_from_slice(&data[done..done + take]);
+            bytes[block_offset..block_offset + chunk_len].copy_from_slice(&data[done..done + chunk_len]);
             let block = if bytes == **ZEROS { ZEROS.clone() } else { Arc::new(bytes) };
             self.current.set(index, Some(block));
             self.unsynced.insert(index);
-            done += take;
+            done += chunk_len;
         }
         self.current.len = self.current.len.max(pos + data.len() as u64);
     }
@@ -96,10 +96,10 @@ impl Content {
             for index in self.current.blocks.split_off(&kept).into_keys() {
                 self.unsynced.insert(index);
             }
-            let within = (len % BLOCK as u64) as usize;
-            if within > 0 && self.current.blocks.contains_key(&(kept - 1)) {
+            let block_offset = (len % BLOCK as u64) as usize;
+            if block_offset > 0 && self.current.blocks.contains_key(&(kept - 1)) {
                 let mut bytes = *self.current.bytes(kept - 1);
-                bytes[within..].fill(0);
+                bytes[block_offset..].fill(0);
                 self.current.set(kept - 1, Some(Arc::new(bytes)));
                 self.unsynced.insert(kept - 1);
             }
@@ -117,10 +117,10 @@ impl Content {
     }
 
     /// Starts a sync of all unsynced data, or only of `range` (O_DSYNC).
-    pub fn begin_sync(&self, range: Option<(u64, usize)>) -> Sync {
+    pub fn begin_sync(&self, range: Option<(u64, usize)>) -> PendingSync {
         let capture = |index: u64| (index, self.current.blocks.get(&index).cloned());
         match range {
-            None => Sync {
+            None => PendingSync {
                 blocks: self.unsynced.iter().copied().map(capture).collect(),
                 len: self.current.len,
                 is_range: false,
@@ -128,13 +128,13 @@ impl Content {
             Some((pos, len)) => {
                 let end = pos + len as u64;
                 let touched = pos / BLOCK as u64..end.div_ceil(BLOCK as u64);
-                Sync { blocks: touched.map(capture).collect(), len: end, is_range: true }
+                PendingSync { blocks: touched.map(capture).collect(), len: end, is_range: true }
             }
         }
     }
 
     /// Completes a sync, which makes the data captured at its start durable. Later writes remain unsynced.
-    pub fn end_sync(&mut self, sync: Sync) {
+    pub fn end_sync(&mut self, sync: PendingSync) {
         for (index, block) in sync.blocks {
             let is_same = match (&block, self.current.blocks.get(&index)) {
                 (Some(synced), Some(current)) => Arc::ptr_eq(synced, current),
@@ -150,7 +150,7 @@ impl Content {
     }
 
     /// Simulates a power loss. `survives` decides for each unsynced sector, and for the length.
-    pub fn forget(&mut self, survives: &mut impl FnMut() -> bool) {
+    pub fn lose_unsynced(&mut self, survives: &mut impl FnMut() -> bool) {
         for index in std::mem::take(&mut self.unsynced) {
             let mut bytes = *self.durable.bytes(index);
             for (kept, new) in bytes.chunks_mut(SECTOR).zip(self.current.bytes(index).chunks(SECTOR)) {
@@ -175,7 +175,7 @@ impl Content {
     }
 
     /// The number of additional blocks that a write would allocate.
-    pub fn wanted(&self, pos: u64, len: usize) -> u64 {
+    pub fn blocks_needed(&self, pos: u64, len: usize) -> u64 {
         let touched = pos / BLOCK as u64..(pos + len as u64).div_ceil(BLOCK as u64);
         touched.filter(|index| *index >= self.reserved && !self.current.blocks.contains_key(index)).count()
             as u64
@@ -191,7 +191,7 @@ impl Content {
 mod tests {
     use super::*;
 
-    fn written(content: &mut Content, pos: u64, byte: u8, len: usize) {
+    fn fill(content: &mut Content, pos: u64, byte: u8, len: usize) {
         content.write(pos, &vec![byte; len]);
     }
 
@@ -201,76 +201,76 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_during_a_sync_is_not_part_of_it() {
+    fn a_sync_does_not_cover_concurrent_writes() {
         let mut content = Content::default();
-        written(&mut content, 0, 1, 2 * BLOCK);
-        let under_way = content.begin_sync(None);
-        written(&mut content, 0, 2, BLOCK);
-        written(&mut content, 2 * BLOCK as u64, 2, BLOCK);
-        content.end_sync(under_way);
+        fill(&mut content, 0, 1, 2 * BLOCK);
+        let in_progress = content.begin_sync(None);
+        fill(&mut content, 0, 2, BLOCK);
+        fill(&mut content, 2 * BLOCK as u64, 2, BLOCK);
+        content.end_sync(in_progress);
         assert_eq!(content.read(0, 1), [2]);
-        content.forget(&mut || false);
+        content.lose_unsynced(&mut || false);
         assert_eq!(content.read(0, 4 * BLOCK), vec![1; 2 * BLOCK]);
     }
 
     #[test]
-    fn a_sync_that_has_not_ended_is_none() {
+    fn an_incomplete_sync_makes_nothing_durable() {
         let mut content = Content::default();
-        written(&mut content, 0, 1, BLOCK);
-        let _under_way = content.begin_sync(None);
-        content.forget(&mut || false);
+        fill(&mut content, 0, 1, BLOCK);
+        let _in_progress = content.begin_sync(None);
+        content.lose_unsynced(&mut || false);
         assert_eq!(content.read(0, BLOCK), []);
     }
 
     #[test]
-    fn what_was_synced_survives_and_what_was_not_is_forgotten() {
+    fn synced_data_survives_and_unsynced_data_is_lost() {
         let mut content = Content::default();
-        written(&mut content, 0, 1, 3 * BLOCK);
+        fill(&mut content, 0, 1, 3 * BLOCK);
         sync(&mut content);
-        written(&mut content, 100, 2, BLOCK);
-        written(&mut content, 3 * BLOCK as u64, 3, 10);
+        fill(&mut content, 100, 2, BLOCK);
+        fill(&mut content, 3 * BLOCK as u64, 3, 10);
         assert_eq!(content.read(99, 2), [1, 2]);
         assert_eq!(content.len(), 3 * BLOCK as u64 + 10);
-        content.forget(&mut || false);
+        content.lose_unsynced(&mut || false);
         assert_eq!(content.read(0, usize::MAX >> 1), vec![1; 3 * BLOCK]);
     }
 
     #[test]
-    fn a_write_through_takes_nothing_else_along() {
+    fn a_write_through_syncs_only_its_own_range() {
         let mut content = Content::default();
-        written(&mut content, 0, 1, 2 * BLOCK);
-        written(&mut content, BLOCK as u64, 2, BLOCK);
+        fill(&mut content, 0, 1, 2 * BLOCK);
+        fill(&mut content, BLOCK as u64, 2, BLOCK);
         let sync = content.begin_sync(Some((BLOCK as u64, BLOCK)));
         content.end_sync(sync);
-        content.forget(&mut || false);
+        content.lose_unsynced(&mut || false);
         assert_eq!(content.read(0, BLOCK), vec![0; BLOCK]);
         assert_eq!(content.read(BLOCK as u64, BLOCK), vec![2; BLOCK]);
     }
 
     #[test]
-    fn an_unsynced_cut_may_be_undone_and_a_synced_one_stays() {
+    fn only_a_synced_truncation_is_durable() {
         let mut content = Content::default();
-        written(&mut content, 0, 1, 2 * BLOCK);
+        fill(&mut content, 0, 1, 2 * BLOCK);
         sync(&mut content);
         content.set_len(10);
-        content.forget(&mut || false);
+        content.lose_unsynced(&mut || false);
         assert_eq!(content.read(0, 4 * BLOCK), vec![1; 2 * BLOCK]);
         content.set_len(10);
         sync(&mut content);
         content.set_len(20);
         sync(&mut content);
-        content.forget(&mut || false);
+        content.lose_unsynced(&mut || false);
         assert_eq!(content.read(0, BLOCK), [vec![1; 10], vec![0; 10]].concat());
     }
 
     #[test]
-    fn sectors_survive_one_by_one() {
+    fn sectors_survive_independently() {
         let mut content = Content::default();
-        written(&mut content, 0, 1, BLOCK);
+        fill(&mut content, 0, 1, BLOCK);
         sync(&mut content);
-        written(&mut content, 0, 2, BLOCK);
+        fill(&mut content, 0, 2, BLOCK);
         let mut coin = false;
-        content.forget(&mut || {
+        content.lose_unsynced(&mut || {
             coin = !coin;
             coin
         });
@@ -279,12 +279,12 @@ mod tests {
     }
 
     #[test]
-    fn reserved_space_is_taken_once() {
+    fn reserved_space_is_counted_once() {
         let mut content = Content::default();
         content.reserve(4 * BLOCK as u64, false);
         assert_eq!((content.allocated(), content.len()), (4, 0));
-        assert_eq!(content.wanted(0, 5 * BLOCK), 1);
-        written(&mut content, 0, 1, 5 * BLOCK);
-        assert_eq!((content.allocated(), content.wanted(0, 5 * BLOCK)), (5, 0));
+        assert_eq!(content.blocks_needed(0, 5 * BLOCK), 1);
+        fill(&mut content, 0, 1, 5 * BLOCK);
+        assert_eq!((content.allocated(), content.blocks_needed(0, 5 * BLOCK)), (5, 0));
     }
 }

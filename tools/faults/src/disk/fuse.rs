@@ -4,7 +4,7 @@
 //! return data that the disk has lost in a power failure.
 
 use crate::content::Content;
-use crate::tree::{Disk, Kind, Sync};
+use crate::tree::{Disk, Kind, PendingSync};
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
     KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
@@ -22,23 +22,23 @@ const GENERATION: Generation = Generation(0);
 
 /// The disk, shared by the FUSE handlers and the command loop.
 #[derive(Clone)]
-pub struct Shared(Arc<Inner>);
+pub struct SharedDisk(Arc<Inner>);
 
 struct Inner {
     disk: Mutex<Disk>,
     released: Condvar,
     /// Whether requests are blocked because the power is off.
-    is_closed: Mutex<bool>,
-    reopened: Condvar,
+    is_blocked: Mutex<bool>,
+    unblocked: Condvar,
 }
 
-impl Shared {
+impl SharedDisk {
     pub fn new(disk: Disk) -> Self {
         Self(Arc::new(Inner {
             disk: Mutex::new(disk),
             released: Condvar::new(),
-            is_closed: Mutex::new(false),
-            reopened: Condvar::new(),
+            is_blocked: Mutex::new(false),
+            unblocked: Condvar::new(),
         }))
     }
 
@@ -47,36 +47,36 @@ impl Shared {
     }
 
     /// Waits until requests are no longer blocked, and locks the disk.
-    fn answering(&self) -> MutexGuard<'_, Disk> {
-        self.wait_until_open();
+    fn lock_for_request(&self) -> MutexGuard<'_, Disk> {
+        self.wait_until_unblocked();
         self.lock()
     }
 
-    fn wait_until_open(&self) {
-        let closed = self.0.is_closed.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.0.reopened.wait_while(closed, |closed| *closed));
+    fn wait_until_unblocked(&self) {
+        let blocked = self.0.is_blocked.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(self.0.unblocked.wait_while(blocked, |blocked| *blocked));
     }
 
-    fn set_closed(&self, closed: bool) {
-        *self.0.is_closed.lock().unwrap_or_else(PoisonError::into_inner) = closed;
-        self.0.reopened.notify_all();
+    fn set_blocked(&self, blocked: bool) {
+        *self.0.is_blocked.lock().unwrap_or_else(PoisonError::into_inner) = blocked;
+        self.0.unblocked.notify_all();
     }
 
     /// Cuts the power: nothing more becomes durable, and requests block.
     pub fn power_off(&self) {
-        self.set_closed(true);
+        self.set_blocked(true);
         self.lock().power_off();
     }
 
     /// Waits up to `timeout` until no file is open, and locks the disk. Blocked requests are released first,
     /// so their process must already have been killed.
-    pub fn lock_unused(&self, patience: Duration) -> Result<MutexGuard<'_, Disk>, String> {
-        self.set_closed(false);
+    pub fn lock_unused(&self, timeout: Duration) -> Result<MutexGuard<'_, Disk>, String> {
+        self.set_blocked(false);
         let in_use = |disk: &mut Disk| disk.open_files() > 0;
         let (disk, waited) = self
             .0
             .released
-            .wait_timeout_while(self.lock(), patience, in_use)
+            .wait_timeout_while(self.lock(), timeout, in_use)
             .unwrap_or_else(PoisonError::into_inner);
         match waited.timed_out() {
             true => Err(format!("{} files are still open", disk.open_files())),
@@ -86,53 +86,53 @@ impl Shared {
 }
 
 /// The handler of FUSE requests.
-pub struct Requests {
-    disk: Shared,
-    later: Sender<(Instant, Sync, Answer)>,
-    sync_takes: Duration,
+pub struct FuseHandler {
+    disk: SharedDisk,
+    pending_syncs: Sender<(Instant, PendingSync, DeferredReply)>,
+    sync_latency: Duration,
 }
 
-enum Answer {
+enum DeferredReply {
     Synced(ReplyEmpty),
     Written(ReplyWrite, u32),
 }
 
-impl Requests {
+impl FuseHandler {
     /// Serves `disk`. Each sync takes effect and completes after `sync_latency`.
-    pub fn new(disk: Shared, sync_takes: Duration) -> Self {
-        let (later, waiting) = channel::<(Instant, Sync, Answer)>();
-        let syncing = disk.clone();
+    pub fn new(disk: SharedDisk, sync_latency: Duration) -> Self {
+        let (pending_syncs, receiver) = channel::<(Instant, PendingSync, DeferredReply)>();
+        let sync_disk = disk.clone();
         thread::spawn(move || {
-            for (when, sync, answer) in waiting {
-                thread::sleep(when.saturating_duration_since(Instant::now()));
-                syncing.answering().end_sync(sync);
-                match answer {
-                    Answer::Synced(reply) => reply.ok(),
-                    Answer::Written(reply, size) => reply.written(size),
+            for (deadline, sync, deferred) in receiver {
+                thread::sleep(deadline.saturating_duration_since(Instant::now()));
+                sync_disk.lock_for_request().end_sync(sync);
+                match deferred {
+                    DeferredReply::Synced(reply) => reply.ok(),
+                    DeferredReply::Written(reply, size) => reply.written(size),
                 }
             }
         });
-        Self { disk, later, sync_takes }
+        Self { disk, pending_syncs, sync_latency }
     }
 
-    fn answer_later(&self, sync: Sync, answer: Answer) {
-        let when = Instant::now() + self.sync_takes;
+    fn reply_after_sync(&self, sync: PendingSync, deferred: DeferredReply) {
+        let deadline = Instant::now() + self.sync_latency;
         // The receiving thread lives as long as `self`, so the send cannot fail.
-        let _ = self.later.send((when, sync, answer));
+        let _ = self.pending_syncs.send((deadline, sync, deferred));
     }
 
-    fn sync(&self, number: INodeNo, reply: ReplyEmpty) {
-        let sync = self.disk.answering().begin_sync(number.0);
+    fn sync(&self, inode: INodeNo, reply: ReplyEmpty) {
+        let sync = self.disk.lock_for_request().begin_sync(inode.0);
         match sync {
-            Ok(sync) => self.answer_later(sync, Answer::Synced(reply)),
+            Ok(sync) => self.reply_after_sync(sync, DeferredReply::Synced(reply)),
             Err(errno) => reply.error(errno),
         }
     }
 
     fn create(&self, parent: INodeNo, name: &OsStr, kind: Kind, mode: u32) -> Result<FileAttr, Errno> {
-        let mut disk = self.disk.answering();
-        let number = disk.create(parent.0, name, kind, permissions(mode), SystemTime::now())?;
-        attributes(&disk, number)
+        let mut disk = self.disk.lock_for_request();
+        let inode = disk.create(parent.0, name, kind, permissions(mode), SystemTime::now())?;
+        attributes(&disk, inode)
     }
 }
 
@@ -140,14 +140,14 @@ fn permissions(mode: u32) -> u16 {
     (mode & 0o7777) as u16
 }
 
-fn attributes(disk: &Disk, number: u64) -> Result<FileAttr, Errno> {
-    let node = disk.node(number)?;
+fn attributes(disk: &Disk, inode: u64) -> Result<FileAttr, Errno> {
+    let node = disk.node(inode)?;
     let (kind, size) = match &node.kind {
         Kind::File(content) => (FileType::RegularFile, content.len()),
         Kind::Directory(_) => (FileType::Directory, 0),
     };
     Ok(FileAttr {
-        ino: INodeNo(number),
+        ino: INodeNo(inode),
         size,
         blocks: node.allocated() * 8,
         atime: node.modified,
@@ -165,21 +165,21 @@ fn attributes(disk: &Disk, number: u64) -> Result<FileAttr, Errno> {
     })
 }
 
-fn answer_entry(attributes: Result<FileAttr, Errno>, reply: ReplyEntry) {
+fn reply_entry(attributes: Result<FileAttr, Errno>, reply: ReplyEntry) {
     match attributes {
         Ok(attributes) => reply.entry(&TTL, &attributes, GENERATION),
         Err(errno) => reply.error(errno),
     }
 }
 
-fn answer(done: Result<(), Errno>, reply: ReplyEmpty) {
-    match done {
+fn reply_empty(result: Result<(), Errno>, reply: ReplyEmpty) {
+    match result {
         Ok(()) => reply.ok(),
         Err(errno) => reply.error(errno),
     }
 }
 
-impl Filesystem for Requests {
+impl Filesystem for FuseHandler {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
         // Allows concurrent direct I/O on one file, as on a real disk. Kernel support is optional.
         let _ = config.add_capabilities(InitFlags::FUSE_ASYNC_DIO);
@@ -188,12 +188,12 @@ impl Filesystem for Requests {
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let disk = self.disk.answering();
-        answer_entry(disk.lookup(parent.0, name).and_then(|number| attributes(&disk, number)), reply);
+        let disk = self.disk.lock_for_request();
+        reply_entry(disk.lookup(parent.0, name).and_then(|inode| attributes(&disk, inode)), reply);
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        match attributes(&self.disk.answering(), ino.0) {
+        match attributes(&self.disk.lock_for_request(), ino.0) {
             Ok(attributes) => reply.attr(&TTL, &attributes),
             Err(errno) => reply.error(errno),
         }
@@ -217,27 +217,27 @@ impl Filesystem for Requests {
         _flags: Option<fuser::BsdFileFlags>,
         reply: ReplyAttr,
     ) {
-        let mut disk = self.disk.answering();
-        let done = mode
+        let mut disk = self.disk.lock_for_request();
+        let result = mode
             .map_or(Ok(()), |mode| disk.set_mode(ino.0, permissions(mode)))
             .and_then(|()| size.map_or(Ok(()), |size| disk.set_len(ino.0, size, SystemTime::now())));
-        match done.and_then(|()| attributes(&disk, ino.0)) {
+        match result.and_then(|()| attributes(&disk, ino.0)) {
             Ok(attributes) => reply.attr(&TTL, &attributes),
             Err(errno) => reply.error(errno),
         }
     }
 
     fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
-        let kind = Kind::Directory(crate::tree::Names::default());
-        answer_entry(self.create(parent, name, kind, mode & !umask), reply);
+        let kind = Kind::Directory(crate::tree::Entries::default());
+        reply_entry(self.create(parent, name, kind, mode & !umask), reply);
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        answer(self.disk.answering().remove(parent.0, name, false), reply);
+        reply_empty(self.disk.lock_for_request().remove(parent.0, name, false), reply);
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        answer(self.disk.answering().remove(parent.0, name, true), reply);
+        reply_empty(self.disk.lock_for_request().remove(parent.0, name, true), reply);
     }
 
     fn rename(
@@ -253,16 +253,16 @@ impl Filesystem for Requests {
         if !flags.is_empty() {
             return reply.error(Errno::EINVAL);
         }
-        answer(self.disk.answering().rename((parent.0, name), (new_parent.0, new_name)), reply);
+        reply_empty(self.disk.lock_for_request().rename((parent.0, name), (new_parent.0, new_name)), reply);
     }
 
     fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let mut disk = self.disk.answering();
-        let mut done = disk.opened(ino.0);
-        if done.is_ok() && flags.0 & libc::O_TRUNC != 0 {
-            done = disk.set_len(ino.0, 0, SystemTime::now());
+        let mut disk = self.disk.lock_for_request();
+        let mut result = disk.open(ino.0);
+        if result.is_ok() && flags.0 & libc::O_TRUNC != 0 {
+            result = disk.set_len(ino.0, 0, SystemTime::now());
         }
-        match done {
+        match result {
             Ok(()) => reply.opened(FileHandle(0), open_flags()),
             Err(errno) => reply.error(errno),
         }
@@ -281,7 +281,7 @@ impl Filesystem for Requests {
         match self.create(parent, name, Kind::File(Content::default()), mode & !umask) {
             Ok(attributes) => {
                 // The file was just created, so this cannot fail.
-                let _ = self.disk.answering().opened(attributes.ino.0);
+                let _ = self.disk.lock_for_request().open(attributes.ino.0);
                 reply.created(&TTL, &attributes, GENERATION, FileHandle(0), open_flags());
             }
             Err(errno) => reply.error(errno),
@@ -299,8 +299,9 @@ impl Filesystem for Requests {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let found = self.disk.answering().content(ino.0).map(|content| content.read(offset, size as usize));
-        match found {
+        let result =
+            self.disk.lock_for_request().content(ino.0).map(|content| content.read(offset, size as usize));
+        match result {
             Ok(data) => reply.data(&data),
             Err(errno) => reply.error(errno),
         }
@@ -318,14 +319,15 @@ impl Filesystem for Requests {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let through = flags.0 & libc::O_DSYNC != 0;
-        let mut disk = self.disk.answering();
-        let done = disk.write(ino.0, offset, data, SystemTime::now()).and_then(|()| match through {
-            true => disk.begin_sync_range(ino.0, offset, data.len()).map(Some),
-            false => Ok(None),
-        });
-        match done {
-            Ok(Some(sync)) => self.answer_later(sync, Answer::Written(reply, data.len() as u32)),
+        let is_write_through = flags.0 & libc::O_DSYNC != 0;
+        let mut disk = self.disk.lock_for_request();
+        let result =
+            disk.write(ino.0, offset, data, SystemTime::now()).and_then(|()| match is_write_through {
+                true => disk.begin_sync_range(ino.0, offset, data.len()).map(Some),
+                false => Ok(None),
+            });
+        match result {
+            Ok(Some(sync)) => self.reply_after_sync(sync, DeferredReply::Written(reply, data.len() as u32)),
             Ok(None) => reply.written(data.len() as u32),
             Err(errno) => reply.error(errno),
         }
@@ -345,7 +347,7 @@ impl Filesystem for Requests {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        self.disk.answering().released(ino.0);
+        self.disk.lock_for_request().release(ino.0);
         self.disk.0.released.notify_all();
         reply.ok();
     }
@@ -359,17 +361,17 @@ impl Filesystem for Requests {
     }
 
     fn readdir(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let disk = self.disk.answering();
+        let disk = self.disk.lock_for_request();
         let names = match disk.list(ino.0) {
             Ok(names) => names,
             Err(errno) => return reply.error(errno),
         };
-        for (position, (number, name)) in names.into_iter().enumerate().skip(offset as usize) {
-            let kind = match disk.node(number).map(|node| &node.kind) {
+        for (position, (inode, name)) in names.into_iter().enumerate().skip(offset as usize) {
+            let kind = match disk.node(inode).map(|node| &node.kind) {
                 Ok(Kind::Directory(_)) => FileType::Directory,
                 _ => FileType::RegularFile,
             };
-            if reply.add(INodeNo(number), position as u64 + 1, kind, &name) {
+            if reply.add(INodeNo(inode), position as u64 + 1, kind, &name) {
                 break;
             }
         }
@@ -377,7 +379,7 @@ impl Filesystem for Requests {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let (used, capacity) = self.disk.answering().space();
+        let (used, capacity) = self.disk.lock_for_request().space();
         let (free, block) = (capacity.saturating_sub(used), crate::content::BLOCK as u32);
         reply.statfs(capacity, free, free, 1 << 20, 1 << 20, block, 255, block);
     }
@@ -396,7 +398,7 @@ impl Filesystem for Requests {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let grow = mode & libc::FALLOC_FL_KEEP_SIZE == 0;
-        answer(self.disk.answering().reserve(ino.0, offset.saturating_add(length), grow), reply);
+        reply_empty(self.disk.lock_for_request().reserve(ino.0, offset.saturating_add(length), grow), reply);
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! - `off` cuts the power. Nothing more becomes durable and requests block, so that the process that uses the
 //!   disk can be killed before it sees further results.
-//! - `forget` waits until no file is open, discards all unsynced changes, and restores the power.
+//! - `lose_unsynced` waits until no file is open, discards all unsynced changes, and restores the power.
 //! - `forget SEED` does the same, but a random part of the unsynced changes survives.
 //! - `room BYTES` limits the free space, and `room all` restores the initial capacity.
 
@@ -16,7 +16,7 @@ mod fuse;
 mod tree;
 
 use clap::Parser;
-use fuse::{Requests, Shared};
+use fuse::{FuseHandler, SharedDisk};
 use std::io::{self, BufRead, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -24,7 +24,7 @@ use std::time::Duration;
 use tree::Disk;
 
 /// How long to wait for the files of a killed process to be closed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Mount an in-memory FUSE file system that simulates power loss and a full disk.
 ///
@@ -44,23 +44,23 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let disk = Shared::new(Disk::new(arguments.capacity));
-    let requests = Requests::new(disk.clone(), Duration::from_micros(arguments.sync_us));
+    let disk = SharedDisk::new(Disk::new(arguments.capacity));
+    let handler = FuseHandler::new(disk.clone(), Duration::from_micros(arguments.sync_us));
     let mut config = fuser::Config::default();
     config.mount_options = vec![fuser::MountOption::FSName("forgetful".to_owned())];
-    let session = match fuser::spawn_mount(requests, &arguments.mount_point, &config) {
+    let session = match fuser::spawn_mount(handler, &arguments.mount_point, &config) {
         Ok(session) => session,
         Err(error) => {
             eprintln!("cannot mount at {}: {error}", arguments.mount_point.display());
             return ExitCode::FAILURE;
         }
     };
-    say("done: mounted");
+    respond("done: mounted");
     for line in io::stdin().lock().lines() {
         let Ok(line) = line else { break };
-        match obey(&line, &disk, arguments.capacity) {
-            Ok(what) => say(&format!("done: {what}")),
-            Err(why) => say(&format!("failed: {why}")),
+        match execute(&line, &disk, arguments.capacity) {
+            Ok(message) => respond(&format!("done: {message}")),
+            Err(error) => respond(&format!("failed: {error}")),
         }
     }
     drop(session);
@@ -68,23 +68,23 @@ fn main() -> ExitCode {
 }
 
 /// Prints a line. Errors are ignored: if the parent process has exited, standard input is closed too.
-fn say(line: &str) {
+fn respond(line: &str) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
-fn obey(line: &str, disk: &Shared, capacity: u64) -> Result<String, String> {
+fn execute(line: &str, disk: &SharedDisk, capacity: u64) -> Result<String, String> {
     let words: Vec<&str> = line.split_whitespace().collect();
     match words[..] {
         ["off"] => {
             disk.power_off();
             Ok("off".to_owned())
         }
-        ["forget"] => forget(disk, || false),
+        ["forget"] => lose_unsynced(disk, || false),
         ["forget", seed] => {
             let mut state: u64 =
                 seed.parse().map_err(|_| format!("seed must be an integer, got {seed:?}"))?;
-            forget(disk, || coin(&mut state))
+            lose_unsynced(disk, || random_bit(&mut state))
         }
         ["room", "all"] => {
             disk.lock().set_capacity(capacity);
@@ -101,13 +101,13 @@ fn obey(line: &str, disk: &Shared, capacity: u64) -> Result<String, String> {
     }
 }
 
-fn forget(disk: &Shared, survives: impl FnMut() -> bool) -> Result<String, String> {
-    let (bytes, names) = disk.lock_unused(PATIENCE)?.forget(survives);
+fn lose_unsynced(disk: &SharedDisk, survives: impl FnMut() -> bool) -> Result<String, String> {
+    let (bytes, names) = disk.lock_unused(CLOSE_TIMEOUT)?.lose_unsynced(survives);
     Ok(format!("{bytes} bytes and {names} directory changes were unsynced"))
 }
 
 /// Returns one bit from SplitMix64.
-fn coin(state: &mut u64) -> bool {
+fn random_bit(state: &mut u64) -> bool {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut mixed = *state;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

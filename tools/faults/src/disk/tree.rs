@@ -19,12 +19,12 @@ type Result<T> = std::result::Result<T, Errno>;
 pub struct Disk {
     nodes: BTreeMap<u64, Node>,
     /// Directory changes that are not durable yet, oldest first.
-    unsynced: VecDeque<Change>,
+    unsynced: VecDeque<DirectoryChange>,
     /// The number of directory changes that have become durable or were lost.
-    settled_names: u64,
+    settled_changes: u64,
     /// Whether the power is off, so that nothing becomes durable.
     is_off: bool,
-    next: u64,
+    next_inode: u64,
     /// In blocks, like `used`.
     capacity: u64,
     used: u64,
@@ -38,81 +38,81 @@ pub struct Node {
     pub mode: u16,
     /// The time of the last change to the content.
     pub modified: SystemTime,
-    opened: u64,
+    open_count: u64,
 }
 
 pub enum Kind {
     File(Content),
-    Directory(Names),
+    Directory(Entries),
 }
 
 #[derive(Default)]
-pub struct Names {
+pub struct Entries {
     current: BTreeMap<OsString, u64>,
     durable: BTreeMap<OsString, u64>,
 }
 
 /// A sync that has started but not taken effect yet.
-pub struct Sync(Syncing);
+pub struct PendingSync(SyncTarget);
 
-enum Syncing {
-    File(u64, content::Sync),
+enum SyncTarget {
+    File(u64, content::PendingSync),
     /// Covers the directory changes up to this count.
-    Names(u64),
+    Entries(u64),
 }
 
 /// An atomic change of directory entries, each as (directory, name, new inode).
-struct Change(Vec<(u64, OsString, Option<u64>)>);
+struct DirectoryChange(Vec<(u64, OsString, Option<u64>)>);
 
 impl Disk {
     /// Creates an empty disk.
     pub fn new(capacity_bytes: u64) -> Self {
-        let root = Node::new(Kind::Directory(Names::default()), 0o755, SystemTime::UNIX_EPOCH);
+        let root = Node::new(Kind::Directory(Entries::default()), 0o755, SystemTime::UNIX_EPOCH);
         Self {
             nodes: BTreeMap::from([(ROOT, root)]),
             unsynced: VecDeque::new(),
-            settled_names: 0,
+            settled_changes: 0,
             is_off: false,
-            next: ROOT + 1,
+            next_inode: ROOT + 1,
             capacity: capacity_bytes / BLOCK as u64,
             used: 0,
             open_files: 0,
         }
     }
 
-    pub fn node(&self, number: u64) -> Result<&Node> {
-        self.nodes.get(&number).ok_or(Errno::ENOENT)
+    pub fn node(&self, inode: u64) -> Result<&Node> {
+        self.nodes.get(&inode).ok_or(Errno::ENOENT)
     }
 
-    pub fn content(&self, number: u64) -> Result<&Content> {
-        match &self.node(number)?.kind {
+    pub fn content(&self, inode: u64) -> Result<&Content> {
+        match &self.node(inode)?.kind {
             Kind::File(content) => Ok(content),
             Kind::Directory(_) => Err(Errno::EISDIR),
         }
     }
 
-    fn content_mut(&mut self, number: u64) -> Result<&mut Content> {
-        match self.nodes.get_mut(&number).ok_or(Errno::ENOENT)?.kind {
+    fn content_mut(&mut self, inode: u64) -> Result<&mut Content> {
+        match self.nodes.get_mut(&inode).ok_or(Errno::ENOENT)?.kind {
             Kind::File(ref mut content) => Ok(content),
             Kind::Directory(_) => Err(Errno::EISDIR),
         }
     }
 
-    fn names(&self, directory: u64) -> Result<&Names> {
+    fn entries(&self, directory: u64) -> Result<&Entries> {
         match &self.node(directory)?.kind {
-            Kind::Directory(names) => Ok(names),
+            Kind::Directory(entries) => Ok(entries),
             Kind::File(_) => Err(Errno::ENOTDIR),
         }
     }
 
     /// The inode number of a directory entry.
     pub fn lookup(&self, directory: u64, name: &OsStr) -> Result<u64> {
-        self.names(directory)?.current.get(name).copied().ok_or(Errno::ENOENT)
+        self.entries(directory)?.current.get(name).copied().ok_or(Errno::ENOENT)
     }
 
     /// The entries of a directory, sorted by name.
     pub fn list(&self, directory: u64) -> Result<Vec<(u64, OsString)>> {
-        Ok(self.names(directory)?.current.iter().map(|(name, node)| (*node, name.clone())).collect())
+        Ok(self.entries(directory)?.current.iter().map(|(name, node)| (*node, name.clone())).collect())
     }
 
     /// Creates a file or a directory.
@@ -124,78 +124,78 @@ impl Disk {
         mode: u16,
         now: SystemTime,
     ) -> Result<u64> {
-        if self.names(directory)?.current.contains_key(name) {
+        if self.entries(directory)?.current.contains_key(name) {
             return Err(Errno::EEXIST);
         }
         // Entries use no space in this model, but a full disk still rejects them.
         if self.used >= self.capacity {
             return Err(Errno::ENOSPC);
         }
-        let number = self.next;
-        self.next += 1;
-        self.nodes.insert(number, Node::new(kind, mode, now));
-        self.change(vec![(directory, name.to_owned(), Some(number))]);
-        Ok(number)
+        let inode = self.next_inode;
+        self.next_inode += 1;
+        self.nodes.insert(inode, Node::new(kind, mode, now));
+        self.apply_change(vec![(directory, name.to_owned(), Some(inode))]);
+        Ok(inode)
     }
 
     /// Removes a file or an empty directory.
     pub fn remove(&mut self, directory: u64, name: &OsStr, is_directory: bool) -> Result<()> {
-        let number = self.lookup(directory, name)?;
-        match (&self.node(number)?.kind, is_directory) {
-            (Kind::Directory(names), true) if !names.current.is_empty() => return Err(Errno::ENOTEMPTY),
+        let inode = self.lookup(directory, name)?;
+        match (&self.node(inode)?.kind, is_directory) {
+            (Kind::Directory(entries), true) if !entries.current.is_empty() => return Err(Errno::ENOTEMPTY),
             (Kind::Directory(_), true) | (Kind::File(_), false) => {}
             (Kind::Directory(_), false) => return Err(Errno::EISDIR),
             (Kind::File(_), true) => return Err(Errno::ENOTDIR),
         }
-        self.change(vec![(directory, name.to_owned(), None)]);
+        self.apply_change(vec![(directory, name.to_owned(), None)]);
         Ok(())
     }
 
     /// Renames an entry, replacing any existing target.
     pub fn rename(&mut self, from: (u64, &OsStr), to: (u64, &OsStr)) -> Result<()> {
-        let number = self.lookup(from.0, from.1)?;
+        let inode = self.lookup(from.0, from.1)?;
         match self.lookup(to.0, to.1) {
-            Ok(replaced) if replaced == number => return Ok(()),
+            Ok(replaced) if replaced == inode => return Ok(()),
             Ok(replaced) => match &self.node(replaced)?.kind {
-                Kind::Directory(names) if !names.current.is_empty() => return Err(Errno::ENOTEMPTY),
+                Kind::Directory(entries) if !entries.current.is_empty() => return Err(Errno::ENOTEMPTY),
                 _ => {}
             },
             Err(_) => {
-                self.names(to.0)?;
+                self.entries(to.0)?;
             }
         }
-        self.change(vec![(from.0, from.1.to_owned(), None), (to.0, to.1.to_owned(), Some(number))]);
+        self.apply_change(vec![(from.0, from.1.to_owned(), None), (to.0, to.1.to_owned(), Some(inode))]);
         Ok(())
     }
 
-    fn change(&mut self, parts: Vec<(u64, OsString, Option<u64>)>) {
-        let mut unnamed = Vec::new();
-        for (directory, name, number) in &parts {
-            if let Some(Node { kind: Kind::Directory(names), .. }) = self.nodes.get_mut(directory) {
-                let before = set(&mut names.current, name, *number);
-                unnamed.extend(before.filter(|before| Some(*before) != *number));
+    fn apply_change(&mut self, parts: Vec<(u64, OsString, Option<u64>)>) {
+        let mut unlinked = Vec::new();
+        for (directory, name, inode) in &parts {
+            if let Some(Node { kind: Kind::Directory(entries), .. }) = self.nodes.get_mut(directory) {
+                let before = set_entry(&mut entries.current, name, *inode);
+                unlinked.extend(before.filter(|before| Some(*before) != *inode));
             }
         }
-        self.unsynced.push_back(Change(parts));
-        for number in unnamed {
-            self.let_go(number);
+        self.unsynced.push_back(DirectoryChange(parts));
+        for inode in unlinked {
+            self.free_if_unreferenced(inode);
         }
     }
 
     /// Increments a file's open count.
-    pub fn opened(&mut self, number: u64) -> Result<()> {
-        self.nodes.get_mut(&number).ok_or(Errno::ENOENT)?.opened += 1;
+    pub fn open(&mut self, inode: u64) -> Result<()> {
+        self.nodes.get_mut(&inode).ok_or(Errno::ENOENT)?.open_count += 1;
         self.open_files += 1;
         Ok(())
     }
 
     /// Decrements a file's open count.
-    pub fn released(&mut self, number: u64) {
+    pub fn release(&mut self, inode: u64) {
         self.open_files = self.open_files.saturating_sub(1);
-        if let Some(node) = self.nodes.get_mut(&number) {
-            node.opened = node.opened.saturating_sub(1);
+        if let Some(node) = self.nodes.get_mut(&inode) {
+            node.open_count = node.open_count.saturating_sub(1);
         }
-        self.let_go(number);
+        self.free_if_unreferenced(inode);
     }
 
     /// How many files are open.
@@ -203,37 +203,37 @@ impl Disk {
         self.open_files
     }
 
-    pub fn write(&mut self, number: u64, pos: u64, data: &[u8], now: SystemTime) -> Result<()> {
-        let wanted = self.content(number)?.wanted(pos, data.len());
-        if wanted > 0 && self.used + wanted > self.capacity {
+    pub fn write(&mut self, inode: u64, pos: u64, data: &[u8], now: SystemTime) -> Result<()> {
+        let needed = self.content(inode)?.blocks_needed(pos, data.len());
+        if needed > 0 && self.used + needed > self.capacity {
             return Err(Errno::ENOSPC);
         }
-        self.used += wanted;
-        self.content_mut(number)?.write(pos, data);
-        self.touch(number, now);
+        self.used += needed;
+        self.content_mut(inode)?.write(pos, data);
+        self.touch(inode, now);
         Ok(())
     }
 
     /// Truncates or extends a file.
-    pub fn set_len(&mut self, number: u64, len: u64, now: SystemTime) -> Result<()> {
-        self.resize(number, |content| content.set_len(len))?;
-        self.touch(number, now);
+    pub fn set_len(&mut self, inode: u64, len: u64, now: SystemTime) -> Result<()> {
+        self.resize(inode, |content| content.set_len(len))?;
+        self.touch(inode, now);
         Ok(())
     }
 
     /// Preallocates space for a file (`fallocate`).
-    pub fn reserve(&mut self, number: u64, end: u64, grow: bool) -> Result<()> {
-        let content = self.content(number)?;
+    pub fn reserve(&mut self, inode: u64, end: u64, grow: bool) -> Result<()> {
+        let content = self.content(inode)?;
         let blocks = end.div_ceil(BLOCK as u64);
         // Estimates the additional space, assuming that all allocated blocks are below `end`.
         if blocks > content.allocated() && self.used + blocks - content.allocated() > self.capacity {
             return Err(Errno::ENOSPC);
         }
-        self.resize(number, |content| content.reserve(end, grow))
+        self.resize(inode, |content| content.reserve(end, grow))
     }
 
-    fn resize(&mut self, number: u64, change: impl FnOnce(&mut Content)) -> Result<()> {
-        let content = self.content_mut(number)?;
+    fn resize(&mut self, inode: u64, change: impl FnOnce(&mut Content)) -> Result<()> {
+        let content = self.content_mut(inode)?;
         let before = content.allocated();
         change(content);
         let after = content.allocated();
@@ -241,48 +241,49 @@ impl Disk {
         Ok(())
     }
 
-    fn touch(&mut self, number: u64, now: SystemTime) {
-        if let Some(node) = self.nodes.get_mut(&number) {
+    fn touch(&mut self, inode: u64, now: SystemTime) {
+        if let Some(node) = self.nodes.get_mut(&inode) {
             node.modified = now;
         }
     }
 
     /// Changes permissions.
-    pub fn set_mode(&mut self, number: u64, mode: u16) -> Result<()> {
-        self.nodes.get_mut(&number).ok_or(Errno::ENOENT)?.mode = mode;
+    pub fn set_mode(&mut self, inode: u64, mode: u16) -> Result<()> {
+        self.nodes.get_mut(&inode).ok_or(Errno::ENOENT)?.mode = mode;
         Ok(())
     }
 
     /// Starts a sync of a file's content, or of a directory's entries together with all earlier directory
     /// changes.
-    pub fn begin_sync(&self, number: u64) -> Result<Sync> {
-        match &self.node(number)?.kind {
-            Kind::File(content) => Ok(Sync(Syncing::File(number, content.begin_sync(None)))),
+    pub fn begin_sync(&self, inode: u64) -> Result<PendingSync> {
+        match &self.node(inode)?.kind {
+            Kind::File(content) => Ok(PendingSync(SyncTarget::File(inode, content.begin_sync(None)))),
             Kind::Directory(_) => {
-                let touches = |change: &Change| change.0.iter().any(|(directory, ..)| *directory == number);
+                let touches =
+                    |change: &DirectoryChange| change.0.iter().any(|(directory, ..)| *directory == inode);
                 let covered = self.unsynced.iter().rposition(touches).map_or(0, |last| last as u64 + 1);
-                Ok(Sync(Syncing::Names(self.settled_names + covered)))
+                Ok(PendingSync(SyncTarget::Entries(self.settled_changes + covered)))
             }
         }
     }
 
     /// Starts a sync of only one range of a file.
-    pub fn begin_sync_range(&self, number: u64, pos: u64, len: usize) -> Result<Sync> {
-        Ok(Sync(Syncing::File(number, self.content(number)?.begin_sync(Some((pos, len))))))
+    pub fn begin_sync_range(&self, inode: u64, pos: u64, len: usize) -> Result<PendingSync> {
+        Ok(PendingSync(SyncTarget::File(inode, self.content(inode)?.begin_sync(Some((pos, len))))))
     }
 
     /// Completes a sync, which has no effect if the power is off.
-    pub fn end_sync(&mut self, sync: Sync) {
+    pub fn end_sync(&mut self, sync: PendingSync) {
         match sync.0 {
             _ if self.is_off => {}
-            Syncing::File(number, sync) => {
+            SyncTarget::File(inode, sync) => {
                 // The file may have been deleted since.
-                if let Ok(content) = self.content_mut(number) {
+                if let Ok(content) = self.content_mut(inode) {
                     content.end_sync(sync);
                 }
             }
-            Syncing::Names(up_to) => {
-                let count = up_to.saturating_sub(self.settled_names) as usize;
+            SyncTarget::Entries(up_to) => {
+                let count = up_to.saturating_sub(self.settled_changes) as usize;
                 self.make_durable(count);
             }
         }
@@ -294,29 +295,29 @@ impl Disk {
     }
 
     fn make_durable(&mut self, count: usize) {
-        let mut unnamed = Vec::new();
-        self.settled_names += count as u64;
-        for Change(parts) in self.unsynced.drain(..count) {
-            for (directory, name, number) in parts {
-                if let Some(Node { kind: Kind::Directory(names), .. }) = self.nodes.get_mut(&directory) {
-                    unnamed.extend(
-                        set(&mut names.durable, &name, number).filter(|before| Some(*before) != number),
+        let mut unlinked = Vec::new();
+        self.settled_changes += count as u64;
+        for DirectoryChange(parts) in self.unsynced.drain(..count) {
+            for (directory, name, inode) in parts {
+                if let Some(Node { kind: Kind::Directory(entries), .. }) = self.nodes.get_mut(&directory) {
+                    unlinked.extend(
+                        set_entry(&mut entries.durable, &name, inode).filter(|before| Some(*before) != inode),
                     );
                 }
             }
         }
-        for number in unnamed {
-            self.let_go(number);
+        for inode in unlinked {
+            self.free_if_unreferenced(inode);
         }
     }
 
     /// Applies a power loss, in which `survives` selects the unsynced changes to keep. No file may be open.
     /// Returns the numbers of unsynced bytes and directory changes.
-    pub fn forget(&mut self, mut survives: impl FnMut() -> bool) -> (u64, usize) {
-        let unsynced_names = self.unsynced.len();
+    pub fn lose_unsynced(&mut self, mut survives: impl FnMut() -> bool) -> (u64, usize) {
+        let unsynced_changes = self.unsynced.len();
         let kept = self.unsynced.iter().take_while(|_| survives()).count();
         self.make_durable(kept);
-        self.settled_names += self.unsynced.len() as u64;
+        self.settled_changes += self.unsynced.len() as u64;
         self.unsynced.clear();
         self.is_off = false;
         let mut unsynced_bytes = 0;
@@ -324,44 +325,45 @@ impl Disk {
             match &mut node.kind {
                 Kind::File(content) => {
                     unsynced_bytes += content.unsynced_bytes();
-                    content.forget(&mut survives);
+                    content.lose_unsynced(&mut survives);
                 }
-                Kind::Directory(names) => names.current.clone_from(&names.durable),
+                Kind::Directory(entries) => entries.current.clone_from(&entries.durable),
             }
         }
-        let named = self.reachable();
-        self.nodes.retain(|number, _| named.contains(number));
+        let reachable = self.reachable();
+        self.nodes.retain(|inode, _| reachable.contains(inode));
         self.used = self.nodes.values().map(Node::allocated).sum();
-        (unsynced_bytes, unsynced_names)
+        (unsynced_bytes, unsynced_changes)
     }
 
     fn reachable(&self) -> BTreeSet<u64> {
-        let (mut found, mut next) = (BTreeSet::from([ROOT]), vec![ROOT]);
-        while let Some(number) = next.pop() {
-            if let Ok(names) = self.names(number) {
-                next.extend(names.current.values().filter(|number| found.insert(**number)));
+        let (mut found, mut stack) = (BTreeSet::from([ROOT]), vec![ROOT]);
+        while let Some(inode) = stack.pop() {
+            if let Ok(entries) = self.entries(inode) {
+                stack.extend(entries.current.values().filter(|inode| found.insert(**inode)));
             }
         }
         found
     }
 
     /// Frees a node and its space, unless it is open or a current, durable or unsynced entry refers to it.
-    fn let_go(&mut self, number: u64) {
-        let Some(node) = self.nodes.get(&number).filter(|node| node.opened == 0 && number != ROOT) else {
+    fn free_if_unreferenced(&mut self, inode: u64) {
+        let Some(node) = self.nodes.get(&inode).filter(|node| node.open_count == 0 && inode != ROOT) else {
             return;
         };
-        let has_name = |node: &Node| match &node.kind {
-            Kind::Directory(names) => {
-                names.current.values().chain(names.durable.values()).any(|named| *named == number)
+        let has_entry = |node: &Node| match &node.kind {
+            Kind::Directory(entries) => {
+                entries.current.values().chain(entries.durable.values()).any(|target| *target == inode)
             }
             Kind::File(_) => false,
         };
-        let will_have = |change: &Change| change.0.iter().any(|(.., named)| *named == Some(number));
-        if self.nodes.values().any(has_name) || self.unsynced.iter().any(will_have) {
+        let adds_entry =
+            |change: &DirectoryChange| change.0.iter().any(|(.., target)| *target == Some(inode));
+        if self.nodes.values().any(has_entry) || self.unsynced.iter().any(adds_entry) {
             return;
         }
         self.used -= node.allocated();
-        self.nodes.remove(&number);
+        self.nodes.remove(&inode);
     }
 
     /// The used and the total space, in blocks.
@@ -376,7 +378,7 @@ impl Disk {
 
 impl Node {
     fn new(kind: Kind, mode: u16, modified: SystemTime) -> Self {
-        Self { kind, mode, modified, opened: 0 }
+        Self { kind, mode, modified, open_count: 0 }
     }
 
     /// The number of allocated blocks.
@@ -388,10 +390,10 @@ impl Node {
     }
 }
 
-fn set(names: &mut BTreeMap<OsString, u64>, name: &OsStr, number: Option<u64>) -> Option<u64> {
-    match number {
-        Some(number) => names.insert(name.to_owned(), number),
-        None => names.remove(name),
+fn set_entry(entries: &mut BTreeMap<OsString, u64>, name: &OsStr, inode: Option<u64>) -> Option<u64> {
+    match inode {
+        Some(inode) => entries.insert(name.to_owned(), inode),
+        None => entries.remove(name),
     }
 }
 
@@ -399,35 +401,35 @@ fn set(names: &mut BTreeMap<OsString, u64>, name: &OsStr, number: Option<u64>) -
 mod tests {
     use super::*;
 
-    const THEN: SystemTime = SystemTime::UNIX_EPOCH;
+    const MTIME: SystemTime = SystemTime::UNIX_EPOCH;
 
     fn disk() -> Disk {
         Disk::new(64 * BLOCK as u64)
     }
 
     fn file(disk: &mut Disk, name: &str, content: &[u8]) -> u64 {
-        let number = disk.create(ROOT, name.as_ref(), Kind::File(Content::default()), 0o644, THEN).unwrap();
-        disk.write(number, 0, content, THEN).unwrap();
-        number
+        let inode = disk.create(ROOT, name.as_ref(), Kind::File(Content::default()), 0o644, MTIME).unwrap();
+        disk.write(inode, 0, content, MTIME).unwrap();
+        inode
     }
 
-    fn sync(disk: &mut Disk, number: u64) {
-        let sync = disk.begin_sync(number).unwrap();
+    fn sync(disk: &mut Disk, inode: u64) {
+        let sync = disk.begin_sync(inode).unwrap();
         disk.end_sync(sync);
     }
 
     #[test]
-    fn a_sync_that_ends_after_the_power_went_makes_nothing_durable() {
+    fn a_sync_that_completes_after_power_off_makes_nothing_durable() {
         let mut disk = disk();
-        let number = file(&mut disk, "name", b"1");
+        let inode = file(&mut disk, "name", b"1");
         sync(&mut disk, ROOT);
-        let (content, names) = (disk.begin_sync(number).unwrap(), disk.begin_sync(ROOT).unwrap());
+        let (content, names) = (disk.begin_sync(inode).unwrap(), disk.begin_sync(ROOT).unwrap());
         disk.power_off();
         disk.end_sync(content);
         disk.end_sync(names);
-        disk.forget(|| false);
-        assert_eq!(disk.content(number).unwrap().len(), 0);
-        sync(&mut disk, number);
+        disk.lose_unsynced(|| false);
+        assert_eq!(disk.content(inode).unwrap().len(), 0);
+        sync(&mut disk, inode);
     }
 
     fn names(disk: &Disk) -> Vec<String> {
@@ -435,21 +437,21 @@ mod tests {
     }
 
     #[test]
-    fn a_synced_file_whose_name_was_not_synced_is_gone_after_a_loss_of_power() {
+    fn a_synced_file_with_an_unsynced_directory_entry_is_lost() {
         let mut disk = disk();
         let kept = file(&mut disk, "kept", b"1");
         sync(&mut disk, kept);
         sync(&mut disk, ROOT);
         let lost = file(&mut disk, "lost", b"2");
         sync(&mut disk, lost);
-        disk.forget(|| false);
+        disk.lose_unsynced(|| false);
         assert_eq!(names(&disk), ["kept"]);
         assert_eq!(disk.content(kept).unwrap().read(0, 10), b"1");
         assert_eq!(disk.space().0, 1);
     }
 
     #[test]
-    fn a_rename_is_either_done_or_not() {
+    fn a_rename_is_atomic() {
         for survives in [false, true] {
             let mut disk = disk();
             let old = file(&mut disk, "name", b"old");
@@ -459,7 +461,7 @@ mod tests {
             sync(&mut disk, ROOT);
             disk.rename((ROOT, "name.tmp".as_ref()), (ROOT, "name".as_ref())).unwrap();
             assert_eq!(names(&disk), ["name"]);
-            disk.forget(|| survives);
+            disk.lose_unsynced(|| survives);
             let expected: &[&str] = if survives { &["name"] } else { &["name", "name.tmp"] };
             assert_eq!(names(&disk), expected);
             let content = disk.content(disk.lookup(ROOT, "name".as_ref()).unwrap()).unwrap().read(0, 10);
@@ -468,38 +470,38 @@ mod tests {
     }
 
     #[test]
-    fn an_unsynced_removal_is_undone_and_a_synced_one_gives_the_space_back() {
+    fn an_unsynced_removal_is_undone_and_a_synced_one_frees_the_space() {
         let mut disk = disk();
-        let number = file(&mut disk, "name", &[1; 3 * BLOCK]);
-        sync(&mut disk, number);
+        let inode = file(&mut disk, "name", &[1; 3 * BLOCK]);
+        sync(&mut disk, inode);
         sync(&mut disk, ROOT);
         disk.remove(ROOT, "name".as_ref(), false).unwrap();
         assert_eq!(names(&disk), [""; 0]);
-        disk.forget(|| false);
+        disk.lose_unsynced(|| false);
         assert_eq!((names(&disk), disk.space().0), (vec!["name".to_owned()], 3));
-        disk.opened(number).unwrap();
+        disk.open(inode).unwrap();
         disk.remove(ROOT, "name".as_ref(), false).unwrap();
         sync(&mut disk, ROOT);
-        assert_eq!(disk.content(number).unwrap().read(0, 1), [1]);
-        disk.released(number);
-        assert_eq!((disk.space().0, disk.node(number).is_err()), (0, true));
+        assert_eq!(disk.content(inode).unwrap().read(0, 1), [1]);
+        disk.release(inode);
+        assert_eq!((disk.space().0, disk.node(inode).is_err()), (0, true));
     }
 
     #[test]
-    fn a_full_disk_takes_what_has_its_space_already_and_nothing_else() {
+    fn a_full_disk_accepts_writes_only_to_allocated_space() {
         let mut disk = disk();
-        let number = file(&mut disk, "name", b"");
-        disk.reserve(number, 4 * BLOCK as u64, false).unwrap();
+        let inode = file(&mut disk, "name", b"");
+        disk.reserve(inode, 4 * BLOCK as u64, false).unwrap();
         disk.set_capacity(4 * BLOCK as u64);
-        disk.write(number, 0, &[1; 4 * BLOCK], THEN).unwrap();
+        disk.write(inode, 0, &[1; 4 * BLOCK], MTIME).unwrap();
         assert_eq!(
-            disk.write(number, 4 * BLOCK as u64, &[1], THEN).unwrap_err().code(),
+            disk.write(inode, 4 * BLOCK as u64, &[1], MTIME).unwrap_err().code(),
             Errno::ENOSPC.code()
         );
-        assert_eq!(disk.reserve(number, 5 * BLOCK as u64, false).unwrap_err().code(), Errno::ENOSPC.code());
-        let refused = disk.create(ROOT, "other".as_ref(), Kind::File(Content::default()), 0o644, THEN);
-        assert_eq!(refused.unwrap_err().code(), Errno::ENOSPC.code());
-        disk.set_len(number, 0, THEN).unwrap();
+        assert_eq!(disk.reserve(inode, 5 * BLOCK as u64, false).unwrap_err().code(), Errno::ENOSPC.code());
+        let result = disk.create(ROOT, "other".as_ref(), Kind::File(Content::default()), 0o644, MTIME);
+        assert_eq!(result.unwrap_err().code(), Errno::ENOSPC.code());
+        disk.set_len(inode, 0, MTIME).unwrap();
         assert_eq!(disk.space(), (0, 4));
     }
 }

@@ -19,7 +19,7 @@ const FRAME_BYTES_MAX: usize = 80 << 10;
 /// The queue limit of each direction. Excess frames are dropped, as on a real link.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
 /// The maximum timeout of one poll.
-const IDLE: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT_MAX: Duration = Duration::from_millis(100);
 
 /// Bridge two network interfaces and delay every frame in both directions.
 #[derive(Parser)]
@@ -36,7 +36,7 @@ struct Arguments {
 /// The delayed frames of one direction, oldest first.
 #[derive(Default)]
 struct Direction {
-    under_way: VecDeque<(Instant, Vec<u8>)>,
+    queue: VecDeque<(Instant, Vec<u8>)>,
     bytes: usize,
 }
 
@@ -45,7 +45,7 @@ impl Direction {
     fn fill(&mut self, from: &FrameSocket, buffer: &mut [u8], due: Instant) -> io::Result<()> {
         while let Some(len) = from.receive(buffer)? {
             if self.bytes + len <= QUEUED_BYTES_MAX {
-                self.under_way.push_back((due, buffer[..len].to_vec()));
+                self.queue.push_back((due, buffer[..len].to_vec()));
                 self.bytes += len;
             }
         }
@@ -54,8 +54,8 @@ impl Direction {
 
     /// Sends the frames that are due at `now`.
     fn drain(&mut self, to: &FrameSocket, now: Instant) {
-        while self.under_way.front().is_some_and(|(due, _)| *due <= now) {
-            if let Some((_, frame)) = self.under_way.pop_front() {
+        while self.queue.front().is_some_and(|(due, _)| *due <= now) {
+            if let Some((_, frame)) = self.queue.pop_front() {
                 self.bytes -= frame.len();
                 // The frame is dropped if the interface is down or its queue is full.
                 let _ = to.send(&frame);
@@ -64,7 +64,7 @@ impl Direction {
     }
 
     fn next_due(&self) -> Option<Instant> {
-        self.under_way.front().map(|(due, _)| *due)
+        self.queue.front().map(|(due, _)| *due)
     }
 }
 
@@ -84,18 +84,20 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &Arguments) -> io::Result<std::convert::Infallible> {
-    let (one, other) = (FrameSocket::open(&arguments.one)?, FrameSocket::open(&arguments.other)?);
+    let (first, second) = (FrameSocket::open(&arguments.one)?, FrameSocket::open(&arguments.other)?);
     let delay = Duration::from_millis(arguments.ms);
-    let (mut there, mut back) = (Direction::default(), Direction::default());
+    let (mut forward, mut backward) = (Direction::default(), Direction::default());
     let mut buffer = vec![0; FRAME_BYTES_MAX];
     loop {
         let now = Instant::now();
-        there.fill(&one, &mut buffer, now + delay)?;
-        back.fill(&other, &mut buffer, now + delay)?;
-        there.drain(&other, now);
-        back.drain(&one, now);
-        let next = [there.next_due(), back.next_due()].into_iter().flatten().min();
-        let patience = next.map_or(IDLE, |due| due.saturating_duration_since(Instant::now()).min(IDLE));
-        socket::wait([&one, &other], patience)?;
+        forward.fill(&first, &mut buffer, now + delay)?;
+        backward.fill(&second, &mut buffer, now + delay)?;
+        forward.drain(&second, now);
+        backward.drain(&first, now);
+        let next = [forward.next_due(), backward.next_due()].into_iter().flatten().min();
+        let timeout = next.map_or(POLL_TIMEOUT_MAX, |due| {
+            due.saturating_duration_since(Instant::now()).min(POLL_TIMEOUT_MAX)
+        });
+        socket::wait([&first, &second], timeout)?;
     }
 }

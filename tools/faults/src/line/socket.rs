@@ -32,9 +32,9 @@ impl FrameSocket {
             }
             Self(OwnedFd::from_raw_fd(fd))
         };
-        socket.set(libc::SOL_PACKET, libc::PACKET_VNET_HDR, 1)?;
-        socket.set(libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, 1)?;
-        socket.set(libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)?;
+        socket.set_option(libc::SOL_PACKET, libc::PACKET_VNET_HDR, 1)?;
+        socket.set_option(libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, 1)?;
+        socket.set_option(libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)?;
         // SAFETY: all zeros is a valid address of this type, which is filled in below.
         let mut address: libc::sockaddr_ll = unsafe { mem::zeroed() };
         address.sll_family = libc::AF_PACKET as u16;
@@ -49,12 +49,12 @@ impl FrameSocket {
         Ok(socket)
     }
 
-    fn set(&self, level: c_int, option: c_int, value: c_int) -> io::Result<()> {
+    fn set_option(&self, level: c_int, option: c_int, value: c_int) -> io::Result<()> {
         let len = size_of::<c_int>() as libc::socklen_t;
         // SAFETY: `value` is an int of this length and lives through the call.
-        let set =
+        let result =
             unsafe { libc::setsockopt(self.0.as_raw_fd(), level, option, (&raw const value).cast(), len) };
-        if set == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
     /// Reads the next frame and its header without blocking. Returns the length, or `None` if no frame is
@@ -82,15 +82,15 @@ impl FrameSocket {
 }
 
 /// Waits up to `timeout` until a socket is readable.
-pub fn wait(sockets: [&FrameSocket; 2], at_most: Duration) -> io::Result<()> {
+pub fn wait(sockets: [&FrameSocket; 2], timeout: Duration) -> io::Result<()> {
     let mut polled = sockets.map(|s| libc::pollfd { fd: s.0.as_raw_fd(), events: libc::POLLIN, revents: 0 });
-    let patience = libc::timespec {
-        tv_sec: at_most.as_secs() as libc::time_t,
-        tv_nsec: libc::c_long::from(at_most.subsec_nanos()),
+    let timespec = libc::timespec {
+        tv_sec: timeout.as_secs() as libc::time_t,
+        tv_nsec: libc::c_long::from(timeout.subsec_nanos()),
     };
     // SAFETY: both pointers are to values that live through the call, and the count is that of the array.
     let ready = unsafe {
-        libc::ppoll(polled.as_mut_ptr(), polled.len() as libc::nfds_t, &patience, std::ptr::null())
+        libc::ppoll(polled.as_mut_ptr(), polled.len() as libc::nfds_t, &timespec, std::ptr::null())
     };
     match ready {
         0.. => Ok(()),

@@ -7,22 +7,22 @@ use coord::names::ZNODES_TOPIC;
 use coord::types::BrokerId;
 use storage::Offset;
 
-use super::{Base, ClientEnv};
+use super::{ClientBase, ClientEnv};
 use crate::message::{
     AdminCommand, CLEANUP_POLICY, COMPACT, OFFSETS_TOPIC, Request, Response, TRANSACTIONS_TOPIC, is_internal,
 };
 use crate::queues::DEAD_LETTER_TOPIC;
 use crate::settings::Workload;
-use crate::tiering::{CLONES, Variant};
+use crate::tiering::{CLONE_PREFIX, TieringProfile};
 
 #[derive(Debug)]
 pub struct Admin {
-    base: Base<()>,
-    has_created: bool,
+    base: ClientBase<()>,
+    has_created_topics: bool,
     attempts: u32,
     allows_unclean_election: bool,
     /// The approximate interval between commands, or `None` if the client only creates the topics.
-    pace_us: Option<u64>,
+    interval_us: Option<u64>,
     /// Whether the client may set `min.insync.replicas` to 1.
     lowers_min_insync: bool,
     deletes_records: bool,
@@ -33,55 +33,56 @@ pub struct Admin {
 impl Admin {
     pub fn new(
         allows_unclean_election: bool,
-        pace_us: Option<u64>,
+        interval_us: Option<u64>,
         lowers_min_insync: bool,
         deletes_records: bool,
         workload: Workload,
     ) -> Self {
         Admin {
-            base: Base::default(),
-            has_created: false,
+            base: ClientBase::default(),
+            has_created_topics: false,
             attempts: 0,
             allows_unclean_election,
-            pace_us,
+            interval_us,
             lowers_min_insync,
             deletes_records,
             workload,
         }
     }
 
-    pub(super) fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {
-        self.base.refresh(env);
-        self.base.wants_metadata |= !self.base.timed_out(env.now_us).is_empty();
-        if !self.base.asked.is_empty() {
+    pub(super) fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
+        self.base.refresh_metadata(env);
+        self.base.needs_metadata |= !self.base.take_timed_out(env.now_us).is_empty();
+        if !self.base.in_flight.is_empty() {
             return env.now_us + 50_000;
         }
-        self.has_created |= self.base.metadata.partitions.len() >= 5;
-        if !self.has_created {
-            self.base.wants_metadata = true;
+        self.has_created_topics |= self.base.metadata.partitions.len() >= 5;
+        if !self.has_created_topics {
+            self.base.needs_metadata = true;
             // A delayed write may expire the chosen restore point, so later attempts use the newest one.
             self.attempts += 1;
             match env.oracle.tiering.and_then(|variant| variant.restores_to_ms) {
-                Some(time_ms) => {
-                    self.ask(AdminCommand::Restore(if self.attempts > 100 { i64::MAX } else { time_ms }), env)
-                }
-                None => self.ask(AdminCommand::CreateTopics(self.topics(env.oracle.tiering)), env),
+                Some(time_ms) => self
+                    .send(AdminCommand::Restore(if self.attempts > 100 { i64::MAX } else { time_ms }), env),
+                None => self.send(AdminCommand::CreateTopics(self.topics(env.oracle.tiering)), env),
             }
             return env.now_us + 100_000;
         }
-        let Some(pace_us) = self.pace_us.filter(|_| !env.is_ending) else { return env.now_us + 500_000 };
-        self.base.wants_metadata = true;
+        let Some(interval_us) = self.interval_us.filter(|_| !env.is_ending) else {
+            return env.now_us + 500_000;
+        };
+        self.base.needs_metadata = true;
         if env.oracle.tiering.is_some_and(|variant| variant.clones) && env.random.one_in(3) {
-            self.ask(AdminCommand::ToggleClone(format!("{CLONES}{}", env.random.below(2))), env);
+            self.send(AdminCommand::ToggleClone(format!("{CLONE_PREFIX}{}", env.random.below(2))), env);
         } else if self.deletes_records && env.random.one_in(2) {
             self.delete_records(env);
-        } else if let Some(command) = self.choose(env) {
-            self.ask(command, env);
+        } else if let Some(command) = self.random_command(env) {
+            self.send(command, env);
         }
-        env.now_us + env.random.between(pace_us / 4, pace_us * 2)
+        env.now_us + env.random.between(interval_us / 4, interval_us * 2)
     }
 
-    fn topics(&self, tiering: Option<Variant>) -> Vec<NewTopic> {
+    fn topics(&self, tiering: Option<TieringProfile>) -> Vec<NewTopic> {
         let topic = |name: &str, partitions| NewTopic {
             name: name.to_owned(),
             num_partitions: partitions,
@@ -119,18 +120,19 @@ impl Admin {
             topics.push(topic(coord::names::REMOTE_LOGS_TOPIC, 1));
         }
         if self.workload.compacts() {
-            for own in topics.iter_mut().filter(|topic| is_internal(&topic.name)) {
-                own.configs.push((CLEANUP_POLICY.to_owned(), Some(COMPACT.to_owned())));
+            for internal in topics.iter_mut().filter(|topic| is_internal(&topic.name)) {
+                internal.configs.push((CLEANUP_POLICY.to_owned(), Some(COMPACT.to_owned())));
             }
         }
         topics
     }
 
-    fn ask(&mut self, command: AdminCommand, env: &mut ClientEnv<'_>) {
-        let known = self.base.metadata.controller;
-        let to = if known.is_some() && !self.base.wants_metadata { known } else { env.any_broker() };
-        let to = if known.is_some() && env.random.one_in(2) { known } else { to };
-        self.base.ask(to, (), Request::Admin(command), env);
+    fn send(&mut self, command: AdminCommand, env: &mut ClientEnv<'_>) {
+        let controller = self.base.metadata.controller;
+        let to =
+            if controller.is_some() && !self.base.needs_metadata { controller } else { env.random_broker() };
+        let to = if controller.is_some() && env.random.one_in(2) { controller } else { to };
+        self.base.send(to, (), Request::Admin(command), env);
     }
 
     /// Deletes records of a random partition, but keeps the last acknowledged batch of each producer.
@@ -140,34 +142,34 @@ impl Admin {
         else {
             return;
         };
-        let most = env.oracle.deletable(partition.id);
-        let before = Offset(env.random.below(most.0 as u64 + 1) as i64);
-        env.oracle.deleting(partition.id, before);
-        self.base.ask(partition.leader, (), Request::DeleteRecords(partition.id, before), env);
+        let max_offset = env.oracle.max_deletable_offset(partition.id);
+        let before = Offset(env.random.below(max_offset.0 as u64 + 1) as i64);
+        env.oracle.on_delete_requested(partition.id, before);
+        self.base.send(partition.leader, (), Request::DeleteRecords(partition.id, before), env);
     }
 
-    fn choose(&self, env: &mut ClientEnv<'_>) -> Option<AdminCommand> {
+    fn random_command(&self, env: &mut ClientEnv<'_>) -> Option<AdminCommand> {
         let partition = env.random.pick(&self.base.metadata.partitions)?.clone();
         Some(match env.random.below(6) {
             0 | 1 => {
                 let mut brokers: Vec<BrokerId> = (0..env.brokers).map(BrokerId).collect();
-                let by = env.random.below(brokers.len() as u64) as usize;
-                brokers.rotate_left(by);
+                let rotation = env.random.below(brokers.len() as u64) as usize;
+                brokers.rotate_left(rotation);
                 let factor = if env.random.one_in(3) { 2 } else { 3 };
                 brokers.truncate(factor);
                 AdminCommand::Reassign(partition.id, Some(brokers))
             }
             2 => AdminCommand::Reassign(partition.id, None),
             3 | 4 => {
-                let least = if self.lowers_min_insync { 1 } else { 2 };
-                AdminCommand::SetMinInsync(partition.topic, env.random.between(least, 3) as usize)
+                let min = if self.lowers_min_insync { 1 } else { 2 };
+                AdminCommand::SetMinInsync(partition.topic, env.random.between(min, 3) as usize)
             }
             _ => AdminCommand::ElectPreferred(partition.id),
         })
     }
 
-    pub(super) fn response(&mut self, number: u64, response: &Response) {
-        let _ = self.base.answered(number, response);
-        self.base.wants_metadata |= matches!(response, Response::Failed);
+    pub(super) fn on_response(&mut self, correlation_id: u64, on_response: &Response) {
+        let _ = self.base.complete(correlation_id, on_response);
+        self.base.needs_metadata |= matches!(on_response, Response::Failed);
     }
 }

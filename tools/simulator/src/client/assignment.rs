@@ -6,7 +6,7 @@ use bytes::Bytes;
 use storage::{PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
-use super::share::Owned;
+use super::membership::OwnedPartitions;
 use crate::message::{ClusterMetadata, Generation};
 
 /// The assignment of one member.
@@ -14,21 +14,21 @@ use crate::message::{ClusterMetadata, Generation};
 pub(super) struct Assignment {
     pub generation: i32,
     pub leader: String,
-    pub partitions: Owned,
+    pub partitions: OwnedPartitions,
 }
 
 /// Assigns all data partitions round-robin. The first member rotates with the generation.
 pub(super) fn assign(generation: &Generation, metadata: &ClusterMetadata) -> Vec<(String, Bytes)> {
-    let mut partitions = vec![Owned::new(); generation.members.len()];
+    let mut partitions = vec![OwnedPartitions::new(); generation.members.len()];
     let count = partitions.len().max(1);
     let first = usize::try_from(generation.id).unwrap_or(0);
-    for (at, partition) in metadata.data_partitions().enumerate() {
-        if let Some(of_member) = partitions.get_mut((first + at) % count) {
-            of_member.insert(partition.id);
+    for (index, partition) in metadata.data_partitions().enumerate() {
+        if let Some(member_partitions) = partitions.get_mut((first + index) % count) {
+            member_partitions.insert(partition.id);
         }
     }
-    let of_each = generation.members.iter().zip(partitions);
-    of_each
+    let by_member = generation.members.iter().zip(partitions);
+    by_member
         .map(|(member, partitions)| {
             let leader = generation.leader.clone();
             (member.clone(), Assignment { generation: generation.id, leader, partitions }.encode())
@@ -53,7 +53,7 @@ impl Assignment {
         let (generation, rest) = bytes.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
         let (leader, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        let of_one = |bytes: &[u8]| {
+        let decode_partition = |bytes: &[u8]| {
             let (topic_id, rest) = bytes.split_first_chunk()?;
             let partition = i32::from_be_bytes(rest.try_into().ok()?);
             Some(TopicIdPartition::new(Uuid::from_bytes(*topic_id), PartitionId(partition)))
@@ -61,7 +61,7 @@ impl Assignment {
         Some(Assignment {
             generation: i32::from_be_bytes(*generation),
             leader: String::from_utf8(leader.to_vec()).ok()?,
-            partitions: rest.chunks(20).map(of_one).collect::<Option<_>>()?,
+            partitions: rest.chunks(20).map(decode_partition).collect::<Option<_>>()?,
         })
     }
 }
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn members_get_all_data_partitions_among_them_and_can_read_what() {
+    fn assignments_cover_all_data_partitions_and_round_trip() {
         let partitions = vec![partition(OFFSETS_TOPIC, 0), partition("t0", 0), partition("t0", 1)];
         let metadata = ClusterMetadata { controller: BrokerId(0), partitions };
         let members = ["a", "b", "c"].map(str::to_owned).to_vec();
@@ -94,10 +94,16 @@ mod tests {
             .map(|(member, bytes)| (member, Assignment::decode(&bytes).unwrap()))
             .collect();
         assert_eq!(assigned.len(), 3);
-        assert!(assigned.iter().all(|(_, of_one)| (of_one.generation, &*of_one.leader) == (7, "b")));
-        let owned: Vec<_> = assigned.iter().flat_map(|(_, of_one)| &of_one.partitions).copied().collect();
+        assert!(
+            assigned.iter().all(|(_, assignment)| (assignment.generation, &*assignment.leader) == (7, "b"))
+        );
+        let owned: Vec<_> =
+            assigned.iter().flat_map(|(_, assignment)| &assignment.partitions).copied().collect();
         assert_eq!(owned.len(), 2);
-        assert_eq!(owned.into_iter().collect::<Owned>(), metadata.data_partitions().map(|p| p.id).collect());
+        assert_eq!(
+            owned.into_iter().collect::<OwnedPartitions>(),
+            metadata.data_partitions().map(|p| p.id).collect()
+        );
         assert_eq!(Assignment::decode(b""), None);
         assert_eq!(Assignment::decode(&assign(&generation, &metadata)[1].1[..28]), None);
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use coord::types::LeaderEpoch;
 use storage::{Offset, TopicIdPartition};
 
-use super::{Base, ClientEnv};
+use super::{ClientBase, ClientEnv};
 use crate::message::{OffsetSpec, PartitionMetadata, Request, Response};
 use crate::oracle::Oracle;
 
@@ -26,97 +26,102 @@ struct Position {
 }
 
 /// The partition of a request, and the leader epoch that was sent with it.
-type Asked = (TopicIdPartition, LeaderEpoch);
+type RequestContext = (TopicIdPartition, LeaderEpoch);
 
 #[derive(Debug)]
 pub struct Consumer {
-    base: Base<Asked>,
+    base: ClientBase<RequestContext>,
     positions: BTreeMap<TopicIdPartition, Position>,
     /// The equivalent of `auto.offset.reset`.
     reset: OffsetSpec,
-    pace_us: u64,
+    interval_us: u64,
 }
 
 impl Consumer {
     /// Creates a consumer that polls about every `interval_us`. With `OffsetSpec::Latest`, it occasionally
     /// resets its positions.
-    pub fn new(reset: OffsetSpec, pace_us: u64) -> Self {
-        Consumer { base: Base::default(), positions: BTreeMap::new(), reset, pace_us }
+    pub fn new(reset: OffsetSpec, interval_us: u64) -> Self {
+        Consumer { base: ClientBase::default(), positions: BTreeMap::new(), reset, interval_us }
     }
 
-    pub(super) fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {
-        self.base.refresh(env);
-        if !self.base.timed_out(env.now_us).is_empty() {
-            self.base.wants_metadata = true;
+    pub(super) fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
+        self.base.refresh_metadata(env);
+        if !self.base.take_timed_out(env.now_us).is_empty() {
+            self.base.needs_metadata = true;
         }
         if self.reset == OffsetSpec::Latest && !env.is_ending && env.random.one_in(20) {
-            self.base.asked.clear();
+            self.base.in_flight.clear();
             self.positions.clear();
         }
         let partitions: Vec<_> = self.base.metadata.data_partitions().cloned().collect();
         for partition in &partitions {
-            if !self.base.asked.values().any(|(_, (asked, _))| *asked == partition.id) {
-                self.ask(partition, env);
+            if !self.base.in_flight.values().any(|(_, (requested, _))| *requested == partition.id) {
+                self.send_next(partition, env);
             }
         }
-        env.now_us + env.random.between(self.pace_us / 2, self.pace_us * 2)
+        env.now_us + env.random.between(self.interval_us / 2, self.interval_us * 2)
     }
 
-    fn ask(&mut self, partition: &PartitionMetadata, env: &mut ClientEnv<'_>) {
+    fn send_next(&mut self, partition: &PartitionMetadata, env: &mut ClientEnv<'_>) {
         let (id, leader_epoch) = (partition.id, partition.leader_epoch);
         let (broker, request) = match self.positions.get(&id) {
             None => (Some(partition.leader), Request::ListOffset(id, self.reset, leader_epoch)),
             Some(Position { epoch, validated_in, .. })
                 if *epoch != LeaderEpoch::UNKNOWN && *validated_in < leader_epoch =>
             {
-                (Some(partition.leader), Request::EndOfEpoch(id, *epoch, leader_epoch))
+                (Some(partition.leader), Request::OffsetForLeaderEpoch(id, *epoch, leader_epoch))
             }
             Some(Position { offset, .. }) => {
-                let nearest = env.random.pick(&partition.replicas).copied();
-                let from = if env.random.one_in(4) { nearest } else { Some(partition.leader) };
+                let replica = env.random.pick(&partition.replicas).copied();
+                let from = if env.random.one_in(4) { replica } else { Some(partition.leader) };
                 (from, Request::Fetch(id, *offset, leader_epoch))
             }
         };
         match broker.filter(|broker| broker.is_some()) {
-            Some(broker) => drop(self.base.ask(broker, (id, leader_epoch), request, env)),
-            None => self.base.wants_metadata = true,
+            Some(broker) => drop(self.base.send(broker, (id, leader_epoch), request, env)),
+            None => self.base.needs_metadata = true,
         }
     }
 
-    pub(super) fn response(&mut self, number: u64, response: &Response, env: &mut ClientEnv<'_>) {
-        let Some((id, leader_epoch)) = self.base.answered(number, response) else { return };
-        if let Response::OffsetListed(Ok((offset, epoch))) = response {
+    pub(super) fn on_response(
+        &mut self,
+        correlation_id: u64,
+        on_response: &Response,
+        env: &mut ClientEnv<'_>,
+    ) {
+        let Some((id, leader_epoch)) = self.base.complete(correlation_id, on_response) else { return };
+        if let Response::OffsetListed(Ok((offset, epoch))) = on_response {
             let position = Position { offset: *offset, epoch: *epoch, validated_in: LeaderEpoch::UNKNOWN };
             self.positions.insert(id, position);
             if self.reset == OffsetSpec::Earliest && *offset > Offset::ZERO && env.oracle.is_tiered(id) {
-                env.oracle.out_of_range(id, Offset::ZERO, *offset);
+                env.oracle.check_out_of_range(id, Offset::ZERO, *offset);
             }
             return;
         }
         let Some(position) = self.positions.get_mut(&id) else {
-            self.base.wants_metadata = true;
+            self.base.needs_metadata = true;
             return;
         };
-        match response {
-            Response::EpochEnded(Ok(end)) => {
-                env.oracle.position_validated(id, (position.offset, position.epoch), leader_epoch, *end);
+        match on_response {
+            Response::EpochEndOffset(Ok(end)) => {
+                env.oracle.check_epoch_end(id, (position.offset, position.epoch), leader_epoch, *end);
                 position.validated_in = leader_epoch;
             }
             Response::Fetched(Ok(batches)) => {
-                env.oracle.read(id, position.offset, batches);
+                env.oracle.check_fetch(id, position.offset, batches);
                 if let Some(last) = batches.last() {
                     (position.offset, position.epoch) = (last.span.end_offset, last.span.leader_epoch);
                 }
             }
             Response::OutOfRange(log_start) => {
-                env.oracle.out_of_range(id, position.offset, *log_start);
+                env.oracle.check_out_of_range(id, position.offset, *log_start);
                 self.positions.remove(&id);
             }
-            _ => self.base.wants_metadata = true,
+            _ => self.base.needs_metadata = true,
         }
     }
 
-    pub(super) fn unfinished(&self, oracle: &Oracle) -> Option<String> {
+    pub(super) fn pending_work(&self, oracle: &Oracle) -> Option<String> {
         let is_behind = |id: &TopicIdPartition| {
             let position = self.positions.get(id).map(|position| position.offset);
             oracle.history(*id).is_some_and(|history| position.is_none_or(|offset| offset < history.end()))

@@ -7,16 +7,16 @@ mod admin;
 mod assignment;
 mod classic;
 mod consumer;
-mod keeper;
-mod member;
+mod consumer_group;
+mod membership;
+mod offset_committer;
 mod producer;
-mod reader;
-mod registrar;
-mod share;
-mod sharer;
+mod read_committed;
+mod schema_registry;
+mod share_consumer;
 mod stream_thread;
 mod transactor;
-mod worker;
+mod zookeeper;
 
 use std::collections::BTreeMap;
 
@@ -32,15 +32,15 @@ use super::trace::Trace;
 pub use admin::Admin;
 pub use classic::ClassicMember;
 pub use consumer::Consumer;
-pub use keeper::Keeper;
-pub use member::Member;
+pub use consumer_group::ConsumerGroupMember;
+pub use offset_committer::OffsetCommitter;
 pub use producer::{Producer, first_sequence, sequence_after};
-pub use reader::Reader;
-pub use registrar::Registrar;
-pub use sharer::Sharer;
+pub use read_committed::ReadCommittedConsumer;
+pub use schema_registry::SchemaRegistryClient;
+pub use share_consumer::ShareConsumer;
 pub use stream_thread::StreamThread;
 pub use transactor::Transactor;
-pub use worker::Worker;
+pub use zookeeper::ZooKeeperClient;
 
 /// The context of one call into a client.
 pub struct ClientEnv<'a> {
@@ -52,7 +52,7 @@ pub struct ClientEnv<'a> {
     /// Requests to send: destination, correlation id and request.
     pub requests: &'a mut Vec<(BrokerId, u64, Request)>,
     /// Requests that later ones may overtake. The first element is the delay in µs.
-    pub late_requests: &'a mut Vec<(u64, BrokerId, u64, Request)>,
+    pub delayed_requests: &'a mut Vec<(u64, BrokerId, u64, Request)>,
     /// The current connection id of each broker, or `None` if it is down.
     pub connections: &'a [Option<u64>],
     /// The number of brokers, for bootstrapping.
@@ -63,14 +63,14 @@ pub struct ClientEnv<'a> {
 
 impl ClientEnv<'_> {
     /// A random record key with a skewed distribution, or `None` if no data topic is compacted.
-    fn key(&mut self) -> Option<Vec<u8>> {
+    fn random_key(&mut self) -> Option<Vec<u8>> {
         self.oracle
             .tiering
             .filter(|variant| variant.compacts)
             .map(|_| vec![(self.random.bits() & self.random.bits()) as u8 % 64])
     }
 
-    fn any_broker(&mut self) -> BrokerId {
+    fn random_broker(&mut self) -> BrokerId {
         BrokerId(self.random.below(self.brokers as u64) as i32)
     }
 
@@ -81,7 +81,7 @@ impl ClientEnv<'_> {
 
     /// A partition's leader epoch in the latest committed metadata.
     fn leader_epoch(&self, id: TopicIdPartition) -> LeaderEpoch {
-        let topic = self.oracle.truth.topic_by_id(id.topic_id);
+        let topic = self.oracle.committed_image.topic_by_id(id.topic_id);
         let partition = topic.and_then(|topic| topic.partition(id.partition));
         partition.map_or(LeaderEpoch::UNKNOWN, |partition| partition.leader_epoch)
     }
@@ -90,68 +90,71 @@ impl ClientEnv<'_> {
 /// State common to all clients: cached metadata and in-flight requests. `T` is the context that is kept with
 /// a request.
 #[derive(Debug)]
-struct Base<T> {
+struct ClientBase<T> {
     metadata: ClusterMetadata,
-    wants_metadata: bool,
-    metadata_asked_us: Option<u64>,
-    next_number: u64,
+    needs_metadata: bool,
+    metadata_requested_us: Option<u64>,
+    last_correlation_id: u64,
     /// The send time in µs and the context of each request, by correlation id.
-    asked: BTreeMap<u64, (u64, T)>,
+    in_flight: BTreeMap<u64, (u64, T)>,
 }
 
-impl<T> Default for Base<T> {
+impl<T> Default for ClientBase<T> {
     fn default() -> Self {
-        Base {
+        ClientBase {
             metadata: ClusterMetadata::default(),
-            wants_metadata: true,
-            metadata_asked_us: None,
-            next_number: 0,
-            asked: BTreeMap::new(),
+            needs_metadata: true,
+            metadata_requested_us: None,
+            last_correlation_id: 0,
+            in_flight: BTreeMap::new(),
         }
     }
 }
 
-impl<T> Base<T> {
+impl<T> ClientBase<T> {
     /// Requests metadata from a random broker if an update is needed and no recent request is in flight.
-    fn refresh(&mut self, env: &mut ClientEnv<'_>) {
-        let is_asked =
-            self.metadata_asked_us.is_some_and(|at_us| env.now_us < at_us + settings::REQUEST_TIMEOUT_US / 4);
-        if self.wants_metadata && !is_asked {
-            self.metadata_asked_us = Some(env.now_us);
-            let to = env.any_broker();
+    fn refresh_metadata(&mut self, env: &mut ClientEnv<'_>) {
+        let is_in_flight = self
+            .metadata_requested_us
+            .is_some_and(|at_us| env.now_us < at_us + settings::REQUEST_TIMEOUT_US / 4);
+        if self.needs_metadata && !is_in_flight {
+            self.metadata_requested_us = Some(env.now_us);
+            let to = env.random_broker();
             env.requests.push((to, 0, Request::Metadata));
         }
     }
 
-    fn ask(&mut self, to: BrokerId, what: T, request: Request, env: &mut ClientEnv<'_>) -> u64 {
-        self.next_number += 1;
-        self.asked.insert(self.next_number, (env.now_us, what));
-        env.requests.push((to, self.next_number, request));
-        self.next_number
+    fn send(&mut self, to: BrokerId, context: T, request: Request, env: &mut ClientEnv<'_>) -> u64 {
+        self.last_correlation_id += 1;
+        self.in_flight.insert(self.last_correlation_id, (env.now_us, context));
+        env.requests.push((to, self.last_correlation_id, request));
+        self.last_correlation_id
     }
 
     /// Completes a request and returns its context. Returns `None` for an abandoned request, and for a
     /// metadata response, which updates the cache.
-    fn answered(&mut self, number: u64, response: &Response) -> Option<T> {
+    fn complete(&mut self, correlation_id: u64, response: &Response) -> Option<T> {
         if let Response::Metadata(metadata) = response {
-            self.wants_metadata = metadata.lacks_topics();
-            self.metadata_asked_us = None;
+            self.needs_metadata = metadata.lacks_topics();
+            self.metadata_requested_us = None;
             self.metadata.update(metadata);
             return None;
         }
-        self.asked.remove(&number).map(|(_, what)| what)
+        self.in_flight.remove(&correlation_id).map(|(_, context)| context)
     }
 
     /// Removes and returns the timed-out requests, whose outcome is unknown.
-    fn timed_out(&mut self, now_us: u64) -> Vec<T> {
-        self.give_up(|asked_us, _| now_us > asked_us + settings::REQUEST_TIMEOUT_US)
+    fn take_timed_out(&mut self, now_us: u64) -> Vec<T> {
+        self.abandon_if(|sent_us, _| now_us > sent_us + settings::REQUEST_TIMEOUT_US)
     }
 
     /// Removes and returns the requests for which `is_lost(sent_us, context)` holds.
-    fn give_up(&mut self, is_lost: impl Fn(u64, &T) -> bool) -> Vec<T> {
-        let lost = self.asked.iter().filter(|(_, (asked_us, what))| is_lost(*asked_us, what));
-        let lost: Vec<u64> = lost.map(|(number, _)| *number).collect();
-        lost.into_iter().filter_map(|number| self.asked.remove(&number).map(|(_, what)| what)).collect()
+    fn abandon_if(&mut self, is_lost: impl Fn(u64, &T) -> bool) -> Vec<T> {
+        let lost = self.in_flight.iter().filter(|(_, (sent_us, context))| is_lost(*sent_us, context));
+        let lost: Vec<u64> = lost.map(|(correlation_id, _)| *correlation_id).collect();
+        lost.into_iter()
+            .filter_map(|correlation_id| self.in_flight.remove(&correlation_id).map(|(_, context)| context))
+            .collect()
     }
 }
 
@@ -162,9 +165,9 @@ pub enum Client {
     /// Reads all data partitions.
     Consumer(Consumer),
     /// Commits offsets in a group.
-    Member(Member),
+    OffsetCommitter(OffsetCommitter),
     /// A member of a consumer group (KIP-848).
-    Sharer(Sharer),
+    ConsumerGroup(ConsumerGroupMember),
     /// A member of a classic group.
     Classic(ClassicMember),
     /// Runs the tasks of a streams group.
@@ -172,67 +175,69 @@ pub enum Client {
     /// Copies records exactly once.
     Transactor(Transactor),
     /// Reads with `read_committed` from random offsets.
-    Reader(Reader),
+    ReadCommitted(ReadCommittedConsumer),
     /// Consumes in a share group.
-    Worker(Worker),
+    ShareConsumer(ShareConsumer),
     /// Locks, watches and changes znodes.
-    Keeper(Keeper),
+    ZooKeeper(ZooKeeperClient),
     /// Registers and deletes schemas.
-    Registrar(Registrar),
+    SchemaRegistry(SchemaRegistryClient),
     /// Creates and alters topics.
     Admin(Admin),
 }
 
 impl Client {
     /// Runs the client's periodic work. Returns the time of its next tick, in µs.
-    pub fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {
+    pub fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
         match self {
-            Client::Producer(producer) => producer.turn(env),
-            Client::Consumer(consumer) => consumer.turn(env),
-            Client::Member(member) => member.turn(env),
-            Client::Sharer(sharer) => sharer.turn(env),
-            Client::Streams(thread) => thread.turn(env),
-            Client::Classic(member) => member.turn(env),
-            Client::Transactor(transactor) => transactor.turn(env),
-            Client::Reader(reader) => reader.turn(env),
-            Client::Worker(worker) => worker.turn(env),
-            Client::Keeper(keeper) => keeper.turn(env),
-            Client::Registrar(registrar) => registrar.turn(env),
-            Client::Admin(admin) => admin.turn(env),
+            Client::Producer(producer) => producer.tick(env),
+            Client::Consumer(consumer) => consumer.tick(env),
+            Client::OffsetCommitter(member) => member.tick(env),
+            Client::ConsumerGroup(client) => client.tick(env),
+            Client::Streams(thread) => thread.tick(env),
+            Client::Classic(member) => member.tick(env),
+            Client::Transactor(transactor) => transactor.tick(env),
+            Client::ReadCommitted(reader) => reader.tick(env),
+            Client::ShareConsumer(share_consumer) => share_consumer.tick(env),
+            Client::ZooKeeper(client) => client.tick(env),
+            Client::SchemaRegistry(client) => client.tick(env),
+            Client::Admin(admin) => admin.tick(env),
         }
     }
 
-    pub fn response(&mut self, number: u64, response: Response, env: &mut ClientEnv<'_>) {
+    pub fn on_response(&mut self, correlation_id: u64, on_response: Response, env: &mut ClientEnv<'_>) {
         match self {
-            Client::Producer(producer) => producer.response(number, &response, env),
-            Client::Consumer(consumer) => consumer.response(number, &response, env),
-            Client::Member(member) => member.response(number, &response, env),
-            Client::Sharer(sharer) => sharer.response(number, &response, env),
-            Client::Streams(thread) => thread.response(number, &response, env),
-            Client::Classic(member) => member.response(number, &response, env),
-            Client::Transactor(transactor) => transactor.response(number, &response, env),
-            Client::Reader(reader) => reader.response(number, &response, env),
-            Client::Worker(worker) => worker.response(number, &response, env),
-            Client::Keeper(keeper) => keeper.response(number, &response, env),
-            Client::Registrar(registrar) => registrar.response(number, &response, env),
-            Client::Admin(admin) => admin.response(number, &response),
+            Client::Producer(producer) => producer.on_response(correlation_id, &on_response, env),
+            Client::Consumer(consumer) => consumer.on_response(correlation_id, &on_response, env),
+            Client::OffsetCommitter(member) => member.on_response(correlation_id, &on_response, env),
+            Client::ConsumerGroup(client) => client.on_response(correlation_id, &on_response, env),
+            Client::Streams(thread) => thread.on_response(correlation_id, &on_response, env),
+            Client::Classic(member) => member.on_response(correlation_id, &on_response, env),
+            Client::Transactor(transactor) => transactor.on_response(correlation_id, &on_response, env),
+            Client::ReadCommitted(reader) => reader.on_response(correlation_id, &on_response, env),
+            Client::ShareConsumer(share_consumer) => {
+                share_consumer.on_response(correlation_id, &on_response, env)
+            }
+            Client::ZooKeeper(client) => client.on_response(correlation_id, &on_response, env),
+            Client::SchemaRegistry(client) => client.on_response(correlation_id, &on_response, env),
+            Client::Admin(admin) => admin.on_response(correlation_id, &on_response),
         }
     }
 
     /// Describes the work that the client has yet to finish after the faults have ended, if any.
-    pub fn unfinished(&self, oracle: &Oracle) -> Option<String> {
+    pub fn pending_work(&self, oracle: &Oracle) -> Option<String> {
         match self {
-            Client::Producer(producer) => producer.unfinished(),
-            Client::Consumer(consumer) => consumer.unfinished(oracle),
-            Client::Member(member) => member.unfinished(),
-            Client::Sharer(sharer) => sharer.unfinished(oracle),
-            Client::Streams(thread) => thread.unfinished(oracle),
-            Client::Classic(member) => member.unfinished(oracle),
-            Client::Transactor(transactor) => transactor.unfinished(),
-            Client::Reader(reader) => reader.unfinished(oracle),
-            Client::Worker(worker) => worker.unfinished(oracle),
-            Client::Keeper(keeper) => keeper.unfinished(),
-            Client::Registrar(registrar) => registrar.unfinished(),
+            Client::Producer(producer) => producer.pending_work(),
+            Client::Consumer(consumer) => consumer.pending_work(oracle),
+            Client::OffsetCommitter(member) => member.pending_work(),
+            Client::ConsumerGroup(client) => client.pending_work(oracle),
+            Client::Streams(thread) => thread.pending_work(oracle),
+            Client::Classic(member) => member.pending_work(oracle),
+            Client::Transactor(transactor) => transactor.pending_work(),
+            Client::ReadCommitted(reader) => reader.pending_work(oracle),
+            Client::ShareConsumer(share_consumer) => share_consumer.pending_work(oracle),
+            Client::ZooKeeper(client) => client.pending_work(),
+            Client::SchemaRegistry(client) => client.pending_work(),
             Client::Admin(_) => None,
         }
     }

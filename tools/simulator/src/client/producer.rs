@@ -7,11 +7,11 @@ use protocol::ErrorCode;
 use protocol::records::{BatchBuilder, BatchOptions};
 use storage::{Offset, TopicIdPartition};
 
-use super::{Base, ClientEnv};
+use super::{ClientBase, ClientEnv};
 use crate::message::{Request, Response};
 
 /// Kafka's limit for idempotent producers.
-const IN_FLIGHT: usize = 5;
+const IN_FLIGHT_MAX: usize = 5;
 
 /// The sequence number that an idempotent producer starts with: for odd ids it is just below the wrap to 0.
 pub fn first_sequence(producer_id: i64) -> i32 {
@@ -31,7 +31,7 @@ struct Batch {
     bytes: Bytes,
     invoked_us: u64,
     /// The correlation id of the batch's in-flight request, if any.
-    number: Option<u64>,
+    correlation_id: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -40,59 +40,59 @@ pub struct Producer {
     /// The index of the target among the data partitions of all topics.
     index: u64,
     partition: Option<TopicIdPartition>,
-    base: Base<()>,
+    base: ClientBase<()>,
     next_sequence: i32,
     batches: VecDeque<Batch>,
     /// The end of the retry backoff.
     resend_us: Option<u64>,
-    pace_us: u64,
+    interval_us: u64,
     /// The time after which no new batches are created.
-    quiet_from_us: Option<u64>,
+    idle_from_us: Option<u64>,
     /// Whether the leader has accepted a batch since the last failure. Until then only one batch is in flight
     /// because, as in Kafka, a leader accepts any sequence number from an unknown producer.
     is_confirmed: bool,
 }
 
 impl Producer {
-    pub fn new(producer_id: i64, index: u64, pace_us: u64, quiet_from_us: Option<u64>) -> Self {
+    pub fn new(producer_id: i64, index: u64, interval_us: u64, idle_from_us: Option<u64>) -> Self {
         Producer {
             producer_id,
             index,
             partition: None,
-            base: Base::default(),
+            base: ClientBase::default(),
             next_sequence: first_sequence(producer_id),
             batches: VecDeque::new(),
             resend_us: None,
-            pace_us,
-            quiet_from_us,
+            interval_us,
+            idle_from_us,
             is_confirmed: false,
         }
     }
 
-    pub(super) fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {
-        self.base.refresh(env);
+    pub(super) fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
+        self.base.refresh_metadata(env);
         if self.partition.is_none() {
             let partitions: Vec<TopicIdPartition> =
                 self.base.metadata.data_partitions().map(|partition| partition.id).collect();
             let count = partitions.len() as u64;
             self.partition = partitions.get((self.index % count.max(1)) as usize).copied();
-            self.base.wants_metadata |= count == 0;
+            self.base.needs_metadata |= count == 0;
         }
-        if !self.base.timed_out(env.now_us).is_empty() {
-            self.start_over(env);
+        if !self.base.take_timed_out(env.now_us).is_empty() {
+            self.retry_all(env);
         }
-        let is_quiet = env.is_ending || self.quiet_from_us.is_some_and(|from_us| env.now_us >= from_us);
-        env.oracle.quiet_producers.extend((is_quiet && self.batches.is_empty()).then_some(self.producer_id));
+        let is_idle = env.is_ending || self.idle_from_us.is_some_and(|from_us| env.now_us >= from_us);
+        env.oracle.idle_producers.extend((is_idle && self.batches.is_empty()).then_some(self.producer_id));
         // A real client gets its responses in order. Here a lost one is overtaken, and the leader must still
         // remember its batch.
-        let has_room = self.batches.front().is_none_or(|oldest| oldest.successors + 1 < IN_FLIGHT);
-        if !is_quiet && self.partition.is_some() && has_room {
+        let has_capacity = self.batches.front().is_none_or(|oldest| oldest.successors + 1 < IN_FLIGHT_MAX);
+        if !is_idle && self.partition.is_some() && has_capacity {
             self.batches.iter_mut().for_each(|batch| batch.successors += 1);
             let batch = self.make_batch(env);
             self.batches.push_back(batch);
         }
         self.send(env);
-        env.now_us + env.random.between(self.pace_us / 4, self.pace_us * 2)
+        env.now_us + env.random.between(self.interval_us / 4, self.interval_us * 2)
     }
 
     fn make_batch(&mut self, env: &mut ClientEnv<'_>) -> Batch {
@@ -107,20 +107,20 @@ impl Producer {
         });
         for sequence in (0..records).map(|delta| sequence_after(base_sequence, delta)) {
             let value = [self.producer_id.to_be_bytes(), i64::from(sequence).to_be_bytes()].concat();
-            let key = env.key();
+            let key = env.random_key();
             let is_tombstone = key.is_some() && env.random.one_in(4);
             builder.append(env.now_us as i64 / 1_000, key.as_deref(), (!is_tombstone).then_some(&value), &[]);
         }
         let bytes = builder.build().expect("no codec is involved");
-        Batch { successors: 0, base_sequence, bytes, invoked_us: env.now_us, number: None }
+        Batch { successors: 0, base_sequence, bytes, invoked_us: env.now_us, correlation_id: None }
     }
 
     /// Schedules a retry of all unacknowledged batches, in order, after a backoff and with fresh metadata.
-    fn start_over(&mut self, env: &mut ClientEnv<'_>) {
-        self.base.asked.clear();
-        self.batches.iter_mut().for_each(|batch| batch.number = None);
+    fn retry_all(&mut self, env: &mut ClientEnv<'_>) {
+        self.base.in_flight.clear();
+        self.batches.iter_mut().for_each(|batch| batch.correlation_id = None);
         self.is_confirmed = false;
-        self.base.wants_metadata = true;
+        self.base.needs_metadata = true;
         self.resend_us = Some(env.now_us + env.random.between(5_000, 60_000));
     }
 
@@ -132,25 +132,35 @@ impl Producer {
         let Some(id) = self.partition else { return };
         let leader = self.base.metadata.partition(id).map(|partition| partition.leader);
         let Some(leader) = leader.filter(|leader| leader.is_some()) else {
-            self.base.wants_metadata = true;
+            self.base.needs_metadata = true;
             return;
         };
-        let at_most = if self.is_confirmed { IN_FLIGHT } else { 1 };
-        for batch in self.batches.iter_mut().take(at_most).filter(|batch| batch.number.is_none()) {
+        let max_in_flight = if self.is_confirmed { IN_FLIGHT_MAX } else { 1 };
+        for batch in
+            self.batches.iter_mut().take(max_in_flight).filter(|batch| batch.correlation_id.is_none())
+        {
             let request = Request::Produce(id, batch.bytes.clone());
-            batch.number = Some(self.base.ask(leader, (), request, env));
+            batch.correlation_id = Some(self.base.send(leader, (), request, env));
         }
     }
 
-    pub(super) fn response(&mut self, number: u64, response: &Response, env: &mut ClientEnv<'_>) {
-        if self.base.answered(number, response).is_none() {
+    pub(super) fn on_response(
+        &mut self,
+        correlation_id: u64,
+        on_response: &Response,
+        env: &mut ClientEnv<'_>,
+    ) {
+        if self.base.complete(correlation_id, on_response).is_none() {
             return self.send(env);
         }
-        let Some(at) = self.batches.iter().position(|batch| batch.number == Some(number)) else { return };
-        let Response::Produced(outcome) = response else { return };
+        let Some(index) = self.batches.iter().position(|batch| batch.correlation_id == Some(correlation_id))
+        else {
+            return;
+        };
+        let Response::Produced(outcome) = on_response else { return };
         match outcome {
-            Ok(base_offset) => self.acknowledged(at, *base_offset, env),
-            Err(code) if at == 0 && *code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
+            Ok(base_offset) => self.on_acknowledged(index, *base_offset, env),
+            Err(code) if index == 0 && *code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
                 // All earlier batches were acknowledged, so every leader must have them.
                 let text = format!(
                     "producer {} gets an out-of-order error for sequence {}",
@@ -158,19 +168,19 @@ impl Producer {
                 );
                 env.oracle.fail(self.partition, text);
             }
-            Err(_) => self.start_over(env),
+            Err(_) => self.retry_all(env),
         }
     }
 
-    fn acknowledged(&mut self, at: usize, base_offset: Offset, env: &mut ClientEnv<'_>) {
-        let batch = self.batches.remove(at).expect("the index is valid");
+    fn on_acknowledged(&mut self, index: usize, base_offset: Offset, env: &mut ClientEnv<'_>) {
+        let batch = self.batches.remove(index).expect("the index is valid");
         self.is_confirmed = true;
         let id = self.partition.expect("a sent batch has a partition");
         let sequence = (self.producer_id, batch.base_sequence);
-        env.oracle.acknowledged(id, base_offset, sequence, (batch.invoked_us, env.now_us));
+        env.oracle.on_acknowledged(id, base_offset, sequence, (batch.invoked_us, env.now_us));
     }
 
-    pub(super) fn unfinished(&self) -> Option<String> {
+    pub(super) fn pending_work(&self) -> Option<String> {
         let batch = self.batches.front()?;
         Some(format!("producer {} waits for sequence {}", self.producer_id, batch.base_sequence))
     }

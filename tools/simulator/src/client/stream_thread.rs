@@ -12,27 +12,30 @@ use protocol::messages::streams_group_heartbeat::{
     TopicInfo, Topology,
 };
 
-use super::share::{Home, Question, Share, Work, is_silent, next_heartbeat_us, next_turn_us};
-use super::{Base, ClientEnv};
+use super::membership::{
+    CoordinatorLocation, CoordinatorRequest, OffsetOperation, Ownership, is_session_expiring,
+    next_heartbeat_us, next_tick_us,
+};
+use super::{ClientBase, ClientEnv};
 use crate::message::{Request, Response};
 use crate::oracle::Oracle;
 use crate::streams::{GROUP, PROCESSES, TOPICS, Task, Tasks};
 
 /// The group's partition of `__consumer_offsets`.
-const HOME: usize = 0;
+const COORDINATOR_PARTITION: usize = 0;
 /// Longer than a session, so that a member that sends heartbeats always revokes in time.
 const REBALANCE_TIMEOUT_MS: i32 = 6_000;
 
 #[derive(Debug, Clone, Copy)]
-enum Sent {
+enum RequestKind {
     Heartbeat,
-    Work(Work),
+    Offset(OffsetOperation),
 }
 
 #[derive(Debug)]
 pub struct StreamThread {
-    share: Share,
-    base: Base<Question<Sent>>,
+    ownership: Ownership,
+    base: ClientBase<CoordinatorRequest<RequestKind>>,
     /// Each incarnation has its own member id.
     incarnation: u64,
     member_epoch: i32,
@@ -40,7 +43,7 @@ pub struct StreamThread {
     /// The assignment that was received but not adopted yet.
     pending: Option<Tasks>,
     /// When the last accepted heartbeat was sent.
-    accepted_us: u64,
+    last_heartbeat_us: u64,
     next_heartbeat_us: u64,
 }
 
@@ -48,27 +51,27 @@ impl StreamThread {
     /// The member with this index in [`PROCESSES`].
     pub fn new(number: usize) -> Self {
         StreamThread {
-            share: Share::new(GROUP, number),
-            base: Base::default(),
+            ownership: Ownership::new(GROUP, number),
+            base: ClientBase::default(),
             incarnation: 0,
             member_epoch: 0,
             running: Tasks::default(),
             pending: None,
-            accepted_us: 0,
+            last_heartbeat_us: 0,
             next_heartbeat_us: 0,
         }
     }
 
     fn member_id(&self) -> String {
-        format!("thread-{}-{}", self.share.number, self.incarnation)
+        format!("thread-{}-{}", self.ownership.number, self.incarnation)
     }
 
-    pub(super) fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {
-        self.base.refresh(env);
-        if !self.base.timed_out(env.now_us).is_empty() {
-            self.request_failed();
+    pub(super) fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
+        self.base.refresh_metadata(env);
+        if !self.base.take_timed_out(env.now_us).is_empty() {
+            self.on_request_failed();
         }
-        if self.member_epoch > 0 && is_silent(self.accepted_us, env.now_us) {
+        if self.member_epoch > 0 && is_session_expiring(self.last_heartbeat_us, env.now_us) {
             self.restart(env);
         }
         if env.random.one_in(3)
@@ -76,33 +79,44 @@ impl StreamThread {
         {
             self.run(tasks, env);
         }
-        match Home::find(&self.base.metadata, HOME).filter(|_| !self.base.metadata.lacks_topics()) {
-            None => self.base.wants_metadata = true,
-            Some(home) if self.base.asked.is_empty() => self.send(home, env),
+        match CoordinatorLocation::find(&self.base.metadata, COORDINATOR_PARTITION)
+            .filter(|_| !self.base.metadata.lacks_topics())
+        {
+            None => self.base.needs_metadata = true,
+            Some(coordinator) if self.base.in_flight.is_empty() => self.send(coordinator, env),
             Some(_) => {}
         }
-        next_turn_us(env)
+        next_tick_us(env)
     }
 
-    fn send(&mut self, home: Home, env: &mut ClientEnv<'_>) {
+    fn send(&mut self, coordinator: CoordinatorLocation, env: &mut ClientEnv<'_>) {
         if !env.is_ending && self.member_epoch > 0 && env.random.one_in(100) {
             if env.random.one_in(2) {
-                self.send_heartbeat(-1, home, env);
+                self.send_heartbeat(-1, coordinator, env);
             }
             self.restart(env);
             self.next_heartbeat_us = env.now_us + env.random.between(10_000, 1_000_000);
         } else if env.now_us >= self.next_heartbeat_us {
             self.next_heartbeat_us = next_heartbeat_us(env);
-            self.send_heartbeat(self.member_epoch, home, env);
+            self.send_heartbeat(self.member_epoch, coordinator, env);
         } else if env.random.one_in(4)
-            && let Some((work, request)) =
-                self.share.work(&self.base.metadata, home.id, (&self.member_id(), self.member_epoch), env)
+            && let Some((operation, request)) = self.ownership.next_offset_request(
+                &self.base.metadata,
+                coordinator.id,
+                (&self.member_id(), self.member_epoch),
+                env,
+            )
         {
-            self.base.ask_coordinator(Sent::Work(work), home, request, env);
+            self.base.send_to_coordinator(RequestKind::Offset(operation), coordinator, request, env);
         }
     }
 
-    fn send_heartbeat(&mut self, member_epoch: i32, home: Home, env: &mut ClientEnv<'_>) {
+    fn send_heartbeat(
+        &mut self,
+        member_epoch: i32,
+        coordinator: CoordinatorLocation,
+        env: &mut ClientEnv<'_>,
+    ) {
         let entry = |(id, partition): &Task| TaskIds {
             subtopology_id: id.clone().into(),
             partitions: vec![*partition],
@@ -115,17 +129,17 @@ impl StreamThread {
             member_id: self.member_id().into(),
             member_epoch,
             rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
-            process_id: Some(PROCESSES[self.share.number].into()),
+            process_id: Some(PROCESSES[self.ownership.number].into()),
             topology: (member_epoch == 0).then(topology),
             active_tasks: reported.map(|tasks| tasks.active.iter().map(entry).collect()),
             standby_tasks: reported.map(|tasks| tasks.standby.iter().map(entry).collect()),
             warmup_tasks: reported.map(|_| Vec::new()),
             ..Default::default()
         };
-        self.base.ask_coordinator(
-            Sent::Heartbeat,
-            home,
-            Request::StreamsHeartbeat(home.id, Box::new(request)),
+        self.base.send_to_coordinator(
+            RequestKind::Heartbeat,
+            coordinator,
+            Request::StreamsHeartbeat(coordinator.id, Box::new(request)),
             env,
         );
     }
@@ -134,11 +148,11 @@ impl StreamThread {
         let partitions = self.base.metadata.data_partitions();
         let inputs = partitions
             .filter(|partition| tasks.active.contains(&(partition.topic.clone(), partition.id.partition.0)));
-        self.share.owns(inputs.map(|partition| partition.id).collect(), env);
-        if let Some((id, partition)) = env.oracle.streams.set(self.share.number, tasks.clone()) {
+        self.ownership.set_owned(inputs.map(|partition| partition.id).collect(), env);
+        if let Some((id, partition)) = env.oracle.streams.set(self.ownership.number, tasks.clone()) {
             env.oracle.fail(
                 None,
-                format!("process {} runs task {id}_{partition} twice", PROCESSES[self.share.number]),
+                format!("process {} runs task {id}_{partition} twice", PROCESSES[self.ownership.number]),
             );
         }
         if !tasks.standby.is_empty() {
@@ -149,7 +163,7 @@ impl StreamThread {
 
     fn restart(&mut self, env: &mut ClientEnv<'_>) {
         self.incarnation += 1;
-        self.base.asked.clear();
+        self.base.in_flight.clear();
         self.abandon_tasks(env);
     }
 
@@ -159,31 +173,37 @@ impl StreamThread {
     }
 
     /// The next heartbeat reports the running tasks, and its response corrects them.
-    fn request_failed(&mut self) {
+    fn on_request_failed(&mut self) {
         self.pending = None;
-        self.base.wants_metadata = true;
+        self.base.needs_metadata = true;
     }
 
-    pub(super) fn response(&mut self, number: u64, response: &Response, env: &mut ClientEnv<'_>) {
-        let Some(question) = self.base.answered(number, response) else { return };
-        match (question.what, response) {
-            (Sent::Heartbeat, Response::StreamsHeartbeat(response, epoch)) if *epoch >= question.epoch => {
+    pub(super) fn on_response(
+        &mut self,
+        correlation_id: u64,
+        on_response: &Response,
+        env: &mut ClientEnv<'_>,
+    ) {
+        let Some(sent) = self.base.complete(correlation_id, on_response) else { return };
+        match (sent.kind, on_response) {
+            (RequestKind::Heartbeat, Response::StreamsHeartbeat(response, epoch)) if *epoch >= sent.epoch => {
                 match ErrorCode(response.error_code) {
-                    ErrorCode::NONE => self.accepted(question.asked_us, response, env),
+                    ErrorCode::NONE => self.on_heartbeat_accepted(sent.sent_us, response, env),
                     ErrorCode::FENCED_MEMBER_EPOCH
                     | ErrorCode::UNKNOWN_MEMBER_ID
                     | ErrorCode::GROUP_ID_NOT_FOUND => self.abandon_tasks(env),
-                    _ => self.request_failed(),
+                    _ => self.on_request_failed(),
                 }
             }
-            (Sent::Heartbeat, _) => self.request_failed(),
-            (Sent::Work(work), _) => {
-                self.base.wants_metadata |= !self.share.worked(&question.with(work), response, env)
+            (RequestKind::Heartbeat, _) => self.on_request_failed(),
+            (RequestKind::Offset(operation), _) => {
+                self.base.needs_metadata |=
+                    !self.ownership.on_offset_response(&sent.with_kind(operation), on_response, env)
             }
         }
     }
 
-    fn accepted(
+    fn on_heartbeat_accepted(
         &mut self,
         sent_us: u64,
         response: &StreamsGroupHeartbeatResponse<'_>,
@@ -195,17 +215,17 @@ impl StreamThread {
                 format!("the epoch of {} decreases to {}", self.member_id(), response.member_epoch),
             );
         }
-        (self.member_epoch, self.accepted_us) = (response.member_epoch, sent_us);
+        (self.member_epoch, self.last_heartbeat_us) = (response.member_epoch, sent_us);
         if let (Some(active), Some(standby)) = (&response.active_tasks, &response.standby_tasks) {
             self.pending = Some(Tasks { active: task_set(active), standby: task_set(standby) });
         }
     }
 
-    pub(super) fn unfinished(&self, oracle: &Oracle) -> Option<String> {
+    pub(super) fn pending_work(&self, oracle: &Oracle) -> Option<String> {
         let (standbys, tasks) =
             (oracle.streams.standby_count(), self.base.metadata.data_partitions().count());
-        self.share
-            .unfinished(&self.base.metadata, oracle)
+        self.ownership
+            .pending_work(&self.base.metadata, oracle)
             .or_else(|| (standbys != tasks).then(|| format!("{standbys} of {tasks} tasks have a standby")))
     }
 }

@@ -17,21 +17,21 @@ use crate::message::Response;
 /// The maximum number of concurrent instances.
 const INSTANCES_MAX: usize = 3;
 /// The size of each instance's range of correlation ids.
-const NUMBERS: u64 = 1 << 32;
+const CORRELATION_IDS_PER_INSTANCE: u64 = 1 << 32;
 
 /// The version of the transaction protocol that bumps the epoch with each transaction (KIP-890).
 const EPOCH_PER_TRANSACTION: i16 = 2;
 
 /// The settings that all instances of a transactor share.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Character {
+pub(super) struct TransactorConfig {
     /// The transactor's index.
     number: u32,
     /// The version of the transaction protocol.
     version: i16,
 }
 
-impl Character {
+impl TransactorConfig {
     fn transactional_id(self) -> String {
         format!("copier-{}", self.number)
     }
@@ -43,7 +43,7 @@ impl Character {
 
 #[derive(Debug)]
 pub struct Transactor {
-    character: Character,
+    config: TransactorConfig,
     /// The running instances, oldest first.
     instances: Vec<Instance>,
     started: u32,
@@ -53,11 +53,11 @@ impl Transactor {
     /// Creates a transactor that uses `version` of the transaction protocol. Its instances are numbered from
     /// `started + 1`.
     pub fn new(number: u32, version: i16, started: u32) -> Self {
-        Transactor { character: Character { number, version }, instances: Vec::new(), started }
+        Transactor { config: TransactorConfig { number, version }, instances: Vec::new(), started }
     }
 
-    pub(super) fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {
-        self.instances.retain(|instance| !instance.is_over());
+    pub(super) fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
+        self.instances.retain(|instance| !instance.is_terminated());
         let is_replaced = !env.is_ending && env.random.one_in(80);
         if is_replaced && env.random.one_in(2) {
             env.oracle.count("crashes of transactors", u64::from(self.instances.pop().is_some()));
@@ -66,7 +66,7 @@ impl Transactor {
             self.start();
         }
         for instance in &mut self.instances {
-            instance.turn(env);
+            instance.tick(env);
         }
         env.now_us + env.random.between(10_000, 60_000)
     }
@@ -76,24 +76,33 @@ impl Transactor {
             self.instances.remove(0);
         }
         self.started += 1;
-        self.instances.push(Instance::new(self.character, self.started, u64::from(self.started) * NUMBERS));
+        self.instances.push(Instance::new(
+            self.config,
+            self.started,
+            u64::from(self.started) * CORRELATION_IDS_PER_INSTANCE,
+        ));
     }
 
-    pub(super) fn response(&mut self, number: u64, response: &Response, env: &mut ClientEnv<'_>) {
+    pub(super) fn on_response(
+        &mut self,
+        correlation_id: u64,
+        on_response: &Response,
+        env: &mut ClientEnv<'_>,
+    ) {
         for instance in &mut self.instances {
-            let is_asker = number / NUMBERS == u64::from(instance.number());
-            if is_asker || matches!(response, Response::Metadata(_)) {
-                instance.response(number, response, env);
+            let is_sender = correlation_id / CORRELATION_IDS_PER_INSTANCE == u64::from(instance.number());
+            if is_sender || matches!(on_response, Response::Metadata(_)) {
+                instance.on_response(correlation_id, on_response, env);
             }
         }
     }
 
-    pub(super) fn unfinished(&self) -> Option<String> {
+    pub(super) fn pending_work(&self) -> Option<String> {
         let text = match self.instances.is_empty() {
             true => "it has not restarted".to_owned(),
-            false => self.instances.iter().find_map(Instance::unfinished)?,
+            false => self.instances.iter().find_map(Instance::pending_work)?,
         };
-        Some(format!("{}: {text}", self.character.transactional_id()))
+        Some(format!("{}: {text}", self.config.transactional_id()))
     }
 }
 

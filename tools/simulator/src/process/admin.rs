@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use broker_engine::controller::ControllerError;
-use broker_engine::controller::commands::{submit, submit_view};
+use broker_engine::controller::commands::{submit, submit_with_view};
 use broker_engine::data::host::AppendHost;
 use broker_engine::remote::backup;
 use broker_engine::replication::Host;
@@ -22,11 +22,11 @@ use crate::queues;
 use crate::shard::{ClientRequest, Shard};
 
 /// Runs a command. It fails on any node but the active controller.
-pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, command: AdminCommand) {
-    let responding = Rc::clone(shard);
+pub(super) fn serve(shard: &Rc<Shard>, (client, correlation_id): ClientRequest, command: AdminCommand) {
+    let host = Rc::clone(shard);
     shard.spawn(Box::pin(async move {
-        let is_done = run(&responding, command).await.is_ok();
-        responding.answer(client, number, if is_done { Response::Done } else { Response::Failed });
+        let is_done = run(&host, command).await.is_ok();
+        host.respond(client, correlation_id, if is_done { Response::Done } else { Response::Failed });
     }));
 }
 
@@ -68,7 +68,7 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
             backup::clone_topic(Rc::clone(shard), "t0".to_owned(), name)
                 .await
                 .map_err(|_| ControllerError::Busy)?;
-            shard.tell(crate::shard::Event::Count("clones"));
+            shard.emit(crate::shard::Event::Count("clones"));
             Ok(())
         }
         AdminCommand::Restore(time_ms) => {
@@ -96,10 +96,10 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
         }
         AdminCommand::Reassign(id, target) => {
             let reassignment = target.map_or(Reassignment::Cancel, Reassignment::To);
-            submit_view(shard, move |view| reassign_partition(view, id, &reassignment, true)).await
+            submit_with_view(shard, move |view| reassign_partition(view, id, &reassignment, true)).await
         }
         AdminCommand::ElectPreferred(id) => {
-            submit_view(shard, move |view| elect_replica_leader(view, id, ElectionType::Preferred)).await
+            submit_with_view(shard, move |view| elect_replica_leader(view, id, ElectionType::Preferred)).await
         }
     }
 }
@@ -123,6 +123,7 @@ async fn set_configs(
         read_only: Default::default(),
         group: GroupConfig::default(),
     };
-    let altered = submit_view(shard, move |view| Ok(alter_replica_configs(view, &[resource], &rules, false)));
+    let altered =
+        submit_with_view(shard, move |view| Ok(alter_replica_configs(view, &[resource], &rules, false)));
     Ok(altered.await?.remove(0)?)
 }

@@ -12,8 +12,8 @@ use protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
 
-use super::groups::ask_coordinator;
-use crate::message::{ClassicAnswer, ClassicRequest, ClassicWish, Generation};
+use super::groups::submit_to_coordinator;
+use crate::message::{ClassicOperation, ClassicRequest, ClassicResponse, Generation};
 use crate::settings;
 use crate::shard::{ClientRequest, Shard};
 
@@ -30,22 +30,22 @@ const PROTOCOL: &str = "range";
 const SUBSCRIPTION: &[u8] = b"\x00\x01\x00\x00\x00\x02\x00\x02t0\x00\x02t1\xff\xff\xff\xff\x00\x00\x00\x00";
 
 /// Submits a classic member's request to its coordinator.
-pub(super) fn classic_request(shard: &Rc<Shard>, sender: ClientRequest, request: ClassicRequest) {
-    let api_version = match request.wish {
-        ClassicWish::Join => JOIN_VERSION,
-        ClassicWish::Sync(_) | ClassicWish::Leave => SYNC_VERSION,
-        ClassicWish::Heartbeat => HEARTBEAT_VERSION,
+pub(super) fn handle_classic_request(shard: &Rc<Shard>, sender: ClientRequest, request: ClassicRequest) {
+    let api_version = match request.operation {
+        ClassicOperation::Join => JOIN_VERSION,
+        ClassicOperation::Sync(_) | ClassicOperation::Leave => SYNC_VERSION,
+        ClassicOperation::Heartbeat => HEARTBEAT_VERSION,
     };
-    ask_coordinator(shard, request.home, sender, api_version, move |core, context| {
-        ask(core, context, &request)
+    submit_to_coordinator(shard, request.coordinator_partition, sender, api_version, move |core, context| {
+        dispatch(core, context, &request)
     });
 }
 
-fn ask(core: &mut GroupCoordinator, context: &RequestContext<'_>, request: &ClassicRequest) -> Output {
+fn dispatch(core: &mut GroupCoordinator, context: &RequestContext<'_>, request: &ClassicRequest) -> Output {
     let group_id = || request.group.as_str().into();
     let member_id = || request.member_id.as_str().into();
-    match &request.wish {
-        ClassicWish::Join => {
+    match &request.operation {
+        ClassicOperation::Join => {
             let protocol = JoinGroupRequestProtocol {
                 name: PROTOCOL.into(),
                 metadata: SUBSCRIPTION.into(),
@@ -62,7 +62,7 @@ fn ask(core: &mut GroupCoordinator, context: &RequestContext<'_>, request: &Clas
             };
             core.join_group(context, &request)
         }
-        ClassicWish::Sync(assignments) => {
+        ClassicOperation::Sync(assignments) => {
             let assignments = assignments.iter().map(|(member_id, assignment)| SyncGroupRequestAssignment {
                 member_id: member_id.as_str().into(),
                 assignment: (&assignment[..]).into(),
@@ -79,7 +79,7 @@ fn ask(core: &mut GroupCoordinator, context: &RequestContext<'_>, request: &Clas
             };
             core.sync_group(context, &request)
         }
-        ClassicWish::Heartbeat => {
+        ClassicOperation::Heartbeat => {
             let request = HeartbeatRequest {
                 group_id: group_id(),
                 generation_id: request.generation,
@@ -88,7 +88,7 @@ fn ask(core: &mut GroupCoordinator, context: &RequestContext<'_>, request: &Clas
             };
             core.heartbeat(context, &request)
         }
-        ClassicWish::Leave => {
+        ClassicOperation::Leave => {
             let request = LeaveGroupRequest {
                 group_id: group_id(),
                 members: vec![MemberIdentity { member_id: member_id(), ..MemberIdentity::default() }],
@@ -100,20 +100,20 @@ fn ask(core: &mut GroupCoordinator, context: &RequestContext<'_>, request: &Clas
 }
 
 /// Converts the coordinator's reply to the simulated client's response.
-pub(super) fn classic_answer(reply: GroupReply) -> Result<ClassicAnswer, ErrorCode> {
-    let (error_code, answer) = match reply {
+pub(super) fn classic_response(reply: GroupReply) -> Result<ClassicResponse, ErrorCode> {
+    let (error_code, response) = match reply {
         GroupReply::JoinGroup(reply) if ErrorCode(reply.error_code) == ErrorCode::MEMBER_ID_REQUIRED => {
-            (0, ClassicAnswer::MemberId(reply.member_id.into_owned()))
+            (0, ClassicResponse::MemberIdRequired(reply.member_id.into_owned()))
         }
-        GroupReply::JoinGroup(reply) => (reply.error_code, ClassicAnswer::Joined(generation(reply))),
+        GroupReply::JoinGroup(reply) => (reply.error_code, ClassicResponse::Joined(generation(reply))),
         GroupReply::SyncGroup(reply) => {
-            (reply.error_code, ClassicAnswer::Assignment(reply.assignment.into_owned().into()))
+            (reply.error_code, ClassicResponse::Assignment(reply.assignment.into_owned().into()))
         }
-        GroupReply::Heartbeat(reply) => (reply.error_code, ClassicAnswer::Fine),
-        GroupReply::LeaveGroup(reply) => (reply.error_code, ClassicAnswer::Fine),
+        GroupReply::Heartbeat(reply) => (reply.error_code, ClassicResponse::Ack),
+        GroupReply::LeaveGroup(reply) => (reply.error_code, ClassicResponse::Ack),
         reply => unreachable!("unexpected reply {reply:?}"),
     };
-    if error_code == 0 { Ok(answer) } else { Err(ErrorCode(error_code)) }
+    if error_code == 0 { Ok(response) } else { Err(ErrorCode(error_code)) }
 }
 
 fn generation(reply: JoinGroupResponse<'static>) -> Generation {

@@ -7,23 +7,23 @@ use coord::replica::Role;
 use coord::types::LeaderEpoch;
 use storage::{Offset, TopicIdPartition};
 
-use super::serve::fetched;
-use super::{Env, Message, Out, Process};
+use super::requests::fetch_response;
+use super::{Action, Env, Message, Process};
 use crate::message::Address;
 use crate::shard::Event;
 
 impl Process {
-    pub(super) fn shard_tells(&mut self, event: Event, env: &mut Env<'_>) {
+    pub(super) fn on_shard_event(&mut self, event: Event, env: &mut Env<'_>) {
         match event {
             Event::Send(Address::Broker(to), message) => self.send(to, message, env),
-            Event::Send(client, message) => env.out.push(Out::Send(client, message)),
-            Event::Opened(_) => self.has_logs = true,
+            Event::Send(client, message) => env.actions.push(Action::Send(client, message)),
+            Event::Opened(_) => self.are_logs_open = true,
             Event::Deleted(id) => {
                 env.trace.note_partition(id, || format!("broker {} drops {id}", self.id));
             }
             Event::QuorumLeader(change) => {
                 if change.leader.is_some() {
-                    env.oracle.quorum_leads(change.term, change.leader);
+                    env.oracle.on_quorum_leader(change.term, change.leader);
                     env.trace.note(|| {
                         format!(
                             "broker {} sees controller {} of term {}",
@@ -37,7 +37,7 @@ impl Process {
                 env.trace.note(|| format!("broker {} is the active controller", self.id));
             }
             Event::EntryCommitted(entry) => {
-                env.oracle.entry_committed(self.id, &entry);
+                env.oracle.on_entry_committed(self.id, &entry);
                 env.trace.note(|| {
                     let records = decode_entry(&entry.data).unwrap_or_default();
                     format!("broker {} commits {:?} {records:?}", self.id, entry.position)
@@ -47,95 +47,101 @@ impl Process {
                 env.oracle.count("quorum snapshots restored", 1);
                 env.trace.note(|| format!("broker {} restores a snapshot at {position:?}", self.id));
             }
-            Event::Applied(index, image) => env.oracle.image_at(self.id, index, &image),
-            Event::Replaced => env.out.push(Out::Exit("its registration has been replaced")),
-            Event::HighWatermark(id, epoch, to) => self.high_watermark_advanced(id, epoch, to, env),
-            Event::Role(id, epoch, role) => self.role_changed(id, epoch, role, env),
-            Event::Read { id, request: (client, number), result, aborted, .. } => {
-                let response = fetched(id, result, aborted, env);
-                env.out.push(Out::Send(client, Message::Response(number, response)));
+            Event::Applied(index, image) => env.oracle.check_image(self.id, index, &image),
+            Event::Replaced => env.actions.push(Action::Exit("its registration has been replaced")),
+            Event::HighWatermark(id, epoch, to) => self.on_high_watermark(id, epoch, to, env),
+            Event::Role(id, epoch, role) => self.on_role_changed(id, epoch, role, env),
+            Event::Read { id, request: (client, correlation_id), result, aborted, .. } => {
+                let response = fetch_response(id, result, aborted, env);
+                env.actions.push(Action::Send(client, Message::Response(correlation_id, response)));
             }
             Event::Trimmed => {
-                for id in env.shard.ids() {
-                    self.follow_log_start(id, env);
+                for id in env.machine.log_ids() {
+                    self.update_log_start(id, env);
                 }
             }
-            Event::DeletionAcknowledged(id, before) => env.oracle.deleted(id, before),
-            Event::Cleaned(id, left) => env.oracle.cleaned(id, self.id, &left),
-            Event::Verified(id, content) => env.oracle.repaired(id, self.id, &content),
-            Event::Cut { id, restart_at, truncate_to } => {
-                if let Some((start, log)) = restart_at.zip(env.shard.log(id)) {
-                    env.oracle.seeded(&log, start);
+            Event::DeletionAcknowledged(id, before) => env.oracle.on_delete_acknowledged(id, before),
+            Event::Compacted(id, retained) => env.oracle.on_compacted(id, self.id, &retained),
+            Event::Verified(id, content) => env.oracle.check_repaired(id, self.id, &content),
+            Event::Truncated { id, restart_at, truncate_to } => {
+                if let Some((start, log)) = restart_at.zip(env.machine.log(id)) {
+                    env.oracle.check_seeded_producers(&log, start);
                 }
                 env.oracle.count("restarts of a log", u64::from(restart_at.is_some()));
                 env.oracle.count("truncations", u64::from(truncate_to.is_some()));
             }
-            Event::Failed(why) => {
-                env.trace.note(|| format!("broker {} cannot go on: {why}", self.id));
-                env.out.push(Out::Exit("its disk has failed"));
+            Event::Failed(reason) => {
+                env.trace.note(|| format!("broker {} cannot go on: {reason}", self.id));
+                env.actions.push(Action::Exit("its disk has failed"));
             }
-            Event::Broken(id, text) => env.oracle.fail(id, format!("broker {}: {text}", self.id)),
+            Event::Violation(id, text) => env.oracle.fail(id, format!("broker {}: {text}", self.id)),
             Event::Note(id, text) => env.trace.note_partition(id, || text),
-            Event::Queue(seen) => {
-                env.trace.note(|| format!("broker {} {seen:?}", self.id));
-                env.oracle.queue_event(seen);
+            Event::Queue(share_event) => {
+                env.trace.note(|| format!("broker {} {share_event:?}", self.id));
+                env.oracle.on_share_event(share_event);
             }
-            Event::Count(what) => env.oracle.count(what, 1),
+            Event::Count(name) => env.oracle.count(name, 1),
             // `Machine::next_event` has already handled these.
             Event::Created(..)
             | Event::Appended(..)
             | Event::Durable(..)
-            | Event::CutBegins(_)
-            | Event::NotLoaded(_) => {}
+            | Event::TruncationStarted(_)
+            | Event::LoadFailed(_) => {}
         }
     }
 
-    fn high_watermark_advanced(
+    fn on_high_watermark(
         &mut self,
         id: TopicIdPartition,
         epoch: LeaderEpoch,
         high_watermark: Offset,
         env: &mut Env<'_>,
     ) {
-        self.follow_log_start(id, env);
-        let Some(known) = env.shard.known_mut(id) else { return };
-        let (last_epoch, last) = known.last_shown;
+        self.update_log_start(id, env);
+        let Some(model) = env.machine.model_mut(id) else { return };
+        let (last_epoch, last) = model.last_high_watermark;
         if epoch == last_epoch && high_watermark < last {
             let text =
                 format!("broker {}: high watermark goes back from {last} to {high_watermark}", self.id);
             env.oracle.fail(Some(id), text);
         }
-        known.last_shown = (epoch, high_watermark);
+        model.last_high_watermark = (epoch, high_watermark);
         env.trace.mix(high_watermark.0 as u64);
-        env.oracle.shown(id, (self.id, epoch), &known.memory, known.shown, high_watermark);
-        known.shown = known.shown.max(high_watermark);
+        env.oracle.on_high_watermark(
+            id,
+            (self.id, epoch),
+            &model.appended,
+            model.checked_end,
+            high_watermark,
+        );
+        model.checked_end = model.checked_end.max(high_watermark);
         let offsets = env
-            .shard
+            .machine
             .log(id)
             .map(|log| storage::LogOffsets { log_start_offset: log.local_start_offset(), ..log.offsets() });
         // The high watermark may have advanced since the event.
         if let Some(offsets) = offsets.filter(|offsets| offsets.high_watermark == high_watermark)
-            && let Some(known) = env.shard.known(id)
+            && let Some(model) = env.machine.model(id)
         {
-            env.oracle.stable(id, self.id, &offsets, &known.memory);
+            env.oracle.check_last_stable_offset(id, self.id, &offsets, &model.appended);
         }
     }
 
-    fn role_changed(&self, id: TopicIdPartition, epoch: LeaderEpoch, role: Role, env: &mut Env<'_>) {
-        let Some(broker_epoch) = env.shard.shard().replicas().broker_epoch() else { return };
-        self.follow_log_start(id, env);
+    fn on_role_changed(&self, id: TopicIdPartition, epoch: LeaderEpoch, role: Role, env: &mut Env<'_>) {
+        let Some(broker_epoch) = env.machine.shard().replicas().broker_epoch() else { return };
+        self.update_log_start(id, env);
         if let Role::Leader { .. } = role
-            && let Some(known) = env.shard.known(id)
+            && let Some(model) = env.machine.model(id)
         {
-            env.oracle.leads(id, epoch, (self.id, broker_epoch), &known.memory);
+            env.oracle.on_partition_leader(id, epoch, (self.id, broker_epoch), &model.appended);
         }
     }
 
     /// Updates and checks the log start offset, which retention, DeleteRecords or the leader may have
     /// advanced.
-    fn follow_log_start(&self, id: TopicIdPartition, env: &mut Env<'_>) {
-        if let Some(start) = env.shard.follow_log_start(id) {
-            env.oracle.log_begins(id, self.id, start);
+    fn update_log_start(&self, id: TopicIdPartition, env: &mut Env<'_>) {
+        if let Some(start) = env.machine.update_log_start(id) {
+            env.oracle.check_log_start(id, self.id, start);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use broker_engine::coordinators::ask;
+use broker_engine::coordinators::operations;
 use broker_engine::replication::Host;
 use coord::group::{GroupCoordinator, GroupReply, Now, Output, ReplyToken, RequestContext};
 use coord::types::LeaderEpoch;
@@ -15,8 +15,8 @@ use protocol::messages::{
 };
 use storage::{PartitionId, TopicIdPartition};
 
-use super::classic::classic_answer;
-use crate::message::{GroupHeartbeat, OffsetOf, Response};
+use super::classic::classic_response;
+use crate::message::{GroupHeartbeat, OffsetKey, Response};
 use crate::shard::{ClientRequest, Shard};
 
 /// Version of OffsetCommit that these clients send.
@@ -39,21 +39,24 @@ pub(super) fn context(api_version: i16, now: Now, token: ReplyToken) -> RequestC
 }
 
 /// Submits a request to a group coordinator, and sends its response to the client.
-pub(super) fn ask_coordinator(
+pub(super) fn submit_to_coordinator(
     shard: &Rc<Shard>,
-    home: TopicIdPartition,
-    (client, number): ClientRequest,
+    coordinator_partition: TopicIdPartition,
+    (client, correlation_id): ClientRequest,
     api_version: i16,
     decide: impl FnOnce(&mut GroupCoordinator, &RequestContext<'_>) -> Output + 'static,
 ) {
-    let epoch = shard.coordinator_epoch(home);
-    let reply = ask::submit(shard, home.partition.0, None, move |core: &mut GroupCoordinator, now, token| {
-        decide(core, &context(api_version, now, token))
-    });
-    let answering = Rc::clone(shard);
+    let epoch = shard.coordinator_epoch(coordinator_partition);
+    let reply = operations::submit(
+        shard,
+        coordinator_partition.partition.0,
+        None,
+        move |core: &mut GroupCoordinator, now, token| decide(core, &context(api_version, now, token)),
+    );
+    let host = Rc::clone(shard);
     shard.spawn(Box::pin(async move {
         let response = reply.await.map_or(Response::NotCoordinator, |reply| response(reply, epoch));
-        answering.answer(client, number, response);
+        host.respond(client, correlation_id, response);
     }));
 }
 
@@ -64,10 +67,10 @@ fn response(reply: GroupReply, epoch: LeaderEpoch) -> Response {
             Response::OffsetCommitted(ErrorCode(reply.topics[0].partitions[0].error_code))
         }
         GroupReply::ConsumerGroupHeartbeat(reply) => {
-            Response::GroupHeartbeat(heartbeat_answer(&reply), epoch)
+            Response::GroupHeartbeat(heartbeat_result(&reply), epoch)
         }
         GroupReply::StreamsGroupHeartbeat(reply, _) => Response::StreamsHeartbeat(Box::new(reply), epoch),
-        reply => Response::Classic(classic_answer(reply), epoch),
+        reply => Response::Classic(classic_response(reply), epoch),
     }
 }
 
@@ -75,21 +78,21 @@ fn response(reply: GroupReply, epoch: LeaderEpoch) -> Response {
 pub(super) fn commit_offset(
     shard: &Rc<Shard>,
     sender: ClientRequest,
-    of: OffsetOf,
+    key: OffsetKey,
     offset: i64,
     member: Option<(String, i32)>,
 ) {
     let (member_id, epoch) = member.unwrap_or((String::new(), -1));
-    ask_coordinator(shard, of.home, sender, COMMIT_VERSION, move |core, context| {
+    submit_to_coordinator(shard, key.coordinator_partition, sender, COMMIT_VERSION, move |core, context| {
         let request = OffsetCommitRequest {
-            group_id: of.group.into(),
+            group_id: key.group.into(),
             generation_id_or_member_epoch: epoch,
             member_id: member_id.into(),
             retention_time_ms: -1,
             topics: vec![OffsetCommitRequestTopic {
-                name: of.topic.into(),
+                name: key.topic.into(),
                 partitions: vec![OffsetCommitRequestPartition {
-                    partition_index: of.partition,
+                    partition_index: key.partition,
                     committed_offset: offset,
                     committed_metadata: Some("".into()),
                     ..OffsetCommitRequestPartition::default()
@@ -104,59 +107,71 @@ pub(super) fn commit_offset(
 
 /// Handles ConsumerGroupHeartbeat.
 pub(super) fn heartbeat(shard: &Rc<Shard>, sender: ClientRequest, heartbeat: GroupHeartbeat) {
-    ask_coordinator(shard, heartbeat.home, sender, HEARTBEAT_VERSION, move |core, context| {
-        let owned = heartbeat.owned.map(|owned| {
-            let of_one = |id: TopicIdPartition| TopicPartitions {
-                topic_id: id.topic_id,
-                partitions: vec![id.partition.0],
-                ..TopicPartitions::default()
+    submit_to_coordinator(
+        shard,
+        heartbeat.coordinator_partition,
+        sender,
+        HEARTBEAT_VERSION,
+        move |core, context| {
+            let owned = heartbeat.owned.map(|owned| {
+                let to_entry = |id: TopicIdPartition| TopicPartitions {
+                    topic_id: id.topic_id,
+                    partitions: vec![id.partition.0],
+                    ..TopicPartitions::default()
+                };
+                owned.into_iter().map(to_entry).collect()
+            });
+            let topics = || ["t0", "t1"].into_iter().map(Into::into).collect();
+            let request = ConsumerGroupHeartbeatRequest {
+                group_id: heartbeat.group.into(),
+                member_id: heartbeat.member_id.into(),
+                member_epoch: heartbeat.member_epoch,
+                rebalance_timeout_ms: if heartbeat.is_full { REBALANCE_TIMEOUT_MS } else { -1 },
+                subscribed_topic_names: heartbeat.is_full.then(topics),
+                topic_partitions: owned,
+                ..ConsumerGroupHeartbeatRequest::default()
             };
-            owned.into_iter().map(of_one).collect()
-        });
-        let topics = || ["t0", "t1"].into_iter().map(Into::into).collect();
-        let request = ConsumerGroupHeartbeatRequest {
-            group_id: heartbeat.group.into(),
-            member_id: heartbeat.member_id.into(),
-            member_epoch: heartbeat.member_epoch,
-            rebalance_timeout_ms: if heartbeat.says_all { REBALANCE_TIMEOUT_MS } else { -1 },
-            subscribed_topic_names: heartbeat.says_all.then(topics),
-            topic_partitions: owned,
-            ..ConsumerGroupHeartbeatRequest::default()
-        };
-        core.consumer_group_heartbeat(context, &request)
-    });
+            core.consumer_group_heartbeat(context, &request)
+        },
+    );
 }
 
 /// Handles OffsetFetch. With `require_stable`, it fails while an open transaction may change the offset.
-pub(super) fn fetch_offset(shard: &Rc<Shard>, (client, number): ClientRequest, of: OffsetOf, stable: bool) {
-    let shard_of_answer = Rc::clone(shard);
+pub(super) fn fetch_offset(
+    shard: &Rc<Shard>,
+    (client, correlation_id): ClientRequest,
+    key: OffsetKey,
+    require_stable: bool,
+) {
+    let host = Rc::clone(shard);
     shard.spawn(Box::pin(async move {
-        let shard = shard_of_answer;
-        let epoch = shard.coordinator_epoch(of.home);
-        let committed = ask::read(&shard, of.home.partition.0, |core: &GroupCoordinator| {
-            let request = OffsetFetchRequestGroup {
-                group_id: of.group.as_str().into(),
-                topics: Some(vec![OffsetFetchRequestTopics {
-                    name: of.topic.as_str().into(),
-                    partition_indexes: vec![of.partition],
-                    ..OffsetFetchRequestTopics::default()
-                }]),
-                ..OffsetFetchRequestGroup::default()
-            };
-            let found = &core.offset_fetch(&request, stable).topics[0].partitions[0];
-            (found.error_code == 0).then_some(found.committed_offset)
-        });
+        let shard = host;
+        let epoch = shard.coordinator_epoch(key.coordinator_partition);
+        let committed =
+            operations::read(&shard, key.coordinator_partition.partition.0, |core: &GroupCoordinator| {
+                let request = OffsetFetchRequestGroup {
+                    group_id: key.group.as_str().into(),
+                    topics: Some(vec![OffsetFetchRequestTopics {
+                        name: key.topic.as_str().into(),
+                        partition_indexes: vec![key.partition],
+                        ..OffsetFetchRequestTopics::default()
+                    }]),
+                    ..OffsetFetchRequestGroup::default()
+                };
+                let found = &core.offset_fetch(&request, require_stable).topics[0].partitions[0];
+                (found.error_code == 0).then_some(found.committed_offset)
+            });
         let response = match committed.await {
             Ok(Some(offset)) => Response::Offset(offset, epoch),
             Ok(None) => Response::Unstable,
             Err(_) => Response::NotCoordinator,
         };
-        shard.answer(client, number, response);
+        shard.respond(client, correlation_id, response);
     }));
 }
 
 /// Extracts the member epoch and the new assignment, if any.
-fn heartbeat_answer(
+fn heartbeat_result(
     reply: &ConsumerGroupHeartbeatResponse<'_>,
 ) -> Result<(i32, Option<Vec<TopicIdPartition>>), ErrorCode> {
     if reply.error_code != 0 {
@@ -164,9 +179,9 @@ fn heartbeat_answer(
     }
     let assignment = reply.assignment.as_ref().map(|assignment| {
         let topics = assignment.topic_partitions.iter();
-        let of_one = |topic_id, partition: &i32| TopicIdPartition::new(topic_id, PartitionId(*partition));
+        let to_id = |topic_id, partition: &i32| TopicIdPartition::new(topic_id, PartitionId(*partition));
         topics
-            .flat_map(|topic| topic.partitions.iter().map(|partition| of_one(topic.topic_id, partition)))
+            .flat_map(|topic| topic.partitions.iter().map(|partition| to_id(topic.topic_id, partition)))
             .collect()
     });
     Ok((reply.member_epoch, assignment))

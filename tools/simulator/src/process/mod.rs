@@ -14,7 +14,7 @@ mod classic;
 mod events;
 mod groups;
 mod queues;
-mod serve;
+mod requests;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ use super::message::{Address, Message};
 use super::oracle::Oracle;
 use super::random::Random;
 use super::settings::{self, Settings};
-use super::shard::Logs;
+use super::shard::Machine;
 use super::trace::Trace;
 
 /// A node's clock, with a random offset and drift.
@@ -55,7 +55,7 @@ impl Clock {
 
 /// An action that the world performs for a process.
 #[derive(Debug)]
-pub enum Out {
+pub enum Action {
     Send(Address, Message),
     /// The process exits for this reason, and must be restarted.
     Exit(&'static str),
@@ -68,7 +68,7 @@ pub enum Input {
     Tick,
     Message(Address, Message),
     /// A timer of one of the shard's tasks is due.
-    ShardDue,
+    ShardTimer,
 }
 
 /// The context in which a process handles an input.
@@ -78,11 +78,11 @@ pub struct Env<'a> {
     /// The injected offset of the wall clock.
     pub clock_ahead_ms: i64,
     /// The node's disks and its running shard.
-    pub shard: &'a mut Logs,
+    pub machine: &'a mut Machine,
     pub oracle: &'a mut Oracle,
     pub trace: &'a mut Trace,
     /// The actions to perform after the input is handled.
-    pub out: &'a mut Vec<Out>,
+    pub actions: &'a mut Vec<Action>,
 }
 
 pub struct Process {
@@ -95,7 +95,7 @@ pub struct Process {
     /// The id of the current connection to each peer.
     connected: BTreeMap<BrokerId, u64>,
     /// Whether recovery has finished and the logs are open.
-    has_logs: bool,
+    are_logs_open: bool,
     next_maintenance_ms: MonotonicMs,
 }
 
@@ -111,82 +111,86 @@ impl Process {
             guard: ClockGuard::new(0, None, wall_ms, now_ms.0),
             proven_ms: ProvenWallClockMs(wall_ms.0),
             connected: BTreeMap::new(),
-            has_logs: false,
+            are_logs_open: false,
             next_maintenance_ms: MonotonicMs::default(),
         };
-        env.shard.set_now(process.now(env));
-        env.shard.start();
-        process.after_input(env);
+        env.machine.set_now(process.now(env));
+        env.machine.start();
+        process.run_shard(env);
         process
     }
 
     /// Handles an input, and then runs the shard's tasks until all are blocked.
     pub fn handle(&mut self, input: Input, env: &mut Env<'_>) {
-        env.shard.set_now(self.now(env));
+        env.machine.set_now(self.now(env));
         match input {
             Input::Tick => self.tick(env),
             // The woken tasks run below.
-            Input::ShardDue => {}
+            Input::ShardTimer => {}
             Input::Message(from, message) => self.receive(from, message, env),
         }
-        self.after_input(env);
+        self.run_shard(env);
     }
 
-    fn after_input(&mut self, env: &mut Env<'_>) {
+    fn run_shard(&mut self, env: &mut Env<'_>) {
         loop {
-            env.shard.run();
-            let Some(first) = env.shard.next_event() else { break };
-            self.shard_tells(first, env);
-            while let Some(event) = env.shard.next_event() {
-                self.shard_tells(event, env);
+            env.machine.run();
+            let Some(first) = env.machine.next_event() else { break };
+            self.on_shard_event(first, env);
+            while let Some(event) = env.machine.next_event() {
+                self.on_shard_event(event, env);
             }
         }
     }
 
     fn tick(&mut self, env: &mut Env<'_>) {
         let now_ms = self.now_ms(env);
-        self.proven_ms = self.guard.look(self.now(env).wall, now_ms.0).0;
-        if now_ms >= self.next_maintenance_ms && self.has_logs {
+        self.proven_ms = self.guard.observe(self.now(env).wall, now_ms.0).0;
+        if now_ms >= self.next_maintenance_ms && self.are_logs_open {
             self.next_maintenance_ms = now_ms + settings::MAINTENANCE_MS;
-            env.shard.maintain(self.now(env));
+            env.machine.maintain(self.now(env));
         }
     }
 
     fn send(&mut self, to: BrokerId, message: Message, env: &mut Env<'_>) {
         if to == self.id || self.connected.contains_key(&to) {
-            env.out.push(Out::Send(Address::Broker(to), message));
+            env.actions.push(Action::Send(Address::Broker(to), message));
         }
     }
 
     fn receive(&mut self, from: Address, message: Message, env: &mut Env<'_>) {
         match (from, message) {
-            (Address::Broker(peer), Message::Opened { connection, takes, cluster_id }) => {
+            (Address::Broker(peer), Message::Opened { connection, max_frame_bytes, cluster_id }) => {
                 self.connected.insert(peer, connection);
-                env.shard.shard().connected(peer, connection, takes, cluster_id);
+                env.machine.shard().on_connected(peer, connection, max_frame_bytes, cluster_id);
             }
             (Address::Broker(peer), Message::Closed(connection)) => {
                 // The next connection may be established before the end of the previous one is reported.
                 if self.connected.get(&peer).is_none_or(|newest| *newest <= connection) {
                     self.connected.remove(&peer);
                 }
-                env.shard.shard().disconnected(peer, connection);
+                env.machine.shard().on_disconnected(peer, connection);
             }
             (Address::Broker(peer), Message::Unreachable(is_refused)) => {
-                env.shard.shard().unreachable(peer, is_refused)
+                env.machine.shard().on_unreachable(peer, is_refused)
             }
-            (Address::Broker(peer), Message::Link(message)) => env.shard.shard().received(peer, message),
-            (Address::Broker(peer), Message::Asked { connection, number, frame }) => {
-                let shard = env.shard.shard();
-                match self.has_logs {
-                    true => shard.asked(peer, connection, number, frame),
+            (Address::Broker(peer), Message::Link(message)) => {
+                env.machine.shard().on_link_message(peer, message)
+            }
+            (Address::Broker(peer), Message::RpcRequest { connection, correlation_id, frame }) => {
+                let shard = env.machine.shard();
+                match self.are_logs_open {
+                    true => shard.on_rpc_request(peer, connection, correlation_id, frame),
                     // These requests are not served until the logs are open.
-                    false => shard.asking.answer(peer, connection, number, Bytes::new()),
+                    false => shard.rpc.respond(peer, connection, correlation_id, Bytes::new()),
                 }
             }
-            (Address::Broker(_), Message::Answered { number, frame }) => {
-                env.shard.shard().asking.answered(number, frame);
+            (Address::Broker(_), Message::RpcResponse { correlation_id, frame }) => {
+                env.machine.shard().rpc.on_response(correlation_id, frame);
             }
-            (from, Message::Request(number, request)) => self.serve(from, number, request, env),
+            (from, Message::Request(correlation_id, request)) => {
+                self.serve(from, correlation_id, request, env)
+            }
             (_, message) => unreachable!("unexpected message {message:?}"),
         }
     }

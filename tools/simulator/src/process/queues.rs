@@ -4,10 +4,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_engine::coordinators::ask;
-use broker_engine::coordinators::home::home_of;
+use broker_engine::coordinators::location::locate_coordinator;
+use broker_engine::coordinators::operations;
 use broker_engine::data::host::AppendHost;
-use broker_engine::data::partitions::{LedPartition, TopicName, find_led, find_topic};
+use broker_engine::data::partitions::{LeaderPartition, TopicName, find_leader_partition, find_topic};
 use broker_engine::node::share_sessions::{CLOSE, Holder};
 use broker_engine::replication::Host;
 use broker_engine::share::acknowledge;
@@ -20,17 +20,22 @@ use protocol::wire::Few;
 
 use super::groups::context;
 use crate::message::Response;
-use crate::queues::{GROUP, Request, Seen};
+use crate::queues::{GROUP, Request, ShareEvent};
 use crate::shard::{ClientRequest, Event, Shard, StoredBatch};
 
 const MAX_WAIT: Duration = Duration::from_millis(150);
 const MAX_BYTES: usize = 8 << 10;
 
-pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, member: usize, request: Request) {
+pub(super) fn serve(
+    shard: &Rc<Shard>,
+    (client, correlation_id): ClientRequest,
+    member: usize,
+    request: Request,
+) {
     let host = Rc::clone(shard);
     shard.spawn(Box::pin(async move {
         let response = respond(&host, member, request).await.unwrap_or(Response::Failed);
-        host.answer(client, number, response);
+        host.respond(client, correlation_id, response);
     }));
 }
 
@@ -42,7 +47,7 @@ async fn respond(shard: &Rc<Shard>, member: usize, request: Request) -> Result<R
     let key = (GROUP.to_owned(), member.to_string());
     let holder = shard.share_sessions().open(&key, &[])?.0.holder;
     let led = |id: storage::TopicIdPartition| {
-        find_led(shard, find_topic(&shard.image(), TopicName::Id(id.topic_id))?, id.partition.0)
+        find_leader_partition(shard, find_topic(&shard.image(), TopicName::Id(id.topic_id))?, id.partition.0)
     };
     match request {
         Request::Heartbeat => heartbeat(shard, key.1).await,
@@ -60,47 +65,47 @@ async fn respond(shard: &Rc<Shard>, member: usize, request: Request) -> Result<R
                 id,
                 &Acknowledgements::parse(batches, true).expect("the offsets are sorted"),
             );
-            shard.tell(Event::Queue(Seen::Acknowledging { id, member, acks: acks.clone() }));
+            shard.emit(Event::Queue(ShareEvent::Acknowledging { id, member, acks: acks.clone() }));
             durable.await?;
             let offsets = acks
                 .into_iter()
                 .filter(|(_, kind)| *kind == AckType::Accept)
                 .map(|(offset, _)| offset)
                 .collect();
-            shard.tell(Event::Queue(Seen::Confirmed { id, epoch, offsets }));
+            shard.emit(Event::Queue(ShareEvent::Confirmed { id, epoch, offsets }));
             Ok(Response::Done)
         }
         Request::Disconnect => {
             shard.share_sessions().advance(&key, CLOSE, &[], &[])?;
             acknowledge::release_all(&**shard, &holder);
-            shard.tell(Event::Queue(Seen::Disconnected { member }));
+            shard.emit(Event::Queue(ShareEvent::Disconnected { member }));
             Ok(Response::Done)
         }
     }
 }
 
 async fn heartbeat(shard: &Rc<Shard>, member_id: String) -> Result<Response, ErrorCode> {
-    let home = home_of::<_, GroupCoordinator>(&**shard, GROUP)?.partition;
+    let coordinator_partition = locate_coordinator::<_, GroupCoordinator>(&**shard, GROUP)?.partition;
     let request = ShareGroupHeartbeatRequest {
         group_id: GROUP.into(),
         member_id: member_id.into(),
         subscribed_topic_names: Some(vec!["t0".into(), "t1".into()]),
         ..Default::default()
     };
-    ask::submit(shard, home, None, move |core: &mut GroupCoordinator, now, token| {
+    operations::submit(shard, coordinator_partition, None, move |core: &mut GroupCoordinator, now, token| {
         core.share_group_heartbeat(&context(1, now, token), &request)
     })
     .await?;
     let finished = |core: &GroupCoordinator| {
-        core.share_states().of_group(GROUP).map(|(id, state)| (id, state.records.finished_count())).collect()
+        core.share_states().for_group(GROUP).map(|(id, state)| (id, state.records.finished_count())).collect()
     };
-    ask::read(shard, home, finished).await.map(Response::Finished)
+    operations::read(shard, coordinator_partition, finished).await.map(Response::Finished)
 }
 
 async fn acquire(
     shard: &Rc<Shard>,
     (member, holder): (usize, Arc<Holder>),
-    led: LedPartition,
+    led: LeaderPartition,
     fetch: ShareFetch,
 ) -> Result<Response, ErrorCode> {
     shard.timeout(MAX_WAIT, fetch::wait(Rc::clone(shard), holder, Few::one(led), 1)).await;
@@ -119,7 +124,7 @@ async fn acquire(
             == 1
     };
     assert!(offsets.iter().all(is_sent), "each acquired record is in the response once");
-    shard.tell(Event::Queue(Seen::Delivered {
+    shard.emit(Event::Queue(ShareEvent::Delivered {
         id,
         epoch: led.leader_epoch,
         token: delivery.token,

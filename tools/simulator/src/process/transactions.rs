@@ -3,11 +3,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker_engine::data::append::{AppendRules, PartitionAppend};
+use broker_engine::data::append::{AppendOptions, PartitionAppend};
 use broker_engine::data::host::AppendHost;
-use broker_engine::data::partitions::find_led;
+use broker_engine::data::partitions::find_leader_partition;
 use broker_engine::replication::Host;
-use broker_engine::transactions::admission::NotAdmitted;
+use broker_engine::transactions::admission::AdmissionError;
 use broker_engine::transactions::append::{self, TransactionalClient};
 use broker_engine::transactions::offsets::{self, OffsetsClient};
 use broker_engine::transactions::request::request;
@@ -29,14 +29,18 @@ const PRODUCE_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMIT_VERSIONS: [i16; 2] = [5, 4];
 
 /// Handles the request in a new task, which sends the response.
-pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, asked: TransactionRequest) {
-    let answering = Rc::clone(shard);
+pub(super) fn serve(
+    shard: &Rc<Shard>,
+    (client, correlation_id): ClientRequest,
+    txn_request: TransactionRequest,
+) {
+    let responder = Rc::clone(shard);
     let host = Rc::clone(shard);
     // Everything that depends on request order happens before the first await.
     let response = async move {
-        match asked {
-            TransactionRequest::Coordinate { transactional_id, request: asked } => {
-                Response::Producer(request(&host, &transactional_id, asked).await)
+        match txn_request {
+            TransactionRequest::Coordinator { transactional_id, request: coordinator_request } => {
+                Response::Producer(request(&host, &transactional_id, coordinator_request).await)
             }
             TransactionRequest::Produce { transactional_id, version, partition, batch } => {
                 Response::Produced(produce(&host, transactional_id, version, partition, batch).await)
@@ -45,23 +49,23 @@ pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, asked: T
                 transactional_id,
                 version,
                 producer,
-                of,
+                key,
                 offset,
                 metadata,
             } => {
                 let client = OffsetsClient { transactional_id, producer, version };
                 let api_version = COMMIT_VERSIONS[usize::from(version < 2)];
-                let home = of.home.partition.0;
+                let coordinator_partition = key.coordinator_partition.partition.0;
                 let request = TxnOffsetCommitRequest {
                     transactional_id: client.transactional_id.clone().into(),
-                    group_id: of.group.into(),
+                    group_id: key.group.into(),
                     producer_id: producer.id,
                     producer_epoch: producer.epoch,
                     generation_id: -1,
                     topics: vec![TxnOffsetCommitRequestTopic {
-                        name: of.topic.into(),
+                        name: key.topic.into(),
                         partitions: vec![TxnOffsetCommitRequestPartition {
-                            partition_index: of.partition,
+                            partition_index: key.partition,
                             committed_offset: offset,
                             committed_metadata: Some(metadata.into()),
                             ..Default::default()
@@ -73,7 +77,8 @@ pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, asked: T
                 let decision = move |core: &mut GroupCoordinator, now, token| {
                     core.txn_offset_commit(&context(api_version, now, token), &request)
                 };
-                let committed = offsets::commit(host, home, client, refusal, decision).await;
+                let committed =
+                    offsets::commit(host, coordinator_partition, client, admission_error, decision).await;
                 Response::OffsetCommitted(match committed {
                     Ok(GroupReply::TxnOffsetCommit(reply)) => {
                         ErrorCode(reply.topics[0].partitions[0].error_code)
@@ -86,16 +91,16 @@ pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, asked: T
     };
     shard.spawn(Box::pin(async move {
         let response = response.await;
-        answering.answer(client, number, response);
+        responder.respond(client, correlation_id, response);
     }));
 }
 
 /// The error code for offsets that are not admitted, in TxnOffsetCommit version 4 and later.
-fn refusal(why: NotAdmitted) -> ErrorCode {
-    match why {
-        NotAdmitted::Later => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        NotAdmitted::NotInTransaction => ErrorCode::TRANSACTION_ABORTABLE,
-        NotAdmitted::Fenced(code) => code,
+fn admission_error(reason: AdmissionError) -> ErrorCode {
+    match reason {
+        AdmissionError::Retriable => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        AdmissionError::NotInTransaction => ErrorCode::TRANSACTION_ABORTABLE,
+        AdmissionError::Fenced(code) => code,
     }
 }
 
@@ -109,12 +114,12 @@ async fn produce(
     let led = {
         let image = shard.image();
         let topic = image.topic_by_id(id.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        find_led(shard, topic, id.partition.0)?
+        find_leader_partition(shard, topic, id.partition.0)?
     };
     let client =
         TransactionalClient { transactional_id, not_in_transaction: ErrorCode::TRANSACTION_ABORTABLE };
-    let append = PartitionAppend { id, leader_epoch: led.leader_epoch, records, verdict: None };
-    let rules = AppendRules {
+    let append = PartitionAppend { id, leader_epoch: led.leader_epoch, records, validation: None };
+    let rules = AppendOptions {
         allow_zstd: true,
         wait_until_durable: true,
         acks_all: true,

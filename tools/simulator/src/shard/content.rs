@@ -31,15 +31,15 @@ impl StoredBatch {
     pub fn parse_all(slices: &[Bytes]) -> Option<Vec<Self>> {
         let mut batches = Vec::new();
         for slice in slices {
-            let mut at = 0;
+            let mut position = 0;
             for view in iter_batches(slice) {
                 let view = view.ok()?;
                 view.check_crc().ok()?;
-                let end = at + view.size();
-                batches.push(StoredBatch::new(slice.slice(at..end)));
-                at = end;
+                let end = position + view.size();
+                batches.push(StoredBatch::new(slice.slice(position..end)));
+                position = end;
             }
-            if at != slice.len() {
+            if position != slice.len() {
                 return None;
             }
         }
@@ -54,16 +54,16 @@ impl StoredBatch {
 
 /// The offset range and the batches of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Content {
+pub struct LogContent {
     start: Offset,
     /// May exceed the end of the last batch after compaction.
     end: Offset,
     batches: Vec<StoredBatch>,
 }
 
-impl Content {
+impl LogContent {
     pub fn new(start: Offset, end: Offset, batches: Vec<StoredBatch>) -> Self {
-        Content { start, end, batches }
+        LogContent { start, end, batches }
     }
 
     pub fn start(&self) -> Offset {
@@ -81,15 +81,15 @@ impl Content {
     }
 
     /// The batches that end after `offset`.
-    pub fn from(&self, offset: Offset) -> &[StoredBatch] {
+    pub fn batches_from(&self, offset: Offset) -> &[StoredBatch] {
         &self.batches[self.batches.partition_point(|batch| batch.span.end_offset <= offset)..]
     }
 
     /// A copy that is restricted to `start..end`.
-    pub fn within(&self, start: Offset, end: Offset) -> Content {
-        let batches = self.from(start).iter().take_while(|batch| batch.span.end_offset <= end);
+    pub fn within(&self, start: Offset, end: Offset) -> LogContent {
+        let batches = self.batches_from(start).iter().take_while(|batch| batch.span.end_offset <= end);
         // Deleted records may have reappeared in the log, but this copy no longer has them.
-        Content { start: start.max(self.start.min(end)), end, batches: batches.cloned().collect() }
+        LogContent { start: start.max(self.start.min(end)), end, batches: batches.cloned().collect() }
     }
 
     /// Appends a batch. The first batch may begin below the start offset.
@@ -110,8 +110,8 @@ impl Content {
 
     /// Truncates to `to`, which must be a batch boundary.
     pub fn truncate(&mut self, to: Offset) {
-        let is_cut = |batch: &StoredBatch| batch.span.base_offset < to && batch.span.end_offset > to;
-        assert!(to <= self.end() && !self.batches.iter().any(is_cut), "truncation is at a batch boundary");
+        let is_split = |batch: &StoredBatch| batch.span.base_offset < to && batch.span.end_offset > to;
+        assert!(to <= self.end() && !self.batches.iter().any(is_split), "truncation is at a batch boundary");
         self.batches.retain(|batch| batch.span.end_offset <= to);
         self.start = self.start.min(to);
         self.end = to;
@@ -124,10 +124,10 @@ impl Content {
     }
 
     /// Replaces all batches below the end of `prefix` with those of `prefix`.
-    pub fn replace(&mut self, by: &Content) {
-        let rest = self.batches.iter().filter(|batch| batch.span.base_offset >= by.end());
+    pub fn replace_prefix(&mut self, prefix: &LogContent) {
+        let rest = self.batches.iter().filter(|batch| batch.span.base_offset >= prefix.end());
         let start = self.start;
-        let first = by.batches.iter().filter(|batch| batch.span.end_offset > start);
+        let first = prefix.batches.iter().filter(|batch| batch.span.end_offset > start);
         self.batches = first.chain(rest).cloned().collect();
     }
 

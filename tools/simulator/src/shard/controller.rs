@@ -14,11 +14,11 @@ use broker_engine::controller::{
 };
 use broker_engine::data::host::AppendHost;
 use broker_engine::links::DialHost;
-use broker_engine::metadata::{follow, table};
+use broker_engine::metadata::{applier, assignment};
 use broker_engine::node::Error;
 use broker_engine::replication::{Host, LinkedHost, ReplicaLink};
 use broker_runtime::mesh::{HasMesh, Mesh};
-use broker_transport::cluster::{Backoff, CLUSTER_LISTENER, Greeting, LinkError, Purpose};
+use broker_transport::cluster::{Backoff, CLUSTER_LISTENER, LinkError, PeerInfo, Purpose};
 use bytes::Bytes;
 use coord::config::TopicDefaults;
 use coord::metadata::decide::InternalTopic;
@@ -34,7 +34,7 @@ use uuid::Uuid;
 
 use super::event::Event;
 use super::host::Shard;
-use super::life::data_dir;
+use super::incarnation::data_dir;
 use super::link::SimLink;
 use crate::settings::{self, Settings};
 
@@ -58,18 +58,26 @@ impl MetadataStorage {
     /// Returns a copy for a later restore. The node must be stopped.
     pub fn back_up(&mut self) -> Self {
         let identity = Rc::new(RefCell::new(self.identity.borrow().clone()));
-        MetadataStorage { disk: super::logs::copy_of(&mut self.disk), identity, is_replacement: true }
+        MetadataStorage { disk: super::machine::copy_disk(&mut self.disk), identity, is_replacement: true }
     }
 
     /// The directory id, unless the node is rejoining the quorum.
     pub fn settled_directory(&self) -> Option<Uuid> {
-        self.identity.borrow().as_ref().filter(|known| !known.is_rejoining).map(|known| known.directory_id)
+        self.identity
+            .borrow()
+            .as_ref()
+            .filter(|identity| !identity.is_rejoining)
+            .map(|identity| identity.directory_id)
     }
 }
 
 /// The controller settings of one node: short timeouts, and limits small enough to split messages and force
 /// snapshots.
-pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: bool) -> ControllerConfig {
+pub(super) fn controller_config(
+    broker_id: BrokerId,
+    settings: &Settings,
+    rebalances: bool,
+) -> ControllerConfig {
     let offsets =
         InternalTopic { name: GROUP_METADATA_TOPIC, replication_factor: 3, min_insync_replicas: None };
     let voters: Vec<BrokerId> = (0..settings.brokers.min(settings::CONTROLLERS)).map(BrokerId).collect();
@@ -80,12 +88,12 @@ pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: b
         data_dir: PathBuf::from("/"),
         shards: 1,
         is_broker: true,
-        is_controller: voters.contains(&me),
+        is_controller: voters.contains(&broker_id),
         auto_joins: false,
         client_endpoints: Vec::new(),
         cluster_endpoint: Some(Endpoint {
             listener,
-            host: format!("node-{me}"),
+            host: format!("node-{broker_id}"),
             port: 9093,
             security_protocol: 0,
         }),
@@ -134,17 +142,17 @@ impl DialHost for Shard {
 
     async fn dial(self: &Rc<Self>, node: BrokerId, purpose: Purpose) -> Result<Rc<SimLink>, LinkError> {
         let dialed = self.timeout(settings::CONNECT_TIMEOUT, self.links.dial(node, purpose)).await;
-        dialed.unwrap_or(Err(LinkError::Silent))
+        dialed.unwrap_or(Err(LinkError::TimedOut))
     }
 
-    async fn greet(self: &Rc<Self>, node: BrokerId) -> Result<Greeting, LinkError> {
+    async fn fetch_peer_info(self: &Rc<Self>, node: BrokerId) -> Result<PeerInfo, LinkError> {
         self.dial(node, Purpose::Control).await?.close();
-        let cluster_id = self.greetings.borrow().get(&node).copied().unwrap_or_default();
-        Ok(Greeting { cluster_id, format_version: FormatVersion::NEWEST })
+        let cluster_id = self.peer_cluster_ids.borrow().get(&node).copied().unwrap_or_default();
+        Ok(PeerInfo { cluster_id, format_version: FormatVersion::NEWEST })
     }
 
     fn redial_delay(&self, backoff: &mut Backoff) -> Duration {
-        self.link_pause(backoff)
+        self.link_backoff(backoff)
     }
 }
 
@@ -191,13 +199,13 @@ impl ControllerHost for Shard {
         None
     }
 
-    fn take_records(
+    fn apply_records(
         self: &Rc<Self>,
         records: Arc<[MetadataRecord]>,
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
         let shard = Rc::clone(self);
         Box::pin(async move {
-            shard.stop_on_log_error(follow::take_records(&shard, &records).await).await;
+            shard.stop_on_log_error(applier::apply_records(&shard, &records).await).await;
             Ok(())
         })
     }
@@ -208,18 +216,18 @@ impl ControllerHost for Shard {
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
         let shard = Rc::clone(self);
         Box::pin(async move {
-            shard.stop_on_log_error(follow::drop_topics(&shard, &next).await).await;
+            shard.stop_on_log_error(applier::drop_topics(&shard, &next).await).await;
             Ok(())
         })
     }
 
-    fn take_image(
+    fn apply_image(
         self: &Rc<Self>,
         image: MetadataImage,
     ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
         let shard = Rc::clone(self);
         Box::pin(async move {
-            shard.stop_on_log_error(follow::take_image(&shard, image).await).await;
+            shard.stop_on_log_error(applier::apply_image(&shard, image).await).await;
             Ok(())
         })
     }
@@ -230,7 +238,7 @@ impl ControllerHost for Shard {
         Box::pin(async move {
             let disk = &shard.disks.logs;
             shard.stop_on_log_error(disk.create_dir_all(data_dir()).await).await;
-            shard.stop_on_log_error(table::remove_deleted(&shard, disk, 0, data_dir()).await).await;
+            shard.stop_on_log_error(assignment::remove_deleted(&shard, disk, 0, data_dir()).await).await;
             Ok(())
         })
     }
@@ -241,11 +249,11 @@ impl ControllerHost for Shard {
         _: BrokerId,
         frame: Bytes,
     ) -> LocalBoxFuture<'static, Option<Few<Bytes>>> {
-        Box::pin(super::voters::answer(Rc::clone(self), frame))
+        Box::pin(super::voters::handle(Rc::clone(self), frame))
     }
 
-    fn witness_quorum(&self, event: QuorumEvent<'_>) {
-        self.tell(match event {
+    fn on_quorum_event(&self, event: QuorumEvent<'_>) {
+        self.emit(match event {
             QuorumEvent::Leader(change) => Event::QuorumLeader(change),
             QuorumEvent::Activated => Event::ControllerActivated,
             QuorumEvent::Committed(entry) => Event::EntryCommitted(entry.clone()),
@@ -255,9 +263,9 @@ impl ControllerHost for Shard {
                 return;
             }
             QuorumEvent::Rejected(error) => {
-                Event::Broken(None, format!("rejected a quorum message: {error}"))
+                Event::Violation(None, format!("rejected a quorum message: {error}"))
             }
-            QuorumEvent::Failed(error) => Event::Broken(None, error.to_string()),
+            QuorumEvent::Failed(error) => Event::Violation(None, error.to_string()),
         });
     }
 }

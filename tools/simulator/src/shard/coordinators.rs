@@ -21,7 +21,7 @@ use super::host::Shard;
 use crate::settings;
 
 /// The delay after which a task that yields is resumed.
-const TURN_US: u64 = 20;
+const YIELD_US: u64 = 20;
 
 /// The group settings, with short timeouts and small limits.
 pub(super) fn group_config(planted: Planted) -> GroupConfig {
@@ -46,27 +46,27 @@ pub(super) fn group_config(planted: Planted) -> GroupConfig {
 
 impl Shard {
     /// Emits an event for each coordinator whose load has ended. A successful load increments `counter`.
-    pub(super) fn tell_loaded<C: Coordinator>(
+    pub(super) fn report_loaded<C: Coordinator>(
         &self,
         partitions: &[Rc<Partition<Shard, C>>],
-        what: &'static str,
+        counter: &'static str,
     ) where
         Shard: CoordinatorHost<C>,
     {
         let coordinators = CoordinatorHost::<C>::coordinators(self);
-        for partition in partitions.iter().filter(|partition| coordinators.has(partition)) {
-            self.tell(match &*partition.state.borrow() {
-                PartitionState::Active(_) => Event::Count(what),
+        for partition in partitions.iter().filter(|partition| coordinators.is_current(partition)) {
+            self.emit(match &*partition.state.borrow() {
+                PartitionState::Active(_) => Event::Count(counter),
                 PartitionState::Loading | PartitionState::Failed => {
-                    Event::NotLoaded(partition.log.log().id())
+                    Event::LoadFailed(partition.log.log().id())
                 }
             });
         }
     }
 
     /// Lets other tasks run.
-    pub(super) async fn take_turns(&self) {
-        self.timers.sleep(TURN_US).await;
+    pub(super) async fn yield_briefly(&self) {
+        self.timers.sleep(YIELD_US).await;
     }
 
     /// The leader epoch of the partition's coordinator, if there is one.
@@ -90,14 +90,14 @@ impl AppendHost for Shard {
     }
 
     fn broker_id(&self) -> BrokerId {
-        self.me
+        self.broker_id
     }
 
     fn shard_id(&self) -> ShardId {
         ShardId(0)
     }
 
-    fn count(&self) -> usize {
+    fn shard_count(&self) -> usize {
         1
     }
 
@@ -117,12 +117,12 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
         self.groups.new_coordinator(self.random.borrow_mut().bits())
     }
 
-    fn inform(&self, coordinator: &mut GroupCoordinator, now: Now) -> Output {
-        self.groups.knowledge.tell(&self.metadata.image.current(), coordinator, now)
+    fn refresh_metadata(&self, coordinator: &mut GroupCoordinator, now: Now) -> Output {
+        self.groups.metadata_cache.update_coordinator(&self.metadata.image.current(), coordinator, now)
     }
 
-    fn inform_before_read(&self, coordinator: &mut GroupCoordinator) {
-        let output = self.inform(coordinator, CoordinatorHost::<GroupCoordinator>::now(self));
+    fn refresh_before_read(&self, coordinator: &mut GroupCoordinator) {
+        let output = self.refresh_metadata(coordinator, CoordinatorHost::<GroupCoordinator>::now(self));
         debug_assert!(output.is_empty(), "a group coordinator produces no output for a metadata update");
     }
 
@@ -130,8 +130,8 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
         self.groups.metrics.count_records(records);
     }
 
-    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, GroupCoordinator>>], _: &LoadReport) {
-        self.tell_loaded(partitions, "coordinators loaded");
+    fn on_loaded(&self, partitions: &[Rc<Partition<Shard, GroupCoordinator>>], _: &LoadReport) {
+        self.report_loaded(partitions, "coordinators loaded");
     }
 
     fn now(&self) -> Now {
@@ -139,6 +139,6 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
     }
 
     async fn yield_now(&self) {
-        self.take_turns().await;
+        self.yield_briefly().await;
     }
 }

@@ -6,7 +6,7 @@ use futures::executor::block_on;
 use storage::disk::{Disk, DiskFile, OpenMode, SimDisk};
 
 use super::content::StoredBatch;
-use super::life::data_dir;
+use super::incarnation::data_dir;
 use crate::random::Random;
 
 /// The size of the base offset, length and leader epoch, which the CRC does not cover. In a compacted log, a

@@ -13,7 +13,7 @@ use protocol::ErrorCode;
 use storage::disk::SimDisk;
 use storage::{AbortedTransaction, Offset, PartitionLog, TopicIdPartition};
 
-use super::content::{Content, StoredBatch};
+use super::content::{LogContent, StoredBatch};
 use crate::message::{Address, Message};
 
 /// The sender and the correlation id of a client request.
@@ -22,13 +22,13 @@ pub type ClientRequest = (Address, u64);
 #[derive(Debug)]
 pub enum Event {
     /// A share partition delivered records, or handled an acknowledgement or a disconnect.
-    Queue(crate::queues::Seen),
+    Queue(crate::queues::ShareEvent),
     /// An outgoing message.
     Send(Address, Message),
     /// The store is open, with these recovered logs.
-    Opened(Vec<(TopicIdPartition, Content)>),
+    Opened(Vec<(TopicIdPartition, LogContent)>),
     /// A log was created with this content.
-    Created(TopicIdPartition, Content),
+    Created(TopicIdPartition, LogContent),
     /// A log is about to be deleted.
     Deleted(TopicIdPartition),
     /// The node learned of a new leader or term of the quorum.
@@ -48,13 +48,13 @@ pub enum Event {
     /// The durable end advanced to this offset.
     Durable(TopicIdPartition, Offset),
     /// A prefix of the log was compacted to this content.
-    Cleaned(TopicIdPartition, Content),
+    Compacted(TopicIdPartition, LogContent),
     /// The committed part of a repaired or moved log that is not compacted.
-    Verified(TopicIdPartition, Content),
+    Verified(TopicIdPartition, LogContent),
     /// A truncation has started. A crash may leave the log in its old or its new state.
-    CutBegins(TopicIdPartition),
+    TruncationStarted(TopicIdPartition),
     /// A truncation is durable.
-    Cut {
+    Truncated {
         id: TopicIdPartition,
         /// The log was emptied and restarted at this offset.
         restart_at: Option<Offset>,
@@ -72,13 +72,13 @@ pub enum Event {
         /// The fetch offset.
         from: Offset,
         /// The log's truncation count when the read started.
-        cuts: u64,
+        truncations: u64,
         result: Result<Vec<StoredBatch>, ErrorCode>,
         /// The aborted transactions in the range, if requested.
         aborted: Option<Vec<AbortedTransaction>>,
     },
     /// The partition's coordinator cannot be loaded.
-    NotLoaded(TopicIdPartition),
+    LoadFailed(TopicIdPartition),
     /// Maintenance or DeleteRecords has run, so log start offsets may have advanced.
     Trimmed,
     /// The deletion of the records below this offset was acknowledged.
@@ -86,7 +86,7 @@ pub enum Event {
     /// A fatal error, after which the process exits.
     Failed(String),
     /// An invariant is violated.
-    Broken(Option<TopicIdPartition>, String),
+    Violation(Option<TopicIdPartition>, String),
     /// A trace line about a partition.
     Note(TopicIdPartition, String),
     /// Increments the named counter.
@@ -95,9 +95,9 @@ pub enum Event {
 
 impl Event {
     /// The event that makes the oracle check a log's content below its high watermark.
-    pub(super) fn committed_content(log: &PartitionLog<SimDisk>, content: Content) -> Self {
+    pub(super) fn committed_content(log: &PartitionLog<SimDisk>, content: LogContent) -> Self {
         match log.config().cleanup_compact {
-            true => Event::Cleaned(log.id(), content),
+            true => Event::Compacted(log.id(), content),
             false => Event::Verified(log.id(), content),
         }
     }
@@ -118,10 +118,11 @@ impl EventQueue {
     }
 
     /// If the process is about to exit, drops the read and load errors that follow from that.
-    pub fn drop_errors_of_a_failure(&self) {
+    pub fn drop_secondary_errors(&self) {
         let mut events = self.0.borrow_mut();
         if events.iter().any(|event| matches!(event, Event::Failed(_) | Event::Replaced)) {
-            events.retain(|event| !matches!(event, Event::Read { result: Err(_), .. } | Event::NotLoaded(_)));
+            events
+                .retain(|event| !matches!(event, Event::Read { result: Err(_), .. } | Event::LoadFailed(_)));
         }
     }
 }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use broker_engine::links::NodeLink;
 use broker_engine::replication::ReplicaLink;
-use broker_transport::cluster::{Limits, LinkError, Purpose};
+use broker_transport::cluster::{FrameLimits, LinkError, Purpose};
 use bytes::Bytes;
 use coord::types::BrokerId;
 use futures::channel::oneshot;
@@ -16,7 +16,7 @@ use storage::WakeSignal;
 use storage::wake::yield_now;
 
 use super::event::{Event, Events};
-use crate::message::{Address, LinkMessage, LinkPart, Message};
+use crate::message::{Address, LinkMessage, LinkPayload, Message};
 
 /// One end of a link.
 pub struct SimLink {
@@ -28,7 +28,7 @@ pub struct SimLink {
     number: u64,
     /// The id of the connection that carries the link.
     connection: u64,
-    limits: Limits,
+    limits: FrameLimits,
     incoming: RefCell<VecDeque<Bytes>>,
     is_closed: Cell<bool>,
     signal: Rc<WakeSignal>,
@@ -36,14 +36,14 @@ pub struct SimLink {
 }
 
 impl SimLink {
-    fn tell(&self, part: LinkPart) {
+    fn send_payload(&self, payload: LinkPayload) {
         let SimLink { dialer, number, connection, .. } = *self;
-        let message = Message::Link(LinkMessage { dialer, number, connection, part });
+        let message = Message::Link(LinkMessage { dialer, number, connection, payload });
         self.events.push(Event::Send(Address::Broker(self.peer), message));
     }
 
     /// Closes the link without notifying the peer.
-    fn end(&self) {
+    fn close_locally(&self) {
         self.is_closed.set(true);
         self.signal.wake();
     }
@@ -54,7 +54,7 @@ impl ReplicaLink for SimLink {
         self.peer
     }
 
-    fn limits(&self) -> Limits {
+    fn limits(&self) -> FrameLimits {
         self.limits
     }
 
@@ -62,7 +62,7 @@ impl ReplicaLink for SimLink {
         if self.is_closed.get() {
             return Err(LinkError::Closed);
         }
-        self.tell(LinkPart::Frame(frame.concat().into()));
+        self.send_payload(LinkPayload::Frame(frame.concat().into()));
         Ok(())
     }
 
@@ -70,9 +70,9 @@ impl ReplicaLink for SimLink {
         loop {
             let frame = self.incoming.borrow_mut().pop_front();
             match frame {
-                Some(frame) if frame.len() > self.limits.here => {
+                Some(frame) if frame.len() > self.limits.local => {
                     self.close();
-                    return Err(LinkError::Garbage(format!("a frame of {} bytes", frame.len())));
+                    return Err(LinkError::ProtocolViolation(format!("a frame of {} bytes", frame.len())));
                 }
                 Some(frame) => return Ok(frame),
                 None if self.is_closed.get() => return Err(LinkError::Closed),
@@ -83,8 +83,8 @@ impl ReplicaLink for SimLink {
 
     fn close(&self) {
         if !self.is_closed.get() {
-            self.tell(LinkPart::Closed);
-            self.end();
+            self.send_payload(LinkPayload::Closed);
+            self.close_locally();
         }
     }
 }
@@ -109,45 +109,45 @@ struct Peer {
 
 /// All links of a process.
 pub struct Links {
-    me: BrokerId,
+    broker_id: BrokerId,
     /// The largest replication frame that this broker accepts.
-    takes: usize,
+    max_frame_bytes: usize,
     peers: RefCell<BTreeMap<BrokerId, Peer>>,
     /// By dialer and number.
     links: RefCell<BTreeMap<(BrokerId, u64), Rc<SimLink>>>,
     next_number: Cell<u64>,
-    taken_in: Cell<u64>,
+    accepted_count: Cell<u64>,
     events: Events,
 }
 
 impl Links {
     /// Link numbers start at `first`, which must exceed those of the broker's earlier processes.
-    pub fn new(me: BrokerId, takes: usize, first: u64, events: Events) -> Self {
+    pub fn new(broker_id: BrokerId, max_frame_bytes: usize, first: u64, events: Events) -> Self {
         Links {
-            me,
-            takes,
+            broker_id,
+            max_frame_bytes,
             peers: RefCell::default(),
             links: RefCell::default(),
             next_number: Cell::new(first),
-            taken_in: Cell::new(0),
+            accepted_count: Cell::new(0),
             events,
         }
     }
 
     /// Registers a new connection to a peer that accepts frames of up to `max_frame_bytes`, and wakes the
     /// dialers.
-    pub fn connected(&self, peer: BrokerId, connection: u64, takes: usize) {
+    pub fn on_connected(&self, peer: BrokerId, connection: u64, max_frame_bytes: usize) {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(peer).or_default();
         if peer.newest < Some(connection) {
             peer.newest = Some(connection);
-            peer.connection = Some((connection, takes));
+            peer.connection = Some((connection, max_frame_bytes));
             peer.dialers.drain(..).for_each(|dialer| drop(dialer.send(Ok(()))));
         }
     }
 
     /// Fails all pending dials after a failed connection attempt.
-    pub fn unreachable(&self, peer: BrokerId, is_refused: bool) {
+    pub fn on_unreachable(&self, peer: BrokerId, is_refused: bool) {
         let kind = if is_refused { io::ErrorKind::ConnectionRefused } else { io::ErrorKind::TimedOut };
         if let Some(peer) = self.peers.borrow_mut().get_mut(&peer) {
             peer.dialers.drain(..).for_each(|dialer| drop(dialer.send(Err(kind.into()))));
@@ -156,20 +156,20 @@ impl Links {
 
     /// Closes the outbound links of a broken connection. Returns its inbound links, on which frames may still
     /// arrive.
-    pub fn disconnected(&self, peer: BrokerId, connection: u64) -> Vec<Rc<SimLink>> {
+    pub fn on_disconnected(&self, peer: BrokerId, connection: u64) -> Vec<Rc<SimLink>> {
         let mut peers = self.peers.borrow_mut();
-        let known = peers.entry(peer).or_default();
-        known.newest = known.newest.max(Some(connection));
-        known.connection = known.connection.filter(|(newest, _)| *newest > connection);
+        let state = peers.entry(peer).or_default();
+        state.newest = state.newest.max(Some(connection));
+        state.connection = state.connection.filter(|(newest, _)| *newest > connection);
         drop(peers);
         let mut accepted = Vec::new();
         self.links.borrow_mut().retain(|_, link| {
-            let is_over = link.peer == peer && link.connection <= connection;
-            if is_over && link.dialer == self.me {
-                link.end();
+            let is_broken = link.peer == peer && link.connection <= connection;
+            if is_broken && link.dialer == self.broker_id {
+                link.close_locally();
                 return false;
             }
-            if is_over {
+            if is_broken {
                 accepted.push(Rc::clone(link));
             }
             true
@@ -178,8 +178,8 @@ impl Links {
     }
 
     /// Closes a link locally and removes it.
-    pub fn forget(&self, link: &SimLink) {
-        link.end();
+    pub fn remove(&self, link: &SimLink) {
+        link.close_locally();
         self.links.borrow_mut().remove(&(link.dialer, link.number));
     }
 
@@ -192,10 +192,11 @@ impl Links {
             {
                 let mut peers = self.peers.borrow_mut();
                 let peer = peers.entry(node).or_default();
-                if let Some((connection, takes)) = peer.connection {
+                if let Some((connection, max_frame_bytes)) = peer.connection {
                     let number = self.next_number.replace(self.next_number.get() + 1);
-                    let link = self.open(node, (self.me, number), connection, purpose, takes);
-                    link.tell(LinkPart::Opened { purpose, takes: self.takes });
+                    let link =
+                        self.open(node, (self.broker_id, number), connection, purpose, max_frame_bytes);
+                    link.send_payload(LinkPayload::Opened { purpose, max_frame_bytes: self.max_frame_bytes });
                     return Ok(link);
                 }
                 peer.dialers.push(dialer);
@@ -210,17 +211,20 @@ impl Links {
         id: (BrokerId, u64),
         connection: u64,
         purpose: Purpose,
-        there: usize,
+        peer_limit: usize,
     ) -> Rc<SimLink> {
         // Only replication splits its frames to fit the small limits.
-        let (here, there) =
-            if purpose == Purpose::Replication { (self.takes, there) } else { (usize::MAX, usize::MAX) };
+        let (local_limit, peer_limit) = if purpose == Purpose::Replication {
+            (self.max_frame_bytes, peer_limit)
+        } else {
+            (usize::MAX, usize::MAX)
+        };
         let link = Rc::new(SimLink {
             peer,
             dialer: id.0,
             number: id.1,
             connection,
-            limits: Limits { here, there, is_said: true },
+            limits: FrameLimits { local: local_limit, peer: peer_limit, is_advertised: true },
             incoming: RefCell::default(),
             is_closed: Cell::new(false),
             signal: WakeSignal::new(),
@@ -234,21 +238,25 @@ impl Links {
 
     /// Handles a message on a link. If it opens a new link, returns the link with its purpose and its local
     /// number.
-    pub fn received(&self, from: BrokerId, message: LinkMessage) -> Option<(Rc<SimLink>, Purpose, u64)> {
-        let LinkMessage { dialer, number, connection, part } = message;
+    pub fn on_message(&self, from: BrokerId, message: LinkMessage) -> Option<(Rc<SimLink>, Purpose, u64)> {
+        let LinkMessage { dialer, number, connection, payload } = message;
         let id = (dialer, number);
-        if let LinkPart::Opened { purpose, takes } = part {
-            self.taken_in.set(self.taken_in.get() + 1);
-            return Some((self.open(from, id, connection, purpose, takes), purpose, self.taken_in.get()));
+        if let LinkPayload::Opened { purpose, max_frame_bytes } = payload {
+            self.accepted_count.set(self.accepted_count.get() + 1);
+            return Some((
+                self.open(from, id, connection, purpose, max_frame_bytes),
+                purpose,
+                self.accepted_count.get(),
+            ));
         }
         // Late messages for a removed link are dropped.
         let link = self.links.borrow().get(&id).cloned()?;
-        match part {
-            LinkPart::Frame(frame) => {
+        match payload {
+            LinkPayload::Frame(frame) => {
                 link.incoming.borrow_mut().push_back(frame);
                 link.signal.wake();
             }
-            _ => self.forget(&link),
+            _ => self.remove(&link),
         }
         None
     }

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use broker_engine::coordinators::changes::{self, ShardChange};
 use broker_engine::coordinators::groups::Groups;
-use broker_engine::coordinators::kinds::{self, Change};
 use broker_engine::metadata::MetadataHost;
 use broker_engine::metadata::shard_image::ShardImage;
-use broker_engine::znodes::home;
+use broker_engine::znodes::leader;
 use coord::config::{ReplicationConfig, TopicDefaults, replication_config};
 use coord::group::GroupCoordinator;
 use coord::replica::ReplicaConfig;
@@ -17,8 +17,8 @@ use coord::znode::ZnodeCoordinator;
 use storage::store::CommitEvent;
 use storage::{LogConfig, PartitionLog, TopicIdPartition};
 
-use super::cleaning::compacted;
-use super::content::Content;
+use super::compaction::compacted_config;
+use super::content::LogContent;
 use super::event::Event;
 use super::host::Shard;
 use crate::message::{CLEANUP_POLICY, COMPACT};
@@ -31,7 +31,7 @@ impl MetadataHost for Shard {
 
     fn log_config(&self, topic_configs: &BTreeMap<String, String>) -> LogConfig {
         let mut config = match topic_configs.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACT) {
-            true => compacted(&self.log_config),
+            true => compacted_config(&self.log_config),
             false => self.log_config.clone(),
         };
         if let Some(ms) = topic_configs.get("delete.retention.ms") {
@@ -50,7 +50,7 @@ impl MetadataHost for Shard {
 
     fn replica_config(&self, broker_epoch: i64) -> ReplicaConfig {
         ReplicaConfig {
-            me: self.me,
+            broker_id: self.broker_id,
             broker_epoch,
             replica_lag_time_max_ms: settings::REPLICA_LAG_MAX_MS,
             slow_replica_time_max_ms: settings::SLOW_REPLICA_MS,
@@ -64,33 +64,33 @@ impl MetadataHost for Shard {
         &self.groups
     }
 
-    fn tell_coordinators(self: &Rc<Self>, change: Change<'_>) {
-        kinds::tell::<_, GroupCoordinator>(self, change);
-        kinds::tell::<_, TransactionCoordinator>(self, change);
-        kinds::tell::<_, ZnodeCoordinator>(self, change);
-        kinds::tell::<_, coord::remote::Catalog>(self, change);
-        home::leadership_changed(self);
+    fn notify_coordinators(self: &Rc<Self>, change: ShardChange<'_>) {
+        changes::notify::<_, GroupCoordinator>(self, change);
+        changes::notify::<_, TransactionCoordinator>(self, change);
+        changes::notify::<_, ZnodeCoordinator>(self, change);
+        changes::notify::<_, coord::remote::Catalog>(self, change);
+        leader::on_leadership_changed(self);
     }
 
     /// Broker settings do not change during a run.
-    fn configs_changed(self: &Rc<Self>) {}
+    fn on_configs_changed(self: &Rc<Self>) {}
 
-    fn note_commit(&self, event: CommitEvent<'_>) {
+    fn record_commit(&self, event: CommitEvent<'_>) {
         if let CommitEvent::Durable(logs) = event {
-            logs.iter().for_each(|(id, end)| self.tell(Event::Durable(*id, *end)));
+            logs.iter().for_each(|(id, end)| self.emit(Event::Durable(*id, *end)));
         }
     }
 
-    fn witness_created(&self, log: &PartitionLog<Self::Disk>) {
+    fn on_log_created(&self, log: &PartitionLog<Self::Disk>) {
         let offsets = log.offsets();
         let start = log.local_start_offset();
-        self.tell(match offsets.log_end_offset == start {
-            true => Event::Created(log.id(), Content::new(start, start, Vec::new())),
-            false => Event::Broken(Some(log.id()), format!("a new log is not empty: {offsets:?}")),
+        self.emit(match offsets.log_end_offset == start {
+            true => Event::Created(log.id(), LogContent::new(start, start, Vec::new())),
+            false => Event::Violation(Some(log.id()), format!("a new log is not empty: {offsets:?}")),
         });
     }
 
-    fn witness_deleted(&self, id: &TopicIdPartition) {
-        self.tell(Event::Deleted(*id));
+    fn before_log_deleted(&self, id: &TopicIdPartition) {
+        self.emit(Event::Deleted(*id));
     }
 }

@@ -18,22 +18,22 @@
 //! | [`log_model`], [`content`] | The expected content of each log |
 //! | [`timers`] | Virtual time for tasks |
 
-mod asking;
-mod cleaning;
+mod compaction;
 mod content;
 mod controller;
 mod coordinators;
 mod damage;
 mod event;
 mod host;
-mod known;
-mod life;
+mod incarnation;
 mod link;
-mod logs;
+mod log_model;
+mod machine;
 mod metadata;
 mod moves;
 mod queues;
 mod remote;
+mod rpc;
 mod scrub;
 #[cfg(test)]
 mod tests;
@@ -42,8 +42,8 @@ mod transactions;
 mod voters;
 mod znodes;
 
-pub use content::{Content, StoredBatch};
+pub use content::{LogContent, StoredBatch};
 pub use event::{ClientRequest, Event};
 pub use host::Shard;
-pub use logs::Logs;
+pub use machine::Machine;
 pub use timers::{Conditions, Timers};

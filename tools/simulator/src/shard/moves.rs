@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use broker_engine::data::host::AppendHost;
 use broker_engine::logs::moves::set_directory;
-use broker_engine::metadata::table;
+use broker_engine::metadata::assignment;
 use broker_engine::replication::Host;
 use futures::future::{Either, select, try_join_all};
 use storage::disk::SimDisk;
@@ -19,15 +19,15 @@ use storage::{PartitionLog, PartitionSpec, ShardStore, StoreConfig};
 
 use super::event::Event;
 use super::host::Shard;
-use super::life::read_up_to;
+use super::incarnation::read_up_to;
 
 const TARGET: &str = "/second";
 
 /// Moves a random replica of the shard, and checks the copy.
 pub(super) async fn move_replica(shard: &Rc<Shard>, config: StoreConfig) {
-    let specs = table::wanted(shard, &shard.image());
+    let specs = assignment::assigned_logs(shard, &shard.image());
     let Some(spec) = shard.random.borrow_mut().pick(&specs) else { return };
-    let (id, was_intact) = (spec.id(), shard.disks.damages.get() == 0);
+    let (id, was_intact) = (spec.id(), shard.disks.damage_count.get() == 0);
     let Some(log) = shard.store().partition(&id) else { return };
     let repaired = shard.store().stats().repaired_segments;
     // Faults make moves fail.
@@ -38,12 +38,12 @@ pub(super) async fn move_replica(shard: &Rc<Shard>, config: StoreConfig) {
         if copy.finish().await.is_ok()
             && log.is_movable()
             && was_intact
-            && shard.disks.damages.get() == 0
+            && shard.disks.damage_count.get() == 0
             && shard.store().stats().repaired_segments == repaired
         {
-            shard.tell(match check_copy(shard, &log, spec, config).await {
+            shard.emit(match check_copy(shard, &log, spec, config).await {
                 Ok(()) => Event::Count("replicas copied to another directory"),
-                Err(error) => Event::Broken(Some(id), format!("the copy of a moved log: {error}")),
+                Err(error) => Event::Violation(Some(id), format!("the copy of a moved log: {error}")),
             });
         }
         set_directory(shard, id, false, None).await;
@@ -89,7 +89,7 @@ async fn check_copy(
             return Err(format!("expected {expected:?}, found {found:?} with {:?}", log.damage()).into());
         }
         let content = read_up_to(&log, committed.min(found.0.end)).await?;
-        shard.tell(Event::committed_content(&log, content));
+        shard.emit(Event::committed_content(&log, content));
         Ok(())
     };
     match select(pin!(checked), try_join_all(store.run())).await {

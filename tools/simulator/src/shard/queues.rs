@@ -13,15 +13,15 @@ use super::Shard;
 
 const MEMORY_BYTES: u64 = 64 << 20;
 
-pub(super) struct Share {
+pub(super) struct ShareState {
     queues: Queues<<Shard as Host>::Disk>,
     sessions: ShareSessions,
     budget: Budget,
 }
 
-impl Default for Share {
+impl Default for ShareState {
     fn default() -> Self {
-        Share {
+        ShareState {
             queues: Queues::new(MEMORY_BYTES),
             sessions: ShareSessions::new(usize::MAX, usize::MAX),
             budget: Budget::new(MEMORY_BYTES),
@@ -51,7 +51,7 @@ impl ShareHost for Shard {
     }
 
     async fn offload<R: Send + 'static>(&self, job: impl FnOnce() -> R + Send + 'static) -> R {
-        self.take_turns().await;
+        self.yield_briefly().await;
         job()
     }
 

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use broker_engine::coordinators::hosted::Partition;
 use broker_engine::coordinators::{CoordinatorHost, Coordinators, LoadReport};
-use broker_engine::remote::{self, Remote, RemoteHost, RemoteSettings};
+use broker_engine::remote::{self, RemoteHost, RemoteSettings, RemoteState};
 use broker_engine::replication::Host;
 use coord::coordinator::{Now, OutputOf};
 use coord::remote::{Catalog, CatalogRecord};
@@ -13,7 +13,7 @@ use storage::config::Tiering;
 use storage::partition::cleaner::CleanerConfig;
 use storage::{LogConfig, PartitionLog, ReadError};
 
-use super::life::read_up_to;
+use super::incarnation::read_up_to;
 use super::{Event, Shard};
 use crate::random::Random;
 use crate::tiering::BucketClient;
@@ -44,8 +44,8 @@ pub(super) fn remote_settings(seed: u64) -> RemoteSettings {
         point_retention_ms: 100 << random.below(4),
         base_rounds: 4 << random.below(3),
         tiers_all_topics: false,
-        copy_pace: Default::default(),
-        fetch_pace: Default::default(),
+        copy_quota: Default::default(),
+        fetch_quota: Default::default(),
     }
 }
 
@@ -74,14 +74,14 @@ pub(super) fn start(shard: &Rc<Shard>) {
                 io_buffer_bytes: 1 << 10,
             };
             if remote::compact_next(&cleaner, &*cleaner, &config, cleaner.now.get().proven).await {
-                cleaner.tell(Event::Count("compactions in the bucket"));
+                cleaner.emit(Event::Count("compactions in the bucket"));
             }
         }
     }));
 }
 
 impl RemoteHost for Shard {
-    fn remote(&self) -> &Remote<Shard> {
+    fn remote(&self) -> &RemoteState<Shard> {
         &self.remote
     }
 
@@ -90,11 +90,11 @@ impl RemoteHost for Shard {
         Ok(())
     }
 
-    async fn witness_loaded(&self, log: &PartitionLog<Self::Disk>) {
+    async fn on_log_loaded(&self, log: &PartitionLog<Self::Disk>) {
         match read_up_to(log, log.offsets().log_end_offset).await {
             // A reassignment has removed the replica during the read.
             Ok(_) if self.store().partition(&log.id()).is_none_or(|current| !current.is_same(log)) => {}
-            Ok(content) => self.tell(Event::Created(log.id(), content)),
+            Ok(content) => self.emit(Event::Created(log.id(), content)),
             Err(ReadError::Deleted) => {}
             Err(error) => self.fail(format!("a restored log cannot be read: {error}")),
         }
@@ -116,14 +116,14 @@ impl CoordinatorHost<Catalog> for Shard {
         Catalog::new(self.planted)
     }
 
-    fn inform(&self, _: &mut Catalog, _: Now) -> OutputOf<Catalog> {
+    fn refresh_metadata(&self, _: &mut Catalog, _: Now) -> OutputOf<Catalog> {
         OutputOf::<Catalog>::default()
     }
 
     fn count_appended(&self, _: &[CatalogRecord]) {}
 
-    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, Catalog>>], _: &LoadReport) {
-        self.tell_loaded(partitions, "catalogs loaded");
+    fn on_loaded(&self, partitions: &[Rc<Partition<Shard, Catalog>>], _: &LoadReport) {
+        self.report_loaded(partitions, "catalogs loaded");
     }
 
     fn now(&self) -> Now {
@@ -131,6 +131,6 @@ impl CoordinatorHost<Catalog> for Shard {
     }
 
     async fn yield_now(&self) {
-        self.take_turns().await;
+        self.yield_briefly().await;
     }
 }

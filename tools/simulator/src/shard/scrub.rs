@@ -9,16 +9,16 @@ use storage::PartitionLog;
 
 use super::event::Event;
 use super::host::Shard;
-use super::life::read_up_to;
+use super::incarnation::read_up_to;
 
 /// Scrubs only occasionally, so that readers often hit damage first. Must not run concurrently with
 /// compaction.
 pub(super) async fn scrub(shard: &Rc<Shard>) {
     // Startup has not marked the restored logs yet.
-    if shard.read_identity().is_ok_and(|known| known.is_some_and(|known| known.has_stale_logs)) {
+    if shard.read_identity().is_ok_and(|identity| identity.is_some_and(|identity| identity.has_stale_logs)) {
         return;
     }
-    let (damages, stats) = (shard.disks.damages.get(), shard.store().stats());
+    let (damage_count, stats) = (shard.disks.damage_count.get(), shard.store().stats());
     if stats.is_bypassing_journal && stats.direct_bytes > 0 {
         shard.events.push(Event::Count("journal bypasses seen"));
     }
@@ -26,23 +26,23 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
         shard.events.push(Event::Count("retained files seen"));
     }
     // A repair on an undamaged node reveals a false positive since the last call.
-    let repaired = (damages == 0).then_some(stats.repaired_segments);
+    let repaired = (damage_count == 0).then_some(stats.repaired_segments);
     if shard.repaired_segments.replace(repaired).zip(repaired).is_some_and(|(before, now)| before != now) {
-        shard.tell(Event::Broken(None, "an intact log was treated as damaged".to_owned()));
+        shard.emit(Event::Violation(None, "an intact log was treated as damaged".to_owned()));
     }
-    let is_due = shard.random.borrow_mut().one_in(if damages > 0 { 3 } else { 20 });
+    let is_due = shard.random.borrow_mut().one_in(if damage_count > 0 { 3 } else { 20 });
     if is_due {
-        scrub::pass(&**shard, 0, async |_| shard.take_turns().await).await;
+        scrub::pass(&**shard, 0, async |_| shard.yield_briefly().await).await;
     }
     let logs = shard.store().partitions().into_iter().filter_map(|id| shard.store().partition(&id));
     let (damaged, intact): (Vec<_>, Vec<_>) = logs.partition(PartitionLog::is_damaged);
     if let Some(log) = damaged.first() {
-        if shard.disks.damages.get() == 0 {
-            shard.tell(Event::Broken(Some(log.id()), format!("a log is damaged: {:?}", log.damage())));
+        if shard.disks.damage_count.get() == 0 {
+            shard.emit(Event::Violation(Some(log.id()), format!("a log is damaged: {:?}", log.damage())));
         }
         return;
     }
-    if !is_due || damages == 0 {
+    if !is_due || damage_count == 0 {
         return;
     }
     for log in intact {
@@ -50,10 +50,10 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
         if log.is_damaged() {
             return;
         }
-        shard.tell(Event::committed_content(&log, content));
+        shard.emit(Event::committed_content(&log, content));
     }
-    if shard.disks.damages.get() == damages {
-        shard.disks.damages.set(0);
-        shard.tell(Event::Count("repaired nodes"));
+    if shard.disks.damage_count.get() == damage_count {
+        shard.disks.damage_count.set(0);
+        shard.emit(Event::Count("repaired nodes"));
     }
 }

@@ -24,8 +24,8 @@ use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
 use storage::{AppendContext, LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
-use super::life;
-use super::{Conditions, Event, Logs};
+use super::incarnation;
+use super::{Conditions, Event, Machine};
 use crate::faults::Profile;
 use crate::message::OFFSETS_TOPIC;
 use crate::random::Random;
@@ -36,7 +36,7 @@ const OTHER: BrokerId = BrokerId(1);
 
 /// A broker that applies the metadata that a test commits.
 struct Broker {
-    logs: Logs,
+    machine: Machine,
     now_us: u64,
     /// The controller's image, which is always up to date.
     committed: MetadataImage,
@@ -52,10 +52,10 @@ impl Broker {
     /// Creates a registered broker with an open, empty store.
     fn new() -> Self {
         let mut random = Random::new(1);
-        let mut profile = Profile::draw(&mut random);
-        profile.sync_us = 1_000;
-        let mut logs = Logs::new(ME, &profile, &Settings::default(), &mut random);
-        logs.begin_life(7, Conditions::default());
+        let mut profile = Profile::generate(&mut random);
+        profile.max_sync_us = 1_000;
+        let mut machine = Machine::new(ME, &profile, &Settings::default(), &mut random);
+        machine.boot(7, Conditions::default());
         let mut committed = MetadataImage::new();
         let registration = MetadataRecord::RegisterBroker(BrokerRegistration {
             id: ME,
@@ -68,23 +68,23 @@ impl Broker {
             log_dirs: Default::default(),
         });
         committed.replay(&registration).unwrap();
-        let (shard, config) = (Rc::clone(logs.shard()), logs.config.clone());
+        let (shard, config) = (Rc::clone(machine.shard()), machine.config.clone());
         shard.shard_image().replace(Rc::new(committed.clone()));
         let (batches, queued) = mpsc::unbounded();
-        logs.shard().spawn(Box::pin(async move {
+        machine.shard().spawn(Box::pin(async move {
             shard.remove_deleted(shard.disks.logs.clone()).await.unwrap();
-            life::open(&shard, config).await.unwrap();
+            incarnation::open(&shard, config).await.unwrap();
             let mut queued = queued.enumerate();
             while let Some((before, batch)) = queued.next().await {
                 match batch {
-                    Batch::Records(records) => shard.take_records(records.into()).await.unwrap(),
-                    Batch::Image(image) => shard.take_image(*image).await.unwrap(),
+                    Batch::Records(records) => shard.apply_records(records.into()).await.unwrap(),
+                    Batch::Image(image) => shard.apply_image(*image).await.unwrap(),
                 }
-                shard.tell(Event::Applied(before as u64 + 1, shard.image()));
+                shard.emit(Event::Applied(before as u64 + 1, shard.image()));
             }
         }));
         let mut broker =
-            Broker { logs, now_us: 0, committed, batches, index: 0, applied: 0, history: Vec::new() };
+            Broker { machine, now_us: 0, committed, batches, index: 0, applied: 0, history: Vec::new() };
         broker.commit([MetadataRecord::NoOp]);
         broker.settle();
         broker
@@ -110,14 +110,14 @@ impl Broker {
     fn run(&mut self) {
         let monotonic = MonotonicMs(self.now_us as i64 / 1_000);
         let (wall, proven) = (WallClockMs(monotonic.0), ProvenWallClockMs(monotonic.0));
-        self.logs.set_now(Now { monotonic, wall, proven });
-        self.logs.run();
-        while let Some(event) = self.logs.next_event() {
+        self.machine.set_now(Now { monotonic, wall, proven });
+        self.machine.run();
+        while let Some(event) = self.machine.next_event() {
             match event {
                 Event::Created(id, _) => self.history.push((id, true)),
                 Event::Deleted(id) => self.history.push((id, false)),
                 Event::Applied(index, _) => self.applied = index,
-                Event::Failed(why) | Event::Broken(_, why) => panic!("{why}"),
+                Event::Failed(reason) | Event::Violation(_, reason) => panic!("{reason}"),
                 _ => {}
             }
         }
@@ -125,8 +125,8 @@ impl Broker {
 
     /// Advances time to the next timer.
     fn step(&mut self) {
-        self.now_us = self.logs.next_due_us().expect("a disk operation is pending");
-        self.logs.update(Conditions { now_us: self.now_us, ..Conditions::default() });
+        self.now_us = self.machine.next_due_us().expect("a disk operation is pending");
+        self.machine.update(Conditions { now_us: self.now_us, ..Conditions::default() });
         self.run();
     }
 
@@ -137,16 +137,16 @@ impl Broker {
             assert!(self.now_us < 60_000_000, "only up to entry {} of {}", self.applied, self.index);
             self.step();
         }
-        assert_eq!(*self.logs.shard().image(), self.committed);
-        assert_eq!(self.stored(), self.logs.ids(), "the store has reported all its logs");
+        assert_eq!(*self.machine.shard().image(), self.committed);
+        assert_eq!(self.stored(), self.machine.log_ids(), "the store has reported all its logs");
     }
 
     fn stored(&self) -> Vec<TopicIdPartition> {
-        self.logs.shard().store().partitions()
+        self.machine.shard().store().partitions()
     }
 
     fn is_loading(&self) -> bool {
-        let coordinators = self.logs.shard().groups().coordinators.partitions();
+        let coordinators = self.machine.shard().groups().coordinators.partitions();
         coordinators.iter().any(|partition| matches!(*partition.state.borrow(), PartitionState::Loading))
     }
 
@@ -162,14 +162,14 @@ impl Broker {
             origin: Origin::Client,
             transaction_version: 0,
         };
-        let shard = Rc::clone(self.logs.shard());
+        let shard = Rc::clone(self.machine.shard());
         shard.store().partition(&id).unwrap().append(&batch, &validated, context).unwrap();
         let is_flushed = Rc::new(Cell::new(false));
         let flushed = Rc::clone(&is_flushed);
-        let flushing = Rc::clone(&shard);
+        let host = Rc::clone(&shard);
         shard.spawn(Box::pin(async move {
-            flushing.store().all_durable().await.unwrap();
-            flushing.store().flush().await.unwrap();
+            host.store().all_durable().await.unwrap();
+            host.store().flush().await.unwrap();
             flushed.set(true);
         }));
         self.run();
@@ -180,11 +180,18 @@ impl Broker {
 
     /// The partitions for which the broker has a group coordinator.
     fn coordinated(&self) -> BTreeSet<i32> {
-        self.logs.shard().groups().coordinators.partitions().iter().map(|partition| partition.index).collect()
+        self.machine
+            .shard()
+            .groups()
+            .coordinators
+            .partitions()
+            .iter()
+            .map(|partition| partition.index)
+            .collect()
     }
 }
 
-fn held_by(replicas: &[BrokerId]) -> PartitionImage {
+fn with_replicas(replicas: &[BrokerId]) -> PartitionImage {
     PartitionImage::new(replicas[0], replicas.into(), replicas.into())
 }
 
@@ -199,7 +206,7 @@ fn large_topic(id: u128, name: &str, partitions: i32) -> MetadataRecord {
         topic_id: Uuid::from_u128(id),
         name: name.into(),
         configs: Vec::new(),
-        partitions: (0..partitions).map(|_| held_by(&[ME]).into()).collect(),
+        partitions: (0..partitions).map(|_| with_replicas(&[ME]).into()).collect(),
     }
 }
 
@@ -208,9 +215,12 @@ fn remove(id: u128) -> MetadataRecord {
 }
 
 /// A record that reassigns the topic's first partition.
-fn moved(id: u128, replicas: &[BrokerId], epoch: i32) -> MetadataRecord {
-    let state =
-        PartitionImage { partition_epoch: epoch, leader_epoch: LeaderEpoch(epoch), ..held_by(replicas) };
+fn reassign(id: u128, replicas: &[BrokerId], epoch: i32) -> MetadataRecord {
+    let state = PartitionImage {
+        partition_epoch: epoch,
+        leader_epoch: LeaderEpoch(epoch),
+        ..with_replicas(replicas)
+    };
     MetadataRecord::PartitionChange {
         topic_id: Uuid::from_u128(id),
         partition: PartitionId(0),
@@ -223,47 +233,50 @@ fn partition(id: u128) -> TopicIdPartition {
 }
 
 #[test]
-fn a_partition_that_is_deleted_while_its_log_is_made_leaves_nothing() {
+fn a_partition_deleted_during_log_creation_leaves_no_log() {
     const PARTITIONS: usize = 40;
-    for (change, left) in [(remove(1), 0), (moved(1, &[OTHER], 1), PARTITIONS - 1)] {
+    for (change, remaining) in [(remove(1), 0), (reassign(1, &[OTHER], 1), PARTITIONS - 1)] {
         let mut broker = Broker::new();
         broker.commit([large_topic(1, "t", PARTITIONS as i32)]);
         broker.run();
         assert!(broker.history.len() < PARTITIONS, "some logs are not created yet");
-        assert!(broker.logs.shard().image().topic("t").is_none(), "a partition is visible only with its log");
+        assert!(
+            broker.machine.shard().image().topic("t").is_none(),
+            "a partition is visible only with its log"
+        );
         broker.commit([change]);
         broker.settle();
-        let deleted = broker.history.iter().filter(|(_, is_made)| !is_made).count();
-        assert_eq!((broker.history.len() - deleted, deleted), (PARTITIONS, PARTITIONS - left));
-        assert_eq!(broker.stored().len(), left);
+        let deleted = broker.history.iter().filter(|(_, is_created)| !is_created).count();
+        assert_eq!((broker.history.len() - deleted, deleted), (PARTITIONS, PARTITIONS - remaining));
+        assert_eq!(broker.stored().len(), remaining);
         assert!(!broker.stored().contains(&partition(1)));
     }
 }
 
 #[test]
-fn a_topic_that_is_created_again_under_its_name_begins_with_an_empty_log() {
-    let again = || [remove(1), topic(2, "t")];
-    let ways: [fn(&mut Broker, [MetadataRecord; 2]); 3] = [
+fn a_recreated_topic_starts_with_an_empty_log() {
+    let recreate = || [remove(1), topic(2, "t")];
+    let commit_modes: [fn(&mut Broker, [MetadataRecord; 2]); 3] = [
         |broker, records| broker.commit(records),
         |broker, records| records.into_iter().for_each(|record| broker.commit([record])),
         |broker, records| broker.commit_as_snapshot(&records),
     ];
-    for commit in ways {
+    for commit in commit_modes {
         let mut broker = Broker::new();
         broker.commit([topic(1, "t")]);
         broker.settle();
         broker.fill(partition(1));
-        commit(&mut broker, again());
+        commit(&mut broker, recreate());
         broker.settle();
         let expected = [(partition(1), true), (partition(1), false), (partition(2), true)];
         assert_eq!(broker.history, expected);
         assert_eq!(broker.stored(), [partition(2)]);
-        assert_eq!(broker.logs.log(partition(2)).unwrap().offsets().log_end_offset, Offset::ZERO);
+        assert_eq!(broker.machine.log(partition(2)).unwrap().offsets().log_end_offset, Offset::ZERO);
     }
 }
 
 #[test]
-fn a_topic_that_a_snapshot_merely_lacks_is_set_aside() {
+fn a_topic_missing_from_a_snapshot_without_a_deletion_is_moved_to_strays() {
     let mut broker = Broker::new();
     let before = broker.committed.clone();
     broker.commit([topic(1, "lost"), topic(2, "name-taken"), topic(3, "deleted")]);
@@ -273,23 +286,23 @@ fn a_topic_that_a_snapshot_merely_lacks_is_set_aside() {
     broker.commit_as_snapshot(&[topic(3, "deleted"), remove(3), topic(4, "name-taken")]);
     broker.settle();
     assert_eq!(broker.stored(), [partition(4)]);
-    let files = broker.logs.shard().disks.logs.files();
+    let files = broker.machine.shard().disks.logs.files();
     let segments: BTreeSet<_> =
         files.iter().filter(|path| path.extension() == Some("log".as_ref())).collect();
     let kept = ["lost-0", "name-taken-0"]
-        .map(|name| life::data_dir().join("strays/1").join(name).join("00000000000000000000.log"));
+        .map(|name| incarnation::data_dir().join("strays/1").join(name).join("00000000000000000000.log"));
     assert_eq!(segments, kept.iter().collect());
 }
 
 #[test]
-fn a_partition_that_comes_back_begins_with_an_empty_log() {
+fn a_partition_that_is_reassigned_back_starts_with_an_empty_log() {
     let mut broker = Broker::new();
     broker.commit([topic(1, "t")]);
-    broker.commit([moved(1, &[OTHER], 1)]);
-    broker.commit([moved(1, &[OTHER, ME], 2)]);
+    broker.commit([reassign(1, &[OTHER], 1)]);
+    broker.commit([reassign(1, &[OTHER, ME], 2)]);
     broker.settle();
     assert_eq!(broker.history, [(partition(1), true), (partition(1), false), (partition(1), true)]);
-    assert!(broker.logs.shard().replicas().get(&partition(1)).is_some(), "the replica is a follower");
+    assert!(broker.machine.shard().replicas().get(&partition(1)).is_some(), "the replica is a follower");
 }
 
 #[test]
@@ -299,7 +312,7 @@ fn a_compacted_log_is_suspect_if_a_snapshot_may_hide_the_removal_of_its_replica(
         partition_epoch: 2,
         in_sync_replicas: [OTHER].into(),
         adding_replicas: [ME].into(),
-        ..held_by(&[OTHER, ME])
+        ..with_replicas(&[OTHER, ME])
     };
     let cases = [
         (OFFSETS_TOPIC, adding.clone(), true),
@@ -315,24 +328,24 @@ fn a_compacted_log_is_suspect_if_a_snapshot_may_hide_the_removal_of_its_replica(
             _ => Vec::new(),
         };
         let topic_id = Uuid::from_u128(1);
-        let partitions = vec![held_by(&[ME]).into()];
+        let partitions = vec![with_replicas(&[ME]).into()];
         broker.commit([MetadataRecord::Topic { topic_id, name: name.into(), configs, partitions }]);
         broker.settle();
         broker.fill(partition(1));
         let context = format!("{name}: {state:?}");
         let change =
             MetadataRecord::PartitionChange { topic_id, partition: PartitionId(0), state: state.into() };
-        broker.commit_as_snapshot(&[moved(1, &[OTHER], 1), change]);
+        broker.commit_as_snapshot(&[reassign(1, &[OTHER], 1), change]);
         broker.settle();
-        let offsets = broker.logs.log(partition(1)).unwrap().offsets();
+        let offsets = broker.machine.log(partition(1)).unwrap().offsets();
         assert_eq!(offsets.log_end_offset, Offset(1), "{context}");
-        let replica = broker.logs.shard().replicas().get(&partition(1)).unwrap();
+        let replica = broker.machine.shard().replicas().get(&partition(1)).unwrap();
         assert_eq!(replica.may_lack_tombstones(), is_suspect, "{context}");
     }
 }
 
 #[test]
-fn coordinators_begin_and_end_with_their_partitions() {
+fn coordinators_start_and_stop_with_their_partitions() {
     let mut broker = Broker::new();
     broker.commit([topic(1, OFFSETS_TOPIC)]);
     broker.settle();
@@ -347,7 +360,7 @@ fn coordinators_begin_and_end_with_their_partitions() {
     broker.commit([topic(2, OFFSETS_TOPIC)]);
     broker.settle();
     assert_eq!(broker.coordinated(), BTreeSet::from([0]));
-    broker.commit([moved(2, &[OTHER], 1)]);
+    broker.commit([reassign(2, &[OTHER], 1)]);
     broker.settle();
     assert_eq!(broker.coordinated(), BTreeSet::new());
 
@@ -358,11 +371,11 @@ fn coordinators_begin_and_end_with_their_partitions() {
 }
 
 #[test]
-fn after_a_repeated_marker_answers_still_wait_for_the_end_of_the_log() {
+fn after_a_duplicate_marker_responses_still_wait_for_the_log_end() {
     let mut broker = Broker::new();
     broker.commit([topic(1, OFFSETS_TOPIC)]);
     broker.settle();
-    let shard = broker.logs.shard();
+    let shard = broker.machine.shard();
     let offsets = [7, 8, 7].map(|producer_id| {
         let batch = end_txn_marker(producer_id, 1, EndTxnMarker { committed: true, coordinator_epoch: 0 }, 0);
         let origin = Origin::Coordinator;

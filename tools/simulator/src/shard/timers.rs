@@ -27,17 +27,17 @@ pub struct Timers {
     next_sleeper: Cell<u64>,
     random: RefCell<Random>,
     /// The maximum sync latency of a healthy disk.
-    sync_us: u64,
+    max_sync_us: u64,
 }
 
 impl Timers {
-    pub fn new(seed: u64, sync_us: u64, conditions: Conditions) -> Rc<Self> {
+    pub fn new(seed: u64, max_sync_us: u64, conditions: Conditions) -> Rc<Self> {
         Rc::new(Timers {
             conditions: Cell::new(conditions),
             sleepers: RefCell::default(),
             next_sleeper: Cell::new(0),
             random: RefCell::new(Random::new(seed)),
-            sync_us,
+            max_sync_us,
         })
     }
 
@@ -59,8 +59,8 @@ impl Timers {
     pub fn next_due_us(&self) -> Option<u64> {
         let mut sleepers = self.sleepers.borrow_mut();
         // Many timers are canceled before they fire.
-        while let Some(given_up) = sleepers.first_entry().filter(|first| first.get().is_canceled()) {
-            given_up.remove();
+        while let Some(canceled) = sleepers.first_entry().filter(|first| first.get().is_canceled()) {
+            canceled.remove();
         }
         sleepers.keys().next().map(|(due_us, _)| *due_us)
     }
@@ -83,7 +83,7 @@ impl Timers {
         let random = &mut *self.random.borrow_mut();
         let us = match op {
             SimOp::Sync if is_slow => random.between(40_000, 900_000),
-            SimOp::Sync => random.between(300, self.sync_us),
+            SimOp::Sync => random.between(300, self.max_sync_us),
             SimOp::Write if is_slow => random.between(1_000, 100_000),
             SimOp::Write => random.between(20, 300),
             // Most reads and metadata operations hit a cache.

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use broker_engine::coordinators::hosted::{Coordinators, Partition};
-use broker_engine::coordinators::{CoordinatorHost, LoadReport, Sender};
+use broker_engine::coordinators::{CoordinatorHost, CoordinatorId, LoadReport};
 use broker_engine::replication::Host;
 use broker_engine::transactions::{TransactionHost, Transactions, markers};
 use broker_runtime::placement::ShardId;
@@ -33,11 +33,17 @@ pub(super) fn transaction_config(first_epoch: i16, planted: Planted) -> Transact
 
 impl Shard {
     /// Handles a request from another broker, and responds on the same connection.
-    pub fn asked(self: &Rc<Self>, from: BrokerId, connection: u64, number: u64, frame: Bytes) {
+    pub fn on_rpc_request(
+        self: &Rc<Self>,
+        from: BrokerId,
+        connection: u64,
+        correlation_id: u64,
+        frame: Bytes,
+    ) {
         let shard = Rc::clone(self);
         self.spawn(Box::pin(async move {
-            let answer = broker_engine::schemas::answer(Rc::clone(&shard), frame).await.concat().into();
-            shard.asking.answer(from, connection, number, answer);
+            let response = broker_engine::schemas::handle(Rc::clone(&shard), frame).await.concat().into();
+            shard.rpc.respond(from, connection, correlation_id, response);
         }));
     }
 
@@ -46,7 +52,7 @@ impl Shard {
         let mut open = None;
         let is_open =
             |state: &TransactionState| *state == TransactionState::Ongoing || state.prepared().is_some();
-        self.transactions.coordinators.survey(|coordinator| {
+        self.transactions.coordinators.visit_and_count(|coordinator| {
             open = open.or_else(|| coordinator.states().find(is_open));
         });
         open
@@ -71,14 +77,14 @@ impl TransactionHost for Shard {
     async fn next_producer_id(self: &Rc<Self>) -> Result<i64, ErrorCode> {
         // Ids increase with time across all brokers, so that the oracle can identify the latest producer.
         let last = self.last_producer_id.get();
-        let next = (self.timers.now_us() as i64 * settings::BROKERS_MAX + i64::from(self.me.0))
+        let next = (self.timers.now_us() as i64 * settings::BROKERS_MAX + i64::from(self.broker_id.0))
             .max(last + settings::BROKERS_MAX);
         self.last_producer_id.set(next);
         Ok(next)
     }
 
-    async fn ask_node(self: &Rc<Self>, node: BrokerId, request: Bytes) -> Result<Bytes, LinkError> {
-        self.asking.ask(node, request).await
+    async fn send_to_node(self: &Rc<Self>, node: BrokerId, request: Bytes) -> Result<Bytes, LinkError> {
+        self.rpc.call(node, request).await
     }
 }
 
@@ -91,18 +97,18 @@ impl CoordinatorHost<TransactionCoordinator> for Shard {
         self.transactions.new_coordinator()
     }
 
-    fn inform(&self, _: &mut TransactionCoordinator, _: Now) -> OutputOf<TransactionCoordinator> {
+    fn refresh_metadata(&self, _: &mut TransactionCoordinator, _: Now) -> OutputOf<TransactionCoordinator> {
         OutputOf::<TransactionCoordinator>::default()
     }
 
     fn count_appended(&self, _: &[TransactionRecord]) {}
 
-    fn deliver(self: &Rc<Self>, sender: Sender, messages: Vec<Marker>) {
+    fn deliver(self: &Rc<Self>, sender: CoordinatorId, messages: Vec<Marker>) {
         markers::send(self, sender, messages);
     }
 
-    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, TransactionCoordinator>>], _: &LoadReport) {
-        self.tell_loaded(partitions, "transaction coordinators loaded");
+    fn on_loaded(&self, partitions: &[Rc<Partition<Shard, TransactionCoordinator>>], _: &LoadReport) {
+        self.report_loaded(partitions, "transaction coordinators loaded");
     }
 
     fn now(&self) -> Now {
@@ -110,6 +116,6 @@ impl CoordinatorHost<TransactionCoordinator> for Shard {
     }
 
     async fn yield_now(&self) {
-        self.take_turns().await;
+        self.yield_briefly().await;
     }
 }

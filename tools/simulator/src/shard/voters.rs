@@ -22,7 +22,7 @@ use super::host::Shard;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handles DescribeQuorum, AddRaftVoter and RemoveRaftVoter. Returns `None` for any other request.
-pub(super) async fn answer(shard: Rc<Shard>, frame: Bytes) -> Option<Few<Bytes>> {
+pub(super) async fn handle(shard: Rc<Shard>, frame: Bytes) -> Option<Few<Bytes>> {
     let (header, mut body) = decode_request_header(&frame).ok()?;
     let version = header.request_api_version;
     let code = |outcome: Result<(), ControllerError>| {

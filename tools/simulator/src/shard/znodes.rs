@@ -5,12 +5,14 @@ use std::rc::Rc;
 
 use broker_engine::coordinators::hosted::{Coordinators, Partition};
 use broker_engine::coordinators::{CoordinatorHost, LoadReport};
-use broker_engine::znodes::home::{self, Incoming};
+use broker_engine::znodes::leader::{self, ConnectionEvent};
 use broker_engine::znodes::{ZnodeHost, Znodes};
 use coord::coordinator::Now;
 use coord::planted::Planted;
-use coord::znode::words::{Addressee, Facts};
-use coord::znode::{Asked, ConnectionId, Delivery, Output, ZnodeCoordinator, ZnodeRecord, ZnodeSettings};
+use coord::znode::words::{ServerInfo, TargetServer};
+use coord::znode::{
+    AdminRequest, ConnectionId, Delivery, Output, ZnodeCoordinator, ZnodeRecord, ZnodeSettings,
+};
 
 use super::host::Shard;
 use crate::message::{Address, Response, ZnodeTraffic};
@@ -31,16 +33,16 @@ pub(super) fn znode_settings(planted: Planted) -> ZnodeSettings {
 
 impl Shard {
     /// Passes the traffic of a ZooKeeper client to the tree.
-    pub fn take_znode_traffic(self: &Rc<Self>, client: usize, number: u64, traffic: ZnodeTraffic) {
+    pub fn on_znode_traffic(self: &Rc<Self>, client: usize, number: u64, traffic: ZnodeTraffic) {
         let connection = ConnectionId((client as u64) << NUMBER_BITS | number);
-        let take = |incoming| home::take(self, connection, incoming);
+        let deliver = |incoming| leader::handle_event(self, connection, incoming);
         match traffic {
             ZnodeTraffic::First(frames) => {
-                take(Incoming::Connected(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), None));
-                take(Incoming::Frames(frames));
+                deliver(ConnectionEvent::Connected(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), None));
+                deliver(ConnectionEvent::Frames(frames));
             }
-            ZnodeTraffic::More(frames) => take(Incoming::Frames(frames)),
-            ZnodeTraffic::Closed => take(Incoming::Gone),
+            ZnodeTraffic::More(frames) => deliver(ConnectionEvent::Frames(frames)),
+            ZnodeTraffic::Closed => deliver(ConnectionEvent::Disconnected),
         }
     }
 }
@@ -50,16 +52,16 @@ impl ZnodeHost for Shard {
         &self.znodes
     }
 
-    fn hand_out(self: &Rc<Self>, connection: ConnectionId, delivery: Delivery) {
+    fn deliver_to_client(self: &Rc<Self>, connection: ConnectionId, delivery: Delivery) {
         let client = Address::Client((connection.0 >> NUMBER_BITS) as usize);
-        self.answer(client, connection.0 & ((1 << NUMBER_BITS) - 1), Response::Znodes(delivery));
+        self.respond(client, connection.0 & ((1 << NUMBER_BITS) - 1), Response::Znodes(delivery));
     }
 
-    fn facts(&self, _: Addressee) -> Facts {
+    fn server_info(&self, _: TargetServer) -> ServerInfo {
         unreachable!("no client sends a four-letter word")
     }
 
-    fn ask_cluster(self: &Rc<Self>, _: ConnectionId, _: Asked) {
+    fn submit_cluster_command(self: &Rc<Self>, _: ConnectionId, _: AdminRequest) {
         unreachable!("topics are not shown")
     }
 }
@@ -73,23 +75,23 @@ impl CoordinatorHost<ZnodeCoordinator> for Shard {
         self.znodes.new_coordinator([self.random.borrow_mut().bits() as u8; 32])
     }
 
-    fn inform(&self, tree: &mut ZnodeCoordinator, _: Now) -> Output {
-        home::inform(self, tree, self.me.0)
+    fn refresh_metadata(&self, tree: &mut ZnodeCoordinator, _: Now) -> Output {
+        leader::prepare_decision(self, tree, self.broker_id.0)
     }
 
-    fn carried_out(
+    fn after_decision(
         self: &Rc<Self>,
         partition: &Partition<Shard, ZnodeCoordinator>,
         tree: &mut ZnodeCoordinator,
     ) {
-        home::carried_out(self, partition, tree);
+        leader::on_decision_applied(self, partition, tree);
         tree.check();
     }
 
     fn count_appended(&self, _: &[ZnodeRecord]) {}
 
-    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, ZnodeCoordinator>>], _: &LoadReport) {
-        self.tell_loaded(partitions, "trees of znodes loaded");
+    fn on_loaded(&self, partitions: &[Rc<Partition<Shard, ZnodeCoordinator>>], _: &LoadReport) {
+        self.report_loaded(partitions, "trees of znodes loaded");
     }
 
     fn now(&self) -> Now {
@@ -97,6 +99,6 @@ impl CoordinatorHost<ZnodeCoordinator> for Shard {
     }
 
     async fn yield_now(&self) {
-        self.take_turns().await;
+        self.yield_briefly().await;
     }
 }

@@ -7,8 +7,8 @@
 
 use std::rc::Rc;
 
-use broker_engine::controller::commands::submit_view;
-use broker_engine::coordinators::ask;
+use broker_engine::controller::commands::submit_with_view;
+use broker_engine::coordinators::operations;
 use broker_engine::remote::{RemoteHost, problem};
 use broker_engine::replication::Host;
 use coord::coordinator::Output;
@@ -24,7 +24,7 @@ use crate::shard::Shard;
 use crate::world::World;
 
 /// How long the copy of a cluster runs.
-const COPY_RUNS_US: u64 = 8_000_000;
+const COPY_DURATION_US: u64 = 8_000_000;
 /// The health check must detect a damaged object within this time, which is one pass of the slowest scrub.
 const DETECTION_US: u64 = 40_000_000;
 
@@ -54,7 +54,8 @@ impl World {
     /// Takes a snapshot, or starts it once the cluster has renewed its lease. Before that, either of the two
     /// may become the owner.
     fn snapshot_or_start(&mut self) {
-        let Some((bucket, backup)) = self.bucket.clone().zip(self.oracle.truth.backup().cloned()) else {
+        let Some((bucket, backup)) = self.bucket.clone().zip(self.oracle.committed_image.backup().cloned())
+        else {
             return;
         };
         let (now_us, may_copy) =
@@ -64,14 +65,14 @@ impl World {
                 let mut world = World::starting_at(
                     now_us,
                     self.random.bits(),
-                    Settings { traces: false, ..self.settings },
+                    Settings { is_tracing: false, ..self.settings },
                     None,
                 );
                 world.is_ending = true;
                 for node in 0..self.nodes.len() {
-                    self.fault(crate::faults::Fault::CrashBriefly(node));
+                    self.inject(crate::faults::Fault::CrashBriefly(node));
                     world.crash(node);
-                    world.nodes[node].shard = self.nodes[node].shard.twin();
+                    world.nodes[node].machine = self.nodes[node].machine.duplicate();
                 }
                 self.snapshot =
                     Some(Box::new(Snapshot { world, lease_epoch: backup.lease_epoch, started_us: None }));
@@ -93,31 +94,31 @@ impl World {
     /// next lease renewal.
     fn has_applied_all_metadata(&self) -> bool {
         let status = self.active_controller().and_then(|node| self.quorum_status(node));
-        status.is_some_and(|status| status.last <= self.oracle.truth_index())
+        status.is_some_and(|status| status.last_index <= self.oracle.committed_index())
     }
 
     /// Advances the started copy after every event. An operator deletes a topic in the copy, and its oracle
     /// is ignored.
-    pub(crate) fn follow_snapshot(&mut self) {
+    pub(crate) fn advance_snapshot(&mut self) {
         let Some(Snapshot { world, started_us: Some(started_us), .. }) = self.snapshot.as_deref_mut() else {
             return;
         };
-        while world.now_us < self.now_us.min(*started_us + COPY_RUNS_US) {
+        while world.now_us < self.now_us.min(*started_us + COPY_DURATION_US) {
             world.step();
             if world.events_done.is_multiple_of(500) {
-                world.on_controller(|shard| async move {
+                world.spawn_on_controller(|shard| async move {
                     let delete = |view: ClusterView<'_>| {
                         Ok(delete_topics(view.image, &[TopicSelector::Name("t0".to_owned())]))
                     };
-                    drop(submit_view(&shard, delete).await);
+                    drop(submit_with_view(&shard, delete).await);
                 });
             }
         }
     }
 
-    fn on_controller<F: Future<Output = ()> + 'static>(&self, task: impl FnOnce(Rc<Shard>) -> F) {
+    fn spawn_on_controller<F: Future<Output = ()> + 'static>(&self, task: impl FnOnce(Rc<Shard>) -> F) {
         if let Some(node) = self.active_controller() {
-            let shard = self.nodes[node].shard.shard();
+            let shard = self.nodes[node].machine.shard();
             shard.spawn(Box::pin(task(Rc::clone(shard))));
         }
     }
@@ -126,7 +127,7 @@ impl World {
     fn recent_chunks(&self) -> Vec<(TopicIdPartition, Extent)> {
         let manifests =
             self.partitions().filter(|(_, state)| state.leader.is_some()).filter_map(|(id, state)| {
-                Some((id, self.nodes[state.leader.0 as usize].shard.log(id)?.manifest()?))
+                Some((id, self.nodes[state.leader.0 as usize].machine.log(id)?.manifest()?))
             });
         let chunks = manifests.flat_map(|(id, manifest)| {
             let retained = manifest
@@ -141,8 +142,9 @@ impl World {
     /// Damages a chunk whose records all replicas still have. Skipped if replicas can move, because a new one
     /// would not copy the records, and if a clone or a restored cluster has only the chunk.
     fn damage_local_chunk(&mut self) {
-        let has_fixed_replicas = self.profile.admin_pace_us.is_none() && !self.profile.rebalances;
-        let has_clones = self.oracle.truth.topics().any(|topic| topic.name.starts_with(super::CLONES));
+        let has_fixed_replicas = self.profile.admin_interval_us.is_none() && !self.profile.rebalances;
+        let has_clones =
+            self.oracle.committed_image.topics().any(|topic| topic.name.starts_with(super::CLONE_PREFIX));
         if !has_fixed_replicas
             || has_clones
             || self.has_successor
@@ -153,10 +155,13 @@ impl World {
         }
         let mut chunks = self.recent_chunks();
         chunks.retain(|(id, chunk)| {
-            let state =
-                self.oracle.truth.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
+            let state = self
+                .oracle
+                .committed_image
+                .topic_by_id(id.topic_id)
+                .and_then(|topic| topic.partition(id.partition));
             state.into_iter().flat_map(|state| &state.replicas).all(|replica| {
-                self.nodes[replica.0 as usize].shard.log(*id).is_some_and(|log| {
+                self.nodes[replica.0 as usize].machine.log(*id).is_some_and(|log| {
                     let is_held = log.local_start_offset() <= chunk.start
                         && chunk.end <= log.offsets().durable_end_offset;
                     is_held && log.due_eviction().is_none()
@@ -170,8 +175,8 @@ impl World {
 
     fn damage_object(&mut self, name: &str) {
         let bucket = self.bucket.clone().expect("the run has tiered topics");
-        let done = bucket.borrow_mut().damage(name, &mut self.random);
-        self.trace.note(|| format!("{name} is {done}"));
+        let description = bucket.borrow_mut().damage(name, &mut self.random);
+        self.trace.note(|| format!("{name} is {description}"));
         self.oracle.count("damaged objects", 1);
     }
 
@@ -180,30 +185,30 @@ impl World {
         self.nodes
             .iter()
             .filter(|node| node.process.is_some())
-            .find_map(|node| problem(&**node.shard.shard()))
+            .find_map(|node| problem(&**node.machine.shard()))
     }
 
     /// Injects two accidents into a cluster that has converged, and waits for recovery from each.
     pub(crate) fn accidents_at_rest(&mut self) {
-        self.oracle.judges_only_bucket = true;
+        self.oracle.checks_only_bucket = true;
         for _ in 0..2 {
             let point = self.bucket.as_ref().map_or(0, |bucket| bucket.borrow().newest_number());
             match self.random.below(4) {
                 0 => self.roll_back_catalogs(),
                 1 => self.lose_log_disks(),
                 2 => self.damage_pack(),
-                _ => self.lose_chunk_for_a_while(),
+                _ => self.lose_chunk_temporarily(),
             }
-            let amiss = |world: &World| {
+            let recovery_problem = |world: &World| {
                 world.elect_uncleanly();
                 let has_point =
                     world.bucket.as_ref().is_some_and(|bucket| bucket.borrow().newest_number() > point + 2);
                 let text = world
                     .tiering_problem()
                     .or_else(|| (!has_point).then(|| "there is no new restore point".to_owned()));
-                world.unhealthy().or_else(|| Some((None, text.or_else(|| world.incomplete_point())?)))
+                world.health_problem().or_else(|| Some((None, text.or_else(|| world.incomplete_point())?)))
             };
-            self.run_until(self.now_us + 1_000_000, 200_000, "after an accident", amiss);
+            self.run_until(self.now_us + 1_000_000, 200_000, "after an accident", recovery_problem);
             if self.oracle.violation.is_some() {
                 return;
             }
@@ -221,9 +226,9 @@ impl World {
         self.trace.note(|| "the catalogs are rolled back".to_owned());
         self.oracle.count("catalogs rolled back", 1);
         for node in 0..self.nodes.len() {
-            let shard = Rc::clone(self.nodes[node].shard.shard());
-            for home in shard.remote().catalogs.partitions() {
-                let current = home.look(|catalog| catalog.manifests().clone()).unwrap_or_default();
+            let shard = Rc::clone(self.nodes[node].machine.shard());
+            for partition in shard.remote().catalogs.partitions() {
+                let current = partition.inspect(|catalog| catalog.manifests().clone()).unwrap_or_default();
                 let records = current.into_iter().map(|(id, manifest)| {
                     let earlier = self.oracle.manifests.ending_before(&manifest);
                     CatalogRecord::Manifest(
@@ -232,9 +237,10 @@ impl World {
                     )
                 });
                 let records = records.collect();
-                let rolled_back = ask::submit(&shard, home.index, None, move |_: &mut Catalog, _, token| {
-                    Output { records, ..Output::reply(token, Ok(None)) }
-                });
+                let rolled_back =
+                    operations::submit(&shard, partition.index, None, move |_: &mut Catalog, _, token| {
+                        Output { records, ..Output::reply(token, Ok(None)) }
+                    });
                 shard.spawn(Box::pin(async { drop(rolled_back.await) }));
             }
         }
@@ -247,7 +253,7 @@ impl World {
     fn lose_log_disks(&mut self) {
         self.trace.note(|| "all log disks are lost".to_owned());
         self.oracle.count("losses of all log disks", 1);
-        self.restart_all(|world, node| world.nodes[node].shard.wipe(world.random.bits(), false));
+        self.restart_all(|world, node| world.nodes[node].machine.wipe(world.random.bits(), false));
     }
 
     /// Elects unclean leaders for leaderless partitions once all brokers are unfenced, as the health check
@@ -255,9 +261,9 @@ impl World {
     fn elect_uncleanly(&self) {
         if (0..self.nodes.len()).all(|node| self.is_unfenced(node)) {
             for (id, _) in self.partitions().filter(|(_, state)| !state.leader.is_some()) {
-                self.on_controller(|shard| async move {
+                self.spawn_on_controller(|shard| async move {
                     drop(
-                        submit_view(&shard, move |view| {
+                        submit_with_view(&shard, move |view| {
                             elect_replica_leader(view, id, ElectionType::Unclean)
                         })
                         .await,
@@ -277,26 +283,26 @@ impl World {
 
     /// Damages the only copy of some records. The health check must fail until an operator restores the
     /// chunk.
-    fn lose_chunk_for_a_while(&mut self) {
+    fn lose_chunk_temporarily(&mut self) {
         let mut chunks = self.recent_chunks();
         chunks.retain(|(id, _)| {
             self.oracle
-                .truth
+                .committed_image
                 .topic_by_id(id.topic_id)
                 .is_some_and(|topic| !topic.configs.contains_key(crate::message::CLEANUP_POLICY))
         });
         let Some((id, chunk)) = self.random.pick(&chunks).copied() else { return };
         self.damage_object(&chunk.object.name(id));
         let deadline_us = self.now_us + DETECTION_US;
-        let is_over = |world: &World| {
+        let is_done = |world: &World| {
             world.tiering_problem().is_some()
                 || world.incomplete_point().is_none()
                 || world.now_us > deadline_us
         };
-        self.run_until(self.now_us, 100_000, "", |world| (!is_over(world)).then(|| (None, String::new())));
+        self.run_until(self.now_us, 100_000, "", |world| (!is_done(world)).then(|| (None, String::new())));
         if let Some(cause) = self.incomplete_point().filter(|_| self.tiering_problem().is_none()) {
-            self.oracle.fail_bucket(format!("the health check passes although {cause}"));
+            self.oracle.fail_unconditionally(format!("the health check passes although {cause}"));
         }
-        self.bucket.iter().for_each(|bucket| bucket.borrow_mut().put_back());
+        self.bucket.iter().for_each(|bucket| bucket.borrow_mut().undo_damage());
     }
 }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use storage::remote::{Bucket, Checksummed, Pending, PointId, Points, RemoteError, Upload};
 
-use super::points::Checked;
+use super::points::CheckedPoint;
 use crate::random::Random;
 use crate::shard::Timers;
 
@@ -20,16 +20,16 @@ pub type SimBucket = Rc<RefCell<Objects>>;
 pub struct Objects {
     pub(super) stored: BTreeMap<String, Bytes>,
     /// Delayed writes, with the time in µs at which each takes effect.
-    late: Vec<(u64, String, Bytes)>,
+    delayed_writes: Vec<(u64, String, Bytes)>,
     /// Disables random failures.
     pub is_reliable: bool,
     /// All requests fail until this time.
     pub outage_until_us: u64,
     /// The names of points that have yet to be checked.
     pub(super) unchecked: Vec<String>,
-    pub(super) checked: BTreeMap<PointId, Checked>,
+    pub(super) checked: BTreeMap<PointId, CheckedPoint>,
     /// The point that is being restored.
-    pub(super) claimed: Option<PointId>,
+    pub(super) restoring: Option<PointId>,
     pub(super) problem: Option<String>,
     pub(super) deleted_chunks: u64,
     /// The contents of the objects that a fault has lost or changed. Only the checks see them.
@@ -42,7 +42,7 @@ impl Objects {
     }
 
     pub(super) fn points(&self) -> Points {
-        Points::new(self.list("points").filter_map(|name| PointId::parse(file_of(name))))
+        Points::new(self.list("points").filter_map(|name| PointId::parse(file_name(name))))
     }
 
     fn put(&mut self, name: String, bytes: Bytes) {
@@ -59,20 +59,20 @@ impl Objects {
             return "gone already";
         };
         self.lose(name);
-        let at = random.below(bytes.len().max(1) as u64) as usize;
-        let done = match random.below(3) {
+        let position = random.below(bytes.len().max(1) as u64) as usize;
+        let description = match random.below(3) {
             0 => return "lost",
             1 => {
-                bytes.truncate(at);
+                bytes.truncate(position);
                 "truncated"
             }
             _ => {
-                bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1);
+                bytes.iter_mut().skip(position).take(1).for_each(|byte| *byte ^= 1);
                 "changed"
             }
         };
         self.stored.insert(name.to_owned(), bytes.into());
-        done
+        description
     }
 
     pub(super) fn lose(&mut self, name: &str) {
@@ -82,7 +82,7 @@ impl Objects {
     }
 
     /// Undoes all damage.
-    pub(super) fn put_back(&mut self) {
+    pub(super) fn undo_damage(&mut self) {
         self.stored.append(&mut self.originals);
     }
 
@@ -119,10 +119,10 @@ impl Objects {
         // The points of a predecessor expire when they are deleted.
         let expires = |id: &PointId| {
             kept.last().is_some_and(|last| id.owner < last.owner)
-                && names.iter().any(|name| file_of(name) == id.file())
+                && names.iter().any(|name| file_name(name) == id.file())
         };
         let needed: BTreeSet<_> =
-            kept.iter().copied().filter(|id| !expires(id)).chain(self.claimed).collect();
+            kept.iter().copied().filter(|id| !expires(id)).chain(self.restoring).collect();
         for name in names.iter().filter(|name| self.stored.remove(*name).is_some()) {
             self.deleted_chunks += u64::from(name.starts_with("chunks/"));
             if let Some((id, _)) = self
@@ -135,15 +135,16 @@ impl Objects {
         }
     }
 
-    pub(super) fn complete_late_writes(&mut self, now_us: u64) {
-        for (_, name, bytes) in self.late.extract_if(.., |(due_us, ..)| *due_us <= now_us).collect::<Vec<_>>()
+    pub(super) fn complete_delayed_writes(&mut self, now_us: u64) {
+        for (_, name, bytes) in
+            self.delayed_writes.extract_if(.., |(due_us, ..)| *due_us <= now_us).collect::<Vec<_>>()
         {
             self.put(name, bytes);
         }
     }
 }
 
-pub(super) fn file_of(name: &str) -> &str {
+pub(super) fn file_name(name: &str) -> &str {
     name.rsplit('/').next().unwrap_or_default()
 }
 
@@ -161,14 +162,14 @@ impl BucketClient {
         BucketClient { bucket: Rc::clone(bucket), timers, random: Rc::new(Random::new(seed).into()) }
     }
 
-    fn fails_once_in(&self, chances: u64) -> bool {
-        self.timers.is_some() && !self.bucket.borrow().is_reliable && self.random.borrow_mut().one_in(chances)
+    fn fails_once_in(&self, n: u64) -> bool {
+        self.timers.is_some() && !self.bucket.borrow().is_reliable && self.random.borrow_mut().one_in(n)
     }
 
-    async fn travel(&self) -> Result<(), &'static str> {
+    async fn simulate_transit(&self) -> Result<(), &'static str> {
         let Some(timers) = &self.timers else { return Ok(()) };
-        let most_us = if self.fails_once_in(80) { 1_000_000 } else { 8_000 };
-        let delay_us = self.random.borrow_mut().between(500, most_us);
+        let max_us = if self.fails_once_in(80) { 1_000_000 } else { 8_000 };
+        let delay_us = self.random.borrow_mut().between(500, max_us);
         timers.sleep(delay_us).await;
         if timers.now_us() < self.bucket.borrow().outage_until_us || self.fails_once_in(100) {
             Err("503")
@@ -185,8 +186,8 @@ impl BucketClient {
     ) -> Pending<T> {
         let (client, name) = (self.clone(), name.to_owned());
         Box::pin(async move {
-            let served = client.travel().await.and_then(|()| serve(&client, &name));
-            client.travel().await.and(served).map_err(|cause| RemoteError::Request {
+            let served = client.simulate_transit().await.and_then(|()| serve(&client, &name));
+            client.simulate_transit().await.and(served).map_err(|cause| RemoteError::Request {
                 action,
                 name,
                 cause: cause.to_owned(),
@@ -214,7 +215,7 @@ impl Bucket for BucketClient {
         self.request("write", name, move |client, name| {
             if let Some(timers) = client.timers.as_ref().filter(|_| client.fails_once_in(50)) {
                 let due_us = timers.now_us() + client.random.borrow_mut().below(4_000_000);
-                client.bucket.borrow_mut().late.push((due_us, name.to_owned(), bytes));
+                client.bucket.borrow_mut().delayed_writes.push((due_us, name.to_owned(), bytes));
                 return Err("timeout");
             }
             client.bucket.borrow_mut().put(name.to_owned(), bytes);
@@ -224,7 +225,7 @@ impl Bucket for BucketClient {
 
     fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>> {
         self.request("write", name, |client, name| {
-            Ok(Box::new(Parts(client.clone(), name.to_owned(), Vec::new())) as Box<dyn Upload>)
+            Ok(Box::new(MultipartUpload(client.clone(), name.to_owned(), Vec::new())) as Box<dyn Upload>)
         })
     }
 
@@ -253,7 +254,7 @@ impl Bucket for BucketClient {
                 .iter()
                 .filter(|(name, _)| client.timers.is_none() && name.starts_with(directory));
             let objects = bucket.list(directory).map(|name| (name, &bucket.stored[name])).chain(originals);
-            Ok(objects.map(|(name, bytes)| (file_of(name).to_owned(), bytes.len() as u64)).collect())
+            Ok(objects.map(|(name, bytes)| (file_name(name).to_owned(), bytes.len() as u64)).collect())
         })
     }
 
@@ -284,9 +285,9 @@ impl Bucket for BucketClient {
     }
 }
 
-struct Parts(BucketClient, String, Vec<u8>);
+struct MultipartUpload(BucketClient, String, Vec<u8>);
 
-impl Upload for Parts {
+impl Upload for MultipartUpload {
     fn put_part(&mut self, bytes: Bytes) -> Pending<()> {
         self.2.extend_from_slice(&bytes);
         self.0.request("write", &self.1, |_, _| Ok(()))

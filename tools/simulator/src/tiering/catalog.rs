@@ -29,7 +29,7 @@ impl Manifests {
     }
 
     /// Records the manifests of a committed batch, and checks that their writer and offsets never decrease.
-    pub fn committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
+    pub fn on_committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
             if let CatalogRecord::Manifest(_, Some(new)) =
@@ -37,10 +37,10 @@ impl Manifests {
                     .map_err(|error| error.to_string())?
             {
                 let versions = self.0.entry(new.generation).or_default();
-                let goes_back = |old: &&Manifest| {
+                let regresses = |old: &&Manifest| {
                     new.writer < old.writer || new.end < old.end || new.log_start < old.log_start
                 };
-                if let Some(old) = versions.last().filter(goes_back) {
+                if let Some(old) = versions.last().filter(regresses) {
                     return Err(format!("{new:?} replaces {old:?}"));
                 }
                 versions.push(new);
@@ -53,22 +53,23 @@ impl Manifests {
 impl Oracle {
     /// Checks a replica that has restarted at `start`. It must have the state of the idle idempotent
     /// producers whose last batch is below that offset.
-    pub(crate) fn seeded(&mut self, log: &PartitionLog<impl Disk>, start: Offset) {
+    pub(crate) fn check_seeded_producers(&mut self, log: &PartitionLog<impl Disk>, start: Offset) {
         // A leader that has lost its checkpoints knows only the producers of its local records.
         let is_exact = self.is_tiered(log.id()) && !self.counts.contains_key("damaged data directories");
         let Some(history) = self.history(log.id()).filter(|_| is_exact) else { return };
-        let lasts: BTreeMap<_, _> = history
-            .from(history.deleted_below)
+        let last_offsets: BTreeMap<_, _> = history
+            .batches_from(history.deleted_below)
             .iter()
             .map(|batch| (batch.view().producer_id(), batch.span.end_offset))
             .collect();
         let is_known = |id: i64, end: Offset| {
             log.producers().iter().any(|known| known.producer_id.0 == id && known.last_offset.next() >= end)
         };
-        let is_quiet = |id: &i64, end: Offset| {
-            end <= start && history.last_acknowledged.contains_key(id) && self.quiet_producers.contains(id)
+        let is_idle = |id: &i64, end: Offset| {
+            end <= start && history.last_acknowledged.contains_key(id) && self.idle_producers.contains(id)
         };
-        if let Some((id, _)) = lasts.into_iter().find(|(id, end)| is_quiet(id, *end) && !is_known(*id, *end))
+        if let Some((id, _)) =
+            last_offsets.into_iter().find(|(id, end)| is_idle(id, *end) && !is_known(*id, *end))
         {
             self.fail(
                 Some(log.id()),

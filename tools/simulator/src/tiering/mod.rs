@@ -16,11 +16,11 @@ pub use restore::Predecessor;
 use super::random::Random;
 
 /// The name prefix of cloned topics, which clients do not see.
-pub const CLONES: &str = "clone-";
+pub const CLONE_PREFIX: &str = "clone-";
 
 /// The parameters of a run with tiered topics.
 #[derive(Debug, Clone, Copy)]
-pub struct Variant {
+pub struct TieringProfile {
     /// Whether `t0` is compacted.
     pub compacts: bool,
     /// Whether a share group consumes.
@@ -31,10 +31,15 @@ pub struct Variant {
     pub restores_to_ms: Option<i64>,
 }
 
-impl Variant {
+impl TieringProfile {
     /// Generates the parameters of the first cluster.
-    pub fn draw(random: &mut Random) -> Self {
+    pub fn generate(random: &mut Random) -> Self {
         let kind = random.below(5);
-        Variant { compacts: kind < 2, has_queue: kind == 2, clones: random.one_in(2), restores_to_ms: None }
+        TieringProfile {
+            compacts: kind < 2,
+            has_queue: kind == 2,
+            clones: random.one_in(2),
+            restores_to_ms: None,
+        }
     }
 }

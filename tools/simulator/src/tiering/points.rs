@@ -15,19 +15,19 @@ use storage::remote::{
 };
 use storage::{Offset, ProducerId, TopicIdPartition};
 
-use super::bucket::file_of;
-use super::{BucketClient, CLONES};
+use super::bucket::file_name;
+use super::{BucketClient, CLONE_PREFIX};
 use crate::message::{CLEANUP_POLICY, OFFSETS_TOPIC};
 use crate::oracle::Oracle;
 use crate::shard::StoredBatch;
 use crate::transactions::Work;
 use crate::world::World;
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type CheckResult<T> = Result<T, Box<dyn Error>>;
 
 /// The objects and offset ranges of a verified restore point.
 #[derive(Default, Clone)]
-pub(super) struct Checked {
+pub(super) struct CheckedPoint {
     pub objects: BTreeSet<String>,
     /// The chunk directories of the point's generations.
     directories: BTreeSet<String>,
@@ -38,12 +38,15 @@ impl World {
     /// Completes the delayed writes that are due, and checks new restore points. Runs after every event.
     pub(crate) fn check_bucket(&mut self) {
         let Some(bucket) = self.bucket.clone() else { return };
-        let Some(backup) = self.oracle.truth.backup().cloned() else { return };
-        bucket.borrow_mut().complete_late_writes(self.now_us);
-        let own = |name: &str| PointId::parse(file_of(name)).filter(|id| id.owner == backup.owner);
-        let new: Vec<_> = bucket.borrow_mut().unchecked.extract_if(.., |name| own(name).is_some()).collect();
-        for id in
-            new.iter().filter_map(|name| own(name)).filter(|id| bucket.borrow().points().kept.contains(id))
+        let Some(backup) = self.oracle.committed_image.backup().cloned() else { return };
+        bucket.borrow_mut().complete_delayed_writes(self.now_us);
+        let parse_own = |name: &str| PointId::parse(file_name(name)).filter(|id| id.owner == backup.owner);
+        let new: Vec<_> =
+            bucket.borrow_mut().unchecked.extract_if(.., |name| parse_own(name).is_some()).collect();
+        for id in new
+            .iter()
+            .filter_map(|name| parse_own(name))
+            .filter(|id| bucket.borrow().points().kept.contains(id))
         {
             let client = BucketClient::new(&bucket, None, 0);
             self.trace.note(|| format!("the bucket has {id:?}"));
@@ -54,19 +57,19 @@ impl World {
                 .expect("the requests of checks complete immediately")
             {
                 Ok(checked) => drop(bucket.borrow_mut().checked.insert(id, checked)),
-                Err(error) => self.oracle.fail_bucket(format!("{id:?}: {error}")),
+                Err(error) => self.oracle.fail_unconditionally(format!("{id:?}: {error}")),
             }
         }
         if let Some(problem) = bucket.borrow().problem.clone() {
-            self.oracle.fail_bucket(problem);
+            self.oracle.fail_unconditionally(problem);
         }
     }
 
     /// Returns a description unless the newest point has all records in intact objects, as it must at rest.
     pub(super) fn incomplete_point(&self) -> Option<String> {
-        let (bucket, truth) = (self.bucket.as_ref()?.borrow(), &self.oracle.truth);
+        let (bucket, image) = (self.bucket.as_ref()?.borrow(), &self.oracle.committed_image);
         let newest = bucket.checked.last_key_value().filter(|(id, _)| {
-            id.is_complete && truth.backup().is_some_and(|backup| backup.owner == id.owner)
+            id.is_complete && image.backup().is_some_and(|backup| backup.owner == id.owner)
         });
         let Some((_, newest)) = newest else {
             return Some("the newest restore point is not complete".to_owned());
@@ -85,7 +88,7 @@ impl World {
 
     /// Like `incomplete_point`, but also requires that the health check passes, and that unreferenced chunks
     /// are deleted unless their quarantine cannot end.
-    pub(crate) fn unsettled_bucket(&self) -> Option<String> {
+    pub(crate) fn bucket_convergence_problem(&self) -> Option<String> {
         let bucket = self.bucket.as_ref()?.borrow();
         if let Some(text) = self.incomplete_point().or_else(|| self.tiering_problem()) {
             return Some(text);
@@ -101,9 +104,9 @@ impl World {
         }
         // The manifests of a failed clone keep their chunks for an hour.
         let mut catalogs =
-            self.nodes.iter().flat_map(|node| node.shard.shard().remote().catalogs.partitions());
-        if catalogs.any(|home| {
-            home.look(|catalog| {
+            self.nodes.iter().flat_map(|node| node.machine.shard().remote().catalogs.partitions());
+        if catalogs.any(|partition| {
+            partition.inspect(|catalog| {
                 catalog
                     .manifests()
                     .values()
@@ -117,7 +120,7 @@ impl World {
         let mut markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
         // A predecessor's later records are kept. After a clock jump, so are chunks whose marker is ahead of
         // some node's proven time.
-        let proven_ms = self.nodes.iter().map(|node| node.shard.shard().now.get().proven.0).min()?;
+        let proven_ms = self.nodes.iter().map(|node| node.machine.shard().now.get().proven.0).min()?;
         markers.retain(|marker| self.predecessor.is_some() || marker.time_ms > proven_ms);
         let is_kept = |name: &String| {
             newest.objects.contains(name)
@@ -127,9 +130,9 @@ impl World {
     }
 }
 
-async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> Outcome<Checked> {
+async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> CheckResult<CheckedPoint> {
     let (point, mut image, mut checked) =
-        (archive.point(id).await?, MetadataImage::new(), Checked::default());
+        (archive.point(id).await?, MetadataImage::new(), CheckedPoint::default());
     image.replay_all(&decode_entry(&archive.metadata(&point)?)?)?;
     checked
         .objects
@@ -138,10 +141,10 @@ async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> Outcome<Ch
     lost_packs.pop().map_or(Ok(()), Err)?;
     for topic in image
         .topics()
-        .filter(|topic| topic.is_tiered() || *topic.name == *OFFSETS_TOPIC && !oracle.judges_only_bucket)
+        .filter(|topic| topic.is_tiered() || *topic.name == *OFFSETS_TOPIC && !oracle.checks_only_bucket)
     {
         let origin =
-            if topic.name.starts_with(CLONES) { image.topic("t0").ok_or("no source")? } else { topic };
+            if topic.name.starts_with(CLONE_PREFIX) { image.topic("t0").ok_or("no source")? } else { topic };
         for id in topic.indexed_partitions().map(|(index, _)| TopicIdPartition::new(topic.id, index)) {
             if point.missed.contains(&id) && !logs.contains_key(&id) {
                 continue;
@@ -161,7 +164,7 @@ async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> Outcome<Ch
             checked.logs.insert(id, offsets);
         }
     }
-    if id.is_complete && !oracle.judges_only_bucket {
+    if id.is_complete && !oracle.checks_only_bucket {
         check_transactions(oracle, &point, &checked)?;
         check_order(oracle, &checked)?;
     }
@@ -173,8 +176,8 @@ async fn read(
     sizes: &PackSizes,
     id: TopicIdPartition,
     saved: &SavedLog,
-    checked: &mut Checked,
-) -> Outcome<Vec<StoredBatch>> {
+    checked: &mut CheckedPoint,
+) -> CheckResult<Vec<StoredBatch>> {
     let mut batches = Vec::new();
     checked.directories.extend(
         saved
@@ -218,7 +221,7 @@ fn compare(
     offsets: &Range<Offset>,
     mut found: Vec<StoredBatch>,
     is_compacted: bool,
-) -> Outcome<()> {
+) -> CheckResult<()> {
     let history = oracle.history(id).ok_or("it never had a leader")?;
     if offsets.start > history.deleted_below
         || offsets.end > history.end() && history.deleted_below < offsets.end
@@ -226,13 +229,13 @@ fn compare(
         return Err(format!("the log is {}..{}", history.deleted_below, history.end()).into());
     }
     found.retain(|batch| batch.span.end_offset > offsets.start);
-    let expected = history.from(offsets.start);
+    let expected = history.batches_from(offsets.start);
     let expected = &expected[..expected.partition_point(|batch| batch.span.end_offset <= offsets.end)];
     // The offset of each key's value.
     let table = |batches: &[StoredBatch]| {
         let mut table = BTreeMap::new();
         for view in
-            batches.iter().filter(|batch| oracle.transactions.counts(id, batch)).map(StoredBatch::view)
+            batches.iter().filter(|batch| oracle.transactions.is_visible(id, batch)).map(StoredBatch::view)
         {
             for record in RecordIter::new(&view, view.payload())
                 .flatten()
@@ -259,16 +262,17 @@ fn compare(
 }
 
 /// Checks that a restore commits all batches of a transaction, or none.
-fn check_transactions(oracle: &Oracle, point: &Point, checked: &Checked) -> Outcome<()> {
-    let mut fates = BTreeMap::new();
-    let offsets_topic = oracle.truth.topic(OFFSETS_TOPIC).map(|topic| topic.id);
+fn check_transactions(oracle: &Oracle, point: &Point, checked: &CheckedPoint) -> CheckResult<()> {
+    let mut outcomes = BTreeMap::new();
+    let offsets_topic = oracle.committed_image.topic(OFFSETS_TOPIC).map(|topic| topic.id);
     for (id, saved) in &checked.logs {
         let Some(history) = oracle.history(*id) else { continue };
         // A retried offset commit is appended twice, and the client may end its transaction after the first.
-        let repeats_saved = |batch: &StoredBatch| {
+        let duplicates_saved = |batch: &StoredBatch| {
             let mut earlier =
                 history.committed.iter().take_while(|earlier| earlier.span.end_offset <= saved.end);
-            Some(id.topic_id) == offsets_topic && earlier.any(|earlier| Work::of(earlier) == Work::of(batch))
+            Some(id.topic_id) == offsets_topic
+                && earlier.any(|earlier| Work::from_batch(earlier) == Work::from_batch(batch))
         };
         let mut next_markers = BTreeMap::new();
         for batch in history.committed.iter().rev().filter(|batch| batch.view().is_transactional()) {
@@ -276,12 +280,13 @@ fn check_transactions(oracle: &Oracle, point: &Point, checked: &Checked) -> Outc
                 (ProducerId(batch.view().producer_id()), batch.span.end_offset <= saved.end);
             if let Some(marker) = EndTxnMarker::read(&batch.view()) {
                 next_markers.extend(is_saved.then_some((producer, marker.committed)));
-            } else if let Some((work, _)) = Work::of(batch).filter(|_| batch.span.end_offset > saved.start)
-                && (is_saved || !repeats_saved(batch))
+            } else if let Some((work, _)) =
+                Work::from_batch(batch).filter(|_| batch.span.end_offset > saved.start)
+                && (is_saved || !duplicates_saved(batch))
             {
                 let commits = is_saved
                     && next_markers.get(&producer).copied().unwrap_or(point.committing.contains(&producer));
-                if *fates.entry(work.transaction).or_insert(commits) != commits {
+                if *outcomes.entry(work.transaction).or_insert(commits) != commits {
                     return Err(format!("{work:?} is torn").into());
                 }
             }
@@ -291,12 +296,12 @@ fn check_transactions(oracle: &Oracle, point: &Point, checked: &Checked) -> Outc
 }
 
 /// Checks that the point has every record that was committed before any of its offset commits.
-fn check_order(oracle: &Oracle, checked: &Checked) -> Outcome<()> {
+fn check_order(oracle: &Oracle, checked: &CheckedPoint) -> CheckResult<()> {
     let (mut last_offset_us, mut first_lost_us) = (0, u64::MAX);
     for (id, saved) in &checked.logs {
         let Some(history) = oracle.history(*id) else { continue };
         let (included, lost) =
-            history.committed_us.split_at(history.committed.len() - history.from(saved.end).len());
+            history.committed_us.split_at(history.committed.len() - history.batches_from(saved.end).len());
         match oracle.is_tiered(*id) {
             true => first_lost_us = lost.iter().copied().fold(first_lost_us, u64::min),
             false => last_offset_us = included.iter().copied().fold(last_offset_us, u64::max),

@@ -3,11 +3,11 @@
 
 use storage::{LeaderEpoch, Offset};
 
-use super::Variant;
-use super::points::Checked;
+use super::TieringProfile;
+use super::points::CheckedPoint;
 use crate::Settings;
 use crate::oracle::Oracle;
-use crate::shard::Content;
+use crate::shard::LogContent;
 use crate::world::World;
 
 /// The cluster whose backup is restored.
@@ -25,9 +25,9 @@ impl World {
 
     /// Replaces this world with an empty cluster that uses the same bucket.
     pub(crate) fn lose_cluster(&mut self) {
-        let (Some(bucket), Some(variant)) = (self.bucket.clone(), self.oracle.tiering) else { return };
+        let (Some(bucket), Some(tiering)) = (self.bucket.clone(), self.oracle.tiering) else { return };
         // The points from before a damaged chunk was replaced still need it.
-        bucket.borrow_mut().put_back();
+        bucket.borrow_mut().undo_damage();
         self.snapshot = None;
         let survives = self.random.one_in(4);
         let times: Vec<_> =
@@ -42,8 +42,9 @@ impl World {
             steps: self.events_done + self.settings.steps / 3,
             ..self.settings
         };
-        let variant = Variant { has_queue: false, clones: false, restores_to_ms: Some(time_ms), ..variant };
-        let new = World::starting_at(self.now_us, self.random.bits(), settings, Some((bucket, variant)));
+        let tiering =
+            TieringProfile { has_queue: false, clones: false, restores_to_ms: Some(time_ms), ..tiering };
+        let new = World::starting_at(self.now_us, self.random.bits(), settings, Some((bucket, tiering)));
         let mut old = std::mem::replace(self, new);
         old.has_successor = true;
         // The restored topics keep their configs.
@@ -59,11 +60,11 @@ impl World {
     /// Whether this cluster has yet to be restored.
     pub(crate) fn awaits_restore(&self) -> bool {
         self.predecessor.is_some()
-            && self.oracle.truth.backup().is_none_or(|backup| backup.restoring.is_some())
+            && self.oracle.committed_image.backup().is_none_or(|backup| backup.restoring.is_some())
     }
 
     /// Advances the predecessor and tracks the progress of the restore. Runs after every event.
-    pub(crate) fn follow_restore(&mut self) {
+    pub(crate) fn advance_restore(&mut self) {
         let (Some(old), Some(bucket)) = (&mut self.predecessor, &self.bucket) else { return };
         while old.events_left > 0 && old.world.now_us < self.now_us {
             old.events_left -= 1;
@@ -71,8 +72,8 @@ impl World {
         }
         old.world.now_us = old.world.now_us.max(if old.events_left == 0 { self.now_us } else { 0 });
         old.world.check_bucket();
-        let restoring = self.oracle.truth.restoring().map(|restoring| restoring.point);
-        let was_restoring = std::mem::replace(&mut bucket.borrow_mut().claimed, restoring).is_some();
+        let restoring = self.oracle.committed_image.restoring().map(|restoring| restoring.point);
+        let was_restoring = std::mem::replace(&mut bucket.borrow_mut().restoring, restoring).is_some();
         match restoring {
             Some(point) if !was_restoring => match bucket.borrow().checked.get(&point) {
                 Some(checked) => self.oracle.inherit(&old.world.oracle, checked),
@@ -83,7 +84,7 @@ impl World {
             },
             None if was_restoring => {
                 self.oracle.count("restores", 1);
-                self.oracle.due = self.partitions().map(|(id, _)| (id, Offset::ZERO)).collect();
+                self.oracle.pending_checks = self.partitions().map(|(id, _)| (id, Offset::ZERO)).collect();
             }
             _ => {}
         }
@@ -91,22 +92,22 @@ impl World {
 }
 
 impl Oracle {
-    fn inherit(&mut self, old: &Oracle, point: &Checked) {
-        let truth = std::mem::replace(&mut self.truth, old.truth.clone());
+    fn inherit(&mut self, old: &Oracle, point: &CheckedPoint) {
+        let own_image = std::mem::replace(&mut self.committed_image, old.committed_image.clone());
         self.transactions.inherit_inputs(&old.transactions);
         for (id, saved) in &point.logs {
             let Some(history) = old.history(*id) else { continue };
-            let content = Content::new(Offset::ZERO, history.end(), history.committed.clone());
-            self.shown(
+            let content = LogContent::new(Offset::ZERO, history.end(), history.committed.clone());
+            self.on_high_watermark(
                 *id,
                 (coord::types::BrokerId::NONE, LeaderEpoch(0)),
                 &content,
                 Offset::ZERO,
                 saved.end.min(history.end()),
             );
-            self.deleting(*id, saved.start);
+            self.on_delete_requested(*id, saved.start);
             self.transactions.forget_deleted(*id, saved.start);
         }
-        self.truth = truth;
+        self.committed_image = own_image;
     }
 }

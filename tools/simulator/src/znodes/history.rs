@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use protocol::zookeeper::{ErrorCode, Op, OpResult, Reply, Request, Stat};
 
 use super::model::{Model, without_times};
-use crate::shard::{Content, StoredBatch};
+use crate::shard::{LogContent, StoredBatch};
 
 /// The data that a session writes, which identifies the session and the request.
-pub fn stamp(session: i64, number: i32) -> Vec<u8> {
-    [&session.to_be_bytes()[..], &number.to_be_bytes()].concat()
+pub fn stamp(session: i64, xid: i32) -> Vec<u8> {
+    [&session.to_be_bytes()[..], &xid.to_be_bytes()].concat()
 }
 
 fn read_stamp(data: &[u8]) -> Option<(i64, i32)> {
-    let (session, number) = data.split_first_chunk()?;
-    Some((i64::from_be_bytes(*session), i32::from_be_bytes(number.try_into().ok()?)))
+    let (session, xid) = data.split_first_chunk()?;
+    Some((i64::from_be_bytes(*session), i32::from_be_bytes(xid.try_into().ok()?)))
 }
 
 /// A request and its response.
@@ -34,11 +34,11 @@ pub struct ZnodeHistory {
     /// The tree after each zxid.
     states: BTreeMap<i64, Model>,
     /// The highest zxid that may be exposed to clients.
-    committed: i64,
+    committed_zxid: i64,
     /// The xid of each session's last applied write.
-    written: BTreeMap<i64, i32>,
+    last_write_xids: BTreeMap<i64, i32>,
     /// The earliest time at which each session may expire.
-    promised_us: BTreeMap<i64, u64>,
+    earliest_expiry_us: BTreeMap<i64, u64>,
     /// The lock znodes whose sessions have acquired the lock, with the zxid of the acquisition.
     holders: BTreeMap<String, i64>,
 }
@@ -47,9 +47,9 @@ impl Default for ZnodeHistory {
     fn default() -> Self {
         ZnodeHistory {
             states: [(0, Model::default())].into(),
-            committed: 0,
-            written: BTreeMap::new(),
-            promised_us: BTreeMap::new(),
+            committed_zxid: 0,
+            last_write_xids: BTreeMap::new(),
+            earliest_expiry_us: BTreeMap::new(),
             holders: BTreeMap::new(),
         }
     }
@@ -65,16 +65,16 @@ impl ZnodeHistory {
         &self.states[&self.last_zxid()]
     }
 
-    fn at(&self, zxid: i64) -> Result<&Model, String> {
-        let state = self.states.range(..=zxid).next_back().filter(|_| zxid <= self.committed);
+    fn state_at(&self, zxid: i64) -> Result<&Model, String> {
+        let state = self.states.range(..=zxid).next_back().filter(|_| zxid <= self.committed_zxid);
         state
             .map(|(_, state)| state)
-            .ok_or_else(|| format!("zxid {zxid} is exposed, but only {} is committed", self.committed))
+            .ok_or_else(|| format!("zxid {zxid} is exposed, but only {} is committed", self.committed_zxid))
     }
 
     /// The stat of a znode as of a zxid that a client has received.
     pub fn stat(&self, path: &str, zxid: i64) -> Result<Option<Stat>, String> {
-        Ok(self.at(zxid)?.stat(path).ok())
+        Ok(self.state_at(zxid)?.stat(path).ok())
     }
 
     /// Whether a session has begun and not ended.
@@ -83,12 +83,14 @@ impl ZnodeHistory {
     }
 
     /// Checks and records the next committed transaction.
-    pub fn committed(&mut self, batch: &StoredBatch, now_us: u64) -> Result<(), String> {
+    pub fn on_committed(&mut self, batch: &StoredBatch, now_us: u64) -> Result<(), String> {
         let zxid = batch.span.base_offset.0 + 1;
         let mut state = self.latest().clone();
         state.replay(batch);
         for session in self.latest().sessions.difference(&state.sessions) {
-            if let Some(until_us) = self.promised_us.get(session).filter(|until_us| now_us < **until_us) {
+            if let Some(until_us) =
+                self.earliest_expiry_us.get(session).filter(|until_us| now_us < **until_us)
+            {
                 return Err(format!("session {session} ends {} µs too early", until_us - now_us));
             }
         }
@@ -96,55 +98,58 @@ impl ZnodeHistory {
             if node.owner != 0 && !state.sessions.contains(&node.owner) {
                 return Err(format!("{path} outlives session {}", node.owner));
             }
-            if let Some((session, number)) = read_stamp(&node.data).filter(|_| node.modified == zxid)
-                && (self.written.insert(session, number) > Some(number) || !state.sessions.contains(&session))
+            if let Some((session, xid)) = read_stamp(&node.data).filter(|_| node.modified == zxid)
+                && (self.last_write_xids.insert(session, xid) > Some(xid)
+                    || !state.sessions.contains(&session))
             {
-                return Err(format!("request {number} of session {session} is applied too late"));
+                return Err(format!("request {xid} of session {session} is applied too late"));
             }
         }
-        self.committed = batch.span.end_offset.0;
+        self.committed_zxid = batch.span.end_offset.0;
         self.states.insert(zxid, state);
         Ok(())
     }
 
     /// Sets the earliest expiry of a session after the leader has responded to it, or 0 if the client closes
     /// it.
-    pub fn promise(&mut self, session: i64, until_us: u64) {
-        self.promised_us.insert(session, until_us);
+    pub fn set_earliest_expiry(&mut self, session: i64, until_us: u64) {
+        self.earliest_expiry_us.insert(session, until_us);
     }
 
     /// Checks that a response matches the model at its zxid, and that a write had the model's effect. Writes
     /// and `sync` must also see everything that was committed before they were sent.
-    pub fn answered(&self, answer: &Answer<'_>) -> Result<(), String> {
-        let is_write = matches!(answer.request, Request::Op(_) | Request::Multi(_) | Request::Close);
-        let has_changed = match &answer.reply {
+    pub fn check_response(&self, exchange: &Answer<'_>) -> Result<(), String> {
+        let is_write = matches!(exchange.request, Request::Op(_) | Request::Multi(_) | Request::Close);
+        let has_changed = match &exchange.reply {
             Ok(Reply::Multi(results)) => !matches!(results[..], [OpResult::Error(_), ..]),
             reply => is_write && reply.is_ok(),
         };
-        let (after, before_zxid) = (self.at(answer.zxid)?, answer.zxid - i64::from(has_changed));
-        if (is_write || matches!(answer.request, Request::Sync { .. })) && before_zxid < answer.committed_then
+        let (after, before_zxid) = (self.state_at(exchange.zxid)?, exchange.zxid - i64::from(has_changed));
+        if (is_write || matches!(exchange.request, Request::Sync { .. }))
+            && before_zxid < exchange.committed_then
         {
-            return Err(format!("it was decided on an old tree: {answer:?}"));
+            return Err(format!("it was decided on an old tree: {exchange:?}"));
         }
-        let before = self.at(before_zxid)?;
+        let before = self.state_at(before_zxid)?;
         let mut model = before.clone();
-        let expected = model.answer(&answer.request, answer.session, answer.zxid);
-        if expected != answer.reply.clone().map(without_times) {
-            return Err(format!("{expected:?} is expected of {answer:?}"));
+        let expected = model.execute(&exchange.request, exchange.session, exchange.zxid);
+        if expected != exchange.reply.clone().map(without_times) {
+            return Err(format!("{expected:?} is expected of {exchange:?}"));
         }
-        let own = answer.request_data();
-        let has_left_data = !has_changed && after.nodes.values().any(|node| Some(&node.data[..]) == own);
+        let written_data = exchange.request_data();
+        let has_left_data =
+            !has_changed && after.nodes.values().any(|node| Some(&node.data[..]) == written_data);
         if model != *after || has_left_data {
-            return Err(format!("the tree is {after:?} after {answer:?}"));
+            return Err(format!("the tree is {after:?} after {exchange:?}"));
         }
         Ok(())
     }
 
     /// Checks mutual exclusion when a session acquires the lock at `zxid`. It holds the lock until `node` is
     /// deleted.
-    pub fn holds_lock(&mut self, node: &str, zxid: i64) -> Result<(), String> {
+    pub fn on_lock_acquired(&mut self, node: &str, zxid: i64) -> Result<(), String> {
         for (other, since) in self.holders.iter().filter(|(other, _)| *other != node) {
-            let nodes = &self.at(zxid.max(*since))?.nodes;
+            let nodes = &self.state_at(zxid.max(*since))?.nodes;
             if nodes.contains_key(other) && nodes.contains_key(node) {
                 return Err(format!("{node} and {other} hold the lock concurrently"));
             }
@@ -154,11 +159,11 @@ impl ZnodeHistory {
     }
 
     /// Whether a replica's committed log, compacted or not, replays to the latest tree.
-    pub fn is_replayed_from(&self, content: &Content) -> bool {
+    pub fn matches_log(&self, content: &LogContent) -> bool {
         let mut model = Model::default();
-        let batches = content.from(content.start()).iter();
+        let batches = content.batches_from(content.start()).iter();
         batches
-            .filter(|batch| batch.span.end_offset.0 <= self.committed)
+            .filter(|batch| batch.span.end_offset.0 <= self.committed_zxid)
             .for_each(|batch| model.replay(batch));
         model == *self.latest()
     }

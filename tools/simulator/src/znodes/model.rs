@@ -51,21 +51,21 @@ impl Model {
                     node.owner = if let Lifetime::Session(id) = state.lifetime { id } else { 0 };
                 }
                 ZnodeRecord::Node(path, None) => drop(self.nodes.remove(&*path)),
-                ZnodeRecord::Family(path, None) if !self.nodes.contains_key(&*path) => {}
-                ZnodeRecord::Family(path, family) => {
+                ZnodeRecord::ChildStats(path, None) if !self.nodes.contains_key(&*path) => {}
+                ZnodeRecord::ChildStats(path, family) => {
                     let (node, family) =
                         (self.nodes.entry(path.to_string()).or_default(), family.unwrap_or_default());
-                    (node.children_changed, node.creations) = (family.changed, family.creations);
+                    (node.children_changed, node.creations) = (family.pzxid, family.creations);
                 }
                 ZnodeRecord::Session(id, Some(_)) => drop(self.sessions.insert(id)),
                 ZnodeRecord::Session(id, None) => drop(self.sessions.remove(&id)),
-                ZnodeRecord::Tree { .. } | ZnodeRecord::Seen(_) => {}
+                ZnodeRecord::Tree { .. } | ZnodeRecord::MetadataOffset(_) => {}
             }
         }
     }
 
     /// Executes a session's request as the transaction `zxid`.
-    pub fn answer(
+    pub fn execute(
         &mut self,
         request: &Request<'_>,
         session: i64,
@@ -75,7 +75,7 @@ impl Model {
             Request::Op(op) => match self.apply(op, session, zxid)? {
                 OpResult::Create(path) => Reply::Path(path),
                 OpResult::SetData(stat) => Reply::Stat(stat),
-                _ => Reply::Nothing,
+                _ => Reply::Empty,
             },
             Request::Multi(ops) => Reply::Multi(self.apply_all(ops, session, zxid)),
             Request::Exists { path, .. } => Reply::Stat(self.stat(path)?),
@@ -88,14 +88,14 @@ impl Model {
             }
             Request::Sync { path } => Reply::Path((*path).to_owned().into()),
             Request::Close => {
-                let own = self.nodes.iter().filter(|(_, node)| node.owner == session);
-                for path in own.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
+                let ephemerals = self.nodes.iter().filter(|(_, node)| node.owner == session);
+                for path in ephemerals.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
                     self.apply(&Op::Delete { path: &path, version: -1 }, session, zxid)?;
                 }
                 self.sessions.remove(&session);
-                Reply::Nothing
+                Reply::Empty
             }
-            _ => Reply::Nothing,
+            _ => Reply::Empty,
         })
     }
 
@@ -131,20 +131,20 @@ impl Model {
                 let data = data.unwrap_or_default().to_vec();
                 let node = Node { data, created: zxid, modified: zxid, owner, ..Node::default() };
                 self.nodes.insert(path.clone(), node);
-                let parent = self.node_at(parent, -1)?;
+                let parent = self.node_with_version(parent, -1)?;
                 (parent.children_changed, parent.creations) = (zxid, number + 1);
                 Ok(OpResult::Create(path.into()))
             }
             Op::SetData { path, data, version } => {
-                let node = self.node_at(path, version)?;
+                let node = self.node_with_version(path, version)?;
                 (node.data, node.modified) = (data.unwrap_or_default().to_vec(), zxid);
                 node.version += 1;
                 self.stat(path).map(OpResult::SetData)
             }
             Op::Delete { path, version } => {
-                self.node_at(path, version)?;
+                self.node_with_version(path, version)?;
                 self.nodes.remove(path);
-                self.node_at(parent, -1)?.children_changed = zxid;
+                self.node_with_version(parent, -1)?.children_changed = zxid;
                 Ok(OpResult::Delete)
             }
             _ => unreachable!("no client sends {op:?}"),
@@ -156,14 +156,14 @@ impl Model {
     }
 
     /// Returns a znode if it has the expected version. -1 matches any version.
-    fn node_at(&mut self, path: &str, version: i32) -> Result<&mut Node, ErrorCode> {
+    fn node_with_version(&mut self, path: &str, version: i32) -> Result<&mut Node, ErrorCode> {
         let node = self.nodes.get_mut(path).ok_or(ErrorCode::NO_NODE)?;
         if version == -1 || version == node.version { Ok(node) } else { Err(ErrorCode::BAD_VERSION) }
     }
 
-    fn children<'a>(&'a self, of: &'a str) -> impl Iterator<Item = &'a str> {
+    fn children<'a>(&'a self, parent_path: &'a str) -> impl Iterator<Item = &'a str> {
         let all = self.nodes.keys().filter_map(|path| path::split(path));
-        all.filter(move |(parent, _)| *parent == of).map(|(_, name)| name)
+        all.filter(move |(parent, _)| *parent == parent_path).map(|(_, name)| name)
     }
 
     /// The stat of a znode, without timestamps.

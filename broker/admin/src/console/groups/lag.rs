@@ -9,13 +9,13 @@ use futures::{StreamExt, stream};
 use kafka_client::{CommittedOffsets, GroupDescription, GroupListing, LogRange, TopicPartition};
 
 use crate::console::list::by_coordinator;
+use broker_http::kafka::MetadataView;
 use broker_http::kafka::Operator;
-use broker_http::kafka::View;
 use broker_http::kafka::{self, Client};
 use broker_http::state::Admin;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
-const DESCRIPTIONS_AT_ONCE: usize = 16;
+const CONCURRENT_DESCRIBES: usize = 16;
 
 /// The partitions that a group reads, with their committed offsets.
 pub type Progress = BTreeMap<TopicPartition, Option<i64>>;
@@ -25,7 +25,9 @@ pub type Lags = BTreeMap<TopicPartition, Option<i64>>;
 /// The partitions that have a committed offset or are assigned.
 pub fn progress(group: Option<&GroupDescription>, committed: &CommittedOffsets) -> Progress {
     let assigned = group.into_iter().flat_map(GroupDescription::assigned).map(|partition| (partition, None));
-    assigned.chain(committed.iter().map(|(partition, it)| (partition.clone(), Some(it.offset)))).collect()
+    assigned
+        .chain(committed.iter().map(|(partition, commit)| (partition.clone(), Some(commit.offset))))
+        .collect()
 }
 
 /// Computes the lag of each partition. Without a committed offset, it is measured from the log start offset.
@@ -47,7 +49,11 @@ pub fn is_complete(lags: &Lags) -> bool {
 
 /// The lags of each group whose coordinator responds, by group id. Lag is only known for the topics in
 /// `view`.
-pub async fn of_groups(client: &Client<'_>, view: &View, groups: &[&GroupListing]) -> BTreeMap<String, Lags> {
+pub async fn fetch_lags(
+    client: &Client<'_>,
+    view: &MetadataView,
+    groups: &[&GroupListing],
+) -> BTreeMap<String, Lags> {
     let [consumer_ids, share_ids] = [false, true].map(|is_share| {
         let selected = groups.iter().filter(|group| group.is_share() == is_share);
         by_coordinator(selected.map(|group| (group.coordinator, group.id.as_str())))
@@ -65,7 +71,7 @@ pub async fn of_groups(client: &Client<'_>, view: &View, groups: &[&GroupListing
         let group = if active.contains(&*id) { client.describe_group(&id).await.ok() } else { None };
         (id, progress(group.as_ref(), &committed))
     });
-    let consumers: Vec<_> = stream::iter(described).buffer_unordered(DESCRIPTIONS_AT_ONCE).collect().await;
+    let consumers: Vec<_> = stream::iter(described).buffer_unordered(CONCURRENT_DESCRIBES).collect().await;
     let partitions: BTreeSet<_> = consumers.iter().flat_map(|(_, progress)| progress.keys()).collect();
     let logs = client.log_ranges(&kafka::leaders(view, partitions)).await.found;
     let shares = shares.into_iter().flatten().flatten().filter_map(|(id, result)| {
@@ -95,5 +101,5 @@ pub async fn sample(admin: &Admin, id: &str) -> Option<Lags> {
         operator.client().describe_group(id).await.ok()?;
     let listing =
         GroupListing { id, protocol_type: String::new(), state, kind: kind.to_owned(), coordinator };
-    of_groups(&operator.client(), &operator.view().await.ok()?, &[&listing]).await.into_values().next()
+    fetch_lags(&operator.client(), &operator.view().await.ok()?, &[&listing]).await.into_values().next()
 }

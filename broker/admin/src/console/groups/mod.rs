@@ -11,13 +11,13 @@ mod share;
 use kafka_client::{GroupDescription, GroupMember};
 use serde_json::{Value, json};
 
-use crate::console::list::{Window, matches_id_and_state};
+use crate::console::list::{PageRequest, matches_id_and_state};
 use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 
 /// `GET /v1/groups`: `search`, `state`, `from`, `limit`
 pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = Window::of(&request.query)?;
+    let window = PageRequest::from_query(&request.query)?;
     let view = operator.view().await?;
     let client = operator.client();
     let groups = client.list_groups_on(&view.active_ids(), &[], &[]).await;
@@ -25,27 +25,34 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
         groups.found.iter().filter(|group| matches_id_and_state(&request.query, &group.id, &group.state)),
     );
     // Lag is computed only for the groups on this page.
-    let lags = lag::of_groups(&client, &view, &page.items).await;
+    let lags = lag::fetch_lags(&client, &view, &page.items).await;
     Ok(Response::json(
-        &page.missing(groups.failed_brokers()).map(|group| listing_json(group, lags.get(&group.id))),
+        &page
+            .with_failed_brokers(groups.failed_brokers())
+            .map(|group| listing_json(group, lags.get(&group.id))),
     ))
 }
 
 /// `GET /v1/topics/TOPIC/groups`: the groups that read the topic, with their lag in it; `from`, `limit`
-pub async fn of_topic(operator: Operator<'_>, request: &Request, name: &str) -> Result<Response, Response> {
-    const GROUPS_AT_ONCE: usize = 500;
-    let (window, client, mut view) = (Window::of(&request.query)?, operator.client(), operator.view().await?);
+pub async fn list_for_topic(
+    operator: Operator<'_>,
+    request: &Request,
+    name: &str,
+) -> Result<Response, Response> {
+    const GROUP_BATCH_SIZE: usize = 500;
+    let (window, client, mut view) =
+        (PageRequest::from_query(&request.query)?, operator.client(), operator.view().await?);
     view.topics = [operator.topic(name).await?].into();
     let (groups, mut rows) = (client.list_groups_on(&view.active_ids(), &[], &[]).await, Vec::new());
-    for some in groups.found.chunks(GROUPS_AT_ONCE) {
-        let mut lags = lag::of_groups(&client, &view, &some.iter().collect::<Vec<_>>()).await;
-        for group in some {
+    for batch in groups.found.chunks(GROUP_BATCH_SIZE) {
+        let mut lags = lag::fetch_lags(&client, &view, &batch.iter().collect::<Vec<_>>()).await;
+        for group in batch {
             let mut lags = lags.remove(&group.id).unwrap_or_default();
             lags.retain(|partition, _| partition.topic == name);
             rows.extend((!lags.is_empty()).then(|| listing_json(group, Some(&lags))));
         }
     }
-    Ok(Response::json(&window.page(rows).missing(groups.failed_brokers())))
+    Ok(Response::json(&window.page(rows).with_failed_brokers(groups.failed_brokers())))
 }
 
 fn listing_json(group: &kafka_client::GroupListing, lags: Option<&lag::Lags>) -> Value {
@@ -62,17 +69,20 @@ fn listing_json(group: &kafka_client::GroupListing, lags: Option<&lag::Lags>) ->
 
 /// `GET /v1/group?id=…`: members, committed offsets and lag; `from` and `limit` select the offsets
 pub async fn describe(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let id = request.query.needed("id")?;
-    let window = Window::of(&request.query)?;
+    let id = request.query.required("id")?;
+    let window = PageRequest::from_query(&request.query)?;
     let (Operator { admin, caller }, mut group) = (operator, operator.client().describe_group(id).await?);
     // The coordinator does not parse the assignments of classic groups, so they are filtered here.
-    group.members.iter_mut().for_each(|member| member.assignment.retain(|topic, _| caller.sees_topic(topic)));
+    group
+        .members
+        .iter_mut()
+        .for_each(|member| member.assignment.retain(|topic, _| caller.may_describe_topic(topic)));
     let (total_lag, mut body) = match group.is_share() {
         true => share::details(operator, &group, window).await?,
         false => consumer_details(operator, &group, window).await?,
     };
     // The history is the sum over all topics.
-    let sees_all = |lags: lag::Lags| lags.keys().all(|partition| caller.sees_topic(&partition.topic));
+    let sees_all = |lags: lag::Lags| lags.keys().all(|partition| caller.may_describe_topic(&partition.topic));
     body["history"] = Value::Null;
     if caller.is_super_user() || lag::sample(admin, id).await.is_some_and(sees_all) {
         admin.lag_history.watch(id, total_lag);
@@ -93,7 +103,7 @@ pub async fn describe(operator: Operator<'_>, request: &Request) -> Result<Respo
 async fn consumer_details(
     operator: Operator<'_>,
     group: &GroupDescription,
-    window: Window,
+    window: PageRequest,
 ) -> Result<(i64, Value), Response> {
     let client = operator.client();
     let committed = client.committed(&group.id).await?;
@@ -101,13 +111,13 @@ async fn consumer_details(
     let logs =
         client.log_ranges(&broker_http::kafka::leaders(&operator.view().await?, progress.keys())).await;
     let lags = lag::lags(progress, &logs.found);
-    let offsets = window.page(&lags).missing(logs.failed_brokers()).map(|(partition, lag)| {
+    let offsets = window.page(&lags).with_failed_brokers(logs.failed_brokers()).map(|(partition, lag)| {
         let (log, owner) = (logs.found.get(partition), group.owner(partition));
         json!({
             "topic": partition.topic,
             "partition": partition.partition,
-            "committed": committed.get(partition).map(|it| it.offset),
-            "metadata": committed.get(partition).map_or("", |it| &it.metadata),
+            "committed": committed.get(partition).map(|commit| commit.offset),
+            "metadata": committed.get(partition).map_or("", |commit| &commit.metadata),
             "start_offset": log.map(|log| log.start),
             "end_offset": log.map(|log| log.end),
             "lag": lag,
@@ -132,7 +142,7 @@ fn member_json(member: &GroupMember) -> Value {
 
 /// `DELETE /v1/group?id=…`
 pub async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let id = request.query.needed("id")?;
+    let id = request.query.required("id")?;
     operator.client().delete_group(id).await?;
     Ok(Response::json(&json!({ "id": id })))
 }

@@ -18,7 +18,7 @@ fn parse_target(query: &Query) -> Result<ResetTarget, Response> {
     let value = || {
         query.number::<i64>("value")?.ok_or_else(|| Response::error(400, "missing query parameter \"value\""))
     };
-    match query.needed("to")? {
+    match query.required("to")? {
         "earliest" => Ok(ResetTarget::Earliest),
         "latest" => Ok(ResetTarget::Latest),
         "offset" => Ok(ResetTarget::Offset(value()?)),
@@ -37,7 +37,7 @@ fn parse_target(query: &Query) -> Result<ResetTarget, Response> {
 /// with a committed offset
 pub async fn plan(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let query = &request.query;
-    let (id, target) = (query.needed("id")?, parse_target(query)?);
+    let (id, target) = (query.required("id")?, parse_target(query)?);
     let client = operator.client();
     let is_share = client.is_share_group(id).await?;
     let committed =
@@ -97,8 +97,8 @@ struct PartitionOffset {
 /// have no members. With `type=share`, a missing group is created as a share group.
 pub async fn commit(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let CommitOffsets { offsets } = request.json().await?;
-    request.note_object(&offsets);
-    let id = request.query.needed("id")?;
+    request.set_audit_object(&offsets);
+    let id = request.query.required("id")?;
     if let Some(invalid) = offsets.iter().find(|entry| entry.offset < 0) {
         return Err(Response::error(400, format!("offset must not be negative, got {}", invalid.offset)));
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kafka_client::GroupDescription;
 use serde_json::{Value, json};
 
-use crate::console::list::Window;
+use crate::console::list::PageRequest;
 use broker_http::http::Response;
 use broker_http::kafka;
 use broker_http::kafka::Operator;
@@ -14,7 +14,7 @@ use broker_http::kafka::Operator;
 pub async fn details(
     operator: Operator<'_>,
     group: &GroupDescription,
-    window: Window,
+    window: PageRequest,
 ) -> Result<(i64, Value), Response> {
     let client = operator.client();
     let offsets = client.share_offsets(&group.id).await?;
@@ -24,7 +24,7 @@ pub async fn details(
     let partitions: BTreeSet<_> = offsets.0.keys().cloned().chain(group.assigned()).collect();
     let page = window.page(&partitions);
     let logs = client.log_ranges(&kafka::leaders(&operator.view().await?, page.items.iter().copied())).await;
-    let page = page.missing(logs.failed_brokers()).map(|partition| {
+    let page = page.with_failed_brokers(logs.failed_brokers()).map(|partition| {
         let (log, offset) = (logs.found.get(partition), offsets.get(partition));
         json!({
             "topic": partition.topic,
@@ -39,7 +39,9 @@ pub async fn details(
             "member_count": group.assignees(partition).count(),
         })
     });
-    let (is_paused, topic) =
-        (configs.is_paused(), configs.dead_letter_topic().filter(|name| operator.caller.sees_topic(name)));
+    let (is_paused, topic) = (
+        configs.is_paused(),
+        configs.dead_letter_topic().filter(|name| operator.caller.may_describe_topic(name)),
+    );
     Ok((offsets.total_lag(), json!({ "offsets": page, "is_paused": is_paused, "dead_letter_topic": topic })))
 }

@@ -10,14 +10,14 @@ use protocol::records::{BatchView, Record, RecordIter, iter_batches};
 
 use super::filter::Filter;
 use super::group_records;
-use super::shown::{Form, Meaning, Shown};
+use super::rendering::{DecodedPart, OutputFormat, RenderedRecord};
 use broker_http::kafka::Operator;
-use broker_http::kafka::{self, Fetched, Payload, PayloadError};
-use broker_http::limits::{self, Shortage};
+use broker_http::kafka::{self, FetchedBatches, Payload, PayloadError};
+use broker_http::limits::{self, LimitError};
 use broker_http::schema_store::Decoded;
 use schemas::registry::Code;
 
-const DECODED_AT_ONCE: usize = 256;
+const DECODE_BATCH_SIZE: usize = 256;
 
 /// Which of the matching records a scan keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Keep {
 
 /// An offset range of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wanted {
+pub struct OffsetRange {
     pub partition: i32,
     /// Inclusive.
     pub from: i64,
@@ -40,19 +40,19 @@ pub struct Wanted {
 
 /// The result of scanning one fetch response for one partition.
 #[derive(Debug)]
-pub struct Piece {
+pub struct ScanResult {
     pub partition: i32,
     /// The first offset that has not been scanned.
     pub next: i64,
     /// Whether the scan has reached the current end of the log.
     pub is_end: bool,
     /// The matching records.
-    pub found: VecDeque<Shown>,
-    pub records_seen: u64,
-    pub bytes_seen: u64,
+    pub matches: VecDeque<RenderedRecord>,
+    pub records_scanned: u64,
+    pub bytes_scanned: u64,
     pub error: Option<String>,
     /// Set if `error` was caused by a memory limit.
-    pub shortage: Option<Shortage>,
+    pub shortage: Option<LimitError>,
 }
 
 /// Reads and searches one topic.
@@ -61,17 +61,17 @@ pub struct Reader<'a> {
     pub operator: Operator<'a>,
     pub topic: &'a str,
     pub filter: &'a Filter,
-    pub form: Form,
+    pub format: OutputFormat,
     pub keep: Keep,
 }
 
 impl Reader<'_> {
     /// Fetches from `leader` and searches the records. At least one partition advances unless all are at
     /// their end.
-    pub async fn fetch(self, leader: i32, ranges: &[Wanted]) -> Result<Vec<Piece>, ClientError> {
-        let mut pieces = Vec::new();
-        let meanings = async |records: &[Record<'_>]| self.meanings(records).await;
-        let search = Search { filter: self.filter, form: self.form, keep: self.keep, meanings };
+    pub async fn fetch(self, leader: i32, ranges: &[OffsetRange]) -> Result<Vec<ScanResult>, ClientError> {
+        let mut scans = Vec::new();
+        let decode = async |records: &[Record<'_>]| self.decode(records).await;
+        let scanner = Scanner { filter: self.filter, format: self.format, keep: self.keep, decode };
         let mut positions: Vec<_> = ranges.iter().map(|range| (range.partition, range.from)).collect();
         // Only READ_COMMITTED returns aborted transactions, and only READ_UNCOMMITTED reads beyond the last
         // stable offset.
@@ -79,9 +79,10 @@ impl Reader<'_> {
             if positions.is_empty() {
                 break;
             }
-            let wanted = std::mem::take(&mut positions);
+            let requested = std::mem::take(&mut positions);
             for data in
-                kafka::fetch(self.operator, leader, self.topic, &wanted, level, 0, &Cell::default()).await?
+                kafka::fetch(self.operator, leader, self.topic, &requested, level, 0, &Cell::default())
+                    .await?
             {
                 let Some(range) = ranges.iter().find(|range| range.partition == data.partition) else {
                     continue;
@@ -90,166 +91,170 @@ impl Reader<'_> {
                     && (data.last_stable_offset..data.high_watermark).contains(&range.from)
                 {
                     true => positions.push((range.partition, range.from)),
-                    false => pieces.push(search.piece(data, *range, level == READ_COMMITTED).await),
+                    false => scans.push(scanner.scan(data, *range, level == READ_COMMITTED).await),
                 }
             }
         }
-        Ok(pieces)
+        Ok(scans)
     }
 
     /// Decodes the keys and values of a non-empty prefix of `records`.
-    async fn meanings(self, records: &[Record<'_>]) -> Meanings {
+    async fn decode(self, records: &[Record<'_>]) -> DecodeResult {
         if self.topic == OFFSETS_TOPIC {
-            let meanings =
-                |record| group_records::decode(record).map(|json| Meaning { json, ..Meaning::default() });
-            return Ok(records.iter().map(meanings).collect());
+            let decode_record = |record| {
+                group_records::decode(record).map(|json| DecodedPart { json, ..DecodedPart::default() })
+            };
+            return Ok(records.iter().map(decode_record).collect());
         }
         let decoded =
-            self.operator.admin.schemas.decode_some(self.operator.caller, self.topic, records).await;
+            self.operator.admin.schemas.decode_prefix(self.operator.caller, self.topic, records).await;
         // A search would silently miss a record that it has not decoded.
         let is_overloaded =
-            |it: &Decoded| it.json.as_ref().is_err_and(|error| error.code == Code::Overloaded);
+            |field: &Decoded| field.json.as_ref().is_err_and(|error| error.code == Code::Overloaded);
         if decoded.iter().flatten().flatten().any(is_overloaded) {
-            return Err(Shortage::Exhausted("decoding"));
+            return Err(LimitError::Exhausted("decoding"));
         }
         Ok(decoded
             .into_iter()
-            .map(|parts| parts.map(|part| part.map(Meaning::from).unwrap_or_default()))
+            .map(|parts| parts.map(|part| part.map(DecodedPart::from).unwrap_or_default()))
             .collect())
     }
 }
 
-type Meanings = Result<Vec<[Meaning; 2]>, Shortage>;
+type DecodeResult = Result<Vec<[DecodedPart; 2]>, LimitError>;
 
 /// Searches fetched batches. `decode` decodes the keys and values of records.
-struct Search<'a, M> {
+struct Scanner<'a, M> {
     filter: &'a Filter,
-    form: Form,
+    format: OutputFormat,
     keep: Keep,
-    meanings: M,
+    decode: M,
 }
 
-impl<M: AsyncFn(&[Record<'_>]) -> Meanings> Search<'_, M> {
-    async fn piece(&self, mut data: Fetched, wanted: Wanted, is_stable: bool) -> Piece {
-        let mut piece = Piece {
-            partition: wanted.partition,
-            next: wanted.from,
+impl<M: AsyncFn(&[Record<'_>]) -> DecodeResult> Scanner<'_, M> {
+    async fn scan(&self, mut data: FetchedBatches, range: OffsetRange, is_stable: bool) -> ScanResult {
+        let mut scan = ScanResult {
+            partition: range.partition,
+            next: range.from,
             is_end: false,
-            found: VecDeque::new(),
-            records_seen: 0,
-            bytes_seen: 0,
+            matches: VecDeque::new(),
+            records_scanned: 0,
+            bytes_scanned: 0,
             error: None,
             shortage: None,
         };
         match data.error {
             ErrorCode::NONE => {}
             // Retention has deleted these offsets.
-            ErrorCode::OFFSET_OUT_OF_RANGE if data.log_start_offset > wanted.from => {
-                piece.next = data.log_start_offset;
-                return piece;
+            ErrorCode::OFFSET_OUT_OF_RANGE if data.log_start_offset > range.from => {
+                scan.next = data.log_start_offset;
+                return scan;
             }
-            ErrorCode::OFFSET_OUT_OF_RANGE => piece.is_end = true,
+            ErrorCode::OFFSET_OUT_OF_RANGE => scan.is_end = true,
             // The batch's last offset is unknown, so advance by one.
             kafka::BATCH_TOO_LARGE => {
                 let shortage = limits::item_too_large();
-                piece.error =
-                    Some(format!("cannot read the record batch with offset {}: {shortage}", wanted.from));
-                (piece.next, piece.shortage) = (wanted.from + 1, Some(shortage));
+                scan.error =
+                    Some(format!("cannot read the record batch with offset {}: {shortage}", range.from));
+                (scan.next, scan.shortage) = (range.from + 1, Some(shortage));
             }
-            code => piece.error = Some(code.message().to_owned()),
+            code => scan.error = Some(code.message().to_owned()),
         }
         let records = data.batches;
-        for batch in iter_batches(&records).tolerate_cut_tail() {
+        for batch in iter_batches(&records).allow_truncated_tail() {
             let batch = match batch {
-                Ok(batch) if batch.base_offset() >= wanted.until => {
-                    piece.next = wanted.until;
+                Ok(batch) if batch.base_offset() >= range.until => {
+                    scan.next = range.until;
                     break;
                 }
                 Ok(batch) => batch,
                 Err(error) => {
-                    piece.error = Some(format!("cannot read the data at offset {}: {error}", piece.next));
+                    scan.error = Some(format!("cannot read the data at offset {}: {error}", scan.next));
                     break;
                 }
             };
-            piece.bytes_seen += batch.size() as u64;
-            let outcome = match data.aborted.has(&batch) {
+            scan.bytes_scanned += batch.size() as u64;
+            let outcome = match data.aborted.is_aborted(&batch) {
                 true => "aborted",
                 false if is_stable => "committed",
                 false => "pending",
             };
-            match self.search(&batch, outcome, wanted, &mut piece).await {
-                Ok(true) => piece.next = piece.next.max(batch.next_offset().min(wanted.until)),
+            match self.scan_batch(&batch, outcome, range, &mut scan).await {
+                Ok(true) => scan.next = scan.next.max(batch.next_offset().min(range.until)),
                 // The limit is reached. The next fetch resumes within this batch.
-                Ok(false) => return piece,
-                Err(PayloadError::Memory(Shortage::Exhausted(_))) if !piece.found.is_empty() => return piece,
+                Ok(false) => return scan,
+                Err(PayloadError::Memory(LimitError::Exhausted(_))) if !scan.matches.is_empty() => {
+                    return scan;
+                }
                 Err(error) => {
-                    piece.error = Some(format!(
+                    scan.error = Some(format!(
                         "cannot read the record batch at offset {}: {error}",
                         batch.base_offset()
                     ));
                     if let PayloadError::Memory(shortage) = error {
-                        piece.shortage = Some(shortage);
+                        scan.shortage = Some(shortage);
                     }
                     // A later request can read this batch, so it is not skipped.
-                    if matches!(piece.shortage, Some(Shortage::Exhausted(_))) {
-                        return piece;
+                    if matches!(scan.shortage, Some(LimitError::Exhausted(_))) {
+                        return scan;
                     }
-                    piece.next = piece.next.max(batch.next_offset().min(wanted.until));
+                    scan.next = scan.next.max(batch.next_offset().min(range.until));
                 }
             }
-            if piece.next >= wanted.until {
+            if scan.next >= range.until {
                 break;
             }
         }
-        let is_stuck = piece.next == wanted.from && records.is_empty();
-        piece.is_end |= piece.error.is_none()
-            && (piece.next >= data.high_watermark || is_stuck && data.high_watermark <= wanted.from);
-        piece
+        let is_stuck = scan.next == range.from && records.is_empty();
+        scan.is_end |= scan.error.is_none()
+            && (scan.next >= data.high_watermark || is_stuck && data.high_watermark <= range.from);
+        scan
     }
 
     /// Filters the records of a batch. Returns `false` if it stopped at the limit.
-    async fn search(
+    async fn scan_batch(
         &self,
         batch: &BatchView<'_>,
         outcome: &str,
-        wanted: Wanted,
-        piece: &mut Piece,
+        range: OffsetRange,
+        scan: &mut ScanResult,
     ) -> Result<bool, PayloadError> {
         batch.check_crc()?;
         // Transaction markers are not user records.
         if batch.is_control() {
             return Ok(true);
         }
-        let payload = Payload::of(batch)?;
-        let is_outside = |record: &Record<'_>| !(wanted.from..wanted.until).contains(&record.offset);
+        let payload = Payload::decompress(batch)?;
+        let is_outside = |record: &Record<'_>| !(range.from..range.until).contains(&record.offset);
         let mut records = RecordIter::new(batch, &payload)
             .filter(|record| !record.as_ref().is_ok_and(is_outside))
             .peekable();
         while records.peek().is_some() {
-            let some: Vec<Record<'_>> = records.by_ref().take(DECODED_AT_ONCE).collect::<Result<_, _>>()?;
-            let mut known = Vec::new().into_iter();
-            for (index, record) in some.iter().enumerate() {
-                if known.len() == 0 {
-                    known = (self.meanings)(&some[index..]).await?.into_iter();
+            let chunk: Vec<Record<'_>> =
+                records.by_ref().take(DECODE_BATCH_SIZE).collect::<Result<_, _>>()?;
+            let mut decoded_records = Vec::new().into_iter();
+            for (index, record) in chunk.iter().enumerate() {
+                if decoded_records.len() == 0 {
+                    decoded_records = (self.decode)(&chunk[index..]).await?.into_iter();
                 }
-                let meanings = known.next().unwrap_or_default();
-                piece.records_seen += 1;
-                let decoded = meanings.each_ref().map(|meaning| meaning.json.as_deref());
+                let parts = decoded_records.next().unwrap_or_default();
+                scan.records_scanned += 1;
+                let decoded = parts.each_ref().map(|part| part.json.as_deref());
                 limits::check_item(self.filter.parsed_bytes(record, decoded))?;
-                if self.filter.takes(record, decoded) {
-                    piece.found.push_back(Shown::new(
-                        wanted.partition,
+                if self.filter.matches(record, decoded) {
+                    scan.matches.push_back(RenderedRecord::new(
+                        range.partition,
                         (batch, outcome),
                         record,
-                        &meanings,
-                        self.form,
+                        &parts,
+                        self.format,
                     )?);
                 }
-                piece.next = record.offset + 1;
+                scan.next = record.offset + 1;
                 match self.keep {
-                    Keep::First(most) if piece.found.len() >= most => return Ok(false),
-                    Keep::Last(most) if piece.found.len() > most => {
-                        piece.found.pop_front();
+                    Keep::First(limit) if scan.matches.len() >= limit => return Ok(false),
+                    Keep::Last(limit) if scan.matches.len() > limit => {
+                        scan.matches.pop_front();
                     }
                     _ => {}
                 }
@@ -267,21 +272,25 @@ mod tests {
 
     use super::*;
 
-    fn read(batch: &[u8]) -> Piece {
-        let data = Fetched {
+    fn read(batch: &[u8]) -> ScanResult {
+        let data = FetchedBatches {
             partition: 0,
             error: ErrorCode::NONE,
             log_start_offset: 0,
             last_stable_offset: 1,
             high_watermark: 1,
-            aborted: AbortedTransactions::of(None),
+            aborted: AbortedTransactions::new(None),
             batches: batch.to_vec(),
             memory: limits::account::take(0).unwrap(),
         };
-        let meanings = async |_: &[Record<'_>]| Ok(vec![<[Meaning; 2]>::default()]);
-        let search =
-            Search { filter: &Filter::default(), form: Form::Short, keep: Keep::First(10), meanings };
-        search.piece(data, Wanted { partition: 0, from: 0, until: 1 }, true).now_or_never().unwrap()
+        let decode = async |_: &[Record<'_>]| Ok(vec![<[DecodedPart; 2]>::default()]);
+        let scanner = Scanner {
+            filter: &Filter::default(),
+            format: OutputFormat::Preview,
+            keep: Keep::First(10),
+            decode,
+        };
+        scanner.scan(data, OffsetRange { partition: 0, from: 0, until: 1 }, true).now_or_never().unwrap()
     }
 
     #[test]
@@ -290,12 +299,12 @@ mod tests {
         builder.append(0, None, Some(b"value"), &[]);
         let mut batch = builder.build().unwrap().to_vec();
         let intact = read(&batch);
-        assert_eq!((intact.found.len(), intact.error), (1, None));
+        assert_eq!((intact.matches.len(), intact.error), (1, None));
 
         let value = batch.windows(5).position(|bytes| bytes == b"value").unwrap();
         batch[value] = b'V';
         let corrupt = read(&batch);
-        assert_eq!((corrupt.found.len(), corrupt.next), (0, 1));
+        assert_eq!((corrupt.matches.len(), corrupt.next), (0, 1));
         assert!(corrupt.error.unwrap().contains("record batch at offset 0"));
     }
 }

@@ -25,23 +25,23 @@ macro_rules! fields {
     };
 }
 
-trait Shown {
+trait KeyField {
     fn shown(&self) -> Value;
 }
 
-impl Shown for std::borrow::Cow<'_, str> {
+impl KeyField for std::borrow::Cow<'_, str> {
     fn shown(&self) -> Value {
         json!(self)
     }
 }
 
-impl Shown for i32 {
+impl KeyField for i32 {
     fn shown(&self) -> Value {
         json!(self)
     }
 }
 
-impl Shown for uuid::Uuid {
+impl KeyField for uuid::Uuid {
     fn shown(&self) -> Value {
         protocol::uuid_text(*self).into()
     }

@@ -11,51 +11,51 @@ use std::time::{Duration, Instant};
 use broker_runtime::join_all;
 use coord::metadata::TopicImage;
 
-use super::fetch::{Keep, Piece, Reader, Wanted};
+use super::fetch::{Keep, OffsetRange, Reader, ScanResult};
 use super::filter::Filter;
-use super::shown::{Form, Shown};
+use super::rendering::{OutputFormat, RenderedRecord};
 use broker_http::kafka;
 use broker_http::kafka::Operator;
 use broker_http::kafka::Positions;
 
 /// After this time, a search returns a partial page with its positions, from which the client can continue.
-const PATIENCE: Duration = Duration::from_secs(2);
+const SOFT_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time, a search ends even in the middle of a window.
-const PATIENCE_MAX: Duration = Duration::from_secs(10);
+const HARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// In a backward search, the window grows by this factor if the previous one took less than `FAST_WINDOW`.
-const GROWTH: i64 = 4;
-const QUICK: Duration = Duration::from_millis(300);
+const WINDOW_GROWTH: i64 = 4;
+const FAST_WINDOW: Duration = Duration::from_millis(300);
 /// The lower bound of the per-fetch match limit in a forward search.
-const AHEAD_MIN: usize = 16;
+const FORWARD_MATCHES_MIN: usize = 16;
 /// A page ends with the record that reaches this size.
 const PAGE_BYTES: usize = 8 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     /// Toward newer records.
-    Ahead,
+    Forward,
     /// Toward older records.
-    Back,
+    Backward,
 }
 
 /// The search state of one partition.
 #[derive(Debug)]
-pub struct Lane {
+pub struct Cursor {
     partition: i32,
     /// The offset at which the search started.
     origin: i64,
     /// The scan boundary. Forward: offsets below it have been scanned. Backward: offsets from it on.
-    reached: i64,
+    scanned_to: i64,
     /// Matches that have not been emitted yet, in search order.
-    found: VecDeque<Shown>,
+    matches: VecDeque<RenderedRecord>,
     /// Whether no further records can be read in this direction.
     is_done: bool,
     /// The round in which the cursor last advanced. The longest-waiting partitions come first in a fetch.
-    turn: u32,
+    last_advanced_round: u32,
     /// The log start offset, for a backward search.
     start: i64,
     window: Option<Window>,
-    window_offsets: i64,
+    window_size: i64,
 }
 
 /// An offset range that a backward search scans in ascending order.
@@ -63,85 +63,85 @@ pub struct Lane {
 struct Window {
     from: i64,
     next: i64,
-    found: VecDeque<Shown>,
-    begun: Instant,
+    matches: VecDeque<RenderedRecord>,
+    started: Instant,
 }
 
-impl Lane {
+impl Cursor {
     /// A cursor that reads forward from `offset`.
-    pub fn ahead(partition: i32, offset: i64) -> Lane {
-        Lane {
+    pub fn forward(partition: i32, offset: i64) -> Cursor {
+        Cursor {
             partition,
             origin: offset,
-            reached: offset,
-            found: VecDeque::new(),
+            scanned_to: offset,
+            matches: VecDeque::new(),
             is_done: false,
-            turn: 0,
+            last_advanced_round: 0,
             start: 0,
             window: None,
-            window_offsets: 0,
+            window_size: 0,
         }
     }
 
     /// A cursor that reads backward from `end` (exclusive) to `start`.
-    pub fn back(partition: i32, start: i64, end: i64) -> Lane {
-        Lane { start, is_done: end <= start, ..Lane::ahead(partition, end) }
+    pub fn backward(partition: i32, start: i64, end: i64) -> Cursor {
+        Cursor { start, is_done: end <= start, ..Cursor::forward(partition, end) }
     }
 
-    fn is_hungry(&self) -> bool {
-        self.found.is_empty() && !self.is_done
+    fn needs_fetch(&self) -> bool {
+        self.matches.is_empty() && !self.is_done
     }
 
     /// Returns the range to fetch next, opening a new window if necessary.
-    fn wanted(&mut self, direction: Direction) -> Wanted {
+    fn next_range(&mut self, direction: Direction) -> OffsetRange {
         let partition = self.partition;
-        if direction == Direction::Ahead {
-            return Wanted { partition, from: self.reached, until: i64::MAX };
+        if direction == Direction::Forward {
+            return OffsetRange { partition, from: self.scanned_to, until: i64::MAX };
         }
-        let from = self.reached.saturating_sub(self.window_offsets).max(self.start);
+        let from = self.scanned_to.saturating_sub(self.window_size).max(self.start);
         let window = self.window.get_or_insert_with(|| Window {
             from,
             next: from,
-            found: VecDeque::new(),
-            begun: Instant::now(),
+            matches: VecDeque::new(),
+            started: Instant::now(),
         });
-        Wanted { partition, from: window.next, until: self.reached }
+        OffsetRange { partition, from: window.next, until: self.scanned_to }
     }
 
     /// Advances the cursor with the result of a scan.
-    fn take(&mut self, piece: Piece, limit: usize) {
+    fn advance(&mut self, scan: ScanResult, limit: usize) {
         let Some(mut window) = self.window.take() else {
-            self.reached = piece.next;
-            self.found = piece.found;
-            self.is_done = piece.is_end;
+            self.scanned_to = scan.next;
+            self.matches = scan.matches;
+            self.is_done = scan.is_end;
             return;
         };
-        window.next = piece.next;
-        window.found.extend(piece.found);
-        let surplus = window.found.len().saturating_sub(limit);
-        window.found.drain(..surplus);
-        if piece.next < self.reached && !piece.is_end {
+        window.next = scan.next;
+        window.matches.extend(scan.matches);
+        let surplus = window.matches.len().saturating_sub(limit);
+        window.matches.drain(..surplus);
+        if scan.next < self.scanned_to && !scan.is_end {
             self.window = Some(window);
             return;
         }
         // The dropped matches are older, and will be scanned again for the next page.
-        self.reached = match window.found.front() {
+        self.scanned_to = match window.matches.front() {
             Some(first) if surplus > 0 => first.offset,
             _ => window.from,
         };
-        self.found = window.found.into_iter().rev().collect();
-        self.is_done = self.reached <= self.start;
-        if window.begun.elapsed() < QUICK {
-            self.window_offsets = self.window_offsets.saturating_mul(GROWTH);
+        self.matches = window.matches.into_iter().rev().collect();
+        self.is_done = self.scanned_to <= self.start;
+        if window.started.elapsed() < FAST_WINDOW {
+            self.window_size = self.window_size.saturating_mul(WINDOW_GROWTH);
         }
     }
 
     /// The offset at which the next page in this direction starts.
     fn position(&self, direction: Direction) -> i64 {
-        match (self.found.front(), direction) {
-            (Some(next), Direction::Ahead) => next.offset,
-            (Some(next), Direction::Back) => next.offset + 1,
-            (None, _) => self.reached,
+        match (self.matches.front(), direction) {
+            (Some(next), Direction::Forward) => next.offset,
+            (Some(next), Direction::Backward) => next.offset + 1,
+            (None, _) => self.scanned_to,
         }
     }
 }
@@ -158,9 +158,9 @@ pub struct Search<'a> {
 
 /// One page of search results.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct SearchResult {
     /// In search order.
-    pub records: Vec<Shown>,
+    pub records: Vec<RenderedRecord>,
     /// The size of `records` as JSON.
     bytes: usize,
     /// The positions from which to page toward newer records.
@@ -169,116 +169,126 @@ pub struct Found {
     pub before: Positions,
     /// Whether there are currently no more records in the search direction.
     pub is_complete: bool,
-    pub records_seen: u64,
-    pub bytes_seen: u64,
+    pub records_scanned: u64,
+    pub bytes_scanned: u64,
     /// Errors by partition.
     pub errors: BTreeMap<i32, String>,
 }
 
 impl Search<'_> {
     /// Searches until the page is full, all partitions are exhausted, or the search times out.
-    pub async fn run(&self, mut lanes: Vec<Lane>) -> Found {
-        let begun = Instant::now();
-        let mut found = Found::default();
-        let window_offsets = (self.limit / lanes.len().max(1)).max(1) as i64;
-        lanes.iter_mut().for_each(|lane| lane.window_offsets = window_offsets);
+    pub async fn run(&self, mut cursors: Vec<Cursor>) -> SearchResult {
+        let started = Instant::now();
+        let mut result = SearchResult::default();
+        let window_size = (self.limit / cursors.len().max(1)).max(1) as i64;
+        cursors.iter_mut().for_each(|cursor| cursor.window_size = window_size);
         // Every cursor needs a first record, but together they supply only `limit`.
-        let ahead_max = (2 * window_offsets as usize).max(AHEAD_MIN).min(self.limit);
-        for turn in 1.. {
-            let (is_late, is_over) = (begun.elapsed() >= PATIENCE, begun.elapsed() >= PATIENCE_MAX);
+        let forward_limit = (2 * window_size as usize).max(FORWARD_MATCHES_MIN).min(self.limit);
+        for round in 1.. {
+            let (is_past_soft_timeout, is_past_hard_timeout) =
+                (started.elapsed() >= SOFT_TIMEOUT, started.elapsed() >= HARD_TIMEOUT);
             // A partly scanned window yields no records, so it continues until the hard timeout.
-            let goes_on =
-                |lane: &&mut Lane| lane.is_hungry() && (!is_late || lane.window.is_some() && !is_over);
-            let hungry: Vec<&mut Lane> = lanes.iter_mut().filter(goes_on).collect();
-            if hungry.is_empty() {
-                if !self.emit(&mut lanes, &mut found, is_late) {
+            let should_fetch = |cursor: &&mut Cursor| {
+                cursor.needs_fetch()
+                    && (!is_past_soft_timeout || cursor.window.is_some() && !is_past_hard_timeout)
+            };
+            let pending: Vec<&mut Cursor> = cursors.iter_mut().filter(should_fetch).collect();
+            if pending.is_empty() {
+                if !self.emit(&mut cursors, &mut result, is_past_soft_timeout) {
                     break;
                 }
                 continue;
             }
-            self.feed(hungry, turn, ahead_max, &mut found).await;
+            self.fetch_next(pending, round, forward_limit, &mut result).await;
             // Lets other requests on this thread run.
             tokio::task::yield_now().await;
         }
-        found.is_complete = lanes.iter().all(|lane| lane.is_done && lane.found.is_empty());
-        let reached = lanes.iter().map(|lane| (lane.partition, lane.position(self.direction))).collect();
-        let origins = lanes.iter().map(|lane| (lane.partition, lane.origin)).collect();
-        (found.before, found.after) = match self.direction {
-            Direction::Ahead => (origins, reached),
-            Direction::Back => (reached, origins),
+        result.is_complete = cursors.iter().all(|cursor| cursor.is_done && cursor.matches.is_empty());
+        let positions =
+            cursors.iter().map(|cursor| (cursor.partition, cursor.position(self.direction))).collect();
+        let origins = cursors.iter().map(|cursor| (cursor.partition, cursor.origin)).collect();
+        (result.before, result.after) = match self.direction {
+            Direction::Forward => (origins, positions),
+            Direction::Backward => (positions, origins),
         };
-        found
+        result
     }
 
     /// Emits records while the next one can be determined. Returns whether another fetch is needed.
-    fn emit(&self, lanes: &mut [Lane], found: &mut Found, takes_what_is_known: bool) -> bool {
-        while found.records.len() < self.limit && found.bytes < PAGE_BYTES {
-            if !takes_what_is_known && lanes.iter().any(Lane::is_hungry) {
+    fn emit(&self, cursors: &mut [Cursor], result: &mut SearchResult, allow_unordered: bool) -> bool {
+        while result.records.len() < self.limit && result.bytes < PAGE_BYTES {
+            if !allow_unordered && cursors.iter().any(Cursor::needs_fetch) {
                 return true;
             }
-            let heads = lanes.iter_mut().filter(|lane| !lane.found.is_empty());
-            let time = |lane: &&mut Lane| lane.found.front().map(|next| next.timestamp);
+            let heads = cursors.iter_mut().filter(|cursor| !cursor.matches.is_empty());
+            let time = |cursor: &&mut Cursor| cursor.matches.front().map(|next| next.timestamp);
             let next = match self.direction {
-                Direction::Ahead => heads.min_by_key(time),
-                Direction::Back => heads.max_by_key(time),
+                Direction::Forward => heads.min_by_key(time),
+                Direction::Backward => heads.max_by_key(time),
             };
-            let Some(record) = next.and_then(|lane| lane.found.pop_front()) else { return false };
-            found.bytes += record.content.as_ref().map_or(0, Vec::len);
-            found.records.push(record);
+            let Some(record) = next.and_then(|cursor| cursor.matches.pop_front()) else { return false };
+            result.bytes += record.content.as_ref().map_or(0, Vec::len);
+            result.records.push(record);
         }
         false
     }
 
     /// Fetches the next range of each cursor, from all leaders concurrently.
-    async fn feed(&self, mut hungry: Vec<&mut Lane>, turn: u32, ahead_max: usize, found: &mut Found) {
-        hungry.sort_by_key(|lane| lane.turn);
-        let mut by_leader: BTreeMap<Option<i32>, Vec<Wanted>> = BTreeMap::new();
-        for lane in &mut hungry {
-            let leader = kafka::leader(self.topic, lane.partition);
-            by_leader.entry(leader).or_default().push(lane.wanted(self.direction));
+    async fn fetch_next(
+        &self,
+        mut pending: Vec<&mut Cursor>,
+        round: u32,
+        forward_limit: usize,
+        result: &mut SearchResult,
+    ) {
+        pending.sort_by_key(|cursor| cursor.last_advanced_round);
+        let mut by_leader: BTreeMap<Option<i32>, Vec<OffsetRange>> = BTreeMap::new();
+        for cursor in &mut pending {
+            let leader = kafka::leader(self.topic, cursor.partition);
+            by_leader.entry(leader).or_default().push(cursor.next_range(self.direction));
         }
         let keep = match self.direction {
-            Direction::Ahead => Keep::First(ahead_max),
-            Direction::Back => Keep::Last(self.limit),
+            Direction::Forward => Keep::First(forward_limit),
+            Direction::Backward => Keep::Last(self.limit),
         };
-        let asked = by_leader.iter().map(|(leader, wanted)| async move {
+        let fetches = by_leader.iter().map(|(leader, ranges)| async move {
             let leader = leader.ok_or("the partition has no leader")?;
             let reader = Reader {
                 operator: self.operator,
                 topic: &self.topic.name,
                 filter: self.filter,
-                form: Form::Short,
+                format: OutputFormat::Preview,
                 keep,
             };
-            reader.fetch(leader, wanted).await.map_err(|error| error.to_string())
+            reader.fetch(leader, ranges).await.map_err(|error| error.to_string())
         });
-        let answers = join_all(asked).await;
-        for (wanted, answer) in by_leader.values().zip(answers) {
-            let (mut pieces, error) = match answer {
-                Ok(pieces) => (pieces, "the leader did not respond".to_owned()),
+        let responses = join_all(fetches).await;
+        for (ranges, response) in by_leader.values().zip(responses) {
+            let (mut scans, error) = match response {
+                Ok(scans) => (scans, "the leader did not respond".to_owned()),
                 Err(error) => (Vec::new(), error),
             };
-            for wanted in wanted {
-                let lane = hungry.iter_mut().find(|lane| lane.partition == wanted.partition);
-                let lane = lane.expect("every range has a cursor");
-                let Some(at) = pieces.iter().position(|piece| piece.partition == wanted.partition) else {
-                    lane.is_done = true;
-                    found.errors.insert(wanted.partition, error.clone());
+            for range in ranges {
+                let cursor = pending.iter_mut().find(|cursor| cursor.partition == range.partition);
+                let cursor = cursor.expect("every range has a cursor");
+                let Some(index) = scans.iter().position(|scan| scan.partition == range.partition) else {
+                    cursor.is_done = true;
+                    result.errors.insert(range.partition, error.clone());
                     continue;
                 };
-                let piece = pieces.swap_remove(at);
-                found.records_seen += piece.records_seen;
-                found.bytes_seen += piece.bytes_seen;
-                if let Some(error) = &piece.error {
-                    found.errors.insert(wanted.partition, error.clone());
+                let scan = scans.swap_remove(index);
+                result.records_scanned += scan.records_scanned;
+                result.bytes_scanned += scan.bytes_scanned;
+                if let Some(error) = &scan.error {
+                    result.errors.insert(range.partition, error.clone());
                 }
-                if piece.next > wanted.from {
-                    lane.turn = turn;
-                } else if piece.error.is_some() {
-                    lane.is_done = true;
+                if scan.next > range.from {
+                    cursor.last_advanced_round = round;
+                } else if scan.error.is_some() {
+                    cursor.is_done = true;
                     continue;
                 }
-                lane.take(piece, self.limit);
+                cursor.advance(scan, self.limit);
             }
         }
     }
@@ -288,8 +298,8 @@ impl Search<'_> {
 mod tests {
     use super::*;
 
-    fn shown(offset: i64) -> Shown {
-        Shown {
+    fn record(offset: i64) -> RenderedRecord {
+        RenderedRecord {
             offset,
             timestamp: offset,
             content: None,
@@ -297,49 +307,58 @@ mod tests {
         }
     }
 
-    fn piece(next: i64, is_end: bool, offsets: impl IntoIterator<Item = i64>) -> Piece {
-        let found = offsets.into_iter().map(shown).collect();
-        Piece {
+    fn scan(next: i64, is_end: bool, offsets: impl IntoIterator<Item = i64>) -> ScanResult {
+        let matches = offsets.into_iter().map(record).collect();
+        ScanResult {
             partition: 0,
             next,
             is_end,
-            found,
-            records_seen: 0,
-            bytes_seen: 0,
+            matches,
+            records_scanned: 0,
+            bytes_scanned: 0,
             error: None,
             shortage: None,
         }
     }
 
     #[test]
-    fn going_ahead_nothing_is_passed_over_that_was_not_taken() {
-        let mut lane = Lane::ahead(0, 5);
-        assert_eq!(lane.wanted(Direction::Ahead), Wanted { partition: 0, from: 5, until: i64::MAX });
-        lane.take(piece(20, false, [7, 9]), 10);
-        assert_eq!(lane.position(Direction::Ahead), 7);
-        lane.found.clear();
-        assert_eq!((lane.position(Direction::Ahead), lane.is_hungry()), (20, true));
-        lane.take(piece(20, true, []), 10);
-        assert!(lane.is_done);
+    fn a_forward_cursor_does_not_advance_past_buffered_matches() {
+        let mut cursor = Cursor::forward(0, 5);
+        assert_eq!(
+            cursor.next_range(Direction::Forward),
+            OffsetRange { partition: 0, from: 5, until: i64::MAX }
+        );
+        cursor.advance(scan(20, false, [7, 9]), 10);
+        assert_eq!(cursor.position(Direction::Forward), 7);
+        cursor.matches.clear();
+        assert_eq!((cursor.position(Direction::Forward), cursor.needs_fetch()), (20, true));
+        cursor.advance(scan(20, true, []), 10);
+        assert!(cursor.is_done);
     }
 
     #[test]
-    fn going_back_windows_grow_and_their_latest_records_come_first() {
-        let mut lane = Lane::back(0, 10, 100);
-        lane.window_offsets = 5;
-        assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 95, until: 100 });
-        lane.take(piece(97, false, [95, 96]), 3);
-        assert!(lane.is_hungry(), "the window is unfinished");
-        assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 97, until: 100 });
-        lane.take(piece(100, true, [97, 99]), 3);
-        let offsets: Vec<i64> = lane.found.iter().map(|next| next.offset).collect();
-        assert_eq!((offsets, lane.position(Direction::Back)), (vec![99, 97, 96], 100));
-        lane.found.clear();
-        assert_eq!(lane.position(Direction::Back), 96, "offset 95 has not been emitted");
-        assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 76, until: 96 });
-        lane.take(piece(96, false, []), 3);
-        assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 10, until: 76 });
-        lane.take(piece(76, false, [10]), 3);
-        assert_eq!((lane.position(Direction::Back), lane.is_done), (11, true));
+    fn backward_windows_grow_and_yield_their_latest_records_first() {
+        let mut cursor = Cursor::backward(0, 10, 100);
+        cursor.window_size = 5;
+        assert_eq!(
+            cursor.next_range(Direction::Backward),
+            OffsetRange { partition: 0, from: 95, until: 100 }
+        );
+        cursor.advance(scan(97, false, [95, 96]), 3);
+        assert!(cursor.needs_fetch(), "the window is unfinished");
+        assert_eq!(
+            cursor.next_range(Direction::Backward),
+            OffsetRange { partition: 0, from: 97, until: 100 }
+        );
+        cursor.advance(scan(100, true, [97, 99]), 3);
+        let offsets: Vec<i64> = cursor.matches.iter().map(|next| next.offset).collect();
+        assert_eq!((offsets, cursor.position(Direction::Backward)), (vec![99, 97, 96], 100));
+        cursor.matches.clear();
+        assert_eq!(cursor.position(Direction::Backward), 96, "offset 95 has not been emitted");
+        assert_eq!(cursor.next_range(Direction::Backward), OffsetRange { partition: 0, from: 76, until: 96 });
+        cursor.advance(scan(96, false, []), 3);
+        assert_eq!(cursor.next_range(Direction::Backward), OffsetRange { partition: 0, from: 10, until: 76 });
+        cursor.advance(scan(76, false, [10]), 3);
+        assert_eq!((cursor.position(Direction::Backward), cursor.is_done), (11, true));
     }
 }

@@ -11,7 +11,7 @@ mod filter;
 mod group_records;
 mod merge;
 mod produce;
-mod shown;
+mod rendering;
 
 use coord::metadata::TopicImage;
 use coord::security::{Operation, ResourceType};
@@ -22,13 +22,13 @@ use serde_json::json;
 use broker_http::http::{Query, Request, Response};
 use broker_http::kafka::Operator;
 use broker_http::kafka::{self, Client, Positions};
-use fetch::{Keep, Reader, Wanted};
+use fetch::{Keep, OffsetRange, Reader};
 use filter::Filter;
-use merge::{Direction, Lane, Search};
+use merge::{Cursor, Direction, Search};
 pub use produce::produce;
-use shown::{Form, Shown};
+use rendering::{OutputFormat, RenderedRecord};
 
-const LIMIT: usize = 50;
+const DEFAULT_LIMIT: usize = 50;
 const LIMIT_MAX: usize = 500;
 
 /// `GET /v1/topics/TOPIC/records`
@@ -41,77 +41,81 @@ pub async fn list(operator: Operator<'_>, request: &Request, name: &str) -> Resu
     operator.caller.require(Operation::Read, ResourceType::Topic, name)?;
     let topic = operator.topic(name).await?;
     let partitions = kafka::partitions_to_read(query, &topic)?;
-    let limit = query.number("limit")?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
+    let limit = query.number("limit")?.unwrap_or(DEFAULT_LIMIT).clamp(1, LIMIT_MAX);
     let client = operator.client();
-    let (direction, lanes) = lanes(&client, query, &topic, &partitions).await?;
+    let (direction, cursors) = start_cursors(&client, query, &topic, &partitions).await?;
     let filter = Filter::new(query.get("key"), query.get("text"), query.get("field"));
-    let found = Search { operator, topic: &topic, filter: &filter, direction, limit }.run(lanes).await;
-    let mut errors = found.errors;
+    let result = Search { operator, topic: &topic, filter: &filter, direction, limit }.run(cursors).await;
+    let mut errors = result.errors;
     for partition in partitions {
-        if found.after.get(partition).is_none() {
+        if result.after.get(partition).is_none() {
             errors
                 .entry(partition)
                 .or_insert_with(|| "the partition has no leader, or its leader did not respond".to_owned());
         }
     }
     let errors = errors.iter().map(|(partition, error)| json!({ "partition": partition, "error": error }));
-    let others = json!({
-        "after": found.after.to_string(),
-        "before": found.before.to_string(),
-        "is_complete": found.is_complete,
-        "searched": { "records": found.records_seen, "bytes": found.bytes_seen },
+    let metadata = json!({
+        "after": result.after.to_string(),
+        "before": result.before.to_string(),
+        "is_complete": result.is_complete,
+        "searched": { "records": result.records_scanned, "bytes": result.bytes_scanned },
         "errors": errors.collect::<Vec<_>>(),
     });
-    let records: Vec<&[u8]> = found.records.iter().filter_map(|record| record.content.as_deref()).collect();
-    let body = [br#"{"records":["#, &*records.join(&b','), b"],", &others.to_string().as_bytes()[1..], b"\n"]
-        .concat();
+    let records: Vec<&[u8]> = result.records.iter().filter_map(|record| record.content.as_deref()).collect();
+    let body =
+        [br#"{"records":["#, &*records.join(&b','), b"],", &metadata.to_string().as_bytes()[1..], b"\n"]
+            .concat();
     Ok(Response::new(200, "application/json", body))
 }
 
 /// Resolves the query to a direction and a start position in each partition.
-async fn lanes(
+async fn start_cursors(
     client: &Client<'_>,
     query: &Query,
     topic: &TopicImage,
     partitions: &[i32],
-) -> Result<(Direction, Vec<Lane>), Response> {
+) -> Result<(Direction, Vec<Cursor>), Response> {
     let leaders = kafka::leaders_in(topic, partitions.iter().copied());
     let offsets = async |spec| {
         let found = client.list_offsets(&leaders, spec).await.found;
         found.into_iter().map(|(partition, offset)| (partition.partition, offset)).collect::<Positions>()
     };
-    let given = |name: &str| query.get(name).map(Positions::parse).transpose();
-    let ahead = |positions: Positions| {
-        let lanes = positions.iter().filter(|(partition, _)| partitions.contains(partition));
-        Ok((Direction::Ahead, lanes.map(|(partition, offset)| Lane::ahead(partition, offset)).collect()))
+    let parse_positions = |name: &str| query.get(name).map(Positions::parse).transpose();
+    let forward = |positions: Positions| {
+        let cursors = positions.iter().filter(|(partition, _)| partitions.contains(partition));
+        Ok((
+            Direction::Forward,
+            cursors.map(|(partition, offset)| Cursor::forward(partition, offset)).collect(),
+        ))
     };
-    if let Some(positions) = given("after")? {
-        return ahead(positions);
+    if let Some(positions) = parse_positions("after")? {
+        return forward(positions);
     }
     if let Some(offset) = query.number::<i64>("offset")? {
-        return ahead(partitions.iter().map(|partition| (*partition, offset.max(0))).collect());
+        return forward(partitions.iter().map(|partition| (*partition, offset.max(0))).collect());
     }
     if let Some(time) = query.number::<i64>("time")? {
         let (found, ends) =
             futures::join!(offsets(OffsetSpec::Timestamp(time.max(0))), offsets(OffsetSpec::Latest));
         // If all records of a partition are older, start at its end. Later entries replace earlier ones.
-        return ahead(ends.iter().chain(found.iter().filter(|(_, offset)| *offset >= 0)).collect());
+        return forward(ends.iter().chain(found.iter().filter(|(_, offset)| *offset >= 0)).collect());
     }
     let starts = offsets(OffsetSpec::Earliest).await;
     if query.flag("oldest") {
-        return ahead(starts);
+        return forward(starts);
     }
-    let ends = match given("before")? {
+    let ends = match parse_positions("before")? {
         Some(positions) => positions,
         None => offsets(OffsetSpec::Latest).await,
     };
-    let lane = |(partition, end)| Some(Lane::back(partition, starts.get(partition)?, end));
-    Ok((Direction::Back, ends.iter().filter_map(lane).collect()))
+    let cursor = |(partition, end)| Some(Cursor::backward(partition, starts.get(partition)?, end));
+    Ok((Direction::Backward, ends.iter().filter_map(cursor).collect()))
 }
 
 /// `GET /v1/topics/TOPIC/records/PARTITION/OFFSET`: the full record as JSON or, with `part=key` or
 /// `part=value`, those bytes as a download
-pub async fn whole(
+pub async fn get(
     operator: Operator<'_>,
     request: &Request,
     name: &str,
@@ -127,25 +131,26 @@ pub async fn whole(
     if !kafka::partition_indexes(&topic).contains(&partition) {
         return Err(missing());
     }
-    let form = match request.query.get("part") {
-        None => Form::Whole,
-        Some("key") => Form::Key,
-        Some("value") => Form::Value,
+    let format = match request.query.get("part") {
+        None => OutputFormat::Full,
+        Some("key") => OutputFormat::Key,
+        Some("value") => OutputFormat::Value,
         Some(other) => return Err(Response::error(400, format!("part must be key or value, got {other:?}"))),
     };
     let leader = kafka::require_leader(&topic, partition)?;
-    let range = Wanted { partition, from: offset, until: offset.saturating_add(1) };
-    let pieces = Reader { operator, topic: name, filter: &Filter::default(), form, keep: Keep::First(1) }
+    let range = OffsetRange { partition, from: offset, until: offset.saturating_add(1) };
+    let scans = Reader { operator, topic: name, filter: &Filter::default(), format, keep: Keep::First(1) }
         .fetch(leader, &[range])
         .await?;
-    let piece = pieces.into_iter().next().ok_or_else(missing)?;
-    let shortage = piece.shortage.map_or_else(missing, Response::from);
-    let Shown { content, .. } = piece.found.into_iter().next().ok_or(shortage)?;
+    let scan = scans.into_iter().next().ok_or_else(missing)?;
+    let shortage = scan.shortage.map_or_else(missing, Response::from);
+    let RenderedRecord { content, .. } = scan.matches.into_iter().next().ok_or(shortage)?;
     let mut content = content.ok_or_else(|| Response::error(404, "the requested key or value is null"))?;
-    if form == Form::Whole {
+    if format == OutputFormat::Full {
         content.push(b'\n');
         return Ok(Response::new(200, "application/json", content));
     }
     let file = format!("attachment; filename=\"{}-{partition}-{offset}.bin\"", topic.name);
-    Ok(Response::new(200, "application/octet-stream", content).with(header::CONTENT_DISPOSITION, &file))
+    Ok(Response::new(200, "application/octet-stream", content)
+        .with_header(header::CONTENT_DISPOSITION, &file))
 }

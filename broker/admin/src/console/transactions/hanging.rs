@@ -7,14 +7,14 @@ use kafka_client::{AbortError, ClientError, OffsetSpec, TopicPartition};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::console::list::Window;
+use crate::console::list::PageRequest;
 use broker_http::http::{Request, Response};
 use broker_http::kafka;
 use broker_http::kafka::Operator;
 
 /// `GET /v1/transactions/hanging`: `idle` (seconds since the producer's last write), `from`, `limit`
 pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = Window::of(&request.query)?;
+    let window = PageRequest::from_query(&request.query)?;
     let idle_seconds: u32 =
         request.query.number("idle")?.unwrap_or(kafka_client::DEFAULT_HANGING_IDLE_SECONDS);
     let idle_since_ms = wall_clock_ms().0 - i64::from(idle_seconds) * 1000;
@@ -28,12 +28,12 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
     let partitions: BTreeSet<&TopicPartition> =
         page.items.iter().map(|transaction| &transaction.partition).collect();
     let ends = client.list_offsets(&kafka::leaders(&view, partitions), OffsetSpec::Latest).await.found;
-    Ok(Response::json(&page.missing(hanging.incomplete_brokers()).map(|transaction| {
+    Ok(Response::json(&page.with_failed_brokers(hanging.incomplete_brokers()).map(|transaction| {
         json!({
             "topic": transaction.partition.topic,
             "partition": transaction.partition.partition,
             "start_offset": transaction.start_offset,
-            "held_back": ends.get(&transaction.partition).map(|end| transaction.held_back(*end)),
+            "held_back": ends.get(&transaction.partition).map(|end| transaction.blocked_offsets(*end)),
             "producer_id": transaction.producer_id,
             "producer_epoch": transaction.producer_epoch,
             "last_timestamp": transaction.last_timestamp_ms,
@@ -53,7 +53,7 @@ struct AbortHanging {
 /// transaction is never aborted.
 pub async fn abort(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let body: AbortHanging = request.json().await?;
-    request.note_object(&body);
+    request.set_audit_object(&body);
     let topic = operator.topic(&body.topic).await?;
     let partition = TopicPartition::new(&body.topic, body.partition);
     let leader = kafka::leader(&topic, body.partition).ok_or_else(|| {

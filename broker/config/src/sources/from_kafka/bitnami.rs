@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use protocol::properties;
 
-use super::{FromKafka, Given, has_data, is_translated, matches, quorum, refused};
+use super::{KafkaTranslation, RawSetting, has_data, is_translated, matches, quorum, rejected};
 use crate::settings::Config;
 use crate::settings::names::find;
 use crate::sources::ConfigError;
@@ -42,14 +42,14 @@ const RISKY_WITHOUT_PREFIX: [&str; 7] = [
     "unclean.leader.election.enable",
 ];
 
-fn is_specific(variable: &str) -> bool {
+fn is_bitnami_variable(variable: &str) -> bool {
     variable.starts_with("KAFKA_CFG_")
 }
 
 /// Replaces former names, and reads secrets from files. A broker that `has_data` keeps its directory.
 pub(crate) fn normalize(environment: &mut [(String, OsString)], has_data: bool) -> Result<(), ConfigError> {
     let names: Vec<_> = environment.iter().map(|(name, _)| name.clone()).collect();
-    if !names.iter().any(|name| is_specific(name)) {
+    if !names.iter().any(|name| is_bitnami_variable(name)) {
         return Ok(());
     }
     let is_set =
@@ -63,12 +63,12 @@ pub(crate) fn normalize(environment: &mut [(String, OsString)], has_data: bool) 
         {
             *name = format!("KAFKA_{current}");
         } else if let Some(secret) = key.strip_suffix("_FILE").filter(|key| SECRETS.contains(key)) {
-            let wrong = |reason: String| refused(&Given::new("the environment", name, ""), &reason);
+            let reject = |reason: String| rejected(&RawSetting::new("the environment", name, ""), &reason);
             if is_set(secret) {
-                return Err(wrong(format!("KAFKA_{secret} is set too; remove one of them")));
+                return Err(reject(format!("KAFKA_{secret} is set too; remove one of them")));
             }
             let bytes = std::fs::read(&*value)
-                .map_err(|error| wrong(format!("cannot read {}: {error}", value.display())))?;
+                .map_err(|error| reject(format!("cannot read {}: {error}", value.display())))?;
             (*name, *value) = (format!("KAFKA_{secret}"), properties::decode(&bytes).trim().into());
         }
     }
@@ -76,8 +76,8 @@ pub(crate) fn normalize(environment: &mut [(String, OsString)], has_data: bool) 
 }
 
 /// The variables that would override or add a Kafka setting when the [`MOUNTED_FILE`] is used.
-pub(crate) fn overriding(file: &[Given], variables: &[Given]) -> Vec<Given> {
-    let overrides = |variable: &&Given| {
+pub(crate) fn overriding_variables(file: &[RawSetting], variables: &[RawSetting]) -> Vec<RawSetting> {
+    let overrides = |variable: &&RawSetting| {
         let name = variable.name.as_str();
         match file.iter().rfind(|line| line.name == name) {
             Some(line) => line.value != variable.value,
@@ -91,49 +91,48 @@ pub(crate) fn overriding(file: &[Given], variables: &[Given]) -> Vec<Given> {
     variables.iter().filter(overrides).cloned().collect()
 }
 
-impl FromKafka {
+impl KafkaTranslation {
     /// Some versions of the image default `controller.listener.names`. That listener must not serve clients.
     pub(super) fn default_controller_listener(&mut self) {
         const NAME: &str = "CONTROLLER";
-        let has_it = |given: &&Given| quorum::without(&given.value, &[NAME.to_owned()]) != given.value;
+        let has_controller =
+            |raw: &&RawSetting| quorum::without_listeners(&raw.value, &[NAME.to_owned()]) != raw.value;
         if self.value("controller_listener_names").or(self.value("zookeeper_connect")).is_none()
-            && self.value("advertised_listeners").filter(has_it).is_none()
-            && let Some(listeners) = self.value("listeners").filter(has_it)
+            && self.value("advertised_listeners").filter(has_controller).is_none()
+            && let Some(listeners) = self.value("listeners").filter(has_controller)
         {
-            let given = Given::new(&listeners.origin, "controller.listener.names", NAME);
-            self.settings.insert(given.name.clone(), given);
+            let raw = RawSetting::new(&listeners.origin, "controller.listener.names", NAME);
+            self.settings.insert(raw.name.clone(), raw);
         }
     }
 
     /// The original image is unknown, so the operator decides on variables that only some images apply.
     pub(crate) fn check_ambiguous_variables(
         &mut self,
-        overriding: &[Given],
+        overriding: &[RawSetting],
         config: &Config,
     ) -> Vec<ConfigError> {
         // Our `kafka-server-start` passes `--override` in `KAFKA_CFG_` variables.
         if self.environment.contains_key("IMAGE_HAS_OVERRIDES") {
             return Vec::new();
         }
-        let beside_file = format!(
+        let mounted_file_reason = format!(
             "bitnami/kafka ignores it because of {MOUNTED_FILE}; remove it, or move it into that file"
         );
         let mut ambiguous: Vec<_> =
-            overriding.iter().map(|given| (given.clone(), beside_file.clone())).collect();
-        if self.environment.keys().any(|name| is_specific(name)) {
-            let is_risky = |given: &&Given| {
-                given.is_plain_variable()
-                    && !given.value.is_empty()
-                    && matches(&RISKY_WITHOUT_PREFIX, &given.name)
+            overriding.iter().map(|raw| (raw.clone(), mounted_file_reason.clone())).collect();
+        if self.environment.keys().any(|name| is_bitnami_variable(name)) {
+            let is_risky = |raw: &&RawSetting| {
+                raw.is_plain_variable() && !raw.value.is_empty() && matches(&RISKY_WITHOUT_PREFIX, &raw.name)
             };
-            ambiguous.extend(self.settings.values().filter(is_risky).map(|given| {
-                let reason = format!("bitnami/kafka ignores it, but other images apply it; remove it, or rename it to KAFKA_CFG_{}", given.written);
-                (given.clone(), reason)
+            ambiguous.extend(self.settings.values().filter(is_risky).map(|raw| {
+                let reason = format!("bitnami/kafka ignores it, but other images apply it; remove it, or rename it to KAFKA_CFG_{}", raw.original_name);
+                (raw.clone(), reason)
             }));
         }
         ambiguous
             .iter()
-            .filter_map(|(given, reason)| self.reject_or_warn(given, reason, has_data(config)).err())
+            .filter_map(|(raw, reason)| self.reject_or_warn(raw, reason, has_data(config)).err())
             .collect()
     }
 }

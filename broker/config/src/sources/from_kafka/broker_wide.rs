@@ -5,42 +5,46 @@ use std::collections::BTreeSet;
 
 use protocol::sasl::bearer;
 
-use super::{FromKafka, refused};
+use super::{KafkaTranslation, rejected};
 use crate::settings::listeners::Listener;
 use crate::settings::names::{canonical, find};
 use crate::sources::ConfigError;
-use crate::sources::merged::Merged;
+use crate::sources::merged::MergedConfig;
 
 const REAUTH: &str = "connections_max_reauth_ms";
 
 /// The broker-wide setting that the per-listener setting `name` corresponds to.
 pub(super) fn setting_of(name: &str) -> Option<&'static str> {
-    let own = name.strip_prefix("listener_name_")?;
-    let start = own.rfind(REAUTH).or(own.rfind("sasl_oauthbearer_"))?;
-    find(&own[start..]).map(|setting| setting.name)
+    let key = name.strip_prefix("listener_name_")?;
+    let start = key.rfind(REAUTH).or(key.rfind("sasl_oauthbearer_"))?;
+    find(&key[start..]).map(|setting| setting.name)
 }
 
-impl FromKafka {
-    pub(super) fn settle_broker_wide(&self, listeners: &[Listener], merged: &mut Merged) -> Vec<ConfigError> {
+impl KafkaTranslation {
+    pub(super) fn finalize_broker_wide(
+        &self,
+        listeners: &[Listener],
+        merged: &mut MergedConfig,
+    ) -> Vec<ConfigError> {
         let controllers = self.controller_listeners();
-        let of_clients = self.settings.values().filter(|given| !given.is_of_listener(&controllers));
+        let client_settings = self.settings.values().filter(|raw| !raw.belongs_to_listener(&controllers));
         let mut problems = Vec::new();
-        for (given, setting) in of_clients.filter_map(|given| Some((given, setting_of(&given.name)?))) {
+        for (raw, setting) in client_settings.filter_map(|raw| Some((raw, setting_of(&raw.name)?))) {
             let mut values = BTreeSet::new();
             for Listener { name, .. } in listeners.iter().filter(|listener| listener.protocol.has_sasl()) {
-                let Ok(own) = merged.config.for_listener(name) else { continue };
-                let affected = own
+                let Ok(config) = merged.config.for_listener(name) else { continue };
+                let affected = config
                     .sasl_enabled_mechanisms
                     .0
                     .iter()
                     .filter(|mechanism| setting == REAUTH || *mechanism == bearer::NAME);
                 values.extend(affected.map(|mechanism| self.effective_value(name, mechanism, setting)));
             }
-            let outcome = self.resolved(given).and_then(|value| match values == BTreeSet::from([Some(value)]) {
-                true => merged.apply(&given.origin, setting, value),
+            let outcome = self.resolved(raw).and_then(|value| match values == BTreeSet::from([Some(value)]) {
+                true => merged.apply(&raw.origin, setting, value),
                 false => {
                     let name = setting.replace('_', ".");
-                    Err(refused(given, &format!("it must be the same for all SASL listeners and mechanisms; replace it with {name}={value}")))
+                    Err(rejected(raw, &format!("it must be the same for all SASL listeners and mechanisms; replace it with {name}={value}")))
                 }
             });
             problems.extend(outcome.err());
@@ -56,10 +60,7 @@ impl FromKafka {
         ];
         prefixes.into_iter().find_map(|prefix| {
             let name = canonical(&(prefix + setting));
-            self.settings
-                .values()
-                .find(|given| canonical(&given.name) == name)
-                .map(|given| given.value.as_str())
+            self.settings.values().find(|raw| canonical(&raw.name) == name).map(|raw| raw.value.as_str())
         })
     }
 }

@@ -4,9 +4,9 @@
 use coord::security::mapping::SubjectMapping;
 use protocol::properties;
 
-use super::{FromKafka, OF_START_SCRIPTS};
+use super::{KafkaTranslation, START_SCRIPT_VARIABLES};
 use crate::sources::ConfigError;
-use crate::sources::merged::Merged;
+use crate::sources::merged::MergedConfig;
 
 /// Suffixes of settings that release 0.2.0 did not use. The image's `kafka-server-start` has the same list.
 const CREDENTIALS: [&str; 6] =
@@ -21,43 +21,39 @@ fn unescaped(value: &str) -> Option<String> {
         let is_continued = (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
         text.extend([line, if is_continued { "\n" } else { "\\n" }]);
     }
-    let (_, read) = properties::parse(text.as_bytes()).ok()?.pop()?;
-    Some(read.trim().to_owned())
+    let (_, parsed) = properties::parse(text.as_bytes()).ok()?.pop()?;
+    Some(parsed.trim().to_owned())
 }
 
-impl FromKafka {
+impl KafkaTranslation {
     pub(super) fn unescape_credentials(&mut self) {
-        for given in
-            self.settings.values_mut().filter(|given| given.is_variable() && given.value.contains('\\'))
-        {
-            let name = given.name.as_str();
+        for raw in self.settings.values_mut().filter(|raw| raw.is_variable() && raw.value.contains('\\')) {
+            let name = raw.name.as_str();
             if CREDENTIALS.iter().any(|end| name.ends_with(end))
-                && !OF_START_SCRIPTS.contains(&name)
-                && let Some(value) = unescaped(&given.value)
+                && !START_SCRIPT_VARIABLES.contains(&name)
+                && let Some(value) = unescaped(&raw.value)
             {
-                given.value = value;
+                raw.value = value;
             }
         }
     }
 
     /// These settings name principals, which must not change in an upgrade.
-    pub(super) fn settle_escapes(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
+    pub(super) fn finalize_escapes(&mut self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
         for name in [MAPPING_RULES, "super_users"] {
-            let Some(given) =
-                self.value(name).filter(|given| given.is_variable() && given.value.contains('\\'))
+            let Some(raw) = self.value(name).filter(|raw| raw.is_variable() && raw.value.contains('\\'))
             else {
                 continue;
             };
-            let is_in_force =
-                merged.origins.get(name).is_some_and(|origin| origin.starts_with(&given.origin));
-            let Some(value) = unescaped(&given.value).filter(|_| is_in_force) else { continue };
-            let was_invalid = name == MAPPING_RULES && SubjectMapping::parse(&given.value).is_err();
+            let is_effective = merged.origins.get(name).is_some_and(|origin| origin.starts_with(&raw.origin));
+            let Some(value) = unescaped(&raw.value).filter(|_| is_effective) else { continue };
+            let was_invalid = name == MAPPING_RULES && SubjectMapping::parse(&raw.value).is_err();
             if was_invalid || self.follows_kafka(&merged.config) {
-                merged.apply(&given.origin, name, &value)?;
-            } else if given.value.contains("\\\\") {
+                merged.apply(&raw.origin, name, &value)?;
+            } else if raw.value.contains("\\\\") {
                 self.warnings.push(format!(
                     "{} keeps its double backslashes, as in release 0.2.0; for the meaning that it has in Kafka's images, set it to {value}",
-                    given.origin
+                    raw.origin
                 ));
             }
         }
@@ -71,10 +67,10 @@ mod tests {
 
     #[test]
     fn escapes_and_continuation_lines_are_read_as_in_a_properties_file() {
-        for (value, read) in
+        for (value, expected) in
             [(r"a\\.b\,c", r"a\.b,c"), ("a \\\n  b", "a b"), ("a\\\\\nb=c\\n#d", "a\\\nb=c\n#d")]
         {
-            assert_eq!(unescaped(value).as_deref(), Some(read));
+            assert_eq!(unescaped(value).as_deref(), Some(expected));
         }
         assert_eq!(unescaped(r"C:\users"), None);
     }

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use protocol::properties;
 
-use super::{FromKafka, Given, PORT, has_data, refused};
+use super::{DEFAULT_PORT, KafkaTranslation, RawSetting, has_data, rejected};
 use crate::settings::Config;
 use crate::settings::listeners::Listener;
 use crate::settings::lists::{InitialTopic, List};
 use crate::sources::ConfigError;
-use crate::sources::merged::Merged;
+use crate::sources::merged::MergedConfig;
 use crate::values::Value;
 
 /// The directory of the `*_FILENAME` and `*_CREDENTIALS` files in confluentinc/cp-kafka and apache/kafka.
@@ -25,41 +25,41 @@ pub(super) fn bitnami_file(name: &str) -> Option<String> {
     BITNAMI_DIRS.iter().map(|dir| format!("{dir}/{name}")).find(|path| Path::new(path).exists())
 }
 
-impl FromKafka {
+impl KafkaTranslation {
     /// Locates the keystore, the truststore and their passwords for a broker with a TLS listener. Explicit
     /// settings take precedence.
-    pub(super) fn settle_stores(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
+    pub(super) fn finalize_stores(&mut self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
         for store in ["keystore", "truststore", "key"] {
-            if let Some(given) = self.value(&format!("ssl_{store}_filename")) {
-                let path = format!("{SECRETS_DIR}/{}", self.resolved(given)?);
-                merged.apply_default(&given.origin, &format!("ssl_{store}_location"), &path)?;
+            if let Some(raw) = self.value(&format!("ssl_{store}_filename")) {
+                let path = format!("{SECRETS_DIR}/{}", self.resolved(raw)?);
+                merged.apply_default(&raw.origin, &format!("ssl_{store}_location"), &path)?;
             }
             let setting = format!("ssl_{store}_password");
-            let Some(given) =
-                self.value(&format!("ssl_{store}_credentials")).filter(|_| !merged.is_given(&setting))
+            let Some(raw) =
+                self.value(&format!("ssl_{store}_credentials")).filter(|_| !merged.is_explicit(&setting))
             else {
                 continue;
             };
-            let path = format!("{SECRETS_DIR}/{}", self.resolved(given)?);
+            let path = format!("{SECRETS_DIR}/{}", self.resolved(raw)?);
             match std::fs::read(&path) {
-                Ok(bytes) => merged.apply(&given.origin, &setting, properties::decode(&bytes).trim())?,
+                Ok(bytes) => merged.apply(&raw.origin, &setting, properties::decode(&bytes).trim())?,
                 // If the store needs the password, loading it reports the error.
-                Err(error) => self.warnings.push(format!("{}: cannot read {path}: {error}", given.origin)),
+                Err(error) => self.warnings.push(format!("{}: cannot read {path}: {error}", raw.origin)),
             }
         }
-        if let Some(given) = self.value("certificate_password") {
+        if let Some(raw) = self.value("certificate_password") {
             for setting in ["ssl_keystore_password", "ssl_truststore_password"] {
-                merged.apply_default(&given.origin, setting, self.resolved(given)?)?;
+                merged.apply_default(&raw.origin, setting, self.resolved(raw)?)?;
             }
         }
-        if let Some(given) = self.value("tls_truststore_file") {
-            merged.apply_default(&given.origin, "ssl_truststore_location", self.resolved(given)?)?;
+        if let Some(raw) = self.value("tls_truststore_file") {
+            merged.apply_default(&raw.origin, "ssl_truststore_location", self.resolved(raw)?)?;
         }
-        self.settle_bitnami_stores(merged)
+        self.finalize_bitnami_stores(merged)
     }
 
-    fn settle_bitnami_stores(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
-        let is_pem = self.value("tls_type").is_some_and(|given| given.value.eq_ignore_ascii_case("PEM"));
+    fn finalize_bitnami_stores(&mut self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
+        let is_pem = self.value("tls_type").is_some_and(|raw| raw.value.eq_ignore_ascii_case("PEM"));
         let store =
             |name| bitnami_file(&format!("certs/kafka.{name}.{}", if is_pem { "pem" } else { "jks" }));
         let Some(keystore) = store("keystore").filter(|_| merged.config.ssl_keystore_key.is_none()) else {
@@ -73,7 +73,7 @@ impl FromKafka {
         for (setting, path) in [("ssl_key_location", key), ("ssl_truststore_location", store("truststore"))] {
             path.map_or(Ok(()), |path| merged.apply_default(BITNAMI_DEFAULT, setting, &path))?;
         }
-        if !merged.is_given("ssl_client_auth") {
+        if !merged.is_explicit("ssl_client_auth") {
             merged.apply(BITNAMI_DEFAULT, "ssl_client_auth", "required")?;
             self.client_auth_origin = merged.origins.get("ssl_client_auth").cloned();
         }
@@ -82,11 +82,11 @@ impl FromKafka {
 
     /// Applies the initial topics and the cluster id. Invalid values only cause warnings, because Kafka and
     /// earlier releases start despite them.
-    pub(super) fn translate_image_variables(&mut self, is_whole_broker: bool, merged: &mut Merged) {
+    pub(super) fn translate_image_variables(&mut self, is_full_config: bool, merged: &mut MergedConfig) {
         let mut outcomes = Vec::new();
-        if let Some(given) = self.value("create_topics") {
-            let list = given.value.trim_matches(['"', '\'']);
-            let list = match self.settings.get("create_topics_separator").map(|given| given.value.as_str()) {
+        if let Some(raw) = self.value("create_topics") {
+            let list = raw.value.trim_matches(['"', '\'']);
+            let list = match self.settings.get("create_topics_separator").map(|raw| raw.value.as_str()) {
                 None | Some(",") => list.to_owned(),
                 Some("" | "$'\\n'" | "$'\n'") => list.replace(',', "+").replace(char::is_whitespace, ","),
                 Some(separator) => list.replace(',', "+").replace(separator, ","),
@@ -97,20 +97,21 @@ impl FromKafka {
                 .map(|entry| entry.match_indices(':').nth(3).map_or(entry, |(end, _)| &entry[..end]));
             let (valid, invalid): (Vec<_>, Vec<_>) =
                 entries.partition(|entry| List::<InitialTopic>::read(entry).is_ok());
-            let mut apply = |list: &str| merged.apply(&given.origin, "create_topics", list);
-            match self.resolved(given) {
+            let mut apply = |list: &str| merged.apply(&raw.origin, "create_topics", list);
+            match self.resolved(raw) {
                 Ok(_) => {
                     outcomes.extend(invalid.into_iter().chain([valid.join(",").as_str()]).map(&mut apply))
                 }
                 Err(error) => outcomes.push(Err(error)),
             }
         }
-        let named = self
+        let prefixed = self
             .value("cluster_id")
             .or(self.value("kraft_cluster_id"))
-            .map(|given| (given.origin.as_str(), &given.value));
-        let unprefixed = self.environment.get("CLUSTER_ID").filter(|_| is_whole_broker);
-        if let Some((origin, id)) = named.or(unprefixed.map(|id| ("environment variable CLUSTER_ID", id))) {
+            .map(|raw| (raw.origin.as_str(), &raw.value));
+        let unprefixed = self.environment.get("CLUSTER_ID").filter(|_| is_full_config);
+        if let Some((origin, id)) = prefixed.or(unprefixed.map(|id| ("environment variable CLUSTER_ID", id)))
+        {
             outcomes.push(merged.apply(origin, "cluster_id", id.trim_matches(['"', '\''])));
         }
         self.warnings.extend(
@@ -136,17 +137,17 @@ impl FromKafka {
         for prefix in ["advertised_", ""] {
             let Some(name) = self.value(&format!("{prefix}protocol_name")).cloned() else { continue };
             let [host, port] = ["host_name", "port"]
-                .map(|part| self.settings.remove(&format!("{prefix}{part}")).map(|given| given.value));
+                .map(|part| self.settings.remove(&format!("{prefix}{part}")).map(|raw| raw.value));
             for (setting, host) in [("listeners", None), ("advertised_listeners", host)] {
-                let own = format!(
+                let entry = format!(
                     "{}://{}:{}",
                     name.value,
                     host.unwrap_or_default(),
-                    port.as_deref().unwrap_or(PORT)
+                    port.as_deref().unwrap_or(DEFAULT_PORT)
                 );
-                let all =
-                    self.value(setting).map_or(own.clone(), |earlier| format!("{},{own}", earlier.value));
-                self.settings.insert(setting.to_owned(), Given::new(&name.origin, setting, &all));
+                let entries =
+                    self.value(setting).map_or(entry.clone(), |earlier| format!("{},{entry}", earlier.value));
+                self.settings.insert(setting.to_owned(), RawSetting::new(&name.origin, setting, &entries));
             }
         }
     }
@@ -162,16 +163,16 @@ impl FromKafka {
         if !is_needed || has_data(config) {
             return Ok(());
         }
-        let given = Given::new("the environment", "HOSTNAME_COMMAND", "");
-        Err(refused(&given, "the broker runs no commands; put its result in KAFKA_ADVERTISED_HOST_NAME"))
+        let raw = RawSetting::new("the environment", "HOSTNAME_COMMAND", "");
+        Err(rejected(&raw, "the broker runs no commands; put its result in KAFKA_ADVERTISED_HOST_NAME"))
     }
 
     /// `KAFKA_INITIAL_CONTROLLERS` of bitnami/kafka: voters, each followed by a directory id.
-    pub(super) fn translate_initial_controllers(&self, merged: &mut Merged) -> Result<(), ConfigError> {
-        let Some(given) = self.value("initial_controllers") else { return Ok(()) };
+    pub(super) fn translate_initial_controllers(&self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
+        let Some(raw) = self.value("initial_controllers") else { return Ok(()) };
         let voters: Option<Vec<_>> =
-            given.value.split(',').map(|voter| Some(voter.rsplit_once(':')?.0)).collect();
-        let voters = voters.ok_or_else(|| refused(given, "expected a list of ID@HOST:PORT:DIRECTORY_ID"))?;
-        merged.apply(&given.origin, "controller_quorum_voters", &voters.join(","))
+            raw.value.split(',').map(|voter| Some(voter.rsplit_once(':')?.0)).collect();
+        let voters = voters.ok_or_else(|| rejected(raw, "expected a list of ID@HOST:PORT:DIRECTORY_ID"))?;
+        merged.apply(&raw.origin, "controller_quorum_voters", &voters.join(","))
     }
 }

@@ -34,43 +34,43 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
-use self::names::{Group, Matters, OF_IMAGES, REFUSED, Refusal, WITHOUT_MEANING};
+use self::names::{IMAGE_ONLY, INAPPLICABLE, IgnoredGroup, REJECTED, RejectCondition, RejectionRule};
 pub use self::zookeeper::{chroot_of, port_of};
 
 use super::ConfigError;
-use super::merged::{Merged, nearest, topic_default};
+use super::merged::{MergedConfig, nearest, topic_default};
 use crate::identity;
 use crate::settings::Config;
 use crate::settings::listeners::{host_name, split_listener_key};
-use crate::settings::names::{canonical, find, normalised};
-use crate::settings::secrets::shown_if_unknown;
+use crate::settings::names::{canonical, find, normalize_name};
+use crate::settings::secrets::redact_unknown_name;
 
 /// An unparsed setting from a properties file or a variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Given {
+pub struct RawSetting {
     /// The normalized name: lower case, with underscores.
     pub name: String,
     /// The name as written.
-    pub written: String,
+    pub original_name: String,
     /// Trimmed, as in Kafka.
     pub value: String,
     /// The file or the variable.
     pub origin: String,
 }
 
-impl Given {
-    pub(super) fn new(origin: &str, key: &str, value: &str) -> Given {
-        Given {
-            name: normalised(key),
-            written: key.to_owned(),
+impl RawSetting {
+    pub(super) fn new(origin: &str, key: &str, value: &str) -> RawSetting {
+        RawSetting {
+            name: normalize_name(key),
+            original_name: key.to_owned(),
             value: value.trim().to_owned(),
             origin: origin.to_owned(),
         }
     }
 
     /// Whether this is a Kafka setting in Kafka's dotted spelling.
-    pub(super) fn is_kafkas(&self) -> bool {
-        self.written.contains('.') && is_setting_of_kafka(&self.name)
+    pub(super) fn is_kafka_property(&self) -> bool {
+        self.original_name.contains('.') && is_kafka_setting(&self.name)
     }
 
     fn is_variable(&self) -> bool {
@@ -83,7 +83,7 @@ impl Given {
     }
 
     /// Whether this is a per-listener setting of one of `listeners`.
-    fn is_of_listener(&self, listeners: &[String]) -> bool {
+    fn belongs_to_listener(&self, listeners: &[String]) -> bool {
         let name = canonical(&self.name);
         let Some(key) = name.strip_prefix("listener_name_") else { return false };
         listeners.iter().map(|listener| canonical(listener)).any(|listener| match split_listener_key(key) {
@@ -97,8 +97,8 @@ impl Given {
 
 /// An ignored setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unused {
-    pub given: Given,
+pub struct UnusedSetting {
+    pub raw: RawSetting,
     pub reason: String,
     /// Whether the name is unknown, and so possibly mistyped.
     pub is_unknown: bool,
@@ -106,10 +106,10 @@ pub struct Unused {
 
 /// The state of the translation, including the checks that are deferred until all sources are merged.
 #[derive(Debug, Default)]
-pub struct FromKafka {
+pub struct KafkaTranslation {
     /// Whether there is a `server.properties`, or variables that are meant for a broker.
     is_in_use: bool,
-    settings: BTreeMap<String, Given>,
+    settings: BTreeMap<String, RawSetting>,
     environment: BTreeMap<String, String>,
     /// The settings whose values could not be resolved, with the reasons.
     unresolved: BTreeMap<String, String>,
@@ -118,18 +118,18 @@ pub struct FromKafka {
     /// Whether the credentials are in a form that release 0.2.0 could not use, so that Kafka's meaning
     /// changes no existing deployment.
     has_new_credentials: bool,
-    refused_if: Vec<(Given, &'static Refusal)>,
+    deferred_rejections: Vec<(RawSetting, &'static RejectionRule)>,
     /// The origin of `ssl.client.auth`, if Kafka's file or variables set it.
     client_auth_origin: Option<String>,
     warnings: Vec<String>,
-    pub unused: Vec<Unused>,
+    pub unused: Vec<UnusedSetting>,
 }
 
 /// Kafka's default port.
-const PORT: &str = "9092";
+const DEFAULT_PORT: &str = "9092";
 
 /// The origin of values that come from Kafka's defaults.
-pub(super) const KAFKAS_DEFAULT: &str = "Kafka's default";
+pub(super) const KAFKA_DEFAULT: &str = "Kafka's default";
 
 /// Kafka settings that are translated into other settings instead of being applied directly.
 const TRANSLATED: [&str; 8] = [
@@ -144,7 +144,7 @@ const TRANSLATED: [&str; 8] = [
 ];
 
 /// Variables that the start scripts of images read.
-const OF_START_SCRIPTS: [&str; 20] = [
+const START_SCRIPT_VARIABLES: [&str; 20] = [
     "advertised_protocol_name",
     "certificate_password",
     "client_password",
@@ -169,89 +169,89 @@ const OF_START_SCRIPTS: [&str; 20] = [
 
 fn is_translated(name: &str) -> bool {
     TRANSLATED.contains(&name)
-        || OF_START_SCRIPTS.contains(&name)
+        || START_SCRIPT_VARIABLES.contains(&name)
         || name.starts_with("config_providers")
         || logins::is_jaas_config(name)
 }
 
 /// Whether Kafka or its images accept a setting with this name.
-fn is_setting_of_kafka(name: &str) -> bool {
+fn is_kafka_setting(name: &str) -> bool {
     is_translated(name)
         || name == "cluster_standalone"
         || name.starts_with("listener_name_")
         || find(name).is_some_and(|setting| setting.kafka_name.is_some() || name.starts_with("log_dir"))
         || topic_default(name).is_some()
-        || REFUSED.iter().any(|refusal| matches(refusal.names, name))
-        || without_meaning(name).is_some()
+        || REJECTED.iter().any(|rule| matches(rule.names, name))
+        || inapplicable_group(name).is_some()
 }
 
 /// The group of inapplicable settings that contains `name`. A pattern such as `zookeeper.*` never matches a
 /// setting of this broker or a misspelled security setting.
-fn without_meaning(name: &str) -> Option<&'static Group> {
-    let is_ours =
+fn inapplicable_group(name: &str) -> Option<&'static IgnoredGroup> {
+    let is_native =
         find(name).is_some_and(|setting| setting.name == name) || security::is_listener_setting(name);
-    let group = WITHOUT_MEANING.iter().chain(OF_IMAGES).find(|group| matches(group.names, name));
-    group.filter(|_| !is_ours && security::misspelled(name).is_none())
+    let group = INAPPLICABLE.iter().chain(IMAGE_ONLY).find(|group| matches(group.names, name));
+    group.filter(|_| !is_native && security::misspelled(name).is_none())
 }
 
 /// Whether `name` matches one of the patterns in `names`. A per-listener setting is matched by the part after
 /// the listener's name.
 fn matches(names: &[&str], name: &str) -> bool {
-    let of_listener = name.strip_prefix("listener_name_");
-    names.iter().any(|known| {
-        let known = normalised(known);
-        match (known.strip_suffix('*'), of_listener) {
-            (Some(start), None) => name.starts_with(start),
-            (Some(start), Some(own)) => own.contains(&format!("_{start}")),
-            (None, None) => name == known,
-            (None, Some(own)) => own.ends_with(&format!("_{known}")),
+    let listener_key = name.strip_prefix("listener_name_");
+    names.iter().any(|pattern| {
+        let pattern = normalize_name(pattern);
+        match (pattern.strip_suffix('*'), listener_key) {
+            (Some(prefix), None) => name.starts_with(prefix),
+            (Some(prefix), Some(key)) => key.contains(&format!("_{prefix}")),
+            (None, None) => name == pattern,
+            (None, Some(key)) => key.ends_with(&format!("_{pattern}")),
         }
     })
 }
 
-impl FromKafka {
+impl KafkaTranslation {
     /// Applies Kafka settings. If a name occurs more than once, the last value wins. `is_full_config` means
     /// that they describe a complete Kafka broker, which listens on all interfaces by default.
     pub(super) fn apply(
-        given: impl IntoIterator<Item = Given>,
+        raw: impl IntoIterator<Item = RawSetting>,
         environment: &[(String, OsString)],
-        is_whole_broker: bool,
-        merged: &mut Merged,
+        is_full_config: bool,
+        merged: &mut MergedConfig,
         problems: &mut Vec<ConfigError>,
-    ) -> FromKafka {
+    ) -> KafkaTranslation {
         // An empty value must not replace secured listeners with the default.
-        let is_set = |given: &Given| {
-            !security::is_empty_list(&given.value)
-                || !security::PROTOCOL_SETTINGS.contains(&given.name.as_str())
+        let is_set = |raw: &RawSetting| {
+            !security::is_empty_list(&raw.value) || !security::PROTOCOL_SETTINGS.contains(&raw.name.as_str())
         };
-        let given = given.into_iter().filter(is_set);
-        let settings = given.map(|given| (given.name.clone(), given)).collect();
+        let raw = raw.into_iter().filter(is_set);
+        let settings = raw.map(|raw| (raw.name.clone(), raw)).collect();
         let environment = environment
             .iter()
             .map(|(name, value)| (name.clone(), value.to_string_lossy().into_owned()))
             .collect();
-        let mut from_kafka = FromKafka { is_in_use: true, settings, environment, ..FromKafka::default() };
+        let mut from_kafka =
+            KafkaTranslation { is_in_use: true, settings, environment, ..KafkaTranslation::default() };
         from_kafka.has_new_credentials = from_kafka.has_new_sasl_settings();
         from_kafka.unescape_credentials();
         from_kafka.resolve_values();
         from_kafka.translate_protocol_names();
         from_kafka.default_controller_listener();
-        if is_whole_broker && merged.config.listeners.0.is_empty() {
+        if is_full_config && merged.config.listeners.0.is_empty() {
             // A controller leaves the default port to a broker on the same machine.
             let (host, port) =
-                if from_kafka.is_for_controllers_only() { ("127.0.0.1", "0") } else { ("0.0.0.0", PORT) };
-            problems.extend(merged.apply(KAFKAS_DEFAULT, "listen", &format!("{host}:{port}")).err());
+                if from_kafka.is_controller_only() { ("127.0.0.1", "0") } else { ("0.0.0.0", DEFAULT_PORT) };
+            problems.extend(merged.apply(KAFKA_DEFAULT, "listen", &format!("{host}:{port}")).err());
         }
-        problems.extend(merged.apply(KAFKAS_DEFAULT, "node_id", "-1").err());
+        problems.extend(merged.apply(KAFKA_DEFAULT, "node_id", "-1").err());
         // A placeholder is reported below, with a better message.
         let has_placeholder = TRANSLATED
             .iter()
             .any(|name| from_kafka.unresolved.contains_key(*name) && !from_kafka.is_overridden(name));
         problems.extend(from_kafka.translate(merged).err().filter(|_| !has_placeholder));
         problems.extend(from_kafka.translate_initial_controllers(merged).err());
-        from_kafka.translate_image_variables(is_whole_broker, merged);
-        for given in from_kafka.settings.clone().values() {
-            problems.extend(from_kafka.apply_one(given, merged).err());
+        from_kafka.translate_image_variables(is_full_config, merged);
+        for raw in from_kafka.settings.clone().values() {
+            problems.extend(from_kafka.apply_one(raw, merged).err());
         }
         if from_kafka.settings.contains_key("ssl_client_auth") {
             from_kafka.client_auth_origin = merged.origins.get("ssl_client_auth").cloned();
@@ -263,32 +263,32 @@ impl FromKafka {
         name.starts_with("advertised_") && self.value("advertised_listeners").is_some()
     }
 
-    fn apply_one(&mut self, given: &Given, merged: &mut Merged) -> Result<(), ConfigError> {
-        let name = given.name.as_str();
+    fn apply_one(&mut self, raw: &RawSetting, merged: &mut MergedConfig) -> Result<(), ConfigError> {
+        let name = raw.name.as_str();
         // Brokers on the same machine use this setting to discover each other.
-        let is_heeded = name == "zookeeper_connect" && port_of(&given.value).is_some();
-        let is_primary_dir = name == "metadata_log_dir" && self.lists_directory(given.value.trim());
-        if is_heeded || TRANSLATED.contains(&name) && !self.is_overridden(name) {
-            self.resolved(given)?;
+        let is_used_for_discovery = name == "zookeeper_connect" && port_of(&raw.value).is_some();
+        let is_primary_dir = name == "metadata_log_dir" && self.lists_directory(raw.value.trim());
+        if is_used_for_discovery || TRANSLATED.contains(&name) && !self.is_overridden(name) {
+            self.resolved(raw)?;
         }
-        if is_translated(name) || is_heeded || is_primary_dir {
+        if is_translated(name) || is_used_for_discovery || is_primary_dir {
             return Ok(());
         }
-        let refusal = REFUSED.iter().find(|refusal| matches(refusal.names, name));
+        let rule = REJECTED.iter().find(|rule| matches(rule.names, name));
         let controllers = self.controller_listeners();
-        if let Some(refusal) = refusal.filter(|refusal| !(refusal.is_harmless)(&given.value)) {
-            self.refused_if.push((given.clone(), refusal));
-        } else if let Some(group) = without_meaning(name) {
-            self.unused.push(unused(given, group.reason));
-        } else if given.is_of_listener(&controllers) {
-            self.unused.push(unused(given, "controllers use the internal listener"));
-        } else if refusal.is_none() && broker_wide::setting_of(name).is_none() {
-            let key = if normalised(&given.written) == name { &given.written } else { name };
+        if let Some(rule) = rule.filter(|rule| !(rule.is_harmless)(&raw.value)) {
+            self.deferred_rejections.push((raw.clone(), rule));
+        } else if let Some(group) = inapplicable_group(name) {
+            self.unused.push(unused(raw, group.reason));
+        } else if raw.belongs_to_listener(&controllers) {
+            self.unused.push(unused(raw, "controllers use the internal listener"));
+        } else if rule.is_none() && broker_wide::setting_of(name).is_none() {
+            let key = if normalize_name(&raw.original_name) == name { &raw.original_name } else { name };
             match self
-                .value_here(given, &controllers)
-                .and_then(|value| merged.apply(&given.origin, key, &value))
+                .translate_value(raw, &controllers)
+                .and_then(|value| merged.apply(&raw.origin, key, &value))
             {
-                Err(ConfigError::UnknownKey { .. }) => self.unused.push(unknown(given.clone())),
+                Err(ConfigError::UnknownKey { .. }) => self.unused.push(unknown(raw.clone())),
                 // This only matters if a store needs the password, and loading that store reports the error.
                 Err(error) if name.ends_with("_password") => self.warnings.push(error.to_string()),
                 outcome => outcome?,
@@ -298,20 +298,20 @@ impl FromKafka {
     }
 
     /// Records unknown variables that look like settings.
-    pub(super) fn add_unknown(&mut self, variables: Vec<Given>) {
+    pub(super) fn add_unknown(&mut self, variables: Vec<RawSetting>) {
         self.unused.extend(variables.into_iter().map(unknown));
     }
 
-    fn value(&self, name: &str) -> Option<&Given> {
-        self.settings.get(name).filter(|given| !given.value.is_empty())
+    fn value(&self, name: &str) -> Option<&RawSetting> {
+        self.settings.get(name).filter(|raw| !raw.value.is_empty())
     }
 
     /// Formats a setting as the operator would add it: as a line of the file, or as a variable.
-    fn line(&self, name: &str, value: &str) -> String {
-        match self.settings.get(&normalised(name)).filter(|given| given.is_variable()) {
-            Some(given) => format!("{}={value}", given.origin.trim_start_matches("environment variable ")),
+    fn format_assignment(&self, name: &str, value: &str) -> String {
+        match self.settings.get(&normalize_name(name)).filter(|raw| raw.is_variable()) {
+            Some(raw) => format!("{}={value}", raw.origin.trim_start_matches("environment variable ")),
             None if self.has_file => format!("{name}={value}"),
-            None => format!("KAFKA_{}={value}", normalised(name).to_ascii_uppercase()),
+            None => format!("KAFKA_{}={value}", normalize_name(name).to_ascii_uppercase()),
         }
     }
 
@@ -319,14 +319,14 @@ impl FromKafka {
     /// that it still starts.
     fn reject_or_warn(
         &mut self,
-        given: &Given,
+        raw: &RawSetting,
         reason: &str,
         may_be_in_use: bool,
     ) -> Result<(), ConfigError> {
         if !may_be_in_use {
-            return Err(refused(given, reason));
+            return Err(rejected(raw, reason));
         }
-        self.warn_once(format!("{}: {}: {reason}", given.origin, given.written));
+        self.warn_once(format!("{}: {}: {reason}", raw.origin, raw.original_name));
         Ok(())
     }
 
@@ -338,73 +338,73 @@ impl FromKafka {
 
     /// The value of `zookeeper.connect`.
     pub fn zookeeper_connect(&self) -> Option<&str> {
-        self.value("zookeeper_connect").map(|given| given.value.as_str())
+        self.value("zookeeper_connect").map(|raw| raw.value.as_str())
     }
 
     /// Translates the settings that have several forms in Kafka, or that Kafka derives from others.
-    fn translate(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
-        let port = self.value("port").map_or(PORT, |given| &given.value).to_owned();
-        if let Some(given) = self.value("host_name").or(self.value("port")) {
+    fn translate(&mut self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
+        let port = self.value("port").map_or(DEFAULT_PORT, |raw| &raw.value).to_owned();
+        if let Some(raw) = self.value("host_name").or(self.value("port")) {
             let default = merged.config.listen.to_string();
             let default = default.rsplit_once(':').map_or("", |(host, _)| host);
-            let host = self.value("host_name").map_or(default, |given| &given.value);
-            merged.apply(&given.origin, "listen", &format!("{host}:{port}"))?;
+            let host = self.value("host_name").map_or(default, |raw| &raw.value);
+            merged.apply(&raw.origin, "listen", &format!("{host}:{port}"))?;
         }
         self.translate_advertised(&port, merged)?;
         self.translate_id(merged)?;
-        if self.value("node_id").is_some_and(|given| given.value == "-1") {
+        if self.value("node_id").is_some_and(|raw| raw.value == "-1") {
             self.settings.remove("node_id");
         }
-        if let Some(given) = self.value("log_message_timestamp_difference_max_ms") {
+        if let Some(raw) = self.value("log_message_timestamp_difference_max_ms") {
             for side in ["before", "after"] {
-                merged.apply(&given.origin, &format!("log.message.timestamp.{side}.max.ms"), &given.value)?;
+                merged.apply(&raw.origin, &format!("log.message.timestamp.{side}.max.ms"), &raw.value)?;
             }
         }
         // `log.dirs` takes precedence over `log.dir`.
         if self.value("log_dirs").is_some() {
             self.settings.remove("log_dir");
         }
-        if let Some(given) = self.value("log_dirs").or(self.value("log_dir")) {
-            let others = self.directories(given)?[1..].join(",");
+        if let Some(raw) = self.value("log_dirs").or(self.value("log_dir")) {
+            let others = self.directories(raw)?[1..].join(",");
             if !others.is_empty() || self.value("extra_data_dirs").is_none() {
-                merged.apply(&given.origin, "extra_data_dirs", &others)?;
+                merged.apply(&raw.origin, "extra_data_dirs", &others)?;
             }
         }
         Ok(())
     }
 
     fn lists_directory(&self, path: &str) -> bool {
-        let listed = self.value("log_dirs").and_then(|given| self.directories(given).ok());
+        let listed = self.value("log_dirs").and_then(|raw| self.directories(raw).ok());
         listed.is_some_and(|listed| Path::new(listed[0]) == Path::new(path))
     }
 
     /// The directories of `log.dirs`, at least one, with the metadata log directory first.
-    fn directories<'g>(&self, given: &'g Given) -> Result<Vec<&'g str>, ConfigError> {
+    fn directories<'g>(&self, raw: &'g RawSetting) -> Result<Vec<&'g str>, ConfigError> {
         let mut directories: Vec<_> =
-            given.value.split(',').map(str::trim).filter(|path| !path.is_empty()).collect();
+            raw.value.split(',').map(str::trim).filter(|path| !path.is_empty()).collect();
         let is_windows =
             |path: &&&str| matches!(path.as_bytes(), [drive, b':', ..] if drive.is_ascii_alphabetic());
         if let Some(path) = directories.iter().find(is_windows) {
-            return Err(refused(
-                given,
+            return Err(rejected(
+                raw,
                 &format!("{path:?} is a Windows path; use a Linux path such as /var/lib/broker"),
             ));
         }
         match directories.len() {
-            0 => return Err(refused(given, "it names no directory")),
-            2.. if given.name == "data_dir" => {
-                return Err(refused(given, "it takes one directory; list the others in extra_data_dirs"));
+            0 => return Err(rejected(raw, "it names no directory")),
+            2.. if raw.name == "data_dir" => {
+                return Err(rejected(raw, "it takes one directory; list the others in extra_data_dirs"));
             }
             _ => {}
         }
-        let metadata = self.value("metadata_log_dir").map(|given| Path::new(given.value.trim()));
+        let metadata = self.value("metadata_log_dir").map(|raw| Path::new(raw.value.trim()));
         directories.sort_by_key(|path| Some(Path::new(path)) != metadata);
         Ok(directories)
     }
 
     /// Translates the legacy `advertised.host.name` and `advertised.port`, which apply to the PLAINTEXT
     /// listener if `advertised.listeners` is unset.
-    fn translate_advertised(&mut self, port: &str, merged: &mut Merged) -> Result<(), ConfigError> {
+    fn translate_advertised(&mut self, port: &str, merged: &mut MergedConfig) -> Result<(), ConfigError> {
         let Some(host) =
             self.value("advertised_host_name").filter(|_| self.value("advertised_listeners").is_none())
         else {
@@ -413,122 +413,120 @@ impl FromKafka {
         let (setting, port) = match self.value("listeners") {
             None => ("advertise", port),
             Some(listeners) => {
-                let mut all = listeners.value.split(',').map(str::trim);
-                let Some(own) = all.find_map(|one| one.strip_prefix("PLAINTEXT://")) else {
+                let mut entries = listeners.value.split(',').map(str::trim);
+                let Some(address) = entries.find_map(|entry| entry.strip_prefix("PLAINTEXT://")) else {
                     let reason = "no listener is named PLAINTEXT; use advertised.listeners";
                     self.unused.push(unused(&host.clone(), reason));
                     return Ok(());
                 };
-                ("advertised_listeners", own.rsplit_once(':').map_or(port, |(_, port)| port))
+                ("advertised_listeners", address.rsplit_once(':').map_or(port, |(_, port)| port))
             }
         };
-        let port = self.value("advertised_port").map_or(port, |given| &given.value);
+        let port = self.value("advertised_port").map_or(port, |raw| &raw.value);
         let scheme = if setting == "advertise" { "" } else { "PLAINTEXT://" };
         merged.apply(&host.origin, setting, &format!("{scheme}{}:{port}", host.value))
     }
 
     /// Reconciles the synonyms `node.id` and `broker.id`. Their default, -1, counts as unset.
-    fn translate_id(&self, merged: &mut Merged) -> Result<(), ConfigError> {
-        let chosen = |name| self.value(name).filter(|given| given.value != "-1");
-        match (chosen("node_id"), chosen("broker_id")) {
-            (Some(node), Some(broker)) if node.value != broker.value => Err(refused(
+    fn translate_id(&self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
+        let explicit_id = |name| self.value(name).filter(|raw| raw.value != "-1");
+        match (explicit_id("node_id"), explicit_id("broker_id")) {
+            (Some(node), Some(broker)) if node.value != broker.value => Err(rejected(
                 broker,
                 &format!("it conflicts with its synonym node.id = {}; remove one of them", node.value),
             )),
-            (None, Some(broker)) => merged.apply(&broker.origin, &broker.written, &broker.value),
+            (None, Some(broker)) => merged.apply(&broker.origin, &broker.original_name, &broker.value),
             _ => Ok(()),
         }
     }
 
     /// Converts a value to the form that this broker accepts.
-    fn value_here(&mut self, given: &Given, controllers: &[String]) -> Result<String, ConfigError> {
-        self.resolved(given)?;
-        match given.name.as_str() {
-            "log_dir" | "log_dirs" | "data_dir" => Ok(self.directories(given)?[0].to_owned()),
-            "controller_quorum_voters" => Ok(given.value.replace("@:", "@localhost:")),
-            "listeners" => Ok(quorum::without(&given.value, controllers)),
-            "advertised_listeners" => {
-                Ok(quorum::without(&given.value, controllers)
-                    .replace("://:", &format!("://{}:", host_name())))
-            }
+    fn translate_value(&mut self, raw: &RawSetting, controllers: &[String]) -> Result<String, ConfigError> {
+        self.resolved(raw)?;
+        match raw.name.as_str() {
+            "log_dir" | "log_dirs" | "data_dir" => Ok(self.directories(raw)?[0].to_owned()),
+            "controller_quorum_voters" => Ok(raw.value.replace("@:", "@localhost:")),
+            "listeners" => Ok(quorum::without_listeners(&raw.value, controllers)),
+            "advertised_listeners" => Ok(quorum::without_listeners(&raw.value, controllers)
+                .replace("://:", &format!("://{}:", host_name()))),
             name if name.ends_with("ssl_enabled_protocols") => {
                 // Many files still list obsolete versions, which are safe to drop.
-                let known =
+                let is_supported =
                     |version: &&str| !matches!(*version, "TLSv1" | "TLSv1.1" | "SSLv3" | "SSLv2Hello");
-                Ok(given.value.split(',').map(str::trim).filter(known).collect::<Vec<_>>().join(","))
+                Ok(raw.value.split(',').map(str::trim).filter(is_supported).collect::<Vec<_>>().join(","))
             }
-            _ => Ok(given.value.clone()),
+            _ => Ok(raw.value.clone()),
         }
     }
 
     /// Runs the translations and checks that depend on the fully merged configuration.
-    pub(super) fn settle(&mut self, merged: &mut Merged, problems: &mut Vec<ConfigError>) {
+    pub(super) fn finalize(&mut self, merged: &mut MergedConfig, problems: &mut Vec<ConfigError>) {
         // An error here is reported with the other conflicts.
         let Ok(listeners) = merged.config.client_listeners() else { return };
         let has_tls = listeners.iter().any(|listener| listener.protocol.has_tls());
         let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl());
-        problems.extend(self.settle_broker_wide(&listeners, merged));
+        problems.extend(self.finalize_broker_wide(&listeners, merged));
         problems.extend(self.check_hostname_command(&listeners, &merged.config).err());
         self.check_remaining_placeholders(&merged.config, problems);
         self.has_new_credentials &= has_sasl;
         if self.is_in_use && has_tls {
-            problems.extend(self.settle_stores(merged).err());
+            problems.extend(self.finalize_stores(merged).err());
             self.has_new_credentials |= self.has_new_stores(&listeners, merged);
         }
         if self.is_in_use && has_sasl {
-            problems.extend(self.settle_logins(&listeners, merged).err());
+            problems.extend(self.finalize_logins(&listeners, merged).err());
         } else {
             let logins = self
                 .settings
                 .values()
-                .filter(|given| logins::is_jaas_config(&given.name) || given.name == "client_users");
-            self.unused.extend(logins.map(|given| unused(given, "no listener uses SASL")));
+                .filter(|raw| logins::is_jaas_config(&raw.name) || raw.name == "client_users");
+            self.unused.extend(logins.map(|raw| unused(raw, "no listener uses SASL")));
         }
         for step in [
-            Self::settle_escapes,
-            Self::settle_client_auth,
-            Self::settle_cluster_tls,
-            Self::settle_authorizer,
-            Self::settle_quorum,
+            Self::finalize_escapes,
+            Self::finalize_client_auth,
+            Self::finalize_cluster_tls,
+            Self::finalize_authorizer,
+            Self::finalize_quorum,
         ] {
             problems.extend(step(self, merged).err());
         }
         problems.extend(self.check_zookeeper_member(&merged.config).err());
-        let why_harmless = |matters| match matters {
-            Matters::WithTls if !has_tls => Some("no listener uses TLS"),
-            Matters::WithSasl if !has_sasl => Some("no listener uses SASL"),
+        let harmless_reason = |condition| match condition {
+            RejectCondition::WithTls if !has_tls => Some("no listener uses TLS"),
+            RejectCondition::WithSasl if !has_sasl => Some("no listener uses SASL"),
             _ => None,
         };
-        for (given, refusal) in std::mem::take(&mut self.refused_if) {
-            match why_harmless(refusal.matters) {
-                Some(instead) => self.unused.push(unused(&given, instead)),
-                None => problems.push(refused(&given, refusal.reason)),
+        for (raw, rule) in std::mem::take(&mut self.deferred_rejections) {
+            match harmless_reason(rule.condition) {
+                Some(explanation) => self.unused.push(unused(&raw, explanation)),
+                None => problems.push(rejected(&raw, rule.reason)),
             }
         }
-        for Unused { given, reason, .. } in self.unused.iter().filter(|unused| unused.is_unknown) {
-            if security::danger_of_unknown(given).is_some_and(|matters| why_harmless(matters).is_none()) {
+        for UnusedSetting { raw, reason, .. } in self.unused.iter().filter(|unused| unused.is_unknown) {
+            if security::reject_condition(raw).is_some_and(|condition| harmless_reason(condition).is_none()) {
                 let reason = format!("it looks like a security setting and cannot be ignored: {reason}");
-                problems.push(refused(given, &reason));
+                problems.push(rejected(raw, &reason));
             }
         }
-        self.unused.sort_by(|a, b| a.given.name.cmp(&b.given.name));
+        self.unused.sort_by(|a, b| a.raw.name.cmp(&b.raw.name));
     }
 
     /// The messages to log at startup: one line for all inapplicable settings, one for each unknown setting,
     /// and the warnings.
     pub fn notes(&self) -> Vec<String> {
         let (unknown, known): (Vec<_>, Vec<_>) = self.unused.iter().partition(|unused| unused.is_unknown);
-        let names: Vec<_> = known.iter().map(|unused| unused.given.written.as_str()).collect();
+        let names: Vec<_> = known.iter().map(|unused| unused.raw.original_name.as_str()).collect();
         let ignored = (!names.is_empty()).then(|| {
             format!(
                 "ignoring Kafka settings that do not apply to this broker: {} (--print-config shows why)",
                 names.join(", ")
             )
         });
-        let told = unknown.iter().map(|unused| {
-            format!("{}: {} is ignored: {}", unused.given.origin, unused.given.written, unused.reason)
+        let unknown_notes = unknown.iter().map(|unused| {
+            format!("{}: {} is ignored: {}", unused.raw.origin, unused.raw.original_name, unused.reason)
         });
-        ignored.into_iter().chain(told).chain(self.warnings.iter().cloned()).collect()
+        ignored.into_iter().chain(unknown_notes).chain(self.warnings.iter().cloned()).collect()
     }
 }
 
@@ -537,23 +535,23 @@ fn has_data(config: &Config) -> bool {
     !matches!(identity::read(&config.data_dir), Ok(None))
 }
 
-fn unused(given: &Given, reason: &str) -> Unused {
-    Unused { given: given.clone(), reason: reason.to_owned(), is_unknown: false }
+fn unused(raw: &RawSetting, reason: &str) -> UnusedSetting {
+    UnusedSetting { raw: raw.clone(), reason: reason.to_owned(), is_unknown: false }
 }
 
 /// The suggestion uses Kafka's spelling, to match the rest of the file.
-fn unknown(mut given: Given) -> Unused {
-    given.written = shown_if_unknown(&given.written);
-    let kafkas = |name| find(name).and_then(|setting| setting.kafka_name).unwrap_or(name);
-    let meant = nearest(&given.name).map(|name| format!("; did you mean {}?", kafkas(name)));
-    let reason = format!("unknown setting{}", meant.unwrap_or_default());
-    Unused { given, reason, is_unknown: true }
+fn unknown(mut raw: RawSetting) -> UnusedSetting {
+    raw.original_name = redact_unknown_name(&raw.original_name);
+    let kafka_name = |name| find(name).and_then(|setting| setting.kafka_name).unwrap_or(name);
+    let hint = nearest(&raw.name).map(|name| format!("; did you mean {}?", kafka_name(name)));
+    let reason = format!("unknown setting{}", hint.unwrap_or_default());
+    UnusedSetting { raw, reason, is_unknown: true }
 }
 
-fn refused(given: &Given, reason: &str) -> ConfigError {
-    ConfigError::Refused {
-        origin: given.origin.clone(),
-        key: given.written.clone(),
+fn rejected(raw: &RawSetting, reason: &str) -> ConfigError {
+    ConfigError::Rejected {
+        origin: raw.origin.clone(),
+        key: raw.original_name.clone(),
         reason: reason.to_owned(),
     }
 }

@@ -6,18 +6,18 @@ type Names = &'static [&'static str];
 
 /// Settings that are ignored for the same reason.
 #[derive(Debug)]
-pub struct Group {
+pub struct IgnoredGroup {
     pub reason: &'static str,
     pub names: Names,
 }
 
 /// Settings that are reported and ignored.
-pub static WITHOUT_MEANING: &[Group] = &[
-    Group {
+pub static INAPPLICABLE: &[IgnoredGroup] = &[
+    IgnoredGroup {
         reason: "ZooKeeper is not used. Brokers on one machine with the same zookeeper.connect on localhost form a cluster; a cluster across machines requires controller.quorum.voters and cluster.secret.file",
         names: &["zookeeper.*"],
     },
-    Group {
+    IgnoredGroup {
         reason: "the broker runs one thread per core instead of thread pools; see `cores`",
         names: &[
             "num.network.threads",
@@ -30,7 +30,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "group.coordinator.background.threads",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "the kernel sizes socket buffers automatically",
         names: &[
             "socket.send.buffer.bytes",
@@ -38,11 +38,11 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "replica.socket.receive.buffer.bytes",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "queued requests are limited by `memory`",
         names: &["queued.max.requests", "queued.max.request.bytes", "max.request.partition.size.limit"],
     },
-    Group {
+    IgnoredGroup {
         reason: "nodes communicate over an internal listener with its own authentication and encryption; see `cluster_listen`",
         names: &[
             "inter.broker.listener.name",
@@ -61,7 +61,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "ssl.endpoint.identification.algorithm",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "the metadata quorum needs no tuning",
         names: &[
             "metadata.*",
@@ -79,15 +79,15 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "unstable.feature.versions.enable",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "a generated node id is stored in the data directory",
         names: &["broker.id.generation.enable", "reserved.broker.max.id"],
     },
-    Group {
+    IgnoredGroup {
         reason: "all supported record formats and request versions are always enabled",
         names: &["inter.broker.protocol.version", "log.message.format.version"],
     },
-    Group {
+    IgnoredGroup {
         reason: "checkpoints and recovery are managed automatically through the journal",
         names: &[
             "log.flush.offset.checkpoint.interval.ms",
@@ -97,7 +97,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "log.cleaner.io.buffer.load.factor",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "controlled shutdown is always enabled, and unclean elections run within about a second",
         names: &[
             "controlled.shutdown.*",
@@ -105,7 +105,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "leader.imbalance.per.broker.percentage",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "the coordinators do not use these buffers, threads or delays",
         names: &[
             "group.coordinator.append.linger.ms",
@@ -126,15 +126,15 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "delete.records.purgatory.purge.interval.requests",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "the group coordinator stores the state of share groups, and has one assignor for each kind of group",
         names: &["group.share.*", "group.streams.*", "share.*"],
     },
-    Group {
+    IgnoredGroup {
         reason: "tiered storage is built in; see remote_url",
         names: &["remote.log.*", "follower.fetch.last.tiered.offset.enable"],
     },
-    Group {
+    IgnoredGroup {
         reason: "metrics are served over HTTP; see `admin`",
         names: &[
             "metric.reporters",
@@ -144,7 +144,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "confluent.*",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "client quotas are set at run time with kafka-configs --entity-type clients",
         names: &[
             "quota.*",
@@ -154,7 +154,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "max.connection.creation.rate",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "only secure TLS versions and cipher suites are supported",
         names: &[
             "ssl.protocol",
@@ -168,7 +168,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "password.encoder.*",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "the broker never acts as a SASL client",
         names: &[
             "sasl.kerberos.kinit.cmd",
@@ -182,19 +182,19 @@ pub static WITHOUT_MEANING: &[Group] = &[
             "sasl.oauthbearer.token.endpoint.url",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "these are client settings, which Kafka brokers also ignore; see `listeners` and `sasl.enabled.mechanisms`",
         names: &["security.protocol", "sasl.mechanism"],
     },
-    Group {
+    IgnoredGroup {
         reason: "to enable delegation tokens, put the key in a file and set delegation.token.secret.key.file",
         names: &["delegation.token.master.key", "delegation.token.secret.key"],
     },
 ];
 
 /// Variables that configure the container image rather than the broker.
-pub static OF_IMAGES: &[Group] = &[
-    Group {
+pub static IMAGE_ONLY: &[IgnoredGroup] = &[
+    IgnoredGroup {
         reason: "the broker does not use a JVM; it reads only the paths of the JAAS file and of krb5.conf from its options",
         names: &[
             "heap.opts",
@@ -208,11 +208,11 @@ pub static OF_IMAGES: &[Group] = &[
             "extra.args",
         ],
     },
-    Group {
+    IgnoredGroup {
         reason: "the data directory needs no formatting",
         names: &["enable.kraft", "skip.kraft.storage.init"],
     },
-    Group {
+    IgnoredGroup {
         reason: "nodes authenticate each other with `cluster_secret_file`",
         names: &["controller.user", "controller.password"],
     },
@@ -220,7 +220,7 @@ pub static OF_IMAGES: &[Group] = &[
 
 /// The condition under which a setting must not be ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Matters {
+pub enum RejectCondition {
     Always,
     /// If a listener has TLS.
     WithTls,
@@ -230,51 +230,51 @@ pub enum Matters {
 
 /// Settings that would be dangerous to ignore.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct RejectionRule {
     pub names: Names,
-    pub matters: Matters,
+    pub condition: RejectCondition,
     /// Whether a value requires no unsupported feature.
     pub is_harmless: fn(&str) -> bool,
     /// The unsupported feature and the remedy.
     pub reason: &'static str,
 }
 
-const NO_CLASSES: &str =
+const PLUGINS_UNSUPPORTED: &str =
     "Java plugins are not supported, and ignoring this one would lift the restrictions that it enforces";
 
 /// Checked first, because some of these names also match a pattern in [`INAPPLICABLE`].
-pub static REFUSED: &[Refusal] = &[
-    Refusal {
+pub static REJECTED: &[RejectionRule] = &[
+    RejectionRule {
         names: &[
             "create.topic.policy.class.name",
             "alter.config.policy.class.name",
             "client.quota.callback.class",
         ],
-        matters: Matters::Always,
+        condition: RejectCondition::Always,
         is_harmless: str::is_empty,
-        reason: NO_CLASSES,
+        reason: PLUGINS_UNSUPPORTED,
     },
-    Refusal {
+    RejectionRule {
         names: &["principal.builder.class"],
-        matters: Matters::Always,
+        condition: RejectCondition::Always,
         is_harmless: |class| class.is_empty() || class.starts_with("org.apache.kafka."),
         reason: "Java plugins are not supported, and ignoring this one would change principal names; see ssl.principal.mapping.rules",
     },
-    Refusal {
+    RejectionRule {
         names: &["ssl.keystore.type", "ssl.truststore.type", "tls.type"],
-        matters: Matters::WithTls,
+        condition: RejectCondition::WithTls,
         is_harmless: |kind| ["", "PEM", "JKS", "PKCS12"].iter().any(|known| kind.eq_ignore_ascii_case(known)),
         reason: "only PEM, JKS and PKCS12 are supported; convert the store with keytool -importkeystore -deststoretype PKCS12",
     },
-    Refusal {
+    RejectionRule {
         names: &["ssl.engine.factory.class"],
-        matters: Matters::WithTls,
+        condition: RejectCondition::WithTls,
         is_harmless: str::is_empty,
-        reason: NO_CLASSES,
+        reason: PLUGINS_UNSUPPORTED,
     },
-    Refusal {
+    RejectionRule {
         names: &["sasl.server.callback.handler.class", "sasl.oauthbearer.jwt.validator.class"],
-        matters: Matters::WithSasl,
+        condition: RejectCondition::WithSasl,
         is_harmless: |class| class.is_empty() || class.starts_with("org.apache.kafka."),
         reason: "Java plugins are not supported, and ignoring this one would change who can authenticate",
     },

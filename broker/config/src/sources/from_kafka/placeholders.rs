@@ -2,62 +2,63 @@
 
 use protocol::providers::Providers;
 
-use super::{FromKafka, Given, has_data, refused};
+use super::{KafkaTranslation, RawSetting, has_data, rejected};
 use crate::settings::Config;
 use crate::settings::names::canonical;
 use crate::settings::secrets::is_secret;
 use crate::sources::ConfigError;
 
-impl FromKafka {
+impl KafkaTranslation {
     /// Resolves all values. An error is only reported if its setting is used: see
     /// [`KafkaTranslation::resolved`].
     pub(super) fn resolve_values(&mut self) {
-        let providers = Providers::declared(|name| Some(self.settings.get(&canonical(name))?.value.as_str()));
-        for given in self.settings.values_mut() {
-            let literal = providers.literal_part(&given.value);
-            let expanded = match find(&literal, &given.name) {
+        let providers =
+            Providers::from_settings(|name| Some(self.settings.get(&canonical(name))?.value.as_str()));
+        for raw in self.settings.values_mut() {
+            let literal = providers.literal_part(&raw.value);
+            let expanded = match find(&literal, &raw.name) {
                 // An earlier release has created a directory of this name.
-                Some(_) if given.name.starts_with("log_dir") && std::path::Path::new(&literal).exists() => {
+                Some(_) if raw.name.starts_with("log_dir") && std::path::Path::new(&literal).exists() => {
                     continue;
                 }
-                Some(placeholder) => Err(advice(placeholder, &given.name)),
-                None => providers.expand(&given.value, &|name| self.environment.get(name).cloned()),
+                Some(placeholder) => Err(error_message(placeholder, &raw.name)),
+                None => providers.expand(&raw.value, &|name| self.environment.get(name).cloned()),
             };
             match expanded {
-                Ok(value) => given.value = value.trim().to_owned(),
-                Err(reason) => drop(self.unresolved.insert(given.name.clone(), reason)),
+                Ok(value) => raw.value = value.trim().to_owned(),
+                Err(reason) => drop(self.unresolved.insert(raw.name.clone(), reason)),
             }
         }
     }
 
     /// The value, unless it has an unresolved reference or a placeholder.
-    pub(super) fn resolved<'g>(&self, given: &'g Given) -> Result<&'g str, ConfigError> {
-        self.unresolved.get(&given.name).map_or(Ok(&given.value), |reason| Err(refused(given, reason)))
+    pub(super) fn resolved<'g>(&self, raw: &'g RawSetting) -> Result<&'g str, ConfigError> {
+        self.unresolved.get(&raw.name).map_or(Ok(&raw.value), |reason| Err(rejected(raw, reason)))
     }
 
     /// Reports placeholders that could also be part of a real value, or that occur in an optional setting.
     pub(super) fn check_remaining_placeholders(&mut self, config: &Config, problems: &mut Vec<ConfigError>) {
-        for given in self.settings.clone().values() {
-            let is_used = match given.name.as_str() {
+        for raw in self.settings.clone().values() {
+            let is_used = match raw.name.as_str() {
                 "zookeeper_connect" => {
-                    self.value("process_roles").is_none() && super::port_of(&given.value).is_none()
+                    self.value("process_roles").is_none() && super::port_of(&raw.value).is_none()
                 }
                 name => {
                     !self.unresolved.contains_key(name)
                         && (name == "advertised_listeners" || !self.is_overridden(name))
-                        && self.unused.iter().all(|unused| unused.given.name != name)
+                        && self.unused.iter().all(|unused| unused.raw.name != name)
                 }
             };
-            if let Some(placeholder) = find_remaining(&given.value, &given.name).filter(|_| is_used) {
+            if let Some(placeholder) = find_remaining(&raw.value, &raw.name).filter(|_| is_used) {
                 problems.extend(
-                    self.reject_or_warn(given, &advice(placeholder, &given.name), has_data(config)).err(),
+                    self.reject_or_warn(raw, &error_message(placeholder, &raw.name), has_data(config)).err(),
                 );
             }
         }
     }
 }
 
-pub(super) fn advice(placeholder: &str, setting: &str) -> String {
+pub(super) fn error_message(placeholder: &str, setting: &str) -> String {
     let remedy = match placeholder.strip_prefix("${").and_then(|rest| rest.split_once(':')) {
         Some((provider @ ("file" | "env"), _)) => {
             let class = if provider == "file" { "File" } else { "EnvVar" };
@@ -74,10 +75,10 @@ pub(super) fn advice(placeholder: &str, setting: &str) -> String {
 
 /// The first placeholder of a shell, of a template engine or of wurstmeister/kafka.
 pub(super) fn find<'v>(value: &'v str, setting: &str) -> Option<&'v str> {
-    let anywhere = between(value, "${", "}").or_else(|| between(value, "{{", "}}"));
+    let unambiguous = between(value, "${", "}").or_else(|| between(value, "{{", "}}"));
     // Other values, such as passwords and regular expressions, can contain the remaining forms.
-    if anywhere.is_some() || !is_location(setting) {
-        return anywhere;
+    if unambiguous.is_some() || !is_location(setting) {
+        return unambiguous;
     }
     let forms = [("_{", "}"), ("$(", ")"), ("{", "}"), ("<", ">"), ("`", "`"), ("@@", "@@"), ("%", "%:")];
     let variable = || value[value.find('$')?..].split([':', ',', '/']).next();
@@ -87,7 +88,7 @@ pub(super) fn find<'v>(value: &'v str, setting: &str) -> Option<&'v str> {
 /// Finds the forms that [`find`] skips: `((HOST))`, `__HOST__` and `%HOST%`, and any placeholder among
 /// ZooKeeper servers and super users.
 fn find_remaining<'v>(value: &'v str, setting: &str) -> Option<&'v str> {
-    let usual = match setting {
+    let common_form = match setting {
         "zookeeper_connect" => find(value, "servers"),
         // A name can contain a dollar sign, as Windows machine accounts do.
         "super_users" => {
@@ -99,7 +100,7 @@ fn find_remaining<'v>(value: &'v str, setting: &str) -> Option<&'v str> {
     let is_upper_case =
         |found: &&str| !found.contains(|next: char| next.is_lowercase() || ":,/".contains(next));
     let marked = ["__", "%"].into_iter().find_map(|mark| between(value, mark, mark).filter(is_upper_case));
-    usual.or_else(|| between(value, "((", "))")).or(marked)
+    common_form.or_else(|| between(value, "((", "))")).or(marked)
 }
 
 fn is_location(setting: &str) -> bool {

@@ -3,22 +3,22 @@
 //! A node that is the only controller runs standalone, without a controller listener, unless other nodes
 //! could join it as they would in Kafka. In a cluster, the controller listener becomes the internal listener.
 
-use super::{FromKafka, Given, has_data, refused, unused};
+use super::{KafkaTranslation, RawSetting, has_data, rejected, unused};
 use crate::identity;
 use crate::settings::Config;
 use crate::settings::listeners::{Listener, MAIN_LISTENER, NamedAddresses, SecurityProtocol, host_name};
 use crate::settings::security::ClusterAuthentication;
 use crate::sources::ConfigError;
-use crate::sources::merged::Merged;
+use crate::sources::merged::MergedConfig;
 use crate::values::{HostPort, ProcessRoles, Value};
 use crate::voters::{QuorumVoter, QuorumVoters};
 
-const ORIGIN: &str = "Kafka's controller.listener.names";
-const OF_BROKERS: &str = "Kafka's inter-broker listener";
-const ONLY_ONE: &str = "this node is the only controller, and runs standalone";
+const CONTROLLER_ORIGIN: &str = "Kafka's controller.listener.names";
+const INTER_BROKER_ORIGIN: &str = "Kafka's inter-broker listener";
+const STANDALONE_REASON: &str = "this node is the only controller, and runs standalone";
 
 /// Removes the given listeners from a list of named addresses.
-pub(super) fn without(addresses: &str, listeners: &[String]) -> String {
+pub(super) fn without_listeners(addresses: &str, listeners: &[String]) -> String {
     let is_other = |address: &&str| {
         let name = address.split("://").next().unwrap_or_default().trim();
         !listeners.iter().any(|listener| listener.eq_ignore_ascii_case(name))
@@ -32,16 +32,16 @@ pub(super) fn advertised_host(listener: &Listener) -> String {
     if address.is_wildcard() { host_name() } else { address.host.clone() }
 }
 
-impl FromKafka {
+impl KafkaTranslation {
     /// The names in `controller.listener.names`.
     pub(super) fn controller_listeners(&self) -> Vec<String> {
-        let names = self.value("controller_listener_names").map_or("", |given| &given.value);
+        let names = self.value("controller_listener_names").map_or("", |raw| &raw.value);
         names.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect()
     }
 
     fn addresses(&self, setting: &str) -> Vec<(String, HostPort)> {
-        let read = self.value(setting).and_then(|given| NamedAddresses::read(&given.value).ok());
-        read.unwrap_or_default().0
+        let parsed = self.value(setting).and_then(|raw| NamedAddresses::read(&raw.value).ok());
+        parsed.unwrap_or_default().0
     }
 
     /// The address of this node's controller listener.
@@ -51,20 +51,20 @@ impl FromKafka {
 
     fn controller_address_in(&self, setting: &str) -> Option<HostPort> {
         let names = self.controller_listeners();
-        let is_one = |name: &str| names.iter().any(|known| known.eq_ignore_ascii_case(name));
-        self.addresses(setting).into_iter().find(|(name, _)| is_one(name)).map(|(_, address)| address)
+        let is_controller = |name: &str| names.iter().any(|known| known.eq_ignore_ascii_case(name));
+        self.addresses(setting).into_iter().find(|(name, _)| is_controller(name)).map(|(_, address)| address)
     }
 
     /// Whether `listeners` has only controller listeners, as on a controller-only node in Kafka.
-    pub(super) fn is_for_controllers_only(&self) -> bool {
-        let given = self.value("listeners");
-        given.is_some_and(|given| without(&given.value, &self.controller_listeners()).is_empty())
+    pub(super) fn is_controller_only(&self) -> bool {
+        let raw = self.value("listeners");
+        raw.is_some_and(|raw| without_listeners(&raw.value, &self.controller_listeners()).is_empty())
     }
 
     /// The name of the listener that Kafka's brokers would use among themselves.
     pub(super) fn inter_broker_listener(&self) -> &str {
-        let given = self.value("inter_broker_listener_name").or(self.value("security_inter_broker_protocol"));
-        given.map_or(MAIN_LISTENER, |given| &given.value)
+        let raw = self.value("inter_broker_listener_name").or(self.value("security_inter_broker_protocol"));
+        raw.map_or(MAIN_LISTENER, |raw| &raw.value)
     }
 
     /// The client listeners, the inter-broker listener first.
@@ -79,12 +79,12 @@ impl FromKafka {
         let names = self.controller_listeners();
         names
             .iter()
-            .map(|name| config.listener_security_protocol_map.of(&name.to_ascii_uppercase()))
+            .map(|name| config.listener_security_protocol_map.get(&name.to_ascii_uppercase()))
             .collect()
     }
 
     /// Whether neither clients nor controllers have TLS, SASL or ACLs.
-    fn secures_nothing(&self, config: &Config) -> bool {
+    fn is_unsecured(&self, config: &Config) -> bool {
         let protocols = self.controller_protocols(config);
         !config.is_secured()
             && protocols.into_iter().flatten().all(|protocol| protocol == SecurityProtocol::Plaintext)
@@ -93,7 +93,7 @@ impl FromKafka {
     /// Whether the controller listeners are explicitly PLAINTEXT, and nothing else is secured.
     fn is_explicitly_open(&self, config: &Config) -> bool {
         let protocols = self.controller_protocols(config);
-        !protocols.is_empty() && !protocols.contains(&None) && self.secures_nothing(config)
+        !protocols.is_empty() && !protocols.contains(&None) && self.is_unsecured(config)
     }
 
     /// Whether a node that is the only controller, at `voter`, opens its internal listener. A standalone data
@@ -107,18 +107,22 @@ impl FromKafka {
         {
             return true;
         }
-        let known =
-            identity::read(&config.data_dir).ok().flatten().filter(|known| known.cluster_id.is_some());
-        let was_clustered = known.map(|known| known.registration != 0 || known.pending_registration != 0);
+        let stored =
+            identity::read(&config.data_dir).ok().flatten().filter(|stored| stored.cluster_id.is_some());
+        let was_clustered = stored.map(|stored| stored.registration != 0 || stored.pending_registration != 0);
         if was_clustered == Some(false) || !self.is_explicitly_open(config) {
             return false;
         }
         // The internal listener gives full access, so it is opened only where clients on other hosts have
         // that anyway.
-        let is_public =
-            config.client_listeners().unwrap_or_default().iter().any(|one| !one.listen.is_loopback());
-        let can_listen =
-            |own: HostPort| !own.is_loopback() && (was_clustered.is_some() || own.local_ip().is_ok());
+        let is_public = config
+            .client_listeners()
+            .unwrap_or_default()
+            .iter()
+            .any(|listener| !listener.listen.is_loopback());
+        let can_listen = |listen: HostPort| {
+            !listen.is_loopback() && (was_clustered.is_some() || listen.local_ip().is_ok())
+        };
         self.replication_evidence().is_some()
             || is_public
                 && !voter.is_loopback()
@@ -126,45 +130,45 @@ impl FromKafka {
                 && self.controller_address().is_some_and(can_listen)
     }
 
-    pub(super) fn settle_quorum(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
+    pub(super) fn finalize_quorum(&mut self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
         let has_both_roles = merged.config.process_roles.broker() && merged.config.process_roles.controller();
         let mut source =
             self.value("controller_quorum_voters").or(self.value("initial_controllers")).cloned();
-        if let Some(given) = self.value("controller_quorum_bootstrap_servers").cloned() {
+        if let Some(raw) = self.value("controller_quorum_bootstrap_servers").cloned() {
             if !merged.config.controller_quorum_voters.is_empty() {
-                self.unused.push(unused(&given, "controller.quorum.voters takes precedence"));
-            } else if let Some(address) = self.own_address(&given.value).filter(|_| has_both_roles) {
+                self.unused.push(unused(&raw, "controller.quorum.voters takes precedence"));
+            } else if let Some(address) = self.own_address(&raw.value).filter(|_| has_both_roles) {
                 let voters = QuorumVoters(vec![QuorumVoter { id: merged.config.node_id, address }]);
                 merged.config.controller_quorum_voters = voters;
                 merged.origins.insert(
                     "controller_quorum_voters".into(),
-                    format!("{}: {}", given.origin, given.written),
+                    format!("{}: {}", raw.origin, raw.original_name),
                 );
-                source = Some(given);
+                source = Some(raw);
             } else {
-                merged.apply_default(&given.origin, &given.name, &given.value)?;
+                merged.apply_default(&raw.origin, &raw.name, &raw.value)?;
             }
         }
-        let Merged { config, origins } = merged;
-        if let Some(given) = source.filter(|_| has_both_roles)
+        let MergedConfig { config, origins } = merged;
+        if let Some(raw) = source.filter(|_| has_both_roles)
             && let [voter] = config.controller_quorum_voters.0.as_slice()
             && voter.id == config.node_id
             && !self.expects_other_nodes(config, &voter.address)
         {
             config.controller_quorum_voters = QuorumVoters::default();
             origins.remove("controller_quorum_voters");
-            self.unused.push(unused(&given, ONLY_ONE));
+            self.unused.push(unused(&raw, STANDALONE_REASON));
             if !config.cluster_standalone {
                 let remedy = self.remedy_for_standalone(config);
                 self.warnings.push(format!(
-                    "{ONLY_ONE}, so other nodes would wait for it in vain; to let them join, add {remedy}"
+                    "{STANDALONE_REASON}, so other nodes would wait for it in vain; to let them join, add {remedy}"
                 ));
             }
         }
         if config.is_clustered() {
             self.warn_of_standalone_controller(config);
-            self.settle_internal_listener(merged)?;
-            return self.settle_cluster_authentication(merged);
+            self.finalize_internal_listener(merged)?;
+            return self.finalize_cluster_authentication(merged);
         }
         if has_both_roles {
             // Normalizes the order of the roles.
@@ -174,9 +178,12 @@ impl FromKafka {
     }
 
     fn remedy_for_standalone(&self, config: &Config) -> String {
-        match self.secures_nothing(config) {
-            true => format!("{} on the controller", self.line("cluster.authentication", "none")),
-            false => format!("{} on all nodes", self.line("cluster.secret.file", "/etc/broker/secret")),
+        match self.is_unsecured(config) {
+            true => format!("{} on the controller", self.format_assignment("cluster.authentication", "none")),
+            false => format!(
+                "{} on all nodes",
+                self.format_assignment("cluster.secret.file", "/etc/broker/secret")
+            ),
         }
     }
 
@@ -195,22 +202,22 @@ impl FromKafka {
         }
     }
 
-    fn settle_cluster_authentication(&self, merged: &mut Merged) -> Result<(), ConfigError> {
+    fn finalize_cluster_authentication(&self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
         const SETTING: &str = "cluster_authentication";
         let config = &merged.config;
-        let Some(given) = self.value("controller_listener_names") else { return Ok(()) };
-        if config.cluster_secret_file.is_some() || merged.is_given(SETTING) || !self.secures_nothing(config) {
+        let Some(raw) = self.value("controller_listener_names") else { return Ok(()) };
+        if config.cluster_secret_file.is_some() || merged.is_explicit(SETTING) || !self.is_unsecured(config) {
             return Ok(());
         }
         let outcome =
-            if self.is_explicitly_open(config) { Ok(()) } else { Err(self.missing_protocol(given, config)) };
+            if self.is_explicitly_open(config) { Ok(()) } else { Err(self.missing_protocol(raw, config)) };
         // Also applied on error, so that the specific error replaces the generic one about the missing
         // secret.
-        merged.apply(ORIGIN, SETTING, "none")?;
+        merged.apply(CONTROLLER_ORIGIN, SETTING, "none")?;
         outcome
     }
 
-    fn missing_protocol(&self, given: &Given, config: &Config) -> ConfigError {
+    fn missing_protocol(&self, raw: &RawSetting, config: &Config) -> ConfigError {
         let clients = config.client_listeners().unwrap_or_default().into_iter().map(|listener| listener.name);
         let map: Vec<_> = self
             .controller_listeners()
@@ -221,12 +228,12 @@ impl FromKafka {
         let reason = format!(
             "the listener has no security protocol, and a cluster forms without authentication only if that is explicitly PLAINTEXT. If no node has TLS, SASL or \
              ACLs, and the network is trusted, add this line:\n    {}\n  Otherwise, set cluster.secret.file to a file with the same secret on all nodes",
-            self.line("listener.security.protocol.map", &map.join(","))
+            self.format_assignment("listener.security.protocol.map", &map.join(","))
         );
-        refused(given, &reason)
+        rejected(raw, &reason)
     }
 
-    fn settle_internal_listener(&self, merged: &mut Merged) -> Result<(), ConfigError> {
+    fn finalize_internal_listener(&self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
         if !self.is_in_use || merged.config.cluster_listen.is_some() {
             return Ok(());
         }
@@ -238,14 +245,15 @@ impl FromKafka {
             {
                 let host = if address.is_wildcard() { host_name() } else { address.host };
                 merged.apply_default(
-                    ORIGIN,
+                    CONTROLLER_ORIGIN,
                     "cluster_advertise",
                     &HostPort { host, port: address.port }.to_string(),
                 )?;
             }
-            let own = self.controller_address().map(|address| (ORIGIN, address));
-            let own = own.or_else(|| Some((OF_BROKERS, self.address_behind_voter(&merged.config)?)));
-            return own.map_or(Ok(()), |(origin, address)| {
+            let listen = self.controller_address().map(|address| (CONTROLLER_ORIGIN, address));
+            let listen =
+                listen.or_else(|| Some((INTER_BROKER_ORIGIN, self.voter_bind_address(&merged.config)?)));
+            return listen.map_or(Ok(()), |(origin, address)| {
                 merged.apply(origin, "cluster_listen", &address.to_string())
             });
         }
@@ -256,13 +264,13 @@ impl FromKafka {
         let hosts =
             [("cluster_advertise", advertised_host(&listener)), ("cluster_listen", listener.listen.host)];
         hosts.into_iter().try_for_each(|(setting, host)| {
-            merged.apply_default(OF_BROKERS, setting, &HostPort { host, port: 0 }.to_string())
+            merged.apply_default(INTER_BROKER_ORIGIN, setting, &HostPort { host, port: 0 }.to_string())
         })
     }
 
     /// The bind address for a node that cannot bind its advertised voter host: a Docker host's address, or a
     /// name that resolves to loopback only locally.
-    fn address_behind_voter(&self, config: &Config) -> Option<HostPort> {
+    fn voter_bind_address(&self, config: &Config) -> Option<HostPort> {
         let voter = config.voter_address().filter(|voter| !voter.is_loopback())?;
         let mut listeners = self.listeners_by_preference(config).into_iter();
         let listener = listeners.find(|listener| advertised_host(listener) == voter.host)?;
@@ -273,10 +281,10 @@ impl FromKafka {
 
     /// Parses the address, if it refers to this node's controller listener.
     fn own_address(&self, text: &str) -> Option<HostPort> {
-        let (address, own) = (HostPort::read(text).ok()?, self.controller_address()?);
+        let (address, listen) = (HostPort::read(text).ok()?, self.controller_address()?);
         let mut hosts =
             ["listeners", "advertised_listeners"].into_iter().flat_map(|setting| self.addresses(setting));
-        let is_own = address.port == own.port
+        let is_own = address.port == listen.port
             && (["localhost", "127.0.0.1", "::1", &host_name()].contains(&address.host.as_str())
                 || hosts.any(|(_, other)| other.host == address.host));
         is_own.then_some(address)

@@ -1,14 +1,14 @@
 //! Security settings in Kafka's files and variables. Each is either applied with Kafka's meaning or rejected,
 //! never ignored.
 
-use super::names::Matters;
-use super::{FromKafka, Given, refused};
+use super::names::RejectCondition;
+use super::{KafkaTranslation, RawSetting, rejected};
 use crate::settings::SETTINGS;
 use crate::settings::listeners::{SecurityProtocol, listener_key, split_listener_key};
 use crate::settings::names::find;
 use crate::settings::security::{ClientAuth, ClusterTls};
 use crate::sources::ConfigError;
-use crate::sources::merged::Merged;
+use crate::sources::merged::MergedConfig;
 
 /// Security settings that no client has, so that a variable of this name is meant for a broker.
 const BROKER_ONLY: [&str; 26] = [
@@ -63,11 +63,11 @@ pub(super) fn is_listener_setting(name: &str) -> bool {
 
 /// Whether this broker has a security setting of this name.
 pub(super) fn is_security_setting(name: &str) -> bool {
-    let is_of_protocol = name.starts_with("ssl_") || name.starts_with("sasl_");
+    let is_tls_or_sasl = name.starts_with("ssl_") || name.starts_with("sasl_");
     is_broker_only(name)
         || name == "console"
         || PROTOCOL_SETTINGS.contains(&name)
-        || (is_of_protocol && find(name).is_some())
+        || (is_tls_or_sasl && find(name).is_some())
 }
 
 /// The security setting of which this name is a misspelling.
@@ -79,7 +79,7 @@ pub(super) fn misspelled(name: &str) -> Option<&'static str> {
 
 /// Kafka's name for the variables `KAFKA_TLS_CLIENT_AUTH` and `KAFKA_TLS_<LISTENER>_CLIENT_AUTH` of
 /// bitnami/kafka.
-pub(super) fn of_bitnami(name: &str) -> Option<String> {
+pub(super) fn translate_bitnami_name(name: &str) -> Option<String> {
     match name.strip_prefix("tls_")?.strip_suffix("client_auth")? {
         "" => Some(CLIENT_AUTH.to_owned()),
         listener => listener.ends_with('_').then(|| format!("listener_name_{listener}{CLIENT_AUTH}")),
@@ -87,79 +87,82 @@ pub(super) fn of_bitnami(name: &str) -> Option<String> {
 }
 
 /// The condition under which an unknown name is dangerous to ignore; `None` if it is unrelated to security.
-pub(super) fn danger_of_unknown(given: &Given) -> Option<Matters> {
-    let meant = misspelled(&given.name);
-    let name = meant.unwrap_or(&given.name);
+pub(super) fn reject_condition(raw: &RawSetting) -> Option<RejectCondition> {
+    let intended = misspelled(&raw.name);
+    let name = intended.unwrap_or(&raw.name);
     // Clients have TLS and SASL variables of many names.
-    let is_for_broker = meant.is_some_and(is_broker_only) || !given.is_plain_variable();
-    let value = given.value.to_ascii_uppercase();
+    let is_for_broker = intended.is_some_and(is_broker_only) || !raw.is_plain_variable();
+    let value = raw.value.to_ascii_uppercase();
     match name {
-        "listeners" => (value.contains("SSL") || value.contains("SASL")).then_some(Matters::Always),
-        _ if name.contains("client_auth") => Some(Matters::WithTls),
+        "listeners" => (value.contains("SSL") || value.contains("SASL")).then_some(RejectCondition::Always),
+        _ if name.contains("client_auth") => Some(RejectCondition::WithTls),
         _ if name.starts_with("ssl_") || name.starts_with("tls_") => {
-            is_for_broker.then_some(Matters::WithTls)
+            is_for_broker.then_some(RejectCondition::WithTls)
         }
-        _ if name.starts_with("sasl_") => is_for_broker.then_some(Matters::WithSasl),
+        _ if name.starts_with("sasl_") => is_for_broker.then_some(RejectCondition::WithSasl),
         _ if name.contains("authorizer_class") || name.starts_with("admin_token") => {
-            is_for_broker.then_some(Matters::Always)
+            is_for_broker.then_some(RejectCondition::Always)
         }
-        _ => meant.map(|_| Matters::Always),
+        _ => intended.map(|_| RejectCondition::Always),
     }
 }
 
 /// Fails if two variables give a security setting different values. Variables have no order, so neither can
 /// take precedence.
-pub(crate) fn check_conflicts(variables: &[Given]) -> Result<(), ConfigError> {
-    for (index, given) in variables.iter().enumerate().filter(|(_, given)| is_security_setting(&given.name)) {
-        let conflicts = |other: &&Given| other.name == given.name && !has_same_value(other, given);
+pub(crate) fn check_conflicts(variables: &[RawSetting]) -> Result<(), ConfigError> {
+    for (index, raw) in variables.iter().enumerate().filter(|(_, raw)| is_security_setting(&raw.name)) {
+        let conflicts = |other: &&RawSetting| other.name == raw.name && !has_same_value(other, raw);
         if let Some(other) = variables[..index].iter().find(conflicts) {
-            return Err(refused(given, &format!("it conflicts with {}; remove one of them", other.origin)));
+            return Err(rejected(raw, &format!("it conflicts with {}; remove one of them", other.origin)));
         }
     }
     Ok(())
 }
 
 /// Whether two values of one setting mean the same, as `none` and `NONE` do.
-fn has_same_value(one: &Given, other: &Given) -> bool {
-    let parsed = |given: &Given| {
+fn has_same_value(left: &RawSetting, right: &RawSetting) -> bool {
+    let parsed = |raw: &RawSetting| {
         // Per-listener settings are stored unparsed, so compare them as the broker-wide setting.
-        let name = if given.name.ends_with(CLIENT_AUTH) { CLIENT_AUTH } else { &given.name };
-        let mut merged = Merged::default();
-        merged.apply(&given.origin, name, &given.value).ok().map(|()| merged.config)
+        let name = if raw.name.ends_with(CLIENT_AUTH) { CLIENT_AUTH } else { &raw.name };
+        let mut merged = MergedConfig::default();
+        merged.apply(&raw.origin, name, &raw.value).ok().map(|()| merged.config)
     };
-    one.value == other.value || parsed(one).is_some_and(|config| Some(config) == parsed(other))
+    left.value == right.value || parsed(left).is_some_and(|config| Some(config) == parsed(right))
 }
 
 /// Checks the `KAFKA_*` variables that are ignored because a `broker.toml` is used.
 ///
 /// # Errors
 /// A variable has a security setting that differs from the configured one.
-pub(crate) fn check_beside_own_file(variables: &[Given], merged: &Merged) -> Result<(), ConfigError> {
-    let is_for_broker = |given: &&Given| {
-        is_broker_only(&given.name)
-            || (!given.is_plain_variable()
-                && is_security_setting(&given.name)
-                && !PROTOCOL_SETTINGS.contains(&given.name.as_str()))
+pub(crate) fn check_ignored_variables(
+    variables: &[RawSetting],
+    merged: &MergedConfig,
+) -> Result<(), ConfigError> {
+    let is_for_broker = |raw: &&RawSetting| {
+        is_broker_only(&raw.name)
+            || (!raw.is_plain_variable()
+                && is_security_setting(&raw.name)
+                && !PROTOCOL_SETTINGS.contains(&raw.name.as_str()))
     };
-    let differs = |given: &&Given| {
+    let differs = |raw: &&RawSetting| {
         let mut applied = merged.clone();
-        applied.apply(&given.origin, &given.name, &given.value).is_err() || applied.config != merged.config
+        applied.apply(&raw.origin, &raw.name, &raw.value).is_err() || applied.config != merged.config
     };
     let skipped = variables.iter().filter(is_for_broker).find(differs);
-    let Some(given) = skipped.or_else(|| of_missing_protocol(variables, merged)) else { return Ok(()) };
+    let Some(raw) = skipped.or_else(|| find_missing_protocol(variables, merged)) else { return Ok(()) };
     let reason = format!(
         "it is a security setting, and KAFKA_ variables do not apply when a broker.toml is used; set {} in the file, or unset the variable",
-        given.name
+        raw.name
     );
-    Err(refused(given, &reason))
+    Err(rejected(raw, &reason))
 }
 
 /// The variable that requests a client listener with TLS or SASL, if no configured listener has that
 /// protocol.
-fn of_missing_protocol<'v>(variables: &'v [Given], merged: &Merged) -> Option<&'v Given> {
-    let variable = |name: &str| variables.iter().find(|given| given.name == name && !given.value.is_empty());
+fn find_missing_protocol<'v>(variables: &'v [RawSetting], merged: &MergedConfig) -> Option<&'v RawSetting> {
+    let variable = |name: &str| variables.iter().find(|raw| raw.name == name && !raw.value.is_empty());
     let [listeners, map] = PROTOCOL_SETTINGS.map(variable);
-    let given = listeners.or(map)?;
+    let raw = listeners.or(map)?;
     let configured = merged.config.client_listeners().ok()?;
     let mut applied = merged.clone();
     if let Some(map) = map {
@@ -169,25 +172,26 @@ fn of_missing_protocol<'v>(variables: &'v [Given], merged: &Merged) -> Option<&'
         }
     }
     let names: Vec<&str> = match listeners {
-        Some(given) => {
-            given.value.split(',').filter_map(|one| Some(one.split_once("://")?.0.trim())).collect()
+        Some(raw) => {
+            raw.value.split(',').filter_map(|entry| Some(entry.split_once("://")?.0.trim())).collect()
         }
         None => configured.iter().map(|listener| listener.name.as_str()).collect(),
     };
-    let controllers = variable("controller_listener_names").map_or("", |given| &given.value);
+    let controllers = variable("controller_listener_names").map_or("", |raw| &raw.value);
     let is_missing = names
         .into_iter()
-        .filter(|name| !controllers.split(',').any(|one| one.trim().eq_ignore_ascii_case(name)))
-        .filter_map(|name| applied.config.listener_security_protocol_map.of(&name.to_ascii_uppercase()))
+        .filter(|name| !controllers.split(',').any(|entry| entry.trim().eq_ignore_ascii_case(name)))
+        .filter_map(|name| applied.config.listener_security_protocol_map.get(&name.to_ascii_uppercase()))
         .filter(|protocol| *protocol != SecurityProtocol::Plaintext)
         .any(|protocol| configured.iter().all(|listener| listener.protocol != protocol));
-    is_missing.then_some(given)
+    is_missing.then_some(raw)
 }
 
-impl FromKafka {
+impl KafkaTranslation {
     /// Warns of security settings in variables that are not used because they may be a client's.
-    pub(crate) fn warn_of_skipped(&mut self, variables: &[Given]) {
-        for Given { origin, written, .. } in variables.iter().filter(|given| is_security_setting(&given.name))
+    pub(crate) fn warn_of_skipped(&mut self, variables: &[RawSetting]) {
+        for RawSetting { origin, original_name: written, .. } in
+            variables.iter().filter(|raw| is_security_setting(&raw.name))
         {
             self.warnings.push(format!(
                 "{origin} is ignored because it may be meant for a client; to apply it to the broker, set KAFKA_CFG_{written}"
@@ -197,12 +201,12 @@ impl FromKafka {
 
     /// In Kafka an unprefixed `ssl.client.auth` does not apply to SASL_SSL listeners (KIP-684). One from a
     /// flag or a `BROKER_` variable does.
-    pub(super) fn settle_client_auth(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
-        let is_kafkas = merged.origins.get(CLIENT_AUTH) == self.client_auth_origin.as_ref();
-        if !is_kafkas || merged.config.ssl_client_auth == ClientAuth::None {
+    pub(super) fn finalize_client_auth(&mut self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
+        let is_from_kafka = merged.origins.get(CLIENT_AUTH) == self.client_auth_origin.as_ref();
+        if !is_from_kafka || merged.config.ssl_client_auth == ClientAuth::None {
             return Ok(());
         }
-        let listeners = merged.config.client_listeners().map_err(ConfigError::Contradiction)?;
+        let listeners = merged.config.client_listeners().map_err(ConfigError::Conflict)?;
         for listener in listeners.iter().filter(|listener| listener.protocol == SecurityProtocol::SaslSsl) {
             let key = listener_key(&listener.name, CLIENT_AUTH);
             if merged.config.of_listeners.contains_key(&key) {
@@ -222,23 +226,23 @@ impl FromKafka {
 
     /// Where Kafka would encrypt the traffic between brokers or to controllers, cluster links require
     /// encryption.
-    pub(super) fn settle_cluster_tls(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
+    pub(super) fn finalize_cluster_tls(&mut self, merged: &mut MergedConfig) -> Result<(), ConfigError> {
         if merged.origins.contains_key("cluster_tls") {
             return Ok(());
         }
         let protocols = &merged.config.listener_security_protocol_map;
         let has_tls = |name: &str| {
-            protocols.of(&name.trim().to_ascii_uppercase()).is_some_and(SecurityProtocol::has_tls)
+            protocols.get(&name.trim().to_ascii_uppercase()).is_some_and(SecurityProtocol::has_tls)
         };
         let names =
             ["security_inter_broker_protocol", "inter_broker_listener_name", "controller_listener_names"];
         let mut settings = names.into_iter().filter_map(|name| self.value(name));
-        let Some(given) = settings.find(|given| given.value.split(',').any(has_tls)).cloned() else {
+        let Some(raw) = settings.find(|raw| raw.value.split(',').any(has_tls)).cloned() else {
             return Ok(());
         };
-        self.unused.retain(|unused| unused.given != given);
+        self.unused.retain(|unused| unused.raw != raw);
         merged.config.cluster_tls = ClusterTls::Required;
-        merged.origins.insert("cluster_tls".into(), format!("{}: {}", given.origin, given.written));
+        merged.origins.insert("cluster_tls".into(), format!("{}: {}", raw.origin, raw.original_name));
         Ok(())
     }
 }

@@ -3,27 +3,27 @@
 
 use protocol::redact::is_base64;
 
-use super::{Given, is_setting_of_kafka};
+use super::{RawSetting, is_kafka_setting};
 use crate::settings::names::find;
 
 const NAME: &str = "PEM text without line continuations";
 
 /// Replaces the lines of each such text with one unknown setting that names the mistake.
-pub(in crate::sources) fn collapse(settings: Vec<Given>) -> Vec<Given> {
-    let mut kept: Vec<Given> = Vec::new();
-    for given in settings {
-        let is_last_line = given.written.contains("-----END") || given.value.contains("-----END");
-        if !is_last_line || is_known(&given) || given.value.contains("-----BEGIN") {
-            kept.push(given);
+pub(in crate::sources) fn collapse(settings: Vec<RawSetting>) -> Vec<RawSetting> {
+    let mut collapsed: Vec<RawSetting> = Vec::new();
+    for raw in settings {
+        let is_last_line = raw.original_name.contains("-----END") || raw.value.contains("-----END");
+        if !is_last_line || is_known(&raw) || raw.value.contains("-----BEGIN") {
+            collapsed.push(raw);
             continue;
         }
         // Backwards, because the first line may be commented out.
-        while kept.pop_if(|line| is_base64(&line.written) && !is_known(line)).is_some() {}
-        kept.push(Given::new(&given.origin, NAME, ""));
+        while collapsed.pop_if(|line| is_base64(&line.original_name) && !is_known(line)).is_some() {}
+        collapsed.push(RawSetting::new(&raw.origin, NAME, ""));
     }
-    kept
+    collapsed
 }
 
-fn is_known(given: &Given) -> bool {
-    is_setting_of_kafka(&given.name) || find(&given.name).is_some()
+fn is_known(raw: &RawSetting) -> bool {
+    is_kafka_setting(&raw.name) || find(&raw.name).is_some()
 }

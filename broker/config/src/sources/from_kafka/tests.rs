@@ -6,17 +6,17 @@ mod images;
 use std::ffi::OsString;
 
 use super::*;
-use crate::{Config, HostPort, Loaded, read};
+use crate::{Config, HostPort, LoadedConfig, read};
 
-fn from_file(text: &str) -> Result<Loaded, ConfigError> {
+fn from_file(text: &str) -> Result<LoadedConfig, ConfigError> {
     from_both(text, "")
 }
 
-fn from_variables(text: &str) -> Result<Loaded, ConfigError> {
+fn from_variables(text: &str) -> Result<LoadedConfig, ConfigError> {
     read(None, environment(text), &[])
 }
 
-fn from_both(file: &str, variables: &str) -> Result<Loaded, ConfigError> {
+fn from_both(file: &str, variables: &str) -> Result<LoadedConfig, ConfigError> {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("server.properties");
     std::fs::write(&path, file).expect("written");
@@ -29,31 +29,39 @@ fn environment(text: &str) -> impl Iterator<Item = (OsString, OsString)> {
 }
 
 /// A data directory of node 1, with `extra` appended to its `meta.properties`.
-fn used_directory(more: &str) -> tempfile::TempDir {
+fn used_directory(extra: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let identity = format!("version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=1\n{more}");
+    let identity = format!("version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=1\n{extra}");
     std::fs::write(dir.path().join("meta.properties"), identity).expect("written");
     dir
 }
 
-fn notes(loaded: &Loaded) -> String {
+fn notes(loaded: &LoadedConfig) -> String {
     loaded.from_kafka.notes().join("\n")
 }
 
-fn refusal(outcome: Result<Loaded, ConfigError>) -> String {
+fn error_text(outcome: Result<LoadedConfig, ConfigError>) -> String {
     outcome.expect_err("rejected").to_string()
 }
 
-fn unused_names(loaded: &Loaded) -> Vec<&str> {
-    loaded.from_kafka.unused.iter().map(|unused| unused.given.written.as_str()).collect()
+fn unused_names(loaded: &LoadedConfig) -> Vec<&str> {
+    loaded.from_kafka.unused.iter().map(|unused| unused.raw.original_name.as_str()).collect()
 }
 
 /// Name, protocol, address and advertised address of each listener.
 fn listeners(config: &Config) -> Vec<String> {
-    let told = |address: Option<HostPort>| address.map_or("-".to_owned(), |address| address.to_string());
+    let display = |address: Option<HostPort>| address.map_or("-".to_owned(), |address| address.to_string());
     let all = config.client_listeners().expect("consistent").into_iter();
-    all.map(|one| format!("{} {} {} {}", one.name, one.protocol.name(), one.listen, told(one.advertise)))
-        .collect()
+    all.map(|listener| {
+        format!(
+            "{} {} {} {}",
+            listener.name,
+            listener.protocol.name(),
+            listener.listen,
+            display(listener.advertise)
+        )
+    })
+    .collect()
 }
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
@@ -64,7 +72,7 @@ const STOCK: &str = "num.network.threads=3\nnum.io.threads=8\nsocket.send.buffer
     log.retention.check.interval.ms=300000\n";
 
 #[test]
-fn a_file_of_zookeepers_time_is_a_broker_by_itself_on_all_addresses() {
+fn a_zookeeper_era_file_gives_a_standalone_broker_on_all_interfaces() {
     let text = format!(
         "{STOCK}broker.id=0\nlog.dirs=/tmp/kafka-logs\nzookeeper.connect=localhost:2181\nzookeeper.connection.timeout.ms=18000\n"
     );
@@ -96,12 +104,12 @@ fn the_directory_of_the_metadata_log_is_the_primary_one() {
 
 #[test]
 fn a_node_that_is_its_own_controller_needs_no_cluster() {
-    let own = [
+    let quorums = [
         "controller.quorum.voters=1@localhost:9093",
         "controller.quorum.bootstrap.servers=localhost:9093",
         "controller.quorum.bootstrap.servers=kafka-1:9093\ncluster.standalone=true",
     ];
-    for quorum in own {
+    for quorum in quorums {
         let text = format!(
             "{STOCK}process.roles=controller,broker\nnode.id=1\n{quorum}\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
              inter.broker.listener.name=PLAINTEXT\nadvertised.listeners=PLAINTEXT://kafka-1:9092,CONTROLLER://kafka-1:9093\n\
@@ -117,23 +125,23 @@ fn a_node_that_is_its_own_controller_needs_no_cluster() {
 }
 
 #[test]
-fn the_listener_for_controllers_is_the_internal_one_of_a_cluster() {
-    let node = |id: i32, more: &str| {
+fn the_controller_listener_becomes_the_internal_listener() {
+    let node = |id: i32, extra: &str| {
         from_file(&format!(
             "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters=1@a:9093,2@b:9093\ncontroller.listener.names=CONTROLLER\n\
-             listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n{more}"
+             listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n{extra}"
         ))
     };
     let config = node(2, "cluster.secret.file=/etc/broker/secret").unwrap().merged.config;
     assert_eq!(config.cluster_listen, Some(HostPort { host: "0.0.0.0".into(), port: 9093 }));
     assert_eq!(config.controller_quorum_voters.0.len(), 2);
-    assert!(refusal(node(1, "")).contains("set cluster.secret.file"));
+    assert!(error_text(node(1, "")).contains("set cluster.secret.file"));
     // A node with a single role is always part of a cluster.
     for other in [
         "process.roles=controller\nnode.id=1\ncontroller.quorum.voters=1@a:9093",
         "process.roles=broker\nnode.id=2\ncontroller.quorum.voters=1@a:9093",
     ] {
-        let error = refusal(from_file(other));
+        let error = error_text(from_file(other));
         assert!(error.contains("requires cluster_secret_file"), "{error}");
     }
     for servers in ["a:9093,b:9093", "elsewhere:9093", "localhost:9095"] {
@@ -141,13 +149,13 @@ fn the_listener_for_controllers_is_the_internal_one_of_a_cluster() {
             "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers={servers}\ncontroller.listener.names=CONTROLLER\n\
              listeners=PLAINTEXT://:9092,CONTROLLER://:9093"
         );
-        assert!(refusal(from_file(&text)).contains("set cluster.secret.file"));
+        assert!(error_text(from_file(&text)).contains("set cluster.secret.file"));
         assert!(from_file(&format!("{text}\ncluster.secret.file=/s")).unwrap().merged.config.is_clustered());
     }
 }
 
 #[test]
-fn an_id_that_is_not_given_is_chosen_and_kept() {
+fn a_missing_node_id_is_generated_or_read_from_the_data_directory() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let id = |lines: &str| {
         let text = format!("log.dirs={}\n{lines}", dir.path().display());
@@ -160,11 +168,13 @@ fn an_id_that_is_not_given_is_chosen_and_kept() {
     )
     .expect("written");
     assert_eq!([id("broker.id=-1"), id(""), id("node.id=5")], [7, 7, 5]);
-    assert!(refusal(from_file("broker.id=1\nnode.id=2")).contains("conflicts with its synonym node.id = 2"));
+    assert!(
+        error_text(from_file("broker.id=1\nnode.id=2")).contains("conflicts with its synonym node.id = 2")
+    );
 }
 
 #[test]
-fn an_unknown_name_is_ignored_and_told_with_the_one_that_was_meant() {
+fn an_unknown_name_is_ignored_and_reported_with_a_suggestion() {
     let loaded =
         from_file("delete.topic.enble=false\n \nlisteners=PLAINTEXT://a:1\nlisteners=PLAINTEXT://b:2\n")
             .unwrap();
@@ -175,9 +185,9 @@ fn an_unknown_name_is_ignored_and_told_with_the_one_that_was_meant() {
 }
 
 #[test]
-fn what_would_be_dangerous_to_ignore_is_refused() {
+fn settings_that_are_dangerous_to_ignore_are_rejected() {
     let sasl = "listeners=SASL_SSL://:9092\n";
-    for (text, told) in [
+    for (text, expected) in [
         ("log.dirs=/a,C:/b".to_owned(), "is a Windows path"),
         ("log.dirs=D:/kafka/logs".to_owned(), "\"D:/kafka/logs\" is a Windows path"),
         ("log.dirs=C:\\\\kafka\\\\logs".to_owned(), "is a Windows path"),
@@ -206,8 +216,8 @@ fn what_would_be_dangerous_to_ignore_is_refused() {
             "would change who can authenticate",
         ),
     ] {
-        let error = refusal(from_file(&text));
-        assert!(error.contains(told) && !error.contains("s3cret"), "{text}: {error}");
+        let error = error_text(from_file(&text));
+        assert!(error.contains(expected) && !error.contains("s3cret"), "{text}: {error}");
     }
     // Where there is neither TLS nor SASL, their settings do no harm.
     let loaded = from_file(
@@ -218,7 +228,7 @@ fn what_would_be_dangerous_to_ignore_is_refused() {
 }
 
 #[test]
-fn hosts_and_ports_of_old_files_are_a_listener() {
+fn legacy_host_and_port_settings_define_a_listener() {
     let config = |text| listeners(&from_file(text).unwrap().merged.config);
     assert_eq!(config("port=9093\nadvertised.host.name=a"), ["PLAINTEXT PLAINTEXT 0.0.0.0:9093 a:9093"]);
     assert_eq!(
@@ -228,10 +238,10 @@ fn hosts_and_ports_of_old_files_are_a_listener() {
     assert_eq!(config("port=9093\nlisteners=PLAINTEXT://b:9094"), ["PLAINTEXT PLAINTEXT b:9094 -"]);
     let both = "listeners=SSL://:9093, PLAINTEXT://0.0.0.0:9094\nadvertised.host.name=a";
     assert_eq!(config(both), ["SSL SSL 0.0.0.0:9093 -", "PLAINTEXT PLAINTEXT 0.0.0.0:9094 a:9094"]);
-    for (more, advertised) in
+    for (extra, advertised) in
         [("advertised.port=19094", "a:19094"), ("advertised.listeners=PLAINTEXT://b:1", "b:1")]
     {
-        let found = listeners(&from_file(&format!("{both}\n{more}")).unwrap().merged.config);
+        let found = listeners(&from_file(&format!("{both}\n{extra}")).unwrap().merged.config);
         assert_eq!(found[1], format!("PLAINTEXT PLAINTEXT 0.0.0.0:9094 {advertised}"));
     }
     let loaded = from_file(
@@ -242,7 +252,7 @@ fn hosts_and_ports_of_old_files_are_a_listener() {
 }
 
 #[test]
-fn variables_of_kafkas_images_mean_what_they_mean_there() {
+fn variables_of_kafka_images_keep_their_meaning() {
     let confluent = "KAFKA_BROKER_ID=1\nKAFKA_ZOOKEEPER_CONNECT=zookeeper:2181\nKAFKA_HEAP_OPTS=-Xmx1g\nKAFKA_HOME=/opt/kafka\n\
         KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://broker:29092,PLAINTEXT_HOST://localhost:9092\nKAFKA_AUTO_CREATE_TOPICS.ENABLE=False\n\
         KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT\nKAFKA_LOG_DIRS=/data\nKAFKA_NUM_PARTITONS=3\n\
@@ -274,22 +284,22 @@ fn variables_of_kafkas_images_mean_what_they_mean_there() {
 
     let with_users = "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092\nKAFKA_OPTS=-Djava.security.auth.login.config=/etc/kafka/jaas.conf";
     assert!(
-        refusal(from_variables(with_users))
+        error_text(from_variables(with_users))
             .contains("the JAAS file /etc/kafka/jaas.conf is rejected: No such file")
     );
 }
 
 #[test]
 fn variables_of_clients_and_services_called_kafka_configure_no_broker() {
-    let of_others = "KAFKA_HOME=/opt/kafka\nKAFKA_PORT=9092\nKAFKA_HOST=a\nKAFKA_BOOTSTRAP_SERVERS=a:9092\nKAFKA_GROUP_ID=g\nKAFKA_OPTS=-Xmx1g\n\
+    let foreign = "KAFKA_HOME=/opt/kafka\nKAFKA_PORT=9092\nKAFKA_HOST=a\nKAFKA_BOOTSTRAP_SERVERS=a:9092\nKAFKA_GROUP_ID=g\nKAFKA_OPTS=-Xmx1g\n\
         KAFKA_SASL_JAAS_CONFIG=x\nKAFKA_SSL_KEYSTORE_LOCATION=/k\nKAFKA_COMPRESSION_TYPE=lz4\nKAFKA_SERVICE_HOST=10.0.0.1\nKAFKA_ADMIN=x";
-    let loaded = from_variables(of_others).unwrap();
-    assert_eq!(loaded.merged, Merged::default());
+    let loaded = from_variables(foreign).unwrap();
+    assert_eq!(loaded.merged, MergedConfig::default());
     assert!(loaded.from_kafka.notes().is_empty());
 }
 
 #[test]
-fn variables_of_kafka_beat_its_file_and_do_not_count_beside_an_own_one() {
+fn kafka_variables_override_server_properties_but_are_ignored_with_broker_toml() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = |name: &str, text: &str| {
         let path = dir.path().join(name);
@@ -298,14 +308,21 @@ fn variables_of_kafka_beat_its_file_and_do_not_count_beside_an_own_one() {
         let variables = variables.map(|(name, value)| (OsString::from(name), OsString::from(value)));
         read(Some(&path), variables.into_iter(), &[]).unwrap().merged.config
     };
-    let kafkas = file("server.properties", "num.partitions=1\nbroker.id=1\ndefault.replication.factor=1");
-    assert_eq!((kafkas.num_partitions, kafkas.node_id, kafkas.listen.host.as_str()), (2, 3, "0.0.0.0"));
-    let own = file("broker.toml", "delete_topic_enable = false");
-    assert_eq!((own.num_partitions, own.node_id, own.listen), (1, 3, Config::default().listen));
+    let from_properties =
+        file("server.properties", "num.partitions=1\nbroker.id=1\ndefault.replication.factor=1");
+    assert_eq!(
+        (from_properties.num_partitions, from_properties.node_id, from_properties.listen.host.as_str()),
+        (2, 3, "0.0.0.0")
+    );
+    let from_toml = file("broker.toml", "delete_topic_enable = false");
+    assert_eq!(
+        (from_toml.num_partitions, from_toml.node_id, from_toml.listen),
+        (1, 3, Config::default().listen)
+    );
 }
 
 #[test]
-fn a_file_is_known_by_its_name_or_by_what_is_in_it() {
+fn the_file_format_is_detected_by_name_or_content() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let partitions = |name: &str, text: &str| {
         let path = dir.path().join(name);
@@ -320,19 +337,20 @@ fn a_file_is_known_by_its_name_or_by_what_is_in_it() {
     ] {
         assert_eq!(partitions(name, text).unwrap(), 3, "{name}");
     }
-    assert!(refusal_of(partitions("broker.toml", "log.dirs=/a")).contains("is not valid TOML"));
-    assert!(refusal_of(partitions("kafka.conf", "num_partitions = x y")).contains("is not valid TOML"));
+    assert!(error_text_of(partitions("broker.toml", "log.dirs=/a")).contains("is not valid TOML"));
+    assert!(error_text_of(partitions("kafka.conf", "num_partitions = x y")).contains("is not valid TOML"));
     assert!(
-        refusal_of(partitions("a.properties", "a=b\nlog.dirs=C:\\users")).contains("line 2: \\u needs four")
+        error_text_of(partitions("a.properties", "a=b\nlog.dirs=C:\\users"))
+            .contains("line 2: \\u needs four")
     );
 }
 
-fn refusal_of(outcome: Result<i32, ConfigError>) -> String {
+fn error_text_of(outcome: Result<i32, ConfigError>) -> String {
     outcome.expect_err("rejected").to_string()
 }
 
 #[test]
-fn the_volume_of_the_image_whose_place_is_taken_is_used() {
+fn the_volume_of_the_replaced_image_is_used() {
     let volume = |mounted: &str| variables::volume(|path| path == Path::new(mounted), false, false);
     assert_eq!(volume("/tmp/kafka-logs"), Some("/tmp/kafka-logs".into()));
     assert_eq!(variables::volume(|path| path == Path::new("/kafka"), true, false), None);
@@ -348,18 +366,18 @@ fn the_volume_of_the_image_whose_place_is_taken_is_used() {
 }
 
 #[test]
-fn names_are_given_one_treatment() {
-    let groups = WITHOUT_MEANING.iter().chain(OF_IMAGES).flat_map(|group| group.names);
-    let names: Vec<_> = groups.chain(REFUSED.iter().flat_map(|refusal| refusal.names)).collect();
+fn ignored_and_rejected_names_are_not_supported_settings() {
+    let groups = INAPPLICABLE.iter().chain(IMAGE_ONLY).flat_map(|group| group.names);
+    let names: Vec<_> = groups.chain(REJECTED.iter().flat_map(|rule| rule.names)).collect();
     for name in &names {
-        let normalised = normalised(name);
-        let is_used = find(&normalised).is_some_and(|setting| setting.kafka_name.is_some());
-        assert!(!is_used && topic_default(&normalised).is_none(), "{name} is used");
+        let normalized = normalize_name(name);
+        let is_used = find(&normalized).is_some_and(|setting| setting.kafka_name.is_some());
+        assert!(!is_used && topic_default(&normalized).is_none(), "{name} is used");
     }
 }
 
 #[test]
-fn groups_are_kept_by_three_brokers_unless_the_file_says_otherwise() {
+fn the_offsets_topic_has_up_to_three_replicas_by_default() {
     let replicas =
         |text| [1, 2, 5].map(|brokers| from_file(text).unwrap().merged.config.offsets_replicas(brokers));
     assert_eq!(replicas("broker.id=0\n"), [1, 2, 3]);
@@ -367,7 +385,7 @@ fn groups_are_kept_by_three_brokers_unless_the_file_says_otherwise() {
 }
 
 #[test]
-fn only_addresses_of_this_machine_make_neighbours() {
+fn only_loopback_zookeeper_addresses_enable_local_discovery() {
     for (text, port) in [
         ("localhost:2181", Some(2181)),
         ("localhost", Some(2181)),
@@ -394,21 +412,24 @@ fn each_listener_gets_the_users_that_kafka_would_give_it() {
     )).unwrap();
     let config = &loaded.merged.config;
     for (listener, user) in [("A", "all"), ("B", "section"), ("C", "inline")] {
-        let own = config.for_listener(listener).unwrap();
-        assert!(own.sasl_jaas_config.0.keys().eq([user]) && own.sasl_plain_without_tls, "{listener}");
+        let listener_config = config.for_listener(listener).unwrap();
+        assert!(
+            listener_config.sasl_jaas_config.0.keys().eq([user]) && listener_config.sasl_plain_without_tls,
+            "{listener}"
+        );
     }
     assert!(
         config.authorizer_rules().is_none() && loaded.from_kafka.notes().concat().contains("has full access")
     );
-    assert!(!crate::example::file(&loaded).contains("s3cret"));
+    assert!(!crate::example::render(&loaded).contains("s3cret"));
 }
 
 #[test]
 fn only_an_explicitly_open_cluster_needs_no_secret() {
-    let node = |more: &str| {
+    let node = |extra: &str| {
         from_file(&format!(
             "process.roles=broker\nnode.id=4\ncontroller.quorum.voters=1@a:9093\ncontroller.listener.names=C\nlisteners=PLAINTEXT://:9092\n\
-             advertised.listeners=PLAINTEXT://d:9092\nlistener.security.protocol.map=C:PLAINTEXT\n{more}"
+             advertised.listeners=PLAINTEXT://d:9092\nlistener.security.protocol.map=C:PLAINTEXT\n{extra}"
         ))
     };
     let open = node("").unwrap();
@@ -420,19 +441,19 @@ fn only_an_explicitly_open_cluster_needs_no_secret() {
         "listeners=PLAINTEXT://:9092,SASL_PLAINTEXT://:9094\ncluster.authentication=none",
         "authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
     ] {
-        assert!(refusal(node(secured)).contains("requires cluster_secret_file"), "{secured}");
+        assert!(error_text(node(secured)).contains("requires cluster_secret_file"), "{secured}");
     }
 }
 
 #[test]
 fn sasl_settings_of_listeners_apply_if_all_agree() {
-    let file = |more: &str| {
+    let file = |extra: &str| {
         from_file(&format!(
             "listeners=A://:1,B://:2\nlistener.security.protocol.map=A:SASL_PLAINTEXT,B:SASL_PLAINTEXT\nsasl.enabled.mechanisms=SCRAM-SHA-256\n\
-             listener.name.a.scram-sha-256.connections.max.reauth.ms=5\n{more}"
+             listener.name.a.scram-sha-256.connections.max.reauth.ms=5\n{extra}"
         ))
     };
-    assert!(refusal(file("")).contains("replace it with connections.max.reauth.ms=5"));
+    assert!(error_text(file("")).contains("replace it with connections.max.reauth.ms=5"));
     assert_eq!(
         file("listener.name.b.connections.max.reauth.ms=5").unwrap().merged.config.connections_max_reauth_ms,
         5
@@ -440,7 +461,7 @@ fn sasl_settings_of_listeners_apply_if_all_agree() {
 }
 
 #[test]
-fn protocol_names_make_listeners() {
+fn protocol_names_define_listeners() {
     let loaded = from_file(
         "listener.security.protocol.map=IN:PLAINTEXT,OUT:SSL\nadvertised.protocol.name=OUT\nadvertised.host.name=a\nadvertised.port=1\n\
          protocol.name=IN\nhost.name=b\nport=2",
@@ -471,11 +492,11 @@ fn placeholders_that_earlier_releases_accepted_stop_only_a_first_start() {
         ("advertised.host.name=__HOST__", "__HOST__"),
         ("broker.rack=%RACK%", "%RACK%"),
     ] {
-        let told = format!("unexpanded placeholder {placeholder};");
-        assert!(refusal(from_file(line)).contains(&told), "{line}");
+        let expected = format!("unexpanded placeholder {placeholder};");
+        assert!(error_text(from_file(line)).contains(&expected), "{line}");
         assert!(
             notes(&from_file(&format!("{line}\nlog.dirs={}", used.path().display())).unwrap())
-                .contains(&told)
+                .contains(&expected)
         );
     }
     assert!(from_file("advertised.host.name=__HOST__\nadvertised.listeners=PLAINTEXT://a:1").is_ok());

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use super::quorum::advertised_host;
-use super::{FromKafka, Given, has_data, refused};
+use super::{KafkaTranslation, RawSetting, has_data, rejected};
 use crate::settings::Config;
 use crate::settings::listeners::Listener;
-use crate::sources::{ConfigError, DEFAULTS, FIRST_CHOSEN_ID};
+use crate::sources::{ConfigError, DEFAULTS, FIRST_GENERATED_ID};
 
 /// The suggested internal port is this plus the last two digits of the broker's id, because brokers may share
 /// a host. Client listeners are rare in this range.
@@ -18,12 +18,12 @@ pub fn port_of(zookeeper_connect: &str) -> Option<u16> {
     let addresses = zookeeper_connect.split('/').next()?.split(',').map(str::trim);
     let mut port = None;
     for address in addresses {
-        let (host, given) = address.rsplit_once(':').unwrap_or((address, "2181"));
+        let (host, port_text) = address.rsplit_once(':').unwrap_or((address, "2181"));
         let host = host.trim_matches(['[', ']']);
-        let is_here =
+        let is_loopback =
             host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        port = port.or(Some(given.parse().ok()?));
-        if !is_here {
+        port = port.or(Some(port_text.parse().ok()?));
+        if !is_loopback {
             return None;
         }
     }
@@ -58,7 +58,7 @@ fn has_private_tmp(mountinfo: &str) -> bool {
     })
 }
 
-impl FromKafka {
+impl KafkaTranslation {
     /// The first setting that requires more than one replica, as `name=value`.
     pub(super) fn replication_evidence(&self) -> Option<String> {
         self.above_one(&[
@@ -69,36 +69,36 @@ impl FromKafka {
     }
 
     fn above_one(&self, names: &[&str]) -> Option<String> {
-        let given = names
+        let raw = names
             .iter()
             .filter_map(|name| self.value(name))
-            .find(|given| given.value.parse().is_ok_and(|count: i32| count > 1))?;
-        Some(format!("{}={}", given.written, given.value))
+            .find(|raw| raw.value.parse().is_ok_and(|count: i32| count > 1))?;
+        Some(format!("{}={}", raw.original_name, raw.value))
     }
 
     /// Brokers that would have formed a cluster through ZooKeeper must not each start a separate one.
     pub(super) fn check_zookeeper_member(&self, config: &Config) -> Result<(), ConfigError> {
-        let Some(given) = self.value("zookeeper_connect") else { return Ok(()) };
+        let Some(raw) = self.value("zookeeper_connect") else { return Ok(()) };
         let is_decided =
             config.is_clustered() || config.cluster_standalone || self.value("process_roles").is_some();
-        if is_decided || has_data(config) || self.finds_neighbours(given) {
+        if is_decided || has_data(config) || self.can_discover_local_peers(raw) {
             return Ok(());
         }
-        let Some(evidence) = self.cluster_evidence(given, config) else { return Ok(()) };
-        Err(refused(
-            given,
+        let Some(evidence) = self.cluster_evidence(raw, config) else { return Ok(()) };
+        Err(rejected(
+            raw,
             &format!(
                 "this may be one of several brokers ({evidence}), which would each start a separate cluster without ZooKeeper. If this broker runs alone, \
                  add this line:\n    {}\n  {}",
-                self.line("cluster.standalone", "true"),
-                self.cluster_remedy(given, config)
+                self.format_assignment("cluster.standalone", "true"),
+                self.cluster_remedy(raw, config)
             ),
         ))
     }
 
     /// Brokers with a ZooKeeper on localhost find each other through the temporary directory, if they share
     /// it.
-    fn finds_neighbours(&self, connect: &Given) -> bool {
+    fn can_discover_local_peers(&self, connect: &RawSetting) -> bool {
         port_of(&connect.value).is_some()
             && !self.has_own_container(connect)
             && !has_private_tmp(&std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default())
@@ -106,7 +106,7 @@ impl FromKafka {
 
     /// Whether this is the broker's image, or another container that is configured like one. Several brokers
     /// with files may share a development container.
-    fn has_own_container(&self, connect: &Given) -> bool {
+    fn has_own_container(&self, connect: &RawSetting) -> bool {
         let is_container = || {
             self.environment.contains_key("KUBERNETES_SERVICE_HOST")
                 || ["/.dockerenv", "/run/.containerenv"].iter().any(|marker| Path::new(marker).exists())
@@ -115,7 +115,7 @@ impl FromKafka {
     }
 
     /// A replication factor of 1 proves nothing, because Kafka's stock file has it.
-    fn cluster_evidence(&self, connect: &Given, config: &Config) -> Option<String> {
+    fn cluster_evidence(&self, connect: &RawSetting, config: &Config) -> Option<String> {
         let id = config.node_id;
         let replicated_topic = config.create_topics.0.iter().find(|topic| topic.replication_factor > 1);
         let mut hosts =
@@ -128,16 +128,16 @@ impl FromKafka {
                 replicated_topic
                     .map(|topic| format!("topic {} has {} replicas", topic.name, topic.replication_factor))
             })
-            .or_else(|| (id > 1 && id != FIRST_CHOSEN_ID).then(|| format!("broker.id={id}")))
+            .or_else(|| (id > 1 && id != FIRST_GENERATED_ID).then(|| format!("broker.id={id}")))
             .or_else(|| connect.value.contains(',').then(|| "several ZooKeeper servers".to_owned()))
             .or_else(|| hosts.find(|host| is_numbered(host, id)).map(|host| format!("the host name {host}")))
     }
 
-    fn cluster_remedy(&self, connect: &Given, config: &Config) -> String {
-        let has_id = config.node_id != FIRST_CHOSEN_ID
+    fn cluster_remedy(&self, connect: &RawSetting, config: &Config) -> String {
+        let has_id = config.node_id != FIRST_GENERATED_ID
             || ["broker_id", "node_id"]
                 .iter()
-                .any(|name| self.value(name).is_some_and(|given| given.value != "-1"));
+                .any(|name| self.value(name).is_some_and(|raw| raw.value != "-1"));
         let host = self.host_for_peers(connect, config);
         let mut lines = Vec::new();
         let mut notes = vec![
@@ -146,7 +146,7 @@ impl FromKafka {
         let (id, port) = if has_id {
             (config.node_id.to_string(), internal_port(config).to_string())
         } else {
-            lines.push(self.line("broker.id", "ID"));
+            lines.push(self.format_assignment("broker.id", "ID"));
             notes.push("ID is a different number on each broker, and PORT an unused port");
             ("ID".to_owned(), "PORT".to_owned())
         };
@@ -155,8 +155,8 @@ impl FromKafka {
         }
         let voters = format!("{id}@{}:{port},ID@HOST:PORT,ID@HOST:PORT", host.as_deref().unwrap_or("HOST"));
         lines.extend([
-            self.line("controller.quorum.voters", &voters),
-            self.line("cluster.secret.file", "/etc/broker/secret"),
+            self.format_assignment("controller.quorum.voters", &voters),
+            self.format_assignment("cluster.secret.file", "/etc/broker/secret"),
         ]);
         format!(
             "Otherwise, add these lines on every broker:\n    {}\n  {}. Create the secret once with `head -c 32 /dev/urandom | base64`",
@@ -166,7 +166,7 @@ impl FromKafka {
     }
 
     /// The advertised host at which other brokers can reach this one.
-    fn host_for_peers(&self, connect: &Given, config: &Config) -> Option<String> {
+    fn host_for_peers(&self, connect: &RawSetting, config: &Config) -> Option<String> {
         let shares_loopback = port_of(&connect.value).is_some() || !self.has_own_container(connect);
         let listeners = self.listeners_by_preference(config);
         let is_reachable = |listener: &&Listener| {
@@ -182,9 +182,9 @@ impl FromKafka {
 fn internal_port(config: &Config) -> u16 {
     let listeners = config.client_listeners().unwrap_or_default();
     let addresses = listeners.iter().flat_map(|listener| listener.advertise.iter().chain([&listener.listen]));
-    let taken: Vec<u16> = addresses.chain([&config.admin]).map(|address| address.port).collect();
+    let used_ports: Vec<u16> = addresses.chain([&config.admin]).map(|address| address.port).collect();
     let first = INTERNAL_PORT_BASE + config.node_id.rem_euclid(100) as u16;
-    (first..=u16::MAX).step_by(100).find(|port| !taken.contains(port)).unwrap_or(first)
+    (first..=u16::MAX).step_by(100).find(|port| !used_ports.contains(port)).unwrap_or(first)
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn the_settings_have_kafkas_defaults() {
         let kafka = GroupConfig::default();
-        let ours = group_config(&Config::default());
-        assert_eq!(ours, kafka);
+        let actual = group_config(&Config::default());
+        assert_eq!(actual, kafka);
     }
 }

@@ -64,9 +64,9 @@ impl<H: Host> Groups<H> {
         const PREFIX: &str = "kafka_server_group_coordinator_metrics";
         let mut offsets = 0;
         // Export every state, so that graphs show zero instead of a gap.
-        let none = GROUP_STATES.iter().map(|(kind, state)| ((kind.to_string(), state.to_string()), 0));
-        let mut groups: BTreeMap<(String, String), u64> = none.collect();
-        let states = self.coordinators.survey(|coordinator| {
+        let zeros = GROUP_STATES.iter().map(|(kind, state)| ((kind.to_string(), state.to_string()), 0));
+        let mut groups: BTreeMap<(String, String), u64> = zeros.collect();
+        let states = self.coordinators.visit_and_count(|coordinator| {
             offsets += coordinator.offset_count();
             for group in coordinator.list_groups(&[], &[]) {
                 let state = (group.group_type.to_lowercase(), group.group_state.to_lowercase());
@@ -95,7 +95,7 @@ impl<H: Host> Groups<H> {
             &[],
             offsets as f64,
         );
-        let (metrics, hosting) = (&self.metrics, &self.coordinators.metrics);
+        let (metrics, common) = (&self.metrics, &self.coordinators.metrics);
         let counters = [
             ("offset_commit_total", "Offsets committed.", &metrics.offset_commits),
             (
@@ -111,13 +111,13 @@ impl<H: Host> Groups<H> {
             (
                 "append_refused_total",
                 "Group state changes that could not be appended.",
-                &hosting.refused_appends,
+                &common.rejected_appends,
             ),
-            ("partition_load_total", "Partitions loaded.", &hosting.loads),
+            ("partition_load_total", "Partitions loaded.", &common.loads),
             (
                 "partition_load_time_ms_total",
                 "Total time spent loading partitions, in ms.",
-                &hosting.load_ms_sum,
+                &common.load_ms_sum,
             ),
         ];
         for (name, help, counter) in counters {
@@ -128,13 +128,13 @@ impl<H: Host> Groups<H> {
             &format!("{PREFIX}_partition_load_time_max"),
             "Longest time taken to load a partition, in ms.",
             &labels,
-            hosting.load_ms_max.get() as f64,
+            common.load_ms_max.get() as f64,
         );
         samples.gauge(
             "broker_group_requests_waiting",
             "JoinGroup and SyncGroup requests waiting for their group.",
             &labels,
-            self.coordinators.waiting.len() as f64,
+            self.coordinators.delayed.len() as f64,
         );
         self.collect_memory(shard, samples);
     }

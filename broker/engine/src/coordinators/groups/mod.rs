@@ -5,7 +5,7 @@
 //! - `metrics`: their counters and gauges.
 
 pub mod config;
-mod knowledge;
+mod metadata_cache;
 mod metrics;
 
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use std::rc::Rc;
 use coord::config::group::GroupConfig;
 use coord::group::GroupCoordinator;
 use coord::group::memory::{GroupMemory, Pool};
-use knowledge::Knowledge;
+use metadata_cache::GroupMetadataCache;
 use metrics::GroupMetrics;
 
 use super::decide;
@@ -27,7 +27,7 @@ const LOGGER: &str = "broker::coordinators::groups";
 /// The group coordinators of one shard, and the state that they share.
 pub struct Groups<H: Host> {
     pub coordinators: Coordinators<H, GroupCoordinator>,
-    pub knowledge: Knowledge,
+    pub metadata_cache: GroupMetadataCache,
     pub metrics: GroupMetrics,
     config: Rc<GroupConfig>,
     memory: Rc<GroupMemory>,
@@ -37,7 +37,7 @@ impl<H: Host> Groups<H> {
     pub fn new(config: GroupConfig) -> Self {
         Groups {
             coordinators: Coordinators::default(),
-            knowledge: Knowledge::default(),
+            metadata_cache: GroupMetadataCache::default(),
             metrics: GroupMetrics::default(),
             config: Rc::new(config),
             memory: Rc::default(),
@@ -65,23 +65,23 @@ impl<H: Host> Groups<H> {
     /// earlier runs.
     pub fn new_coordinator(&self, seed: u64) -> GroupCoordinator {
         let mut coordinator = GroupCoordinator::new(Rc::clone(&self.config), seed);
-        coordinator.share_memory(Rc::clone(&self.memory));
+        coordinator.set_memory_limits(Rc::clone(&self.memory));
         coordinator
     }
 }
 
 /// Removes the committed offsets of deleted topics from all groups.
-pub fn topics_deleted<H: CoordinatorHost<GroupCoordinator>>(host: &Rc<H>, topics: Vec<Rc<str>>) {
+pub fn on_topics_deleted<H: CoordinatorHost<GroupCoordinator>>(host: &Rc<H>, topics: Vec<Rc<str>>) {
     if topics.is_empty() {
         return;
     }
     for partition in host.coordinators().partitions() {
         let topics = topics.clone();
-        let forget = move |coordinator: &mut GroupCoordinator, _| {
+        let remove_offsets = move |coordinator: &mut GroupCoordinator, _| {
             let names: Vec<&str> = topics.iter().map(AsRef::as_ref).collect();
-            coordinator.topics_deleted(&names)
+            coordinator.on_topics_deleted(&names)
         };
-        decide::tell(host, partition, Box::new(forget));
+        decide::enqueue_event(host, partition, Box::new(remove_offsets));
     }
 }
 
@@ -120,7 +120,7 @@ pub fn log_loaded<H: CoordinatorHost<GroupCoordinator>>(
         offsets,
         records = report.records,
         bytes = report.bytes,
-        duration_ms = report.took.as_millis() as u64,
+        duration_ms = report.duration.as_millis() as u64,
         "groups loaded"
     );
 }

@@ -11,20 +11,24 @@ use storage::remote::{Manifest, family_of};
 use storage::{LeaderEpoch, TopicIdPartition};
 use uuid::Uuid;
 
-use super::Refusal;
-use super::cuts::settled_leadership;
-use super::steps::{active_brokers, ask_all};
+use super::BackupError;
+use super::cuts::established_leadership;
+use super::steps::{active_brokers, broadcast_step};
 use crate::controller::commands::submit;
-use crate::remote::state::Failure;
-use crate::remote::writer::Writer;
+use crate::remote::state::TieringError;
+use crate::remote::writer::ManifestWriter;
 use crate::remote::{RemoteHost, catalog};
 
 /// Less than the timeout of a forwarded request.
 const FLUSH_TIMEOUT_MS: i64 = 20_000;
-const COMMANDS_AT_ONCE: usize = 64;
+const CONCURRENT_COMMANDS_MAX: usize = 64;
 
 /// Returns the clone's id. It has at least the records that were acknowledged when this was called.
-pub async fn clone_topic<H: RemoteHost>(host: Rc<H>, source: String, name: String) -> Result<Uuid, Refusal> {
+pub async fn clone_topic<H: RemoteHost>(
+    host: Rc<H>,
+    source: String,
+    name: String,
+) -> Result<Uuid, BackupError> {
     if host.remote().settings.tiers_all_topics {
         submit(&host, |image, _| Ok(Decision { records: decide::tier_all_topics(image), reply: () })).await?;
     }
@@ -45,10 +49,11 @@ pub async fn clone_topic<H: RemoteHost>(host: Rc<H>, source: String, name: Strin
     let copies = stream::iter(partitions)
         .map(|partition| catalog::send(&host, partition, Command::Clone(id, generation())));
     let last_epoch = copies
-        .buffered(COMMANDS_AT_ONCE)
+        .buffered(CONCURRENT_COMMANDS_MAX)
         .try_fold(None, async |last, copy| Ok(copy.and_then(|copy| copy.last_epoch).max(last)));
-    let epoch =
-        LeaderEpoch(last_epoch.await.map_err(Failure::Catalog)?.map_or(0, |epoch| epoch.0.saturating_add(1)));
+    let epoch = LeaderEpoch(
+        last_epoch.await.map_err(TieringError::Catalog)?.map_or(0, |epoch| epoch.0.saturating_add(1)),
+    );
     submit(&host, move |image, context| decide::clone_topic(image, &source, (id, &name), epoch, context))
         .await?;
     Ok(id)
@@ -57,24 +62,27 @@ pub async fn clone_topic<H: RemoteHost>(host: Rc<H>, source: String, name: Strin
 async fn await_flush<H: RemoteHost>(
     host: &Rc<H>,
     topic_id: Uuid,
-    mut left: BTreeSet<TopicIdPartition>,
-) -> Result<(), Failure> {
+    mut remaining: BTreeSet<TopicIdPartition>,
+) -> Result<(), TieringError> {
     let (token, deadline_ms) = (host.random_bits(), host.now_ms() + FLUSH_TIMEOUT_MS);
     loop {
-        let report = ask_all(host, &active_brokers(&**host), token, Step::Flush(topic_id)).await;
+        let report = broadcast_step(host, &active_brokers(&**host), token, Step::Flush(topic_id)).await;
         for log in &report.logs {
             if host.partition_state(&log.id).is_some_and(|state| state.leader_epoch == log.epoch)
                 && log.is_tiered
             {
-                left.remove(&log.id);
+                remaining.remove(&log.id);
             }
         }
-        let Some(first) = left.first() else { return Ok(()) };
+        let Some(first) = remaining.first() else { return Ok(()) };
         if host.now_ms() >= deadline_ms {
             let cause = report.error.unwrap_or_else(|| {
                 "it has an open transaction, is unavailable, or is behind with its uploads".to_owned()
             });
-            return Err(Failure::Step(format!("timed out uploading partition {}: {cause}", first.partition)));
+            return Err(TieringError::Step(format!(
+                "timed out uploading partition {}: {cause}",
+                first.partition
+            )));
         }
         host.sleep(host.remote().settings.ticks(1) / 10).await;
     }
@@ -84,7 +92,9 @@ async fn await_flush<H: RemoteHost>(
 pub(super) fn flush(host: &impl RemoteHost, token: u64, topic_id: Uuid) -> Report {
     let mut report = Report { error: host.remote().failure(host.now_ms()), ..Report::default() };
     for log in host.store().tiered_logs().iter().filter(|log| log.id().topic_id == topic_id) {
-        let Some((leadership, writer)) = settled_leadership(host, log).zip(Writer::of(host, log)) else {
+        let Some((leadership, writer)) =
+            established_leadership(host, log).zip(ManifestWriter::for_log(host, log))
+        else {
             continue;
         };
         let (mut flushes, now_ms) = (writer.flushes.borrow_mut(), host.now_ms());

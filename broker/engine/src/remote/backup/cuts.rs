@@ -19,7 +19,7 @@ use storage::{PartitionLog, ProducerId};
 use crate::remote::RemoteHost;
 
 /// A round that has not been packed after this many ticks counts as abandoned by the controller.
-const ROUND_TICKS: i64 = 20;
+const ROUND_TIMEOUT_TICKS: i64 = 20;
 
 pub(super) struct Round<D: Disk> {
     token: u64,
@@ -35,19 +35,26 @@ pub(super) struct CutLog<D: Disk> {
 }
 
 pub(super) fn leadership_of(log: &PartitionLog<impl Disk>) -> Option<Leadership> {
-    Some(Leadership { id: log.id(), epoch: log.led_in()?, is_tiered: log.config().tiering.is_some() })
+    Some(Leadership {
+        id: log.id(),
+        epoch: log.leadership_epoch()?,
+        is_tiered: log.config().tiering.is_some(),
+    })
 }
 
 /// Like `leadership_of`, but `None` while the log's high watermark may be behind that of an earlier leader.
-pub(super) fn settled_leadership<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> Option<Leadership> {
+pub(super) fn established_leadership<H: RemoteHost>(
+    host: &H,
+    log: &PartitionLog<H::Disk>,
+) -> Option<Leadership> {
     let leadership = leadership_of(log).filter(|_| log.check_readable().is_ok() && !log.is_unverified())?;
     let replica = host.replicas().get(&log.id()).filter(|replica| replica.leader_epoch() == leadership.epoch);
-    replica.map_or(!log.is_replicated(), |replica| replica.knows_latest_offset()).then_some(leadership)
+    replica.map_or(!log.is_replicated(), |replica| replica.is_high_watermark_current()).then_some(leadership)
 }
 
 /// Whether packs hold the whole log of this topic. Transactional ids end with a restore, and manifests are
 /// saved with their logs.
-pub(super) fn is_saved_whole(topic: &str) -> bool {
+pub(super) fn is_fully_packed(topic: &str) -> bool {
     [GROUP_METADATA_TOPIC, ZNODES_TOPIC, coord::names::SCHEMAS_TOPIC].contains(&topic)
 }
 
@@ -58,17 +65,17 @@ fn round<H: RemoteHost>(host: &H, token: u64) -> Option<RefMut<'_, Round<H::Disk
     .ok()
 }
 
-fn after<H: RemoteHost>(host: &Rc<H>, delay: Duration, act: impl FnOnce(&H) + 'static) {
+fn run_after<H: RemoteHost>(host: &Rc<H>, delay: Duration, action: impl FnOnce(&H) + 'static) {
     let shard = Rc::clone(host);
     host.spawn(Box::pin(async move {
         shard.sleep(delay).await;
-        act(&shard);
+        action(&shard);
     }));
 }
 
 pub(super) fn prepare<H: RemoteHost>(host: &Rc<H>, token: u64) -> Report {
     host.remote().backup.round.replace(Some(Round { token, pause: None, logs: Vec::new() }));
-    after(host, host.remote().settings.ticks(ROUND_TICKS), move |host| drop(end(host, token)));
+    run_after(host, host.remote().settings.ticks(ROUND_TIMEOUT_TICKS), move |host| drop(end(host, token)));
     let config = host.log_config(&Default::default());
     let policy: Vec<_> =
         [config.cleanup_compact.then_some("compact"), config.cleanup_delete.then_some("delete")]
@@ -88,10 +95,10 @@ pub(super) fn prepare<H: RemoteHost>(host: &Rc<H>, token: u64) -> Report {
     }
 }
 
-pub(super) fn pause<H: RemoteHost>(host: &Rc<H>, token: u64, ms: u32) -> Option<Report> {
+pub(super) fn pause<H: RemoteHost>(host: &Rc<H>, token: u64, timeout_ms: u32) -> Option<Report> {
     let (coordinators, mut state) = (&host.transactions().coordinators, Report::default());
     for partition in coordinators.partitions() {
-        partition.look(|coordinator| {
+        partition.inspect(|coordinator| {
             state.logs.push(Leadership {
                 id: partition.log.log().id(),
                 epoch: partition.leader_epoch,
@@ -101,17 +108,17 @@ pub(super) fn pause<H: RemoteHost>(host: &Rc<H>, token: u64, ms: u32) -> Option<
         });
     }
     round(&**host, token).map(|mut round| round.pause = Some((coordinators.pause(), state)))?;
-    after(host, Duration::from_millis(ms.into()), move |host| drop(resume(host, token)));
+    run_after(host, Duration::from_millis(timeout_ms.into()), move |host| drop(resume(host, token)));
     Some(Report::default())
 }
 
-pub(super) fn cut(host: &impl RemoteHost, token: u64, of_internal: bool) -> Option<Report> {
+pub(super) fn cut(host: &impl RemoteHost, token: u64, internal_topics: bool) -> Option<Report> {
     let (mut round, mut report) = (round(host, token)?, Report::default());
     let logs = host.store().partitions().into_iter().filter_map(|id| host.store().partition(&id));
-    for log in
-        logs.filter(|log| if of_internal { is_saved_whole(log.topic()) } else { !is_internal(log.topic()) })
+    for log in logs
+        .filter(|log| if internal_topics { is_fully_packed(log.topic()) } else { !is_internal(log.topic()) })
     {
-        if let Some(leadership) = settled_leadership(host, &log) {
+        if let Some(leadership) = established_leadership(host, &log) {
             report.logs.push(leadership);
             round.logs.push(CutLog { cut: log.cut(), log, leadership });
         }

@@ -23,10 +23,10 @@ use storage::partition::Seed;
 use storage::remote::{Archive, Manifest, PackId, Piece, Point, PointId, RemoteError, SavedLog, SavedLogs};
 use storage::{AppendError, Offset, PartitionLog, ReadError, TopicIdPartition};
 
-use super::cuts::is_saved_whole;
-use super::steps::reach;
+use super::cuts::is_fully_packed;
+use super::steps::wait_for_metadata;
 use crate::coordinators::CoordinatorHost;
-use crate::remote::state::{Failure, name_of, take_quota};
+use crate::remote::state::{TieringError, acquire_quota, partition_name};
 use crate::remote::{RemoteHost, catalog, probe};
 use crate::replication::replicas::pause;
 
@@ -34,33 +34,36 @@ const LOGGER: &str = "broker::remote";
 
 /// Zxids are offsets, and the lost cluster has used later ones.
 const ZXID_JUMP: i64 = 1 << 28;
-const REQUESTS_AT_ONCE: usize = 8;
-const LOGS_AT_ONCE: usize = 64;
+const CONCURRENT_REQUESTS_MAX: usize = 8;
+const CONCURRENT_LOGS_MAX: usize = 64;
 
-pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Result<Report, Failure> {
-    reach(&*host, metadata_offset).await?;
+pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Result<Report, TieringError> {
+    wait_for_metadata(&*host, metadata_offset).await?;
     let Some(Backup { id, owner, restoring: Some(restoring), .. }) = host.image().backup().cloned() else {
         return Ok(Report::default());
     };
     let (remote, archive) = (host.remote(), Archive { bucket: host.remote().bucket()?, id });
     if !host.log_dirs().offline.is_empty() {
-        return Err(Failure::Step("a data directory is offline".to_owned()));
+        return Err(TieringError::Step("a data directory is offline".to_owned()));
     }
     let point = archive.point(restoring.point).await?;
     let SavedLogs { mut logs, lost_packs, sizes } =
         archive.logs(&point, |id| host.store().partition(id).is_some()).await?;
     if !lost_packs.is_empty() {
         // With a lost mount, all packs look lost.
-        probe::check_right_bucket(&*host).await?;
-        make_up_for_lost_packs(&*host, &point, &mut logs);
+        probe::check_bucket_identity(&*host).await?;
+        compensate_for_lost_packs(&*host, &point, &mut logs);
     }
     let mut targets = BTreeMap::new();
     for (id, saved) in logs {
-        let log = host.store().partition(&id).ok_or(Failure::Outdated)?;
+        let log = host.store().partition(&id).ok_or(TieringError::Outdated)?;
         targets.insert(id, Target { host: &host, log, saved, lost: RefCell::default() });
     }
-    let _paused =
-        targets.keys().map(|id| pause(&host, *id)).collect::<Option<Vec<_>>>().ok_or(Failure::Outdated)?;
+    let _paused = targets
+        .keys()
+        .map(|id| pause(&host, *id))
+        .collect::<Option<Vec<_>>>()
+        .ok_or(TieringError::Outdated)?;
 
     let (mut pieces, mut total) = (Vec::new(), 0);
     for (id, Target { log, saved, .. }) in &targets {
@@ -77,21 +80,23 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
     remote.backup.filled_bytes.set((done, total));
     pieces.sort_by_key(|(pack, piece, _)| (*pack, piece.position));
     let request_bytes =
-        remote.settings.part_bytes.min(remote.settings.memory_bytes / 2 / REQUESTS_AT_ONCE) as u64;
+        remote.settings.part_bytes.min(remote.settings.memory_bytes / 2 / CONCURRENT_REQUESTS_MAX) as u64;
     let requests =
         pieces.chunk_by(|a, b| (a.0, a.1.position / request_bytes) == (b.0, b.1.position / request_bytes));
     let download = async |request: &[(PackId, Piece, TopicIdPartition)]| {
         let pieces: Vec<_> = request.iter().map(|(_, piece, _)| *piece).collect();
-        take_quota(
+        acquire_quota(
             &*host,
-            &remote.settings.fetch_pace,
+            &remote.settings.fetch_quota,
             pieces.iter().map(|piece| piece.bytes as usize).sum(),
         )
         .await;
         archive.read(&sizes, request[0].0, &pieces).await
     };
-    let mut downloads =
-        stream::iter(requests.clone()).map(download).buffered(REQUESTS_AT_ONCE).zip(stream::iter(requests));
+    let mut downloads = stream::iter(requests.clone())
+        .map(download)
+        .buffered(CONCURRENT_REQUESTS_MAX)
+        .zip(stream::iter(requests));
     while let Some((downloaded, request)) = downloads.next().await {
         for (batches, (_, piece, id)) in downloaded?.iter().zip(request) {
             match batches {
@@ -105,25 +110,25 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
     // A failure must not cancel the others, which may be writing a checkpoint.
     let finished = stream::iter(targets.values())
         .map(|target| target.finish(&point, &restoring, owner))
-        .buffered(LOGS_AT_ONCE);
-    finished.fold(Ok(()), async |all, one| all.and(one)).await?;
+        .buffered(CONCURRENT_LOGS_MAX);
+    finished.fold(Ok(()), async |combined, result| combined.and(result)).await?;
     host.store().all_durable().await.map_err(ReadError::from)?;
     host.store().flush().await.map_err(ReadError::from)?;
     for target in targets.values() {
-        host.witness_loaded(&target.log).await;
+        host.on_log_loaded(&target.log).await;
     }
     Ok(Report::default())
 }
 
 /// A log whose base entry is lost starts beyond its known offsets. If it is tiered, its leader searches the
 /// bucket for its chunks.
-fn make_up_for_lost_packs(
+fn compensate_for_lost_packs(
     host: &impl RemoteHost,
     point: &Point,
     logs: &mut BTreeMap<TopicIdPartition, SavedLog>,
 ) {
     for log in host.store().partitions().iter().filter_map(|id| host.store().partition(id)) {
-        if is_saved_whole(log.topic()) {
+        if is_fully_packed(log.topic()) {
             logs.entry(log.id()).or_default();
         } else if !is_internal(log.topic()) {
             let start = point.id.unused_offset();
@@ -150,11 +155,11 @@ impl<H: RemoteHost> Target<'_, H> {
 
     /// A replica that has lost its disk may still be filling when the others start. Then it copies the rest
     /// from its leader.
-    fn check_restoring(&self) -> Result<(), Failure> {
-        self.host.image().restoring().map(drop).ok_or(Failure::Outdated)
+    fn check_restoring(&self) -> Result<(), TieringError> {
+        self.host.image().restoring().map(drop).ok_or(TieringError::Outdated)
     }
 
-    async fn start_at(&self, start: Offset) -> Result<(), Failure> {
+    async fn start_at(&self, start: Offset) -> Result<(), TieringError> {
         self.check_restoring()?;
         if self.end() < start {
             let seed = self.saved.manifest.as_ref().map(Seed::at_end_of).unwrap_or_default();
@@ -164,15 +169,18 @@ impl<H: RemoteHost> Target<'_, H> {
     }
 
     fn skip(&self, piece: &Piece, cause: &RemoteError) {
-        let (.., offsets) =
-            self.saved.piece_ranges().find(|(_, own, _)| own == piece).expect("the piece belongs to this log");
+        let (.., offsets) = self
+            .saved
+            .piece_ranges()
+            .find(|(_, candidate, _)| candidate == piece)
+            .expect("the piece belongs to this log");
         let (first_offset, last_offset) = (offsets.start.0, offsets.end.0 - 1);
-        broker_log::error!(partition = name_of(&self.log), first_offset, last_offset, %cause, "cannot restore records");
+        broker_log::error!(partition = partition_name(&self.log), first_offset, last_offset, %cause, "cannot restore records");
         self.lost.borrow_mut().push(offsets);
     }
 
     /// Appends the batches that the log does not have yet.
-    async fn append(&self, batches: &[u8]) -> Result<(), Failure> {
+    async fn append(&self, batches: &[u8]) -> Result<(), TieringError> {
         for batch in iter_batches(batches) {
             let batch = batch?.checked()?;
             if batch.next_offset() > self.end().max(self.saved.start).0 {
@@ -184,28 +192,28 @@ impl<H: RemoteHost> Target<'_, H> {
         Ok(())
     }
 
-    async fn append_one(&self, batch: &CheckedBatch<'_>) -> Result<(), Failure> {
+    async fn append_one(&self, batch: &CheckedBatch<'_>) -> Result<(), TieringError> {
         loop {
-            self.log.writable(std::slice::from_ref(batch)).map_err(ReadError::from)?;
-            self.host.store().wait_for_room().await;
+            self.log.check_writable(std::slice::from_ref(batch)).map_err(ReadError::from)?;
+            self.host.store().wait_for_capacity().await;
             self.check_restoring()?;
             match self.log.append_replica(batch, self.host.wall_clock_ms()) {
                 Err(AppendError::SegmentNotReady { .. }) => {
                     self.host.sleep(self.host.remote().settings.ticks(1) / 100).await
                 }
-                appended => return appended.map(drop).map_err(|error| Failure::Step(error.to_string())),
+                appended => return appended.map(drop).map_err(|error| TieringError::Step(error.to_string())),
             }
         }
     }
 
-    async fn append_new(&self, batch: Bytes, offset: Offset) -> Result<(), Failure> {
+    async fn append_new(&self, batch: Bytes, offset: Offset) -> Result<(), TieringError> {
         let mut batch = Vec::from(batch);
         assign(&mut batch, offset.0, self.log.latest_leader_epoch().map_or(0, |epoch| epoch.0), None);
         self.append(&batch).await
     }
 
     /// Ends the log's transactions and sessions, and registers its chunks.
-    async fn finish(&self, point: &Point, restoring: &Restoring, owner: u64) -> Result<(), Failure> {
+    async fn finish(&self, point: &Point, restoring: &Restoring, owner: u64) -> Result<(), TieringError> {
         self.start_at(self.saved.start).await?;
         let mut producers = self.log.producers();
         producers.sort_by_key(|producer| producer.producer_id);
@@ -220,18 +228,20 @@ impl<H: RemoteHost> Target<'_, H> {
         }
         if **self.log.topic() == *ZNODES_TOPIC {
             self.append_new(
-                new_session_secret(restoring).ok_or(Failure::Outdated)?,
+                new_session_secret(restoring).ok_or(TieringError::Outdated)?,
                 Offset(self.saved.end.0 + ZXID_JUMP * i64::from(point.id.restores_until(owner))),
             )
             .await?;
         }
         if **self.log.topic() == *coord::names::SCHEMAS_TOPIC {
-            self.append_new(schemas_restored(point, owner).ok_or(Failure::Outdated)?, self.saved.end).await?;
+            self.append_new(schemas_restored(point, owner).ok_or(TieringError::Outdated)?, self.saved.end)
+                .await?;
         }
         let lost = self.lost.take();
         if lost.last().is_some_and(|last| self.end() < last.end) {
             // A gap needs a batch after it.
-            self.append_new(placeholder(point.id.time_ms).ok_or(Failure::Outdated)?, self.saved.end).await?;
+            self.append_new(placeholder(point.id.time_ms).ok_or(TieringError::Outdated)?, self.saved.end)
+                .await?;
         }
         self.log.advance_log_start(self.saved.start)?;
         if !lost.is_empty() {
@@ -253,7 +263,7 @@ impl<H: RemoteHost> Target<'_, H> {
                 ),
             )
             .await
-            .map_err(Failure::Catalog)?;
+            .map_err(TieringError::Catalog)?;
         }
         Ok(())
     }
@@ -263,22 +273,22 @@ impl<H: RemoteHost> Target<'_, H> {
 fn schemas_restored(point: &Point, owner: u64) -> Option<Bytes> {
     let key = br#"{"keytype":"RESTORED","subject":null,"magic":0}"#;
     let value = format!(r#"{{"restores":{}}}"#, PointId::restores_of(owner).max(1));
-    batch_of(point.id.time_ms, key, Some(value.as_bytes()))
+    single_record_batch(point.id.time_ms, key, Some(value.as_bytes()))
 }
 
 fn new_session_secret(restoring: &Restoring) -> Option<Bytes> {
     let (key, value) =
         ZnodeRecord::Tree { secret: restoring.session_secret[..].try_into().ok()? }.encode().ok()?;
-    batch_of(restoring.point.time_ms, &key, value.as_deref())
+    single_record_batch(restoring.point.time_ms, &key, value.as_deref())
 }
 
 /// A batch without records that takes one offset.
 fn placeholder(time_ms: i64) -> Option<Bytes> {
-    let model = batch_of(time_ms, b"", None)?;
-    BatchBuilder::placeholder_for(&iter_batches(&model).next()?.ok()?).build().ok()
+    let template = single_record_batch(time_ms, b"", None)?;
+    BatchBuilder::placeholder_for(&iter_batches(&template).next()?.ok()?).build().ok()
 }
 
-fn batch_of(time_ms: i64, key: &[u8], value: Option<&[u8]>) -> Option<Bytes> {
+fn single_record_batch(time_ms: i64, key: &[u8], value: Option<&[u8]>) -> Option<Bytes> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     batch.append(time_ms, Some(key), value, &[]);
     batch.build().ok()

@@ -10,7 +10,7 @@ use storage::remote::{Points, RemoteError};
 
 use super::takeover;
 use crate::controller::commands::submit;
-use crate::remote::state::Failure;
+use crate::remote::state::TieringError;
 use crate::remote::{RemoteHost, collector, probe};
 
 /// The low bits of an epoch are random, so that two copies of a cluster diverge. The high bits count the
@@ -30,7 +30,7 @@ fn next_epoch(epoch: u64, random: u64) -> u64 {
 /// Whether the highest `published` epoch belongs to a history that a cluster with the `known` epoch lacks.
 /// `published` may be the lower one: a disk snapshot can have an uncommitted renewal that its original has
 /// replaced.
-pub(in crate::remote) fn is_of_other_history(published: u64, known: u64) -> bool {
+pub(in crate::remote) fn is_divergent_epoch(published: u64, known: u64) -> bool {
     published != known && published >> RANDOM_BITS >= known >> RANDOM_BITS
 }
 
@@ -40,7 +40,7 @@ pub(super) fn term(host: &impl RemoteHost) -> Option<u64> {
 
 /// Whether this controller has shown that the cluster is current.
 pub(super) fn is_held(host: &impl RemoteHost, backup: &Backup) -> bool {
-    term(host).is_some_and(|term| host.remote().backup.leased.get() == Some((term, backup.owner)))
+    term(host).is_some_and(|term| host.remote().backup.held_lease.get() == Some((term, backup.owner)))
 }
 
 pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
@@ -57,23 +57,23 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
         if is_held(&*host, &backup) && host.now_ms() < due_ms {
             continue;
         }
-        let began_ms = host.now_ms();
-        match Box::pin(renew(&host, &backup, began_ms < yields_until_ms)).await {
+        let start_ms = host.now_ms();
+        match Box::pin(renew(&host, &backup, start_ms < yields_until_ms)).await {
             Ok(true) => {
-                remote.backup.leased.set(Some((term, backup.owner)));
-                (due_ms, failures) = (began_ms + (settings.lease_interval_ms() - settings.tick_ms / 2), 0);
+                remote.backup.held_lease.set(Some((term, backup.owner)));
+                (due_ms, failures) = (start_ms + (settings.lease_interval_ms() - settings.tick_ms / 2), 0);
             }
             Ok(false) => host.sleep(settings.ticks(MARGIN_TICKS / 4)).await,
-            Err(error @ Failure::Bucket(RemoteError::Outdated(_) | RemoteError::Superseded(_))) => {
-                remote.backup.leased.set(None);
-                remote.probe_wanted.wake();
+            Err(error @ TieringError::Bucket(RemoteError::Outdated(_) | RemoteError::Superseded(_))) => {
+                remote.backup.held_lease.set(None);
+                remote.probe_signal.wake();
                 if probe::check_shared(&*host, &[]).is_ok() {
-                    remote.note_failure(host.now_ms(), "renewing the lease", &error);
+                    remote.record_failure(host.now_ms(), "renewing the lease", &error);
                 }
                 host.sleep(settings.ticks(MARGIN_TICKS)).await;
             }
             Err(error) if failures >= TOLERATED_FAILURES => {
-                remote.note_failure(host.now_ms(), "renewing the lease", &error)
+                remote.record_failure(host.now_ms(), "renewing the lease", &error)
             }
             Err(_) => failures += 1,
         }
@@ -84,12 +84,12 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
 pub(super) async fn check<H: RemoteHost>(
     host: &Rc<H>,
     backup: &Backup,
-) -> Result<(Vec<u64>, Points), Failure> {
+) -> Result<(Vec<u64>, Points), TieringError> {
     let archive = host.remote().archive(backup.id)?;
     let points = archive.points().await?;
     let leases = probe::check_current(host).await?;
     // Release 0.3.0 has no leases.
-    if let Some(newest) = points.of(backup.owner).kept.last().copied()
+    if let Some(newest) = points.for_owner(backup.owner).kept.last().copied()
         && !host.replicas().planted().has(PlantedBug::SnapshotDeletes)
     {
         let is_ahead = move |image: &coord::metadata::MetadataImage| {
@@ -108,23 +108,25 @@ pub(super) async fn check<H: RemoteHost>(
 }
 
 /// Returns false if it `yields` to a cluster that may be running.
-async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Result<bool, Failure> {
+async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Result<bool, TieringError> {
     let (archive, is_renewal) = (host.remote().archive(backup.id)?, is_held(&**host, backup));
     let (leases, points) = check(host, backup).await?;
-    let was_used = !leases.is_empty() || !points.of(backup.owner).kept.is_empty();
-    if yields && was_used && host.remote().backup.leased.get().is_none_or(|(_, owner)| owner != backup.owner)
+    let was_used = !leases.is_empty() || !points.for_owner(backup.owner).kept.is_empty();
+    if yields
+        && was_used
+        && host.remote().backup.held_lease.get().is_none_or(|(_, owner)| owner != backup.owner)
     {
         return Ok(false);
     }
     if !is_renewal && archive.cluster(backup.owner).await?.is_none() {
-        takeover::describe(&**host, archive, backup.owner, false).await?;
+        takeover::write_cluster_info(&**host, archive, backup.owner, false).await?;
     }
     // An epoch that could not be published is not raised, or a copy would overtake its original unseen.
     let is_published = backup.lease_epoch == 0 || leases.last() >= Some(&backup.lease_epoch);
     let old = backup.clone();
     let epoch = if is_published { next_epoch(old.lease_epoch, host.random_bits()) } else { old.lease_epoch };
-    if leases.last().is_some_and(|highest| is_of_other_history(*highest, backup.lease_epoch)) {
-        return Err(Failure::Outdated);
+    if leases.last().is_some_and(|highest| is_divergent_epoch(*highest, backup.lease_epoch)) {
+        return Err(TieringError::Outdated);
     }
     let is_committed = submit(host, move |image, _| {
         let record = (image.backup() == Some(&old))
@@ -132,7 +134,7 @@ async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Re
         Ok(Decision { reply: record.is_some(), records: record.into_iter().collect() })
     });
     if !is_committed.await? {
-        return Err(Failure::Outdated);
+        return Err(TieringError::Outdated);
     }
     archive.put_lease(backup.owner, epoch).await?;
     // Keep the previous lease, because a listing may miss both an object that is added and one that is
@@ -151,8 +153,8 @@ mod tests {
         let first = next_epoch(0, u64::MAX);
         let (low, high) = (next_epoch(first, 0), next_epoch(first, u64::MAX));
         assert!(first < low && low < high);
-        assert!(!is_of_other_history(first, first) && !is_of_other_history(first, low));
-        assert!(is_of_other_history(low, first));
-        assert!(is_of_other_history(low, high) && is_of_other_history(high, low));
+        assert!(!is_divergent_epoch(first, first) && !is_divergent_epoch(first, low));
+        assert!(is_divergent_epoch(low, first));
+        assert!(is_divergent_epoch(low, high) && is_divergent_epoch(high, low));
     }
 }

@@ -13,13 +13,13 @@
 
 mod clone;
 mod cuts;
-pub(super) mod duty;
 mod fill;
 pub(super) mod lease;
 mod packer;
 mod points;
 mod restore;
 mod round;
+pub(super) mod scheduler;
 pub(super) mod steps;
 pub(super) mod tail;
 mod takeover;
@@ -36,46 +36,46 @@ use protocol::ErrorCode;
 pub use restore::{RestoreOptions, RestorePlan, progress, restore};
 use storage::disk::Disk;
 pub use takeover::{ReclaimPlan, reclaim};
-pub use topic::{RestoredTopic, TopicOptions, restore_topic};
+pub use topic::{RestoredTopic, TopicRestoreOptions, restore_topic};
 pub use verify::{Finding, Verification, verify_point};
 
 use super::jobs::Jobs;
-use super::state::Failure;
+use super::state::TieringError;
 use crate::controller::ControllerError;
 
 /// Why an operator's request has failed.
 #[derive(Debug, Clone)]
-pub struct Refusal(pub ErrorCode, pub String);
+pub struct BackupError(pub ErrorCode, pub String);
 
-impl Refusal {
+impl BackupError {
     pub(super) fn invalid(text: impl Into<String>) -> Self {
-        Refusal(ErrorCode::INVALID_REQUEST, text.into())
+        BackupError(ErrorCode::INVALID_REQUEST, text.into())
     }
 }
 
-impl From<ControllerError> for Refusal {
+impl From<ControllerError> for BackupError {
     fn from(error: ControllerError) -> Self {
-        Refusal(error.code(), error.to_string())
+        BackupError(error.code(), error.to_string())
     }
 }
 
-impl From<storage::remote::RemoteError> for Refusal {
+impl From<storage::remote::RemoteError> for BackupError {
     fn from(error: storage::remote::RemoteError) -> Self {
-        Failure::from(error).into()
+        TieringError::from(error).into()
     }
 }
 
-impl From<Failure> for Refusal {
-    fn from(error: Failure) -> Self {
+impl From<TieringError> for BackupError {
+    fn from(error: TieringError) -> Self {
         use storage::remote::RemoteError::{NoBucket, NoKey, Outdated, Superseded, WrongBucket};
         let code = match &error {
-            Failure::Bucket(NoBucket | NoKey(_) | Outdated(_) | Superseded(_) | WrongBucket(_))
-            | Failure::NotShared(_) => ErrorCode::INVALID_CONFIG,
-            Failure::Catalog(code) => *code,
-            Failure::Controller(error) => error.code(),
+            TieringError::Bucket(NoBucket | NoKey(_) | Outdated(_) | Superseded(_) | WrongBucket(_))
+            | TieringError::NotShared(_) => ErrorCode::INVALID_CONFIG,
+            TieringError::Catalog(code) => *code,
+            TieringError::Controller(error) => error.code(),
             _ => ErrorCode::KAFKA_STORAGE_ERROR,
         };
-        Refusal(code, error.to_string())
+        BackupError(code, error.to_string())
     }
 }
 
@@ -90,12 +90,12 @@ pub(super) struct State<D: Disk> {
     /// On the controller: the progress of a restore.
     progress: RefCell<Report>,
     /// On the controller: held while a restore starts or a restore point is written.
-    starting: tokio::sync::Mutex<()>,
+    start_lock: tokio::sync::Mutex<()>,
     /// On the controller: when it last searched for unknown topics.
-    searched_ms: Cell<Option<storage::MonotonicMs>>,
+    last_search_ms: Cell<Option<storage::MonotonicMs>>,
     /// On the controller: the term and owner for which it has renewed the lease, unless that has since turned
     /// out to be outdated.
-    leased: Cell<Option<(u64, u64)>>,
+    held_lease: Cell<Option<(u64, u64)>>,
     /// On the controller: packs that no further point may use.
     damaged_packs: RefCell<BTreeSet<storage::remote::PackId>>,
     verifications: Jobs<Verification>,
@@ -110,9 +110,9 @@ impl<D: Disk> Default for State<D> {
             job: RefCell::default(),
             filled_bytes: Cell::default(),
             progress: RefCell::default(),
-            starting: Default::default(),
-            searched_ms: Cell::default(),
-            leased: Cell::default(),
+            start_lock: Default::default(),
+            last_search_ms: Cell::default(),
+            held_lease: Cell::default(),
             damaged_packs: RefCell::default(),
             verifications: Jobs::default(),
             topic_restores: Jobs::default(),

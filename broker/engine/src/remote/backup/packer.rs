@@ -4,24 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use coord::remote::{Catalog, Leadership, PackOrder, Report};
+use coord::remote::{Catalog, Leadership, PackRequest, Report};
 use storage::disk::Disk;
 use storage::remote::codec::Document;
 use storage::remote::{Archive, Manifest, PackEntry, PackId, PackIndex, Piece};
 use storage::{Offset, PartitionLog, TopicIdPartition};
 
-use super::cuts::{self, CutLog, is_saved_whole, leadership_of};
-use super::steps::reach;
+use super::cuts::{self, CutLog, is_fully_packed, leadership_of};
+use super::steps::wait_for_metadata;
 use crate::coordinators::CoordinatorHost;
-use crate::remote::output::Output;
-use crate::remote::state::{Failure, name_of, take_quota};
-use crate::remote::writer::Writer;
+use crate::remote::object_writer::ObjectWriter;
+use crate::remote::state::{TieringError, acquire_quota, partition_name};
+use crate::remote::writer::ManifestWriter;
 use crate::remote::{RemoteHost, upload};
 
 /// A log whose uploads are this many chunks behind is not packed.
 const BACKLOG_CHUNKS: usize = 4;
 /// How long to wait for chunk uploads that are due. Records that are in no chunk by then go into the pack.
-const UPLOAD_TICKS: i64 = 20;
+const UPLOAD_TIMEOUT_TICKS: i64 = 20;
 
 /// The shard's live packs, and the packed state of each log.
 pub(super) struct Chain<D: Disk> {
@@ -29,7 +29,7 @@ pub(super) struct Chain<D: Disk> {
     round: u64,
     /// Keyed by round.
     packs: BTreeMap<u64, PackId>,
-    logs: BTreeMap<TopicIdPartition, (PartitionLog<D>, Saved)>,
+    logs: BTreeMap<TopicIdPartition, (PartitionLog<D>, PackedState)>,
 }
 
 impl<D: Disk> Default for Chain<D> {
@@ -39,7 +39,7 @@ impl<D: Disk> Default for Chain<D> {
 }
 
 #[derive(Clone, Copy)]
-struct Saved {
+struct PackedState {
     leadership: Leadership,
     /// The rounds of the log's base entry and of its last entry.
     rounds: (u64, u64),
@@ -51,11 +51,11 @@ struct Saved {
 pub(super) async fn pack<H: RemoteHost>(
     host: Rc<H>,
     token: u64,
-    order: PackOrder,
-) -> Result<Report, Failure> {
-    let logs = cuts::end(&*host, token).ok_or(Failure::Outdated)?.logs;
+    order: PackRequest,
+) -> Result<Report, TieringError> {
+    let logs = cuts::end(&*host, token).ok_or(TieringError::Outdated)?.logs;
     // A leadership that is still valid at this offset is the one in the point's metadata.
-    reach(&*host, order.metadata_offset).await?;
+    wait_for_metadata(&*host, order.metadata_offset).await?;
     await_chunks(&*host, &logs).await;
     let chain = &host.remote().backup.chain;
     let starts_over =
@@ -63,7 +63,7 @@ pub(super) async fn pack<H: RemoteHost>(
     chain.borrow_mut().logs.retain(|id, (log, saved)| {
         !starts_over
             && leadership_of(log) == Some(saved.leadership)
-            && host.store().partition(id).is_some_and(|known| known.is_same(log))
+            && host.store().partition(id).is_some_and(|current| current.is_same(log))
     });
     let mut id = PackId {
         owner: order.owner,
@@ -74,7 +74,7 @@ pub(super) async fn pack<H: RemoteHost>(
     };
     let name = Archive { bucket: host.remote().bucket()?, id: order.backup }.pack_name(&id);
     let expected_bytes = logs.iter().map(|cut| base_bytes(&*host, cut)).sum();
-    let mut output = Output::with_expected_size(&*host, name, expected_bytes);
+    let mut output = ObjectWriter::with_expected_size(&*host, name, expected_bytes);
     let (round, mut report) = (chain.borrow().round + 1, Report::default());
     let (mut entries, mut changed) = (Vec::new(), Vec::new());
     for cut in logs {
@@ -86,12 +86,12 @@ pub(super) async fn pack<H: RemoteHost>(
                 entries.push(entry);
                 changed.push((cut.log.id(), (cut.log.clone(), saved)));
             }
-            if is_behind { Err(Failure::Backlog) } else { Ok(()) }
+            if is_behind { Err(TieringError::Backlog) } else { Ok(()) }
         });
         match saved {
             Ok(()) => report.logs.push(cut.leadership),
-            Err(error @ Failure::Bucket(_)) => return Err(error),
-            Err(error) => report.error = Some(format!("{}: {error}", name_of(&cut.log))),
+            Err(error @ TieringError::Bucket(_)) => return Err(error),
+            Err(error) => report.error = Some(format!("{}: {error}", partition_name(&cut.log))),
         }
     }
     if !entries.is_empty() {
@@ -111,7 +111,7 @@ pub(super) async fn pack<H: RemoteHost>(
     let needed: BTreeSet<_> = chain.logs.values().map(|(_, saved)| saved.rounds).collect();
     chain.packs.retain(|round, _| needed.iter().any(|(first, last)| (first..=last).contains(&round)));
     Ok(Report {
-        discarded: crate::remote::collector::discarded(&*host),
+        discarded: crate::remote::collector::discarded_generations(&*host),
         packs: chain.packs.values().copied().collect(),
         ..report
     })
@@ -121,7 +121,7 @@ pub(super) async fn pack<H: RemoteHost>(
 fn base_bytes<H: RemoteHost>(host: &H, CutLog { log, cut, .. }: &CutLog<H::Disk>) -> u64 {
     let is_packed = match log.config().tiering {
         Some(tiering) => !tiering.is_copy_disabled && !is_backlogged(host, log),
-        None => is_saved_whole(log.topic()),
+        None => is_fully_packed(log.topic()),
     };
     if !is_packed {
         return 0;
@@ -141,9 +141,11 @@ fn is_backlogged<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> bool {
 /// Records that fill a part become a chunk first, so that they are uploaded only once.
 async fn await_chunks<H: RemoteHost>(host: &H, logs: &[CutLog<H::Disk>]) {
     let settings = &host.remote().settings;
-    let deadline_ms = host.now_ms() + UPLOAD_TICKS * settings.tick_ms;
-    for writer in
-        logs.iter().filter(|cut| cut.leadership.is_tiered).filter_map(|cut| Writer::of(host, &cut.log))
+    let deadline_ms = host.now_ms() + UPLOAD_TIMEOUT_TICKS * settings.tick_ms;
+    for writer in logs
+        .iter()
+        .filter(|cut| cut.leadership.is_tiered)
+        .filter_map(|cut| ManifestWriter::for_log(host, &cut.log))
     {
         let is_due = || {
             !writer.is_open.get()
@@ -162,18 +164,19 @@ async fn await_chunks<H: RemoteHost>(host: &H, logs: &[CutLog<H::Disk>]) {
 /// Writes the changes of a log since its `last` entry.
 async fn save<H: RemoteHost>(
     host: &H,
-    output: &mut Output<'_, H>,
+    output: &mut ObjectWriter<'_, H>,
     CutLog { log, leadership, cut }: &CutLog<H::Disk>,
-    last: Option<Saved>,
+    last: Option<PackedState>,
     round: u64,
     is_behind: bool,
-) -> Result<Option<(PackEntry, Saved)>, Failure> {
+) -> Result<Option<(PackEntry, PackedState)>, TieringError> {
     cut.stop_uploads();
-    let is_whole = is_saved_whole(log.topic());
+    let is_whole = is_fully_packed(log.topic());
     let (manifest, first, end) = match log.config().tiering {
         Some(tiering) => {
-            let mut manifest =
-                Manifest::clone(&*Writer::of(host, log).ok_or(Failure::Outdated)?.current().await?);
+            let mut manifest = Manifest::clone(
+                &*ManifestWriter::for_log(host, log).ok_or(TieringError::Outdated)?.current().await?,
+            );
             if tiering.is_copy_disabled && manifest.end < cut.end {
                 // The log's offsets must not be reused, because groups have committed them.
                 (manifest.end, manifest.last_epoch) = (cut.end, None);
@@ -186,7 +189,9 @@ async fn save<H: RemoteHost>(
     };
     let version = manifest.as_ref().map(|manifest| (manifest.generation, manifest.revision, manifest.end));
     let check = || {
-        (leadership_of(log) == Some(*leadership) && first <= cut.end).then_some(()).ok_or(Failure::Outdated)
+        (leadership_of(log) == Some(*leadership) && first <= cut.end)
+            .then_some(())
+            .ok_or(TieringError::Outdated)
     };
     check()?;
     if last.is_some_and(|last| (last.end, last.version) == (end, version)) {
@@ -201,10 +206,10 @@ async fn save<H: RemoteHost>(
     let pieces = copy(host, output, log, start, end).await?;
     check()?;
     if is_rewritten(last.map_or(end, |last| last.end)) {
-        return Err(Failure::Outdated);
+        return Err(TieringError::Outdated);
     }
     let manifest = manifest.filter(|_| last.is_none_or(|last| last.version != version));
-    let saved = Saved {
+    let saved = PackedState {
         leadership: *leadership,
         rounds: (last.map_or(round, |last| last.rounds.0), round),
         end,
@@ -215,24 +220,24 @@ async fn save<H: RemoteHost>(
 
 async fn copy<H: RemoteHost>(
     host: &H,
-    output: &mut Output<'_, H>,
+    output: &mut ObjectWriter<'_, H>,
     log: &PartitionLog<H::Disk>,
     mut next: Offset,
     end: Offset,
-) -> Result<Vec<Piece>, Failure> {
+) -> Result<Vec<Piece>, TieringError> {
     let (settings, bucket, mut pieces) = (&host.remote().settings, host.remote().bucket()?, Vec::new());
     while next < end {
         let read = log.read_for_replica(next, end, settings.block_bytes, true).await?;
         if read.bytes == 0 {
-            return if read.next_offset >= end { Ok(pieces) } else { Err(Failure::Outdated) };
+            return if read.next_offset >= end { Ok(pieces) } else { Err(TieringError::Outdated) };
         }
         let batches = Bytes::from({ read.slices }.concat());
         protocol::records::iter_batches(&batches).try_for_each(|batch| batch?.check_crc())?;
-        let encrypted = is_saved_whole(log.topic()).then(|| bucket.encrypt(&batches)).flatten();
+        let encrypted = is_fully_packed(log.topic()).then(|| bucket.encrypt(&batches)).flatten();
         let (is_encrypted, bytes) = (encrypted.is_some(), encrypted.unwrap_or(batches));
         next = read.next_offset;
-        pieces.push(Piece::of(&bytes, output.position(), is_encrypted, next));
-        take_quota(host, &settings.copy_pace, bytes.len()).await;
+        pieces.push(Piece::new(&bytes, output.position(), is_encrypted, next));
+        acquire_quota(host, &settings.copy_quota, bytes.len()).await;
         output.write(&bytes).await?;
         CoordinatorHost::<Catalog>::yield_now(host).await;
     }

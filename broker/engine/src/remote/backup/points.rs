@@ -6,7 +6,7 @@ use coord::metadata::{MetadataImage, decode_entry};
 use storage::remote::codec::FormatError;
 use storage::remote::{Archive, ClusterInfo, Point, PointId, Points, RemoteError, backups};
 
-use super::Refusal;
+use super::BackupError;
 use crate::remote::RemoteHost;
 
 /// An operator's criteria for selecting a restore point.
@@ -39,8 +39,8 @@ impl ChosenPoint {
     /// Formats the point's cluster for messages.
     pub fn cluster_text(&self) -> String {
         let ClusterInfo { name, host, .. } = &self.cluster;
-        let known = if name.is_empty() { String::new() } else { format!(" ({name} on {host})") };
-        format!("{:016x}{known}", self.id.owner)
+        let details = if name.is_empty() { String::new() } else { format!(" ({name} on {host})") };
+        format!("{:016x}{details}", self.id.owner)
     }
 }
 
@@ -49,17 +49,17 @@ pub(super) async fn describe(archive: Archive<'_>, id: PointId) -> Result<Chosen
 }
 
 /// The points that can be restored, by backup and owner, oldest first.
-pub async fn list_points(host: &impl RemoteHost) -> Result<Vec<ListedPoint>, Refusal> {
-    let (own, mut all) = (host.image().backup().map(|backup| (backup.id, backup.owner)), Vec::new());
+pub async fn list_points(host: &impl RemoteHost) -> Result<Vec<ListedPoint>, BackupError> {
+    let (own_ids, mut listed) = (host.image().backup().map(|backup| (backup.id, backup.owner)), Vec::new());
     for id in backups(host.remote().bucket()?).await?.into_keys() {
         let archive = host.remote().archive(id)?;
-        for of_owner in archive.points().await?.kept.chunk_by(|a, b| a.owner == b.owner) {
-            let first = describe(archive, of_owner[0]).await?;
-            let is_own = own == Some((id, first.id.owner));
-            all.extend(of_owner.iter().map(|id| (ChosenPoint { id: *id, ..first.clone() }, is_own)));
+        for owner_points in archive.points().await?.kept.chunk_by(|a, b| a.owner == b.owner) {
+            let first = describe(archive, owner_points[0]).await?;
+            let is_own = own_ids == Some((id, first.id.owner));
+            listed.extend(owner_points.iter().map(|id| (ChosenPoint { id: *id, ..first.clone() }, is_own)));
         }
     }
-    Ok(all)
+    Ok(listed)
 }
 
 /// Loads a point and its metadata image.
@@ -76,9 +76,11 @@ pub(super) async fn load(archive: Archive<'_>, id: PointId) -> Result<(Point, Me
 pub(super) async fn load_chosen(
     archive: Archive<'_>,
     id: PointId,
-) -> Result<(Point, MetadataImage), Refusal> {
+) -> Result<(Point, MetadataImage), BackupError> {
     load(archive, id).await.map_err(|error| match error.is_damage() {
-        true => Refusal::invalid(format!("{error}. Choose an earlier point with --at {}.", id.time_ms - 1)),
+        true => {
+            BackupError::invalid(format!("{error}. Choose an earlier point with --at {}.", id.time_ms - 1))
+        }
         false => error.into(),
     })
 }
@@ -101,12 +103,12 @@ pub(super) async fn owners_named(
 }
 
 /// Returns the point that matches `selector`. Fails if the cluster is ambiguous.
-pub(super) async fn choose(host: &impl RemoteHost, selector: &Selector) -> Result<ChosenPoint, Refusal> {
+pub(super) async fn choose(host: &impl RemoteHost, selector: &Selector) -> Result<ChosenPoint, BackupError> {
     let mut found = BTreeMap::new();
     for id in backups(host.remote().bucket()?)
         .await?
         .into_keys()
-        .filter(|id| selector.backup.is_none_or(|wanted| wanted == *id))
+        .filter(|id| selector.backup.is_none_or(|requested| requested == *id))
     {
         let archive = host.remote().archive(id)?;
         let mut points = archive.points().await?;
@@ -120,35 +122,36 @@ pub(super) async fn choose(host: &impl RemoteHost, selector: &Selector) -> Resul
     let (archive, points) = match (found.pop_first(), selector.backup, &selector.cluster) {
         (Some((id, points)), ..) if found.is_empty() => (host.remote().archive(id)?, points),
         (Some(_), ..) => {
-            return Err(Refusal::invalid(format!(
+            return Err(BackupError::invalid(format!(
                 "The bucket has backups of several clusters. {advice}, and choose one with --backup or --cluster."
             )));
         }
         (None, _, Some(cluster)) => {
-            return Err(Refusal::invalid(format!(
+            return Err(BackupError::invalid(format!(
                 "The bucket has no restore points of cluster {cluster}. {advice}."
             )));
         }
         (None, Some(id), None) => {
-            return Err(Refusal::invalid(format!("The bucket has no backup {id:016x}.")));
+            return Err(BackupError::invalid(format!("The bucket has no backup {id:016x}.")));
         }
-        (None, None, None) => return Err(Refusal::invalid("The bucket has no restore points.")),
+        (None, None, None) => return Err(BackupError::invalid("The bucket has no restore points.")),
     };
     let id = points.at(selector.time_ms, selector.allows_partial);
     let id = id.ok_or_else(|| {
-        Refusal::invalid(format!(
+        BackupError::invalid(format!(
             "The backup has no complete restore point at or before that time. {advice}."
         ))
     })?;
     let chosen = describe(archive, id).await?;
     let since_ms = if chosen.cluster.name.is_empty() { i64::MAX } else { chosen.cluster.since_ms };
-    let Some(rival) = points.rival_of(id.owner, since_ms).and_then(|owner| points.of(owner).kept.pop())
+    let Some(competing) =
+        points.rival_of(id.owner, since_ms).and_then(|owner| points.for_owner(owner).kept.pop())
     else {
         return Ok(chosen);
     };
-    Err(Refusal::invalid(format!(
+    Err(BackupError::invalid(format!(
         "Cluster {} went on writing restore points after cluster {} had taken over, as after a drill on a copy of the bucket. {advice}, and choose one with --cluster.",
-        describe(archive, rival).await?.cluster_text(),
+        describe(archive, competing).await?.cluster_text(),
         chosen.cluster_text()
     )))
 }

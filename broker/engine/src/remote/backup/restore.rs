@@ -11,22 +11,22 @@ use futures::{StreamExt, TryStreamExt, stream};
 use storage::remote::Point;
 
 use super::points::{self, ChosenPoint, Selector};
-use super::steps::ask_all;
+use super::steps::broadcast_step;
 use super::verify::{self, Depth};
-use super::{Refusal, takeover};
+use super::{BackupError, takeover};
 use crate::controller::ControllerError;
 use crate::controller::commands::submit;
-use crate::remote::state::Failure;
+use crate::remote::state::TieringError;
 use crate::remote::{RemoteHost, catalog};
 
 const LOGGER: &str = "broker::remote";
 
 /// The target size of a metadata log entry, counted in partitions and other records.
 const ENTRY_ITEMS: usize = 1_000;
-const COMMANDS_AT_ONCE: usize = 64;
+const CONCURRENT_COMMANDS_MAX: usize = 64;
 
 /// The time limit for verifying the pack indexes before a restore begins.
-const INDEX_CHECK_TIME: std::time::Duration = std::time::Duration::from_secs(10);
+const INDEX_CHECK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The options of a cluster restore request.
 #[derive(Debug, Clone)]
@@ -48,58 +48,64 @@ pub struct RestoreOptions {
 pub struct RestorePlan {
     pub point: ChosenPoint,
     /// The number of topics, excluding internal ones.
-    pub topics: usize,
+    pub topic_count: usize,
     /// The topics whose records were not uploaded.
-    pub uncovered: Vec<String>,
+    pub uncovered_topics: Vec<String>,
     /// The topics that have partitions missing from a partial point.
-    pub partial: Vec<String>,
+    pub partial_topics: Vec<String>,
     /// Whether a dry run found all chunks within its time limit.
     pub has_all_chunks: bool,
 }
 
 fn plan(chosen: ChosenPoint, point: &Point, image: &MetadataImage) -> RestorePlan {
     let topics = || image.topics().filter(|topic| !topic.is_internal());
-    let partial: BTreeSet<_> =
+    let partial_topics: BTreeSet<_> =
         point.missed.iter().filter_map(|id| Some(image.topic_by_id(id.topic_id)?.name.to_string())).collect();
-    let uncovered =
+    let uncovered_topics =
         topics().filter(|topic| !topic.is_uploaded()).map(|topic| topic.name.to_string()).collect();
     RestorePlan {
         point: chosen,
-        topics: topics().count(),
-        uncovered,
-        partial: partial.into_iter().collect(),
+        topic_count: topics().count(),
+        uncovered_topics,
+        partial_topics: partial_topics.into_iter().collect(),
         has_all_chunks: false,
     }
 }
 
 /// Returns whether clients have stored znodes. The topic alone proves nothing, because opening a session also
 /// creates it. Must not be called while a round is in progress.
-pub(super) async fn has_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<bool, Failure> {
+pub(super) async fn has_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<bool, TieringError> {
     if host.image().topic(coord::names::ZNODES_TOPIC).is_none() {
         return Ok(false);
     }
-    survey(host).await?.has_znodes.ok_or_else(|| Failure::Step("the znode tree is unavailable".to_owned()))
+    collect_reports(host)
+        .await?
+        .has_znodes
+        .ok_or_else(|| TieringError::Step("the znode tree is unavailable".to_owned()))
 }
 
-async fn check_no_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<(), Refusal> {
+async fn check_no_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<(), BackupError> {
     match has_znodes(host).await? {
-        true => Err(Refusal::invalid("A restore needs an empty cluster, but this one has znodes.")),
+        true => Err(BackupError::invalid("A restore needs an empty cluster, but this one has znodes.")),
         false => Ok(()),
     }
 }
 
 /// Sends `Step::Prepare` to all active brokers and returns their merged report.
-async fn survey<H: RemoteHost>(host: &Rc<H>) -> Result<Report, Failure> {
+async fn collect_reports<H: RemoteHost>(host: &Rc<H>) -> Result<Report, TieringError> {
     let report =
-        ask_all(host, &super::steps::active_brokers(&**host), host.random_bits(), Step::Prepare).await;
-    report.error.clone().map_or(Ok(report), |error| Err(Failure::Step(error)))
+        broadcast_step(host, &super::steps::active_brokers(&**host), host.random_bits(), Step::Prepare).await;
+    report.error.clone().map_or(Ok(report), |error| Err(TieringError::Step(error)))
 }
 
 /// Begins a restore, or describes the one in progress. Runs on the controller's shard.
-pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Result<RestorePlan, Refusal> {
+pub async fn restore<H: RemoteHost>(
+    host: Rc<H>,
+    options: RestoreOptions,
+) -> Result<RestorePlan, BackupError> {
     let (remote, RestoreOptions { selector, validate_only, .. }) = (host.remote(), options.clone());
     remote.bucket()?;
-    let _starting = remote.backup.starting.lock().await;
+    let _starting = remote.backup.start_lock.lock().await;
     let current = submit(&host, move |image, _| {
         if image.restoring().is_none() && !validate_only {
             check_restorable(image)?;
@@ -116,7 +122,7 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
             || selector.cluster.as_ref().is_some_and(is_other)
             || selector.time_ms < chosen.id.time_ms
         {
-            return Err(Refusal::invalid("The cluster is already being restored from another point."));
+            return Err(BackupError::invalid("The cluster is already being restored from another point."));
         }
         let (point, image) = points::load(archive, restoring.point).await?;
         return Ok(plan(chosen, &point, &image));
@@ -125,35 +131,36 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
     let (archive, id) = (remote.archive(chosen.backup)?, chosen.id);
     let (point, image) = points::load_chosen(archive, id).await?;
     if validate_only {
-        let found = verify::findings(&*host, archive, (&point, &image), Depth::Listing);
-        let found = host.timeout(2 * INDEX_CHECK_TIME, found).await.transpose()?;
-        if let Some(first) = found.iter().flatten().next() {
+        let findings = verify::collect_findings(&*host, archive, (&point, &image), Depth::Listing);
+        let findings = host.timeout(2 * INDEX_CHECK_TIMEOUT, findings).await.transpose()?;
+        if let Some(first) = findings.iter().flatten().next() {
             let text =
                 format!("{}. 'brokerctl cluster verify' lists all that a restore would lack.", first.cause);
-            return Err(Refusal(protocol::ErrorCode::KAFKA_STORAGE_ERROR, text));
+            return Err(BackupError(protocol::ErrorCode::KAFKA_STORAGE_ERROR, text));
         }
-        return Ok(RestorePlan { has_all_chunks: found.is_some(), ..plan(chosen, &point, &image) });
+        return Ok(RestorePlan { has_all_chunks: findings.is_some(), ..plan(chosen, &point, &image) });
     }
     let sizes = archive.pack_sizes().await?;
-    let absent = point.packs.iter().find_map(|pack| archive.check_pack(&sizes, pack, pack.bytes()).err());
-    let indexes = host.timeout(INDEX_CHECK_TIME, archive.logs(&point, |_| false)).await.transpose()?;
-    if let Some(cause) =
-        absent.or(indexes.and_then(|mut saved| saved.lost_packs.pop())).filter(|_| !selector.allows_partial)
+    let pack_error = point.packs.iter().find_map(|pack| archive.check_pack(&sizes, pack, pack.bytes()).err());
+    let indexes = host.timeout(INDEX_CHECK_TIMEOUT, archive.logs(&point, |_| false)).await.transpose()?;
+    if let Some(cause) = pack_error
+        .or(indexes.and_then(|mut saved| saved.lost_packs.pop()))
+        .filter(|_| !selector.allows_partial)
     {
         let text = format!(
             "{cause}, so some partitions would lack an unknown number of records. Put it back, choose another point with --at, or restore the rest with --allow-partial."
         );
-        return Err(Refusal(protocol::ErrorCode::KAFKA_STORAGE_ERROR, text));
+        return Err(BackupError(protocol::ErrorCode::KAFKA_STORAGE_ERROR, text));
     }
     // This cluster's collectors have marked the point's objects for deletion.
     if host.image().backup().is_some_and(|own| own.id == archive.id) {
-        return Err(Refusal::invalid(
+        return Err(BackupError::invalid(
             "A cluster cannot restore its own backup. Start the nodes with empty data directories.",
         ));
     }
     check_no_znodes(&host).await?;
     if !options.enforces_acls && !image.security().acls.is_empty() {
-        return Err(Refusal::invalid(
+        return Err(BackupError::invalid(
             "The restore point has ACLs, but this cluster has no authorizer and would ignore them.",
         ));
     }
@@ -172,10 +179,10 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
     // Read the highest claim first, so that a former controller cannot derive its claim from its successor's.
     let lowest = archive.next_owner(id.owner).await?;
     let owner = lowest.saturating_add(submit(&host, move |image, _| confirm(image)).await?.into());
-    takeover::describe(&*host, archive, owner, true).await?;
+    takeover::write_cluster_info(&*host, archive, owner, true).await?;
     archive.claim(owner).await?;
     if !archive.points().await?.kept.contains(&id) {
-        return Err(Refusal::invalid("The restore point has just expired. Choose a later one."));
+        return Err(BackupError::invalid("The restore point has just expired. Choose a later one."));
     }
     check_no_znodes(&host).await?;
     let (backup, next_producer_id) = (archive.id, image.next_producer_id());
@@ -185,12 +192,9 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
     })
     .await?;
     if let Some(user) = &options.requester
-        && host
-            .image()
-            .security()
-            .credentials
-            .of(user)
-            .any(|(mechanism, kept)| image.security().credentials.get(user, mechanism) != Some(kept))
+        && host.image().security().credentials.for_user(user).any(|(mechanism, credential)| {
+            image.security().credentials.get(user, mechanism) != Some(credential)
+        })
     {
         broker_log::warn!(
             user = user.as_str(),
@@ -203,7 +207,7 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
 
 /// Returns the progress of the restore, with `is_busy` set until it is complete. Runs on the controller's
 /// shard.
-pub fn progress(host: &impl RemoteHost) -> Result<Report, Refusal> {
+pub fn progress(host: &impl RemoteHost) -> Result<Report, BackupError> {
     if !host.metadata().is_active() {
         return Err(ControllerError::NotActive.into());
     }
@@ -221,7 +225,7 @@ pub(super) async fn drive<H: RemoteHost>(host: &Rc<H>) {
     }
 }
 
-async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
+async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), TieringError> {
     let Some(Backup { id, owner, lease_epoch, restoring: Some(restoring) }) = host.image().backup().cloned()
     else {
         return Ok(());
@@ -251,7 +255,7 @@ async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
     let (token, offset) = (host.random_bits(), host.image().next_offset());
     while host.metadata().is_active() && !host.is_closing() {
         let brokers: Vec<_> = host.image().brokers().map(|broker| broker.id).collect();
-        let report = ask_all(host, &brokers, token, Step::Fill(offset)).await;
+        let report = broadcast_step(host, &brokers, token, Step::Fill(offset)).await;
         host.remote().backup.progress.replace(report.clone());
         if let Some(error) = report.error {
             broker_log::warn!(error, "the restore is delayed; retrying");
@@ -260,10 +264,10 @@ async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
             let discarded = stream::iter(&point.discarded)
                 .map(|old| catalog::send(host, old.id, Command::Discard(old.generation)));
             discarded
-                .buffered(COMMANDS_AT_ONCE)
+                .buffered(CONCURRENT_COMMANDS_MAX)
                 .try_for_each(async |_| Ok(()))
                 .await
-                .map_err(Failure::Catalog)?;
+                .map_err(TieringError::Catalog)?;
             let records = vec![MetadataRecord::Backup(Backup { id, owner, lease_epoch, restoring: None })];
             submit(host, move |_, _| Ok(Decision { records, reply: () })).await?;
             broker_log::info!("the cluster is restored");
@@ -279,15 +283,16 @@ async fn differing_defaults<H: RemoteHost>(
     host: &Rc<H>,
     point: &Point,
     saved: &MetadataImage,
-) -> Result<Vec<(String, String)>, Failure> {
+) -> Result<Vec<(String, String)>, TieringError> {
     if saved.topics().all(|topic| host.image().topic(&topic.name).is_some()) {
         return Ok(Vec::new());
     }
-    let own = survey(host).await?;
+    let report = collect_reports(host).await?;
     let dynamic = saved.resource_configs(coord::config::ConfigResourceType::Broker, "");
     let differs = |(name, value): &(&str, &str)| {
-        let mut own = own.topic_defaults.iter().filter_map(|entry| entry.split_once('='));
-        own.any(|own| own.0 == *name && own.1 != *value) && !dynamic.contains_key(&format!("log.{name}"))
+        let mut current = report.topic_defaults.iter().filter_map(|entry| entry.split_once('='));
+        current.any(|current| current.0 == *name && current.1 != *value)
+            && !dynamic.contains_key(&format!("log.{name}"))
     };
     Ok(point
         .topic_defaults

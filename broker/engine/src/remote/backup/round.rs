@@ -13,17 +13,17 @@ use coord::metadata::decide::{Decision, tier_all_topics};
 use coord::metadata::{Backup, MetadataImage, MetadataRecord, encode_entry};
 use coord::names::TRANSACTION_STATE_TOPIC;
 use coord::planted::PlantedBug;
-use coord::remote::{Leadership, PackOrder, Report, Step};
+use coord::remote::{Leadership, PackRequest, Report, Step};
 use coord::types::BrokerId;
 use storage::TopicIdPartition;
 use storage::remote::{Archive, PackId, Point, PointId, Points};
 
-use super::cuts::is_saved_whole;
+use super::cuts::is_fully_packed;
 use super::lease::{self, term};
-use super::steps::{active_brokers, ask, ask_all};
+use super::steps::{active_brokers, broadcast_step, send_step};
 use super::takeover;
 use crate::controller::commands::submit;
-use crate::remote::state::{Failure, proven_now_ms};
+use crate::remote::state::{TieringError, proven_now_ms};
 use crate::remote::{RemoteHost, collector, probe, quarantine};
 
 const LOGGER: &str = "broker::remote";
@@ -31,19 +31,23 @@ const LOGGER: &str = "broker::remote";
 /// The initial time limit for pausing the coordinators. Doubles with each attempt.
 const PAUSE_MS: u32 = 100;
 /// The number of failed attempts after which a partial point is accepted.
-pub(super) const ATTEMPTS: u32 = 4;
+pub(super) const ATTEMPTS_BEFORE_PARTIAL: u32 = 4;
 /// The batch size for deleting expired points.
-const EXPIRED_POINTS: usize = 4;
+const EXPIRED_POINTS_BATCH: usize = 4;
 
 /// Runs one round and writes its restore point.
-pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u32) -> Result<(), Failure> {
+pub(super) async fn run<H: RemoteHost>(
+    host: &Rc<H>,
+    backup: &Backup,
+    attempt: u32,
+) -> Result<(), TieringError> {
     let (remote, owner, first_term) = (host.remote(), backup.owner, term(&**host));
     let archive = remote.archive(backup.id)?;
     let (_, points) = lease::check(host, backup).await?;
     let (token, brokers) = (host.random_bits(), active_brokers(&**host));
     // Also opens the links, which would take too long during the pause.
     let prepared = join_all(brokers.iter().map(async |node| match probe::check_shared(&**host, &[*node]) {
-        Ok(()) => ask(host, *node, token, &Step::Prepare).await,
+        Ok(()) => send_step(host, *node, token, &Step::Prepare).await,
         Err(error) => Report::failed(error),
     }))
     .await;
@@ -60,32 +64,32 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
             .map_or(archive.bucket.encrypt(b"").is_none(), |sample| archive.bucket.decrypt(sample).is_some())
     };
     if !prepared.iter().filter(|report| report.error.is_none()).all(has_same_key) {
-        return Err(Failure::Step("the nodes have different keys in restore_point_key_file".to_owned()));
+        return Err(TieringError::Step("the nodes have different keys in restore_point_key_file".to_owned()));
     }
     // A partial point falls back on the same owner's earlier points. If only a predecessor has a complete
     // point, that point is preferable to a partial one.
     let has_fallback = points.at(i64::MAX, false).is_none_or(|id| id.owner == owner);
-    let allows_partial = attempt >= ATTEMPTS && has_fallback;
-    let (mut cuts, paused) = cut(host, &nodes, token, PAUSE_MS << attempt.min(ATTEMPTS)).await;
+    let allows_partial = attempt >= ATTEMPTS_BEFORE_PARTIAL && has_fallback;
+    let (mut cuts, paused) = cut(host, &nodes, token, PAUSE_MS << attempt.min(ATTEMPTS_BEFORE_PARTIAL)).await;
     let time_ms = host.wall_clock_ms().0;
     cuts = prepared.into_iter().fold(Report::default(), Report::merge).merge(cuts).merge(paused.clone());
-    let image = confirm(host).await?;
+    let image = commit_barrier(host).await?;
     let checked = check_complete(&image, &cuts, allows_partial)
-        .and_then(|_| (term(&**host) == first_term).then_some(()).ok_or(Failure::Outdated));
+        .and_then(|_| (term(&**host) == first_term).then_some(()).ok_or(TieringError::Outdated));
     if checked.is_err() {
-        ask_all(host, &nodes, token, Step::Abandon).await;
+        broadcast_step(host, &nodes, token, Step::Abandon).await;
         return checked;
     }
 
     let metadata_offset = image.next_offset();
     let lease_epoch =
-        image.backup().filter(|known| known.owner == owner).ok_or(Failure::Outdated)?.lease_epoch;
+        image.backup().filter(|known| known.owner == owner).ok_or(TieringError::Outdated)?.lease_epoch;
     let (sequence, number) = (lease_epoch.saturating_add(metadata_offset as u64), points.next_number(owner));
     let starts_over = number == 1 || !remote.backup.damaged_packs.borrow().is_empty();
-    let order = Step::Pack(PackOrder { backup: backup.id, owner, sequence, metadata_offset, starts_over });
+    let order = Step::Pack(PackRequest { backup: backup.id, owner, sequence, metadata_offset, starts_over });
     let mut packed = Report::busy();
     while packed.is_busy {
-        packed = ask_all(host, &nodes, token, order.clone()).await;
+        packed = broadcast_step(host, &nodes, token, order.clone()).await;
     }
     // A cut whose report timed out may have been made out of order.
     let in_order: BTreeSet<_> = cuts.logs.into_iter().collect();
@@ -121,24 +125,28 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
         );
     }
     if let Err(error) = delete_expired(host, backup, &points).await {
-        remote.note_failure(host.now_ms(), "deleting restore points", &error);
+        remote.record_failure(host.now_ms(), "deleting restore points", &error);
     }
     if remote
         .backup
-        .searched_ms
+        .last_search_ms
         .get()
         .is_none_or(|at_ms| host.now_ms() - at_ms >= remote.settings.sweep_interval_ms)
     {
-        remote.backup.searched_ms.set(Some(host.now_ms()));
+        remote.backup.last_search_ms.set(Some(host.now_ms()));
         if let Err(error) = quarantine::report_unknown_topics(&**host).await {
-            remote.note_failure(host.now_ms(), "listing topics", &error);
+            remote.record_failure(host.now_ms(), "listing topics", &error);
         }
     }
     Ok(())
 }
 
 /// Fails if the point would reference a damaged pack. The next round then repacks all logs.
-async fn check_packs(host: &impl RemoteHost, archive: Archive<'_>, packs: &[PackId]) -> Result<(), Failure> {
+async fn check_packs(
+    host: &impl RemoteHost,
+    archive: Archive<'_>,
+    packs: &[PackId],
+) -> Result<(), TieringError> {
     let (sizes, mut result) = (archive.pack_sizes().await?, Ok(()));
     let mut damaged = host.remote().backup.damaged_packs.borrow_mut();
     damaged.retain(|known| packs.contains(known));
@@ -149,30 +157,30 @@ async fn check_packs(host: &impl RemoteHost, archive: Archive<'_>, packs: &[Pack
         }
     }
     result.inspect_err(|error| {
-        host.remote().note_failure(host.now_ms(), "earlier restore points are incomplete", error)
+        host.remote().record_failure(host.now_ms(), "earlier restore points are incomplete", error)
     })?;
-    damaged.is_empty().then_some(()).ok_or(Failure::Outdated)
+    damaged.is_empty().then_some(()).ok_or(TieringError::Outdated)
 }
 
 /// Cuts all logs during a pause. Returns the report of the cuts and the report of the coordinators that
 /// stayed paused throughout.
 async fn cut<H: RemoteHost>(host: &Rc<H>, nodes: &[BrokerId], token: u64, pause_ms: u32) -> (Report, Report) {
-    let pausing = ask_all(host, nodes, token, Step::Pause(pause_ms)).await;
+    let pausing = broadcast_step(host, nodes, token, Step::Pause(pause_ms)).await;
     let mut steps = [Step::CutInternal, Step::CutData];
     if host.replicas().planted().has(PlantedBug::DataCutBeforeOffsets) {
         steps.reverse();
     }
     let mut cuts = Report::default();
     for step in steps {
-        cuts = cuts.merge(ask_all(host, nodes, token, step).await);
+        cuts = cuts.merge(broadcast_step(host, nodes, token, step).await);
     }
-    let paused = ask_all(host, nodes, token, Step::Resume).await;
+    let paused = broadcast_step(host, nodes, token, Step::Resume).await;
     (cuts, if pausing.error.is_some() { Report { committing: paused.committing, ..pausing } } else { paused })
 }
 
 /// Commits a metadata entry and returns the resulting image, which includes every change committed before
 /// this call.
-async fn confirm<H: RemoteHost>(host: &Rc<H>) -> Result<MetadataImage, Failure> {
+async fn commit_barrier<H: RemoteHost>(host: &Rc<H>) -> Result<MetadataImage, TieringError> {
     let tiers_all = host.remote().settings.tiers_all_topics;
     let confirmed = submit(host, move |image, _| {
         // A topic that is too new to be tiered would be restored empty.
@@ -191,10 +199,10 @@ fn check_complete(
     image: &MetadataImage,
     report: &Report,
     allows_partial: bool,
-) -> Result<Vec<TopicIdPartition>, Failure> {
+) -> Result<Vec<TopicIdPartition>, TieringError> {
     let (reported, mut missed) = (report.logs.iter().collect::<BTreeSet<_>>(), Vec::new());
     for topic in image.topics().filter(|topic| {
-        !topic.is_internal() || is_saved_whole(&topic.name) || *topic.name == *TRANSACTION_STATE_TOPIC
+        !topic.is_internal() || is_fully_packed(&topic.name) || *topic.name == *TRANSACTION_STATE_TOPIC
     }) {
         let is_tiered = topic.is_tiered();
         for (partition, state) in topic.indexed_partitions() {
@@ -205,7 +213,7 @@ fn check_complete(
                 continue;
             }
             if !allows_partial {
-                return Err(Failure::Step(
+                return Err(TieringError::Step(
                     report
                         .error
                         .clone()
@@ -243,19 +251,19 @@ async fn delete_expired<H: RemoteHost>(
     host: &Rc<H>,
     backup: &Backup,
     points: &Points,
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     let archive = host.remote().archive(backup.id)?;
     let Some(horizon) = points.horizon(backup.owner).filter(|horizon| horizon.is_complete) else {
         return Ok(());
     };
-    if points.of(backup.owner).expired.len() < EXPIRED_POINTS {
+    if points.for_owner(backup.owner).expired.len() < EXPIRED_POINTS_BATCH {
         return Ok(());
     }
     collector::delete(&**host, archive.packs_before(backup.owner, Some(horizon)).await?).await?;
     collector::delete(&**host, archive.unfinished_points(horizon).await?).await?;
     collector::delete(
         &**host,
-        points.of(backup.owner).expired.iter().map(|id| archive.point_name(id)).collect(),
+        points.for_owner(backup.owner).expired.iter().map(|id| archive.point_name(id)).collect(),
     )
     .await?;
     takeover::expire_predecessors(host, backup, points).await
@@ -263,10 +271,10 @@ async fn delete_expired<H: RemoteHost>(
 
 /// Deletes the remaining points once they expire, after restore points have been disabled. Until then they
 /// block the deletion of all objects.
-pub(super) async fn retire<H: RemoteHost>(host: &Rc<H>, backup: &Backup) -> Result<(), Failure> {
+pub(super) async fn retire<H: RemoteHost>(host: &Rc<H>, backup: &Backup) -> Result<(), TieringError> {
     let archive = host.remote().archive(backup.id)?;
     let points = archive.points().await?;
-    let Points { expired, kept } = points.of(backup.owner);
+    let Points { expired, kept } = points.for_owner(backup.owner);
     if kept.iter().all(|id| id.time_ms <= expired_before_ms(&**host)) {
         for ids in [expired, kept] {
             probe::check_current(host).await?;

@@ -14,7 +14,7 @@ use storage::remote::codec::Document;
 
 use super::{clone, cuts, fill, packer, tail};
 use crate::remote::RemoteHost;
-use crate::remote::state::Failure;
+use crate::remote::state::TieringError;
 use crate::share::peers::detached;
 use crate::transactions::peers;
 
@@ -27,32 +27,38 @@ pub(super) struct Job {
 }
 
 /// Executes a step on one broker.
-pub(super) async fn ask<H: RemoteHost>(host: &Rc<H>, node: BrokerId, token: u64, step: &Step) -> Report {
+pub(super) async fn send_step<H: RemoteHost>(
+    host: &Rc<H>,
+    node: BrokerId,
+    token: u64,
+    step: &Step,
+) -> Report {
     let mut report = if node == host.broker_id() {
-        take_on_all_shards(host, token, step).await
+        execute_on_all_shards(host, token, step).await
     } else {
         let request = BackupStepRequest {
             token: token as i64,
             step: Vec::from(step.to_bytes()).into(),
             ..Default::default()
         };
-        let (shard, read) =
+        let (shard, decode) =
             (Rc::clone(host), |response: BackupStepResponse<'_>| Report::from_bytes(&response.report).ok());
-        let sent = Box::pin(async move { peers::ask(&shard, node, &request, VERSION, read).await.ok()? });
-        detached(&**host, sent).await.unwrap_or_else(|| Report::failed("no response"))
+        let pending =
+            Box::pin(async move { peers::send_request(&shard, node, &request, VERSION, decode).await.ok()? });
+        detached(&**host, pending).await.unwrap_or_else(|| Report::failed("no response"))
     };
     report.error = report.error.map(|error| format!("broker {node}: {error}"));
     report
 }
 
 /// Executes a step on `nodes` concurrently and merges their reports.
-pub(super) async fn ask_all<H: RemoteHost>(
+pub(super) async fn broadcast_step<H: RemoteHost>(
     host: &Rc<H>,
     nodes: &[BrokerId],
     token: u64,
     step: Step,
 ) -> Report {
-    join_all(nodes.iter().map(|node| ask(host, *node, token, &step)))
+    join_all(nodes.iter().map(|node| send_step(host, *node, token, &step)))
         .await
         .into_iter()
         .fold(Report::default(), Report::merge)
@@ -62,12 +68,12 @@ pub(super) fn active_brokers(host: &impl RemoteHost) -> Vec<BrokerId> {
     host.image().brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
 }
 
-pub(in crate::remote) async fn answer<H: RemoteHost>(
+pub(in crate::remote) async fn handle<H: RemoteHost>(
     host: &Rc<H>,
     request: &BackupStepRequest<'_>,
 ) -> Vec<Bytes> {
     let report = match Step::from_bytes(&request.step) {
-        Ok(step) => take_on_all_shards(host, request.token as u64, &step).await,
+        Ok(step) => execute_on_all_shards(host, request.token as u64, &step).await,
         Err(error) => Report::failed(error),
     };
     peers::respond(
@@ -76,21 +82,21 @@ pub(in crate::remote) async fn answer<H: RemoteHost>(
     )
 }
 
-async fn take_on_all_shards<H: RemoteHost>(host: &Rc<H>, token: u64, step: &Step) -> Report {
-    let reports = (0..host.count()).map(|shard| {
+async fn execute_on_all_shards<H: RemoteHost>(host: &Rc<H>, token: u64, step: &Step) -> Report {
+    let reports = (0..host.shard_count()).map(|shard| {
         let step = step.clone();
-        host.call(ShardId(shard), move |host| take(Rc::clone(host), token, step).boxed_local())
+        host.call(ShardId(shard), move |host| execute(Rc::clone(host), token, step).boxed_local())
     });
     join_all(reports).await.into_iter().fold(Report::default(), Report::merge)
 }
 
-async fn take<H: RemoteHost>(host: Rc<H>, token: u64, step: Step) -> Report {
+async fn execute<H: RemoteHost>(host: Rc<H>, token: u64, step: Step) -> Report {
     let state = &host.remote().backup;
     if let Err(error) = host.remote().bucket() {
         return Report::failed(error);
     }
     let report = match step {
-        Step::Prepare if is_working(&*host) => {
+        Step::Prepare if has_running_job(&*host) => {
             Some(Report::failed("it is still uploading an earlier restore point"))
         }
         Step::Prepare => Some(cuts::prepare(&host, token)),
@@ -113,7 +119,7 @@ async fn take<H: RemoteHost>(host: Rc<H>, token: u64, step: Step) -> Report {
     report.unwrap_or_else(|| Report::failed("the cuts took too long"))
 }
 
-fn is_working(host: &impl RemoteHost) -> bool {
+fn has_running_job(host: &impl RemoteHost) -> bool {
     host.remote().backup.job.borrow().as_ref().is_some_and(|job| job.report.peek().is_none())
 }
 
@@ -122,11 +128,11 @@ fn is_working(host: &impl RemoteHost) -> bool {
 async fn run_job<H: RemoteHost>(
     host: &Rc<H>,
     token: u64,
-    work: impl Future<Output = Result<Report, Failure>> + 'static,
+    work: impl Future<Output = Result<Report, TieringError>> + 'static,
 ) -> Report {
     let job = &host.remote().backup.job;
-    if !is_working(&**host) && job.borrow().as_ref().is_none_or(|job| job.token != token) {
-        let report = work.map(|done| done.unwrap_or_else(Report::failed)).boxed_local().shared();
+    if !has_running_job(&**host) && job.borrow().as_ref().is_none_or(|job| job.token != token) {
+        let report = work.map(|result| result.unwrap_or_else(Report::failed)).boxed_local().shared();
         job.replace(Some(Job { token, report: report.clone() }));
         host.spawn(report.map(drop).boxed_local());
     }
@@ -139,12 +145,12 @@ async fn run_job<H: RemoteHost>(
 }
 
 /// Waits up to ten ticks for the shard's metadata image to reach `offset`.
-pub(super) async fn reach(host: &impl RemoteHost, offset: i64) -> Result<(), Failure> {
+pub(super) async fn wait_for_metadata(host: &impl RemoteHost, offset: i64) -> Result<(), TieringError> {
     for _ in 0..100 {
         if host.image().next_offset() >= offset {
             return Ok(());
         }
         host.sleep(host.remote().settings.ticks(1) / 10).await;
     }
-    Err(Failure::Outdated)
+    Err(TieringError::Outdated)
 }

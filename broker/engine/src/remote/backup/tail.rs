@@ -11,10 +11,10 @@ use storage::remote::{
 use storage::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::steps;
-use crate::coordinators::ask;
+use crate::coordinators::operations;
 use crate::remote::RemoteHost;
-use crate::remote::output::Output;
-use crate::remote::state::{Failure, new_nonce, take_quota};
+use crate::remote::object_writer::ObjectWriter;
+use crate::remote::state::{TieringError, acquire_quota, new_nonce};
 
 const LOGGER: &str = "broker::remote";
 
@@ -28,7 +28,7 @@ pub(in crate::remote) struct Tail<'a> {
 
 /// The outcome of [`Tail::upload`].
 #[derive(Default)]
-pub(in crate::remote) struct Uploaded {
+pub(in crate::remote) struct UploadedTail {
     /// Chunks, and placeholders for damaged pieces.
     pub entries: Vec<FoundChunk>,
     /// The leader epochs of the first and the last batch from the packs.
@@ -37,36 +37,36 @@ pub(in crate::remote) struct Uploaded {
     pub causes: Vec<RemoteError>,
 }
 
-struct Chunks<'a, H> {
+struct ChunkUploader<'a, H> {
     host: &'a H,
     id: TopicIdPartition,
     manifest: &'a Manifest,
     transactions: Transactions,
-    open: Option<(ChunkBuilder, Output<'a, H>)>,
-    uploaded: Uploaded,
+    open: Option<(ChunkBuilder, ObjectWriter<'a, H>)>,
+    uploaded: UploadedTail,
 }
 
-impl<H: RemoteHost> Chunks<'_, H> {
+impl<H: RemoteHost> ChunkUploader<'_, H> {
     fn end(&self) -> Offset {
         let open = self.open.as_ref().map(|(chunk, _)| chunk.extent().end);
         open.or(self.uploaded.entries.last().map(|last| last.extent.end)).unwrap_or(self.manifest.end)
     }
 
-    async fn add(&mut self, batch: &[u8]) -> Result<(), Failure> {
+    async fn add(&mut self, batch: &[u8]) -> Result<(), TieringError> {
         let (host, start) = (self.host, self.end());
         let (chunk, output) = self.open.get_or_insert_with(|| {
             let (object, block_bytes) =
                 (self.manifest.object(new_nonce(host)), host.remote().settings.block_bytes);
             (
                 ChunkBuilder::new(object, start, block_bytes as u32, host.wall_clock_ms().0),
-                Output::new(host, object.name(self.id)),
+                ObjectWriter::new(host, object.name(self.id)),
             )
         });
         chunk.add(batch)?;
         Ok(output.write(batch).await?)
     }
 
-    async fn close(&mut self) -> Result<(), Failure> {
+    async fn close(&mut self) -> Result<(), TieringError> {
         let Some((chunk, mut output)) = self.open.take() else { return Ok(()) };
         let last_epoch = chunk.last_epoch();
         let (extent, footer) = self.transactions.finish(chunk);
@@ -90,18 +90,18 @@ impl Tail<'_> {
         manifest: &Manifest,
         last_chunk: Option<&Extent>,
         marker_epoch: Option<LeaderEpoch>,
-    ) -> Result<Uploaded, Failure> {
+    ) -> Result<UploadedTail, TieringError> {
         let (remote, archive) = (host.remote(), host.remote().archive(self.backup)?);
-        let mut chunks = Chunks {
+        let mut chunks = ChunkUploader {
             host,
             id,
             manifest,
             transactions: Transactions::default(),
             open: None,
-            uploaded: Uploaded::default(),
+            uploaded: UploadedTail::default(),
         };
         for (pack, piece, offsets) in self.saved.piece_ranges() {
-            take_quota(host, &remote.settings.fetch_pace, piece.bytes as usize).await;
+            acquire_quota(host, &remote.settings.fetch_quota, piece.bytes as usize).await;
             match archive.read(self.sizes, pack, &[piece]).await?.remove(0) {
                 Ok(batches) => {
                     for batch in iter_batches(&batches) {
@@ -161,7 +161,8 @@ impl Tail<'_> {
 /// Aborts the open transactions of a recovered partition, so that producers cannot commit records that it has
 /// aborted or lost. Does not wait for unavailable coordinators.
 pub(in crate::remote) async fn abort_transactions<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition) {
-    let report = steps::ask_all(host, &steps::active_brokers(&**host), 0, Step::AbortTransactions(id)).await;
+    let report =
+        steps::broadcast_step(host, &steps::active_brokers(&**host), 0, Step::AbortTransactions(id)).await;
     if let Some(error) = report.error {
         broker_log::warn!(partition = %id, error, "cannot abort the open transactions of a recovered partition");
     }
@@ -171,14 +172,15 @@ pub(in crate::remote) async fn abort_transactions<H: RemoteHost>(host: &Rc<H>, i
 pub(super) async fn abort_on_shard<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition) -> Report {
     let Some(topic) = host.image().topic_by_id(id.topic_id).cloned() else { return Report::default() };
     let mut report = Report::default();
-    for home in host.transactions().coordinators.partitions() {
-        for open in
-            home.look(|coordinator| coordinator.open_in(&topic.name, id.partition.0)).unwrap_or_default()
+    for partition in host.transactions().coordinators.partitions() {
+        for transaction in partition
+            .inspect(|coordinator| coordinator.open_in(&topic.name, id.partition.0))
+            .unwrap_or_default()
         {
             let abort = move |coordinator: &mut TransactionCoordinator, now, token| {
-                coordinator.abort(&open, token, now)
+                coordinator.abort(&transaction, token, now)
             };
-            if let Err(code) = ask::submit(host, home.index, None, abort).await {
+            if let Err(code) = operations::submit(host, partition.index, None, abort).await {
                 report = Report::failed(code.name());
             }
         }

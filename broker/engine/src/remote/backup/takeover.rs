@@ -11,9 +11,9 @@ use coord::metadata::{Backup, MetadataRecord};
 use storage::remote::{Archive, ClusterInfo, Points, RemoteError};
 
 use super::points::{self, ChosenPoint};
-use super::{Refusal, lease};
+use super::{BackupError, lease};
 use crate::controller::commands::submit;
-use crate::remote::state::{Failure, proven_now_ms};
+use crate::remote::state::{TieringError, proven_now_ms};
 use crate::remote::{RemoteHost, collector, probe};
 
 const LOGGER: &str = "broker::remote";
@@ -24,7 +24,7 @@ pub struct ReclaimPlan {
     /// Whether another cluster has taken over. Otherwise, this cluster's disks are older than the bucket.
     pub is_takeover: bool,
     /// The newest point of the cluster that the reclaim fences, if any.
-    pub other: Option<ChosenPoint>,
+    pub fenced_point: Option<ChosenPoint>,
     /// The tiered topics in that point that are unknown to this cluster.
     pub unknown_topics: Vec<String>,
     /// Whether this cluster's points have already been deleted, and possibly some of its chunks too.
@@ -32,7 +32,7 @@ pub struct ReclaimPlan {
 }
 
 /// Stores the description of `owner` in the bucket.
-pub(super) async fn describe(
+pub(super) async fn write_cluster_info(
     host: &impl RemoteHost,
     archive: Archive<'_>,
     owner: u64,
@@ -55,12 +55,12 @@ pub(super) fn check_stopped(
     host: &impl RemoteHost,
     newest: &ChosenPoint,
     interval_ms: i64,
-) -> Result<(), Refusal> {
+) -> Result<(), BackupError> {
     let age_ms = host.wall_clock_ms().0.saturating_sub(newest.id.time_ms);
     if age_ms / 2 >= interval_ms.max(host.remote().settings.point_interval_ms) {
         return Ok(());
     }
-    Err(Refusal::invalid(format!(
+    Err(BackupError::invalid(format!(
         "The newest restore point is only {} s old, so its cluster, {}, may still be running. This command takes over that cluster's objects and stops its uploads. To do so, use --force.",
         age_ms / 1_000,
         newest.cluster_text()
@@ -72,21 +72,21 @@ pub async fn reclaim<H: RemoteHost>(
     host: Rc<H>,
     is_forced: bool,
     validate_only: bool,
-) -> Result<ReclaimPlan, Refusal> {
-    let _starting = host.remote().backup.starting.lock().await;
+) -> Result<ReclaimPlan, BackupError> {
+    let _starting = host.remote().backup.start_lock.lock().await;
     let backup = submit(&host, |image, _| Ok(Decision::unchanged(image.backup().cloned()))).await?;
     let backup = backup.filter(|backup| backup.restoring.is_none());
     let backup =
-        backup.ok_or_else(|| Refusal::invalid("The cluster has no backup, or is being restored."))?;
+        backup.ok_or_else(|| BackupError::invalid("The cluster has no backup, or is being restored."))?;
     let is_takeover = match lease::check(&host, &backup).await {
-        Ok(_) => return Err(Refusal::invalid("The cluster is the current owner of its backup.")),
-        Err(Failure::Bucket(RemoteError::Superseded(_))) => true,
-        Err(Failure::Bucket(RemoteError::Outdated(_))) => false,
+        Ok(_) => return Err(BackupError::invalid("The cluster is the current owner of its backup.")),
+        Err(TieringError::Bucket(RemoteError::Superseded(_))) => true,
+        Err(TieringError::Bucket(RemoteError::Outdated(_))) => false,
         Err(error) => return Err(error.into()),
     };
     let archive = host.remote().archive(backup.id)?;
     let points = archive.points().await?;
-    let is_late = is_takeover && points.of(backup.owner).kept.is_empty() && !points.kept.is_empty();
+    let is_late = is_takeover && points.for_owner(backup.owner).kept.is_empty() && !points.kept.is_empty();
     let mut plan = ReclaimPlan { is_takeover, is_late, ..ReclaimPlan::default() };
     if let Some(id) = points.kept.last().copied().filter(|id| !is_takeover || id.owner > backup.owner) {
         let other = points::describe(archive, id).await?;
@@ -100,17 +100,17 @@ pub async fn reclaim<H: RemoteHost>(
         let unknown =
             saved.filter(|topic| image.topic_by_id(topic.id).is_none() && !image.is_deleted(topic.id));
         plan.unknown_topics = unknown.map(|topic| topic.name.to_string()).collect();
-        plan.other = Some(other);
+        plan.fenced_point = Some(other);
     }
     if validate_only {
         return Ok(plan);
     }
     let owner = archive.next_owner(backup.owner).await?.saturating_add(host.random_bits() >> 32);
-    describe(&*host, archive, owner, false).await?;
+    write_cluster_info(&*host, archive, owner, false).await?;
     archive.claim(owner).await?;
     let records = vec![MetadataRecord::Backup(Backup { owner, lease_epoch: 0, ..backup })];
     submit(&host, move |_, _| Ok(Decision { records, reply: () })).await?;
-    host.remote().probe_wanted.wake();
+    host.remote().probe_signal.wake();
     broker_log::warn!(owner = format!("{owner:016x}"), "an operator has reclaimed the backup");
     Ok(plan)
 }
@@ -120,7 +120,7 @@ pub(super) async fn expire_predecessors<H: RemoteHost>(
     host: &Rc<H>,
     backup: &Backup,
     points: &Points,
-) -> Result<(), Failure> {
+) -> Result<(), TieringError> {
     let archive = host.remote().archive(backup.id)?;
     if backup.owner >> 32 == 0 {
         return Ok(());

@@ -18,17 +18,17 @@ use uuid::Uuid;
 use super::points::{self, ChosenPoint};
 use super::tail::Tail;
 use super::verify::{Depth, Finding, Verifier};
-use super::{Refusal, lease};
+use super::{BackupError, lease};
 use crate::controller::commands::submit;
-use crate::remote::state::Failure;
+use crate::remote::state::TieringError;
 use crate::remote::{RemoteHost, catalog};
 
 const LOGGER: &str = "broker::remote";
-const PARTITIONS_AT_ONCE: usize = 8;
+const CONCURRENT_IMPORTS_MAX: usize = 8;
 
 /// The options of a topic restore request.
 #[derive(Debug, Clone)]
-pub struct TopicOptions {
+pub struct TopicRestoreOptions {
     /// The topic's name in the point.
     pub source: String,
     /// The name of the restored topic.
@@ -47,9 +47,9 @@ pub struct RestoredTopic {
     pub point: ChosenPoint,
     /// The id of the new topic.
     pub id: Uuid,
-    pub partitions: usize,
+    pub partition_count: usize,
     /// The total number of offsets in all partitions.
-    pub offsets: i64,
+    pub offset_count: i64,
     /// The records that cannot be restored.
     pub findings: Vec<Finding>,
 }
@@ -59,32 +59,35 @@ pub struct RestoredTopic {
 pub async fn restore_topic<H: RemoteHost>(
     host: Rc<H>,
     token: u64,
-    options: TopicOptions,
-) -> Result<Option<RestoredTopic>, Refusal> {
+    options: TopicRestoreOptions,
+) -> Result<Option<RestoredTopic>, BackupError> {
     let shard = Rc::clone(&host);
     let job = |_| async move { restore(&shard, &options).await }.boxed_local();
     Ok(host.remote().backup.topic_restores.poll(&*host, token, job).await?.0)
 }
 
-async fn restore<H: RemoteHost>(host: &Rc<H>, options: &TopicOptions) -> Result<RestoredTopic, Refusal> {
+async fn restore<H: RemoteHost>(
+    host: &Rc<H>,
+    options: &TopicRestoreOptions,
+) -> Result<RestoredTopic, BackupError> {
     host.remote().bucket()?;
     let image = host.image();
     if image.format_version() < FormatVersion::V3 {
-        return Err(Refusal::invalid(
+        return Err(BackupError::invalid(
             "Restoring a topic needs format version 3; see 'brokerctl cluster finalize'.",
         ));
     } else if image.topic(&options.name).is_some() {
-        return Err(Refusal::invalid(format!(
+        return Err(BackupError::invalid(format!(
             "Topic {} exists. Restore it under another name with --as.",
             options.name
         )));
     }
     let backup = image.backup().filter(|backup| backup.restoring.is_none()).cloned();
     drop(image);
-    let backup =
-        backup.ok_or_else(|| Refusal::invalid("The cluster has no restore points, or is being restored."))?;
+    let backup = backup
+        .ok_or_else(|| BackupError::invalid("The cluster has no restore points, or is being restored."))?;
     let archive = host.remote().archive(backup.id)?;
-    let (point, image, source) = find(archive, lease::check(host, &backup).await?.1, options).await?;
+    let (point, image, source) = find_point(archive, lease::check(host, &backup).await?.1, options).await?;
     let id = Uuid::from_u64_pair(family_of(source.id), host.random_bits());
     let create = |epoch: LeaderEpoch, validate_only: bool| {
         let (source, name) = (source.clone(), options.name.clone());
@@ -105,16 +108,16 @@ async fn restore<H: RemoteHost>(host: &Rc<H>, options: &TopicOptions) -> Result<
             absent.partition,
             point.id.time_ms - 1
         );
-        return Err(Refusal::invalid(text));
+        return Err(BackupError::invalid(text));
     }
     let mut findings =
         Verifier { host: &**host, archive, image: &image, depth: Depth::Listing }.run(&saved).await?;
     if !options.validate_only {
-        let imports =
-            stream::iter(&ids).map(|old| import(host, (archive, &point, &saved), (&source, *old), id));
-        let imported: Vec<_> = imports.buffered(PARTITIONS_AT_ONCE).try_collect().await?;
+        let imports = stream::iter(&ids)
+            .map(|source_id| import(host, (archive, &point, &saved), (&source, *source_id), id));
+        let imported: Vec<_> = imports.buffered(CONCURRENT_IMPORTS_MAX).try_collect().await?;
         if !archive.points().await?.kept.contains(&point.id) {
-            return Err(Refusal::invalid("The restore point has just expired."));
+            return Err(BackupError::invalid("The restore point has just expired."));
         }
         let last_epoch = imported
             .iter()
@@ -129,15 +132,15 @@ async fn restore<H: RemoteHost>(host: &Rc<H>, options: &TopicOptions) -> Result<
     }
     let spans = saved.logs.values().filter_map(|log| Some(log.end.0 - log.manifest.as_ref()?.log_start.0));
     let point = points::describe(archive, point.id).await?;
-    Ok(RestoredTopic { point, id, partitions: ids.len(), offsets: spans.sum(), findings })
+    Ok(RestoredTopic { point, id, partition_count: ids.len(), offset_count: spans.sum(), findings })
 }
 
 /// Finds the newest point that has all partitions of the topic, preferring the points of the latest owner.
-async fn find(
+async fn find_point(
     archive: Archive<'_>,
     mut points: storage::remote::Points,
-    options: &TopicOptions,
-) -> Result<(Point, MetadataImage, TopicImage), Refusal> {
+    options: &TopicRestoreOptions,
+) -> Result<(Point, MetadataImage, TopicImage), BackupError> {
     if let Some(cluster) = &options.cluster {
         let owners = points::owners_named(archive, &points, cluster).await?;
         points.kept.retain(|id| owners.contains(&id.owner));
@@ -151,7 +154,7 @@ async fn find(
             continue;
         };
         if !topic.is_tiered() {
-            return Err(Refusal::invalid(format!(
+            return Err(BackupError::invalid(format!(
                 "Topic {} was not tiered, so the restore point lacks its records.",
                 topic.name
             )));
@@ -163,7 +166,7 @@ async fn find(
         "No restore point at or before that time has topic {}. See 'brokerctl cluster restore-points'.",
         options.source
     );
-    Err(Refusal(protocol::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text))
+    Err(BackupError(protocol::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text))
 }
 
 /// Stores the manifest of one partition of the new topic. Returns its last leader epoch and the ranges lost
@@ -171,10 +174,10 @@ async fn find(
 async fn import<H: RemoteHost>(
     host: &Rc<H>,
     (archive, point, saved): (Archive<'_>, &Point, &SavedLogs),
-    (source, old): (&TopicImage, TopicIdPartition),
+    (source, source_id): (&TopicImage, TopicIdPartition),
     topic_id: Uuid,
-) -> Result<(Option<LeaderEpoch>, Vec<Finding>), Failure> {
-    let (log, id) = (&saved.logs[&old], TopicIdPartition { topic_id, ..old });
+) -> Result<(Option<LeaderEpoch>, Vec<Finding>), TieringError> {
+    let (log, id) = (&saved.logs[&source_id], TopicIdPartition { topic_id, ..source_id });
     let original = log.manifest.as_ref().expect("the caller checked that the manifest exists");
     let mut manifest =
         original.descendant(Manifest::new_generation(original.tiering_epoch, host.random_bits()));
@@ -184,9 +187,9 @@ async fn import<H: RemoteHost>(
     let lost = uploaded.entries.iter().map(|entry| entry.extent).filter(|extent| extent.is_lost());
     let findings = lost
         .zip(uploaded.causes)
-        .map(|(lost, cause)| Finding::new(&source.name, old, lost.start..lost.end, cause))
+        .map(|(lost, cause)| Finding::new(&source.name, source_id, lost.start..lost.end, cause))
         .collect();
     let last_epoch = manifest.last_epoch;
-    catalog::send(host, id, Command::Import(manifest)).await.map_err(Failure::Catalog)?;
+    catalog::send(host, id, Command::Import(manifest)).await.map_err(TieringError::Catalog)?;
     Ok((last_epoch, findings))
 }

@@ -12,15 +12,15 @@ use storage::remote::{Archive, ObjectId, PackId, PackSizes, Point, RemoteError, 
 use storage::{Offset, TopicIdPartition};
 
 use super::points::{self, ChosenPoint, Selector};
-use super::{Refusal, lease};
+use super::{BackupError, lease};
 use crate::remote::jobs::Progress;
-use crate::remote::state::{Failure, take_quota};
+use crate::remote::state::{TieringError, acquire_quota};
 use crate::remote::{RemoteHost, scrub};
 
 /// The number of partitions that are listed concurrently.
-const LISTINGS_AT_ONCE: usize = 32;
+const CONCURRENT_LISTINGS_MAX: usize = 32;
 /// The number of partitions that are read concurrently.
-const READS_AT_ONCE: usize = 4;
+const CONCURRENT_READS_MAX: usize = 4;
 /// Limits the size of a response.
 const FINDINGS_MAX: usize = 10_000;
 /// Packs are replaced within hours, so a daily scrub would miss them.
@@ -74,22 +74,22 @@ pub(super) struct Verifier<'a, H> {
 
 impl<H: RemoteHost> Verifier<'_, H> {
     /// Returns the damaged or missing parts of `saved`.
-    pub async fn run(&self, saved: &SavedLogs) -> Result<Vec<Finding>, Failure> {
+    pub async fn run(&self, saved: &SavedLogs) -> Result<Vec<Finding>, TieringError> {
         let mut findings: Vec<_> = saved
             .lost_packs
             .iter()
             .map(|cause| Finding { records: None, cause: cause.clone(), object: None })
             .collect();
         // Check the packs first, because they expire soon.
-        for has_chunks in [false, true] {
-            let checks = stream::iter(&saved.logs).map(async |(id, log)| match has_chunks {
-                false => self.pieces(*id, log, &saved.sizes).await,
-                true => self.chunks(*id, log).await,
+        for is_chunk_pass in [false, true] {
+            let checks = stream::iter(&saved.logs).map(async |(id, log)| match is_chunk_pass {
+                false => self.verify_pieces(*id, log, &saved.sizes).await,
+                true => self.verify_chunks(*id, log).await,
             });
             let mut checks = checks.buffered(if matches!(self.depth, Depth::Listing) {
-                LISTINGS_AT_ONCE
+                CONCURRENT_LISTINGS_MAX
             } else {
-                READS_AT_ONCE
+                CONCURRENT_READS_MAX
             });
             while let Some(found) = checks.try_next().await? {
                 findings.extend(found.into_iter().take(FINDINGS_MAX.saturating_sub(findings.len())));
@@ -98,26 +98,26 @@ impl<H: RemoteHost> Verifier<'_, H> {
         Ok(findings)
     }
 
-    async fn note_read(&self, progress: &Progress, bytes: usize) -> Result<(), Failure> {
+    async fn record_read(&self, progress: &Progress, bytes: usize) -> Result<(), TieringError> {
         progress.done_bytes.update(|done| done + bytes as u64);
-        take_quota(self.host, &self.host.remote().settings.fetch_pace, bytes).await;
-        let is_wanted = !progress.is_abandoned(self.host.now_ms()) && !self.host.is_closing();
-        is_wanted.then_some(()).ok_or(Failure::Step("the verification was interrupted".to_owned()))
+        acquire_quota(self.host, &self.host.remote().settings.fetch_quota, bytes).await;
+        let should_continue = !progress.is_abandoned(self.host.now_ms()) && !self.host.is_closing();
+        should_continue.then_some(()).ok_or(TieringError::Step("the verification was interrupted".to_owned()))
     }
 
-    async fn pieces(
+    async fn verify_pieces(
         &self,
         id: TopicIdPartition,
         log: &SavedLog,
         sizes: &PackSizes,
-    ) -> Result<Vec<Finding>, Failure> {
+    ) -> Result<Vec<Finding>, TieringError> {
         let (Some(topic), mut findings) = (self.image.topic_by_id(id.topic_id), Vec::<Finding>::new()) else {
             return Ok(Vec::new());
         };
         for (pack, piece, offsets) in log.piece_ranges() {
             let checked = match self.depth {
                 Depth::Contents(progress, None) => {
-                    self.note_read(progress, piece.bytes as usize).await?;
+                    self.record_read(progress, piece.bytes as usize).await?;
                     self.archive.read(sizes, pack, &[piece]).await?.remove(0).map(drop)
                 }
                 // Reading a piece of a lost pack fails without a request to the bucket.
@@ -137,7 +137,11 @@ impl<H: RemoteHost> Verifier<'_, H> {
         Ok(findings)
     }
 
-    async fn chunks(&self, id: TopicIdPartition, log: &SavedLog) -> Result<Vec<Finding>, Failure> {
+    async fn verify_chunks(
+        &self,
+        id: TopicIdPartition,
+        log: &SavedLog,
+    ) -> Result<Vec<Finding>, TieringError> {
         // Packs may also contain obsolete manifests.
         let topic = self.image.topic_by_id(id.topic_id).filter(|topic| topic.is_tiered());
         let Some((topic, manifest)) = topic.zip(log.manifest.as_ref()).filter(|(topic, manifest)| {
@@ -147,19 +151,19 @@ impl<H: RemoteHost> Verifier<'_, H> {
         };
         let objects = self.host.remote().objects(id)?;
         let mut inventory = objects.inventory(manifest).await?;
-        if let Depth::Contents(progress, only) = self.depth {
+        if let Depth::Contents(progress, subset) = self.depth {
             let absent: BTreeSet<_> = inventory.damage.iter().map(|damage| damage.extent.object).collect();
             let is_wanted =
-                |object| !absent.contains(object) && only.is_none_or(|only| only.contains(object));
+                |object| !absent.contains(object) && subset.is_none_or(|subset| subset.contains(object));
             for chunk in inventory
                 .chunks
                 .iter()
                 .filter(|chunk| chunk.end > manifest.log_start && is_wanted(&chunk.object))
             {
-                let visit = async |block: bytes::Bytes| self.note_read(progress, block.len()).await;
+                let visit = async |block: bytes::Bytes| self.record_read(progress, block.len()).await;
                 match objects.verify(chunk, manifest.log_start..chunk.end, visit).await {
                     // The chunk was deleted after the listing.
-                    Err(Failure::Bucket(_))
+                    Err(TieringError::Bucket(_))
                         if !objects.list(&[chunk.object.generation]).await?.contains_key(&chunk.object) =>
                     {
                         let cause = RemoteError::Missing(chunk.object.name(id));
@@ -185,12 +189,12 @@ impl<H: RemoteHost> Verifier<'_, H> {
 }
 
 /// Verifies all logs of a point.
-pub(super) async fn findings<H: RemoteHost>(
+pub(super) async fn collect_findings<H: RemoteHost>(
     host: &H,
     archive: Archive<'_>,
     (point, image): (&Point, &MetadataImage),
     depth: Depth<'_>,
-) -> Result<Vec<Finding>, Failure> {
+) -> Result<Vec<Finding>, TieringError> {
     let saved = archive.logs(point, |id| image.topic_by_id(id.topic_id).is_some()).await?;
     Verifier { host, archive, image, depth }.run(&saved).await
 }
@@ -202,7 +206,7 @@ pub async fn verify_point<H: RemoteHost>(
     token: u64,
     mut selector: Selector,
     reads_contents: bool,
-) -> Result<(Option<Verification>, u64), Refusal> {
+) -> Result<(Option<Verification>, u64), BackupError> {
     if let Some(own) =
         host.image().backup().filter(|_| selector.backup.is_none() && selector.cluster.is_none())
     {
@@ -220,26 +224,26 @@ async fn verify_chosen(
     host: &impl RemoteHost,
     selector: &Selector,
     progress: Option<&Progress>,
-) -> Result<Verification, Refusal> {
-    let (mut point, mut only) = (points::choose(host, selector).await?, None::<BTreeSet<ObjectId>>);
+) -> Result<Verification, BackupError> {
+    let (mut point, mut subset) = (points::choose(host, selector).await?, None::<BTreeSet<ObjectId>>);
     let archive = host.remote().archive(point.backup)?;
     loop {
-        let depth = progress.map_or(Depth::Listing, |progress| Depth::Contents(progress, only.as_ref()));
+        let depth = progress.map_or(Depth::Listing, |progress| Depth::Contents(progress, subset.as_ref()));
         let found = async {
             let (saved, image) = points::load_chosen(archive, point.id).await?;
-            Ok::<_, Refusal>(findings(host, archive, (&saved, &image), depth).await?)
+            Ok::<_, BackupError>(collect_findings(host, archive, (&saved, &image), depth).await?)
         };
         let (found, points) = (found.await, archive.points().await?);
         // The point may expire during a long verification. In that case, report only damage that also affects
         // the newest point.
-        let newest = points.of(point.id.owner).at(i64::MAX, selector.allows_partial);
+        let newest = points.for_owner(point.id.owner).at(i64::MAX, selector.allows_partial);
         let Some(newest) =
             newest.filter(|_| !points.kept.contains(&point.id) && !found.as_ref().is_ok_and(Vec::is_empty))
         else {
             return Ok(Verification { point, findings: found? });
         };
         if let Ok(found) = found {
-            only = found.iter().map(|finding| finding.object).collect();
+            subset = found.iter().map(|finding| finding.object).collect();
         }
         point.id = newest;
     }
@@ -255,7 +259,7 @@ pub(in crate::remote) async fn scrub_packs<H: RemoteHost>(host: Rc<H>) {
         if let Err(error) = Box::pin(scrub_newest(&*host)).await
             && error.is_damage()
         {
-            remote.note_failure(host.now_ms(), SCRUB_SUBJECT, &error);
+            remote.record_failure(host.now_ms(), SCRUB_SUBJECT, &error);
         }
     }
 }
@@ -265,7 +269,7 @@ async fn scrub_newest(host: &impl RemoteHost) -> Result<(), RemoteError> {
         return Ok(());
     };
     let archive = host.remote().archive(backup.id)?;
-    let Some(id) = archive.points().await?.of(backup.owner).kept.pop() else { return Ok(()) };
+    let Some(id) = archive.points().await?.for_owner(backup.owner).kept.pop() else { return Ok(()) };
     let point = archive.point(id).await?;
     let (packs, cause) = match find_damage(host, archive, &point).await {
         Ok(Some(damage)) => damage,
@@ -283,13 +287,13 @@ async fn scrub_newest(host: &impl RemoteHost) -> Result<(), RemoteError> {
         }
     };
     // If the point expired during the pass, its packs may have been deleted.
-    let Some(newest) = archive.points().await?.of(backup.owner).kept.pop() else { return Ok(()) };
+    let Some(newest) = archive.points().await?.for_owner(backup.owner).kept.pop() else { return Ok(()) };
     let in_use = archive.point(newest).await?.packs;
     if !packs.iter().all(|pack| in_use.contains(pack)) {
         return Ok(());
     }
     host.remote().backup.damaged_packs.borrow_mut().extend(packs);
-    host.remote().note_failure(host.now_ms(), SCRUB_SUBJECT, &cause);
+    host.remote().record_failure(host.now_ms(), SCRUB_SUBJECT, &cause);
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use broker_runtime::placement::ShardId;
 
 use super::*;
-use crate::data::append::{AppendRules, PartitionAppend, append_now};
+use crate::data::append::{AppendOptions, PartitionAppend, append_now};
 use crate::data::host::AppendHost;
 
 impl AppendHost for TestHost {
@@ -27,7 +27,7 @@ impl AppendHost for TestHost {
         ShardId(0)
     }
 
-    fn count(&self) -> usize {
+    fn shard_count(&self) -> usize {
         1
     }
 
@@ -39,35 +39,35 @@ impl AppendHost for TestHost {
 }
 
 #[test]
-fn an_append_without_room_is_rejected_at_once_during_a_shutdown() {
+fn an_append_to_a_full_store_is_rejected_immediately_during_shutdown() {
     let mut cluster = Cluster::new(1, "1");
     cluster.settle();
     cluster.is_slow = true;
-    let host = Rc::clone(&cluster.nodes[0].life.as_ref().unwrap().host);
-    for sequence in (0..100).take_while(|_| host.store.has_room()) {
+    let host = Rc::clone(&cluster.nodes[0].process.as_ref().unwrap().host);
+    for sequence in (0..100).take_while(|_| host.store.has_capacity()) {
         drop(cluster.append(0, 0, &batch(7, sequence, 1000)).unwrap());
     }
-    assert!(!host.store.has_room());
+    assert!(!host.store.has_capacity());
     assert!(host.store.shutdown().now_or_never().is_none());
 
-    host.polls_at_once.set(true);
-    let answer = AppendQueue::call(&host, |host| host.store.writable()).now_or_never();
-    assert!(matches!(answer, Some(Err(StorageError::Closing))), "{answer:?}");
+    host.polls_on_spawn.set(true);
+    let result = AppendQueue::call(&host, |host| host.store.writable()).now_or_never();
+    assert!(matches!(result, Some(Err(StorageError::Closing))), "{result:?}");
     assert!(host.append_queue.is_empty());
 }
 
 #[test]
-fn a_batch_does_not_overtake_one_that_found_too_few_replicas() {
+fn a_batch_does_not_overtake_one_rejected_with_not_enough_replicas() {
     let mut cluster = Cluster::new(3, "3");
-    let (host, id) = (Rc::clone(&cluster.nodes[0].life.as_ref().unwrap().host), cluster.id(0));
+    let (host, id) = (Rc::clone(&cluster.nodes[0].process.as_ref().unwrap().host), cluster.id(0));
     let produce = |sequence| {
         let append = PartitionAppend {
             id,
             leader_epoch: LeaderEpoch(0),
             records: batch(7, sequence, 10).into(),
-            verdict: None,
+            validation: None,
         };
-        let rules = AppendRules {
+        let rules = AppendOptions {
             allow_zstd: true,
             wait_until_durable: false,
             acks_all: true,

@@ -4,15 +4,15 @@ use storage::clock::ProvenWallClockMs;
 
 use super::*;
 
-fn set_free_space(cluster: &mut Cluster, at: usize, bytes: u64) {
-    let node = &mut cluster.nodes[at];
+fn set_free_space(cluster: &mut Cluster, index: usize, bytes: u64) {
+    let node = &mut cluster.nodes[index];
     node.disk.set_free_space(bytes);
-    let life = node.life.as_mut().unwrap();
-    life.pool.run_until(life.host.store.tick(MonotonicMs(NOW_MS), ProvenWallClockMs(NOW_MS))).unwrap();
+    let process = node.process.as_mut().unwrap();
+    process.pool.run_until(process.host.store.tick(MonotonicMs(NOW_MS), ProvenWallClockMs(NOW_MS))).unwrap();
 }
 
 #[test]
-fn it_keeps_its_link_is_sent_nothing_more_and_catches_up_when_there_is_space() {
+fn a_follower_low_on_space_keeps_its_link_pauses_and_catches_up_later() {
     let mut cluster = Cluster::new(1, "2");
     cluster.settle();
     let link = (BrokerId(0), BrokerId(2));

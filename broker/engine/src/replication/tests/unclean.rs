@@ -40,31 +40,31 @@ impl CleanerHost for InlineHost {
         work()
     }
 
-    async fn pace(&self, _: usize) {}
+    async fn throttle(&self, _: usize) {}
 
     fn is_fully_replicated(&self, _: TopicIdPartition) -> bool {
         true
     }
 
-    fn secret(&self) -> [u8; 16] {
+    fn random_hash_key(&self) -> [u8; 16] {
         [1; 16]
     }
 }
 
 fn delete(cluster: &mut Cluster, deletion: Deletion) {
     let (topic_id, id) = (cluster.topic_id, cluster.id(0));
-    let life = cluster.nodes[FOLLOWER].life.as_mut().unwrap();
-    let (store, mut config) = (&life.host.store, (*log_config()).clone());
+    let process = cluster.nodes[FOLLOWER].process.as_mut().unwrap();
+    let (store, mut config) = (&process.host.store, (*log_config()).clone());
     let log = store.partition(&id).unwrap();
     match deletion {
         Deletion::ClosedSegments => config.retention_bytes = 20_000,
         Deletion::AllSegments => config.retention_ms = 1,
-        Deletion::Records => drop(life.pool.run_until(log.delete_records(Offset(10))).unwrap()),
+        Deletion::Records => drop(process.pool.run_until(log.delete_records(Offset(10))).unwrap()),
     }
     store.update_config(topic_id, &Rc::new(config));
-    life.pool.run_until(store.flush()).unwrap();
-    life.pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW_MS + 1000))).unwrap();
-    life.pool.run_until(store.flush()).unwrap();
+    process.pool.run_until(store.flush()).unwrap();
+    process.pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW_MS + 1000))).unwrap();
+    process.pool.run_until(store.flush()).unwrap();
     assert!(log.offsets().log_start_offset > Offset(COMMON_END.into()), "{deletion:?}");
 }
 
@@ -75,7 +75,7 @@ fn append_batches(cluster: &mut Cluster, leader: usize, count: i32, records: usi
             builder.append(NOW_MS, Some(b"key"), Some(&vec![leader as u8; 1000 / records]), &[]);
         }
         cluster.append(leader, 0, &builder.build().unwrap()).map(drop).unwrap();
-        cluster.pass_time(1);
+        cluster.advance_time(1);
     }
 }
 
@@ -98,10 +98,10 @@ fn cluster_before_election() -> Cluster {
     cluster.crash(ELECTED, Survival::Everything, 1);
     for _ in COMMON_END..FOLLOWER_END {
         append_batches(&mut cluster, 0, 1, 1);
-        cluster.carry(0, FOLLOWER, false);
-        cluster.grant(false);
+        cluster.transfer_frame(0, FOLLOWER, false);
+        cluster.apply_actions(false);
     }
-    cluster.carry(0, FOLLOWER, false);
+    cluster.transfer_frame(0, FOLLOWER, false);
     cluster
 }
 
@@ -131,7 +131,7 @@ fn run(case: Case) {
     }
     cluster.settle();
     let offsets = |node: usize| {
-        let store = &cluster.nodes[node].life.as_ref().unwrap().host.store;
+        let store = &cluster.nodes[node].process.as_ref().unwrap().host.store;
         let offsets = store.partition(&cluster.id(0)).unwrap().offsets();
         (offsets.high_watermark, offsets.log_end_offset)
     };
@@ -165,12 +165,16 @@ fn a_follower_that_has_deleted_past_the_divergence_gets_every_record_of_the_new_
 fn a_follower_gets_back_the_last_common_records_if_it_has_compacted_them_away() {
     let mut cluster = cluster_before_election();
     let topic_id = cluster.topic_id;
-    let life = cluster.nodes[FOLLOWER].life.as_mut().unwrap();
-    let store = &life.host.store;
+    let process = cluster.nodes[FOLLOWER].process.as_mut().unwrap();
+    let store = &process.host.store;
     store.update_config(topic_id, &Rc::new(LogConfig { cleanup_compact: true, ..(*log_config()).clone() }));
-    life.pool.run_until(store.flush()).unwrap();
+    process.pool.run_until(store.flush()).unwrap();
     let cleaner = CleanerConfig { dedupe_buffer_bytes: 1 << 20, io_buffer_bytes: 4 << 10 };
-    life.pool.run_until(store.clean_next(&InlineHost, &cleaner, ProvenWallClockMs(NOW_MS))).unwrap().unwrap();
+    process
+        .pool
+        .run_until(store.clean_next(&InlineHost, &cleaner, ProvenWallClockMs(NOW_MS)))
+        .unwrap()
+        .unwrap();
     cluster.crash(FOLLOWER, Survival::Everything, 1);
     elect_uncleanly(&mut cluster);
     cluster.settle();

@@ -12,31 +12,31 @@ use coord::types::BrokerId;
 use protocol::ErrorCode;
 use protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Responds when the voter has been added or the change has failed.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: AddRaftVoterRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Alter) {
+    if let Err(denied) = call.authorize_cluster(Operation::Alter) {
         return call.respond(&AddRaftVoterResponse {
-            error_code: refused.code(),
-            error_message: Some(refused.message().into()),
+            error_code: denied.code(),
+            error_message: Some(denied.message().into()),
             ..Default::default()
         });
     }
-    let outcome = match check_cluster(&call.shard, request.cluster_id.as_deref()) {
+    let outcome = match check_cluster_id(&call.shard, request.cluster_id.as_deref()) {
         Ok(()) => {
             let (node, directory) = (BrokerId(request.voter_id), request.voter_directory_id);
-            let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+            let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
             let ack = if request.ack_when_committed { voters::Ack::Committed } else { voters::Ack::Appended };
             let added = call.shard.mesh.call(CONTROLLER_SHARD, move |shard: &Rc<Shard>| {
                 let shard = Rc::clone(shard);
-                async move { voters::add(&shard, node, directory, patience, ack).await }
+                async move { voters::add(&shard, node, directory, timeout, ack).await }
             });
-            told(added.await)
+            error_and_message(added.await)
         }
-        Err(refusal) => refusal,
+        Err(mismatch) => mismatch,
     };
     let (error, error_message) = outcome;
     call.respond(&AddRaftVoterResponse {
@@ -46,10 +46,10 @@ pub async fn handle(call: Call) -> Answer {
     })
 }
 
-pub(crate) type Told = (ErrorCode, Option<String>);
+pub(crate) type ErrorAndMessage = (ErrorCode, Option<String>);
 
 /// Converts the result of a voter change into the error fields of a response.
-pub(crate) fn told(outcome: Result<(), ControllerError>) -> Told {
+pub(crate) fn error_and_message(outcome: Result<(), ControllerError>) -> ErrorAndMessage {
     match outcome {
         Ok(()) => (ErrorCode::NONE, None),
         // The change may still be committed, so the client has to check.
@@ -59,15 +59,16 @@ pub(crate) fn told(outcome: Result<(), ControllerError>) -> Told {
 }
 
 /// Validates the optional cluster id of a request.
-pub(crate) fn check_cluster(shard: &Shard, named: Option<&str>) -> Result<(), Told> {
-    let own = protocol::uuid_text(shard.image().cluster_id());
-    match named {
-        Some(named)
-            if protocol::parse_uuid_text(named.trim_end_matches('=')) != Some(shard.image().cluster_id()) =>
+pub(crate) fn check_cluster_id(shard: &Shard, requested_id: Option<&str>) -> Result<(), ErrorAndMessage> {
+    let local_id = protocol::uuid_text(shard.image().cluster_id());
+    match requested_id {
+        Some(requested_id)
+            if protocol::parse_uuid_text(requested_id.trim_end_matches('='))
+                != Some(shard.image().cluster_id()) =>
         {
             Err((
                 ErrorCode::INCONSISTENT_CLUSTER_ID,
-                Some(format!("The request's cluster id does not match this cluster's id {own}.")),
+                Some(format!("The request's cluster id does not match this cluster's id {local_id}.")),
             ))
         }
         _ => Ok(()),

@@ -15,30 +15,30 @@ use protocol::messages::alter_replica_log_dirs::{
 };
 use storage::{PartitionId, TopicIdPartition};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Responds when the moves have started. DescribeLogDirs shows their progress.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: AlterReplicaLogDirsRequest<'_> = call.decode()?;
-    let authorized = call.check_cluster(Operation::Alter).map_err(|refused| ErrorCode(refused.code()));
+    let authorized = call.authorize_cluster(Operation::Alter).map_err(|denied| ErrorCode(denied.code()));
     // As in Kafka, the last directory wins for a partition that is listed twice.
-    let mut wanted: BTreeMap<&str, BTreeMap<i32, &str>> = BTreeMap::new();
+    let mut target_dirs: BTreeMap<&str, BTreeMap<i32, &str>> = BTreeMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
-            wanted
+            target_dirs
                 .entry(&topic.name)
                 .or_default()
                 .extend(topic.partitions.iter().map(|index| (*index, &*dir.path)));
         }
     }
     let mut results = Vec::new();
-    for (topic, paths) in wanted {
+    for (topic, paths) in target_dirs {
         let mut partitions = Vec::new();
         for (partition_index, path) in paths {
             let outcome = match authorized {
-                Ok(()) => start(&call.shard, topic, partition_index, Path::new(path)).await,
-                refused => refused,
+                Ok(()) => start_move(&call.shard, topic, partition_index, Path::new(path)).await,
+                denied => denied,
             };
             let error_code = outcome.err().map_or(0, |error| error.code());
             partitions.push(AlterReplicaLogDirPartitionResult {
@@ -56,7 +56,7 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&AlterReplicaLogDirsResponse { results, ..Default::default() })
 }
 
-async fn start(shard: &Rc<Shard>, topic: &str, partition: i32, path: &Path) -> Result<(), ErrorCode> {
+async fn start_move(shard: &Rc<Shard>, topic: &str, partition: i32, path: &Path) -> Result<(), ErrorCode> {
     let dirs = &shard.broker.data_dirs;
     let target = dirs.find(path).ok_or(match dirs.offline.iter().any(|offline| offline == path) {
         true => ErrorCode::KAFKA_STORAGE_ERROR,

@@ -12,7 +12,7 @@ use protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use crate::api::call::{Answer, Call, Served, is_served_here};
+use crate::api::call::{ApiSpec, Call, HandlerResult, is_served_here};
 use crate::api::table;
 use crate::net::connection::ClientSoftware;
 use crate::shard::Shard;
@@ -22,9 +22,9 @@ const MAX_VERSION: i16 = 5;
 /// The client's software name and version are truncated to this length.
 const SOFTWARE_CHARS_MAX: usize = 128;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     if !(0..=MAX_VERSION).contains(&call.version) {
-        let response = list(&call, ErrorCode::UNSUPPORTED_VERSION, 0);
+        let response = node_response(&call, ErrorCode::UNSUPPORTED_VERSION, 0);
         return call.respond_in_version(&response, 0);
     }
     let request: ApiVersionsRequest<'_> = call.decode()?;
@@ -35,17 +35,18 @@ pub async fn handle(call: Call) -> Answer {
         }
         // A second ApiVersions on one connection changes nothing.
         if let Some(connection) = &call.connection {
-            let kept = |text: &str| text.chars().take(SOFTWARE_CHARS_MAX).collect();
-            let software = ClientSoftware { name: kept(name), version: kept(version) };
+            let truncate = |text: &str| text.chars().take(SOFTWARE_CHARS_MAX).collect();
+            let software = ClientSoftware { name: truncate(name), version: truncate(version) };
             let _ = connection.software.set(software);
         }
     }
-    call.respond(&list(&call, ErrorCode::NONE, call.version))
+    call.respond(&node_response(&call, ErrorCode::NONE, call.version))
 }
 
 /// Validates the client's software name and version, and that it has reached the intended node (KIP-1242).
 fn check(shard: &Shard, request: &ApiVersionsRequest<'_>) -> Result<(), ErrorCode> {
-    if !is_software_text(&request.client_software_name) || !is_software_text(&request.client_software_version)
+    if !is_valid_software_name(&request.client_software_name)
+        || !is_valid_software_name(&request.client_software_version)
     {
         return Err(ErrorCode::INVALID_REQUEST);
     }
@@ -54,21 +55,23 @@ fn check(shard: &Shard, request: &ApiVersionsRequest<'_>) -> Result<(), ErrorCod
         (None, _) | (_, -1) => Err(ErrorCode::INVALID_REQUEST),
         (Some(cluster_id), node_id) => {
             // Nodes of one cluster may spell its id differently.
-            let is_own =
-                ClusterId::read(cluster_id).is_ok_and(|named| named.uuid == shard.image().cluster_id());
-            (is_own && node_id == shard.broker_id().0).then_some(()).ok_or(ErrorCode::REBOOTSTRAP_REQUIRED)
+            let is_same_cluster = ClusterId::read(cluster_id)
+                .is_ok_and(|requested| requested.uuid == shard.image().cluster_id());
+            (is_same_cluster && node_id == shard.broker_id().0)
+                .then_some(())
+                .ok_or(ErrorCode::REBOOTSTRAP_REQUIRED)
         }
     }
 }
 
 /// Builds the response with the APIs that this node currently serves.
-fn list(call: &Call, error: ErrorCode, version: i16) -> ApiVersionsResponse<'static> {
+fn node_response(call: &Call, error: ErrorCode, version: i16) -> ApiVersionsResponse<'static> {
     // librdkafka logs a line as soon as telemetry is advertised, and all clients poll.
     let has_subscriptions = call.shard.image().subscriptions().next().is_some();
-    let is_served = |served: &Served| {
-        is_served_here(&call.shard, served)
-            && served.is_offered(call.shard.config())
-            && (has_subscriptions || !served.is_telemetry())
+    let is_served = |api: &ApiSpec| {
+        is_served_here(&call.shard, api)
+            && api.is_advertised(call.shard.config())
+            && (has_subscriptions || !api.is_telemetry())
     };
     response(error, &call.shard.image(), version, is_served)
 }
@@ -80,15 +83,15 @@ fn response(
     error: ErrorCode,
     image: &MetadataImage,
     version: i16,
-    is_served: impl Fn(&Served) -> bool,
+    is_served: impl Fn(&ApiSpec) -> bool,
 ) -> ApiVersionsResponse<'static> {
-    let api_keys = table::SERVED
+    let api_keys = table::SUPPORTED_APIS
         .iter()
-        .filter(|served| is_served(served))
-        .map(|served| ApiVersion {
-            api_key: served.key as i16,
-            min_version: served.min_version,
-            max_version: served.max_version,
+        .filter(|api| is_served(api))
+        .map(|api| ApiVersion {
+            api_key: api.key as i16,
+            min_version: api.min_version,
+            max_version: api.max_version,
             ..Default::default()
         })
         .collect();
@@ -118,7 +121,7 @@ fn response(
 }
 
 /// Letters, digits, dots and dashes, with a letter or digit at both ends.
-fn is_software_text(text: &str) -> bool {
+fn is_valid_software_name(text: &str) -> bool {
     let bytes = text.as_bytes();
     let is_inner = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-');
     match (bytes.first(), bytes.last()) {
@@ -136,15 +139,15 @@ mod tests {
     #[test]
     fn software_names_follow_kip_511() {
         for good in ["apache-kafka-java", "4.1.0", "a", "v2.3.0-RC1"] {
-            assert!(is_software_text(good), "{good}");
+            assert!(is_valid_software_name(good), "{good}");
         }
         for bad in ["", "-a", "a-", "a b", "ü", "a_b"] {
-            assert!(!is_software_text(bad), "{bad}");
+            assert!(!is_valid_software_name(bad), "{bad}");
         }
     }
 
     #[test]
-    fn the_list_is_told_with_and_without_an_error() {
+    fn api_keys_are_listed_with_and_without_an_error() {
         for error in [ErrorCode::NONE, ErrorCode::UNSUPPORTED_VERSION] {
             let response = response(error, &MetadataImage::new(), 0, |_| true);
             assert_eq!(response.error_code, error.code());

@@ -8,20 +8,20 @@ use protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::topics::metadata::cluster_operations;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 /// Responds from this shard's image. A controller-only node lists only itself.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeClusterRequest<'_> = call.decode()?;
     let image = call.shard.image();
     let is_broker = call.shard.config().process_roles.broker();
-    let own = if is_broker { BROKERS } else { CONTROLLERS };
-    if let Some(refusal) = mismatch(own, request.endpoint_type) {
-        return call.respond(&refusal);
+    let local_type = if is_broker { BROKERS } else { CONTROLLERS };
+    if let Some(response) = endpoint_mismatch(local_type, request.endpoint_type) {
+        return call.respond(&response);
     }
     let (brokers, controller_id) = match is_broker {
         true => {
@@ -31,7 +31,7 @@ pub async fn handle(call: Call) -> Answer {
         false => (vec![this_controller(&call)], call.shard.broker_id().0),
     };
     call.respond(&DescribeClusterResponse {
-        endpoint_type: own,
+        endpoint_type: local_type,
         cluster_id: Cow::Owned(call.shard.broker.cluster_id_text(image.cluster_id())),
         controller_id,
         brokers,
@@ -44,14 +44,14 @@ pub async fn handle(call: Call) -> Answer {
 }
 
 /// Returns the error response if the requested endpoint type is not this node's.
-fn mismatch(own: i8, wanted: i8) -> Option<DescribeClusterResponse<'static>> {
-    let (error, text) = match wanted {
-        _ if wanted == own => return None,
+fn endpoint_mismatch(local_type: i8, requested_type: i8) -> Option<DescribeClusterResponse<'static>> {
+    let (error, text) = match requested_type {
+        _ if requested_type == local_type => return None,
         BROKERS | CONTROLLERS => {
             let name = |endpoint_type| if endpoint_type == BROKERS { "BROKER" } else { "CONTROLLER" };
-            let (own, wanted) = (name(own), name(wanted));
+            let (local_type, requested_type) = (name(local_type), name(requested_type));
             let text = format!(
-                "The request was sent to an endpoint of type {own}, but we wanted an endpoint of type {wanted}"
+                "The request was sent to an endpoint of type {local_type}, but we wanted an endpoint of type {requested_type}"
             );
             (ErrorCode::MISMATCHED_ENDPOINT_TYPE, text)
         }
@@ -60,7 +60,7 @@ fn mismatch(own: i8, wanted: i8) -> Option<DescribeClusterResponse<'static>> {
     Some(DescribeClusterResponse {
         error_code: error.code(),
         error_message: Some(Cow::Owned(text)),
-        endpoint_type: wanted,
+        endpoint_type: requested_type,
         ..Default::default()
     })
 }
@@ -70,8 +70,8 @@ fn brokers<'i>(
     listener: &str,
     include_fenced: bool,
 ) -> Vec<DescribeClusterBroker<'i>> {
-    let shown = image.brokers().filter(|broker| !broker.fenced || include_fenced);
-    shown
+    let visible = image.brokers().filter(|broker| !broker.fenced || include_fenced);
+    visible
         .filter_map(|broker| {
             let endpoint = broker.endpoint(listener)?;
             Some(DescribeClusterBroker {
@@ -89,7 +89,7 @@ fn brokers<'i>(
 /// Describes this controller. A client needs no other, because requests are forwarded to the active one. The
 /// client endpoints of the other controllers are not in the metadata.
 fn this_controller(call: &Call) -> DescribeClusterBroker<'_> {
-    let advertised = &call.own_listener().advertised;
+    let advertised = &call.local_listener().advertised;
     DescribeClusterBroker {
         broker_id: call.shard.broker_id().0,
         host: Cow::Borrowed(&advertised.host),
@@ -103,14 +103,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_asks_for_endpoints_of_another_kind_is_told_so() {
-        let error = |own, wanted| mismatch(own, wanted).map(|refusal| ErrorCode(refusal.error_code));
+    fn a_mismatched_endpoint_type_is_rejected() {
+        let error = |local_type, requested_type| {
+            endpoint_mismatch(local_type, requested_type).map(|response| ErrorCode(response.error_code))
+        };
         assert_eq!(error(BROKERS, BROKERS), None);
         assert_eq!(error(CONTROLLERS, CONTROLLERS), None);
         assert_eq!(error(BROKERS, CONTROLLERS), Some(ErrorCode::MISMATCHED_ENDPOINT_TYPE));
         assert_eq!(error(CONTROLLERS, BROKERS), Some(ErrorCode::MISMATCHED_ENDPOINT_TYPE));
         assert_eq!(error(CONTROLLERS, 3), Some(ErrorCode::UNSUPPORTED_ENDPOINT_TYPE));
-        let text = mismatch(CONTROLLERS, BROKERS).and_then(|refusal| refusal.error_message);
+        let text = endpoint_mismatch(CONTROLLERS, BROKERS).and_then(|response| response.error_message);
         let expected = "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER";
         assert_eq!(text.as_deref(), Some(expected));
     }

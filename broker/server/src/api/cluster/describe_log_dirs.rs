@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use broker_config::directories::path_text;
 use broker_engine::data::host::AppendHost;
-use broker_engine::replication::metrics::behind;
+use broker_engine::replication::metrics::offset_lag;
 use coord::security::Operation;
 use protocol::ErrorCode;
 use protocol::messages::describe_log_dirs::{
@@ -18,7 +18,7 @@ use protocol::messages::describe_log_dirs::{
 use storage::disk::file_system_space;
 use storage::{PartitionId, TopicIdPartition};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::api::describe_log_dirs";
@@ -27,21 +27,21 @@ const LOGGER: &str = "broker::api::describe_log_dirs";
 type Selection = Option<Arc<HashSet<(String, i32)>>>;
 
 /// Collects the partition sizes from all shards.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeLogDirsRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Describe) {
-        return call.respond(&DescribeLogDirsResponse { error_code: refused.code(), ..Default::default() });
+    if let Err(denied) = call.authorize_cluster(Operation::Describe) {
+        return call.respond(&DescribeLogDirsResponse { error_code: denied.code(), ..Default::default() });
     }
     let selection: Selection = request.topics.as_ref().map(|topics| {
-        let of_topic = topics
+        let requested = topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic.to_string(), *partition)));
-        Arc::new(of_topic.collect())
+        Arc::new(requested.collect())
     });
-    let ask = move |shard: &std::rc::Rc<Shard>| std::future::ready(sizes(shard, &selection));
+    let collect_sizes = move |shard: &std::rc::Rc<Shard>| std::future::ready(sizes(shard, &selection));
     let dirs = &call.shard.broker.data_dirs;
     let mut by_directory = vec![BTreeMap::<String, Vec<_>>::new(); dirs.ids.count()];
-    for (position, topic, partition) in call.shard.mesh.call_all(ask).await.into_iter().flatten() {
+    for (position, topic, partition) in call.shard.mesh.call_all(collect_sizes).await.into_iter().flatten() {
         by_directory[position].entry(topic).or_default().push(partition);
     }
     let online = dirs.paths().zip(by_directory).enumerate().map(|(position, (path, by_topic))| {
@@ -60,14 +60,15 @@ pub async fn handle(call: Call) -> Answer {
 /// follower's lag is measured from the high watermark that its leader reported.
 fn sizes(shard: &Shard, selection: &Selection) -> Vec<(usize, String, DescribeLogDirsPartition<'static>)> {
     let (store, image) = (shard.store(), shard.image());
-    let chosen = selection.as_ref().map(|wanted| {
+    let selected_ids = selection.as_ref().map(|requested| {
         let id = |(topic, partition): &(String, i32)| {
             Some(TopicIdPartition { topic_id: image.topic(topic)?.id, partition: PartitionId(*partition) })
         };
-        wanted.iter().filter_map(id).collect()
+        requested.iter().filter_map(id).collect()
     });
     let mut rows = Vec::new();
-    for log in chosen.unwrap_or_else(|| store.partitions()).iter().filter_map(|id| store.partition(id)) {
+    for log in selected_ids.unwrap_or_else(|| store.partitions()).iter().filter_map(|id| store.partition(id))
+    {
         let (id, bytes, offsets) = (log.id(), log.size_bytes(), log.offsets());
         let mut add = |position, bytes: u64, offset_lag, is_future_key| {
             let (partition_index, partition_size) =
@@ -81,8 +82,8 @@ fn sizes(shard: &Shard, selection: &Selection) -> Vec<(usize, String, DescribeLo
             };
             rows.push((position, log.topic().to_string(), row));
         };
-        let leader = shard.replication.replicas.get(&id).and_then(|hosted| hosted.leader_positions());
-        let lag = leader.map_or(0, |leader| behind(leader.high_watermark, offsets.log_end_offset));
+        let leader = shard.replication.replicas.get(&id).and_then(|replica| replica.leader_positions());
+        let lag = leader.map_or(0, |leader| offset_lag(leader.high_watermark, offsets.log_end_offset));
         add(shard.directory(), bytes, lag, false);
         if let Some((target, copied)) = shard.moves.progress(&id) {
             // Files are copied, not records, so the lag of a copy is an estimate.
@@ -90,7 +91,7 @@ fn sizes(shard: &Shard, selection: &Selection) -> Vec<(usize, String, DescribeLo
             add(
                 target,
                 copied,
-                (behind(offsets.log_end_offset, offsets.log_start_offset) as f64 * missing) as i64,
+                (offset_lag(offsets.log_end_offset, offsets.log_start_offset) as f64 * missing) as i64,
                 true,
             );
         }

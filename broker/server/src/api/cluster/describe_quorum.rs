@@ -21,17 +21,17 @@ use protocol::messages::describe_quorum::{
 use storage::WallClockMs;
 use uuid::Uuid;
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 const FIRST_VERSION_WITH_NODES: i16 = 2;
 
 /// Responds with the quorum status from shard 0.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeQuorumRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Describe) {
+    if let Err(denied) = call.authorize_cluster(Operation::Describe) {
         return call.respond(&DescribeQuorumResponse {
-            error_code: refused.code(),
-            error_message: (call.version >= FIRST_VERSION_WITH_NODES).then(|| refused.message().into()),
+            error_code: denied.code(),
+            error_message: (call.version >= FIRST_VERSION_WITH_NODES).then(|| denied.message().into()),
             ..Default::default()
         });
     }
@@ -58,7 +58,7 @@ fn response<'a>(
     request: &'a DescribeQuorumRequest<'_>,
 ) -> DescribeQuorumResponse<'a> {
     // As in Kafka, any other topic or partition fails the whole request.
-    let is_for_the_quorum = match &request.topics[..] {
+    let is_metadata_partition = match &request.topics[..] {
         [topic] => {
             topic.topic_name == CLUSTER_METADATA_TOPIC
                 && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0)
@@ -70,14 +70,14 @@ fn response<'a>(
         partitions: topic
             .partitions
             .iter()
-            .map(|partition| match is_for_the_quorum {
+            .map(|partition| match is_metadata_partition {
                 true => quorum(image, status, now_ms),
                 false => unknown(partition.partition_index),
             })
             .collect(),
         ..Default::default()
     });
-    let nodes = if is_for_the_quorum { nodes(image, status) } else { Vec::new() };
+    let nodes = if is_metadata_partition { nodes(image, status) } else { Vec::new() };
     DescribeQuorumResponse {
         error_message: Some(Cow::Borrowed("")),
         topics: topics.collect(),
@@ -98,27 +98,27 @@ fn quorum(image: &MetadataImage, status: &QuorumStatus, now_ms: WallClockMs) -> 
     let offset = |index: u64| i64::try_from(index).unwrap_or(i64::MAX);
     let replica = |member: &MemberStatus| {
         // The leader tracks whether a member has responded recently, but not when.
-        let heard_ms = if member.is_responding() || member.id == status.leader { now_ms.0 } else { -1 };
+        let last_fetch_ms = if member.is_responding() || member.id == status.leader { now_ms.0 } else { -1 };
         ReplicaState {
             replica_id: member.id.0,
             replica_directory_id: image.node(member.id).map_or(Uuid::nil(), |node| node.directory),
             log_end_offset: offset(member.matched),
             has_diverged: member.has_diverged,
-            last_fetch_timestamp: heard_ms,
-            last_caught_up_timestamp: if member.matched >= status.committed { heard_ms } else { -1 },
+            last_fetch_timestamp: last_fetch_ms,
+            last_caught_up_timestamp: if member.matched >= status.commit_index { last_fetch_ms } else { -1 },
             ..Default::default()
         }
     };
-    let of_kind =
-        |votes: bool| status.members.iter().filter(move |member| member.is_voter == votes).map(replica);
+    let replica_states =
+        |is_voter: bool| status.members.iter().filter(move |member| member.is_voter == is_voter).map(replica);
     PartitionData {
         partition_index: 0,
         error_message: Some(Cow::Borrowed("")),
         leader_id: status.leader.0,
         leader_epoch: i32::try_from(status.term).unwrap_or(i32::MAX),
-        high_watermark: offset(status.committed),
-        current_voters: of_kind(true).collect(),
-        observers: of_kind(false).collect(),
+        high_watermark: offset(status.commit_index),
+        current_voters: replica_states(true).collect(),
+        observers: replica_states(false).collect(),
         ..Default::default()
     }
 }
@@ -144,7 +144,11 @@ fn nodes<'a>(image: &'a MetadataImage, status: &QuorumStatus) -> Vec<Node<'a>> {
     let listeners = |id: BrokerId| match (image.broker(id), image.node(id)) {
         (Some(broker), _) => {
             let endpoints = broker.endpoints.iter();
-            Some(endpoints.map(|known| listener(&known.listener, &known.host, known.port)).collect())
+            Some(
+                endpoints
+                    .map(|endpoint| listener(&endpoint.listener, &endpoint.host, endpoint.port))
+                    .collect(),
+            )
         }
         (None, Some(node)) => Some(vec![listener(CLUSTER_LISTENER, &node.host, node.port)]),
         (None, None) => None,
@@ -162,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    fn ask(topics: &[(&'static str, &[i32])]) -> Vec<(i32, i16)> {
+    fn describe(topics: &[(&'static str, &[i32])]) -> Vec<(i32, i16)> {
         let query = |index: &i32| PartitionQuery { partition_index: *index, ..Default::default() };
         let topics = topics.iter().map(|(name, partitions)| TopicQuery {
             topic_name: (*name).into(),
@@ -176,22 +180,27 @@ mod tests {
             is_voter: true,
             matched: 9,
             is_active: true,
-            knows_members: true,
+            has_current_membership: true,
             has_diverged: false,
         };
-        let status =
-            QuorumStatus { leader: BrokerId(7), term: 2, committed: 9, last: 9, members: vec![member] };
-        let answer = response(&image, &status, WallClockMs(1), &request);
-        let rows = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let status = QuorumStatus {
+            leader: BrokerId(7),
+            term: 2,
+            commit_index: 9,
+            last_index: 9,
+            members: vec![member],
+        };
+        let description = response(&image, &status, WallClockMs(1), &request);
+        let rows = description.topics.iter().flat_map(|topic| &topic.partitions);
         rows.map(|row| (row.leader_id, row.error_code)).collect()
     }
 
     #[test]
-    fn only_the_metadata_log_by_itself_is_described() {
-        assert_eq!(ask(&[(CLUSTER_METADATA_TOPIC, &[0])]), [(7, 0)]);
-        assert_eq!(ask(&[(CLUSTER_METADATA_TOPIC, &[0, 0])]), [(0, 3), (0, 3)]);
-        assert_eq!(ask(&[(CLUSTER_METADATA_TOPIC, &[1])]), [(0, 3)]);
-        assert_eq!(ask(&[("t", &[0])]), [(0, 3)]);
-        assert_eq!(ask(&[(CLUSTER_METADATA_TOPIC, &[0]), ("t", &[0])]), [(0, 3), (0, 3)]);
+    fn only_a_request_for_exactly_the_metadata_partition_succeeds() {
+        assert_eq!(describe(&[(CLUSTER_METADATA_TOPIC, &[0])]), [(7, 0)]);
+        assert_eq!(describe(&[(CLUSTER_METADATA_TOPIC, &[0, 0])]), [(0, 3), (0, 3)]);
+        assert_eq!(describe(&[(CLUSTER_METADATA_TOPIC, &[1])]), [(0, 3)]);
+        assert_eq!(describe(&[("t", &[0])]), [(0, 3)]);
+        assert_eq!(describe(&[(CLUSTER_METADATA_TOPIC, &[0]), ("t", &[0])]), [(0, 3), (0, 3)]);
     }
 }

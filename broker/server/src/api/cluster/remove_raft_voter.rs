@@ -10,33 +10,33 @@ use coord::security::Operation;
 use coord::types::BrokerId;
 use protocol::messages::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 
-use super::add_raft_voter::{check_cluster, told};
-use crate::api::call::{Answer, Call};
+use super::add_raft_voter::{check_cluster_id, error_and_message};
+use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// The request has no timeout field.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Responds when the voter has been removed or the change has failed.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: RemoveRaftVoterRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Alter) {
+    if let Err(denied) = call.authorize_cluster(Operation::Alter) {
         return call.respond(&RemoveRaftVoterResponse {
-            error_code: refused.code(),
-            error_message: Some(refused.message().into()),
+            error_code: denied.code(),
+            error_message: Some(denied.message().into()),
             ..Default::default()
         });
     }
-    let (error, error_message) = match check_cluster(&call.shard, request.cluster_id.as_deref()) {
+    let (error, error_message) = match check_cluster_id(&call.shard, request.cluster_id.as_deref()) {
         Ok(()) => {
             let (node, directory) = (BrokerId(request.voter_id), request.voter_directory_id);
             let removed = call.shard.mesh.call(CONTROLLER_SHARD, move |shard: &Rc<Shard>| {
                 let shard = Rc::clone(shard);
-                async move { voters::remove(&shard, node, directory, PATIENCE).await }
+                async move { voters::remove(&shard, node, directory, TIMEOUT).await }
             });
-            told(removed.await)
+            error_and_message(removed.await)
         }
-        Err(refusal) => refusal,
+        Err(mismatch) => mismatch,
     };
     call.respond(&RemoveRaftVoterResponse {
         error_code: error.code(),

@@ -9,14 +9,14 @@ use coord::types::BrokerId;
 use protocol::ErrorCode;
 use protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: UnregisterBrokerRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Alter) {
+    if let Err(denied) = call.authorize_cluster(Operation::Alter) {
         return call.respond(&UnregisterBrokerResponse {
-            error_code: refused.code(),
-            error_message: Some(refused.message().into()),
+            error_code: denied.code(),
+            error_message: Some(denied.message().into()),
             ..Default::default()
         });
     }

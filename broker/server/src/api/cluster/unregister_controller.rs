@@ -7,21 +7,21 @@ use coord::security::Operation;
 use coord::types::BrokerId;
 use protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 
-use super::add_raft_voter::told;
-use crate::api::call::{Answer, Call};
+use super::add_raft_voter::error_and_message;
+use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Responds when the removal is committed.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: UnregisterControllerRequest<'_> = call.decode()?;
     let node = BrokerId(request.controller_id);
-    let (error, message) = match call.check_cluster(Operation::Alter) {
+    let (error, message) = match call.authorize_cluster(Operation::Alter) {
         Ok(()) => {
             let unregistered = call.shard.mesh.call(CONTROLLER_SHARD, move |shard: &Rc<Shard>| {
                 let shard = Rc::clone(shard);
                 async move { voters::unregister(&shard, node).await }
             });
-            told(unregistered.await)
+            error_and_message(unregistered.await)
         }
         Err(denied) => (denied, Some(denied.message().to_owned())),
     };

@@ -10,14 +10,14 @@ use protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: UpdateFeaturesRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Alter) {
+    if let Err(denied) = call.authorize_cluster(Operation::Alter) {
         return call.respond(&UpdateFeaturesResponse {
-            error_code: refused.code(),
-            error_message: Some(refused.message().into()),
+            error_code: denied.code(),
+            error_message: Some(denied.message().into()),
             ..Default::default()
         });
     }

@@ -7,18 +7,18 @@ use protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::configs::{self, Denied, Requested};
-use crate::api::call::{Answer, Call};
+use super::configs::{self, DeniedResource, ResourceEdit};
+use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: AlterConfigsRequest<'_> = call.decode()?;
     let resources = request.resources.iter().map(|resource| {
         let configs = resource.configs.iter();
-        let all = configs.map(|c| (c.name.to_string(), c.value.as_deref().map(str::to_owned))).collect();
-        Requested {
+        let entries = configs.map(|c| (c.name.to_string(), c.value.as_deref().map(str::to_owned))).collect();
+        ResourceEdit {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.to_string(),
-            edit: Ok(ConfigEdit::Replace(all)),
+            edit: Ok(ConfigEdit::Replace(entries)),
         }
     });
     let outcomes = configs::alter(&call, resources.collect(), request.validate_only).await;
@@ -36,14 +36,14 @@ pub async fn handle(call: Call) -> Answer {
 }
 
 /// Removes the resources that the client may not alter, before the request is forwarded.
-pub(crate) fn take_denied(call: &Call, request: &mut AlterConfigsRequest<'_>) -> Vec<Denied> {
+pub(crate) fn take_denied(call: &Call, request: &mut AlterConfigsRequest<'_>) -> Vec<DeniedResource> {
     configs::take_denied(call, &mut request.resources, |resource| {
         (resource.resource_type, &*resource.resource_name)
     })
 }
 
 /// Adds the errors of the denied resources to the controller's response.
-pub(crate) fn complete(_: &Call, response: &mut AlterConfigsResponse<'_>, denied: Vec<Denied>) {
+pub(crate) fn complete(_: &Call, response: &mut AlterConfigsResponse<'_>, denied: Vec<DeniedResource>) {
     configs::add_denied(&mut response.responses, denied, |resource| AlterConfigsResourceResponse {
         error_code: resource.error.code(),
         error_message: Some(resource.error.message().into()),

@@ -13,10 +13,10 @@ use super::{dead_letters, loggers};
 use crate::api::call::Call;
 
 /// The error code and message for a resource that was not changed.
-pub(crate) type Refused = (ErrorCode, String);
+pub(crate) type ResourceError = (ErrorCode, String);
 
 /// A resource of the request, with its edit or the reason why the edit is invalid.
-pub(crate) struct Requested {
+pub(crate) struct ResourceEdit {
     pub resource_type: i8,
     pub resource_name: String,
     pub edit: Result<ConfigEdit, CoordError>,
@@ -25,15 +25,17 @@ pub(crate) struct Requested {
 /// Alters the configs and returns one result per resource, in request order.
 pub(crate) async fn alter(
     call: &Call,
-    resources: Vec<Requested>,
+    resources: Vec<ResourceEdit>,
     validate_only: bool,
-) -> Vec<Result<(), Refused>> {
+) -> Vec<Result<(), ResourceError>> {
     let mut outcomes = Vec::with_capacity(resources.len());
     let mut commands = Vec::with_capacity(resources.len());
     for mut resource in resources {
-        let right = Operation::AlterConfigs;
-        if let Err(refused) = check_configs(call, right, resource.resource_type, &resource.resource_name) {
-            outcomes.push(Some(Err((refused, refused.message().to_owned()))));
+        let operation = Operation::AlterConfigs;
+        if let Err(denied) =
+            authorize_configs(call, operation, resource.resource_type, &resource.resource_name)
+        {
+            outcomes.push(Some(Err((denied, denied.message().to_owned()))));
             continue;
         }
         if resource.resource_type == ConfigResourceType::BrokerLogger.wire() {
@@ -44,9 +46,9 @@ pub(crate) async fn alter(
         }
         if resource.resource_type == ConfigResourceType::Group.wire()
             && let Ok(edit) = &mut resource.edit
-            && let Err(refused) = dead_letters::authorize(call, &resource.resource_name, edit)
+            && let Err(denied) = dead_letters::authorize(call, &resource.resource_name, edit)
         {
-            outcomes.push(Some(Err(refused)));
+            outcomes.push(Some(Err(denied)));
             continue;
         }
         match command(call, resource) {
@@ -59,22 +61,24 @@ pub(crate) async fn alter(
         }
     }
     let count = commands.len();
-    let decided = match controller::alter_configs(&call.shard, commands, validate_only).await {
+    let command_results = match controller::alter_configs(&call.shard, commands, validate_only).await {
         Ok(reply) => reply
             .into_iter()
             .map(|outcome| outcome.map_err(|error| (error.code(), error.to_string())))
             .collect::<Vec<_>>(),
         Err(error) => vec![Err((error.code(), error.to_string())); count],
     };
-    let mut decided = decided.into_iter();
+    let mut command_results = command_results.into_iter();
     outcomes
         .into_iter()
-        .map(|outcome| outcome.unwrap_or_else(|| decided.next().expect("an outcome for each command")))
+        .map(|outcome| {
+            outcome.unwrap_or_else(|| command_results.next().expect("an outcome for each command"))
+        })
         .collect()
 }
 
 /// A resource that the client may not alter.
-pub(crate) struct Denied {
+pub(crate) struct DeniedResource {
     /// The resource's index in the request.
     pub index: usize,
     pub resource_type: i8,
@@ -87,22 +91,26 @@ pub(crate) fn take_denied<R>(
     call: &Call,
     resources: &mut Vec<R>,
     identify: impl Fn(&R) -> (i8, &str),
-) -> Vec<Denied> {
+) -> Vec<DeniedResource> {
     let (mut denied, mut index) = (Vec::new(), 0);
     resources.retain(|resource| {
         let (resource_type, name) = identify(resource);
-        let checked = check_configs(call, Operation::AlterConfigs, resource_type, name);
-        if let Err(error) = checked {
-            denied.push(Denied { index, resource_type, resource_name: name.to_owned(), error });
+        let authorized = authorize_configs(call, Operation::AlterConfigs, resource_type, name);
+        if let Err(error) = authorized {
+            denied.push(DeniedResource { index, resource_type, resource_name: name.to_owned(), error });
         }
         index += 1;
-        checked.is_ok()
+        authorized.is_ok()
     });
     denied
 }
 
 /// Adds a result for each denied resource, so that all are in the order of the request.
-pub(crate) fn add_denied<R>(results: &mut Vec<R>, denied: Vec<Denied>, result: impl Fn(Denied) -> R) {
+pub(crate) fn add_denied<R>(
+    results: &mut Vec<R>,
+    denied: Vec<DeniedResource>,
+    result: impl Fn(DeniedResource) -> R,
+) {
     let mut allowed = std::mem::take(results).into_iter();
     for resource in denied {
         results.extend(allowed.by_ref().take(resource.index.saturating_sub(results.len())));
@@ -113,28 +121,28 @@ pub(crate) fn add_denied<R>(results: &mut Vec<R>, denied: Vec<Denied>, result: i
 
 /// Authorizes describing or altering the configs of a resource. Brokers, loggers and client metrics require
 /// the permission on the cluster.
-pub(crate) fn check_configs(
+pub(crate) fn authorize_configs(
     call: &Call,
     operation: Operation,
     resource_type: i8,
     name: &str,
 ) -> Result<(), ErrorCode> {
     match ConfigResourceType::from_wire(resource_type) {
-        Some(ConfigResourceType::Topic) => call.check(operation, ResourceType::Topic, name),
-        Some(ConfigResourceType::Group) => call.check(operation, ResourceType::Group, name),
-        _ => call.check_cluster(operation),
+        Some(ConfigResourceType::Topic) => call.authorize(operation, ResourceType::Topic, name),
+        Some(ConfigResourceType::Group) => call.authorize(operation, ResourceType::Group, name),
+        _ => call.authorize_cluster(operation),
     }
 }
 
 /// Converts a result into the error fields of a response.
-pub(crate) fn code_and_message(outcome: Result<(), Refused>) -> (i16, Option<Cow<'static, str>>) {
+pub(crate) fn code_and_message(outcome: Result<(), ResourceError>) -> (i16, Option<Cow<'static, str>>) {
     match outcome {
         Ok(()) => (0, None),
         Err((code, message)) => (code.code(), Some(message.into())),
     }
 }
 
-fn command(call: &Call, resource: Requested) -> Result<AlterConfigs, CoordError> {
+fn command(call: &Call, resource: ResourceEdit) -> Result<AlterConfigs, CoordError> {
     let unknown = || CoordError::InvalidRequest(format!("Unknown resource type {}", resource.resource_type));
     let resource_type = ConfigResourceType::from_wire(resource.resource_type).ok_or_else(unknown)?;
     if resource_type == ConfigResourceType::Broker {

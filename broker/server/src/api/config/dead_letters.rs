@@ -9,16 +9,16 @@ use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 use storage::data_dir::FormatVersion;
 
-use super::configs::Refused;
+use super::configs::ResourceError;
 use crate::api::call::Call;
 
 /// Checks an edit of a group's configs. If it names a dead-letter topic, the owner changes in the same edit.
-pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Result<(), Refused> {
+pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Result<(), ResourceError> {
     if new_value(edit, DEAD_LETTER_OWNER).is_some() {
         return Err((ErrorCode::INVALID_CONFIG, format!("Unknown group config name: {DEAD_LETTER_OWNER}")));
     }
     // Such a client could grant itself any permission.
-    let is_unrestricted = call.shows(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
+    let is_unrestricted = call.is_visible(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
     // Before the owner can be stored, a deployment script must still be able to repeat its configs.
     let (image, name) = (call.shard.image(), DEAD_LETTER_OWNER.to_owned());
     let configs = image.group_configs(group);
@@ -64,11 +64,11 @@ fn is_unchanged<'c>(edit: &ConfigEdit, current: &dyn Fn(&str) -> Option<&'c str>
 
 /// Authorizes the client to become the owner. READ on the source topics is checked for each copy, because the
 /// group's topics can change.
-fn new_owner(call: &Call, group: &str, topic: &str) -> Result<DeadLetterOwner, Refused> {
+fn new_owner(call: &Call, group: &str, topic: &str) -> Result<DeadLetterOwner, ResourceError> {
     for (operation, resource_type, name) in
         [(Operation::Read, ResourceType::Group, group), (Operation::Write, ResourceType::Topic, topic)]
     {
-        call.check(operation, resource_type, name).map_err(|code| {
+        call.authorize(operation, resource_type, name).map_err(|code| {
             (code, format!("Setting {DEAD_LETTER_TOPIC} needs the permission {operation} on {resource_type} {name:.300}."))
         })?;
     }
@@ -83,7 +83,7 @@ fn new_owner(call: &Call, group: &str, topic: &str) -> Result<DeadLetterOwner, R
 }
 
 /// Only the owner may widen what is copied with its permissions.
-fn check_scope(call: &Call, group: &str, edit: &ConfigEdit) -> Result<(), Refused> {
+fn check_scope(call: &Call, group: &str, edit: &ConfigEdit) -> Result<(), ResourceError> {
     let is_set = |name: &&str| new_value(edit, name).is_some_and(|value| !value.is_empty());
     let (ConfigEdit::Incremental(_), Some(name)) =
         (edit, [COPY_RECORDS, RECORD_TTL].into_iter().find(is_set))

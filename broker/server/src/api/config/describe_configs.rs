@@ -26,38 +26,41 @@ use coord::names;
 use coord::security::Operation;
 use protocol::ErrorCode;
 use protocol::client::{
-    PRODUCE_REFUSAL_CONFIG, STRAY_PARTITIONS_CONFIG, TIERED_REPLICAS_CONFIG, TIERING_FAILURE_CONFIG,
+    PRODUCE_REJECTION_CONFIG, STRAY_PARTITIONS_CONFIG, TIERED_REPLICAS_CONFIG, TIERING_FAILURE_CONFIG,
 };
 use protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
     DescribeConfigsResult, DescribeConfigsSynonym,
 };
 
-use super::configs::check_configs;
+use super::configs::authorize_configs;
 use super::loggers;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Responds from this shard's image and the node's settings.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeConfigsRequest<'_> = call.decode()?;
-    let tiering_failure =
-        if asks_for(&request, TIERING_FAILURE_CONFIG) { call.shard.tiering_failure().await } else { None };
-    let refusal = match asks_for(&request, PRODUCE_REFUSAL_CONFIG) {
+    let tiering_failure = if requests_status(&request, TIERING_FAILURE_CONFIG) {
+        call.shard.tiering_failure().await
+    } else {
+        None
+    };
+    let produce_rejection = match requests_status(&request, PRODUCE_REJECTION_CONFIG) {
         true => {
-            let told = |controller: &Rc<Shard>| ready(controller.produce_refusal());
-            call.shard.mesh.call(CONTROLLER_SHARD, told).await
+            let query = |controller: &Rc<Shard>| ready(controller.produce_rejection_reason());
+            call.shard.mesh.call(CONTROLLER_SHARD, query).await
         }
         false => None,
     };
-    let strays: usize = match asks_for(&request, STRAY_PARTITIONS_CONFIG) {
+    let strays: usize = match requests_status(&request, STRAY_PARTITIONS_CONFIG) {
         true => {
             let count = |shard: &Rc<Shard>| Rc::clone(shard).stray_partitions();
             call.shard.mesh.call_all(count).await.into_iter().sum()
         }
         false => 0,
     };
-    let tiered: usize = match asks_for(&request, TIERED_REPLICAS_CONFIG) {
+    let tiered: usize = match requests_status(&request, TIERED_REPLICAS_CONFIG) {
         true => {
             let count = |shard: &Rc<Shard>| Rc::clone(shard).tiered_replicas();
             call.shard.mesh.call_all(count).await.into_iter().sum()
@@ -66,20 +69,20 @@ pub async fn handle(call: Call) -> Answer {
     };
     let image = call.shard.image();
     let broker = &call.shard.broker;
-    let asks_of_brokers =
+    let has_broker_resource =
         request.resources.iter().any(|resource| resource.resource_type == ConfigResourceType::Broker.wire());
-    let live = call.shard.live();
-    let mut settings = if asks_of_brokers {
+    let live = call.shard.live_config();
+    let mut settings = if has_broker_resource {
         kafka_names::broker_settings(&broker.config, &broker.listeners, &image)
     } else {
         Vec::new()
     };
-    settings.extend(refusal.map(kafka_names::produce_refusal));
+    settings.extend(produce_rejection.map(kafka_names::produce_rejection));
     settings.extend(tiering_failure.map(kafka_names::tiering_failure));
     settings.extend((strays > 0).then(|| kafka_names::stray_partitions(strays)));
     settings.extend((tiered > 0).then(|| kafka_names::tiered_replicas(tiered)));
-    let known = Known {
-        authorize: &|kind, name| check_configs(&call, Operation::DescribeConfigs, kind, name),
+    let describer = ConfigDescriber {
+        authorize: &|kind, name| authorize_configs(&call, Operation::DescribeConfigs, kind, name),
         image: &image,
         node_id: broker.config.node_id,
         settings,
@@ -87,7 +90,7 @@ pub async fn handle(call: Call) -> Answer {
         topic_defaults: &live.topic_defaults,
         group: broker_group_config(&live.config),
     };
-    let mut response = known.response(&request);
+    let mut response = describer.response(&request);
     if call.version == 0 {
         response.results.iter_mut().for_each(mark_defaults);
     }
@@ -107,14 +110,14 @@ fn mark_defaults(result: &mut DescribeConfigsResult<'_>) {
 
 /// Whether the request names a pseudo-config that reports broker status. These are returned only on explicit
 /// request.
-fn asks_for(request: &DescribeConfigsRequest<'_>, status: &str) -> bool {
+fn requests_status(request: &DescribeConfigsRequest<'_>, status: &str) -> bool {
     let mut names =
         request.resources.iter().filter_map(|resource| resource.configuration_keys.as_ref()).flatten();
     names.any(|name| name == status)
 }
 
 /// The inputs for building a response.
-struct Known<'a> {
+struct ConfigDescriber<'a> {
     /// Authorizes describing a resource, given its type and name.
     authorize: &'a dyn Fn(i8, &str) -> Result<(), ErrorCode>,
     image: &'a MetadataImage,
@@ -129,7 +132,7 @@ struct Known<'a> {
 
 type Configs<'a> = Result<Vec<DescribeConfigsResourceResult<'a>>, (ErrorCode, Option<String>)>;
 
-impl Known<'_> {
+impl ConfigDescriber<'_> {
     /// Builds one result per distinct resource. Duplicates are dropped, so that a small request cannot
     /// produce a huge response.
     fn response<'a>(&'a self, request: &'a DescribeConfigsRequest<'_>) -> DescribeConfigsResponse<'a> {
@@ -138,7 +141,7 @@ impl Known<'_> {
             ConfigResourceType::from_wire(resource.resource_type).is_none()
         };
         if request.resources.iter().any(is_unknown) {
-            return invalid(request);
+            return invalid_request_response(request);
         }
         let mut seen = HashSet::new();
         let resources = request.resources.iter();
@@ -155,15 +158,15 @@ impl Known<'_> {
         request: &DescribeConfigsRequest<'_>,
     ) -> DescribeConfigsResult<'a> {
         let name = resource.resource_name.as_ref();
-        let wanted = Wanted::new(resource, request);
+        let options = DescribeOptions::new(resource, request);
         let allowed = (self.authorize)(resource.resource_type, name);
         let outcome = match ConfigResourceType::from_wire(resource.resource_type) {
-            _ if let Err(refused) = allowed => Err((refused, None)),
-            Some(ConfigResourceType::Topic) => self.topic(name, &wanted),
-            Some(ConfigResourceType::Broker) => self.broker(name, &wanted),
-            Some(ConfigResourceType::Group) => self.group(name, &wanted),
-            Some(ConfigResourceType::BrokerLogger) => self.loggers(name, &wanted),
-            Some(ConfigResourceType::ClientMetrics) => self.subscription(name, &wanted),
+            _ if let Err(denied) = allowed => Err((denied, None)),
+            Some(ConfigResourceType::Topic) => self.topic(name, &options),
+            Some(ConfigResourceType::Broker) => self.broker(name, &options),
+            Some(ConfigResourceType::Group) => self.group(name, &options),
+            Some(ConfigResourceType::BrokerLogger) => self.loggers(name, &options),
+            Some(ConfigResourceType::ClientMetrics) => self.subscription(name, &options),
             None => Err((ErrorCode::INVALID_REQUEST, None)),
         };
         let (error, message, configs) = match outcome {
@@ -181,16 +184,16 @@ impl Known<'_> {
         }
     }
 
-    fn topic<'a>(&'a self, name: &str, wanted: &Wanted<'_>) -> Configs<'a> {
+    fn topic<'a>(&'a self, name: &str, options: &DescribeOptions<'_>) -> Configs<'a> {
         names::validate(name).map_err(|error| (error.code(), Some(error.to_string())))?;
         let topic = self.image.topic(name).ok_or((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None))?;
-        let definitions = TOPIC_CONFIGS.iter().filter(|definition| wanted.includes(definition.name));
+        let definitions = TOPIC_CONFIGS.iter().filter(|definition| options.includes(definition.name));
         Ok(definitions
-            .map(|definition| topic_config(definition, &topic.configs, self.topic_defaults, wanted))
+            .map(|definition| topic_config(definition, &topic.configs, self.topic_defaults, options))
             .collect())
     }
 
-    fn broker<'a>(&'a self, name: &str, wanted: &Wanted<'_>) -> Configs<'a> {
+    fn broker<'a>(&'a self, name: &str, options: &DescribeOptions<'_>) -> Configs<'a> {
         let id = self.node_id.to_string();
         let settings = match name {
             ALL_BROKERS => &self.cluster_settings,
@@ -205,19 +208,19 @@ impl Known<'_> {
                 return Err((ErrorCode::INVALID_REQUEST, Some(message)));
             }
         };
-        let settings = settings.iter().filter(|setting| wanted.includes(setting.name));
-        Ok(settings.map(|setting| broker_config(setting, wanted)).collect())
+        let settings = settings.iter().filter(|setting| options.includes(setting.name));
+        Ok(settings.map(|setting| broker_config(setting, options)).collect())
     }
 
-    fn loggers<'a>(&'a self, name: &str, wanted: &Wanted<'_>) -> Configs<'a> {
-        loggers::check_described(name, self.node_id)
+    fn loggers<'a>(&'a self, name: &str, options: &DescribeOptions<'_>) -> Configs<'a> {
+        loggers::check_describe_name(name, self.node_id)
             .map_err(|text| (ErrorCode::INVALID_REQUEST, Some(text)))?;
-        let levels = logging::levels().into_iter().filter(|(logger, _)| wanted.includes(logger));
+        let levels = logging::levels().into_iter().filter(|(logger, _)| options.includes(logger));
         let config = |(logger, level): (String, &'static str)| DescribeConfigsResourceResult {
             name: Cow::Owned(logger),
             value: Some(Cow::Borrowed(level)),
             config_source: ConfigSource::BrokerLogger.wire(),
-            config_type: loggers::KIND,
+            config_type: loggers::CONFIG_TYPE,
             documentation: Some(Cow::Borrowed("")),
             ..Default::default()
         };
@@ -225,39 +228,39 @@ impl Known<'_> {
     }
 
     /// A subscription that does not exist has the default configs.
-    fn subscription<'a>(&'a self, name: &str, wanted: &Wanted<'_>) -> Configs<'a> {
+    fn subscription<'a>(&'a self, name: &str, options: &DescribeOptions<'_>) -> Configs<'a> {
         if name.is_empty() {
             let message = "Client metrics subscription name must not be empty".to_owned();
             return Err((ErrorCode::INVALID_REQUEST, Some(message)));
         }
-        let set = self.image.resource_configs(ConfigResourceType::ClientMetrics, name);
-        let config = |definition: &'static ConfigDefinition| match set.get(definition.name) {
+        let overrides = self.image.resource_configs(ConfigResourceType::ClientMetrics, name);
+        let config = |definition: &'static ConfigDefinition| match overrides.get(definition.name) {
             Some(value) => {
-                config_result(definition, definition.normalize(value), ConfigSource::ClientMetrics, wanted)
+                config_result(definition, definition.normalize(value), ConfigSource::ClientMetrics, options)
             }
-            None => config_result(definition, definition.default.to_owned(), ConfigSource::Default, wanted),
+            None => config_result(definition, definition.default.to_owned(), ConfigSource::Default, options),
         };
         Ok(CLIENT_METRICS_CONFIGS
             .iter()
-            .filter(|definition| wanted.includes(definition.name))
+            .filter(|definition| options.includes(definition.name))
             .map(config)
             .collect())
     }
 
     /// Any group has configs, whether or not it exists.
-    fn group<'a>(&'a self, name: &str, wanted: &Wanted<'_>) -> Configs<'a> {
+    fn group<'a>(&'a self, name: &str, options: &DescribeOptions<'_>) -> Configs<'a> {
         if name.is_empty() {
             let message = "Group name must not be empty".to_owned();
             return Err((ErrorCode::INVALID_REQUEST, Some(message)));
         }
-        let set = self.image.group_configs(name);
-        let definitions = GROUP_CONFIGS.iter().filter(|definition| wanted.includes(definition.name));
+        let overrides = self.image.group_configs(name);
+        let definitions = GROUP_CONFIGS.iter().filter(|definition| options.includes(definition.name));
         let describe = |definition: &'static ConfigDefinition| {
-            let (value, source) = match set.get(definition.name) {
+            let (value, source) = match overrides.get(definition.name) {
                 Some(value) => (definition.normalize(value), ConfigSource::Group),
                 None => self.group_default(definition),
             };
-            config_result(definition, value, source, wanted)
+            config_result(definition, value, source, options)
         };
         Ok(definitions.map(describe).collect())
     }
@@ -271,24 +274,24 @@ impl Known<'_> {
         };
         let found = dynamic(&self.node_id.to_string(), ConfigSource::DynamicBroker)
             .or_else(|| dynamic("", ConfigSource::DynamicDefaultBroker));
-        let value = group::default_of(definition, &self.group, found.map(|(value, _)| value));
+        let value = group::default_value(definition, &self.group, found.map(|(value, _)| value));
         (value, found.map_or(ConfigSource::Default, |(_, source)| source))
     }
 }
 
 /// The configs and details requested for one resource.
-struct Wanted<'a> {
+struct DescribeOptions<'a> {
     /// `None` selects all configs.
     names: Option<HashSet<&'a str>>,
     synonyms: bool,
     documentation: bool,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> DescribeOptions<'a> {
     fn new(resource: &'a DescribeConfigsResource<'_>, request: &DescribeConfigsRequest<'_>) -> Self {
         // An empty list also selects all configs.
         let names = resource.configuration_keys.as_ref().filter(|names| !names.is_empty());
-        Wanted {
+        DescribeOptions {
             names: names.map(|names| names.iter().map(AsRef::as_ref).collect()),
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
@@ -304,10 +307,10 @@ fn topic_config<'a>(
     definition: &'static ConfigDefinition,
     configs: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
-    wanted: &Wanted<'_>,
+    options: &DescribeOptions<'_>,
 ) -> DescribeConfigsResourceResult<'a> {
     let EffectiveConfig { value, source, synonyms } = effective_config(definition, configs, defaults);
-    let synonyms = if wanted.synonyms { synonyms } else { Vec::new() };
+    let synonyms = if options.synonyms { synonyms } else { Vec::new() };
     DescribeConfigsResourceResult {
         name: Cow::Borrowed(definition.name),
         value: Some(Cow::Owned(value)),
@@ -317,15 +320,18 @@ fn topic_config<'a>(
             .map(|synonym| synonym_result(synonym.name, synonym.value, synonym.source))
             .collect(),
         config_type: definition.kind.wire(),
-        documentation: wanted.documentation.then_some(Cow::Borrowed(definition.documentation)),
+        documentation: options.documentation.then_some(Cow::Borrowed(definition.documentation)),
         ..Default::default()
     }
 }
 
-fn broker_config<'a>(setting: &'a BrokerSetting, wanted: &Wanted<'_>) -> DescribeConfigsResourceResult<'a> {
+fn broker_config<'a>(
+    setting: &'a BrokerSetting,
+    options: &DescribeOptions<'_>,
+) -> DescribeConfigsResourceResult<'a> {
     let synonym =
         |(source, value): &'a (ConfigSource, String)| synonym_result(setting.name, value.as_str(), *source);
-    let synonyms = if wanted.synonyms { setting.values.iter().map(synonym).collect() } else { Vec::new() };
+    let synonyms = if options.synonyms { setting.values.iter().map(synonym).collect() } else { Vec::new() };
     DescribeConfigsResourceResult {
         name: Cow::Borrowed(setting.name),
         value: setting.value().map(Cow::Borrowed),
@@ -333,7 +339,7 @@ fn broker_config<'a>(setting: &'a BrokerSetting, wanted: &Wanted<'_>) -> Describ
         config_source: setting.source().wire(),
         synonyms,
         config_type: setting.kind.wire(),
-        documentation: wanted.documentation.then_some(Cow::Borrowed(&setting.documentation)),
+        documentation: options.documentation.then_some(Cow::Borrowed(&setting.documentation)),
         ..Default::default()
     }
 }
@@ -342,17 +348,17 @@ fn config_result<'a>(
     definition: &'static ConfigDefinition,
     value: String,
     source: ConfigSource,
-    wanted: &Wanted<'_>,
+    options: &DescribeOptions<'_>,
 ) -> DescribeConfigsResourceResult<'a> {
     // As in Kafka, the effective value is the only synonym.
-    let synonym = wanted.synonyms.then(|| synonym_result(definition.name, value.clone(), source));
+    let synonym = options.synonyms.then(|| synonym_result(definition.name, value.clone(), source));
     DescribeConfigsResourceResult {
         name: Cow::Borrowed(definition.name),
         value: Some(Cow::Owned(value)),
         config_source: source.wire(),
         synonyms: synonym.into_iter().collect(),
         config_type: definition.kind.wire(),
-        documentation: wanted.documentation.then_some(Cow::Borrowed(definition.documentation)),
+        documentation: options.documentation.then_some(Cow::Borrowed(definition.documentation)),
         ..Default::default()
     }
 }
@@ -370,7 +376,7 @@ fn synonym_result<'a>(
     }
 }
 
-fn invalid<'a>(request: &'a DescribeConfigsRequest<'_>) -> DescribeConfigsResponse<'a> {
+fn invalid_request_response<'a>(request: &'a DescribeConfigsRequest<'_>) -> DescribeConfigsResponse<'a> {
     let resources = request.resources.iter();
     let results = resources
         .map(|resource| DescribeConfigsResult {

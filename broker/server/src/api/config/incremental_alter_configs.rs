@@ -11,12 +11,12 @@ use protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsResponse,
 };
 
-use super::configs::{self, Denied, Requested};
-use crate::api::call::{Answer, Call};
+use super::configs::{self, DeniedResource, ResourceEdit};
+use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: IncrementalAlterConfigsRequest<'_> = call.decode()?;
-    let resources = request.resources.iter().map(|resource| Requested {
+    let resources = request.resources.iter().map(|resource| ResourceEdit {
         resource_type: resource.resource_type,
         resource_name: resource.resource_name.to_string(),
         edit: edit(resource),
@@ -51,14 +51,21 @@ fn edit(resource: &AlterConfigsResource<'_>) -> Result<ConfigEdit, CoordError> {
 }
 
 /// Removes the resources that the client may not alter, before the request is forwarded.
-pub(crate) fn take_denied(call: &Call, request: &mut IncrementalAlterConfigsRequest<'_>) -> Vec<Denied> {
+pub(crate) fn take_denied(
+    call: &Call,
+    request: &mut IncrementalAlterConfigsRequest<'_>,
+) -> Vec<DeniedResource> {
     configs::take_denied(call, &mut request.resources, |resource| {
         (resource.resource_type, &*resource.resource_name)
     })
 }
 
 /// Adds the errors of the denied resources to the controller's response.
-pub(crate) fn complete(_: &Call, response: &mut IncrementalAlterConfigsResponse<'_>, denied: Vec<Denied>) {
+pub(crate) fn complete(
+    _: &Call,
+    response: &mut IncrementalAlterConfigsResponse<'_>,
+    denied: Vec<DeniedResource>,
+) {
     configs::add_denied(&mut response.responses, denied, |resource| AlterConfigsResourceResponse {
         error_code: resource.error.code(),
         error_message: Some(resource.error.message().into()),

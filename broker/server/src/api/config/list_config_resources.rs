@@ -11,26 +11,26 @@ use protocol::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ListConfigResourcesRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::DescribeConfigs) {
+    if let Err(denied) = call.authorize_cluster(Operation::DescribeConfigs) {
         return call
-            .respond(&ListConfigResourcesResponse { error_code: refused.code(), ..Default::default() });
+            .respond(&ListConfigResourcesResponse { error_code: denied.code(), ..Default::default() });
     }
-    let wanted = match (call.version, request.resource_types.is_empty()) {
+    let requested_types = match (call.version, request.resource_types.is_empty()) {
         (0, _) => Some(vec![ConfigResourceType::ClientMetrics]),
         (_, true) => Some(ConfigResourceType::ALL.to_vec()),
         _ => request.resource_types.iter().map(|number| ConfigResourceType::from_wire(*number)).collect(),
     };
-    let Some(wanted) = wanted else {
+    let Some(requested_types) = requested_types else {
         let error_code = ErrorCode::UNSUPPORTED_VERSION.code();
         return call.respond(&ListConfigResourcesResponse { error_code, ..Default::default() });
     };
     let image = call.shard.image();
-    let config_resources = wanted.into_iter().flat_map(|kind| {
+    let config_resources = requested_types.into_iter().flat_map(|kind| {
         names(&image, kind).into_iter().map(move |resource_name| ConfigResource {
             resource_name,
             resource_type: kind.wire(),
@@ -51,7 +51,7 @@ fn names(image: &MetadataImage, kind: ConfigResourceType) -> Vec<Cow<'_, str>> {
             image.brokers().map(|broker| Cow::Owned(broker.id.to_string())).collect()
         }
         ConfigResourceType::Group => {
-            let groups = image.configured_resources().filter(|(of, ..)| *of == kind);
+            let groups = image.configured_resources().filter(|(resource_type, ..)| *resource_type == kind);
             groups.map(|(_, name, _)| Cow::Borrowed(name)).collect()
         }
         ConfigResourceType::ClientMetrics => image.subscriptions().map(|(name, _)| name.into()).collect(),

@@ -7,10 +7,10 @@ use coord::config::ConfigResourceType;
 use coord::metadata::decide::{ConfigEdit, ConfigOp};
 use protocol::ErrorCode;
 
-use super::configs::Refused;
+use super::configs::ResourceError;
 
 /// The config type that Kafka reports for a log level: `UNKNOWN`.
-pub(crate) const KIND: i8 = 0;
+pub(crate) const CONFIG_TYPE: i8 = 0;
 
 /// Changes log levels, unless `validate_only` is set.
 pub(crate) fn alter(
@@ -18,10 +18,10 @@ pub(crate) fn alter(
     node_id: i32,
     edit: Result<ConfigEdit, CoordError>,
     validate_only: bool,
-) -> Result<(), Refused> {
-    let refused = |error: CoordError| (error.code(), error.to_string());
+) -> Result<(), ResourceError> {
+    let to_error = |error: CoordError| (error.code(), error.to_string());
     check_node(name, node_id).map_err(|text| (ErrorCode::INVALID_REQUEST, text))?;
-    let changes = match edit.map_err(refused)? {
+    let changes = match edit.map_err(to_error)? {
         ConfigEdit::Incremental(changes) => changes,
         ConfigEdit::Replace(_) => {
             // AlterConfigs replaces all configs, which is undefined for the loggers that it omits.
@@ -45,7 +45,7 @@ pub(crate) fn alter(
     logging::change(&levels, validate_only).map_err(|error| {
         let code = match error {
             LevelError::UnknownLogger(_) | LevelError::UnknownLevel { .. } => ErrorCode::INVALID_CONFIG,
-            LevelError::RootRemoved | LevelError::Fixed(_) => ErrorCode::INVALID_REQUEST,
+            LevelError::RootRemoved | LevelError::ReloadFailed(_) => ErrorCode::INVALID_REQUEST,
         };
         (code, error.to_string())
     })
@@ -60,7 +60,7 @@ fn check_node(name: &str, node_id: i32) -> Result<(), String> {
 }
 
 /// Validates the resource name for DescribeConfigs. Kafka's messages differ from those for altering.
-pub(crate) fn check_described(name: &str, node_id: i32) -> Result<(), String> {
+pub(crate) fn check_describe_name(name: &str, node_id: i32) -> Result<(), String> {
     match name.parse::<i32>() {
         Ok(id) if id == node_id => Ok(()),
         Ok(_) => Err(format!("Unexpected broker id, expected {node_id} but received {name}")),
@@ -75,31 +75,31 @@ mod tests {
 
     use super::*;
 
-    fn refusal(name: &str, logger: &str, op: ConfigOp, level: Option<&str>) -> (ErrorCode, String) {
+    fn alter_error(name: &str, logger: &str, op: ConfigOp, level: Option<&str>) -> (ErrorCode, String) {
         let change = ConfigChange { name: logger.to_owned(), op, value: level.map(str::to_owned) };
         alter(name, 1, Ok(ConfigEdit::Incremental(vec![change])), true).unwrap_err()
     }
 
     #[test]
-    fn what_cannot_be_changed_is_refused_in_kafkas_words() {
-        let request = |text: &str| (ErrorCode::INVALID_REQUEST, text.to_owned());
+    fn invalid_changes_are_rejected_with_kafkas_messages() {
+        let invalid_request = |text: &str| (ErrorCode::INVALID_REQUEST, text.to_owned());
         assert_eq!(
-            refusal("7", "root", ConfigOp::Set, Some("INFO")),
-            request("Unexpected node id. Expected 1, but received 7")
+            alter_error("7", "root", ConfigOp::Set, Some("INFO")),
+            invalid_request("Unexpected node id. Expected 1, but received 7")
         );
         assert_eq!(
-            refusal("", "root", ConfigOp::Set, Some("INFO")),
-            request("Node id must be an integer, but it is: ")
+            alter_error("", "root", ConfigOp::Set, Some("INFO")),
+            invalid_request("Node id must be an integer, but it is: ")
         );
         assert_eq!(
-            refusal("1", "root", ConfigOp::Append, Some("INFO")),
-            request("APPEND operation is not allowed for the BROKER_LOGGER resource")
+            alter_error("1", "root", ConfigOp::Append, Some("INFO")),
+            invalid_request("APPEND operation is not allowed for the BROKER_LOGGER resource")
         );
-        assert_eq!(refusal("1", "root", ConfigOp::Delete, None).0, ErrorCode::INVALID_REQUEST);
-        assert_eq!(refusal("1", "no.such", ConfigOp::Set, Some("INFO")).0, ErrorCode::INVALID_CONFIG);
+        assert_eq!(alter_error("1", "root", ConfigOp::Delete, None).0, ErrorCode::INVALID_REQUEST);
+        assert_eq!(alter_error("1", "no.such", ConfigOp::Set, Some("INFO")).0, ErrorCode::INVALID_CONFIG);
         assert_eq!(
             alter("1", 1, Ok(ConfigEdit::Replace(vec![])), true).unwrap_err(),
-            request("Unknown resource type 8")
+            invalid_request("Unknown resource type 8")
         );
     }
 }

@@ -50,7 +50,7 @@ pub async fn create_schemas_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
 }
 
 fn schemas_topic(_: &Config, brokers: usize) -> NewTopic {
-    let mut topic = single_log(coord::names::SCHEMAS_TOPIC, 3, brokers);
+    let mut topic = single_partition_topic(coord::names::SCHEMAS_TOPIC, 3, brokers);
     // A century. Nodes read the log only on demand, and must not miss a tombstone.
     topic.configs.push(("delete.retention.ms".to_owned(), Some("3153600000000".to_owned())));
     topic
@@ -75,11 +75,11 @@ fn catalog_topic(_: &Config, brokers: usize) -> NewTopic {
 }
 
 fn znodes_topic(config: &Config, brokers: usize) -> NewTopic {
-    single_log(ZNODES_TOPIC, config.zookeeper_replication_factor, brokers)
+    single_partition_topic(ZNODES_TOPIC, config.zookeeper_replication_factor, brokers)
 }
 
 /// A topic with one partition, for a total order. Each batch is a whole transaction, so batches may be large.
-fn single_log(name: &str, replication_factor: i16, brokers: usize) -> NewTopic {
+fn single_partition_topic(name: &str, replication_factor: i16, brokers: usize) -> NewTopic {
     let brokers = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
     let replication_factor = replication_factor.min(brokers);
     let configs = [
@@ -144,11 +144,11 @@ fn offsets_topic(config: &Config, brokers: usize) -> NewTopic {
 /// Brokers that are down count, and so do registrations that this node has not applied yet. The active
 /// controller adds replicas when more brokers join.
 async fn create(shard: &Rc<Shard>, topic_for: fn(&Config, usize) -> NewTopic) -> Result<(), ErrorCode> {
-    controller::commands::sync_metadata(shard, controller::control::PATIENCE)
+    controller::commands::sync_metadata(shard, controller::control::CONTROLLER_TIMEOUT)
         .await
         .map_err(|error| error.code())?;
     let topic = topic_for(shard.config(), shard.image().brokers().count());
-    let created = controller::commands::create_topics_anywhere(shard, vec![topic]).await;
+    let created = controller::commands::create_topics_as_broker(shard, vec![topic]).await;
     match created.map_err(|error| error.code())?.into_iter().next() {
         Some((topic, Ok(partitions))) => {
             broker_log::info!(topic, partitions, "created internal topic");
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_that_is_smaller_than_the_setting_asks_for_has_fewer_replicas() {
+    fn the_replication_factor_is_capped_at_the_number_of_brokers() {
         let topic = |brokers| {
             let topic = transactions_topic(&Config::default(), brokers);
             let min_isr = topic.configs.into_iter().find(|(name, _)| name == "min.insync.replicas");

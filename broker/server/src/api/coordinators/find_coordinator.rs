@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 
 use broker_config::HostPort;
-use broker_engine::coordinators::home::HomeTopic;
+use broker_engine::coordinators::location::CoordinatorTopic;
 use coord::metadata::MetadataImage;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -17,7 +17,7 @@ use protocol::partitioner::partition_of_group;
 use storage::PartitionId;
 
 use super::coordinator_topic;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -25,7 +25,7 @@ const SHARE: i8 = 2;
 const FIRST_VERSION_WITH_KEYS: i16 = 4;
 const FIRST_VERSION_WITH_SHARE: i16 = 6;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: FindCoordinatorRequest<'_> = call.decode()?;
     let shard = &call.shard;
     let (ensured, topic) = match request.key_type {
@@ -41,23 +41,23 @@ pub async fn handle(call: Call) -> Answer {
     };
     let image = shard.image();
     let authorize = |key_type: i8, key: &str| match key_type {
-        GROUP => call.check(Operation::Describe, ResourceType::Group, key),
-        TRANSACTION => call.check(Operation::Describe, ResourceType::TransactionalId, key),
-        _ => call.check_cluster(Operation::ClusterAction),
+        GROUP => call.authorize(Operation::Describe, ResourceType::Group, key),
+        TRANSACTION => call.authorize(Operation::Describe, ResourceType::TransactionalId, key),
+        _ => call.authorize_cluster(Operation::ClusterAction),
     };
-    let here = Here {
+    let lookup = CoordinatorLookup {
         node_id: shard.broker_id().0,
         listener: call.listener(),
-        address: &call.own_listener().advertised,
+        address: &call.local_listener().advertised,
         authorize: &authorize,
-        has_topic: ensured.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE),
+        topic_status: ensured.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE),
         cluster: topic.filter(|_| shard.broker.cluster.is_some()).map(|topic| (&*image, topic)),
     };
-    call.respond(&here.response(&request, call.version))
+    call.respond(&lookup.response(&request, call.version))
 }
 
 /// The inputs for locating coordinators.
-struct Here<'a> {
+struct CoordinatorLookup<'a> {
     node_id: i32,
     /// The client's listener.
     listener: &'a str,
@@ -65,19 +65,19 @@ struct Here<'a> {
     /// Authorizes a lookup, given the key type and the key.
     authorize: &'a dyn Fn(i8, &str) -> Result<(), ErrorCode>,
     /// An error if the coordinator topic could not be created.
-    has_topic: Result<(), ErrorCode>,
+    topic_status: Result<(), ErrorCode>,
     /// The metadata and the coordinator topic. `None` on a standalone node, which coordinates every key.
-    cluster: Option<(&'a MetadataImage, HomeTopic)>,
+    cluster: Option<(&'a MetadataImage, CoordinatorTopic)>,
 }
 
 /// A coordinator's node id and advertised address.
-struct Place<'a> {
+struct CoordinatorAddress<'a> {
     node_id: i32,
     host: &'a str,
     port: u16,
 }
 
-impl Here<'_> {
+impl CoordinatorLookup<'_> {
     fn response<'a>(
         &'a self,
         request: &'a FindCoordinatorRequest<'_>,
@@ -107,25 +107,31 @@ impl Here<'_> {
     }
 
     /// Returns the leader of the coordinator partition for a group id or transactional id.
-    fn home_of(&self, key: &str) -> Result<Place<'_>, ErrorCode> {
+    fn locate(&self, key: &str) -> Result<CoordinatorAddress<'_>, ErrorCode> {
         let Some((image, topic)) = self.cluster else {
-            return Ok(Place { node_id: self.node_id, host: &self.address.host, port: self.address.port });
+            return Ok(CoordinatorAddress {
+                node_id: self.node_id,
+                host: &self.address.host,
+                port: self.address.port,
+            });
         };
-        let partition = PartitionId(partition_of_group(key, topic.partitions));
+        let partition = PartitionId(partition_of_group(key, topic.partition_count));
         let found = image.topic_by_id(topic.id).and_then(|topic| topic.partition(partition));
         let leader = found.and_then(|partition| image.broker(partition.leader));
         let endpoint = leader.and_then(|broker| Some((broker.id, broker.endpoint(self.listener)?)));
         match endpoint {
-            Some((id, endpoint)) => Ok(Place { node_id: id.0, host: &endpoint.host, port: endpoint.port }),
+            Some((id, endpoint)) => {
+                Ok(CoordinatorAddress { node_id: id.0, host: &endpoint.host, port: endpoint.port })
+            }
             None => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
         }
     }
 
     fn coordinator<'a>(&'a self, key_type: i8, key: &'a str, version: i16) -> Coordinator<'a> {
         let outcome = match key_type {
-            _ if let Err(refused) = (self.authorize)(key_type, key) => Err((refused, refused.message())),
+            _ if let Err(denied) = (self.authorize)(key_type, key) => Err((denied, denied.message())),
             GROUP | TRANSACTION => {
-                self.has_topic.and_then(|()| self.home_of(key)).map_err(|error| (error, ""))
+                self.topic_status.and_then(|()| self.locate(key)).map_err(|error| (error, ""))
             }
             SHARE if version >= FIRST_VERSION_WITH_SHARE && is_share_key(key) => {
                 Err((ErrorCode::COORDINATOR_NOT_AVAILABLE, ""))
@@ -134,7 +140,7 @@ impl Here<'_> {
             _ => Err((ErrorCode::INVALID_REQUEST, ErrorCode::INVALID_REQUEST.message())),
         };
         match outcome {
-            Ok(Place { node_id, host, port }) => Coordinator {
+            Ok(CoordinatorAddress { node_id, host, port }) => Coordinator {
                 key: Cow::Borrowed(key),
                 node_id,
                 host: Cow::Borrowed(host),
@@ -166,13 +172,13 @@ fn is_share_key(key: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn here(address: &HostPort) -> Here<'_> {
-        Here {
+    fn lookup(address: &HostPort) -> CoordinatorLookup<'_> {
+        CoordinatorLookup {
             node_id: 7,
             listener: "PLAINTEXT",
             address,
             authorize: &|_, _| Ok(()),
-            has_topic: Ok(()),
+            topic_status: Ok(()),
             cluster: None,
         }
     }
@@ -182,22 +188,22 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_here_and_every_key_gets_its_answer() {
+    fn a_standalone_node_coordinates_every_group() {
         let request = FindCoordinatorRequest {
             key_type: GROUP,
             coordinator_keys: vec!["a".into(), "b".into()],
             ..Default::default()
         };
         let address = address();
-        let here = here(&address);
-        let response = here.response(&request, 4);
+        let lookup = lookup(&address);
+        let response = lookup.response(&request, 4);
         let rows = response
             .coordinators
             .iter()
             .map(|c| (c.key.as_ref(), c.node_id, c.host.as_ref(), c.port, c.error_code));
         assert_eq!(rows.collect::<Vec<_>>(), [("a", 7, "h", 9, 0), ("b", 7, "h", 9, 0)]);
         let old = FindCoordinatorRequest { key: "a".into(), ..Default::default() };
-        let response = here.response(&old, 1);
+        let response = lookup.response(&old, 1);
         assert_eq!(
             (response.error_code, response.node_id, response.error_message.as_deref()),
             (0, 7, Some("NONE"))
@@ -207,9 +213,9 @@ mod tests {
     #[test]
     fn there_is_no_share_coordinator_and_unknown_types_are_invalid() {
         let address = address();
-        let here = here(&address);
+        let lookup = lookup(&address);
         let error =
-            |key_type, key: &str, version| ErrorCode(here.coordinator(key_type, key, version).error_code);
+            |key_type, key: &str, version| ErrorCode(lookup.coordinator(key_type, key, version).error_code);
         assert_eq!(error(TRANSACTION, "t", 6), ErrorCode::NONE);
         assert_eq!(error(SHARE, "g:AAAAAAAAAAAAAAAAAAAAAA:0", 5), ErrorCode::INVALID_REQUEST);
         assert_eq!(error(SHARE, "g:AAAAAAAAAAAAAAAAAAAAAA:0", 6), ErrorCode::COORDINATOR_NOT_AVAILABLE);

@@ -11,36 +11,36 @@ use protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 
-use crate::api::call::{Answer, Call};
-use crate::api::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::call::{Call, HandlerResult};
+use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 use crate::shard::Shard;
 
 /// The feature that gates the KIP-848 protocol.
 const GROUP_VERSION: &str = "group.version";
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ConsumerGroupHeartbeatRequest<'_> = call.decode()?;
     if !is_enabled(&call.shard) {
-        return call.respond(&failed(ErrorCode::UNSUPPORTED_VERSION));
+        return call.respond(&error_response(ErrorCode::UNSUPPORTED_VERSION));
     }
     let mut topics = request.subscribed_topic_names.iter().flatten();
-    let allowed = call.check(Operation::Read, ResourceType::Group, &request.group_id).and_then(|()| {
-        topics.try_for_each(|topic| call.check(Operation::Describe, ResourceType::Topic, topic))
+    let allowed = call.authorize(Operation::Read, ResourceType::Group, &request.group_id).and_then(|()| {
+        topics.try_for_each(|topic| call.authorize(Operation::Describe, ResourceType::Topic, topic))
     });
-    if let Err(refused) = allowed {
-        return call.respond(&failed(refused));
+    if let Err(denied) = allowed {
+        return call.respond(&error_response(denied));
     }
     let heartbeat = coordinate::submit::<GroupCoordinator, _>(
         &call,
         &request.group_id,
-        Patience::None,
-        CoordinatorRequest::of(&call),
+        ReplyMode::Immediate,
+        CoordinatorRequest::from_call(&call),
         |coordinator, context, request| coordinator.consumer_group_heartbeat(context, &request.decode()),
     );
     match heartbeat.await {
         Ok(GroupReply::ConsumerGroupHeartbeat(response)) => call.respond(&response),
-        Ok(other) => Err(coordinate::mismatch(&call, &other)),
-        Err(error) => call.respond(&failed(error)),
+        Ok(other) => Err(coordinate::unexpected_reply(&call, &other)),
+        Err(error) => call.respond(&error_response(error)),
     }
 }
 
@@ -51,6 +51,6 @@ pub(crate) fn is_enabled(shard: &Shard) -> bool {
     level > 0 && protocols.iter().any(|protocol| protocol == "consumer")
 }
 
-fn failed(error: ErrorCode) -> ConsumerGroupHeartbeatResponse<'static> {
+fn error_response(error: ErrorCode) -> ConsumerGroupHeartbeatResponse<'static> {
     ConsumerGroupHeartbeatResponse { error_code: error.code(), ..Default::default() }
 }

@@ -10,37 +10,37 @@ use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 
-use crate::api::call::{Answer, Call};
-use crate::api::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::call::{Call, HandlerResult};
+use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
 /// Submits one deletion per distinct group to its coordinator.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DeleteGroupsRequest<'_> = call.decode()?;
     let mut seen = BTreeSet::new();
     let names = request.groups_names.iter().filter(|name| seen.insert(*name));
     let deletions = names.map(|name| {
         let call = &call;
         async move {
-            let failed = |error: ErrorCode| DeletableGroupResult {
+            let error_result = |error: ErrorCode| DeletableGroupResult {
                 group_id: name.to_string().into(),
                 error_code: error.code(),
                 ..Default::default()
             };
-            if let Err(refused) = call.check(Operation::Delete, ResourceType::Group, name) {
-                return Ok(vec![failed(refused)]);
+            if let Err(denied) = call.authorize(Operation::Delete, ResourceType::Group, name) {
+                return Ok(vec![error_result(denied)]);
             }
             let group_id = name.to_string();
             let delete = coordinate::submit::<GroupCoordinator, _>(
                 call,
                 name,
-                Patience::None,
-                CoordinatorRequest::of(call),
+                ReplyMode::Immediate,
+                CoordinatorRequest::from_call(call),
                 move |coordinator, context, _| coordinator.delete_groups(context, &[group_id.into()]),
             );
             match delete.await {
                 Ok(GroupReply::DeleteGroups(response)) => Ok(response.results),
-                Ok(other) => Err(coordinate::mismatch(call, &other)),
-                Err(error) => Ok(vec![failed(error)]),
+                Ok(other) => Err(coordinate::unexpected_reply(call, &other)),
+                Err(error) => Ok(vec![error_result(error)]),
             }
         }
     });

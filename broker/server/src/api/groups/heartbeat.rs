@@ -7,24 +7,24 @@ use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
-use crate::api::call::{Answer, Call};
-use crate::api::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::call::{Call, HandlerResult};
+use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: HeartbeatRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {
-        return call.respond(&HeartbeatResponse { error_code: refused.code(), ..Default::default() });
+    if let Err(denied) = call.authorize(Operation::Read, ResourceType::Group, &request.group_id) {
+        return call.respond(&HeartbeatResponse { error_code: denied.code(), ..Default::default() });
     }
     let heartbeat = coordinate::submit::<GroupCoordinator, _>(
         &call,
         &request.group_id,
-        Patience::None,
-        CoordinatorRequest::of(&call),
+        ReplyMode::Immediate,
+        CoordinatorRequest::from_call(&call),
         |coordinator, context, request| coordinator.heartbeat(context, &request.decode()),
     );
     let error = match heartbeat.await {
         Ok(GroupReply::Heartbeat(response)) => return call.respond(&response),
-        Ok(other) => return Err(coordinate::mismatch(&call, &other)),
+        Ok(other) => return Err(coordinate::unexpected_reply(&call, &other)),
         // As in Kafka, this is not an error for the member: its session timer starts once the group is
         // loaded.
         Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => ErrorCode::NONE,

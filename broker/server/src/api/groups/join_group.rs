@@ -9,33 +9,33 @@ use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 
-use crate::api::call::{Answer, Call};
-use crate::api::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::call::{Call, HandlerResult};
+use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
 /// Before this version the name of the protocol was not nullable.
 const FIRST_VERSION_WITH_NULL_PROTOCOL: i16 = 7;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: JoinGroupRequest<'_> = call.decode()?;
-    let failed = |error: ErrorCode| JoinGroupResponse {
+    let error_response = |error: ErrorCode| JoinGroupResponse {
         error_code: error.code(),
         protocol_name: (call.version < FIRST_VERSION_WITH_NULL_PROTOCOL).then(|| "".into()),
         ..Default::default()
     };
-    if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {
-        return call.respond(&failed(refused));
+    if let Err(denied) = call.authorize(Operation::Read, ResourceType::Group, &request.group_id) {
+        return call.respond(&error_response(denied));
     }
     let join = coordinate::submit::<GroupCoordinator, _>(
         &call,
         &request.group_id,
-        Patience::UntilAnswered,
-        CoordinatorRequest::of(&call),
+        ReplyMode::Deferred,
+        CoordinatorRequest::from_call(&call),
         |coordinator, context, request| coordinator.join_group(context, &request.decode()),
     );
     let response = match join.await {
         Ok(GroupReply::JoinGroup(response)) => response,
-        Ok(other) => return Err(coordinate::mismatch(&call, &other)),
-        Err(error) => failed(error),
+        Ok(other) => return Err(coordinate::unexpected_reply(&call, &other)),
+        Err(error) => error_response(error),
     };
     call.respond(&response)
 }

@@ -8,29 +8,29 @@ use coord::group::{GroupCoordinator, GroupReply};
 use coord::security::{Operation, ResourceType};
 use protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
 
-use crate::api::call::{Answer, Call};
-use crate::api::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::call::{Call, HandlerResult};
+use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
 /// From this version on several members may leave with one request.
 const FIRST_VERSION_WITH_MEMBERS: i16 = 3;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: LeaveGroupRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {
-        return call.respond(&LeaveGroupResponse { error_code: refused.code(), ..Default::default() });
+    if let Err(denied) = call.authorize(Operation::Read, ResourceType::Group, &request.group_id) {
+        return call.respond(&LeaveGroupResponse { error_code: denied.code(), ..Default::default() });
     }
     let leave = coordinate::submit::<GroupCoordinator, _>(
         &call,
         &request.group_id,
-        Patience::None,
-        CoordinatorRequest::of(&call),
+        ReplyMode::Immediate,
+        CoordinatorRequest::from_call(&call),
         |coordinator, context, request| {
             coordinator.leave_group(context, &normalized(request.decode(), context.api_version))
         },
     );
     let response = match leave.await {
         Ok(GroupReply::LeaveGroup(response)) => for_version(response, call.version),
-        Ok(other) => return Err(coordinate::mismatch(&call, &other)),
+        Ok(other) => return Err(coordinate::unexpected_reply(&call, &other)),
         Err(error) => LeaveGroupResponse { error_code: error.code(), ..Default::default() },
     };
     call.respond(&response)
@@ -50,8 +50,8 @@ fn for_version(response: LeaveGroupResponse<'static>, version: i16) -> LeaveGrou
     if version >= FIRST_VERSION_WITH_MEMBERS {
         return response;
     }
-    let of_member = response.members.first().map_or(0, |member| member.error_code);
-    let error_code = if response.error_code == 0 { of_member } else { response.error_code };
+    let member_error = response.members.first().map_or(0, |member| member.error_code);
+    let error_code = if response.error_code == 0 { member_error } else { response.error_code };
     LeaveGroupResponse { error_code, members: Vec::new(), ..response }
 }
 
@@ -63,10 +63,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_member_of_an_old_client_is_treated_like_a_list_of_one() {
+    fn a_single_member_request_is_handled_as_a_batch_of_one() {
         let request = LeaveGroupRequest { member_id: "m".into(), ..Default::default() };
-        let asked = normalized(request.clone(), 2);
-        assert_eq!(asked.members.iter().map(|m| m.member_id.as_ref()).collect::<Vec<_>>(), ["m"]);
+        let batched = normalized(request.clone(), 2);
+        assert_eq!(batched.members.iter().map(|m| m.member_id.as_ref()).collect::<Vec<_>>(), ["m"]);
         let error_code = ErrorCode::UNKNOWN_MEMBER_ID.code();
         let member = MemberResponse { member_id: "m".into(), error_code, ..Default::default() };
         let response = LeaveGroupResponse { members: vec![member], ..Default::default() };

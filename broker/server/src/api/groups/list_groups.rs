@@ -7,23 +7,26 @@ use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
 use protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest};
 
 /// Queries all local coordinators. As in Kafka, one that is still loading fails the whole request.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let _: ListGroupsRequest<'_> = call.decode()?;
-    let request = CoordinatorRequest::of(&call);
-    let look = move |coordinator: &GroupCoordinator| {
+    let request = CoordinatorRequest::from_call(&call);
+    let list = move |coordinator: &GroupCoordinator| {
         let request: ListGroupsRequest<'_> = request.decode();
         let states: Vec<_> = request.states_filter.iter().map(|state| state.trim().into()).collect();
         coordinator.list_groups(&states, &request.types_filter)
     };
-    let response = match coordinate::read_everywhere::<GroupCoordinator, _, _>(&call.shard, look).await {
+    let response = match coordinate::read_all::<GroupCoordinator, _, _>(&call.shard, list).await {
         Ok(found) => {
-            let sees_all = call.shows(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME);
-            let shows = |name: &str| sees_all || call.shows(Operation::Describe, ResourceType::Group, name);
-            let groups = found.into_iter().flatten().filter(|group| shows(&group.group_id));
+            let may_describe_cluster =
+                call.is_visible(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME);
+            let is_visible = |name: &str| {
+                may_describe_cluster || call.is_visible(Operation::Describe, ResourceType::Group, name)
+            };
+            let groups = found.into_iter().flatten().filter(|group| is_visible(&group.group_id));
             ListGroupsResponse { groups: groups.collect(), ..Default::default() }
         }
         Err(error) => ListGroupsResponse { error_code: error.code(), ..Default::default() },

@@ -13,7 +13,7 @@ use protocol::messages::offset_fetch::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest};
 use broker_shard::api::offsets::topic_ids::TopicNames;
 
@@ -28,51 +28,51 @@ const INVALID_OFFSET: i64 = -1;
 /// `RD_KAFKA_OFFSET_STORED`, librdkafka's sentinel for "start at the committed offset".
 const LIBRDKAFKA_OFFSET_STORED: i64 = -1000;
 
-pub async fn handle(call: Call) -> Answer {
-    let request = in_groups(call.decode()?, call.version);
+pub async fn handle(call: Call) -> HandlerResult {
+    let request = to_batched(call.decode()?, call.version);
     let version = call.version;
-    let submitted = CoordinatorRequest::of(&call);
+    let submitted = CoordinatorRequest::from_call(&call);
     let topics = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
     let topic_names =
         TopicNames::resolve(&call.shard.image(), topics.map(|topic| (topic.topic_id, &*topic.name)));
     let request = with_names(request, &topic_names);
-    let look = move |coordinator: &GroupCoordinator, places: &[usize]| {
-        let request = with_names(in_groups(submitted.decode(), version), &topic_names);
-        let fetch = |place: &usize| coordinator.offset_fetch(&request.groups[*place], request.require_stable);
-        places.iter().map(fetch).collect()
+    let fetch_offsets = move |coordinator: &GroupCoordinator, indexes: &[usize]| {
+        let request = with_names(to_batched(submitted.decode(), version), &topic_names);
+        let fetch = |index: &usize| coordinator.offset_fetch(&request.groups[*index], request.require_stable);
+        indexes.iter().map(fetch).collect()
     };
     let names: Vec<_> = request.groups.iter().map(|group| group.group_id.clone()).collect();
-    let rows = coordinate::read_keys::<GroupCoordinator, _, _>(&call, &names, look).await;
+    let rows = coordinate::read_keys::<GroupCoordinator, _, _>(&call, &names, fetch_offsets).await;
     let found = request.groups.iter().zip(rows).map(|(group, row)| {
-        let allowed = call.check(Operation::Describe, ResourceType::Group, &group.group_id);
+        let allowed = call.authorize(Operation::Describe, ResourceType::Group, &group.group_id);
         let found = allowed.and(row).unwrap_or_else(|error| failed_group(group, error, version));
-        only_described(&call, group, found)
+        filter_authorized(&call, group, found)
     });
     let mut found: Vec<_> = found.collect();
     if version >= FIRST_VERSION_WITH_GROUPS {
         return call.respond(&OffsetFetchResponse { groups: found, ..Default::default() });
     }
     let found = found.pop().expect("a request of an old version has one group");
-    call.respond(&of_one_group(found, &request.groups[0], version))
+    call.respond(&single_group_response(found, &request.groups[0], version))
 }
 
 /// Hides the offsets of topics that the client may not describe. They get an error if requested explicitly,
 /// and are omitted from a request for all topics.
-fn only_described<'a>(
+fn filter_authorized<'a>(
     call: &Call,
-    asked: &OffsetFetchRequestGroup<'a>,
+    requested: &OffsetFetchRequestGroup<'a>,
     mut found: OffsetFetchResponseGroup<'a>,
 ) -> OffsetFetchResponseGroup<'a> {
     let has_ids = call.version >= FIRST_VERSION_WITH_TOPIC_IDS;
-    let is_refused = |topic: &OffsetFetchResponseTopics<'_>| {
-        !call.shows(Operation::Describe, ResourceType::Topic, &topic.name)
+    let is_denied = |topic: &OffsetFetchResponseTopics<'_>| {
+        !call.is_visible(Operation::Describe, ResourceType::Topic, &topic.name)
     };
-    if asked.topics.is_none() {
-        found.topics.retain(|topic| !is_refused(topic));
+    if requested.topics.is_none() {
+        found.topics.retain(|topic| !is_denied(topic));
         if has_ids {
             let image = call.shard.image();
             found.topics.retain_mut(|topic| {
-                topic.topic_id = image.topic(&topic.name).map(|known| known.id).unwrap_or_default();
+                topic.topic_id = image.topic(&topic.name).map(|metadata| metadata.id).unwrap_or_default();
                 !topic.topic_id.is_nil()
             });
         }
@@ -81,7 +81,7 @@ fn only_described<'a>(
     for topic in &mut found.topics {
         let error = if has_ids && topic.name.is_empty() {
             ErrorCode::UNKNOWN_TOPIC_ID
-        } else if is_refused(topic) {
+        } else if is_denied(topic) {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED
         } else {
             continue;
@@ -107,35 +107,35 @@ fn with_names<'a>(mut request: OffsetFetchRequest<'a>, names: &TopicNames) -> Of
 }
 
 /// Converts a request to the batched form of version 8 and later.
-fn in_groups(request: OffsetFetchRequest<'_>, version: i16) -> OffsetFetchRequest<'_> {
+fn to_batched(request: OffsetFetchRequest<'_>, version: i16) -> OffsetFetchRequest<'_> {
     if version >= FIRST_VERSION_WITH_GROUPS {
         return request;
     }
     let topics = request.topics.map(|topics| {
-        let of_topic = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
+        let converted = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
             name: topic.name,
             partition_indexes: topic.partition_indexes,
             ..Default::default()
         });
-        of_topic.collect()
+        converted.collect()
     });
     let group = OffsetFetchRequestGroup { group_id: request.group_id.clone(), topics, ..Default::default() };
     OffsetFetchRequest { groups: vec![group], topics: None, ..request }
 }
 
 /// Converts a group's result to the response format before version 8.
-fn of_one_group<'a>(
+fn single_group_response<'a>(
     found: OffsetFetchResponseGroup<'a>,
-    asked: &OffsetFetchRequestGroup<'a>,
+    requested: &OffsetFetchRequestGroup<'a>,
     version: i16,
 ) -> OffsetFetchResponse<'a> {
     let mut topics = found.topics;
     if found.error_code != 0 && version < FIRST_VERSION_WITH_ERROR {
         // These versions have no top-level error code.
         let failed = |topic| failed_topic(topic, INVALID_OFFSET, found.error_code);
-        topics = asked.topics.iter().flatten().map(failed).collect();
+        topics = requested.topics.iter().flatten().map(failed).collect();
     }
-    let of_partition = |row: OffsetFetchResponsePartitions<'a>| OffsetFetchResponsePartition {
+    let convert_partition = |row: OffsetFetchResponsePartitions<'a>| OffsetFetchResponsePartition {
         partition_index: row.partition_index,
         committed_offset: row.committed_offset,
         committed_leader_epoch: row.committed_leader_epoch,
@@ -145,7 +145,7 @@ fn of_one_group<'a>(
     };
     let topics = topics.into_iter().map(|topic| OffsetFetchResponseTopic {
         name: topic.name,
-        partitions: topic.partitions.into_iter().map(of_partition).collect(),
+        partitions: topic.partitions.into_iter().map(convert_partition).collect(),
         ..Default::default()
     });
     OffsetFetchResponse { topics: topics.collect(), error_code: found.error_code, ..Default::default() }
@@ -163,11 +163,11 @@ fn failed_group<'a>(
     error: ErrorCode,
     version: i16,
 ) -> OffsetFetchResponseGroup<'a> {
-    let is_elsewhere = matches!(error, ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    let triggers_lookup = matches!(error, ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE);
     let unstable = ErrorCode::UNSTABLE_OFFSET_COMMIT.code();
-    let again = |topic| failed_topic(topic, LIBRDKAFKA_OFFSET_STORED, unstable);
-    let topics = match is_elsewhere && version >= FIRST_VERSION_WITH_UNSTABLE {
-        true => group.topics.iter().flatten().map(again).collect(),
+    let mark_unstable = |topic| failed_topic(topic, LIBRDKAFKA_OFFSET_STORED, unstable);
+    let topics = match triggers_lookup && version >= FIRST_VERSION_WITH_UNSTABLE {
+        true => group.topics.iter().flatten().map(mark_unstable).collect(),
         false => Vec::new(),
     };
     OffsetFetchResponseGroup {
@@ -205,45 +205,45 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_request_is_one_of_a_single_group_and_gets_its_answer_back_in_the_old_form() {
+    fn an_old_request_becomes_a_batch_of_one_and_gets_an_old_format_response() {
         let topic =
             OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![3, 1], ..Default::default() };
         let old =
             OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
-        let asked = in_groups(old, 7);
-        assert_eq!(asked.groups.len(), 1);
-        assert_eq!(asked.groups[0].group_id, "g");
+        let requested = to_batched(old, 7);
+        assert_eq!(requested.groups.len(), 1);
+        assert_eq!(requested.groups[0].group_id, "g");
         let error_code = ErrorCode::NOT_COORDINATOR.code();
         let failed = OffsetFetchResponseGroup { group_id: "g".into(), error_code, ..Default::default() };
-        let first = of_one_group(failed.clone(), &asked.groups[0], 1);
+        let first = single_group_response(failed.clone(), &requested.groups[0], 1);
         let rows = first.topics[0]
             .partitions
             .iter()
             .map(|row| (row.partition_index, row.committed_offset, row.error_code));
         assert_eq!(rows.collect::<Vec<_>>(), [(3, -1, error_code), (1, -1, error_code)]);
-        let second = of_one_group(failed, &asked.groups[0], 2);
+        let second = single_group_response(failed, &requested.groups[0], 2);
         assert_eq!((second.error_code, second.topics.len()), (error_code, 0));
     }
 
     #[test]
-    fn whoever_asks_the_wrong_broker_is_told_to_ask_for_each_partition_again() {
+    fn a_coordinator_error_marks_each_partition_for_retry() {
         let topic = OffsetFetchRequestTopics {
             name: "t".into(),
             partition_indexes: vec![3, 1],
             ..Default::default()
         };
-        let asked =
+        let requested =
             OffsetFetchRequestGroup { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
         let rows = |error, version| {
-            let failed = failed_group(&asked, error, version);
+            let failed = failed_group(&requested, error, version);
             assert_eq!(failed.error_code, error.code());
             let rows = failed.topics.into_iter().flat_map(|topic| topic.partitions);
             rows.map(|row| (row.partition_index, row.committed_offset, row.error_code)).collect::<Vec<_>>()
         };
-        let again = ErrorCode::UNSTABLE_OFFSET_COMMIT.code();
+        let unstable = ErrorCode::UNSTABLE_OFFSET_COMMIT.code();
         for error in [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_NOT_AVAILABLE] {
-            assert_eq!(rows(error, 9), [(3, -1000, again), (1, -1000, again)]);
-            assert_eq!(rows(error, 7), [(3, -1000, again), (1, -1000, again)]);
+            assert_eq!(rows(error, 9), [(3, -1000, unstable), (1, -1000, unstable)]);
+            assert_eq!(rows(error, 7), [(3, -1000, unstable), (1, -1000, unstable)]);
             assert_eq!(rows(error, 6), [], "clients of version 6 do not know the error");
         }
         assert_eq!(rows(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, 9), [], "clients retry this error anyway");

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coord::group::GroupCoordinator;
-use coord::group::consumer::refusal::Refusal;
+use coord::group::consumer::error::GroupError;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::messages::streams_group_describe::{
@@ -15,20 +15,20 @@ use protocol::messages::streams_group_describe::{
 };
 
 use super::streams_group_heartbeat::check_enabled;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate;
 
 /// The topology description status of a broker that stores none.
 const NOT_STORED: i8 = 1;
 
 /// Describes each group once, even if the request repeats it.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: StreamsGroupDescribeRequest<'_> = call.decode()?;
     let (mut groups, mut allowed, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
     for group_id in request.group_ids.iter().filter(|group_id| seen.insert(*group_id)) {
         match check(&call, group_id) {
             Ok(()) => allowed.push(Cow::Owned(group_id.to_string())),
-            Err(refusal) => groups.push(failed(group_id, refusal)),
+            Err(rejection) => groups.push(error_result(group_id, rejection)),
         }
     }
     let allowed: Arc<[Cow<'static, str>]> = allowed.into();
@@ -39,14 +39,14 @@ pub async fn handle(call: Call) -> Answer {
     let found = coordinate::read_keys::<GroupCoordinator, _, _>(&call, &allowed, describe).await;
     groups.extend(allowed.iter().zip(found).map(|(group_id, found)| match found {
         Ok(group) => complete(&call, &request, group),
-        Err(error) => failed(group_id, error.into()),
+        Err(error) => error_result(group_id, error.into()),
     }));
     call.respond(&StreamsGroupDescribeResponse { groups, ..Default::default() })
 }
 
-fn check(call: &Call, group_id: &str) -> Result<(), Refusal> {
+fn check(call: &Call, group_id: &str) -> Result<(), GroupError> {
     check_enabled(&call.shard)?;
-    call.check(Operation::Describe, ResourceType::Group, group_id)?;
+    call.authorize(Operation::Describe, ResourceType::Group, group_id)?;
     if group_id.is_empty() { Err(ErrorCode::INVALID_GROUP_ID.into()) } else { Ok(()) }
 }
 
@@ -57,21 +57,24 @@ fn complete(
     mut group: DescribedGroup<'static>,
 ) -> DescribedGroup<'static> {
     let Some(topology) = &group.topology else { return group };
-    let shows_topics = topology.subtopologies.iter().flatten().all(|subtopology| {
+    let may_describe_topics = topology.subtopologies.iter().flatten().all(|subtopology| {
         let internal =
             subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
         let mut topics = internal
             .map(|topic| &topic.name)
             .chain(&subtopology.source_topics)
             .chain(&subtopology.repartition_sink_topics);
-        topics.all(|topic| call.shows(Operation::Describe, ResourceType::Topic, topic))
+        topics.all(|topic| call.is_visible(Operation::Describe, ResourceType::Topic, topic))
     });
-    if !shows_topics {
+    if !may_describe_topics {
         let message = "The group has topics that the client is not authorized to describe.";
-        return failed(&group.group_id, Refusal::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, message));
+        return error_result(
+            &group.group_id,
+            GroupError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, message),
+        );
     }
     if request.include_authorized_operations {
-        group.authorized_operations = call.operations(ResourceType::Group, &group.group_id);
+        group.authorized_operations = call.authorized_operations(ResourceType::Group, &group.group_id);
     }
     if request.include_topology_description {
         group.topology_description_status = NOT_STORED;
@@ -79,11 +82,11 @@ fn complete(
     group
 }
 
-fn failed(group_id: &str, refusal: Refusal) -> DescribedGroup<'static> {
+fn error_result(group_id: &str, rejection: GroupError) -> DescribedGroup<'static> {
     DescribedGroup {
         group_id: group_id.to_owned().into(),
-        error_code: refusal.code.code(),
-        error_message: Some(refusal.message.into()),
+        error_code: rejection.code.code(),
+        error_message: Some(rejection.message.into()),
         ..Default::default()
     }
 }

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::rc::Rc;
 
 use broker_engine::coordinators::groups::end_topic_creation;
-use broker_engine::coordinators::home::home_of;
+use broker_engine::coordinators::location::locate_coordinator;
 use broker_transport::net::LENGTH_BYTES;
 use bytes::Bytes;
 use coord::group::GroupCoordinator;
@@ -35,12 +35,12 @@ pub(super) fn spawn_creation(call: &Call, group_id: &str, topics: Vec<CreatableT
                 "cannot create the internal topics of a streams group"
             );
         }
-        let Ok(home) = home_of::<_, GroupCoordinator>(&*shard, &group_id) else { return };
+        let Ok(location) = locate_coordinator::<_, GroupCoordinator>(&*shard, &group_id) else { return };
         let report = move |shard: &Rc<Shard>| {
-            end_topic_creation(shard, home.partition, group_id, error);
+            end_topic_creation(shard, location.partition, group_id, error);
             std::future::ready(())
         };
-        shard.mesh.call(home.owner, report).await;
+        shard.mesh.call(location.owner, report).await;
     });
 }
 
@@ -52,9 +52,9 @@ async fn create(
 ) -> Result<(), Box<dyn Error>> {
     let request = CreateTopicsRequest { topics, ..Default::default() };
     let frame = Bytes::from(encode_request(0, Some(client_id), &request, CREATE_TOPICS_VERSION)?.concat());
-    let response = operator::answer(shard, session, frame.slice(LENGTH_BYTES..))
+    let response = operator::handle(shard, session, frame.slice(LENGTH_BYTES..))
         .await
-        .map_err(|refusal| refusal.to_string())?
+        .map_err(|error| error.to_string())?
         .concat();
     let (_, response) =
         decode_response::<CreateTopicsResponse<'_>>(&response[LENGTH_BYTES..], CREATE_TOPICS_VERSION)?;

@@ -3,20 +3,20 @@
 use std::rc::Rc;
 
 use broker_engine::controller::CONTROLLER_SHARD;
-use broker_engine::remote::backup::{Refusal, clone_topic};
+use broker_engine::remote::backup::{BackupError, clone_topic};
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::messages::{CloneTopicRequest, CloneTopicResponse};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds when the clone is in the metadata.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: CloneTopicRequest<'_> = call.decode()?;
     call.respond(&match clone(&call, &request).await {
         Ok(topic_id) => CloneTopicResponse { topic_id, ..Default::default() },
-        Err(Refusal(code, message)) => CloneTopicResponse {
+        Err(BackupError(code, message)) => CloneTopicResponse {
             error_code: code.0,
             error_message: Some(message.into()),
             ..Default::default()
@@ -26,15 +26,15 @@ pub async fn handle(call: Call) -> Answer {
 
 /// A clone reveals its source's records and configs.
 pub(crate) fn authorize(call: &Call, request: &CloneTopicRequest<'_>) -> Result<(), ErrorCode> {
-    call.check(Operation::Read, ResourceType::Topic, &request.source)?;
-    call.check(Operation::DescribeConfigs, ResourceType::Topic, &request.source)?;
-    if !call.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
-        call.check(Operation::Create, ResourceType::Topic, &request.name)?;
+    call.authorize(Operation::Read, ResourceType::Topic, &request.source)?;
+    call.authorize(Operation::DescribeConfigs, ResourceType::Topic, &request.source)?;
+    if !call.is_visible(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
+        call.authorize(Operation::Create, ResourceType::Topic, &request.name)?;
     }
-    call.check(Operation::Write, ResourceType::Topic, &request.name)
+    call.authorize(Operation::Write, ResourceType::Topic, &request.name)
 }
 
-async fn clone(call: &Call, request: &CloneTopicRequest<'_>) -> Result<uuid::Uuid, Refusal> {
+async fn clone(call: &Call, request: &CloneTopicRequest<'_>) -> Result<uuid::Uuid, BackupError> {
     authorize(call, request).map_err(super::denied)?;
     let partitions = call.shard.image().topic(&request.source).map_or(0, |topic| topic.partitions.len());
     if let Some(quota) = call.mutation_quota(0)

@@ -8,17 +8,17 @@ use protocol::messages::describe_tiered_logs::{
     DescribeTieredLogsRequest, DescribeTieredLogsResponse, TieredLog,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Collects the tiered logs that this broker leads from all shards.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let _: DescribeTieredLogsRequest<'_> = call.decode()?;
     let mut response = DescribeTieredLogsResponse::default();
-    if let Err(code) = call.check_cluster(Operation::Describe) {
+    if let Err(code) = call.authorize_cluster(Operation::Describe) {
         return call.respond(&DescribeTieredLogsResponse { error_code: code.0, ..response });
     }
-    for shard in (0..call.shard.count()).map(ShardId) {
+    for shard in (0..call.shard.shard_count()).map(ShardId) {
         response.logs.extend(call.shard.mesh.call(shard, |shard| ready(describe(shard))).await);
     }
     call.respond(&response)
@@ -26,7 +26,7 @@ pub async fn handle(call: Call) -> Answer {
 
 fn describe(shard: &Shard) -> Vec<TieredLog<'static>> {
     let described = shard.store().tiered_logs().into_iter().filter_map(|log| {
-        let manifest = log.led_in().and(log.manifest())?;
+        let manifest = log.leadership_epoch().and(log.manifest())?;
         Some(TieredLog {
             topic: log.topic().to_string().into(),
             partition: log.id().partition.0,

@@ -1,16 +1,16 @@
 //! ListQuarantine (key 20039): the objects in the bucket that the cluster does not reference.
 
-use broker_engine::remote::backup::Refusal;
+use broker_engine::remote::backup::BackupError;
 use broker_engine::remote::quarantine;
 use coord::security::Operation;
 use protocol::messages::list_quarantine::{ListQuarantineRequest, ListQuarantineResponse, QuarantinedObject};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Lists the bucket.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ListQuarantineRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
+    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         ListQuarantineResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -22,8 +22,8 @@ pub async fn handle(call: Call) -> Answer {
 async fn respond(
     call: &Call,
     _: &ListQuarantineRequest<'_>,
-) -> Result<ListQuarantineResponse<'static>, Refusal> {
-    call.check_cluster(Operation::Describe).map_err(super::denied)?;
+) -> Result<ListQuarantineResponse<'static>, BackupError> {
+    call.authorize_cluster(Operation::Describe).map_err(super::denied)?;
     let objects = quarantine::list(&*call.shard).await?.into_iter().map(|object| QuarantinedObject {
         name: object.name.into(),
         partition: object.partition.map(Into::into),

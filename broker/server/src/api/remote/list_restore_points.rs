@@ -1,19 +1,19 @@
 //! ListRestorePoints (key 20032): the points in this broker's bucket.
 
-use broker_engine::remote::backup::{Refusal, list_points};
+use broker_engine::remote::backup::{BackupError, list_points};
 use coord::security::Operation;
 use protocol::messages::list_restore_points::{
     ListRestorePointsRequest, ListRestorePointsResponse, ListedPoint,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Lists the bucket.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let _: ListRestorePointsRequest<'_> = call.decode()?;
     call.respond(&match list(&call).await {
         Ok(points) => ListRestorePointsResponse { points, ..Default::default() },
-        Err(Refusal(code, message)) => ListRestorePointsResponse {
+        Err(BackupError(code, message)) => ListRestorePointsResponse {
             error_code: code.0,
             error_message: Some(message.into()),
             ..Default::default()
@@ -21,8 +21,8 @@ pub async fn handle(call: Call) -> Answer {
     })
 }
 
-async fn list(call: &Call) -> Result<Vec<ListedPoint<'static>>, Refusal> {
-    call.check_cluster(Operation::Describe).map_err(super::denied)?;
+async fn list(call: &Call) -> Result<Vec<ListedPoint<'static>>, BackupError> {
+    call.authorize_cluster(Operation::Describe).map_err(super::denied)?;
     let points = list_points(&*call.shard).await?.into_iter().map(|(point, is_own)| ListedPoint {
         backup: point.backup as i64,
         owner: point.id.owner as i64,

@@ -11,15 +11,15 @@ pub(crate) mod verify_restore_point;
 
 use std::borrow::Cow;
 
-use broker_engine::remote::backup::{Finding, Refusal};
+use broker_engine::remote::backup::{BackupError, Finding};
 use protocol::ErrorCode;
 
-fn denied(code: ErrorCode) -> Refusal {
-    Refusal(code, code.message().to_owned())
+fn denied(code: ErrorCode) -> BackupError {
+    BackupError(code, code.message().to_owned())
 }
 
 /// The topic, partition, start offset and end offset of a finding.
-fn records_of(finding: &Finding) -> (Option<Cow<'static, str>>, i32, i64, i64) {
+fn finding_range(finding: &Finding) -> (Option<Cow<'static, str>>, i32, i64, i64) {
     match &finding.records {
         Some((topic, partition, offsets)) => {
             (Some(topic.clone().into()), *partition, offsets.start.0, offsets.end.0)

@@ -3,16 +3,16 @@
 use std::rc::Rc;
 
 use broker_engine::controller::CONTROLLER_SHARD;
-use broker_engine::remote::backup::{Refusal, reclaim};
+use broker_engine::remote::backup::{BackupError, reclaim};
 use coord::security::Operation;
 use protocol::messages::{ReclaimBackupRequest, ReclaimBackupResponse};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds when the claim is in the bucket and in the metadata.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ReclaimBackupRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
+    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         ReclaimBackupResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -24,8 +24,8 @@ pub async fn handle(call: Call) -> Answer {
 async fn respond(
     call: &Call,
     request: &ReclaimBackupRequest<'_>,
-) -> Result<ReclaimBackupResponse<'static>, Refusal> {
-    call.check_cluster(Operation::Alter).map_err(super::denied)?;
+) -> Result<ReclaimBackupResponse<'static>, BackupError> {
+    call.authorize_cluster(Operation::Alter).map_err(super::denied)?;
     let (force, validate_only) = (request.force, request.validate_only);
     let plan = call
         .shard
@@ -38,7 +38,7 @@ async fn respond(
         unknown_topics: plan.unknown_topics.into_iter().map(Into::into).collect(),
         ..Default::default()
     };
-    let Some(point) = plan.other else { return Ok(response) };
+    let Some(point) = plan.fenced_point else { return Ok(response) };
     Ok(ReclaimBackupResponse {
         has_point: true,
         backup: point.backup as i64,

@@ -4,17 +4,17 @@ use std::future::ready;
 use std::rc::Rc;
 
 use broker_engine::controller::CONTROLLER_SHARD;
-use broker_engine::remote::backup::{Refusal, RestoreOptions, Selector, progress, restore};
+use broker_engine::remote::backup::{BackupError, RestoreOptions, Selector, progress, restore};
 use coord::security::Operation;
 use protocol::ErrorCode;
 use protocol::messages::{RestoreClusterRequest, RestoreClusterResponse};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds when the restore has started.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: RestoreClusterRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
+    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         RestoreClusterResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -26,8 +26,8 @@ pub async fn handle(call: Call) -> Answer {
 async fn respond(
     call: &Call,
     request: &RestoreClusterRequest<'_>,
-) -> Result<RestoreClusterResponse<'static>, Refusal> {
-    call.check_cluster(Operation::Alter).map_err(super::denied)?;
+) -> Result<RestoreClusterResponse<'static>, BackupError> {
+    call.authorize_cluster(Operation::Alter).map_err(super::denied)?;
     let Some(url) = &request.url else {
         let report = call.shard.mesh.call(CONTROLLER_SHARD, |shard| ready(progress(&**shard))).await?;
         return Ok(RestoreClusterResponse {
@@ -39,13 +39,13 @@ async fn respond(
         });
     };
     // A restore does not copy chunks, so the source must be the cluster's own bucket.
-    let own = call.shard.config().remote_url.as_deref().unwrap_or("not set");
-    if own.trim().trim_end_matches('/') != url.trim().trim_end_matches('/') {
-        return Err(Refusal(
+    let configured_url = call.shard.config().remote_url.as_deref().unwrap_or("not set");
+    if configured_url.trim().trim_end_matches('/') != url.trim().trim_end_matches('/') {
+        return Err(BackupError(
             ErrorCode::INVALID_REQUEST,
             format!(
                 "The nodes must be started with that remote_url, but it is {}.",
-                protocol::redact::value(own)
+                protocol::redact::value(configured_url)
             ),
         ));
     }
@@ -57,7 +57,7 @@ async fn respond(
             allows_partial: request.allow_partial,
         },
         is_forced: request.force,
-        enforces_acls: call.shard.live().authorizer.is_some(),
+        enforces_acls: call.shard.live_config().authorizer.is_some(),
         requester: (!call.session.is_node).then(|| call.session.principal.name().to_owned()),
         validate_only: request.validate_only,
     };
@@ -70,9 +70,9 @@ async fn respond(
         cluster_name: point.cluster.name.into(),
         cluster_host: point.cluster.host.into(),
         time_ms: point.id.time_ms,
-        topics: plan.topics as i32,
-        uncovered_topics: plan.uncovered.into_iter().map(Into::into).collect(),
-        partial_topics: plan.partial.into_iter().map(Into::into).collect(),
+        topics: plan.topic_count as i32,
+        uncovered_topics: plan.uncovered_topics.into_iter().map(Into::into).collect(),
+        partial_topics: plan.partial_topics.into_iter().map(Into::into).collect(),
         is_restoring: !request.validate_only,
         has_all_chunks: plan.has_all_chunks,
         ..Default::default()

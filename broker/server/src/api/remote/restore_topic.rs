@@ -3,16 +3,16 @@
 use std::rc::Rc;
 
 use broker_engine::controller::CONTROLLER_SHARD;
-use broker_engine::remote::backup::{Refusal, RestoredTopic, TopicOptions, restore_topic};
+use broker_engine::remote::backup::{BackupError, RestoredTopic, TopicRestoreOptions, restore_topic};
 use coord::security::Operation;
 use protocol::messages::restore_topic::{RestoreTopicRequest, RestoreTopicResponse, UnrestoredRecords};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds when the topic is in the metadata, or after a few seconds with `is_running`.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: RestoreTopicRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
+    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         RestoreTopicResponse { error_code: code.0, error_message: Some(message.into()), ..Default::default() }
     }))
 }
@@ -20,10 +20,10 @@ pub async fn handle(call: Call) -> Answer {
 async fn respond(
     call: &Call,
     request: &RestoreTopicRequest<'_>,
-) -> Result<RestoreTopicResponse<'static>, Refusal> {
+) -> Result<RestoreTopicResponse<'static>, BackupError> {
     // The current ACLs of a topic name do not apply to an earlier topic of the same name.
-    call.check_cluster(Operation::Alter).map_err(super::denied)?;
-    let options = TopicOptions {
+    call.authorize_cluster(Operation::Alter).map_err(super::denied)?;
+    let options = TopicRestoreOptions {
         source: request.source.to_string(),
         name: request.name.to_string(),
         cluster: request.cluster.as_deref().map(str::to_owned),
@@ -36,11 +36,13 @@ async fn respond(
         .mesh
         .call(CONTROLLER_SHARD, move |shard| restore_topic(Rc::clone(shard), token, options))
         .await?;
-    let Some(RestoredTopic { point, id, partitions, offsets, findings }) = restored else {
+    let Some(RestoredTopic { point, id, partition_count: partitions, offset_count: offsets, findings }) =
+        restored
+    else {
         return Ok(RestoreTopicResponse { is_running: true, ..Default::default() });
     };
     let missing = findings.iter().map(|finding| {
-        let (topic, partition, start_offset, end_offset) = super::records_of(finding);
+        let (topic, partition, start_offset, end_offset) = super::finding_range(finding);
         UnrestoredRecords {
             topic,
             partition,

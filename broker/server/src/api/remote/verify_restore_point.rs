@@ -3,18 +3,18 @@
 use std::rc::Rc;
 
 use broker_engine::controller::CONTROLLER_SHARD;
-use broker_engine::remote::backup::{Refusal, Selector, Verification, verify_point};
+use broker_engine::remote::backup::{BackupError, Selector, Verification, verify_point};
 use coord::security::Operation;
 use protocol::messages::verify_restore_point::{
     MissingRecords, VerifyRestorePointRequest, VerifyRestorePointResponse,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds with the result, or after a few seconds with the progress.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: VerifyRestorePointRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
+    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         VerifyRestorePointResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -26,8 +26,8 @@ pub async fn handle(call: Call) -> Answer {
 async fn respond(
     call: &Call,
     request: &VerifyRestorePointRequest<'_>,
-) -> Result<VerifyRestorePointResponse<'static>, Refusal> {
-    call.check_cluster(Operation::Alter).map_err(super::denied)?;
+) -> Result<VerifyRestorePointResponse<'static>, BackupError> {
+    call.authorize_cluster(Operation::Alter).map_err(super::denied)?;
     let selector = Selector {
         backup: Some(request.backup as u64).filter(|id| *id != 0),
         cluster: request.cluster.as_deref().map(str::to_owned),
@@ -45,7 +45,7 @@ async fn respond(
         return Ok(VerifyRestorePointResponse { is_running: true, ..response });
     };
     let missing = findings.iter().map(|finding| {
-        let (topic, partition, start_offset, end_offset) = super::records_of(finding);
+        let (topic, partition, start_offset, end_offset) = super::finding_range(finding);
         MissingRecords {
             topic,
             partition,

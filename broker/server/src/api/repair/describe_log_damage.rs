@@ -10,7 +10,7 @@ use protocol::messages::describe_log_damage::{
 };
 use storage::Offset;
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 const MISSING: i8 = 0;
@@ -18,10 +18,10 @@ const CORRUPT: i8 = 1;
 const LOST_END: i8 = 2;
 
 /// Collects the damaged replicas from all shards.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let _: DescribeLogDamageRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Describe) {
-        return call.respond(&DescribeLogDamageResponse { error_code: refused.code(), ..Default::default() });
+    if let Err(denied) = call.authorize_cluster(Operation::Describe) {
+        return call.respond(&DescribeLogDamageResponse { error_code: denied.code(), ..Default::default() });
     }
     let replicas = call.shard.mesh.call_all(|shard: &Rc<Shard>| damaged_replicas(Rc::clone(shard))).await;
     call.respond(&DescribeLogDamageResponse { replicas: replicas.concat(), ..Default::default() })
@@ -42,7 +42,7 @@ async fn damaged_replicas(shard: Rc<Shard>) -> Vec<DamagedReplica<'static>> {
             partition: id.partition.0,
             is_leader: state.is_some_and(|state| state.leader == shard.broker_id()),
             ranges,
-            offline_reason: log.offline_reason().map(|why| why.to_string().into()),
+            offline_reason: log.offline_reason().map(|reason| reason.to_string().into()),
             ..Default::default()
         });
     }

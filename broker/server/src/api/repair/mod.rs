@@ -12,11 +12,15 @@ use storage::{PartitionId, TopicIdPartition};
 use crate::api::call::Call;
 
 /// An error code with its message.
-type Refusal = (ErrorCode, String);
+type RepairRequestError = (ErrorCode, String);
 
 /// Checks for ALTER on the cluster, and resolves the partition.
-fn authorized_partition(call: &Call, topic: &str, partition: i32) -> Result<TopicIdPartition, Refusal> {
-    call.check_cluster(Operation::Alter).map_err(|code| (code, String::new()))?;
+fn authorized_partition(
+    call: &Call,
+    topic: &str,
+    partition: i32,
+) -> Result<TopicIdPartition, RepairRequestError> {
+    call.authorize_cluster(Operation::Alter).map_err(|code| (code, String::new()))?;
     let (image, partition) = (call.shard.image(), PartitionId(partition));
     let topic = image.topic(topic).filter(|topic| topic.partition(partition).is_some());
     let topic = topic.ok_or((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, String::new()))?;
@@ -24,11 +28,11 @@ fn authorized_partition(call: &Call, topic: &str, partition: i32) -> Result<Topi
 }
 
 /// The error fields of a response.
-fn error_fields(refusal: Refusal) -> (i16, Option<std::borrow::Cow<'static, str>>) {
-    let (code, message) = refusal;
+fn error_fields(error: RepairRequestError) -> (i16, Option<std::borrow::Cow<'static, str>>) {
+    let (code, message) = error;
     (code.code(), (!message.is_empty()).then(|| message.into()))
 }
 
-fn of_tiering(refusal: broker_engine::remote::backup::Refusal) -> Refusal {
-    (refusal.0, refusal.1)
+fn from_tiering_error(error: broker_engine::remote::backup::BackupError) -> RepairRequestError {
+    (error.0, error.1)
 }

@@ -9,11 +9,11 @@ use broker_engine::remote::repair::{RebuildOptions, RebuildPlan, rebuild};
 use protocol::messages::rebuild_log::{RebuildLogRequest, RebuildLogResponse, RebuiltRange};
 use storage::Offset;
 
-use super::{authorized_partition, error_fields, of_tiering};
-use crate::api::call::{Answer, Call};
+use super::{authorized_partition, error_fields, from_tiering_error};
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds with the result, or after a few seconds with `is_running`.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: RebuildLogRequest<'_> = call.decode()?;
     let rebuilt = async {
         let (id, token) =
@@ -25,13 +25,13 @@ pub async fn handle(call: Call) -> Answer {
             .mesh
             .call(owner, move |owner| rebuild(Rc::clone(owner), token, options))
             .await
-            .map_err(of_tiering)
+            .map_err(from_tiering_error)
     };
     call.respond(&match rebuilt.await {
         Ok(Some(plan)) => RebuildLogResponse { ranges: ranges(&plan), ..Default::default() },
         Ok(None) => RebuildLogResponse { is_running: true, ..Default::default() },
-        Err(refusal) => {
-            let (error_code, error_message) = error_fields(refusal);
+        Err(error) => {
+            let (error_code, error_message) = error_fields(error);
             RebuildLogResponse { error_code, error_message, ..Default::default() }
         }
     })
@@ -45,9 +45,8 @@ fn ranges(plan: &RebuildPlan) -> Vec<RebuiltRange<'static>> {
         end_offset: offsets.end.0,
         ..Default::default()
     };
-    let available = plan
-        .available
-        .iter()
-        .flat_map(|(generation, all)| all.iter().map(|offsets| range(*generation, offsets)));
+    let available = plan.available.iter().flat_map(|(generation, offset_ranges)| {
+        offset_ranges.iter().map(|offsets| range(*generation, offsets))
+    });
     available.chain(plan.missing.iter().map(|offsets| range(0, offsets))).collect()
 }

@@ -8,23 +8,23 @@ use protocol::ErrorCode;
 use protocol::messages::verify_log::{VerifyLogRequest, VerifyLogResponse};
 use storage::{Offset, TopicIdPartition};
 
-use super::{Refusal, authorized_partition, error_fields};
-use crate::api::call::{Answer, Call};
+use super::{RepairRequestError, authorized_partition, error_fields};
+use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Added to the offsets of chunks, so that they follow all segments.
-const CHUNKS: i64 = 1 << 62;
+const CHUNK_OFFSET_BASE: i64 = 1 << 62;
 
 /// Responds when the segment is verified.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: VerifyLogRequest<'_> = call.decode()?;
     let verified = async {
         let (id, from) =
             (authorized_partition(&call, &request.topic, request.partition)?, Offset(request.from_offset));
         call.shard.mesh.call(call.shard.owner_of(&id), move |owner| verify(Rc::clone(owner), id, from)).await
     };
-    call.respond(&verified.await.unwrap_or_else(|refusal| {
-        let (error_code, error_message) = error_fields(refusal);
+    call.respond(&verified.await.unwrap_or_else(|error| {
+        let (error_code, error_message) = error_fields(error);
         VerifyLogResponse { error_code, error_message, ..Default::default() }
     }))
 }
@@ -33,22 +33,23 @@ async fn verify(
     shard: Rc<Shard>,
     id: TopicIdPartition,
     from: Offset,
-) -> Result<VerifyLogResponse<'static>, Refusal> {
+) -> Result<VerifyLogResponse<'static>, RepairRequestError> {
     let absent =
         || (ErrorCode::NOT_LEADER_OR_FOLLOWER, "This broker has no replica of the partition.".to_owned());
     let log = shard.store().partition(&id).ok_or_else(absent)?;
-    let (next_offset, has_damaged_chunk) = if from.0 >= CHUNKS {
-        let (next, is_damaged) = broker_engine::remote::verify_from(&shard, &log, Offset(from.0 - CHUNKS))
-            .await
-            .map_err(super::of_tiering)?;
-        (next.map_or(-1, |next| next.0.saturating_add(CHUNKS)), is_damaged)
+    let (next_offset, has_damaged_chunk) = if from.0 >= CHUNK_OFFSET_BASE {
+        let (next, is_damaged) =
+            broker_engine::remote::verify_from(&shard, &log, Offset(from.0 - CHUNK_OFFSET_BASE))
+                .await
+                .map_err(super::from_tiering_error)?;
+        (next.map_or(-1, |next| next.0.saturating_add(CHUNK_OFFSET_BASE)), is_damaged)
     } else {
         let next = log
             .verify_segment(from, async |_| ())
             .await
             .map_err(|error| (error.code(), error.to_string()))?;
-        let has_chunks = log.led_in().is_some() && log.config().tiering.is_some();
-        (next.map_or(if has_chunks { CHUNKS } else { -1 }, |next| next.0), false)
+        let has_chunks = log.leadership_epoch().is_some() && log.config().tiering.is_some();
+        (next.map_or(if has_chunks { CHUNK_OFFSET_BASE } else { -1 }, |next| next.0), false)
     };
     Ok(VerifyLogResponse {
         next_offset,

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_engine::controller::commands::sync_metadata;
-use broker_engine::schemas::{self, Outcome};
+use broker_engine::schemas::{self, SchemaLogResult};
 use coord::names::SCHEMAS_TOPIC;
 use coord::security::Operation;
 use futures::FutureExt;
@@ -13,7 +13,7 @@ use protocol::ErrorCode;
 use protocol::messages::{SchemaLogRequest, SchemaLogResponse};
 use storage::data_dir::FormatVersion;
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinators::coordinator_topic::create_schemas_topic;
 use crate::shard::Shard;
 
@@ -22,18 +22,23 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The log reveals all subjects, so reading it requires ALTER on the cluster, which could grant access to
 /// them anyway.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: SchemaLogRequest<'_> = call.decode()?;
-    let outcome = match call.check_cluster(Operation::Alter) {
-        Ok(()) if request.batch.is_empty() => exchange(&call.shard, schemas::owned(&request)).await,
+    let outcome = match call.authorize_cluster(Operation::Alter) {
+        Ok(()) if request.batch.is_empty() => {
+            exchange(&call.shard, schemas::to_owned_request(&request)).await
+        }
         Ok(()) => Err(ErrorCode::INVALID_REQUEST),
         Err(code) => Err(code),
     };
-    call.respond(&schemas::response_of(outcome))
+    call.respond(&schemas::into_response(outcome))
 }
 
-/// Like [`schemas::exchange`], but a missing topic is an empty log, which the first append creates.
-pub fn exchange(shard: &Rc<Shard>, request: SchemaLogRequest<'static>) -> LocalBoxFuture<'static, Outcome> {
+/// Like [`schemas::send_to_leader`], but a missing topic is an empty log, which the first append creates.
+pub fn exchange(
+    shard: &Rc<Shard>,
+    request: SchemaLogRequest<'static>,
+) -> LocalBoxFuture<'static, SchemaLogResult> {
     let shard = Rc::clone(shard);
     let exchanged = async move {
         if shard.net.get().is_none() {
@@ -56,7 +61,7 @@ pub fn exchange(shard: &Rc<Shard>, request: SchemaLogRequest<'static>) -> LocalB
             }
             create_schemas_topic(&shard).await?;
         }
-        schemas::exchange(&shard, request).await
+        schemas::send_to_leader(&shard, request).await
     };
     exchanged.boxed_local()
 }

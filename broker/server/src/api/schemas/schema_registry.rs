@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use protocol::messages::{SchemaRegistryRequest, SchemaRegistryResponse};
 
-use crate::api::call::{Answer, Call, Refusal};
+use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::shard::http::{RegistryCall, RegistryJob};
 
 /// The registry checks the permissions.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: SchemaRegistryRequest<'_> = call.decode()?;
     let forwarded = RegistryCall {
         session: Arc::clone(&call.session),
         method: request.method.into_owned(),
         target: request.target.into_owned(),
-        body: call.share(&request.body),
+        body: call.slice_ref(&request.body),
     };
     let outcome = call.shard.http.submit(|result| RegistryJob::Call(forwarded, result)).await;
-    let (status, body) = outcome.map_err(|_| Refusal::new("the schema registry has stopped"))?;
+    let (status, body) = outcome.map_err(|_| FatalRequestError::new("the schema registry has stopped"))?;
     call.respond(&SchemaRegistryResponse {
         status: status as i16,
         body: body[..].into(),

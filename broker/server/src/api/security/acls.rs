@@ -14,13 +14,13 @@ const ANY: i8 = 1;
 
 /// Checks that an authorizer is enabled and that the client has `operation` on the cluster.
 pub(crate) fn check(call: &Call, operation: Operation) -> Result<(), (ErrorCode, &'static str)> {
-    if call.ask(|authority| authority.rules.is_none()) {
+    if call.with_authorizer(|authority| authority.rules.is_none()) {
         return Err((
             ErrorCode::SECURITY_DISABLED,
             "No Authorizer is configured: see authorizer.class.name.",
         ));
     }
-    call.check_cluster(operation).map_err(|refused| (refused, refused.message()))
+    call.authorize_cluster(operation).map_err(|denied| (denied, denied.message()))
 }
 
 /// An ACL filter in wire format.
@@ -35,27 +35,27 @@ pub(crate) struct WireFilter<'a> {
 }
 
 impl WireFilter<'_> {
-    pub fn read(&self) -> Result<AclFilter, CoordError> {
-        fn known<T>(number: i8, of: fn(i8) -> Option<T>) -> Result<Option<T>, CoordError> {
+    pub fn parse(&self) -> Result<AclFilter, CoordError> {
+        fn parse_field<T>(number: i8, from_wire: fn(i8) -> Option<T>) -> Result<Option<T>, CoordError> {
             let unknown = || {
                 CoordError::InvalidRequest(
                     "The AclBindingFilter must not contain UNKNOWN elements.".to_owned(),
                 )
             };
-            if number == ANY { Ok(None) } else { of(number).map(Some).ok_or_else(unknown) }
+            if number == ANY { Ok(None) } else { from_wire(number).map(Some).ok_or_else(unknown) }
         }
         let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(str::to_owned);
         let pattern = PatternFilter::from_wire(self.pattern_type).ok_or_else(|| {
             CoordError::InvalidRequest(format!("Invalid patternType {}", self.pattern_type))
         })?;
         Ok(AclFilter {
-            resource_type: known(self.resource_type, ResourceType::from_wire)?,
+            resource_type: parse_field(self.resource_type, ResourceType::from_wire)?,
             resource_name: text(self.resource_name),
             pattern,
             principal: text(self.principal),
             host: text(self.host),
-            operation: known(self.operation, Operation::from_wire)?,
-            permission: known(self.permission, Permission::from_wire)?,
+            operation: parse_field(self.operation, Operation::from_wire)?,
+            permission: parse_field(self.permission, Permission::from_wire)?,
         })
     }
 }

@@ -14,17 +14,17 @@ use protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntityResult, EntryData, EntryResult,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Each entity succeeds or fails independently.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: AlterClientQuotasRequest<'_> = call.decode()?;
-    let failed = |error: ErrorCode, message: &str| {
+    let error_response = |error: ErrorCode, message: &str| {
         let rows = request.entries.iter().map(|entry| row(entry, error, Some(message.to_owned())));
         AlterClientQuotasResponse { entries: rows.collect(), ..Default::default() }
     };
-    if let Err(refused) = call.check_cluster(Operation::AlterConfigs) {
-        return call.respond(&failed(refused, refused.message()));
+    if let Err(denied) = call.authorize_cluster(Operation::AlterConfigs) {
+        return call.respond(&error_response(denied, denied.message()));
     }
     let commands = request.entries.iter().map(command).collect();
     match controller::commands::alter_quotas(&call.shard, commands, request.validate_only).await {
@@ -35,7 +35,7 @@ pub async fn handle(call: Call) -> Answer {
             });
             call.respond(&AlterClientQuotasResponse { entries: rows.collect(), ..Default::default() })
         }
-        Err(error) => call.respond(&failed(error.code(), &error.to_string())),
+        Err(error) => call.respond(&error_response(error.code(), &error.to_string())),
     }
 }
 

@@ -13,12 +13,12 @@ use protocol::messages::alter_user_scram_credentials::{
 };
 use protocol::sasl::scram::Mechanism;
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Each user succeeds or fails independently.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: AlterUserScramCredentialsRequest<'_> = call.decode()?;
-    let failed = |error: ErrorCode, message: &str| {
+    let error_response = |error: ErrorCode, message: &str| {
         let deleted = request.deletions.iter().map(|deletion| &deletion.name);
         let mut users: Vec<_> =
             deleted.chain(request.upsertions.iter().map(|upsertion| &upsertion.name)).collect();
@@ -27,8 +27,8 @@ pub async fn handle(call: Call) -> Answer {
         let rows = users.into_iter().map(|user| row(user.to_string(), error, Some(message.to_owned())));
         AlterUserScramCredentialsResponse { results: rows.collect(), ..Default::default() }
     };
-    if let Err(refused) = call.check_cluster(Operation::Alter) {
-        return call.respond(&failed(refused, refused.message()));
+    if let Err(denied) = call.authorize_cluster(Operation::Alter) {
+        return call.respond(&error_response(denied, denied.message()));
     }
     let deletions = request.deletions.iter().map(|deletion| AlterCredential {
         user: deletion.name.to_string(),
@@ -44,7 +44,7 @@ pub async fn handle(call: Call) -> Answer {
             });
             call.respond(&AlterUserScramCredentialsResponse { results: rows.collect(), ..Default::default() })
         }
-        Err(error) => call.respond(&failed(error.code(), &error.to_string())),
+        Err(error) => call.respond(&error_response(error.code(), &error.to_string())),
     }
 }
 

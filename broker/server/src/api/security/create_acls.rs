@@ -11,16 +11,16 @@ use protocol::messages::create_acls::{
 };
 
 use super::acls;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: CreateAclsRequest<'_> = call.decode()?;
-    let failed = |error: ErrorCode, message: &str| {
+    let error_response = |error: ErrorCode, message: &str| {
         let rows = request.creations.iter().map(|_| row(error, Some(message.to_owned())));
         CreateAclsResponse { results: rows.collect(), ..Default::default() }
     };
     if let Err((error, message)) = acls::check(&call, Operation::Alter) {
-        return call.respond(&failed(error, message));
+        return call.respond(&error_response(error, message));
     }
     let entries = request.creations.iter().map(binding).collect();
     match controller::commands::create_acls(&call.shard, entries).await {
@@ -31,7 +31,7 @@ pub async fn handle(call: Call) -> Answer {
             });
             call.respond(&CreateAclsResponse { results: rows.collect(), ..Default::default() })
         }
-        Err(error) => call.respond(&failed(error.code(), &error.to_string())),
+        Err(error) => call.respond(&error_response(error.code(), &error.to_string())),
     }
 }
 
@@ -44,7 +44,7 @@ fn row(error: ErrorCode, message: Option<String>) -> AclCreationResult<'static> 
 }
 
 fn binding(creation: &AclCreation<'_>) -> Result<AclBinding, CoordError> {
-    let invalid = |what: &str, number: i8| CoordError::InvalidRequest(format!("Invalid {what} {number}"));
+    let invalid = |field: &str, number: i8| CoordError::InvalidRequest(format!("Invalid {field} {number}"));
     let AclCreation { resource_type, resource_pattern_type, operation, permission_type, .. } = creation;
     Ok(AclBinding {
         resource_type: ResourceType::from_wire(*resource_type)

@@ -11,10 +11,10 @@ use protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResp
 use uuid::Uuid;
 
 use super::tokens;
-use crate::access::tokens::secret_of;
-use crate::api::call::{Answer, Call};
+use crate::access::tokens::derive_secret;
+use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: CreateDelegationTokenRequest<'_> = call.decode()?;
     match create(&call, &request).await {
         Ok((token, secret)) => call.respond(&CreateDelegationTokenResponse {
@@ -24,7 +24,7 @@ pub async fn handle(call: Call) -> Answer {
             token_requester_principal_name: token.requester.name().into(),
             issue_timestamp_ms: token.issued_ms,
             expiry_timestamp_ms: token.expires_ms,
-            max_timestamp_ms: token.ends_ms,
+            max_timestamp_ms: token.max_timestamp_ms,
             token_id: token.id.as_str().into(),
             hmac: secret.as_slice().into(),
             ..Default::default()
@@ -52,17 +52,20 @@ async fn create(
     // The requester's aliases stay with its token, whichever spelling the request uses.
     let owner = if requester.is(owner.as_str()) { requester.clone() } else { owner };
     if owner != requester {
-        call.check(Operation::CreateTokens, ResourceType::User, owner.as_str())?;
+        call.authorize(Operation::CreateTokens, ResourceType::User, owner.as_str())?;
     }
     let renewers = request.renewers.iter();
     let renewers =
         renewers.map(|renewer| tokens::principal(&renewer.principal_type, &renewer.principal_name));
     let config = call.shard.config();
-    let longest_ms = config.delegation_token_max_lifetime_ms;
-    let lifetime_ms =
-        if request.max_lifetime_ms > 0 { request.max_lifetime_ms.min(longest_ms) } else { longest_ms };
+    let max_lifetime_ms = config.delegation_token_max_lifetime_ms;
+    let lifetime_ms = if request.max_lifetime_ms > 0 {
+        request.max_lifetime_ms.min(max_lifetime_ms)
+    } else {
+        max_lifetime_ms
+    };
     let issued_ms = wall_clock_ms().0;
-    let ends_ms = issued_ms.saturating_add(lifetime_ms);
+    let max_timestamp_ms = issued_ms.saturating_add(lifetime_ms);
     let token = DelegationToken {
         id: Uuid::new_v4().to_string(),
         owner,
@@ -70,10 +73,10 @@ async fn create(
         requester: Principal::user(requester.name()),
         renewers: renewers.collect::<Result<_, _>>()?,
         issued_ms,
-        expires_ms: issued_ms.saturating_add(config.delegation_token_expiry_time_ms).min(ends_ms),
-        ends_ms,
+        expires_ms: issued_ms.saturating_add(config.delegation_token_expiry_time_ms).min(max_timestamp_ms),
+        max_timestamp_ms,
     };
-    let secret = secret_of(key, &token.id);
+    let secret = derive_secret(key, &token.id);
     let created = controller::commands::create_token(&call.shard, token.clone()).await;
     created.map_err(|error| error.code())?;
     Ok((token, secret))

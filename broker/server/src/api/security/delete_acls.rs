@@ -10,18 +10,18 @@ use protocol::messages::delete_acls::{
 };
 
 use super::acls::{self, WireFilter};
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Each filter succeeds or fails independently.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DeleteAclsRequest<'_> = call.decode()?;
-    let failed = |error: ErrorCode, message: String| DeleteAclsFilterResult {
+    let error_result = |error: ErrorCode, message: String| DeleteAclsFilterResult {
         error_code: error.code(),
         error_message: Some(message.into()),
         ..Default::default()
     };
     if let Err((error, message)) = acls::check(&call, Operation::Alter) {
-        let rows = request.filters.iter().map(|_| failed(error, message.to_owned()));
+        let rows = request.filters.iter().map(|_| error_result(error, message.to_owned()));
         return call.respond(&DeleteAclsResponse { filter_results: rows.collect(), ..Default::default() });
     }
     let filters: Vec<_> = request
@@ -37,27 +37,27 @@ pub async fn handle(call: Call) -> Answer {
                 operation: filter.operation,
                 permission: filter.permission_type,
             };
-            filter.read()
+            filter.parse()
         })
         .collect();
-    let sound = filters.iter().filter_map(|filter| filter.as_ref().ok().cloned()).collect();
-    let (mut deleted, error) = match controller::commands::delete_acls(&call.shard, sound).await {
+    let valid_filters = filters.iter().filter_map(|filter| filter.as_ref().ok().cloned()).collect();
+    let (mut deleted, error) = match controller::commands::delete_acls(&call.shard, valid_filters).await {
         Ok(deleted) => (deleted.into_iter(), None),
         Err(error) => (Vec::new().into_iter(), Some(error)),
     };
     let filter_results = filters.into_iter().map(|filter| match (filter, &error) {
-        (Err(error), _) => failed(error.code(), error.to_string()),
-        (_, Some(error)) => failed(error.code(), error.to_string()),
+        (Err(error), _) => error_result(error.code(), error.to_string()),
+        (_, Some(error)) => error_result(error.code(), error.to_string()),
         (Ok(_), None) => DeleteAclsFilterResult {
             error_message: None,
-            matching_acls: deleted.next().into_iter().flatten().map(removed).collect(),
+            matching_acls: deleted.next().into_iter().flatten().map(matching_acl).collect(),
             ..Default::default()
         },
     });
     call.respond(&DeleteAclsResponse { filter_results: filter_results.collect(), ..Default::default() })
 }
 
-fn removed(entry: AclBinding) -> DeleteAclsMatchingAcl<'static> {
+fn matching_acl(entry: AclBinding) -> DeleteAclsMatchingAcl<'static> {
     DeleteAclsMatchingAcl {
         error_message: None,
         resource_type: entry.resource_type.wire(),

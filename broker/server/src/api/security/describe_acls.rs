@@ -8,10 +8,10 @@ use protocol::messages::describe_acls::{
 };
 
 use super::acls::{self, WireFilter};
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeAclsRequest<'_> = call.decode()?;
     let filter = WireFilter {
         resource_type: request.resource_type_filter,
@@ -23,7 +23,7 @@ pub async fn handle(call: Call) -> Answer {
         permission: request.permission_type,
     };
     let allowed = acls::check(&call, Operation::Describe).map_err(|(code, text)| (code, text.to_owned()));
-    let filter = allowed.and_then(|()| filter.read().map_err(|error| (error.code(), error.to_string())));
+    let filter = allowed.and_then(|()| filter.parse().map_err(|error| (error.code(), error.to_string())));
     let filter = match filter {
         Ok(filter) => filter,
         Err((error, message)) => {

@@ -12,7 +12,7 @@ use protocol::messages::describe_client_quotas::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData, EntryData, ValueData,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
@@ -20,19 +20,20 @@ const SPECIFIED: i8 = 2;
 
 /// A filter on one component of a quota entity.
 #[derive(Debug, PartialEq, Eq)]
-enum Wanted<'a> {
+enum ComponentMatch<'a> {
     /// Matches this name, or the default entity if `None`.
-    Exactly(Option<&'a str>),
+    Exact(Option<&'a str>),
     /// Matches any entity that has the component.
-    There,
+    Any,
 }
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeClientQuotasRequest<'_> = call.decode()?;
-    let allowed = call.check_cluster(Operation::DescribeConfigs);
-    let filter = allowed.map_err(|refused| (refused, refused.message().to_owned()));
-    let filter = filter.and_then(|()| filter_of(&request).map_err(|error| (error.code(), error.to_string())));
+    let allowed = call.authorize_cluster(Operation::DescribeConfigs);
+    let filter = allowed.map_err(|denied| (denied, denied.message().to_owned()));
+    let filter =
+        filter.and_then(|()| parse_filter(&request).map_err(|error| (error.code(), error.to_string())));
     let filter = match filter {
         Ok(filter) => filter,
         Err((error, message)) => {
@@ -68,9 +69,9 @@ pub async fn handle(call: Call) -> Answer {
     })
 }
 
-fn filter_of<'a>(
+fn parse_filter<'a>(
     request: &'a DescribeClientQuotasRequest<'_>,
-) -> Result<BTreeMap<&'a str, Wanted<'a>>, CoordError> {
+) -> Result<BTreeMap<&'a str, ComponentMatch<'a>>, CoordError> {
     let invalid = |text: String| Err(CoordError::InvalidRequest(text));
     let mut filter = BTreeMap::new();
     for component in &request.components {
@@ -78,10 +79,10 @@ fn filter_of<'a>(
         if ![USER, CLIENT_ID, IP].contains(&kind) {
             return invalid(format!("Custom entity type '{kind}' not supported"));
         }
-        let wanted = match (component.match_type, component.r#match.as_deref()) {
-            (EXACT, Some(name)) => Wanted::Exactly(Some(name)),
-            (DEFAULT, None) => Wanted::Exactly(None),
-            (SPECIFIED, None) => Wanted::There,
+        let expected = match (component.match_type, component.r#match.as_deref()) {
+            (EXACT, Some(name)) => ComponentMatch::Exact(Some(name)),
+            (DEFAULT, None) => ComponentMatch::Exact(None),
+            (SPECIFIED, None) => ComponentMatch::Any,
             (EXACT | DEFAULT | SPECIFIED, _) => {
                 return invalid(format!(
                     "Invalid filter for {kind}: an exact match requires a name, and other match types must not have one."
@@ -89,7 +90,7 @@ fn filter_of<'a>(
             }
             (other, _) => return invalid(format!("Unknown match type {other}")),
         };
-        if filter.insert(kind, wanted).is_some() {
+        if filter.insert(kind, expected).is_some() {
             return invalid(format!("Entity type {kind} cannot appear more than once in the filter."));
         }
     }
@@ -100,14 +101,14 @@ fn filter_of<'a>(
     Ok(filter)
 }
 
-fn matches(filter: &BTreeMap<&str, Wanted<'_>>, entity: &QuotaEntity, strict: bool) -> bool {
+fn matches(filter: &BTreeMap<&str, ComponentMatch<'_>>, entity: &QuotaEntity, strict: bool) -> bool {
     let parts: BTreeMap<&str, Option<&str>> = entity.parts().collect();
-    let is_there = |(kind, wanted): (&&str, &Wanted<'_>)| match (parts.get(kind), wanted) {
-        (Some(name), Wanted::Exactly(wanted)) => name == wanted,
-        (found, Wanted::There) => found.is_some(),
+    let is_match = |(kind, expected): (&&str, &ComponentMatch<'_>)| match (parts.get(kind), expected) {
+        (Some(name), ComponentMatch::Exact(expected)) => name == expected,
+        (found, ComponentMatch::Any) => found.is_some(),
         (None, _) => false,
     };
-    (!strict || parts.len() == filter.len()) && filter.iter().all(is_there)
+    (!strict || parts.len() == filter.len()) && filter.iter().all(is_match)
 }
 
 #[cfg(test)]
@@ -115,23 +116,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_names_parts_and_a_strict_one_names_all() {
-        let both = QuotaEntity::from_parts([(USER, Some("u")), (CLIENT_ID, None)]).unwrap();
-        let found = |filter: &[(&'static str, Wanted<'static>)], strict| {
-            let filter = filter.iter().map(|(kind, wanted)| {
-                let wanted = match wanted {
-                    Wanted::Exactly(name) => Wanted::Exactly(*name),
-                    Wanted::There => Wanted::There,
+    fn a_strict_filter_must_match_every_component() {
+        let entity = QuotaEntity::from_parts([(USER, Some("u")), (CLIENT_ID, None)]).unwrap();
+        let is_match = |filter: &[(&'static str, ComponentMatch<'static>)], strict| {
+            let filter = filter.iter().map(|(kind, expected)| {
+                let expected = match expected {
+                    ComponentMatch::Exact(name) => ComponentMatch::Exact(*name),
+                    ComponentMatch::Any => ComponentMatch::Any,
                 };
-                (*kind, wanted)
+                (*kind, expected)
             });
-            matches(&filter.collect(), &both, strict)
+            matches(&filter.collect(), &entity, strict)
         };
-        assert!(found(&[], false) && !found(&[], true));
-        assert!(found(&[(USER, Wanted::Exactly(Some("u")))], false));
-        assert!(!found(&[(USER, Wanted::Exactly(Some("u")))], true));
-        assert!(found(&[(USER, Wanted::There), (CLIENT_ID, Wanted::Exactly(None))], true));
-        assert!(!found(&[(CLIENT_ID, Wanted::Exactly(Some("c")))], false));
-        assert!(!found(&[(IP, Wanted::There)], false));
+        assert!(is_match(&[], false) && !is_match(&[], true));
+        assert!(is_match(&[(USER, ComponentMatch::Exact(Some("u")))], false));
+        assert!(!is_match(&[(USER, ComponentMatch::Exact(Some("u")))], true));
+        assert!(is_match(&[(USER, ComponentMatch::Any), (CLIENT_ID, ComponentMatch::Exact(None))], true));
+        assert!(!is_match(&[(CLIENT_ID, ComponentMatch::Exact(Some("c")))], false));
+        assert!(!is_match(&[(IP, ComponentMatch::Any)], false));
     }
 }

@@ -11,55 +11,57 @@ use protocol::messages::describe_delegation_token::{
 };
 
 use super::tokens;
-use crate::access::tokens::secret_of;
-use crate::api::call::{Answer, Call};
+use crate::access::tokens::derive_secret;
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeDelegationTokenRequest<'_> = call.decode()?;
-    let refused =
+    let error_response =
         |error: ErrorCode| DescribeDelegationTokenResponse { error_code: error.code(), ..Default::default() };
     let key = match tokens::key(&call) {
         Ok(key) => key,
-        Err(error) => return call.respond(&refused(error)),
+        Err(error) => return call.respond(&error_response(error)),
     };
     let owners = request.owners.as_ref().map(|owners| {
-        let named =
+        let principals =
             owners.iter().map(|owner| tokens::principal(&owner.principal_type, &owner.principal_name));
-        named.collect::<Result<Vec<_>, _>>()
+        principals.collect::<Result<Vec<_>, _>>()
     });
     let owners = match owners.transpose() {
         Ok(owners) => owners,
-        Err(error) => return call.respond(&refused(error)),
+        Err(error) => return call.respond(&error_response(error)),
     };
     let may_describe = |owner: &Principal| match owner.aliases() {
-        [] => call.shows(Operation::DescribeTokens, ResourceType::User, owner.as_str()),
-        _ => call.ask(|authority| {
-            authority.rights().is_none_or(|rights| rights.include_user(Operation::DescribeTokens, owner))
+        [] => call.is_visible(Operation::DescribeTokens, ResourceType::User, owner.as_str()),
+        _ => call.with_authorizer(|authority| {
+            authority
+                .access_rights()
+                .is_none_or(|rights| rights.allows_on_user(Operation::DescribeTokens, owner))
         }),
     };
-    let is_shown = |token: &&DelegationToken| {
-        owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| token.is_of(owner)))
-            && (token.is_of(&call.session.principal)
-                || call.shows(Operation::Describe, ResourceType::DelegationToken, &token.id)
+    let is_visible = |token: &&DelegationToken| {
+        owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| token.is_owner_or_renewer(owner)))
+            && (token.is_owner_or_renewer(&call.session.principal)
+                || call.is_visible(Operation::Describe, ResourceType::DelegationToken, &token.id)
                 || may_describe(&token.owner))
     };
     let image = call.shard.image();
-    let shown: Vec<(&DelegationToken, Vec<u8>)> = image
+    let visible: Vec<(&DelegationToken, Vec<u8>)> = image
         .security()
         .tokens
         .iter()
-        .filter(is_shown)
-        .map(|token| (token, secret_of(key, &token.id)))
+        .filter(is_visible)
+        .map(|token| (token, derive_secret(key, &token.id)))
         .collect();
-    let rows = shown.iter().map(|(token, secret)| DescribedDelegationToken {
+    let rows = visible.iter().map(|(token, secret)| DescribedDelegationToken {
         principal_type: token.owner.kind().into(),
         principal_name: token.owner.name().into(),
         token_requester_principal_type: token.requester.kind().into(),
         token_requester_principal_name: token.requester.name().into(),
         issue_timestamp: token.issued_ms,
         expiry_timestamp: token.expires_ms,
-        max_timestamp: token.ends_ms,
+        max_timestamp: token.max_timestamp_ms,
         token_id: token.id.as_str().into(),
         hmac: secret.as_slice().into(),
         renewers: token

@@ -12,38 +12,38 @@ use protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsResult,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeUserScramCredentialsRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Describe) {
+    if let Err(denied) = call.authorize_cluster(Operation::Describe) {
         return call.respond(&DescribeUserScramCredentialsResponse {
-            error_code: refused.code(),
-            error_message: Some(refused.message().into()),
+            error_code: denied.code(),
+            error_message: Some(denied.message().into()),
             ..Default::default()
         });
     }
     let image = call.shard.image();
     let credentials = &image.security().credentials;
     // The number of times that each user occurs in the request.
-    let mut asked: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut occurrences: BTreeMap<&str, usize> = BTreeMap::new();
     match &request.users {
         Some(users) if !users.is_empty() => {
-            users.iter().for_each(|user| *asked.entry(&user.name).or_default() += 1);
+            users.iter().for_each(|user| *occurrences.entry(&user.name).or_default() += 1);
         }
-        _ => asked.extend(credentials.users().map(|user| (user, 1))),
+        _ => occurrences.extend(credentials.users().map(|user| (user, 1))),
     }
-    let results = asked.into_iter().map(|(user, times)| {
+    let results = occurrences.into_iter().map(|(user, count)| {
         let infos: Vec<_> = credentials
-            .of(user)
+            .for_user(user)
             .map(|(mechanism, credential)| CredentialInfo {
                 mechanism: mechanism.wire(),
                 iterations: credential.iterations as i32,
                 ..Default::default()
             })
             .collect();
-        let (error, message) = match (times, infos.is_empty()) {
+        let (error, message) = match (count, infos.is_empty()) {
             (1, false) => (ErrorCode::NONE, None),
             (1, true) => {
                 let text = format!("Attempt to describe a user credential that does not exist: {user}");

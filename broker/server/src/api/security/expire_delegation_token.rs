@@ -7,9 +7,9 @@ use coord::metadata::decide::TokenChange;
 use protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 
 use super::tokens;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ExpireDelegationTokenRequest<'_> = call.decode()?;
     let changed = tokens::alter(&call, &request.hmac, |now_ms| match request.expiry_time_period_ms {
         ..0 => TokenChange::Remove,

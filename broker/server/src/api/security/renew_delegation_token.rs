@@ -6,13 +6,13 @@ use coord::metadata::decide::TokenChange;
 use protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 use super::tokens;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: RenewDelegationTokenRequest<'_> = call.decode()?;
-    let longest_ms = call.shard.config().delegation_token_expiry_time_ms;
+    let max_period_ms = call.shard.config().delegation_token_expiry_time_ms;
     let period_ms =
-        if request.renew_period_ms < 0 { longest_ms } else { request.renew_period_ms.min(longest_ms) };
+        if request.renew_period_ms < 0 { max_period_ms } else { request.renew_period_ms.min(max_period_ms) };
     let renewed = tokens::alter(&call, &request.hmac, |now_ms| TokenChange::ExpireAt {
         ms: now_ms.saturating_add(period_ms),
     });

@@ -8,34 +8,34 @@ use bytes::{BufMut, Bytes, BytesMut};
 use protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use protocol::wire::Few;
 
-use crate::access::login::{self, REFUSAL};
-use crate::api::call::{Answer, Call, Refusal};
+use crate::access::login::{self, AUTH_FAILED_MESSAGE};
+use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::net::{Connection, DispatchOutcome};
 use crate::shard::Shard;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: SaslAuthenticateRequest<'_> = call.decode()?;
     let Some(connection) = &call.connection else {
-        return Err(Refusal::new("SaslAuthenticate cannot be forwarded from another node"));
+        return Err(FatalRequestError::new("SaslAuthenticate cannot be forwarded from another node"));
     };
     match login::step(&call.shard, connection, &request.auth_bytes).await {
-        Ok(answer) => call.respond(&SaslAuthenticateResponse {
+        Ok(reply) => call.respond(&SaslAuthenticateResponse {
             error_message: None,
-            auth_bytes: answer.message.as_slice().into(),
-            session_lifetime_ms: answer.lifetime_ms,
+            auth_bytes: reply.message.as_slice().into(),
+            session_lifetime_ms: reply.lifetime_ms,
             ..Default::default()
         }),
         Err(error) => {
-            let refusal = SaslAuthenticateResponse {
+            let response = SaslAuthenticateResponse {
                 error_code: error.code(),
-                error_message: Some(REFUSAL.into()),
+                error_message: Some(AUTH_FAILED_MESSAGE.into()),
                 ..Default::default()
             };
-            Ok(match call.respond(&refusal)? {
+            Ok(match call.respond(&response)? {
                 DispatchOutcome::Respond(segments) => {
                     DispatchOutcome::RespondAndClose(segments, "authentication failed".to_owned())
                 }
-                answer => answer,
+                outcome => outcome,
             })
         }
     }
@@ -43,16 +43,16 @@ pub async fn handle(call: Call) -> Answer {
 
 /// Handles a raw SASL message, as sent after SaslHandshake v0. That format has no error field, so a failure
 /// only closes the connection.
-pub async fn answer_raw(shard: Rc<Shard>, connection: Rc<Connection>, message: Bytes) -> DispatchOutcome {
+pub async fn handle_raw(shard: Rc<Shard>, connection: Rc<Connection>, message: Bytes) -> DispatchOutcome {
     match login::step(&shard, &connection, &message).await {
         // GSSAPI ends with the client's message.
         Ok(_) if connection.login.borrow().mechanism == Some(kafka_kerberos::NAME) => {
             DispatchOutcome::NoResponse
         }
-        Ok(answer) => {
-            let mut frame = BytesMut::with_capacity(4 + answer.message.len());
-            frame.put_u32(answer.message.len() as u32);
-            frame.put_slice(&answer.message);
+        Ok(reply) => {
+            let mut frame = BytesMut::with_capacity(4 + reply.message.len());
+            frame.put_u32(reply.message.len() as u32);
+            frame.put_slice(&reply.message);
             DispatchOutcome::Respond(Few::one(frame.freeze()))
         }
         Err(_) => DispatchOutcome::Close("authentication failed".to_owned()),

@@ -14,11 +14,8 @@ use crate::api::call::Call;
 /// Whether the client may manage tokens: it has authenticated, and not with a token. The connection of a
 /// deleted user stays open, but must not obtain a new credential.
 pub fn is_allowed(call: &Call) -> bool {
-    call.session.may_have_tokens
-        && call
-            .connection
-            .as_ref()
-            .is_none_or(|connection| !login::is_of_deleted_user(&call.shard, connection))
+    call.session.may_create_tokens
+        && call.connection.as_ref().is_none_or(|connection| !login::is_user_deleted(&call.shard, connection))
 }
 
 /// Returns the key from which token secrets are derived, if the client may manage tokens.
@@ -31,8 +28,8 @@ pub fn key(call: &Call) -> Result<&Secret, ErrorCode> {
 
 /// Parses a principal of a token request. Only the type `User` is valid.
 pub fn principal(kind: &str, name: &str) -> Result<Principal, ErrorCode> {
-    let known = Principal::parse(&format!("{kind}:{name}")).filter(|principal| principal.kind() == USER);
-    known.ok_or(ErrorCode::INVALID_PRINCIPAL_TYPE)
+    let parsed = Principal::parse(&format!("{kind}:{name}")).filter(|principal| principal.kind() == USER);
+    parsed.ok_or(ErrorCode::INVALID_PRINCIPAL_TYPE)
 }
 
 /// Renews or expires the token with this secret. `change` receives the current time in ms. Returns the error
@@ -53,7 +50,7 @@ async fn try_alter(
     let id = tokens::find(image.security(), key, secret).map(|token| token.id.clone());
     let id = id.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)?;
     let now_ms = wall_clock_ms().0;
-    let by = call.session.principal.clone();
-    let altered = controller::commands::alter_token(&call.shard, id, by, change(now_ms), now_ms);
+    let requester = call.session.principal.clone();
+    let altered = controller::commands::alter_token(&call.shard, id, requester, change(now_ms), now_ms);
     altered.await.map_err(|error| error.code())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use broker_engine::data::partitions::TopicName;
-use coord::group::consumer::refusal::Refusal;
+use coord::group::consumer::error::GroupError;
 use coord::group::{GroupCoordinator, GroupReply};
 use coord::security::Operation;
 use protocol::ErrorCode;
@@ -15,13 +15,13 @@ use storage::{PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
 use super::access::{self, error_fields};
-use crate::api::call::{Answer, Call};
-use crate::api::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::call::{Call, HandlerResult};
+use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
 /// Resets all valid partitions in one coordinator operation.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: AlterShareGroupOffsetsRequest<'_> = call.decode()?;
-    let failed = |Refusal { code, message }| {
+    let reject = |GroupError { code, message }| {
         call.respond(&AlterShareGroupOffsetsResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -29,13 +29,13 @@ pub async fn handle(call: Call) -> Answer {
         })
     };
     if let Err(code) = access::check_named_group(&call, Operation::Read, &request.group_id) {
-        return failed(code.into());
+        return reject(code.into());
     }
     let (mut offsets, mut responses) = (BTreeMap::new(), Vec::new());
-    for named in &request.topics {
+    for requested in &request.topics {
         let image = call.shard.image();
-        let topic = call.find_topic(&image, Operation::Read, TopicName::Name(&named.topic_name));
-        let partitions = named.partitions.iter().map(|partition| {
+        let topic = call.find_topic(&image, Operation::Read, TopicName::Name(&requested.topic_name));
+        let partitions = requested.partitions.iter().map(|partition| {
             let index = PartitionId(partition.partition_index);
             let outcome = topic.and_then(|topic| match topic.partition(index) {
                 None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
@@ -47,7 +47,7 @@ pub async fn handle(call: Call) -> Answer {
         });
         let topic_id = topic.map_or(Uuid::nil(), |topic| topic.id);
         responses.push(Topic {
-            topic_name: named.topic_name.clone(),
+            topic_name: requested.topic_name.clone(),
             topic_id,
             partitions: partitions.collect(),
             ..Default::default()
@@ -57,16 +57,16 @@ pub async fn handle(call: Call) -> Answer {
     let reply = coordinate::submit::<GroupCoordinator, _>(
         &call,
         &request.group_id,
-        Patience::None,
-        CoordinatorRequest::of(&call),
+        ReplyMode::Immediate,
+        CoordinatorRequest::from_call(&call),
         move |coordinator, context, _| coordinator.alter_share_offsets(context, &group_id, &offsets),
     );
     match reply.await {
         Ok(GroupReply::ShareOffsets(Ok(_))) => {
             call.respond(&AlterShareGroupOffsetsResponse { responses, ..Default::default() })
         }
-        Ok(GroupReply::ShareOffsets(Err(refusal))) => failed(refusal),
-        Ok(other) => Err(coordinate::mismatch(&call, &other)),
-        Err(code) => failed(code.into()),
+        Ok(GroupReply::ShareOffsets(Err(error))) => reject(error),
+        Ok(other) => Err(coordinate::unexpected_reply(&call, &other)),
+        Err(code) => reject(code.into()),
     }
 }

@@ -1,7 +1,7 @@
 //! DeleteShareGroupOffsets (key 92): deletes an empty share group's offsets for the given topics.
 
 use broker_engine::data::partitions::TopicName;
-use coord::group::consumer::refusal::Refusal;
+use coord::group::consumer::error::GroupError;
 use coord::group::{GroupCoordinator, GroupReply};
 use coord::security::Operation;
 use protocol::ErrorCode;
@@ -11,12 +11,12 @@ use protocol::messages::delete_share_group_offsets::{
 };
 
 use super::access::{self, error_fields};
-use crate::api::call::{Answer, Call};
-use crate::api::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::call::{Call, HandlerResult};
+use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DeleteShareGroupOffsetsRequest<'_> = call.decode()?;
-    let failed = |Refusal { code, message }| {
+    let reject = |GroupError { code, message }| {
         call.respond(&DeleteShareGroupOffsetsResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -24,7 +24,7 @@ pub async fn handle(call: Call) -> Answer {
         })
     };
     if let Err(code) = access::check_named_group(&call, Operation::Delete, &request.group_id) {
-        return failed(code.into());
+        return reject(code.into());
     }
     let find = |name| {
         call.find_topic(&call.shard.image(), Operation::Read, TopicName::Name(name)).map(|topic| topic.id)
@@ -34,15 +34,15 @@ pub async fn handle(call: Call) -> Answer {
     let reply = coordinate::submit::<GroupCoordinator, _>(
         &call,
         &request.group_id,
-        Patience::None,
-        CoordinatorRequest::of(&call),
+        ReplyMode::Immediate,
+        CoordinatorRequest::from_call(&call),
         move |coordinator, context, _| coordinator.delete_share_offsets(context, &group_id, &topics),
     );
     let deleted = match reply.await {
         Ok(GroupReply::ShareOffsets(Ok(deleted))) => deleted,
-        Ok(GroupReply::ShareOffsets(Err(refusal))) => return failed(refusal),
-        Ok(other) => return Err(coordinate::mismatch(&call, &other)),
-        Err(code) => return failed(code.into()),
+        Ok(GroupReply::ShareOffsets(Err(error))) => return reject(error),
+        Ok(other) => return Err(coordinate::unexpected_reply(&call, &other)),
+        Err(code) => return reject(code.into()),
     };
     let responses = request.topics.iter().zip(ids).map(|(topic, id)| {
         let (error_code, error_message) = match id {

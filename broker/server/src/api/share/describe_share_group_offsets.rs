@@ -17,11 +17,11 @@ use uuid::Uuid;
 
 use super::access::{self, error_fields};
 use super::session::by_topic;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate;
 
 /// Describes each group once.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeShareGroupOffsetsRequest<'_> = call.decode()?;
     let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
     for group in request.groups.iter().filter(|group| seen.insert(&group.group_id)) {
@@ -42,7 +42,7 @@ pub async fn handle(call: Call) -> Answer {
 async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic<'a>>, ErrorCode> {
     access::check_named_group(call, Operation::Describe, &group.group_id)?;
     let summarize = |coordinator: &GroupCoordinator, name: &str| -> BTreeMap<_, _> {
-        let states = coordinator.share_states().of_group(name);
+        let states = coordinator.share_states().for_group(name);
         states
             .map(|(id, state)| {
                 (id, (state.records.start(), state.leader_epoch, state.records.finished_count()))
@@ -53,28 +53,28 @@ async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic
     let with_lag = match &group.topics {
         _ if call.version == 0 => BTreeSet::new(),
         None => states.keys().copied().collect(),
-        Some(named) => {
+        Some(requested) => {
             let image = call.shard.image();
-            let topics = named
-                .iter()
-                .filter_map(|named| Some((image.topic(&named.topic_name)?.id, &named.partitions)));
+            let topics = requested.iter().filter_map(|requested| {
+                Some((image.topic(&requested.topic_name)?.id, &requested.partitions))
+            });
             let ids = topics.flat_map(|(id, indexes)| {
                 indexes.iter().map(move |index| TopicIdPartition::new(id, PartitionId(*index)))
             });
             ids.filter(|id| states.contains_key(id)).collect()
         }
     };
-    let ends = lag::ends(&call.shard, with_lag).await;
+    let end_offsets = lag::high_watermarks(&call.shard, with_lag).await;
     let image = call.shard.image();
     let topic = |topic_name: Cow<'a, str>, indexes: &[i32]| {
-        let error = call.check(Operation::Describe, ResourceType::Topic, &topic_name).err();
+        let error = call.authorize(Operation::Describe, ResourceType::Topic, &topic_name).err();
         let topic_id =
             image.topic(&topic_name).filter(|_| error.is_none()).map_or(Uuid::nil(), |topic| topic.id);
         let partitions = indexes.iter().map(|&partition_index| {
             let id = TopicIdPartition::new(topic_id, PartitionId(partition_index));
             let (start_offset, leader_epoch, finished) = states.get(&id).copied().unwrap_or((-1, -1, 0));
             let (lag, (error_code, error_message)) =
-                (ends.get(&id).map_or(-1, |end| (end - finished).max(0)), error_fields(error));
+                (end_offsets.get(&id).map_or(-1, |end| (end - finished).max(0)), error_fields(error));
             Partition {
                 partition_index,
                 start_offset,
@@ -87,13 +87,16 @@ async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic
         });
         Topic { topic_name, topic_id, partitions: partitions.collect(), ..Default::default() }
     };
-    if let Some(named) = &group.topics {
-        return Ok(named.iter().map(|named| topic(named.topic_name.clone(), &named.partitions)).collect());
+    if let Some(requested) = &group.topics {
+        return Ok(requested
+            .iter()
+            .map(|requested| topic(requested.topic_name.clone(), &requested.partitions))
+            .collect());
     }
     let visible = by_topic(states.keys().map(|id| (*id, id.partition.0))).into_iter().filter_map(
         |(topic_id, indexes)| {
             let name = &image.topic_by_id(topic_id)?.name;
-            call.shows(Operation::Describe, ResourceType::Topic, name)
+            call.is_visible(Operation::Describe, ResourceType::Topic, name)
                 .then(|| topic(name.to_string().into(), &indexes))
         },
     );

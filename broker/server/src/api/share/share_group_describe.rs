@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coord::group::GroupCoordinator;
-use coord::group::consumer::refusal::Refusal;
+use coord::group::consumer::error::GroupError;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::messages::share_group_describe::{
@@ -11,20 +11,21 @@ use protocol::messages::share_group_describe::{
 };
 
 use super::access;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate;
 
 /// Describes each group once.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ShareGroupDescribeRequest<'_> = call.decode()?;
     let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
     for name in request.group_ids.iter().filter(|name| seen.insert(*name)) {
         groups.push(match describe(&call, name).await {
-            Ok(group) if request.include_authorized_operations => {
-                DescribedGroup { authorized_operations: call.operations(ResourceType::Group, name), ..group }
-            }
+            Ok(group) if request.include_authorized_operations => DescribedGroup {
+                authorized_operations: call.authorized_operations(ResourceType::Group, name),
+                ..group
+            },
             Ok(group) => group,
-            Err(Refusal { code, message }) => DescribedGroup {
+            Err(GroupError { code, message }) => DescribedGroup {
                 group_id: name.clone(),
                 error_code: code.0,
                 error_message: Some(message.into()),
@@ -36,13 +37,13 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&ShareGroupDescribeResponse { groups, ..Default::default() })
 }
 
-async fn describe(call: &Call, name: &str) -> Result<DescribedGroup<'static>, Refusal> {
+async fn describe(call: &Call, name: &str) -> Result<DescribedGroup<'static>, GroupError> {
     access::check_named_group(call, Operation::Describe, name)?;
     let group = coordinate::read(call, name, GroupCoordinator::describe_share_group).await??;
     let topics: BTreeSet<_> =
         group.members.iter().flat_map(|member| &member.subscribed_topic_names).collect();
-    if !topics.into_iter().all(|topic| call.shows(Operation::Describe, ResourceType::Topic, topic)) {
-        return Err(Refusal::new(
+    if !topics.into_iter().all(|topic| call.is_visible(Operation::Describe, ResourceType::Topic, topic)) {
+        return Err(GroupError::new(
             ErrorCode::TOPIC_AUTHORIZATION_FAILED,
             "The group has topics that the client is not authorized to describe.",
         ));

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use coord::client_metrics::Requested;
+use coord::client_metrics::RequestedMetrics;
 use coord::config::subscription::ClientInstance;
 use uuid::Uuid;
 
@@ -13,12 +13,12 @@ use crate::client_metrics::InstanceInfo;
 const LABEL_BYTES_MAX: usize = 256;
 
 /// The metrics that the matching subscriptions request from client instance `id`.
-pub(super) fn requested(call: &Call, id: Uuid) -> Requested {
+pub(super) fn requested_metrics(call: &Call, id: Uuid) -> RequestedMetrics {
     let (software_name, software_version) = software(call);
     let port = call.connection.as_ref().map_or(0, |connection| connection.peer.port());
     let source = SocketAddr::new(call.client_address(), port);
     let client = ClientInstance { id, client_id: &call.client_id(), software_name, software_version, source };
-    call.shard.metrics_subscriptions.borrow_mut().requested_of(&call.shard.image(), &client)
+    call.shard.metrics_subscriptions.borrow_mut().for_client(&call.shard.image(), &client)
 }
 
 /// The labels that identify client instance `id` to operators.

@@ -6,20 +6,20 @@ use protocol::compression::Compression;
 use protocol::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
 
 use super::client;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// In Kafka's order of preference.
 const CODECS: [Compression; 4] =
     [Compression::Zstd, Compression::Lz4, Compression::Gzip, Compression::Snappy];
 
 /// Responds from this shard's image, and stores no state for the client.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: GetTelemetrySubscriptionsRequest<'_> = call.decode()?;
     let client_instance_id = match request.client_instance_id {
         id if id.is_nil() => DecideContext { random: &mut random_bits }.new_id(),
         id => id,
     };
-    let requested = client::requested(&call, client_instance_id);
+    let requested = client::requested_metrics(&call, client_instance_id);
     call.respond(&GetTelemetrySubscriptionsResponse {
         client_instance_id,
         subscription_id: requested.subscription_id,

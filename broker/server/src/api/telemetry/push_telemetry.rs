@@ -8,11 +8,11 @@ use protocol::compression::Compression;
 use protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
 
 use super::client;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::client_metrics::Push;
 
 /// Validates the request, and passes its payload to the admin thread for decoding.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: PushTelemetryRequest<'_> = call.decode()?;
     let error = push(&call, &request).await.err().unwrap_or(ErrorCode::NONE);
     call.respond(&PushTelemetryResponse { error_code: error.code(), ..Default::default() })
@@ -24,7 +24,7 @@ async fn push(call: &Call, request: &PushTelemetryRequest<'_>) -> Result<(), Err
     if id.as_u128() <= 1 {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let requested = client::requested(call, id);
+    let requested = client::requested_metrics(call, id);
     if request.subscription_id != requested.subscription_id {
         return Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
     }

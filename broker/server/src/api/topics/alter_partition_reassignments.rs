@@ -15,25 +15,26 @@ use protocol::messages::alter_partition_reassignments::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Submits all reassignments as one controller command.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: AlterPartitionReassignmentsRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Alter) {
+    if let Err(denied) = call.authorize_cluster(Operation::Alter) {
         return call.respond(&AlterPartitionReassignmentsResponse {
-            error_code: refused.code(),
-            error_message: Some(refused.message().into()),
+            error_code: denied.code(),
+            error_message: Some(denied.message().into()),
             ..Default::default()
         });
     }
     let may_change_factor = request.allow_replication_factor_change;
-    let wanted = request.topics.iter().flat_map(|topic| {
+    let reassignments = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             (topic.name.to_string(), PartitionId(partition.partition_index), reassignment(partition))
         })
     });
-    let outcomes = controller::reassign_partitions(&call.shard, wanted.collect(), may_change_factor).await;
+    let outcomes =
+        controller::reassign_partitions(&call.shard, reassignments.collect(), may_change_factor).await;
     let (error, mut outcomes) = match outcomes {
         Ok(outcomes) => (None, outcomes.into_iter()),
         Err(error) => (Some(error), Vec::new().into_iter()),

@@ -16,12 +16,12 @@ use protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// From this version on, requests over the controller mutation quota are rejected (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 3;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let mut request: CreatePartitionsRequest<'_> = call.decode()?;
     let denied = take_denied(&call, &mut request);
     let mut commands: Vec<CreatePartitions> = request.topics.iter().map(command).collect();
@@ -49,7 +49,7 @@ pub async fn handle(call: Call) -> Answer {
 pub(crate) fn take_denied(call: &Call, request: &mut CreatePartitionsRequest<'_>) -> Vec<String> {
     let denied = request
         .topics
-        .extract_if(.., |topic| call.check(Operation::Alter, ResourceType::Topic, &topic.name).is_err());
+        .extract_if(.., |topic| call.authorize(Operation::Alter, ResourceType::Topic, &topic.name).is_err());
     denied.map(|topic| topic.name.into_owned()).collect()
 }
 
@@ -61,8 +61,8 @@ pub(crate) fn complete(_: &Call, response: &mut CreatePartitionsResponse<'_>, de
 }
 
 fn added_partitions(call: &Call, command: &CreatePartitions) -> usize {
-    let present = call.shard.image().topic(&command.topic).map_or(0, |topic| topic.partitions.len());
-    usize::try_from(command.count).unwrap_or(0).saturating_sub(present)
+    let existing = call.shard.image().topic(&command.topic).map_or(0, |topic| topic.partitions.len());
+    usize::try_from(command.count).unwrap_or(0).saturating_sub(existing)
 }
 
 async fn create(
@@ -95,7 +95,8 @@ fn command(topic: &CreatePartitionsTopic<'_>) -> CreatePartitions {
     CreatePartitions {
         topic: topic.name.to_string(),
         count: topic.count,
-        assignments: assignments.map(|all| all.iter().map(|one| brokers(&one.broker_ids)).collect()),
+        assignments: assignments
+            .map(|partitions| partitions.iter().map(|partition| brokers(&partition.broker_ids)).collect()),
     }
 }
 

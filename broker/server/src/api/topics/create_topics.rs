@@ -19,13 +19,13 @@ use protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// From this version on, requests over the controller mutation quota are rejected (KIP-599). Older clients
 /// would treat the error as fatal.
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 6;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let mut request: CreateTopicsRequest<'_> = call.decode()?;
     let denied = take_denied(&call, &mut request);
     let mut topics: Vec<NewTopic> = request.topics.iter().map(new_topic).collect();
@@ -55,10 +55,11 @@ pub async fn handle(call: Call) -> Answer {
 
 /// Removes the topics that the client may not create, and returns their names.
 pub(crate) fn take_denied(call: &Call, request: &mut CreateTopicsRequest<'_>) -> Vec<String> {
-    let creates_all = call.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
+    let may_create_any = call.is_visible(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
     let may_create = |name: &str| {
         let is_reserved = names::is_reserved(name) && !call.session.is_node;
-        !is_reserved && (creates_all || call.check(Operation::Create, ResourceType::Topic, name).is_ok())
+        !is_reserved
+            && (may_create_any || call.authorize(Operation::Create, ResourceType::Topic, name).is_ok())
     };
     let denied = request.topics.extract_if(.., |topic| !may_create(&topic.name));
     denied.map(|topic| topic.name.into_owned()).collect()
@@ -69,7 +70,7 @@ pub(crate) fn complete(call: &Call, response: &mut CreateTopicsResponse<'_>, den
     let error = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     for result in &mut response.topics {
         if result.error_code == 0
-            && !call.shows(Operation::DescribeConfigs, ResourceType::Topic, &result.name)
+            && !call.is_visible(Operation::DescribeConfigs, ResourceType::Topic, &result.name)
         {
             *result = CreatableTopicResult {
                 name: std::mem::take(&mut result.name),
@@ -92,7 +93,7 @@ async fn create(
 ) -> Vec<CreatableTopicResult<'static>> {
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     let outcome = controller::create_topics(&call.shard, topics, validate_only).await;
-    let live = call.shard.live();
+    let live = call.shard.live_config();
     match outcome {
         Ok(reply) => reply
             .into_iter()

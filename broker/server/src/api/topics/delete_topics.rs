@@ -15,12 +15,12 @@ use protocol::ErrorCode;
 use protocol::messages::delete_topics::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
 use uuid::Uuid;
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// From this version on, requests over the controller mutation quota are rejected (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 5;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let mut request: DeleteTopicsRequest<'_> = call.decode()?;
     let denied = take_denied(&call, &mut request);
     let (mut selectors, mut responses) = selectors(&request);
@@ -33,7 +33,7 @@ pub async fn handle(call: Call) -> Answer {
             let error = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
             let image = call.shard.image();
             for selector in selectors.drain(admission.admitted..) {
-                let mut rejected = failed(&selector, error, error.message().to_owned());
+                let mut rejected = error_result(&selector, error, error.message().to_owned());
                 if let Some(topic) = find(&image, &selector) {
                     (rejected.name, rejected.topic_id) = (Some(topic.name.to_string().into()), topic.id);
                 }
@@ -47,17 +47,17 @@ pub async fn handle(call: Call) -> Answer {
                     topic_id: deleted.id,
                     ..Default::default()
                 },
-                Err(error) => failed(&selector, error.code(), error.to_string()),
+                Err(error) => error_result(&selector, error.code(), error.to_string()),
             })),
             Err(error) => {
-                responses.extend(selectors.iter().map(|s| failed(s, error.code(), error.to_string())));
+                responses.extend(selectors.iter().map(|s| error_result(s, error.code(), error.to_string())));
             }
         }
     } else {
         let error = CoordError::TopicDeletionDisabled;
         // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
         let code = if call.version < 3 { ErrorCode::INVALID_REQUEST } else { error.code() };
-        responses.extend(selectors.iter().map(|selector| failed(selector, code, error.to_string())));
+        responses.extend(selectors.iter().map(|selector| error_result(selector, code, error.to_string())));
     }
     call.respond(&DeleteTopicsResponse { responses, ..Default::default() })
 }
@@ -76,7 +76,7 @@ fn validate(
                 partitions.push(image.topic_by_id(deleted.id).map_or(0, |topic| topic.partitions.len()));
                 valid.push(selector);
             }
-            Err(error) => responses.push(failed(&selector, error.code(), error.to_string())),
+            Err(error) => responses.push(error_result(&selector, error.code(), error.to_string())),
         }
     }
     (valid, partitions)
@@ -90,7 +90,7 @@ pub(crate) fn take_denied(
     let image = call.shard.image();
     let mut denied = Vec::new();
     let mut is_allowed = |selector: TopicSelector| {
-        authorized(call, &image, &selector).map_err(|result| denied.push(result)).is_ok()
+        authorize(call, &image, &selector).map_err(|result| denied.push(result)).is_ok()
     };
     request.topic_names.retain(|name| is_allowed(TopicSelector::Name(name.to_string())));
     request.topics.retain(|topic| match (&topic.name, topic.topic_id.is_nil()) {
@@ -115,7 +115,7 @@ pub(crate) fn complete(
 
 /// Authorizes a deletion. The error for a topic id includes the name only if the client may describe the
 /// topic.
-fn authorized(
+fn authorize(
     call: &Call,
     image: &MetadataImage,
     selector: &TopicSelector,
@@ -124,41 +124,42 @@ fn authorized(
         TopicSelector::Name(name) => name.as_str(),
         TopicSelector::Id(id) => match image.topic_by_id(*id) {
             Some(topic) => &topic.name,
-            None if call
-                .ask(|authority| authority.shows(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME)) =>
+            None if call.with_authorizer(|authority| {
+                authority.allows_unaudited(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME)
+            }) =>
             {
                 return Ok(());
             }
             // The controller may already know the topic, and without its name the ACLs cannot be checked.
             None => {
                 let error = CoordError::UnknownTopicId;
-                return Err(failed(selector, error.code(), error.to_string()));
+                return Err(error_result(selector, error.code(), error.to_string()));
             }
         },
     };
     if name == coord::names::REMOTE_LOGS_TOPIC {
         let text = format!("{name} cannot be deleted: all tiered records would be lost.");
-        return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
+        return Err(error_result(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
     }
     if name == coord::names::SCHEMAS_TOPIC {
         let text = format!("{name} cannot be deleted: the schema ids in records would lose their meaning.");
-        return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
+        return Err(error_result(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
     }
     // Deleting this topic would remove every znode, regardless of the znodes' own ACLs.
     if name == ZNODES_TOPIC && !is_super_user(call) {
         let text = format!("{name} holds the ZooKeeper tree: only a principal in super.users may delete it.");
-        return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
+        return Err(error_result(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
     }
-    call.check(Operation::Delete, ResourceType::Topic, name).map_err(|error| {
-        if image.topic(name).is_none() && call.shows(Operation::Describe, ResourceType::Topic, name) {
+    call.authorize(Operation::Delete, ResourceType::Topic, name).map_err(|error| {
+        if image.topic(name).is_none() && call.is_visible(Operation::Describe, ResourceType::Topic, name) {
             let unknown = CoordError::UnknownTopicOrPartition;
-            return failed(selector, unknown.code(), unknown.to_string());
+            return error_result(selector, unknown.code(), unknown.to_string());
         }
-        let mut refused = failed(selector, error, "Authorization failed.".to_owned());
-        if refused.name.is_none() && call.shows(Operation::Describe, ResourceType::Topic, name) {
-            refused.name = Some(Cow::Owned(name.to_owned()));
+        let mut rejected = error_result(selector, error, "Authorization failed.".to_owned());
+        if rejected.name.is_none() && call.is_visible(Operation::Describe, ResourceType::Topic, name) {
+            rejected.name = Some(Cow::Owned(name.to_owned()));
         }
-        refused
+        rejected
     })
 }
 
@@ -171,16 +172,18 @@ fn find<'i>(image: &'i MetadataImage, selector: &TopicSelector) -> Option<&'i To
 }
 
 fn is_super_user(call: &Call) -> bool {
-    call.ask(|authority| authority.rules.is_some_and(|rules| rules.is_super_user(&call.session.principal)))
+    call.with_authorizer(|authority| {
+        authority.rules.is_some_and(|rules| rules.is_super_user(&call.session.principal))
+    })
 }
 
 /// Returns the topics to delete, and the errors for entries that have both a name and an id, or neither.
 fn selectors(request: &DeleteTopicsRequest<'_>) -> (Vec<TopicSelector>, Vec<DeletableTopicResult<'static>>) {
     let mut selectors: Vec<_> =
         request.topic_names.iter().map(|name| TopicSelector::Name(name.to_string())).collect();
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for topic in &request.topics {
-        let problem = match (&topic.name, topic.topic_id) {
+        let message = match (&topic.name, topic.topic_id) {
             (Some(name), id) if id.is_nil() => {
                 selectors.push(TopicSelector::Name(name.to_string()));
                 continue;
@@ -192,18 +195,22 @@ fn selectors(request: &DeleteTopicsRequest<'_>) -> (Vec<TopicSelector>, Vec<Dele
             (None, _) => "Neither topic name nor id were specified.",
             (Some(_), _) => "You may not specify both topic name and topic id.",
         };
-        refused.push(DeletableTopicResult {
+        rejected.push(DeletableTopicResult {
             name: topic.name.as_ref().map(|name| Cow::Owned(name.to_string())),
             topic_id: topic.topic_id,
             error_code: ErrorCode::INVALID_REQUEST.code(),
-            error_message: Some(Cow::Borrowed(problem)),
+            error_message: Some(Cow::Borrowed(message)),
             ..Default::default()
         });
     }
-    (selectors, refused)
+    (selectors, rejected)
 }
 
-fn failed(selector: &TopicSelector, error: ErrorCode, message: String) -> DeletableTopicResult<'static> {
+fn error_result(
+    selector: &TopicSelector,
+    error: ErrorCode,
+    message: String,
+) -> DeletableTopicResult<'static> {
     let (name, topic_id) = match selector {
         TopicSelector::Name(name) => (Some(Cow::Owned(name.clone())), Uuid::nil()),
         TopicSelector::Id(id) => (None, *id),
@@ -223,7 +230,7 @@ mod tests {
     use protocol::messages::delete_topics::DeleteTopicState;
 
     #[test]
-    fn a_topic_with_both_names_or_none_is_refused_and_the_others_are_deleted() {
+    fn only_entries_with_both_name_and_id_or_neither_are_rejected() {
         let id = Uuid::from_u128(7);
         let topic = |name: Option<&'static str>, topic_id| DeleteTopicState {
             name: name.map(Cow::Borrowed),
@@ -239,11 +246,11 @@ mod tests {
             ],
             ..Default::default()
         };
-        let (selectors, refused) = selectors(&request);
+        let (selectors, rejected) = selectors(&request);
         assert_eq!(selectors, [TopicSelector::Name("name".into()), TopicSelector::Id(id)]);
-        let refused: Vec<_> =
-            refused.iter().map(|row| (row.name.as_deref(), row.topic_id, row.error_code)).collect();
+        let rejected: Vec<_> =
+            rejected.iter().map(|row| (row.name.as_deref(), row.topic_id, row.error_code)).collect();
         let code = ErrorCode::INVALID_REQUEST.code();
-        assert_eq!(refused, [(Some("both"), id, code), (None, Uuid::nil(), code)]);
+        assert_eq!(rejected, [(Some("both"), id, code), (None, Uuid::nil(), code)]);
     }
 }

@@ -15,14 +15,14 @@ use protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic, NextCursor,
 };
 
-use super::metadata::{OPERATIONS_NOT_ASKED, offline_replicas};
-use crate::api::call::{Answer, Call};
+use super::metadata::{AUTHORIZED_OPERATIONS_OMITTED, offline_replicas};
+use crate::api::call::{Call, HandlerResult};
 
 /// The limit on partitions per response (Kafka's `max.request.partition.size.limit`).
 const MAX_PARTITIONS: i32 = 2000;
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeTopicPartitionsRequest<'_> = call.decode()?;
     call.respond(&response(&call, &call.shard.image(), &request))
 }
@@ -36,33 +36,34 @@ fn response<'a>(
         Some(cursor) => (cursor.topic_name.as_ref(), cursor.partition_index),
         None => ("", 0),
     };
-    let asked: BTreeSet<&str> =
+    let requested: BTreeSet<&str> =
         request.topics.iter().map(|topic| topic.name.as_ref()).filter(|name| *name >= start).collect();
-    let cursor_is_missing = request.cursor.is_some() && !request.topics.is_empty() && !asked.contains(start);
+    let cursor_is_missing =
+        request.cursor.is_some() && !request.topics.is_empty() && !requested.contains(start);
     if first_partition < 0 || cursor_is_missing {
-        return invalid(request);
+        return invalid_request_response(request);
     }
     let mut page = Page {
         call,
         image,
         response: DescribeTopicPartitionsResponse::default(),
-        room: request.response_partition_limit.clamp(1, MAX_PARTITIONS) as usize,
+        remaining: request.response_partition_limit.clamp(1, MAX_PARTITIONS) as usize,
     };
     let first = |name: &str| if name == start { first_partition as usize } else { 0 };
     if request.topics.is_empty() {
         for topic in image.topics_from(start) {
-            if page.shows(&topic.name) && !page.add(topic, first(&topic.name)) {
+            if page.may_describe(&topic.name) && !page.add(topic, first(&topic.name)) {
                 break;
             }
         }
     } else {
-        for name in asked {
-            let goes_on = match image.topic(name) {
-                _ if !page.shows(name) => page.add_refused(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        for name in requested {
+            let has_capacity = match image.topic(name) {
+                _ if !page.may_describe(name) => page.add_error(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
                 Some(topic) => page.add(topic, first(name)),
-                None => page.add_refused(name, unknown(name)),
+                None => page.add_error(name, missing_topic_error(name)),
             };
-            if !goes_on {
+            if !has_capacity {
                 break;
             }
         }
@@ -75,23 +76,23 @@ struct Page<'a> {
     call: &'a Call,
     image: &'a MetadataImage,
     response: DescribeTopicPartitionsResponse<'a>,
-    room: usize,
+    remaining: usize,
 }
 
 impl<'a> Page<'a> {
-    fn shows(&self, topic: &str) -> bool {
-        self.call.shows(Operation::Describe, ResourceType::Topic, topic)
+    fn may_describe(&self, topic: &str) -> bool {
+        self.call.is_visible(Operation::Describe, ResourceType::Topic, topic)
     }
 
     /// Adds a topic's partitions, starting at index `first`. Returns false if the page is full.
     fn add(&mut self, topic: &'a TopicImage, first: usize) -> bool {
-        if self.room == 0 {
-            return self.end(&topic.name, 0);
+        if self.remaining == 0 {
+            return self.set_next_cursor(&topic.name, 0);
         }
         let partitions: Vec<_> = topic
             .indexed_partitions()
             .skip(first)
-            .take(self.room)
+            .take(self.remaining)
             .map(|(index, partition)| DescribeTopicPartitionsResponsePartition {
                 error_code: match self.image.is_active(partition.leader) {
                     true => ErrorCode::NONE.code(),
@@ -108,37 +109,37 @@ impl<'a> Page<'a> {
                 ..Default::default()
             })
             .collect();
-        self.room -= partitions.len();
+        self.remaining -= partitions.len();
         let next = first + partitions.len();
         self.response.topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(Cow::Borrowed(&topic.name)),
             topic_id: topic.id,
             is_internal: topic.is_internal(),
             partitions,
-            topic_authorized_operations: self.call.operations(ResourceType::Topic, &topic.name),
+            topic_authorized_operations: self.call.authorized_operations(ResourceType::Topic, &topic.name),
             ..Default::default()
         });
-        if next < topic.partitions.len() { self.end(&topic.name, next as i32) } else { true }
+        if next < topic.partitions.len() { self.set_next_cursor(&topic.name, next as i32) } else { true }
     }
 
-    fn add_refused(&mut self, name: &'a str, error: ErrorCode) -> bool {
-        if self.room == 0 {
-            return self.end(name, 0);
+    fn add_error(&mut self, name: &'a str, error: ErrorCode) -> bool {
+        if self.remaining == 0 {
+            return self.set_next_cursor(name, 0);
         }
         self.response.topics.push(DescribeTopicPartitionsResponseTopic {
             error_code: error.code(),
             name: Some(Cow::Borrowed(name)),
             is_internal: names::is_internal(name),
             topic_authorized_operations: match error {
-                ErrorCode::TOPIC_AUTHORIZATION_FAILED => OPERATIONS_NOT_ASKED,
-                _ => self.call.operations(ResourceType::Topic, name),
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED => AUTHORIZED_OPERATIONS_OMITTED,
+                _ => self.call.authorized_operations(ResourceType::Topic, name),
             },
             ..Default::default()
         });
         true
     }
 
-    fn end(&mut self, topic: &'a str, partition_index: i32) -> bool {
+    fn set_next_cursor(&mut self, topic: &'a str, partition_index: i32) -> bool {
         let topic_name = Cow::Borrowed(topic);
         self.response.next_cursor = Some(NextCursor { topic_name, partition_index, ..Default::default() });
         false
@@ -146,7 +147,7 @@ impl<'a> Page<'a> {
 }
 
 /// The error for a topic that does not exist.
-fn unknown(name: &str) -> ErrorCode {
+fn missing_topic_error(name: &str) -> ErrorCode {
     names::validate(name).map_or_else(|error| error.code(), |()| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
@@ -154,14 +155,16 @@ fn ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|id| id.0).collect()
 }
 
-fn invalid<'a>(request: &'a DescribeTopicPartitionsRequest<'_>) -> DescribeTopicPartitionsResponse<'a> {
+fn invalid_request_response<'a>(
+    request: &'a DescribeTopicPartitionsRequest<'_>,
+) -> DescribeTopicPartitionsResponse<'a> {
     let topics = request
         .topics
         .iter()
         .map(|topic| DescribeTopicPartitionsResponseTopic {
             error_code: ErrorCode::INVALID_REQUEST.code(),
             name: Some(Cow::Borrowed(&topic.name)),
-            topic_authorized_operations: OPERATIONS_NOT_ASKED,
+            topic_authorized_operations: AUTHORIZED_OPERATIONS_OMITTED,
             ..Default::default()
         })
         .collect();

@@ -15,41 +15,41 @@ use protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Before this version there was no error for the whole request.
 const FIRST_VERSION_WITH_ERROR: i16 = 1;
 
 /// Submits all elections as one controller command.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ElectLeadersRequest<'_> = call.decode()?;
-    let refuse = |error: ErrorCode, message: &str| {
-        let response = refused(&request, error, message);
+    let reject = |error: ErrorCode, message: &str| {
+        let response = error_response(&request, error, message);
         let error_code = if call.version < FIRST_VERSION_WITH_ERROR { 0 } else { response.error_code };
         call.respond(&ElectLeadersResponse { error_code, ..response })
     };
-    if let Err(error) = call.check_cluster(Operation::Alter) {
-        return refuse(error, error.message());
+    if let Err(error) = call.authorize_cluster(Operation::Alter) {
+        return reject(error, error.message());
     }
     let Some(election) = ElectionType::from_wire(request.election_type) else {
         let error = CoordError::InvalidRequest(format!("Unknown election type {}", request.election_type));
-        return refuse(error.code(), &error.to_string());
+        return reject(error.code(), &error.to_string());
     };
-    let partitions = asked(&call.shard.image(), &request);
+    let partitions = requested_partitions(&call.shard.image(), &request);
     let outcomes = match controller::elect_leaders(&call.shard, partitions.clone(), election).await {
         Ok(outcomes) => outcomes,
-        Err(error) => return refuse(error.code(), &error.to_string()),
+        Err(error) => return reject(error.code(), &error.to_string()),
     };
     // A request for all partitions omits those that need no election from the response.
-    let tells_all = request.topic_partitions.is_some();
-    let is_told =
-        |outcome: &Result<(), CoordError>| tells_all || *outcome != Err(CoordError::ElectionNotNeeded);
+    let reports_all = request.topic_partitions.is_some();
+    let is_reported =
+        |outcome: &Result<(), CoordError>| reports_all || *outcome != Err(CoordError::ElectionNotNeeded);
     let mut results: Vec<ReplicaElectionResult<'_>> = Vec::new();
     for ((topic, partition), outcome) in partitions.iter().zip(outcomes) {
         if results.last().is_none_or(|last| last.topic != *topic) {
             results.push(ReplicaElectionResult { topic: Cow::Borrowed(topic), ..Default::default() });
         }
-        if is_told(&outcome) {
+        if is_reported(&outcome) {
             let last = results.last_mut().expect("a result was pushed above");
             last.partition_result.push(row(partition.0, outcome));
         }
@@ -58,7 +58,10 @@ pub async fn handle(call: Call) -> Answer {
 }
 
 /// The requested partitions, or all partitions if the list is null.
-fn asked(image: &MetadataImage, request: &ElectLeadersRequest<'_>) -> Vec<(String, PartitionId)> {
+fn requested_partitions(
+    image: &MetadataImage,
+    request: &ElectLeadersRequest<'_>,
+) -> Vec<(String, PartitionId)> {
     match &request.topic_partitions {
         Some(topics) => topics
             .iter()
@@ -76,7 +79,7 @@ fn asked(image: &MetadataImage, request: &ElectLeadersRequest<'_>) -> Vec<(Strin
 }
 
 /// A response with the same error for every requested partition.
-fn refused<'a>(
+fn error_response<'a>(
     request: &'a ElectLeadersRequest<'_>,
     error: ErrorCode,
     message: &str,

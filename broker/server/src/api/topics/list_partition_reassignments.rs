@@ -11,40 +11,40 @@ use protocol::messages::list_partition_reassignments::{
     OngoingTopicReassignment,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ListPartitionReassignmentsRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check_cluster(Operation::Describe) {
+    if let Err(denied) = call.authorize_cluster(Operation::Describe) {
         return call.respond(&ListPartitionReassignmentsResponse {
-            error_code: refused.code(),
-            error_message: Some(refused.message().into()),
+            error_code: denied.code(),
+            error_message: Some(denied.message().into()),
             ..Default::default()
         });
     }
     let image = call.shard.image();
     call.respond(&ListPartitionReassignmentsResponse {
         error_message: None,
-        topics: under_way(&image, &request),
+        topics: ongoing_reassignments(&image, &request),
         ..Default::default()
     })
 }
 
-fn under_way<'a>(
+fn ongoing_reassignments<'a>(
     image: &'a MetadataImage,
     request: &ListPartitionReassignmentsRequest<'_>,
 ) -> Vec<OngoingTopicReassignment<'a>> {
-    let is_asked = |topic: &str, partition: i32| match &request.topics {
+    let is_requested = |topic: &str, partition: i32| match &request.topics {
         None => true,
-        Some(topics) => {
-            topics.iter().any(|asked| asked.name == topic && asked.partition_indexes.contains(&partition))
-        }
+        Some(topics) => topics
+            .iter()
+            .any(|requested| requested.name == topic && requested.partition_indexes.contains(&partition)),
     };
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();
     let mut topics: Vec<OngoingTopicReassignment<'a>> = Vec::new();
     for (topic, partition, state) in reassignments(image) {
-        if !is_asked(&topic.name, partition.0) {
+        if !is_requested(&topic.name, partition.0) {
             continue;
         }
         let row = OngoingPartitionReassignment {

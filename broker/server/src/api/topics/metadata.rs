@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
-use broker_engine::controller::{self, contact};
+use broker_engine::controller::{self, connectivity};
 use coord::metadata::decide::NewTopic;
 use coord::metadata::{MetadataImage, PartitionImage, TopicImage};
 use coord::names;
@@ -20,37 +20,37 @@ use protocol::messages::metadata::{
 };
 use uuid::Uuid;
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 
 /// The value of an authorized operations field that was not requested.
-pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
+pub(crate) const AUTHORIZED_OPERATIONS_OMITTED: i32 = i32::MIN;
 
 /// The client's authorized operations on the cluster, if requested. Empty without DESCRIBE on the cluster.
-pub(crate) fn cluster_operations(call: &Call, is_asked: bool) -> i32 {
-    match is_asked {
-        false => OPERATIONS_NOT_ASKED,
-        true if call.shows(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME) => {
-            call.operations(ResourceType::Cluster, CLUSTER_NAME)
+pub(crate) fn cluster_operations(call: &Call, is_requested: bool) -> i32 {
+    match is_requested {
+        false => AUTHORIZED_OPERATIONS_OMITTED,
+        true if call.is_visible(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME) => {
+            call.authorized_operations(ResourceType::Cluster, CLUSTER_NAME)
         }
         true => 0,
     }
 }
 
 /// Auto-creates missing topics, then responds from this shard's image.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: MetadataRequest<'_> = call.decode()?;
-    if asks_by_id_too_early(&request, call.version) {
-        return call.respond(&invalid(&request));
+    if has_unsupported_topic_ids(&request, call.version) {
+        return call.respond(&invalid_request_response(&request));
     }
     let mut failures = HashMap::new();
     let mut missing = missing_topics(&call.shard.image(), &request);
     if call.shard.config().auto_create_topics_enable && !missing.is_empty() {
         missing.retain(|topic| match may_create(&call, &topic.name) {
             Ok(()) => true,
-            Err(refused) => {
-                failures.insert(topic.name.clone(), refused);
+            Err(denied) => {
+                failures.insert(topic.name.clone(), denied);
                 false
             }
         });
@@ -67,53 +67,53 @@ pub async fn handle(call: Call) -> Answer {
     }
     let image = call.shard.image();
     let controller_id = call.shard.metadata.controller_id(&image);
-    let asked = Asked { call: &call, image: &image, request: &request, failures: &failures };
-    let answer = call.respond(&asked.response(controller_id))?;
-    Ok(match answer {
+    let builder = ResponseBuilder { call: &call, image: &image, request: &request, failures: &failures };
+    let outcome = call.respond(&builder.response(controller_id))?;
+    Ok(match outcome {
         // The metadata may be stale. Clients query the least loaded broker, which an isolated one tends to
         // be. Closing the connection makes them try another.
-        DispatchOutcome::Respond(segments) if is_cut_off(&call.shard, &image) => {
-            let why = "this broker cannot reach any other broker or the active controller".to_owned();
-            DispatchOutcome::RespondAndClose(segments, why)
+        DispatchOutcome::Respond(segments) if is_isolated(&call.shard, &image) => {
+            let reason = "this broker cannot reach any other broker or the active controller".to_owned();
+            DispatchOutcome::RespondAndClose(segments, reason)
         }
-        answer => answer,
+        outcome => outcome,
     })
 }
 
 /// Auto-creation requires DESCRIBE on the topic, and CREATE on the topic or the cluster.
 fn may_create(call: &Call, topic: &str) -> Result<(), ErrorCode> {
-    call.check(Operation::Describe, ResourceType::Topic, topic)?;
-    match call.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
+    call.authorize(Operation::Describe, ResourceType::Topic, topic)?;
+    match call.is_visible(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
         true => Ok(()),
-        false => call.check(Operation::Create, ResourceType::Topic, topic),
+        false => call.authorize(Operation::Create, ResourceType::Topic, topic),
     }
 }
 
 /// Whether this broker can reach neither another broker nor the active controller.
-fn is_cut_off(shard: &Rc<Shard>, image: &MetadataImage) -> bool {
-    shard.replication.replicas.is_cut_off_from(contact::others(shard, image))
+fn is_isolated(shard: &Rc<Shard>, image: &MetadataImage) -> bool {
+    shard.replication.replicas.is_isolated_from(connectivity::other_brokers(shard, image))
 }
 
 /// Version 10 added topic ids, but Kafka accepts them in requests only from version 12.
-fn asks_by_id_too_early(request: &MetadataRequest<'_>, version: i16) -> bool {
+fn has_unsupported_topic_ids(request: &MetadataRequest<'_>, version: i16) -> bool {
     let by_id = |topic: &MetadataRequestTopic<'_>| topic.name.is_none() || !topic.topic_id.is_nil();
     (10..12).contains(&version) && request.topics.iter().flatten().any(by_id)
 }
 
 /// Like `MetadataRequest.getErrorResponse`: no brokers, and an error for every topic.
-fn invalid<'a>(request: &'a MetadataRequest<'_>) -> MetadataResponse<'a> {
+fn invalid_request_response<'a>(request: &'a MetadataRequest<'_>) -> MetadataResponse<'a> {
     let topics = request.topics.iter().flatten().map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST.code(),
         // The name is not nullable in these versions.
         name: Some(Cow::Borrowed(topic.name.as_deref().unwrap_or_default())),
         topic_id: topic.topic_id,
-        topic_authorized_operations: OPERATIONS_NOT_ASKED,
+        topic_authorized_operations: AUTHORIZED_OPERATIONS_OMITTED,
         ..Default::default()
     });
     MetadataResponse {
         topics: topics.collect(),
         controller_id: -1,
-        cluster_authorized_operations: OPERATIONS_NOT_ASKED,
+        cluster_authorized_operations: AUTHORIZED_OPERATIONS_OMITTED,
         ..Default::default()
     }
 }
@@ -125,8 +125,8 @@ fn missing_topics(image: &MetadataImage, request: &MetadataRequest<'_>) -> Vec<N
         return Vec::new();
     }
     let mut seen = HashSet::new();
-    let asked = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
-    asked
+    let requested = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
+    requested
         .filter_map(|topic| topic.name.as_deref())
         .filter(|name| image.topic(name).is_none() && names::validate(name).is_ok())
         .filter(|name| !names::is_internal(name) && *name != names::CLUSTER_METADATA_TOPIC)
@@ -141,7 +141,7 @@ fn missing_topics(image: &MetadataImage, request: &MetadataRequest<'_>) -> Vec<N
 }
 
 /// The inputs for building a response.
-struct Asked<'a> {
+struct ResponseBuilder<'a> {
     call: &'a Call,
     image: &'a MetadataImage,
     request: &'a MetadataRequest<'a>,
@@ -149,22 +149,22 @@ struct Asked<'a> {
     failures: &'a HashMap<String, ErrorCode>,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> ResponseBuilder<'a> {
     fn response(&self, controller_id: i32) -> MetadataResponse<'a> {
-        let Asked { call, image, request, .. } = self;
-        let all = match &request.topics {
+        let ResponseBuilder { call, image, request, .. } = self;
+        let is_all_topics = match &request.topics {
             None => true,
             Some(topics) => call.version == 0 && topics.is_empty(),
         };
-        let topics = if all {
-            let topics = image.topics().filter(|topic| self.shows(&topic.name));
+        let topics = if is_all_topics {
+            let topics = image.topics().filter(|topic| self.may_describe(&topic.name));
             topics.map(|topic| self.topic(topic)).collect()
         } else {
             let mut seen = HashSet::new();
-            let asked = request.topics.iter().flatten();
-            asked
+            let requested = request.topics.iter().flatten();
+            requested
                 .filter(|topic| seen.insert((topic.topic_id, topic.name.as_deref())))
-                .map(|topic| self.asked_topic(topic))
+                .map(|topic| self.requested_topic(topic))
                 .collect()
         };
         let brokers = image.brokers().filter(|broker| !broker.fenced).filter_map(|broker| {
@@ -190,33 +190,33 @@ impl<'a> Asked<'a> {
         }
     }
 
-    fn shows(&self, topic: &str) -> bool {
-        self.call.shows(Operation::Describe, ResourceType::Topic, topic)
+    fn may_describe(&self, topic: &str) -> bool {
+        self.call.is_visible(Operation::Describe, ResourceType::Topic, topic)
     }
 
     fn operations(&self, topic: &str) -> i32 {
         match self.request.include_topic_authorized_operations {
-            true => self.call.operations(ResourceType::Topic, topic),
-            false => OPERATIONS_NOT_ASKED,
+            true => self.call.authorized_operations(ResourceType::Topic, topic),
+            false => AUTHORIZED_OPERATIONS_OMITTED,
         }
     }
 
-    fn asked_topic(&self, asked: &'a MetadataRequestTopic<'_>) -> MetadataResponseTopic<'a> {
-        let name = asked.name.as_deref();
-        let by_name = asked.topic_id.is_nil();
+    fn requested_topic(&self, requested: &'a MetadataRequestTopic<'_>) -> MetadataResponseTopic<'a> {
+        let name = requested.name.as_deref();
+        let by_name = requested.topic_id.is_nil();
         let found = match name {
             Some(name) if by_name => self.image.topic(name),
-            _ => self.image.topic_by_id(asked.topic_id),
+            _ => self.image.topic_by_id(requested.topic_id),
         };
-        let named = found.map(|topic| &*topic.name).or(name.filter(|_| by_name));
-        if named.is_some_and(|name| !self.shows(name)) {
+        let resolved_name = found.map(|topic| &*topic.name).or(name.filter(|_| by_name));
+        if resolved_name.is_some_and(|name| !self.may_describe(name)) {
             // Reveals neither whether a named topic exists, nor the name for a topic id.
             return MetadataResponseTopic {
                 error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
                 name: if by_name { name.map(Cow::Borrowed) } else { None },
-                topic_id: asked.topic_id,
+                topic_id: requested.topic_id,
                 is_internal: by_name && name.is_some_and(names::is_internal),
-                topic_authorized_operations: OPERATIONS_NOT_ASKED,
+                topic_authorized_operations: AUTHORIZED_OPERATIONS_OMITTED,
                 ..Default::default()
             };
         }
@@ -234,12 +234,12 @@ impl<'a> Asked<'a> {
         MetadataResponseTopic {
             error_code: error.code(),
             name: if by_name { name.map(Cow::Borrowed) } else { None },
-            topic_id: if by_name { Uuid::nil() } else { asked.topic_id },
+            topic_id: if by_name { Uuid::nil() } else { requested.topic_id },
             is_internal: name.is_some_and(names::is_internal),
             // Authorized operations are also reported for a named topic that does not exist yet.
             topic_authorized_operations: match name {
                 Some(name) if by_name => self.operations(name),
-                _ => OPERATIONS_NOT_ASKED,
+                _ => AUTHORIZED_OPERATIONS_OMITTED,
             },
             ..Default::default()
         }
@@ -270,7 +270,7 @@ impl<'a> Asked<'a> {
     }
 
     fn has_lost_leader(&self, partition: &PartitionImage) -> bool {
-        self.call.shard.replication.has_lost(partition.leader)
+        self.call.shard.replication.is_leader_lost(partition.leader)
     }
 
     fn partition_error(&self, partition: &PartitionImage) -> ErrorCode {
@@ -303,15 +303,15 @@ mod tests {
     use protocol::frame::encode_response;
 
     #[test]
-    fn topics_asked_for_by_id_in_versions_that_cannot_are_refused_in_an_answer() {
+    fn topic_ids_before_version_12_get_an_error_response() {
         let by_id = MetadataRequestTopic { topic_id: Uuid::from_u128(7), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![by_id]), ..Default::default() };
         for version in 10..12 {
-            assert!(asks_by_id_too_early(&request, version));
-            let response = invalid(&request);
+            assert!(has_unsupported_topic_ids(&request, version));
+            let response = invalid_request_response(&request);
             assert_eq!(response.topics[0].error_code, ErrorCode::INVALID_REQUEST.code());
             assert!(encode_response(1, &response, version).is_ok(), "version {version}");
         }
-        assert!(!asks_by_id_too_early(&request, 12));
+        assert!(!has_unsupported_topic_ids(&request, 12));
     }
 }

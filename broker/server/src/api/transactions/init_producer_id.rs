@@ -11,7 +11,7 @@ use coord::transaction::{Producer, Request};
 use protocol::ErrorCode;
 use protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::old_versions::producer_fenced;
 
 const NO_PRODUCER_ID: i64 = -1;
@@ -21,11 +21,11 @@ const NO_PRODUCER_EPOCH: i16 = -1;
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 4;
 
 /// Responds with an id from this shard's block, or with the transaction coordinator's result.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: InitProducerIdRequest<'_> = call.decode()?;
-    let begun = match request.transactional_id.as_deref() {
+    let result = match request.transactional_id.as_deref() {
         _ if !is_valid(&request) => Err(ErrorCode::INVALID_REQUEST),
-        _ if let Err(refused) = authorized(&call, &request) => Err(refused),
+        _ if let Err(denied) = authorize(&call, &request) => Err(denied),
         None => call.shard.control.next_producer_id(&call.shard).await.map(|id| Producer { id, epoch: 0 }),
         Some(transactional_id) => {
             let expected = Producer { id: request.producer_id, epoch: request.producer_epoch };
@@ -34,35 +34,42 @@ pub async fn handle(call: Call) -> Answer {
                 expected: (expected.id != NO_PRODUCER_ID).then_some(expected),
                 spare_producer_id: None,
             };
-            let principal =
-                call.ask(|authority| authority.rules.is_some()).then_some(&call.session.principal);
+            let principal = call
+                .with_authorizer(|authority| authority.rules.is_some())
+                .then_some(&call.session.principal);
             transactions::request::request_as(&call.shard, principal, transactional_id, init).await
         }
     };
-    let response = match begun {
+    let response = match result {
         Ok(Producer { id, epoch }) => {
             InitProducerIdResponse { producer_id: id, producer_epoch: epoch, ..Default::default() }
         }
-        Err(error) => failed(producer_fenced(error, call.version >= FIRST_VERSION_WITH_PRODUCER_FENCED)),
+        Err(error) => {
+            error_response(producer_fenced(error, call.version >= FIRST_VERSION_WITH_PRODUCER_FENCED))
+        }
     };
     call.respond(&response)
 }
 
 /// A non-transactional producer needs WRITE on any topic, or IDEMPOTENT_WRITE on the cluster (KIP-679).
-fn authorized(call: &Call, request: &InitProducerIdRequest<'_>) -> Result<(), ErrorCode> {
+fn authorize(call: &Call, request: &InitProducerIdRequest<'_>) -> Result<(), ErrorCode> {
     match request.transactional_id.as_deref() {
-        Some(id) => call.check(Operation::Write, ResourceType::TransactionalId, id),
-        None if call.ask(|authority| authority.allows_any(Operation::Write, ResourceType::Topic)) => Ok(()),
-        None => call.check_cluster(Operation::IdempotentWrite),
+        Some(id) => call.authorize(Operation::Write, ResourceType::TransactionalId, id),
+        None if call
+            .with_authorizer(|authority| authority.allows_any(Operation::Write, ResourceType::Topic)) =>
+        {
+            Ok(())
+        }
+        None => call.authorize_cluster(Operation::IdempotentWrite),
     }
 }
 
 fn is_valid(request: &InitProducerIdRequest<'_>) -> bool {
-    let is_half = (request.producer_id == NO_PRODUCER_ID) != (request.producer_epoch == NO_PRODUCER_EPOCH);
-    !is_half && request.transactional_id.as_deref() != Some("")
+    let is_partial = (request.producer_id == NO_PRODUCER_ID) != (request.producer_epoch == NO_PRODUCER_EPOCH);
+    !is_partial && request.transactional_id.as_deref() != Some("")
 }
 
-fn failed(error: ErrorCode) -> InitProducerIdResponse<'static> {
+fn error_response(error: ErrorCode) -> InitProducerIdResponse<'static> {
     InitProducerIdResponse {
         error_code: error.code(),
         producer_id: NO_PRODUCER_ID,
@@ -76,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_producer_names_itself_in_full_or_not_at_all() {
+    fn producer_id_and_epoch_must_both_be_set_or_both_be_absent() {
         let idempotent = InitProducerIdRequest { transactional_id: None, ..Default::default() };
         assert!(is_valid(&idempotent));
         assert!(is_valid(&InitProducerIdRequest { producer_id: 5, producer_epoch: 3, ..idempotent.clone() }));

@@ -9,23 +9,23 @@ use coord::transaction::{TransactionCoordinator, TransactionState};
 use protocol::ErrorCode;
 use protocol::messages::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest};
 
 /// Transient states of Kafka's coordinator. They are valid in a filter, and match nothing here.
 const KAFKA_ONLY_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Queries all local coordinators. One that is still loading fails the whole request.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ListTransactionsRequest<'_> = call.decode()?;
     let is_known = |name: &str| {
         TransactionState::ALL.iter().any(|state| state.name() == name) || KAFKA_ONLY_STATES.contains(&name)
     };
     let unknown = request.state_filters.iter().filter(|name| !is_known(name)).cloned().collect();
-    let submitted = CoordinatorRequest::of(&call);
+    let submitted = CoordinatorRequest::from_call(&call);
     let now = CoordinatorHost::<TransactionCoordinator>::now(&*call.shard);
-    let look = move |coordinator: &TransactionCoordinator| coordinator.list(&submitted.decode(), now);
-    let found = coordinate::read_everywhere::<TransactionCoordinator, _, _>(&call.shard, look).await;
+    let list = move |coordinator: &TransactionCoordinator| coordinator.list(&submitted.decode(), now);
+    let found = coordinate::read_all::<TransactionCoordinator, _, _>(&call.shard, list).await;
     let found = found.and_then(|found| found.into_iter().collect::<Result<Vec<_>, ErrorCode>>());
     let response = match found {
         Ok(found) => ListTransactionsResponse {
@@ -33,7 +33,11 @@ pub async fn handle(call: Call) -> Answer {
                 .into_iter()
                 .flatten()
                 .filter(|state| {
-                    call.shows(Operation::Describe, ResourceType::TransactionalId, &state.transactional_id)
+                    call.is_visible(
+                        Operation::Describe,
+                        ResourceType::TransactionalId,
+                        &state.transactional_id,
+                    )
                 })
                 .collect(),
             unknown_state_filters: unknown,

@@ -16,38 +16,38 @@ use protocol::messages::offset_commit::{
 };
 
 use super::topic_ids::{TopicNames, check_commit};
-use crate::api::call::{Answer, Call, Refusal};
-use crate::api::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::call::{Call, FatalRequestError, HandlerResult};
+use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 use crate::api::merge::merge_by_name;
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: OffsetCommitRequest<'_> = call.decode()?;
-    if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {
-        return call.respond(&failed(&request, refused));
+    if let Err(error) = call.authorize(Operation::Read, ResourceType::Group, &request.group_id) {
+        return call.respond(&error_response(&request, error));
     }
     let image = call.shard.image();
     let names =
         TopicNames::resolve(&image, request.topics.iter().map(|topic| (topic.topic_id, &*topic.name)));
     let request = with_names(request, &names);
-    let may_read = |topic: &str| check_commit(&call, FIRST_VERSION_WITH_TOPIC_IDS, topic);
-    let are_known = |topic: &OffsetCommitRequestTopic<'_>| {
-        may_read(&topic.name).is_ok()
+    let authorize_topic = |topic: &str| check_commit(&call, FIRST_VERSION_WITH_TOPIC_IDS, topic);
+    let is_valid = |topic: &OffsetCommitRequestTopic<'_>| {
+        authorize_topic(&topic.name).is_ok()
             && topic.partitions.iter().all(|row| partitions::exists(&image, &topic.name, row.partition_index))
     };
-    if request.topics.iter().all(are_known) {
-        let response = commit(&call, &request, CoordinatorRequest::of(&call), names).await?;
+    if request.topics.iter().all(is_valid) {
+        let response = commit(&call, &request, CoordinatorRequest::from_call(&call), names).await?;
         return call.respond(&response);
     }
-    let (known, refused) = split(&image, &request, may_read);
+    let (valid, rejected) = split(&image, &request, authorize_topic);
     drop(image);
-    let mut response = OffsetCommitResponse { topics: refused, ..Default::default() };
+    let mut response = OffsetCommitResponse { topics: rejected, ..Default::default() };
     // Skip the coordinator if every partition was rejected. As in Kafka, a request that was empty to begin
     // with does reach it (above).
-    if !known.topics.is_empty() {
-        let submitted = CoordinatorRequest::changed(&call, &known)?;
-        merge(&mut response, commit(&call, &known, submitted, names).await?);
+    if !valid.topics.is_empty() {
+        let submitted = CoordinatorRequest::with_body(&call, &valid)?;
+        merge(&mut response, commit(&call, &valid, submitted, names).await?);
     }
     call.respond(&response)
 }
@@ -57,11 +57,11 @@ async fn commit(
     request: &OffsetCommitRequest<'_>,
     submitted: CoordinatorRequest,
     names: TopicNames,
-) -> Result<OffsetCommitResponse<'static>, Refusal> {
+) -> Result<OffsetCommitResponse<'static>, FatalRequestError> {
     let commit = coordinate::submit::<GroupCoordinator, _>(
         call,
         &request.group_id,
-        Patience::None,
+        ReplyMode::Immediate,
         submitted,
         move |coordinator, context, request| {
             coordinator.offset_commit(context, &with_names(request.decode(), &names))
@@ -69,8 +69,8 @@ async fn commit(
     );
     match commit.await {
         Ok(GroupReply::OffsetCommit(response)) => Ok(response),
-        Ok(other) => Err(coordinate::mismatch(call, &other)),
-        Err(error) => Ok(failed(request, error)),
+        Ok(other) => Err(coordinate::unexpected_reply(call, &other)),
+        Err(error) => Ok(error_response(request, error)),
     }
 }
 
@@ -83,32 +83,32 @@ fn with_names<'a>(mut request: OffsetCommitRequest<'a>, names: &TopicNames) -> O
 fn split<'a>(
     image: &MetadataImage,
     request: &OffsetCommitRequest<'a>,
-    may_read: impl Fn(&str) -> Result<(), ErrorCode>,
+    authorize_topic: impl Fn(&str) -> Result<(), ErrorCode>,
 ) -> (OffsetCommitRequest<'a>, Vec<OffsetCommitResponseTopic<'static>>) {
-    let mut known = OffsetCommitRequest { topics: Vec::new(), ..request.clone() };
-    let mut refused = Vec::new();
+    let mut valid = OffsetCommitRequest { topics: Vec::new(), ..request.clone() };
+    let mut rejected = Vec::new();
     for topic in &request.topics {
-        if let Err(error) = may_read(&topic.name) {
-            refused.push(topic_error(topic, topic.partitions.iter().map(|row| row.partition_index), error));
+        if let Err(error) = authorize_topic(&topic.name) {
+            rejected.push(topic_error(topic, topic.partitions.iter().map(|row| row.partition_index), error));
             continue;
         }
         let exists = |row: &OffsetCommitRequestPartition<'_>| {
             partitions::exists(image, &topic.name, row.partition_index)
         };
-        let (have, have_not): (Vec<_>, Vec<_>) = topic.partitions.iter().cloned().partition(exists);
-        if !have.is_empty() {
-            known.topics.push(OffsetCommitRequestTopic { partitions: have, ..topic.clone() });
+        let (existing, missing): (Vec<_>, Vec<_>) = topic.partitions.iter().cloned().partition(exists);
+        if !existing.is_empty() {
+            valid.topics.push(OffsetCommitRequestTopic { partitions: existing, ..topic.clone() });
         }
-        if !have_not.is_empty() {
-            let indexes = have_not.iter().map(|row| row.partition_index);
-            refused.push(topic_error(topic, indexes, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        if !missing.is_empty() {
+            let indexes = missing.iter().map(|row| row.partition_index);
+            rejected.push(topic_error(topic, indexes, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         }
     }
-    (known, refused)
+    (valid, rejected)
 }
 
 /// Builds a response with `error` for every partition.
-fn failed(request: &OffsetCommitRequest<'_>, error: ErrorCode) -> OffsetCommitResponse<'static> {
+fn error_response(request: &OffsetCommitRequest<'_>, error: ErrorCode) -> OffsetCommitResponse<'static> {
     let topics = request
         .topics
         .iter()
@@ -135,12 +135,12 @@ fn topic_error(
 }
 
 /// Merges the coordinator's response into the error rows, listing each topic once.
-fn merge(response: &mut OffsetCommitResponse<'static>, answer: OffsetCommitResponse<'static>) {
+fn merge(response: &mut OffsetCommitResponse<'static>, committed: OffsetCommitResponse<'static>) {
     merge_by_name(
         &mut response.topics,
-        answer.topics,
+        committed.topics,
         |row| &row.name,
-        |known, row| known.partitions.extend(row.partitions),
+        |existing, row| existing.partitions.extend(row.partitions),
     );
 }
 
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_that_do_not_exist_are_refused_and_the_others_are_not() {
+    fn only_unknown_partitions_are_rejected() {
         let mut image = MetadataImage::default();
         let broker = coord::types::BrokerId(1);
         let partition = coord::metadata::PartitionImage::new(broker, [broker].into(), [broker].into());
@@ -181,18 +181,18 @@ mod tests {
             ],
             ..Default::default()
         };
-        let (known, topics) = split(&image, &request, |_| Ok(()));
-        assert_eq!(known.topics.len(), 1);
-        assert_eq!(known.topics[0].partitions, rows(&[1, 0]));
+        let (valid, topics) = split(&image, &request, |_| Ok(()));
+        assert_eq!(valid.topics.len(), 1);
+        assert_eq!(valid.topics[0].partitions, rows(&[1, 0]));
         let mut response = OffsetCommitResponse { topics, ..Default::default() };
-        merge(&mut response, failed(&known, ErrorCode::NONE));
-        let of = |topic: &OffsetCommitResponseTopic<'_>| {
+        merge(&mut response, error_response(&valid, ErrorCode::NONE));
+        let summarize = |topic: &OffsetCommitResponseTopic<'_>| {
             let rows = topic.partitions.iter().map(|row| (row.partition_index, row.error_code));
             (topic.name.to_string(), rows.collect::<Vec<_>>())
         };
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.code();
         assert_eq!(
-            response.topics.iter().map(of).collect::<Vec<_>>(),
+            response.topics.iter().map(summarize).collect::<Vec<_>>(),
             [
                 ("t".to_owned(), vec![(2, unknown), (-1, unknown), (1, 0), (0, 0)]),
                 ("gone".to_owned(), vec![(0, unknown)])

@@ -48,5 +48,5 @@ pub(crate) fn check_commit(call: &Call, first_version_with_ids: i16, topic: &str
     if call.version >= first_version_with_ids && topic.is_empty() {
         return Err(ErrorCode::UNKNOWN_TOPIC_ID);
     }
-    call.check(Operation::Read, ResourceType::Topic, topic)
+    call.authorize(Operation::Read, ResourceType::Topic, topic)
 }

@@ -7,9 +7,9 @@
 
 use std::rc::Rc;
 
-use broker_engine::coordinators::home::home_of;
+use broker_engine::coordinators::location::locate_coordinator;
 use broker_engine::data::partitions;
-use broker_engine::transactions::admission::NotAdmitted;
+use broker_engine::transactions::admission::AdmissionError;
 use broker_engine::transactions::offsets::{self, OffsetsClient};
 use coord::coordinator::RequestContext;
 use coord::group::{GroupCoordinator, GroupReply};
@@ -23,7 +23,7 @@ use protocol::messages::txn_offset_commit::{
 };
 
 use super::topic_ids::{TopicNames, check_commit};
-use crate::api::call::{Answer, Call, Refusal};
+use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest};
 use crate::api::merge::merge_by_name;
 use crate::shard::Shard;
@@ -35,13 +35,13 @@ const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 5;
 const FIRST_VERSION_WITH_LOADING: i16 = 2;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: TxnOffsetCommitRequest<'_> = call.decode()?;
-    let allowed = call
-        .check(Operation::Write, ResourceType::TransactionalId, &request.transactional_id)
-        .and_then(|()| call.check(Operation::Read, ResourceType::Group, &request.group_id));
-    if let Err(refused) = allowed {
-        let topics = failed(&request, refused);
+    let authorization = call
+        .authorize(Operation::Write, ResourceType::TransactionalId, &request.transactional_id)
+        .and_then(|()| call.authorize(Operation::Read, ResourceType::Group, &request.group_id));
+    if let Err(code) = authorization {
+        let topics = error_topics(&request, code);
         return call.respond(&TxnOffsetCommitResponse { topics, ..Default::default() });
     }
     let names = TopicNames::resolve(
@@ -49,22 +49,22 @@ pub async fn handle(call: Call) -> Answer {
         request.topics.iter().map(|topic| (topic.topic_id, &*topic.name)),
     );
     let request = with_names(request, &names);
-    let may_read = |topic: &str| check_commit(&call, FIRST_VERSION_WITH_TOPIC_IDS, topic);
-    let (known, topics) = split(&call.shard.image(), &request, may_read);
+    let authorize_topic = |topic: &str| check_commit(&call, FIRST_VERSION_WITH_TOPIC_IDS, topic);
+    let (valid, topics) = split(&call.shard.image(), &request, authorize_topic);
     let mut response = TxnOffsetCommitResponse { topics, ..Default::default() };
-    if !known.topics.is_empty() || request.topics.is_empty() {
-        let answer = match commit(&call, &known, names).await? {
-            Ok(answer) => answer.topics,
+    if !valid.topics.is_empty() || request.topics.is_empty() {
+        let committed = match commit(&call, &valid, names).await? {
+            Ok(committed) => committed.topics,
             Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) if call.version < FIRST_VERSION_WITH_LOADING => {
-                failed(&known, ErrorCode::COORDINATOR_NOT_AVAILABLE)
+                error_topics(&valid, ErrorCode::COORDINATOR_NOT_AVAILABLE)
             }
-            Err(error) => failed(&known, error),
+            Err(error) => error_topics(&valid, error),
         };
         merge_by_name(
             &mut response.topics,
-            answer,
+            committed,
             |row| &row.name,
-            |known, row| known.partitions.extend(row.partitions),
+            |existing, row| existing.partitions.extend(row.partitions),
         );
     }
     call.respond(&response)
@@ -73,47 +73,53 @@ pub async fn handle(call: Call) -> Answer {
 /// Submits the commit to the group coordinator. The inner error applies to all partitions.
 async fn commit(
     call: &Call,
-    known: &TxnOffsetCommitRequest<'_>,
+    valid: &TxnOffsetCommitRequest<'_>,
     names: TopicNames,
-) -> Result<Result<TxnOffsetCommitResponse<'static>, ErrorCode>, Refusal> {
-    let home = match home_of::<_, GroupCoordinator>(&*call.shard, &known.group_id) {
-        Ok(home) => home,
+) -> Result<Result<TxnOffsetCommitResponse<'static>, ErrorCode>, FatalRequestError> {
+    let location = match locate_coordinator::<_, GroupCoordinator>(&*call.shard, &valid.group_id) {
+        Ok(location) => location,
         Err(error) => return Ok(Err(error)),
     };
-    let submitted = CoordinatorRequest::changed(call, known)?;
+    let submitted = CoordinatorRequest::with_body(call, valid)?;
     let version = call.version;
     let client = OffsetsClient {
-        transactional_id: known.transactional_id.to_string(),
-        producer: Producer { id: known.producer_id, epoch: known.producer_epoch },
+        transactional_id: valid.transactional_id.to_string(),
+        producer: Producer { id: valid.producer_id, epoch: valid.producer_epoch },
         version: if version >= FIRST_VERSION_THAT_ADDS_PARTITIONS { 2 } else { 0 },
     };
-    let reply = call.shard.mesh.call(home.owner, move |shard: &Rc<Shard>| {
-        let here = Rc::clone(shard);
+    let reply = call.shard.mesh.call(location.owner, move |shard: &Rc<Shard>| {
+        let owner = Rc::clone(shard);
         let decision = move |coordinator: &mut GroupCoordinator, now, token| {
             let commit = |context: &RequestContext<'_>| {
                 coordinator.txn_offset_commit(context, &with_names(submitted.decode(), &names))
             };
-            submitted.decided_by(&here, now, token, commit)
+            submitted.with_context(&owner, now, token, commit)
         };
-        offsets::commit(Rc::clone(shard), home.partition, client, move |why| refusal(why, version), decision)
+        offsets::commit(
+            Rc::clone(shard),
+            location.partition,
+            client,
+            move |reason| verification_error(reason, version),
+            decision,
+        )
     });
     match reply.await {
         Ok(GroupReply::TxnOffsetCommit(response)) => Ok(Ok(response)),
-        Ok(other) => Err(coordinate::mismatch(call, &other)),
+        Ok(other) => Err(coordinate::unexpected_reply(call, &other)),
         Err(error) => Ok(Err(error)),
     }
 }
 
 /// The error code for offsets that failed transaction verification.
-fn refusal(why: NotAdmitted, version: i16) -> ErrorCode {
-    match why {
+fn verification_error(reason: AdmissionError, version: i16) -> ErrorCode {
+    match reason {
         // Makes the producer retry without rediscovering the coordinator.
-        NotAdmitted::Later => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        NotAdmitted::NotInTransaction if version >= FIRST_VERSION_WITH_TRANSACTION_ABORTABLE => {
+        AdmissionError::Retriable => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        AdmissionError::NotInTransaction if version >= FIRST_VERSION_WITH_TRANSACTION_ABORTABLE => {
             ErrorCode::TRANSACTION_ABORTABLE
         }
-        NotAdmitted::NotInTransaction => ErrorCode::INVALID_TXN_STATE,
-        NotAdmitted::Fenced(code) => code,
+        AdmissionError::NotInTransaction => ErrorCode::INVALID_TXN_STATE,
+        AdmissionError::Fenced(code) => code,
     }
 }
 
@@ -126,31 +132,31 @@ fn with_names<'a>(mut request: TxnOffsetCommitRequest<'a>, names: &TopicNames) -
 fn split<'a>(
     image: &MetadataImage,
     request: &TxnOffsetCommitRequest<'a>,
-    may_read: impl Fn(&str) -> Result<(), ErrorCode>,
+    authorize_topic: impl Fn(&str) -> Result<(), ErrorCode>,
 ) -> (TxnOffsetCommitRequest<'a>, Vec<TxnOffsetCommitResponseTopic<'static>>) {
-    let mut known = TxnOffsetCommitRequest { topics: Vec::new(), ..request.clone() };
-    let mut refused = Vec::new();
+    let mut valid = TxnOffsetCommitRequest { topics: Vec::new(), ..request.clone() };
+    let mut rejected = Vec::new();
     for topic in &request.topics {
-        if let Err(error) = may_read(&topic.name) {
-            refused.push(topic_error(topic, &topic.partitions, error));
+        if let Err(error) = authorize_topic(&topic.name) {
+            rejected.push(topic_error(topic, &topic.partitions, error));
             continue;
         }
         let exists = |row: &TxnOffsetCommitRequestPartition<'_>| {
             partitions::exists(image, &topic.name, row.partition_index)
         };
-        let (have, have_not): (Vec<_>, Vec<_>) = topic.partitions.iter().cloned().partition(exists);
-        if !have.is_empty() {
-            known.topics.push(TxnOffsetCommitRequestTopic { partitions: have, ..topic.clone() });
+        let (existing, missing): (Vec<_>, Vec<_>) = topic.partitions.iter().cloned().partition(exists);
+        if !existing.is_empty() {
+            valid.topics.push(TxnOffsetCommitRequestTopic { partitions: existing, ..topic.clone() });
         }
-        if !have_not.is_empty() {
-            refused.push(topic_error(topic, &have_not, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        if !missing.is_empty() {
+            rejected.push(topic_error(topic, &missing, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         }
     }
-    (known, refused)
+    (valid, rejected)
 }
 
 /// Builds response topics with `error` for every partition.
-fn failed(
+fn error_topics(
     request: &TxnOffsetCommitRequest<'_>,
     error: ErrorCode,
 ) -> Vec<TxnOffsetCommitResponseTopic<'static>> {

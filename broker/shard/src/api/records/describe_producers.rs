@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use broker_engine::data::partitions::{self, HeldPartition, TopicName};
+use broker_engine::data::partitions::{self, LocalPartition, TopicName};
 use broker_engine::logs::ShardLog;
 use broker_runtime::join_all;
 use coord::security::{Operation, ResourceType};
@@ -14,53 +14,55 @@ use protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 
 /// An error code and its message.
-type Refused = (ErrorCode, String);
+type PartitionError = (ErrorCode, String);
 
 /// The coordinator epoch before the first marker, or the start offset without an open transaction.
 const NONE: i32 = -1;
 
 /// Followers respond too, so that an operator can compare replicas.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: DescribeProducersRequest<'_> = call.decode()?;
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partition_indexes {
-            let held = find(&call, &topic.name, *partition);
+            let replica = find_replica(&call, &topic.name, *partition);
             let shard = &call.shard;
-            answers.push(async move {
-                let held = held?;
-                let ask = shard.mesh.call(held.owner, move |shard| {
-                    std::future::ready(shard.log(&held.id).as_ref().map(producers))
+            results.push(async move {
+                let replica = replica?;
+                let lookup = shard.mesh.call(replica.owner, move |shard| {
+                    std::future::ready(shard.log(&replica.id).as_ref().map(producers))
                 });
-                ask.await.ok_or_else(|| unexplained(ErrorCode::NOT_LEADER_OR_FOLLOWER))
+                lookup.await.ok_or_else(|| with_default_message(ErrorCode::NOT_LEADER_OR_FOLLOWER))
             });
         }
     }
-    let mut answers = join_all(answers).await.into_iter();
+    let mut results = join_all(results).await.into_iter();
     let topics = request.topics.iter().map(|topic| TopicResponse {
         name: topic.name.as_ref().into(),
         partitions: topic
             .partition_indexes
             .iter()
-            .map(|partition| row(*partition, answers.next().expect("one result per partition")))
+            .map(|partition| {
+                partition_response(*partition, results.next().expect("one result per partition"))
+            })
             .collect(),
         ..Default::default()
     });
     call.respond(&DescribeProducersResponse { topics: topics.collect(), ..Default::default() })
 }
 
-fn find(call: &Call, topic: &str, partition: i32) -> Result<HeldPartition, Refused> {
-    call.check(Operation::Read, ResourceType::Topic, topic).map_err(unexplained)?;
+fn find_replica(call: &Call, topic: &str, partition: i32) -> Result<LocalPartition, PartitionError> {
+    call.authorize(Operation::Read, ResourceType::Topic, topic).map_err(with_default_message)?;
     names::validate(topic).map_err(|error| (error.code(), error.to_string()))?;
     let image = call.shard.image();
-    let topic = partitions::find_topic(&image, TopicName::Name(topic)).map_err(unexplained)?;
-    partitions::find_held(&call.shard, topic, partition).map_err(unexplained)
+    let topic = partitions::find_topic(&image, TopicName::Name(topic)).map_err(with_default_message)?;
+    partitions::find_local_partition(&call.shard, topic, partition).map_err(with_default_message)
 }
 
-fn unexplained(error: ErrorCode) -> Refused {
+fn with_default_message(error: ErrorCode) -> PartitionError {
     let text = match error {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => CoordError::UnknownTopicOrPartition.to_string(),
         _ => error.message().to_owned(),
@@ -69,8 +71,8 @@ fn unexplained(error: ErrorCode) -> Refused {
 }
 
 fn producers(log: &ShardLog) -> Vec<ProducerState<'static>> {
-    let known = log.producers().into_iter();
-    let state = known.map(|producer| ProducerState {
+    let entries = log.producers().into_iter();
+    let state = entries.map(|producer| ProducerState {
         producer_id: producer.producer_id.0,
         producer_epoch: i32::from(producer.producer_epoch),
         last_sequence: producer.last_sequence,
@@ -82,11 +84,11 @@ fn producers(log: &ShardLog) -> Vec<ProducerState<'static>> {
     state.collect()
 }
 
-fn row(
+fn partition_response(
     partition_index: i32,
-    answer: Result<Vec<ProducerState<'static>>, Refused>,
+    result: Result<Vec<ProducerState<'static>>, PartitionError>,
 ) -> PartitionResponse<'static> {
-    match answer {
+    match result {
         Ok(active_producers) => {
             PartitionResponse { partition_index, active_producers, error_message: None, ..Default::default() }
         }

@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use broker_config::ReplicaSelector;
-use broker_engine::data::partitions::{self, HeldPartition, TopicName};
-use broker_engine::data::read::{self, Isolation, Minimum, PartitionRead, ReadLimits, ReadResult};
+use broker_engine::data::partitions::{self, LocalPartition, TopicName};
+use broker_engine::data::read::{self, Isolation, MinOneBatch, PartitionRead, ReadLimits, ReadResult};
 use broker_engine::data::sessions::{
-    FetchPartition, FetchPlan, FinishedFetch, PartitionNews, SessionRequest, TopicRef,
+    FetchPartition, FetchPlan, FinishedFetch, PartitionSummary, SessionRequest, TopicRef,
 };
 use broker_runtime::budget::{self, Permit};
 use broker_runtime::{self as runtime, clock};
@@ -37,10 +37,10 @@ use protocol::messages::fetch::{
 use protocol::wire::{Few, Records};
 use tokio::sync::oneshot;
 
-use super::fetch_shards::{Groups, read_shards, reads_of};
+use super::fetch_shards::{ReadsByShard, read_shards, reads_of};
 use super::leader_hints::LeaderHints;
 use super::old_fetch::read_message_sets;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::old_versions::storage_error;
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
@@ -56,17 +56,17 @@ const FIRST_VERSION_WITH_RACKS: i16 = 11;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_WITH_LEADER_HINTS: i16 = 16;
 /// A response uses at most this fraction (1/n) of a shard's request budget.
-const MEMORY_FRACTION_PER_ANSWER: u64 = 64;
+const RESPONSE_BUDGET_DIVISOR: u64 = 64;
 /// The lower bound of that limit.
-const MEMORY_PER_ANSWER_MIN: usize = 1 << 20;
+const RESPONSE_LIMIT_BYTES_MIN: usize = 1 << 20;
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: FetchRequest<'_> = call.decode()?;
     let uses_topic_ids = call.version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let shard = &call.shard;
     let session_request = session_request(&request, uses_topic_ids, &shard.image());
-    let begun = shard.fetch_sessions.borrow_mut().begin(session_request, clock::monotonic_ms());
-    let mut plan = match begun {
+    let session_plan = shard.fetch_sessions.borrow_mut().begin(session_request, clock::monotonic_ms());
+    let mut plan = match session_plan {
         Ok(plan) => plan,
         Err(error) => return call.respond(&FetchResponse { error_code: error.code(), ..Default::default() }),
     };
@@ -82,67 +82,71 @@ pub async fn handle(call: Call) -> Answer {
     let limits = ReadLimits {
         max_bytes: (request.max_bytes.max(0) as usize)
             .min(max_response_bytes(shard))
-            .min(call.most_at_once()),
+            .min(call.max_fetch_bytes()),
         isolation: Isolation::from_wire(request.isolation_level),
         rack: rack(&call, &request),
-        minimum: if call.version < FIRST_VERSION_WITH_TOTAL_LIMIT { Minimum::Each } else { Minimum::First },
+        min_one_batch: if call.version < FIRST_VERSION_WITH_TOTAL_LIMIT {
+            MinOneBatch::Each
+        } else {
+            MinOneBatch::First
+        },
     };
     let wait = FetchWait {
         min_bytes: (request.min_bytes.max(0) as usize).min(limits.max_bytes),
         deadline: Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64),
     };
 
-    let (mut results, memory) = match call.version >= FIRST_VERSION_WITH_BATCHES {
+    let (mut results, permits) = match call.version >= FIRST_VERSION_WITH_BATCHES {
         true => read_or_wait(&call, &plan, &limits, wait).await,
         false => read_message_sets(&call, &mut plan, &limits, wait).boxed_local().await,
     };
-    apply_limits(&mut results, limits.max_bytes, |place| match call.version >= FIRST_VERSION_WITH_BATCHES {
-        true => plan.partitions[place].max_bytes.max(0) as usize,
+    apply_limits(&mut results, limits.max_bytes, |index| match call.version >= FIRST_VERSION_WITH_BATCHES {
+        true => plan.partitions[index].max_bytes.max(0) as usize,
         false => usize::MAX,
     });
-    count(shard, &plan, &results);
+    record_metrics(shard, &plan, &results);
     let bytes: usize = results.iter().map(|result| result.bytes).sum();
     call.charge(QuotaKey::ConsumerByteRate, bytes as f64);
     for result in results.iter_mut() {
         result.error = storage_error(result.error, call.version >= FIRST_VERSION_WITH_STORAGE_ERRORS);
     }
-    let news: Few<_> = results.iter().map(news_of).collect();
+    let summaries: Few<_> = results.iter().map(summarize).collect();
     let finished =
-        shard.fetch_sessions.borrow_mut().finish(&plan, &news, uses_topic_ids, clock::monotonic_ms());
+        shard.fetch_sessions.borrow_mut().finish(&plan, &summaries, uses_topic_ids, clock::monotonic_ms());
     if let Some(connection) = &call.connection {
         connection.fetch_session.set(finished.session_id);
     }
     let image = shard.image();
     let hints = (call.version >= FIRST_VERSION_WITH_LEADER_HINTS)
         .then(|| LeaderHints::new(&image, shard.broker_id(), call.listener()));
-    let mut answer = call.respond(&response(&plan, results, finished, hints))?;
-    if let DispatchOutcome::Respond(segments) = &mut answer {
-        hold(segments, memory);
+    let mut outcome = call.respond(&build_response(&plan, results, finished, hints))?;
+    if let DispatchOutcome::Respond(segments) = &mut outcome {
+        attach_permits(segments, permits);
     }
-    Ok(answer)
+    Ok(outcome)
 }
 
 /// The client's rack, if rack-aware replica selection applies.
 fn rack(call: &Call, request: &FetchRequest<'_>) -> Option<Arc<str>> {
-    let selects = call.shard.config().replica_selector_class == Some(ReplicaSelector::RackAware);
-    let is_known = call.version >= FIRST_VERSION_WITH_RACKS && !request.rack_id.is_empty();
-    (selects && is_known).then(|| Arc::from(&*request.rack_id))
+    let is_rack_aware = call.shard.config().replica_selector_class == Some(ReplicaSelector::RackAware);
+    let has_rack = call.version >= FIRST_VERSION_WITH_RACKS && !request.rack_id.is_empty();
+    (is_rack_aware && has_rack).then(|| Arc::from(&*request.rack_id))
 }
 
 /// The maximum response size: the configured limit, capped at a fraction of the shard's budget so that a few
 /// stalled clients cannot exhaust it.
 pub(crate) fn max_response_bytes(shard: &Shard) -> usize {
-    let share = shard.budget.total_bytes() / MEMORY_FRACTION_PER_ANSWER;
-    let share = usize::try_from(share).unwrap_or(usize::MAX).max(MEMORY_PER_ANSWER_MIN);
+    let share = shard.budget.total_bytes() / RESPONSE_BUDGET_DIVISOR;
+    let share = usize::try_from(share).unwrap_or(usize::MAX).max(RESPONSE_LIMIT_BYTES_MIN);
     share.min(shard.config().fetch_max_bytes as usize)
 }
 
 /// Attaches the permits to the last segment, so that they are released when the response has been sent.
-pub(crate) fn hold(segments: &mut [Bytes], memory: Few<Permit>) {
+pub(crate) fn attach_permits(segments: &mut [Bytes], permits: Few<Permit>) {
     if let Some(last) = segments.last_mut()
-        && !memory.is_empty()
+        && !permits.is_empty()
     {
-        *last = budget::charged(std::mem::take(last), memory);
+        *last = budget::charged(std::mem::take(last), permits);
     }
 }
 
@@ -155,8 +159,8 @@ fn session_request(
         if uses_topic_ids {
             return TopicRef::Id(id);
         }
-        let known = image.topic(name).map(|topic| Arc::clone(&topic.name));
-        TopicRef::Name(known.unwrap_or_else(|| Arc::from(name)))
+        let shared_name = image.topic(name).map(|topic| Arc::clone(&topic.name));
+        TopicRef::Name(shared_name.unwrap_or_else(|| Arc::from(name)))
     };
     let mut partitions = Few::new();
     for topic in &request.topics {
@@ -202,28 +206,29 @@ pub async fn read_or_wait(
     let mut bytes_before = None;
     loop {
         let (mut results, groups) = route(call, plan);
-        groups.iter().for_each(|(owner, _)| call.note_call(*owner));
-        let memory = read_shards(shard, &groups, limits, &mut results).await;
+        groups.iter().for_each(|(owner, _)| call.record_affinity(*owner));
+        let permits = read_shards(shard, &groups, limits, &mut results).await;
         let bytes: usize = results.iter().map(|result| result.bytes).sum();
         if bytes == 0 && bytes_before.is_none() && results.iter().any(|result| result.is_downloading) {
-            let remote_wait = Duration::from_millis(shard.live().config.remote_fetch_max_wait_ms.into());
+            let remote_wait =
+                Duration::from_millis(shard.live_config().config.remote_fetch_max_wait_ms.into());
             wait = FetchWait { min_bytes: 1, deadline: wait.deadline.max(Instant::now() + remote_wait) };
         }
-        let is_enough = bytes >= wait.min_bytes || results.iter().any(ReadResult::is_urgent);
+        let is_enough = bytes >= wait.min_bytes || results.iter().any(ReadResult::needs_immediate_response);
         // The wakeup yielded nothing, because no further batch fits within the limits.
         let is_stuck = bytes_before.is_some_and(|before| bytes <= before);
-        let left = wait.deadline.saturating_duration_since(Instant::now());
-        if is_enough || is_stuck || left.is_zero() || groups.is_empty() {
-            return (results, memory);
+        let remaining = wait.deadline.saturating_duration_since(Instant::now());
+        if is_enough || is_stuck || remaining.is_zero() || groups.is_empty() {
+            return (results, permits);
         }
-        let have: Few<usize> = groups
+        let bytes_read: Few<usize> = groups
             .iter()
-            .map(|(_, group)| group.iter().map(|(place, _)| results[*place].bytes).sum())
+            .map(|(_, group)| group.iter().map(|(index, _)| results[*index].bytes).sum())
             .collect();
         // Do not pin cache buffers while waiting.
-        drop((results, memory));
+        drop((results, permits));
         let missing = wait.min_bytes - bytes;
-        if !wait_for_bytes(shard, &groups, limits.isolation, &have, missing, left).await {
+        if !wait_for_bytes(shard, &groups, limits.isolation, &bytes_read, missing, remaining).await {
             // Timed out or shutting down: read one last time.
             bytes_before = Some(usize::MAX);
             continue;
@@ -233,42 +238,42 @@ pub async fn read_or_wait(
 }
 
 /// Groups the reads by owning shard. Unreadable partitions get their error result immediately.
-fn route(call: &Call, plan: &FetchPlan) -> (Few<ReadResult>, Groups) {
+fn route(call: &Call, plan: &FetchPlan) -> (Few<ReadResult>, ReadsByShard) {
     let shard = &call.shard;
     let image = shard.image();
     let mut results = Few::with_capacity(plan.partitions.len());
     let mut reads = Few::with_capacity(plan.partitions.len());
-    for (place, partition) in plan.partitions.iter().enumerate() {
+    for (index, partition) in plan.partitions.iter().enumerate() {
         match find_readable(call, &image, partition) {
-            Ok(held) => {
+            Ok(replica) => {
                 let read = PartitionRead {
-                    id: held.id,
-                    leader_epoch: held.leader_epoch,
-                    is_led: held.is_led,
+                    id: replica.id,
+                    leader_epoch: replica.leader_epoch,
+                    is_leader: replica.is_leader,
                     fetch_offset: partition.fetch_offset,
                     last_fetched_epoch: partition.last_fetched_epoch,
                     max_bytes: partition.max_bytes.max(0) as usize,
                 };
-                reads.push((held.owner, (place, read)));
+                reads.push((replica.owner, (index, read)));
                 // A placeholder until the owning shard responds.
                 results.push(ReadResult::failed(ErrorCode::UNKNOWN_SERVER_ERROR));
             }
             Err(error) => results.push(ReadResult::failed(error)),
         }
     }
-    (results, partitions::by_owner(reads))
+    (results, partitions::group_by_owner(reads))
 }
 
 fn find_readable(
     call: &Call,
     image: &MetadataImage,
     partition: &FetchPartition,
-) -> Result<HeldPartition, ErrorCode> {
+) -> Result<LocalPartition, ErrorCode> {
     let topic = call.find_readable_topic(image, topic_name(&partition.topic))?;
-    let held = partitions::find_held(&call.shard, topic, partition.partition)?;
-    partitions::check_leader_epoch(partition.current_leader_epoch, held.leader_epoch)?;
-    let may_follow = call.version >= FIRST_VERSION_WITH_RACKS;
-    (held.is_led || may_follow).then_some(held).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+    let replica = partitions::find_local_partition(&call.shard, topic, partition.partition)?;
+    partitions::check_leader_epoch(partition.current_leader_epoch, replica.leader_epoch)?;
+    let allows_follower = call.version >= FIRST_VERSION_WITH_RACKS;
+    (replica.is_leader || allows_follower).then_some(replica).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }
 
 /// Waits until the partitions are worth rereading. Returns `false` on timeout or shutdown. `bytes_read` is
@@ -278,28 +283,29 @@ fn find_readable(
 /// least one shard has its share.
 async fn wait_for_bytes(
     shard: &Rc<Shard>,
-    groups: &Groups,
+    groups: &ReadsByShard,
     isolation: Isolation,
-    have: &[usize],
+    bytes_read: &[usize],
     missing: usize,
-    left: Duration,
+    remaining: Duration,
 ) -> bool {
     let mut is_draining = shard.is_draining.subscribe();
     let stopping = pin!(is_draining.wait_for(|is_draining| *is_draining));
-    if let ([(owner, group)], [have]) = (&groups[..], have)
+    if let ([(owner, group)], [bytes_read]) = (&groups[..], bytes_read)
         && *owner == shard.id
     {
-        shard.mesh.note_local_call();
-        let wait = pin!(read::wait_for_bytes(shard.clone(), reads_of(group), isolation, have + missing));
-        return matches!(runtime::timeout(left, select(wait, stopping)).await, Some(Either::Left(_)));
+        shard.mesh.record_local_call();
+        let wait =
+            pin!(read::wait_for_bytes(shard.clone(), reads_of(group), isolation, bytes_read + missing));
+        return matches!(runtime::timeout(remaining, select(wait, stopping)).await, Some(Either::Left(_)));
     }
     let share = missing.div_ceil(groups.len()).max(1);
     let mut cancels: Vec<oneshot::Sender<()>> = Vec::with_capacity(groups.len());
-    let waits = groups.iter().zip(have).map(|((owner, group), have)| {
+    let waits = groups.iter().zip(bytes_read).map(|((owner, group), bytes_read)| {
         let reads = reads_of(group);
         let (cancel, cancelled) = oneshot::channel();
         cancels.push(cancel);
-        let threshold = have + share;
+        let threshold = bytes_read + share;
         let wait = shard.mesh.call(*owner, move |shard| {
             let shard = shard.clone();
             async move {
@@ -310,24 +316,24 @@ async fn wait_for_bytes(
         Box::pin(wait)
     });
     let waits: Vec<_> = waits.collect();
-    matches!(runtime::timeout(left, select(select_all(waits), stopping)).await, Some(Either::Left(_)))
+    matches!(runtime::timeout(remaining, select(select_all(waits), stopping)).await, Some(Either::Left(_)))
 }
 
 /// Trims the results to the limits. Shards divide the total by estimates and may each exceed it by a batch,
 /// but only the first batch of the response may do so (KIP-74).
 fn apply_limits(results: &mut [ReadResult], max_bytes: usize, partition_max_bytes: impl Fn(usize) -> usize) {
-    let mut left = max_bytes;
+    let mut remaining = max_bytes;
     let mut is_first = true;
-    for (place, result) in results.iter_mut().enumerate().filter(|(_, result)| result.bytes > 0) {
+    for (index, result) in results.iter_mut().enumerate().filter(|(_, result)| result.bytes > 0) {
         if !is_first {
-            result.trim(left.min(partition_max_bytes(place)));
+            result.trim(remaining.min(partition_max_bytes(index)));
         }
         is_first = false;
-        left = left.saturating_sub(result.bytes);
+        remaining = remaining.saturating_sub(result.bytes);
     }
 }
 
-fn count(shard: &Shard, plan: &FetchPlan, results: &[ReadResult]) {
+fn record_metrics(shard: &Shard, plan: &FetchPlan, results: &[ReadResult]) {
     let failed = results.iter().filter(|result| result.error != ErrorCode::NONE).count();
     shard.metrics.failed_fetch_requests.add(failed as u64);
     shard.metrics.bytes_out.add(results.iter().map(|result| result.bytes as u64).sum());
@@ -342,17 +348,17 @@ fn count(shard: &Shard, plan: &FetchPlan, results: &[ReadResult]) {
     }
 }
 
-fn news_of(result: &ReadResult) -> PartitionNews {
-    PartitionNews {
+fn summarize(result: &ReadResult) -> PartitionSummary {
+    PartitionSummary {
         error: result.error,
         high_watermark: result.high_watermark,
         log_start_offset: result.log_start_offset,
         bytes: result.bytes,
-        has_hint: result.diverging.is_some() || result.preferred_read_replica.is_some(),
+        has_hint: result.diverging_epoch.is_some() || result.preferred_read_replica.is_some(),
     }
 }
 
-fn response<'a>(
+fn build_response<'a>(
     plan: &'a FetchPlan,
     results: Few<ReadResult>,
     finished: FinishedFetch,
@@ -401,7 +407,7 @@ pub fn topic_name(topic: &TopicRef) -> TopicName<'_> {
 }
 
 fn partition_data(partition_index: i32, result: ReadResult) -> PartitionData<'static> {
-    let diverging_epoch = match result.diverging {
+    let diverging_epoch = match result.diverging_epoch {
         Some((epoch, end_offset)) => EpochEndOffset { epoch, end_offset, ..Default::default() },
         None => EpochEndOffset::default(),
     };
@@ -440,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_can_be_encoded_in_every_version_served() {
+    fn responses_encode_in_every_supported_version() {
         for version in FetchResponse::VERSIONS {
             let read = ReadResult {
                 high_watermark: 9,
@@ -459,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limits_cut_later_partitions_but_never_the_first_with_data() {
+    fn limits_trim_later_partitions_but_never_the_first_with_data() {
         let mut results = vec![result(&[]), result(&[100]), result(&[30, 30, 30]), result(&[10])];
         apply_limits(&mut results, 50, |_| usize::MAX);
         let bytes: Vec<_> = results.iter().map(|result| result.bytes).collect();

@@ -8,7 +8,7 @@
 use std::rc::Rc;
 
 use broker_engine::data::partitions::ByOwner;
-use broker_engine::data::read::{self, Minimum, PartitionRead, ReadLimits, ReadResult, ShardReads};
+use broker_engine::data::read::{self, MinOneBatch, PartitionRead, ReadLimits, ReadResult, ShardReads};
 use broker_runtime::budget::Permit;
 use broker_runtime::placement::ShardId;
 use futures::future::join_all;
@@ -17,7 +17,7 @@ use protocol::wire::Few;
 use crate::shard::Shard;
 
 /// The reads of one request grouped by shard, each with its index in the request.
-pub type Groups = ByOwner<(usize, PartitionRead)>;
+pub type ReadsByShard = ByOwner<(usize, PartitionRead)>;
 
 /// The reads of a group, without their indexes.
 pub fn reads_of(group: &[(usize, PartitionRead)]) -> Few<PartitionRead> {
@@ -27,30 +27,34 @@ pub fn reads_of(group: &[(usize, PartitionRead)]) -> Few<PartitionRead> {
 /// Stores each partition's result at its index in `results`. Returns the permits for the memory used.
 pub async fn read_shards(
     shard: &Rc<Shard>,
-    groups: &Groups,
+    groups: &ReadsByShard,
     limits: &ReadLimits,
     results: &mut [ReadResult],
 ) -> Few<Permit> {
     let reads = match &groups[..] {
         [] => Few::new(),
         [(owner, group)] if *owner == shard.id => {
-            shard.mesh.note_local_call();
+            shard.mesh.record_local_call();
             Few::one(read::read_all(shard.clone(), reads_of(group), limits.clone()).await)
         }
         [(owner, group)] => Few::one(read_on(shard, *owner, group, limits.clone()).await),
-        _ => read_several(shard, groups, limits).await,
+        _ => read_multiple_shards(shard, groups, limits).await,
     };
-    let mut memory = Few::new();
+    let mut permits = Few::new();
     for ((_, group), read) in groups.iter().zip(reads) {
-        for ((place, _), result) in group.iter().zip(read.results) {
-            results[*place] = result;
+        for ((index, _), result) in group.iter().zip(read.results) {
+            results[*index] = result;
         }
-        memory.extend(read.permit);
+        permits.extend(read.permit);
     }
-    memory
+    permits
 }
 
-async fn read_several(shard: &Rc<Shard>, groups: &Groups, limits: &ReadLimits) -> Few<ShardReads> {
+async fn read_multiple_shards(
+    shard: &Rc<Shard>,
+    groups: &ReadsByShard,
+    limits: &ReadLimits,
+) -> Few<ShardReads> {
     let share = limits.max_bytes / groups.len();
     let attempts = groups.iter().map(|(owner, group)| {
         let (reads, limits) = (reads_of(group), limits.clone());
@@ -64,30 +68,37 @@ async fn read_several(shard: &Rc<Shard>, groups: &Groups, limits: &ReadLimits) -
     let mut demands = Vec::new();
     for (group, ((_, reads), attempt)) in groups.iter().zip(&attempts).enumerate() {
         let available = reads.iter().zip(attempt.as_ref().err().into_iter().flatten());
-        demands.extend(available.map(|((place, _), bytes)| Demand { place: *place, group, bytes: *bytes }));
+        demands.extend(available.map(|((index, _), bytes)| Demand { index: *index, group, bytes: *bytes }));
     }
-    demands.sort_unstable_by_key(|demand| demand.place);
+    demands.sort_unstable_by_key(|demand| demand.index);
     let mut reads: Vec<Option<ShardReads>> = attempts.into_iter().map(Result::ok).collect();
     loop {
-        let left = limits.max_bytes.saturating_sub(reads.iter().flatten().map(bytes_of).sum());
-        let parts = divide(left, &demands, groups.len());
+        let remaining = limits.max_bytes.saturating_sub(reads.iter().flatten().map(bytes_of).sum());
+        let allocations = divide(remaining, &demands, groups.len());
         // A shard without an allocation still reports offsets and errors.
-        let due = reads.iter_mut().zip(&parts).zip(groups.iter());
-        let due = due.filter(|((read, part), _)| read.is_none() || **part > 0);
-        let calls = due.map(|((read, &max_bytes), (owner, group))| async move {
-            let minimum = if max_bytes == 0 { Minimum::Nothing } else { limits.minimum };
+        let pending = reads.iter_mut().zip(&allocations).zip(groups.iter());
+        let pending = pending.filter(|((read, allocation), _)| read.is_none() || **allocation > 0);
+        let calls = pending.map(|((read, &max_bytes), (owner, group))| async move {
+            let minimum = if max_bytes == 0 { MinOneBatch::Never } else { limits.min_one_batch };
             *read = Some(
-                read_on(shard, *owner, group, ReadLimits { max_bytes, minimum, ..limits.clone() }).await,
+                read_on(
+                    shard,
+                    *owner,
+                    group,
+                    ReadLimits { max_bytes, min_one_batch: minimum, ..limits.clone() },
+                )
+                .await,
             );
         });
         join_all(calls.collect::<Vec<_>>()).await;
         // An allocation that yielded nothing, as for a damaged partition, must not starve the other shards. A
         // read that timed out waiting for memory has no permit. Its allocation is not redistributed, because
         // the waits would add up.
-        let is_unused =
-            |(read, part): (&ShardReads, &usize)| *part > 0 && read.permit.is_some() && bytes_of(read) == 0;
-        let is_unused = reads.iter().flatten().zip(&parts).any(is_unused);
-        demands.retain(|demand| parts[demand.group] == 0);
+        let is_unused = |(read, allocation): (&ShardReads, &usize)| {
+            *allocation > 0 && read.permit.is_some() && bytes_of(read) == 0
+        };
+        let is_unused = reads.iter().flatten().zip(&allocations).any(is_unused);
+        demands.retain(|demand| allocations[demand.group] == 0);
         if !is_unused || demands.is_empty() {
             return reads.into_iter().flatten().collect();
         }
@@ -111,7 +122,7 @@ fn bytes_of(read: &ShardReads) -> usize {
 /// The estimated number of bytes available in a partition.
 #[derive(Debug, Clone, Copy)]
 struct Demand {
-    place: usize,
+    index: usize,
     group: usize,
     bytes: usize,
 }
@@ -119,36 +130,39 @@ struct Demand {
 /// Allocates `max_bytes` to the groups, serving `demands` in request order. The first partition with data
 /// always gets an allocation, because a fetch must make progress.
 fn divide(max_bytes: usize, demands: &[Demand], groups: usize) -> Vec<usize> {
-    let (mut parts, mut left) = (vec![0; groups], max_bytes.max(1));
+    let (mut allocations, mut remaining) = (vec![0; groups], max_bytes.max(1));
     for demand in demands {
-        let bytes = demand.bytes.min(left);
-        parts[demand.group] += bytes;
-        left -= bytes;
+        let bytes = demand.bytes.min(remaining);
+        allocations[demand.group] += bytes;
+        remaining -= bytes;
     }
     // The demands are estimates, which may be too low.
-    let surplus = left / parts.iter().filter(|part| **part > 0).count().max(1);
-    parts.iter_mut().filter(|part| **part > 0).for_each(|part| *part += surplus);
-    parts
+    let surplus = remaining / allocations.iter().filter(|allocation| **allocation > 0).count().max(1);
+    allocations
+        .iter_mut()
+        .filter(|allocation| **allocation > 0)
+        .for_each(|allocation| *allocation += surplus);
+    allocations
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parts(max_bytes: usize) -> Vec<usize> {
+    fn allocations(max_bytes: usize) -> Vec<usize> {
         let demands = [(0, 0, 0), (1, 1, 40), (2, 2, 10), (3, 0, 40), (4, 1, 40)];
-        divide(max_bytes, &demands.map(|(place, group, bytes)| Demand { place, group, bytes }), 3)
+        divide(max_bytes, &demands.map(|(index, group, bytes)| Demand { index, group, bytes }), 3)
     }
 
     #[test]
     fn the_limit_goes_to_partitions_in_the_order_of_the_request() {
-        assert_eq!(parts(160), [50, 90, 20]);
-        assert_eq!(parts(60), [10, 40, 10]);
-        assert_eq!(parts(30), [0, 30, 0]);
+        assert_eq!(allocations(160), [50, 90, 20]);
+        assert_eq!(allocations(60), [10, 40, 10]);
+        assert_eq!(allocations(30), [0, 30, 0]);
     }
 
     #[test]
     fn the_first_partition_with_data_is_read_whatever_the_limit() {
-        assert_eq!(parts(0), [0, 1, 0]);
+        assert_eq!(allocations(0), [0, 1, 0]);
     }
 }

@@ -14,9 +14,9 @@ use storage::{LeaderEpoch, PartitionId};
 /// Collects the leader hints of one response, and the endpoints of those leaders.
 pub struct LeaderHints<'i> {
     image: &'i MetadataImage,
-    me: BrokerId,
+    broker_id: BrokerId,
     listener: &'i str,
-    named: BTreeSet<BrokerId>,
+    hinted_leaders: BTreeSet<BrokerId>,
 }
 
 /// The advertised address of a leader.
@@ -30,8 +30,8 @@ pub struct LeaderEndpoint {
 
 impl<'i> LeaderHints<'i> {
     /// `image` is the metadata of the local broker `broker_id`. `listener` selects the endpoints.
-    pub fn new(image: &'i MetadataImage, me: BrokerId, listener: &'i str) -> Self {
-        LeaderHints { image, me, listener, named: BTreeSet::new() }
+    pub fn new(image: &'i MetadataImage, broker_id: BrokerId, listener: &'i str) -> Self {
+        LeaderHints { image, broker_id, listener, hinted_leaders: BTreeSet::new() }
     }
 
     /// Returns the partition's leader and epoch if `error` indicates stale client metadata. The leader may be
@@ -49,17 +49,21 @@ impl<'i> LeaderHints<'i> {
             return None;
         }
         let topic = partitions::find_topic(self.image, topic).ok()?;
-        let found = topic.partition(PartitionId(partition))?;
-        if error == ErrorCode::NOT_LEADER_OR_FOLLOWER && found.leader == self.me {
+        let state = topic.partition(PartitionId(partition))?;
+        if error == ErrorCode::NOT_LEADER_OR_FOLLOWER && state.leader == self.broker_id {
             return None;
         }
-        self.named.insert(found.leader);
-        Some((found.leader, found.leader_epoch))
+        self.hinted_leaders.insert(state.leader);
+        Some((state.leader, state.leader_epoch))
     }
 
     /// The endpoints of the hinted leaders that are not fenced, ordered by id.
     pub fn endpoints(&self) -> Vec<LeaderEndpoint> {
-        let alive = self.named.iter().filter_map(|id| self.image.broker(*id)).filter(|broker| !broker.fenced);
+        let alive = self
+            .hinted_leaders
+            .iter()
+            .filter_map(|id| self.image.broker(*id))
+            .filter(|broker| !broker.fenced);
         alive
             .filter_map(|broker| {
                 let endpoint = broker.endpoint(self.listener)?;

@@ -9,7 +9,7 @@
 use std::collections::HashSet;
 use std::rc::Rc;
 
-use broker_engine::data::partitions::{self, HeldPartition, TopicName, check_leader_epoch};
+use broker_engine::data::partitions::{self, LocalPartition, TopicName, check_leader_epoch};
 use broker_engine::data::read::Isolation;
 use broker_runtime::join_all;
 use coord::security::Operation;
@@ -20,7 +20,7 @@ use protocol::messages::list_offsets::{
 };
 use storage::{Offset, TopicIdPartition};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 const LATEST: i64 = -1;
@@ -30,23 +30,23 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 const UNKNOWN: i64 = -1;
-const ANY_REPLICA: i32 = -2;
+const DEBUGGING_REPLICA_ID: i32 = -2;
 const FIRST_VERSION_WITH_EPOCHS: i16 = 4;
 const FIRST_VERSION_WITH_OFFSET_NOT_AVAILABLE: i16 = 5;
 
 /// The lookup for one partition, which is sent to its owning shard.
 #[derive(Debug, Clone, Copy)]
-struct Question {
-    held: HeldPartition,
+struct OffsetQuery {
+    replica: LocalPartition,
     timestamp: i64,
-    asked: Asked,
+    scope: LookupScope,
     /// Whether to return the end offset if no record is at or after the timestamp.
-    or_end: bool,
+    falls_back_to_end: bool,
 }
 
 /// The records that a lookup considers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum LookupScope {
     /// Records that a consumer may read from the leader.
     Leader(Isolation),
     /// All records of the local replica, whether leader or follower.
@@ -55,15 +55,15 @@ enum Asked {
 
 /// The result of a lookup.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct ListedOffset {
     timestamp: i64,
     offset: i64,
     leader_epoch: i32,
     log_start_offset: i64,
 }
 
-impl Place {
-    const NOWHERE: Place = Place {
+impl ListedOffset {
+    const NOT_FOUND: ListedOffset = ListedOffset {
         timestamp: UNKNOWN,
         offset: UNKNOWN,
         leader_epoch: UNKNOWN as i32,
@@ -75,82 +75,84 @@ impl Place {
     fn old_style_offsets(self, max_num_offsets: i32) -> Vec<i64> {
         let offsets =
             [Some(self.offset), (self.log_start_offset < self.offset).then_some(self.log_start_offset)];
-        let most = usize::try_from(max_num_offsets).unwrap_or(0);
-        offsets.into_iter().flatten().filter(|offset| *offset >= 0).take(most).collect()
+        let max_count = usize::try_from(max_num_offsets).unwrap_or(0);
+        offsets.into_iter().flatten().filter(|offset| *offset >= 0).take(max_count).collect()
     }
 }
 
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ListOffsetsRequest<'_> = call.decode()?;
-    let asked = match request.replica_id {
-        ANY_REPLICA => Asked::Replica,
-        _ => Asked::Leader(Isolation::from_wire(request.isolation_level)),
+    let scope = match request.replica_id {
+        DEBUGGING_REPLICA_ID => LookupScope::Replica,
+        _ => LookupScope::Leader(Isolation::from_wire(request.isolation_level)),
     };
-    let repeated = repeated_partitions(&request);
+    let duplicates = duplicate_partitions(&request);
     let timeout = std::time::Duration::from_millis(match request.timeout_ms {
         ms @ 1.. => ms as u64,
-        _ => call.shard.live().config.remote_list_offsets_request_timeout_ms.into(),
+        _ => call.shard.live_config().config.remote_list_offsets_request_timeout_ms.into(),
     });
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
-            let is_repeated = repeated.contains(&(topic.name.as_ref(), partition.partition_index));
-            let question = if is_repeated {
+            let is_duplicate = duplicates.contains(&(topic.name.as_ref(), partition.partition_index));
+            let query = if is_duplicate {
                 Err(ErrorCode::INVALID_REQUEST)
             } else {
-                question(&call, &topic.name, partition, asked)
+                build_query(&call, &topic.name, partition, scope)
             };
             let shard = &call.shard;
-            answers.push(async move {
-                let question = question?;
+            results.push(async move {
+                let query = query?;
                 shard
                     .mesh
-                    .call(question.held.owner, move |shard| answer(shard.clone(), question, timeout))
+                    .call(query.replica.owner, move |shard| find_offset(shard.clone(), query, timeout))
                     .await
             });
         }
     }
-    let mut answers = join_all(answers).await.into_iter();
+    let mut results = join_all(results).await.into_iter();
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name.as_ref().into(),
         partitions: topic
             .partitions
             .iter()
-            .map(|partition| row(call.version, partition, answers.next().expect("one result per partition")))
+            .map(|partition| {
+                partition_response(call.version, partition, results.next().expect("one result per partition"))
+            })
             .collect(),
         ..Default::default()
     });
     call.respond(&ListOffsetsResponse { topics: topics.collect(), ..Default::default() })
 }
 
-fn repeated_partitions<'a>(request: &'a ListOffsetsRequest<'_>) -> HashSet<(&'a str, i32)> {
+fn duplicate_partitions<'a>(request: &'a ListOffsetsRequest<'_>) -> HashSet<(&'a str, i32)> {
     let mut seen = HashSet::new();
-    let mut repeated = HashSet::new();
+    let mut duplicates = HashSet::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let key = (topic.name.as_ref(), partition.partition_index);
             if !seen.insert(key) {
-                repeated.insert(key);
+                duplicates.insert(key);
             }
         }
     }
-    repeated
+    duplicates
 }
 
-fn question(
+fn build_query(
     call: &Call,
     topic: &str,
     partition: &ListOffsetsPartition<'_>,
-    asked: Asked,
-) -> Result<Question, ErrorCode> {
+    scope: LookupScope,
+) -> Result<OffsetQuery, ErrorCode> {
     let image = call.shard.image();
     let topic = call.find_topic(&image, Operation::Describe, TopicName::Name(topic))?;
-    let held = partitions::find_held(&call.shard, topic, partition.partition_index)?;
-    check_leader_epoch(partition.current_leader_epoch, held.leader_epoch)?;
-    if asked != Asked::Replica && !held.is_led {
+    let replica = partitions::find_local_partition(&call.shard, topic, partition.partition_index)?;
+    check_leader_epoch(partition.current_leader_epoch, replica.leader_epoch)?;
+    if scope != LookupScope::Replica && !replica.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    let since = match partition.timestamp {
+    let min_version = match partition.timestamp {
         0.. | LATEST | EARLIEST => 0,
         MAX_TIMESTAMP => 7,
         EARLIEST_LOCAL => 8,
@@ -158,60 +160,67 @@ fn question(
         EARLIEST_PENDING_UPLOAD => 11,
         _ => return Err(ErrorCode::UNSUPPORTED_VERSION),
     };
-    if call.version < since {
+    if call.version < min_version {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
-    Ok(Question { held, timestamp: partition.timestamp, asked, or_end: call.version == 0 })
+    Ok(OffsetQuery { replica, timestamp: partition.timestamp, scope, falls_back_to_end: call.version == 0 })
 }
 
-async fn answer(
+async fn find_offset(
     shard: Rc<Shard>,
-    question: Question,
+    query: OffsetQuery,
     timeout: std::time::Duration,
-) -> Result<Place, ErrorCode> {
-    let log = shard.log(&question.held.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-    if question.asked != Asked::Replica {
+) -> Result<ListedOffset, ErrorCode> {
+    let log = shard.log(&query.replica.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    if query.scope != LookupScope::Replica {
         log.check_readable().map_err(|error| error.code())?;
     }
     let offsets = log.offsets();
-    let end = match question.asked {
-        Asked::Leader(isolation) => isolation.end(&offsets),
-        Asked::Replica => offsets.log_end_offset,
+    let end = match query.scope {
+        LookupScope::Leader(isolation) => isolation.end(&offsets),
+        LookupScope::Replica => offsets.log_end_offset,
     };
-    let asks_for_start = matches!(question.timestamp, EARLIEST | EARLIEST_LOCAL);
-    let asks_leader = question.asked != Asked::Replica;
-    if log.is_replicated() && asks_leader && !asks_for_start && !knows_latest(&shard, &question.held.id) {
+    let is_start_query = matches!(query.timestamp, EARLIEST | EARLIEST_LOCAL);
+    let is_leader_query = query.scope != LookupScope::Replica;
+    if log.is_replicated()
+        && is_leader_query
+        && !is_start_query
+        && !is_high_watermark_current(&shard, &query.replica.id)
+    {
         return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
     }
-    let current_epoch = question.held.leader_epoch.0;
+    let current_epoch = query.replica.leader_epoch.0;
     let log_start_offset = offsets.log_start_offset.0;
-    let place = |timestamp, offset: Offset, leader_epoch| Place {
+    let listed = |timestamp, offset: Offset, leader_epoch| ListedOffset {
         timestamp,
         offset: offset.0,
         leader_epoch,
         log_start_offset,
     };
-    let at = |offset| {
-        place(
+    let at_offset = |offset| {
+        listed(
             UNKNOWN,
             offset,
-            log.epoch_for_offset(offset, question.held.led_in()).map_or(UNKNOWN as i32, |epoch| epoch.0),
+            log.epoch_for_offset(offset, query.replica.epoch_if_leader())
+                .map_or(UNKNOWN as i32, |epoch| epoch.0),
         )
     };
     let is_tiered = log.config().tiering.is_some();
-    let lookup = match question.timestamp {
-        LATEST => return Ok(place(UNKNOWN, end, current_epoch)),
-        EARLIEST if asks_leader => {
-            return log.exact_log_start_offset().map(at).map_err(|_| ErrorCode::OFFSET_NOT_AVAILABLE);
+    let lookup = match query.timestamp {
+        LATEST => return Ok(listed(UNKNOWN, end, current_epoch)),
+        EARLIEST if is_leader_query => {
+            return log.exact_log_start_offset().map(at_offset).map_err(|_| ErrorCode::OFFSET_NOT_AVAILABLE);
         }
-        EARLIEST | EARLIEST_LOCAL => return Ok(at(log.local_start_offset())),
+        EARLIEST | EARLIEST_LOCAL => return Ok(at_offset(log.local_start_offset())),
         LATEST_TIERED => {
             let manifest = log.manifest().filter(|manifest| manifest.last_epoch.is_some());
-            return Ok(manifest.map_or(Place::NOWHERE, |manifest| at(Offset(manifest.end.0 - 1))));
+            return Ok(
+                manifest.map_or(ListedOffset::NOT_FOUND, |manifest| at_offset(Offset(manifest.end.0 - 1)))
+            );
         }
         EARLIEST_PENDING_UPLOAD => {
             let first = log.manifest().map_or(log.local_start_offset(), |manifest| manifest.end);
-            return Ok(if is_tiered && first < end { at(first) } else { Place::NOWHERE });
+            return Ok(if is_tiered && first < end { at_offset(first) } else { ListedOffset::NOT_FOUND });
         }
         MAX_TIMESTAMP => futures::future::Either::Left(log.max_timestamp()),
         timestamp => futures::future::Either::Right(log.offset_for_timestamp(timestamp)),
@@ -223,29 +232,29 @@ async fn answer(
     };
     let found = found.map_err(|error| error.code())?;
     Ok(match found {
-        Some(found) if found.offset < end => place(found.timestamp, found.offset, found.leader_epoch.0),
-        _ if question.or_end => place(UNKNOWN, end, current_epoch),
-        _ => Place::NOWHERE,
+        Some(found) if found.offset < end => listed(found.timestamp, found.offset, found.leader_epoch.0),
+        _ if query.falls_back_to_end => listed(UNKNOWN, end, current_epoch),
+        _ => ListedOffset::NOT_FOUND,
     })
 }
 
 /// Whether the leader has learned the current high watermark from its followers (KIP-207).
-fn knows_latest(shard: &Shard, id: &TopicIdPartition) -> bool {
-    shard.replication.replicas.get(id).is_some_and(|hosted| hosted.knows_latest_offset())
+fn is_high_watermark_current(shard: &Shard, id: &TopicIdPartition) -> bool {
+    shard.replication.replicas.get(id).is_some_and(|replica| replica.is_high_watermark_current())
 }
 
-fn row(
+fn partition_response(
     version: i16,
     partition: &ListOffsetsPartition<'_>,
-    answer: Result<Place, ErrorCode>,
+    result: Result<ListedOffset, ErrorCode>,
 ) -> ListOffsetsPartitionResponse<'static> {
-    let (error, place) = match answer {
-        Ok(place) => (ErrorCode::NONE, place),
+    let (error, listed) = match result {
+        Ok(listed) => (ErrorCode::NONE, listed),
         // Older clients do not know that code, and also retry on this one.
         Err(ErrorCode::OFFSET_NOT_AVAILABLE) if version < FIRST_VERSION_WITH_OFFSET_NOT_AVAILABLE => {
-            (ErrorCode::LEADER_NOT_AVAILABLE, Place::NOWHERE)
+            (ErrorCode::LEADER_NOT_AVAILABLE, ListedOffset::NOT_FOUND)
         }
-        Err(error) => (error, Place::NOWHERE),
+        Err(error) => (error, ListedOffset::NOT_FOUND),
     };
     let row = ListOffsetsPartitionResponse {
         partition_index: partition.partition_index,
@@ -253,13 +262,13 @@ fn row(
         ..Default::default()
     };
     if version == 0 {
-        let old_style_offsets = place.old_style_offsets(partition.max_num_offsets);
+        let old_style_offsets = listed.old_style_offsets(partition.max_num_offsets);
         return ListOffsetsPartitionResponse { old_style_offsets, ..row };
     }
     ListOffsetsPartitionResponse {
-        timestamp: place.timestamp,
-        offset: place.offset,
-        leader_epoch: if version >= FIRST_VERSION_WITH_EPOCHS { place.leader_epoch } else { UNKNOWN as i32 },
+        timestamp: listed.timestamp,
+        offset: listed.offset,
+        leader_epoch: if version >= FIRST_VERSION_WITH_EPOCHS { listed.leader_epoch } else { UNKNOWN as i32 },
         ..row
     }
 }
@@ -270,11 +279,11 @@ mod tests {
     use protocol::{Message, frame::encode_response};
 
     #[test]
-    fn an_answer_with_an_epoch_can_be_encoded_in_every_version_served() {
+    fn a_response_with_an_epoch_encodes_in_every_supported_version() {
         for version in ListOffsetsResponse::VERSIONS {
-            let place = Place { timestamp: 5, offset: 7, leader_epoch: 3, log_start_offset: 1 };
+            let listed = ListedOffset { timestamp: 5, offset: 7, leader_epoch: 3, log_start_offset: 1 };
             let topic = ListOffsetsTopicResponse {
-                partitions: vec![row(version, &ListOffsetsPartition::default(), Ok(place))],
+                partitions: vec![partition_response(version, &ListOffsetsPartition::default(), Ok(listed))],
                 ..Default::default()
             };
             let response = ListOffsetsResponse { topics: vec![topic], ..Default::default() };
@@ -282,12 +291,12 @@ mod tests {
         }
     }
     #[test]
-    fn the_first_version_tells_as_many_offsets_as_are_asked_for_and_known() {
-        let place = Place { timestamp: -1, offset: 7, leader_epoch: 3, log_start_offset: 2 };
-        assert_eq!(place.old_style_offsets(1), [7]);
-        assert_eq!(place.old_style_offsets(i32::MAX), [7, 2]);
-        assert_eq!(Place { log_start_offset: 7, ..place }.old_style_offsets(2), [7]);
-        assert!(place.old_style_offsets(-1).is_empty());
-        assert!(Place::NOWHERE.old_style_offsets(1).is_empty());
+    fn version_0_returns_at_most_max_num_offsets() {
+        let listed = ListedOffset { timestamp: -1, offset: 7, leader_epoch: 3, log_start_offset: 2 };
+        assert_eq!(listed.old_style_offsets(1), [7]);
+        assert_eq!(listed.old_style_offsets(i32::MAX), [7, 2]);
+        assert_eq!(ListedOffset { log_start_offset: 7, ..listed }.old_style_offsets(2), [7]);
+        assert!(listed.old_style_offsets(-1).is_empty());
+        assert!(ListedOffset::NOT_FOUND.old_style_offsets(1).is_empty());
     }
 }

@@ -3,7 +3,7 @@
 //! Source: KIP-283 (`message.downconversion.enable`), `KafkaApis.handleFetchRequest` and `RecordsUtil` of
 //! Kafka 3.9.
 
-use broker_engine::data::conversion::{self, Fetched};
+use broker_engine::data::conversion::{self, FetchedBatches};
 use broker_engine::data::partitions;
 use broker_engine::data::read::{ReadLimits, ReadResult};
 use broker_engine::data::sessions::{FetchPartition, FetchPlan, TopicRef};
@@ -30,14 +30,15 @@ pub async fn read_message_sets(
     wait: FetchWait,
 ) -> (Few<ReadResult>, Few<Permit>) {
     loop {
-        let (mut results, memory) = read_or_wait(call, plan, limits, wait).await;
-        let passed_over = convert(call, &plan.partitions, &mut results, limits.max_bytes).await;
-        let has_news = results.iter().any(|result| result.bytes > 0 || result.is_urgent());
-        if has_news || passed_over.is_empty() {
-            return (results, memory);
+        let (mut results, permits) = read_or_wait(call, plan, limits, wait).await;
+        let skipped = convert(call, &plan.partitions, &mut results, limits.max_bytes).await;
+        let should_respond =
+            results.iter().any(|result| result.bytes > 0 || result.needs_immediate_response());
+        if should_respond || skipped.is_empty() {
+            return (results, permits);
         }
-        for (place, next_offset) in passed_over {
-            plan.partitions[place].fetch_offset = next_offset;
+        for (index, next_offset) in skipped {
+            plan.partitions[index].fetch_offset = next_offset;
         }
     }
 }
@@ -51,51 +52,51 @@ async fn convert(
     max_bytes: usize,
 ) -> Vec<(usize, i64)> {
     let magic = if call.version >= FIRST_VERSION_WITH_MAGIC_1 { Magic::V1 } else { Magic::V0 };
-    let mut places = Vec::new();
+    let mut indexes = Vec::new();
     let mut fetched = Vec::new();
-    for (place, (partition, result)) in partitions.iter().zip(results.iter_mut()).enumerate() {
+    for (index, (partition, result)) in partitions.iter().zip(results.iter_mut()).enumerate() {
         if result.bytes == 0 {
             continue;
         }
-        if !is_allowed(call, &partition.topic) {
+        if !is_conversion_enabled(call, &partition.topic) {
             *result = ReadResult::failed(ErrorCode::UNSUPPORTED_VERSION);
             continue;
         }
-        let wanted = DownConversion {
+        let options = DownConversion {
             magic,
             first_offset: partition.fetch_offset,
             max_bytes: partition.max_bytes.max(0) as usize,
-            max_plain_bytes: conversion::PLAIN_BYTES_MAX,
+            max_decompressed_bytes: conversion::DECOMPRESSED_BYTES_MAX,
         };
-        places.push(place);
-        fetched.push(Fetched { slices: std::mem::take(&mut result.slices), wanted });
+        indexes.push(index);
+        fetched.push(FetchedBatches { slices: std::mem::take(&mut result.slices), options });
     }
-    if places.is_empty() {
+    if indexes.is_empty() {
         return Vec::new();
     }
     let converted = conversion::to_message_sets(&call.shard.background, fetched, max_bytes).await;
-    let mut passed_over = Vec::new();
-    for (place, converted) in places.into_iter().zip(converted) {
-        let result = &mut results[place];
+    let mut skipped = Vec::new();
+    for (index, converted) in indexes.into_iter().zip(converted) {
+        let result = &mut results[index];
         match converted {
             Ok(converted) => {
                 result.bytes = converted.message_set.len();
                 call.shard.metrics.fetch_conversions.add(converted.record_count as u64);
                 if result.bytes > 0 {
                     result.slices = Few::one(conversion::charged(&call.shard.budget, converted.message_set));
-                } else if converted.next_offset > partitions[place].fetch_offset {
-                    passed_over.push((place, converted.next_offset));
+                } else if converted.next_offset > partitions[index].fetch_offset {
+                    skipped.push((index, converted.next_offset));
                 }
             }
             Err(error) => *result = ReadResult::failed(error.code()),
         }
     }
-    passed_over
+    skipped
 }
 
 /// Whether the topic's records may be converted.
-fn is_allowed(call: &Call, topic: &TopicRef) -> bool {
-    let (image, live) = (call.shard.image(), call.shard.live());
+fn is_conversion_enabled(call: &Call, topic: &TopicRef) -> bool {
+    let (image, live) = (call.shard.image(), call.shard.live_config());
     let topic = partitions::find_topic(&image, super::fetch::topic_name(topic));
     topic.is_ok_and(|topic| {
         conversion_config(&topic.configs, &live.topic_defaults).message_downconversion_enable

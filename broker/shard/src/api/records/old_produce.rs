@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use broker_engine::data::append::AppendResult;
-use broker_engine::data::conversion::{self, Produced};
+use broker_engine::data::conversion::{self, ProducedMessageSet};
 use broker_engine::data::partitions::TopicName;
 use broker_engine::rejections::AppendFailure;
 use coord::config::conversion_config;
@@ -18,59 +18,59 @@ use protocol::wire::Records;
 use protocol::{Encoder, Message};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::api::call::{Call, Refusal};
+use crate::api::call::{Call, FatalRequestError};
 
 /// The state of a converted request until its response is built.
-pub struct Converted {
+pub struct ConvertedRequest {
     /// Blocks the connection's later conversions, which preserves the order of appends.
-    turn: Option<OwnedMutexGuard<()>>,
+    order_guard: Option<OwnedMutexGuard<()>>,
     /// Conversion errors, by the partition's index in the request.
-    refused: Vec<(usize, AppendFailure)>,
+    failures: Vec<(usize, AppendFailure)>,
 }
 
-impl Converted {
+impl ConvertedRequest {
     /// Unblocks the next request. Call it once the order of this request's appends is fixed.
-    pub fn is_appended(&mut self) {
-        self.turn = None;
+    pub fn release_order_guard(&mut self) {
+        self.order_guard = None;
     }
 
     /// Overwrites the results of partitions whose conversion failed.
-    pub fn explain(self, results: &mut [AppendResult]) {
-        for (place, failure) in self.refused {
-            results[place] = Err(failure);
+    pub fn apply_failures(self, results: &mut [AppendResult]) {
+        for (position, failure) in self.failures {
+            results[position] = Err(failure);
         }
     }
 }
 
 /// Rewrites the request's frame with record batches in place of message sets.
-pub async fn convert(call: &mut Call) -> Result<Converted, Refusal> {
-    let turn = match &call.connection {
-        Some(connection) => Some(Arc::clone(connection.conversions()).lock_owned().await),
+pub async fn convert(call: &mut Call) -> Result<ConvertedRequest, FatalRequestError> {
+    let order_guard = match &call.connection {
+        Some(connection) => Some(Arc::clone(connection.conversion_lock()).lock_owned().await),
         None => None,
     };
     let request: ProduceRequest<'_> = call.decode()?;
-    let (places, produced) = message_sets(call, &request);
-    let batches = conversion::to_batches(&call.shard.background, produced).await;
-    let mut refused = Vec::new();
-    let mut batches = places.into_iter().zip(batches).peekable();
-    let mut place = 0;
+    let (positions, inputs) = message_sets(call, &request);
+    let batches = conversion::to_batches(&call.shard.background, inputs).await;
+    let mut failures = Vec::new();
+    let mut batches = positions.into_iter().zip(batches).peekable();
+    let mut position = 0;
     let mut partition = |data: &PartitionProduceData<'_>| -> PartitionProduceData<'static> {
-        let records = match batches.next_if(|(of, _)| *of == place) {
+        let records = match batches.next_if(|(batch_position, _)| *batch_position == position) {
             Some((_, Ok(batch))) => {
                 let records = BatchView::parse(&batch).map_or(0, |batch| batch.record_count());
                 call.shard.metrics.produce_conversions.add(records.unsigned_abs().into());
                 Some(Records::from(batch))
             }
             Some((_, Err(error))) => {
-                refused.push((place, AppendFailure::from(error)));
+                failures.push((position, AppendFailure::from(error)));
                 None
             }
             None => match &data.records {
-                Some(Records::Borrowed(bytes)) => Some(call.share(bytes).into()),
+                Some(Records::Borrowed(bytes)) => Some(call.slice_ref(bytes).into()),
                 _ => None,
             },
         };
-        place += 1;
+        position += 1;
         PartitionProduceData { index: data.index, records, ..Default::default() }
     };
     let topics = request.topic_data.iter().map(|topic| TopicProduceData {
@@ -81,31 +81,34 @@ pub async fn convert(call: &mut Call) -> Result<Converted, Refusal> {
     let (acks, timeout_ms) = (request.acks, request.timeout_ms);
     let converted = ProduceRequest { acks, timeout_ms, topic_data: topics.collect(), ..Default::default() };
     let mut body = Encoder::new();
-    converted.encode(&mut body, call.version).map_err(|error| Refusal::malformed("Produce", error))?;
-    let mut frame = call.frame[..call.body_at].to_vec();
+    converted
+        .encode(&mut body, call.version)
+        .map_err(|error| FatalRequestError::malformed("Produce", error))?;
+    let mut frame = call.frame[..call.body_offset].to_vec();
     body.finish().iter().for_each(|segment| frame.extend_from_slice(segment));
     let frame = conversion::charged(&call.shard.budget, frame);
     call.frame = frame;
-    Ok(Converted { turn, refused })
+    Ok(ConvertedRequest { order_guard, failures })
 }
 
 /// Returns the request indexes and message sets of the partitions that the client may write to.
-fn message_sets(call: &Call, request: &ProduceRequest<'_>) -> (Vec<usize>, Vec<Produced>) {
-    let (image, live) = (call.shard.image(), call.shard.live());
-    let mut place = 0;
+fn message_sets(call: &Call, request: &ProduceRequest<'_>) -> (Vec<usize>, Vec<ProducedMessageSet>) {
+    let (image, live) = (call.shard.image(), call.shard.live_config());
+    let mut position = 0;
     let mut found = (Vec::new(), Vec::new());
     for topic in &request.topic_data {
-        let known = call.find_topic(&image, Operation::Write, TopicName::Name(&topic.name)).ok();
-        let config = known.map(|known| conversion_config(&known.configs, &live.topic_defaults));
+        let topic_image = call.find_topic(&image, Operation::Write, TopicName::Name(&topic.name)).ok();
+        let config =
+            topic_image.map(|topic_image| conversion_config(&topic_image.configs, &live.topic_defaults));
         for data in &topic.partition_data {
             if let (Some(config), Some(Records::Borrowed(bytes))) = (&config, &data.records)
-                && Magic::of(bytes).is_some()
+                && Magic::detect(bytes).is_some()
             {
-                found.0.push(place);
-                let message_set = call.share(bytes);
-                found.1.push(Produced { message_set, max_message_bytes: config.max_message_bytes });
+                found.0.push(position);
+                let message_set = call.slice_ref(bytes);
+                found.1.push(ProducedMessageSet { message_set, max_message_bytes: config.max_message_bytes });
             }
-            place += 1;
+            position += 1;
         }
     }
     found

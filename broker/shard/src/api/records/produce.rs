@@ -13,8 +13,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_engine::data::append::{AppendResult, AppendRules, PartitionAppend};
-use broker_engine::data::partitions::{self, LedPartition, TopicName};
+use broker_engine::data::append::{AppendOptions, AppendResult, PartitionAppend};
+use broker_engine::data::partitions::{self, LeaderPartition, TopicName};
 use broker_engine::rejections::AppendFailure;
 use broker_engine::transactions::append::TransactionalClient;
 use broker_runtime::clock::monotonic_ms;
@@ -34,7 +34,7 @@ use uuid::Uuid;
 
 use super::leader_hints::LeaderHints;
 use super::old_produce;
-use crate::api::call::{Answer, Call, Refusal};
+use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::api::old_versions::storage_error;
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
@@ -49,26 +49,26 @@ const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 12;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 /// Appends the batches, and responds according to `acks`.
-pub async fn handle(mut call: Call) -> Answer {
-    let mut converted = match call.version >= FIRST_VERSION_WITH_BATCHES {
+pub async fn handle(mut call: Call) -> HandlerResult {
+    let mut conversion = match call.version >= FIRST_VERSION_WITH_BATCHES {
         true => None,
         false => Some(old_produce::convert(&mut call).boxed_local().await?),
     };
     let request: ProduceRequest<'_> = call.decode()?;
     if request.transactional_id.is_none() && has_transactional_records(&request) {
         // Such a batch would open a transaction that no coordinator ever ends.
-        let refused = AppendFailure::new(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
-        return refuse_all(&call, &request, refused);
+        let error = AppendFailure::new(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+        return reject_all(&call, &request, error);
     }
     if let Some(id) = request.transactional_id.as_deref()
-        && let Err(refused) = call.check(Operation::Write, ResourceType::TransactionalId, id)
+        && let Err(code) = call.authorize(Operation::Write, ResourceType::TransactionalId, id)
     {
-        return refuse_all(&call, &request, AppendFailure::new(refused));
+        return reject_all(&call, &request, AppendFailure::new(code));
     }
     let wait_until_durable = match request.acks {
         0 => false,
         1 | -1 => true,
-        _ => return refuse_all(&call, &request, AppendFailure::new(ErrorCode::INVALID_REQUIRED_ACKS)),
+        _ => return reject_all(&call, &request, AppendFailure::new(ErrorCode::INVALID_REQUIRED_ACKS)),
     };
     let client = request.transactional_id.as_deref().map(|id| TransactionalClient {
         transactional_id: id.to_owned(),
@@ -77,7 +77,7 @@ pub async fn handle(mut call: Call) -> Answer {
             false => ErrorCode::INVALID_TXN_STATE,
         },
     });
-    let rules = AppendRules {
+    let rules = AppendOptions {
         allow_zstd: call.version >= FIRST_VERSION_WITH_ZSTD,
         wait_until_durable,
         acks_all: request.acks == -1,
@@ -85,31 +85,31 @@ pub async fn handle(mut call: Call) -> Answer {
         transaction_version: if call.version >= FIRST_VERSION_THAT_ADDS_PARTITIONS { 2 } else { 0 },
     };
     let (routed, names) = route(&call, &request);
-    let appending = append(&call, routed, rules, client);
-    converted.iter_mut().for_each(old_produce::Converted::is_appended);
+    let pending = append(&call, routed, rules, client);
+    conversion.iter_mut().for_each(old_produce::ConvertedRequest::release_order_guard);
     let mut response = response_without_results(&request);
     response.throttle_time_ms = call.charge(QuotaKey::ProducerByteRate, call.frame_bytes() as f64);
     // The records are now in the journal's buffer, so the receive buffer can be reused during the sync.
-    call.let_go_of_frame();
-    let mut results = appending.await;
-    if let Some(converted) = converted {
-        converted.explain(&mut results);
+    call.release_frame();
+    let mut results = pending.await;
+    if let Some(conversion) = conversion {
+        conversion.apply_failures(&mut results);
     }
     let failed = results.iter().filter(|result| result.is_err()).count();
     call.shard.metrics.failed_produce_requests.add(failed as u64);
     if !wait_until_durable {
         return match results.into_iter().find_map(Result::err) {
-            Some(failure) => Err(unanswered(&failure)),
+            Some(failure) => Err(acks_zero_error(&failure)),
             None => Ok(DispatchOutcome::NoResponse),
         };
     }
-    fill_in(&call, &mut response, &names, results);
+    fill_response(&call, &mut response, &names, results);
     call.respond(&response)
 }
 
 /// With acks=0, closing the connection is the only way to report an error.
-fn unanswered(failure: &AppendFailure) -> Refusal {
-    Refusal::new(format!("produce with acks=0 failed: {}", failure.code))
+fn acks_zero_error(failure: &AppendFailure) -> FatalRequestError {
+    FatalRequestError::new(format!("produce with acks=0 failed: {}", failure.code))
 }
 
 /// Whether any batch has the transactional flag.
@@ -122,14 +122,14 @@ fn has_transactional_records(request: &ProduceRequest<'_>) -> bool {
 }
 
 /// Responds with the same error for every partition.
-fn refuse_all(call: &Call, request: &ProduceRequest<'_>, why: AppendFailure) -> Answer {
+fn reject_all(call: &Call, request: &ProduceRequest<'_>, failure: AppendFailure) -> HandlerResult {
     if request.acks == 0 {
-        return Err(unanswered(&why));
+        return Err(acks_zero_error(&failure));
     }
-    let named = request.topic_data.iter().filter(|_| !has_topic_ids(call.version));
-    let names: Few<Arc<str>> = named.map(|topic| topic.name.as_ref().into()).collect();
+    let named_topics = request.topic_data.iter().filter(|_| !has_topic_ids(call.version));
+    let names: Few<Arc<str>> = named_topics.map(|topic| topic.name.as_ref().into()).collect();
     let mut response = response_without_results(request);
-    fill_in(call, &mut response, &names, std::iter::repeat_with(|| Err(why.clone())));
+    fill_response(call, &mut response, &names, std::iter::repeat_with(|| Err(failure.clone())));
     call.respond(&response)
 }
 
@@ -137,57 +137,57 @@ fn refuse_all(call: &Call, request: &ProduceRequest<'_>, why: AppendFailure) -> 
 /// results are in request order.
 fn append(
     call: &Call,
-    routed: Few<Routed>,
-    rules: AppendRules,
+    routed: Few<RoutedAppend>,
+    rules: AppendOptions,
     client: Option<TransactionalClient>,
 ) -> impl Future<Output = Few<AppendResult>> + use<> {
-    match only_owner(&routed) {
+    match sole_owner(&routed) {
         Some(owner) => {
             let appends =
                 routed.into_iter().filter_map(|routed| routed.ok().map(|(_, append)| append)).collect();
             Either::Left(append_on(call, owner, appends, rules, client))
         }
-        None => Either::Right(append_apart(call, routed, rules, client)),
+        None => Either::Right(append_by_owner(call, routed, rules, client)),
     }
 }
 
 /// The shard that owns all partitions, if there is only one and routing rejected none.
-fn only_owner(routed: &[Routed]) -> Option<ShardId> {
+fn sole_owner(routed: &[RoutedAppend]) -> Option<ShardId> {
     let mut owners = routed.iter().map(|routed| routed.as_ref().ok().map(|(owner, _)| *owner));
     let first = owners.next()??;
     owners.all(|owner| owner == Some(first)).then_some(first)
 }
 
 /// The general case of `append`, with several owners or rejected partitions.
-fn append_apart(
+fn append_by_owner(
     call: &Call,
-    routed: Few<Routed>,
-    rules: AppendRules,
+    routed: Few<RoutedAppend>,
+    rules: AppendOptions,
     client: Option<TransactionalClient>,
 ) -> impl Future<Output = Few<AppendResult>> + use<> {
     let mut results = Few::with_capacity(routed.len());
     let mut appends = Vec::with_capacity(routed.len());
-    for (place, routed) in routed.into_iter().enumerate() {
+    for (position, routed) in routed.into_iter().enumerate() {
         match routed {
             Ok((owner, append)) => {
-                appends.push((owner, (place, append)));
+                appends.push((owner, (position, append)));
                 // A placeholder: each owner returns a result for every append.
                 results.push(Err(AppendFailure::new(ErrorCode::UNKNOWN_SERVER_ERROR)));
             }
             Err(failure) => results.push(Err(failure)),
         }
     }
-    let calls = partitions::by_owner(appends).into_iter().map(|(owner, group)| {
-        let (places, appends): (Vec<usize>, Few<PartitionAppend>) = group.into_iter().unzip();
-        let answer = append_on(call, owner, appends, rules, client.clone());
-        async move { (places, answer.await) }
+    let calls = partitions::group_by_owner(appends).into_iter().map(|(owner, group)| {
+        let (positions, appends): (Vec<usize>, Few<PartitionAppend>) = group.into_iter().unzip();
+        let pending = append_on(call, owner, appends, rules, client.clone());
+        async move { (positions, pending.await) }
     });
     // Collecting starts all appends now, rather than when they are awaited.
     let calls: Vec<_> = calls.collect();
     async move {
-        for (places, group) in join_all(calls).await {
-            for (place, result) in places.into_iter().zip(group) {
-                results[place] = result;
+        for (positions, group) in join_all(calls).await {
+            for (position, result) in positions.into_iter().zip(group) {
+                results[position] = result;
             }
         }
         results
@@ -199,26 +199,26 @@ fn append_on(
     call: &Call,
     owner: ShardId,
     appends: Few<PartitionAppend>,
-    rules: AppendRules,
+    rules: AppendOptions,
     client: Option<TransactionalClient>,
 ) -> impl Future<Output = Few<AppendResult>> + use<> {
-    call.note_call(owner);
+    call.record_affinity(owner);
     let mesh = &call.shard.mesh;
     let append =
         move |shard: &Rc<Shard>| super::validated_append::append_all(shard, appends, rules, client.as_ref());
     if owner == call.shard.id {
         // `append_all` fixes the order before it returns, so the mesh's eager poll is not needed.
-        mesh.note_local_call();
+        mesh.record_local_call();
         return Either::Left(append(&call.shard));
     }
     Either::Right(mesh.call(owner, append))
 }
 
-type Routed = Result<(ShardId, PartitionAppend), AppendFailure>;
+type RoutedAppend = Result<(ShardId, PartitionAppend), AppendFailure>;
 
 /// Resolves the owner of each batch. For versions with topic names, also returns the names, which known
 /// topics share with the metadata image.
-fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<Routed>, Few<Arc<str>>) {
+fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<RoutedAppend>, Few<Arc<str>>) {
     let image = call.shard.image();
     let mut names = Few::new();
     let mut routed =
@@ -233,8 +233,9 @@ fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<Routed>, Few<Arc<str
             if topic.is_internal() { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) } else { Ok(topic) }
         });
         for data in &topic_data.partition_data {
-            let led = topic.and_then(|topic| partitions::find_led(&call.shard, topic, data.index));
-            let stage = || partition_append(call, led.map_err(AppendFailure::new)?, data);
+            let leader =
+                topic.and_then(|topic| partitions::find_leader_partition(&call.shard, topic, data.index));
+            let stage = || partition_append(call, leader.map_err(AppendFailure::new)?, data);
             routed.push(match &data.records {
                 // An unauthorized client must not clear another client's recorded rejection.
                 Some(Records::Borrowed(bytes)) if topic.err().is_none_or(ErrorCode::is_retriable) => {
@@ -247,15 +248,18 @@ fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<Routed>, Few<Arc<str
     (routed, names)
 }
 
-fn partition_append(call: &Call, led: LedPartition, data: &PartitionProduceData<'_>) -> Routed {
+fn partition_append(call: &Call, leader: LeaderPartition, data: &PartitionProduceData<'_>) -> RoutedAppend {
     let records = match &data.records {
-        Some(Records::Borrowed(bytes)) if !bytes.is_empty() => call.share(bytes),
+        Some(Records::Borrowed(bytes)) if !bytes.is_empty() => call.slice_ref(bytes),
         _ => {
             let message = "A produce request must contain exactly one record batch per partition.";
-            return Err(AppendFailure::explained(ErrorCode::INVALID_RECORD, message));
+            return Err(AppendFailure::with_message(ErrorCode::INVALID_RECORD, message));
         }
     };
-    Ok((led.owner, PartitionAppend { id: led.id, leader_epoch: led.leader_epoch, records, verdict: None }))
+    Ok((
+        leader.owner,
+        PartitionAppend { id: leader.id, leader_epoch: leader.leader_epoch, records, validation: None },
+    ))
 }
 
 fn has_topic_ids(version: i16) -> bool {
@@ -282,7 +286,7 @@ fn response_without_results<'a>(request: &ProduceRequest<'_>) -> ProduceResponse
 }
 
 /// Fills in the topic names, if any, and the results. Both are in request order.
-fn fill_in<'a>(
+fn fill_response<'a>(
     call: &Call,
     response: &mut ProduceResponse<'a>,
     names: &'a [Arc<str>],
@@ -291,13 +295,13 @@ fn fill_in<'a>(
     let image = call.shard.image();
     let mut hints = LeaderHints::new(&image, call.shard.broker_id(), call.listener());
     let mut results = results.into_iter();
-    for (place, topic) in response.responses.iter_mut().enumerate() {
-        topic.name = names.get(place).map(|name| name.as_ref().into()).unwrap_or_default();
+    for (position, topic) in response.responses.iter_mut().enumerate() {
+        topic.name = names.get(position).map(|name| name.as_ref().into()).unwrap_or_default();
         let name = topic_name(call.version, &topic.name, topic.topic_id);
         for row in &mut topic.partition_responses {
             *row = partition_response(row.index, results.next().expect("one result per partition"));
-            let knows_storage_errors = call.version >= FIRST_VERSION_WITH_STORAGE_ERRORS;
-            row.error_code = storage_error(ErrorCode(row.error_code), knows_storage_errors).code();
+            let supports_storage_errors = call.version >= FIRST_VERSION_WITH_STORAGE_ERRORS;
+            row.error_code = storage_error(ErrorCode(row.error_code), supports_storage_errors).code();
             if call.version >= FIRST_VERSION_WITH_LEADER_HINTS
                 && let Some((leader, epoch)) = hints.leader_of(name, row.index, ErrorCode(row.error_code))
             {
@@ -352,13 +356,13 @@ mod tests {
     use protocol::{Message, frame::encode_response};
 
     #[test]
-    fn successes_and_failures_can_be_encoded_in_every_version_that_is_answered() {
+    fn successes_and_failures_encode_in_every_supported_version() {
         for version in ProduceResponse::VERSIONS {
             let success = AppendSuccess { base_offset: 4, log_append_time_ms: 5, log_start_offset: 1 };
             let bad_record = RecordError { batch_index: 2, message: "no key".into() };
             let failure = AppendFailure {
                 record_errors: vec![bad_record],
-                ..AppendFailure::explained(ErrorCode::INVALID_RECORD, "bad records")
+                ..AppendFailure::with_message(ErrorCode::INVALID_RECORD, "bad records")
             };
             let rows = vec![partition_response(0, Ok(success)), partition_response(1, Err(failure))];
             let topic = TopicProduceResponse { partition_responses: rows.into(), ..Default::default() };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use broker_engine::data::append::{self, AppendResult, AppendRules, PartitionAppend};
+use broker_engine::data::append::{self, AppendOptions, AppendResult, PartitionAppend};
 use broker_engine::rejections::AppendFailure;
 use broker_engine::transactions::append::{self as transactional, TransactionalClient};
 use broker_runtime::clock::monotonic_ms;
@@ -23,16 +23,16 @@ use crate::shard::Shard;
 use crate::shard::http::{BatchCheck, RegistryJob};
 
 /// How long an accepted schema id is cached, and thus how long a topic still accepts a deleted version.
-const ACCEPTED_MS: i64 = 10_000;
+const ACCEPTED_TTL_MS: i64 = 10_000;
 
 type Results = Few<AppendResult>;
-type Check = LocalBoxFuture<'static, Result<(), AppendFailure>>;
+type RegistryCheck = LocalBoxFuture<'static, Result<(), AppendFailure>>;
 
 /// Validates and appends the batches. Their order is fixed before this returns.
 pub fn append_all(
     shard: &Rc<Shard>,
     mut appends: Few<PartitionAppend>,
-    rules: AppendRules,
+    rules: AppendOptions,
     client: Option<&TransactionalClient>,
 ) -> impl Future<Output = Results> + use<> {
     let mut checks = BTreeMap::new();
@@ -42,18 +42,19 @@ pub fn append_all(
         }
     }
     if checks.is_empty() && shard.schemas.waiting.borrow().is_empty() {
-        return begin(shard, appends, rules, client);
+        return start_appends(shard, appends, rules, client);
     }
-    let each = appends.into_iter().enumerate();
-    let each: Vec<_> =
-        each.map(|(index, append)| append_one(shard, append, checks.remove(&index), rules, client)).collect();
-    Either::Left(join_all(each).map(|results| results.into_iter().flatten().collect()).boxed_local())
+    let pending = appends.into_iter().enumerate();
+    let pending: Vec<_> = pending
+        .map(|(index, append)| append_one(shard, append, checks.remove(&index), rules, client))
+        .collect();
+    Either::Left(join_all(pending).map(|results| results.into_iter().flatten().collect()).boxed_local())
 }
 
-fn begin(
+fn start_appends(
     shard: &Rc<Shard>,
     appends: Few<PartitionAppend>,
-    rules: AppendRules,
+    rules: AppendOptions,
     client: Option<&TransactionalClient>,
 ) -> Either<LocalBoxFuture<'static, Results>, impl Future<Output = Results> + use<>> {
     match client {
@@ -66,60 +67,60 @@ fn begin(
 fn append_one(
     shard: &Rc<Shard>,
     mut append: PartitionAppend,
-    checking: Option<Check>,
-    rules: AppendRules,
+    check: Option<RegistryCheck>,
+    rules: AppendOptions,
     client: Option<&TransactionalClient>,
 ) -> impl Future<Output = Results> + use<> {
     let key =
         (append.id, BatchView::parse(&append.records).map_or(NO_PRODUCER_ID, |batch| batch.producer_id()));
-    if checking.is_none() && !shard.schemas.waiting.borrow().contains_key(&key) {
-        return begin(shard, Few::one(append), rules, client);
+    if check.is_none() && !shard.schemas.waiting.borrow().contains_key(&key) {
+        return start_appends(shard, Few::one(append), rules, client);
     }
-    let ((turn, next), (sender, begun)) = (oneshot::channel(), oneshot::channel());
+    let ((order_guard, next), (sender, receiver)) = (oneshot::channel(), oneshot::channel());
     let previous = shard.schemas.waiting.borrow_mut().insert(key, next);
     let (shard, client) = (Rc::clone(shard), client.cloned());
     // Runs in a separate task, because a producer with acks=0 may disconnect during the check.
     broker_runtime::spawn(async move {
-        if let Some(checking) = checking
-            && let Err(failure) = checking.await
+        if let Some(check) = check
+            && let Err(failure) = check.await
         {
-            append.verdict = Some(Box::new(Err(failure)));
+            append.validation = Some(Box::new(Err(failure)));
         }
         if let Some(previous) = previous {
             drop(previous.await);
         }
-        drop(sender.send(begin(&shard, Few::one(append), rules, client.as_ref())));
-        drop(turn);
+        drop(sender.send(start_appends(&shard, Few::one(append), rules, client.as_ref())));
+        drop(order_guard);
         let mut waiting = shard.schemas.waiting.borrow_mut();
         if waiting.get_mut(&key).is_some_and(|last| last.try_recv() == Err(TryRecvError::Closed)) {
             waiting.remove(&key);
         }
     });
-    Either::Left(async move { begun.await.expect("the task runs to completion").await }.boxed_local())
+    Either::Left(async move { receiver.await.expect("the task runs to completion").await }.boxed_local())
 }
 
 /// Sets the batch's verdict. Returns the registry's check, if the verdict depends on it.
-fn validate(shard: &Rc<Shard>, append: &mut PartitionAppend, rules: AppendRules) -> Option<Check> {
+fn validate(shard: &Rc<Shard>, append: &mut PartitionAppend, rules: AppendOptions) -> Option<RegistryCheck> {
     let image = shard.image();
     let topic = image.topic_by_id(append.id.topic_id)?;
-    let validation = SchemaValidation::of(&topic.configs)?;
+    let validation = SchemaValidation::from_configs(&topic.configs)?;
     let mut ids = SchemaIds::new(validation.strategies.map(|strategy| strategy.is_some()));
-    let verdict = append::validate_ahead(&**shard, append, rules, &mut ids);
+    let verdict = append::prevalidate(&**shard, append, rules, &mut ids);
     let (topic_id, now_ms, accepted) = (append.id.topic_id, monotonic_ms(), shard.schemas.accepted.borrow());
     let is_accepted =
         |id: &_| accepted.get(&(topic_id, validation, *id)).is_some_and(|until_ms| now_ms < *until_ms);
-    if append.verdict.insert(Box::new(verdict)).is_err()
+    if append.validation.insert(Box::new(verdict)).is_err()
         || ids.all().is_some_and(|all| all.iter().all(is_accepted))
     {
         return None;
     }
     let check = BatchCheck { topic: Arc::clone(&topic.name), validation, records: append.records.clone() };
-    let (checked, shard) = (shard.http.submit(|result| RegistryJob::Check(check, result)), Rc::clone(shard));
+    let (response, shard) = (shard.http.submit(|result| RegistryJob::Check(check, result)), Rc::clone(shard));
     Some(Box::pin(async move {
-        checked.await.map_err(|_| AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS))??;
+        response.await.map_err(|_| AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS))??;
         for id in ids.all().filter(|_| !validation.checks_payload).unwrap_or_default() {
             *shard.schemas.accepted.borrow_mut().get_or_default(&(topic_id, validation, *id)) =
-                now_ms + ACCEPTED_MS;
+                now_ms + ACCEPTED_TTL_MS;
         }
         Ok(())
     }))

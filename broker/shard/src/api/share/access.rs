@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use broker_engine::data::partitions::{self, LedPartition, TopicName};
+use broker_engine::data::partitions::{self, LeaderPartition, TopicName};
 use coord::security::{Operation, ResourceType};
 use coord::share::SHARE_VERSION;
 use protocol::ErrorCode;
@@ -15,7 +15,7 @@ pub fn check_group(call: &Call, operation: Operation, group_id: &str) -> Result<
     if call.shard.image().features().get(SHARE_VERSION).is_none_or(|level| *level < 1) {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
-    call.check(operation, ResourceType::Group, group_id)
+    call.authorize(operation, ResourceType::Group, group_id)
 }
 
 /// Like `check_group`, for admin requests, which reject an empty id with INVALID_GROUP_ID.
@@ -25,10 +25,10 @@ pub fn check_named_group(call: &Call, operation: Operation, group_id: &str) -> R
 }
 
 /// A partition that the client may read and this broker leads.
-pub(super) fn find_led(call: &Call, id: TopicIdPartition) -> Result<LedPartition, ErrorCode> {
+pub(super) fn find_leader_partition(call: &Call, id: TopicIdPartition) -> Result<LeaderPartition, ErrorCode> {
     let image = call.shard.image();
     let topic = call.find_readable_topic(&image, TopicName::Id(id.topic_id))?;
-    partitions::find_led(&call.shard, topic, id.partition.0)
+    partitions::find_leader_partition(&call.shard, topic, id.partition.0)
 }
 
 /// The error code and message of a response.

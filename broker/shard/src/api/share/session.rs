@@ -56,7 +56,7 @@ pub(super) fn open(
     broker_runtime::spawn(async move {
         select(pin!(closed), ended).await;
         // A delivery that is interrupted by broker shutdown does not count as a failed attempt.
-        if shard.broker.share_sessions.disconnected(&key, &watched) && !*shard.is_draining.borrow() {
+        if shard.broker.share_sessions.on_disconnected(&key, &watched) && !*shard.is_draining.borrow() {
             release_all(&shard, &watched.holder);
         }
     });
@@ -64,9 +64,9 @@ pub(super) fn open(
 }
 
 fn release_all(shard: &Shard, holder: &Arc<Holder>) {
-    for owner in (0..shard.count()).map(ShardId) {
+    for owner in (0..shard.shard_count()).map(ShardId) {
         let holder = Arc::clone(holder);
-        shard.mesh.tell(owner, move |shard| acknowledge::release_all(&**shard, &holder));
+        shard.mesh.send(owner, move |shard| acknowledge::release_all(&**shard, &holder));
     }
 }
 
@@ -81,12 +81,16 @@ pub(super) fn acknowledge(
     let (mut unique, mut runs) = (BTreeMap::new(), 0);
     for (id, acks) in acks {
         runs += acks.as_ref().map_or(0, Acknowledgements::run_count);
-        unique.entry(id).and_modify(|repeated| *repeated = None).or_insert(acks.filter(|_| runs <= RUNS_MAX));
+        unique
+            .entry(id)
+            .and_modify(|duplicate| *duplicate = None)
+            .or_insert(acks.filter(|_| runs <= RUNS_MAX));
     }
     let outcomes = join_all(unique.into_iter().map(|(id, acks)| {
         let sent = acks.ok_or(ErrorCode::INVALID_REQUEST).and_then(|acks| {
-            let (owner, holder) = (access::find_led(call, id)?.owner, Arc::clone(&session.holder));
-            call.note_call(owner);
+            let (owner, holder) =
+                (access::find_leader_partition(call, id)?.owner, Arc::clone(&session.holder));
+            call.record_affinity(owner);
             Ok(call.shard.mesh.call(owner, move |shard| acknowledge::apply(shard, &holder, id, &acks)))
         });
         async move {
@@ -103,8 +107,8 @@ pub(super) fn acknowledge(
 }
 
 pub(super) fn lock_duration_ms(shard: &Shard, group_id: Option<&str>) -> i32 {
-    let own = GroupOverrides::of(shard.image().group_configs(group_id.unwrap_or_default()));
-    own.number("share.record.lock.duration.ms", shard.groups.config())
+    let overrides = GroupOverrides::from_configs(shard.image().group_configs(group_id.unwrap_or_default()));
+    overrides.bounded_value("share.record.lock.duration.ms", shard.groups.config())
 }
 
 /// Groups sorted rows by topic.

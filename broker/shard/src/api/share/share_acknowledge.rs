@@ -10,11 +10,11 @@ use storage::{PartitionId, TopicIdPartition};
 
 use super::access::error_fields;
 use super::session;
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::records::leader_hints::{LeaderEndpoint, LeaderHints};
 
 /// Responds when the acknowledgements are durable.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ShareAcknowledgeRequest<'_> = call.decode()?;
     let (group_id, epoch) = (request.group_id.as_deref(), request.share_session_epoch);
     let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();

@@ -9,12 +9,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use broker_engine::data::partitions::{self, ByOwner, LedPartition, TopicName};
+use broker_engine::data::partitions::{self, ByOwner, LeaderPartition, TopicName};
 use broker_engine::node::share_sessions::{OPEN, Session};
 use broker_engine::share::fetch::{self, Delivery, ShareFetch};
 use broker_runtime as runtime;
 use coord::security::quotas::QuotaKey;
-use coord::share::{Acknowledgements, Acquired};
+use coord::share::{Acknowledgements, AcquiredRange};
 use futures::future::{Either, join, select, select_all};
 use protocol::messages::share_fetch::{
     AcquiredRecords, FetchPartition, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchRequest,
@@ -26,8 +26,8 @@ use tokio::sync::oneshot;
 
 use super::access::{self, error_fields};
 use super::session;
-use crate::api::call::{Answer, Call};
-use crate::api::records::fetch::{hold, max_response_bytes};
+use crate::api::call::{Call, HandlerResult};
+use crate::api::records::fetch::{attach_permits, max_response_bytes};
 use crate::api::records::leader_hints::{LeaderEndpoint, LeaderHints};
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
@@ -37,9 +37,9 @@ const RECORD_LIMIT_MODE: i8 = 1;
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Responds when the acknowledgements are durable, and there are records or the wait is over.
-pub async fn handle(call: Call) -> Answer {
+pub async fn handle(call: Call) -> HandlerResult {
     let request: ShareFetchRequest<'_> = call.decode()?;
-    let session = match begin(&call, &request) {
+    let session = match begin_session(&call, &request) {
         Ok(session) => session,
         Err(code) => {
             // Clients retry immediately, so this delay acts as their backoff.
@@ -49,7 +49,7 @@ pub async fn handle(call: Call) -> Answer {
             return call.respond(&ShareFetchResponse { error_code: code.0, ..Default::default() });
         }
     };
-    let mut acks = named(&request)
+    let mut acks = requested_partitions(&request)
         .filter(|(_, partition)| !partition.acknowledgement_batches.is_empty())
         .map(|(id, partition)| {
             let batches = partition
@@ -58,31 +58,33 @@ pub async fn handle(call: Call) -> Answer {
                 .map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]));
             (id, Acknowledgements::parse(batches, request.is_renew_ack))
         });
-    let added = named(&request).filter(|(_, partition)| partition.acknowledgement_batches.is_empty());
-    for led in added.filter_map(|(id, _)| access::find_led(&call, id).ok()) {
+    let added =
+        requested_partitions(&request).filter(|(_, partition)| partition.acknowledgement_batches.is_empty());
+    for leader in added.filter_map(|(id, _)| access::find_leader_partition(&call, id).ok()) {
         let holder = Arc::clone(&session.holder);
-        call.shard.mesh.tell(led.owner, move |shard| fetch::preload(shard, &holder, led));
+        call.shard.mesh.send(leader.owner, move |shard| fetch::preload(shard, &holder, leader));
     }
     let acknowledged = session::acknowledge(&call, &session, request.share_session_epoch, &mut acks);
     let (acknowledged, fetched) = join(acknowledged, acquire(&call, &request, &session)).await;
 
-    let mut rows: BTreeMap<_, _> = named(&request).map(|(id, _)| (id, PartitionData::default())).collect();
+    let mut rows: BTreeMap<_, _> =
+        requested_partitions(&request).map(|(id, _)| (id, PartitionData::default())).collect();
     for (id, error) in acknowledged {
         let row = rows.entry(id).or_default();
         (row.acknowledge_error_code, row.acknowledge_error_message) = error_fields(error);
     }
     for (id, result) in fetched.results {
-        fill(&call.shard, id, rows.entry(id).or_default(), result);
+        fill_partition(&call.shard, id, rows.entry(id).or_default(), result);
     }
     call.charge(QuotaKey::ConsumerByteRate, rows.values().map(|row| row.records.len()).sum::<usize>() as f64);
-    let mut answer = call.respond(&response(&call, &request, rows))?;
-    if let DispatchOutcome::Respond(segments) = &mut answer {
-        hold(segments, fetched.memory);
+    let mut outcome = call.respond(&build_response(&call, &request, rows))?;
+    if let DispatchOutcome::Respond(segments) = &mut outcome {
+        attach_permits(segments, fetched.memory);
     }
-    Ok(answer)
+    Ok(outcome)
 }
 
-fn named<'r, 'a>(
+fn requested_partitions<'r, 'a>(
     request: &'r ShareFetchRequest<'a>,
 ) -> impl Iterator<Item = (TopicIdPartition, &'r FetchPartition<'a>)> {
     request.topics.iter().flat_map(|topic| {
@@ -97,7 +99,7 @@ fn max_wait(request: &ShareFetchRequest<'_>) -> Duration {
 }
 
 /// Validates the request, and opens or advances its session.
-fn begin(call: &Call, request: &ShareFetchRequest<'_>) -> Result<Session, ErrorCode> {
+fn begin_session(call: &Call, request: &ShareFetchRequest<'_>) -> Result<Session, ErrorCode> {
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| TopicIdPartition::new(topic.topic_id, PartitionId(*index)))
     });
@@ -105,18 +107,19 @@ fn begin(call: &Call, request: &ShareFetchRequest<'_>) -> Result<Session, ErrorC
         call,
         request.group_id.as_deref(),
         request.member_id.as_deref(),
-        named(request).count() + forgotten.clone().count(),
+        requested_partitions(request).count() + forgotten.clone().count(),
     )?;
-    let opens = request.share_session_epoch == OPEN;
-    if opens && named(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty())
+    let is_opening = request.share_session_epoch == OPEN;
+    if is_opening
+        && requested_partitions(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty())
         || request.is_renew_ack
             && [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records] != [0; 4]
         || !(0..=RECORD_LIMIT_MODE).contains(&request.share_acquire_mode)
     {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let added: Vec<_> = named(request).map(|(id, _)| id).collect();
-    match opens {
+    let added: Vec<_> = requested_partitions(request).map(|(id, _)| id).collect();
+    match is_opening {
         true => session::open(call, key, &added),
         false => call.shard.broker.share_sessions.advance(
             &key,
@@ -130,7 +133,7 @@ fn begin(call: &Call, request: &ShareFetchRequest<'_>) -> Result<Session, ErrorC
 async fn acquire(call: &Call, request: &ShareFetchRequest<'_>, session: &Session) -> ShareFetch {
     let shard = &call.shard;
     let max_bytes =
-        (request.max_bytes.max(1) as usize).min(max_response_bytes(shard)).min(call.most_at_once().max(1));
+        (request.max_bytes.max(1) as usize).min(max_response_bytes(shard)).min(call.max_fetch_bytes().max(1));
     let is_strict = request.share_acquire_mode == RECORD_LIMIT_MODE;
     let mut fetch = ShareFetch::new(
         Arc::clone(&session.holder),
@@ -150,32 +153,32 @@ async fn acquire(call: &Call, request: &ShareFetchRequest<'_>, session: &Session
     let mut must_wait = min_bytes > 1;
     let first = session.holder.next_rotation() % session.partitions.len();
     loop {
-        let mut led = Vec::with_capacity(session.partitions.len());
+        let mut leaders = Vec::with_capacity(session.partitions.len());
 
         for id in session.partitions.iter().cycle().skip(first).take(session.partitions.len()) {
-            match access::find_led(call, *id) {
-                Ok(partition) => led.push((partition.owner, partition)),
+            match access::find_leader_partition(call, *id) {
+                Ok(partition) => leaders.push((partition.owner, partition)),
                 Err(code) => fetch.results.push((*id, Err(code))),
             }
         }
-        let groups = partitions::by_owner(led);
-        let is_over = must_wait
+        let groups = partitions::group_by_owner(leaders);
+        let is_timed_out = must_wait
             && fetch.results.is_empty()
             && !wait(shard, session, &groups, min_bytes, deadline).await;
         for (owner, partitions) in groups {
             if fetch.is_full() {
                 break;
             }
-            call.note_call(owner);
+            call.record_affinity(owner);
             fetch = shard.mesh.call(owner, move |shard| fetch.acquire(Rc::clone(shard), partitions)).await;
         }
-        let is_lasting = |code: &ErrorCode| *code != ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        let is_persistent = |code: &ErrorCode| *code != ErrorCode::NOT_LEADER_OR_FOLLOWER;
         if !fetch.results.is_empty()
-            && fetch.results.iter().all(|(_, result)| result.as_ref().is_err_and(is_lasting))
+            && fetch.results.iter().all(|(_, result)| result.as_ref().is_err_and(is_persistent))
         {
             runtime::sleep(deadline.saturating_duration_since(Instant::now()).min(ERROR_BACKOFF)).await;
         }
-        if is_over || fetch.is_full() || !fetch.results.is_empty() || Instant::now() >= deadline {
+        if is_timed_out || fetch.is_full() || !fetch.results.is_empty() || Instant::now() >= deadline {
             return fetch;
         }
         if std::mem::replace(&mut must_wait, true) {
@@ -189,7 +192,7 @@ async fn acquire(call: &Call, request: &ShareFetchRequest<'_>, session: &Session
 async fn wait(
     shard: &Rc<Shard>,
     session: &Session,
-    groups: &ByOwner<LedPartition>,
+    groups: &ByOwner<LeaderPartition>,
     min_bytes: usize,
     deadline: Instant,
 ) -> bool {
@@ -213,7 +216,7 @@ async fn wait(
     )
 }
 
-fn fill(
+fn fill_partition(
     shard: &Shard,
     id: TopicIdPartition,
     row: &mut PartitionData<'_>,
@@ -223,7 +226,7 @@ fn fill(
     let Ok(Delivery { acquired, slices, .. }) = result else {
         return shard.metrics.failed_fetch_requests.increment();
     };
-    let range = |Acquired { offsets, deliveries }| AcquiredRecords {
+    let range = |AcquiredRange { offsets, deliveries }| AcquiredRecords {
         first_offset: offsets.start,
         last_offset: offsets.end - 1,
         delivery_count: deliveries,
@@ -238,7 +241,7 @@ fn fill(
     }
 }
 
-fn response<'a>(
+fn build_response<'a>(
     call: &Call,
     request: &ShareFetchRequest<'_>,
     mut rows: BTreeMap<TopicIdPartition, PartitionData<'a>>,

@@ -16,97 +16,102 @@ use protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnResult, AddPartitionsToTxnTopic,
 };
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::old_versions::producer_fenced;
 
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
-const FIRST_VERSION_OF_BROKERS: i16 = 4;
+const FIRST_BROKER_VERSION: i16 = 4;
 
-pub async fn handle(call: Call) -> Answer {
-    let asked: AddPartitionsToTxnRequest<'_> = call.decode()?;
-    if call.version >= FIRST_VERSION_OF_BROKERS {
-        if let Err(refused) = call.check_cluster(Operation::ClusterAction) {
+pub async fn handle(call: Call) -> HandlerResult {
+    let add_request: AddPartitionsToTxnRequest<'_> = call.decode()?;
+    if call.version >= FIRST_BROKER_VERSION {
+        if let Err(code) = call.authorize_cluster(Operation::ClusterAction) {
             return call
-                .respond(&AddPartitionsToTxnResponse { error_code: refused.code(), ..Default::default() });
+                .respond(&AddPartitionsToTxnResponse { error_code: code.code(), ..Default::default() });
         }
-        return call.respond(&add_for_broker(&call, asked).await);
+        return call.respond(&add_for_broker(&call, add_request).await);
     }
-    let id = &asked.v3_and_below_transactional_id;
+    let id = &add_request.v3_and_below_transactional_id;
     // Offsets join a transaction by AddOffsetsToTxn, which checks the group's ACLs.
-    let may_write = |topic: &str| match is_internal(topic) {
+    let authorize_topic = |topic: &str| match is_internal(topic) {
         true => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
-        false => call.check(Operation::Write, ResourceType::Topic, topic),
+        false => call.authorize(Operation::Write, ResourceType::Topic, topic),
     };
-    let refused = refused_partitions(&call, &asked.v3_and_below_topics, may_write);
-    let outcome = match call.check(Operation::Write, ResourceType::TransactionalId, id) {
-        Ok(()) if refused.is_empty() => add_all(&call, &asked).await,
+    let rejected = rejected_partitions(&call, &add_request.v3_and_below_topics, authorize_topic);
+    let outcome = match call.authorize(Operation::Write, ResourceType::TransactionalId, id) {
+        Ok(()) if rejected.is_empty() => add_all(&call, &add_request).await,
         Ok(()) => Err(ErrorCode::OPERATION_NOT_ATTEMPTED),
         Err(error) => Err(error),
     };
     let error = outcome.err().unwrap_or(ErrorCode::NONE);
     let error = producer_fenced(error, call.version >= FIRST_VERSION_WITH_PRODUCER_FENCED);
-    let results =
-        add::results(&asked.v3_and_below_topics, |topic, partition| match refused.get(&(topic, partition)) {
-            Some(refused) if error != ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => *refused,
+    let results = add::results(&add_request.v3_and_below_topics, |topic, partition| {
+        match rejected.get(&(topic, partition)) {
+            Some(partition_error) if error != ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => {
+                *partition_error
+            }
             _ => error,
-        });
+        }
+    });
     call.respond(&AddPartitionsToTxnResponse { results_by_topic_v3_and_below: results, ..Default::default() })
 }
 
 /// Handles versions 4 and later. A transaction with a rejected partition is not passed to its coordinator.
 async fn add_for_broker(
     call: &Call,
-    mut asked: AddPartitionsToTxnRequest<'_>,
+    mut add_request: AddPartitionsToTxnRequest<'_>,
 ) -> AddPartitionsToTxnResponse<'static> {
-    let may_write = |topic: &str| match add::may_be_in_transaction(topic) {
+    let authorize_topic = |topic: &str| match add::may_be_in_transaction(topic) {
         true => Ok(()),
         false => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
     };
     let mut failed = Vec::new();
-    asked.transactions.retain(|transaction| {
-        let refused = refused_partitions(call, &transaction.topics, may_write);
-        if !refused.is_empty() {
+    add_request.transactions.retain(|transaction| {
+        let rejected = rejected_partitions(call, &transaction.topics, authorize_topic);
+        if !rejected.is_empty() {
             failed.push(AddPartitionsToTxnResult {
                 transactional_id: transaction.transactional_id.to_string().into(),
                 topic_results: add::results(&transaction.topics, |topic, partition| {
-                    refused.get(&(topic, partition)).copied().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED)
+                    rejected.get(&(topic, partition)).copied().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED)
                 }),
                 ..Default::default()
             });
         }
-        refused.is_empty()
+        rejected.is_empty()
     });
-    let mut response = add::add(&call.shard, &asked).await;
+    let mut response = add::add_partitions(&call.shard, &add_request).await;
     response.results_by_transaction.extend(failed);
     response
 }
 
 /// Returns the unknown and unauthorized partitions. If there are any, none of the partitions is added.
-fn refused_partitions<'a>(
+fn rejected_partitions<'a>(
     call: &Call,
     topics: &'a [AddPartitionsToTxnTopic<'_>],
-    may_write: impl Fn(&str) -> Result<(), ErrorCode>,
+    authorize_topic: impl Fn(&str) -> Result<(), ErrorCode>,
 ) -> BTreeMap<(&'a str, i32), ErrorCode> {
     let image = call.shard.image();
-    let mut refused = BTreeMap::new();
+    let mut rejected = BTreeMap::new();
     for topic in topics {
-        let allowed = may_write(&topic.name);
+        let authorization = authorize_topic(&topic.name);
         for partition in &topic.partitions {
-            let outcome = allowed.and_then(|()| match partitions::exists(&image, &topic.name, *partition) {
-                true => Ok(()),
-                false => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-            });
+            let outcome =
+                authorization.and_then(|()| match partitions::exists(&image, &topic.name, *partition) {
+                    true => Ok(()),
+                    false => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+                });
             if let Err(error) = outcome {
-                refused.insert((&*topic.name, *partition), error);
+                rejected.insert((&*topic.name, *partition), error);
             }
         }
     }
-    refused
+    rejected
 }
 
-async fn add_all(call: &Call, asked: &AddPartitionsToTxnRequest<'_>) -> Result<(), ErrorCode> {
-    let producer = Producer { id: asked.v3_and_below_producer_id, epoch: asked.v3_and_below_producer_epoch };
-    let partitions = add::partitions_of(&asked.v3_and_below_topics);
+async fn add_all(call: &Call, add_request: &AddPartitionsToTxnRequest<'_>) -> Result<(), ErrorCode> {
+    let producer =
+        Producer { id: add_request.v3_and_below_producer_id, epoch: add_request.v3_and_below_producer_epoch };
+    let partitions = add::requested_partitions(&add_request.v3_and_below_topics);
     let add = Request::Add { producer, partitions, version: 0 };
-    request(&call.shard, &asked.v3_and_below_transactional_id, add).await.map(drop)
+    request(&call.shard, &add_request.v3_and_below_transactional_id, add).await.map(drop)
 }

@@ -8,26 +8,27 @@ use coord::security::{Operation, ResourceType};
 use coord::transaction::{Producer, Request};
 use protocol::messages::{EndTxnRequest, EndTxnResponse};
 
-use crate::api::call::{Answer, Call};
+use crate::api::call::{Call, HandlerResult};
 use crate::api::old_versions::producer_fenced;
 
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 const FIRST_VERSION_WITH_NEXT_EPOCH: i16 = 5;
 
-pub async fn handle(call: Call) -> Answer {
-    let asked: EndTxnRequest<'_> = call.decode()?;
+pub async fn handle(call: Call) -> HandlerResult {
+    let end_request: EndTxnRequest<'_> = call.decode()?;
     let end = Request::End {
-        producer: Producer { id: asked.producer_id, epoch: asked.producer_epoch },
-        is_commit: asked.committed,
+        producer: Producer { id: end_request.producer_id, epoch: end_request.producer_epoch },
+        is_commit: end_request.committed,
         version: if call.version >= FIRST_VERSION_WITH_NEXT_EPOCH { 2 } else { 0 },
         spare_producer_id: None,
     };
-    let allowed = call.check(Operation::Write, ResourceType::TransactionalId, &asked.transactional_id);
-    let ended = match allowed {
-        Ok(()) => request(&call.shard, &asked.transactional_id, end).await,
-        Err(refused) => Err(refused),
+    let authorization =
+        call.authorize(Operation::Write, ResourceType::TransactionalId, &end_request.transactional_id);
+    let result = match authorization {
+        Ok(()) => request(&call.shard, &end_request.transactional_id, end).await,
+        Err(code) => Err(code),
     };
-    let response = match ended {
+    let response = match result {
         Ok(producer) => {
             EndTxnResponse { producer_id: producer.id, producer_epoch: producer.epoch, ..Default::default() }
         }

@@ -2,20 +2,20 @@
 
 use std::fmt;
 
-use crate::net::frames::Garbage;
+use crate::net::frames::FramingError;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CloseReason {
     /// The client closed the connection.
     EndOfStream,
-    Failed(std::io::ErrorKind),
+    SocketError(std::io::ErrorKind),
     /// The input is not a valid request frame.
-    Garbage(Garbage),
+    InvalidFrame(FramingError),
     /// A handler rejected a request, or TLS failed.
-    Refused(String),
+    Rejected(String),
     /// The client's certificate was rejected, which has already been reported to
     /// [`Services`](crate::net::Services).
-    NotLetIn(String),
+    CertificateRejected(String),
     /// Idle for longer than `connections.max.idle.ms`.
     Idle,
     /// The client stopped in the middle of a request, or does not read its responses.
@@ -23,22 +23,22 @@ pub enum CloseReason {
     /// The broker is shutting down. Requests in flight complete first.
     Stopping,
     /// The shutdown timeout has expired.
-    Abandoned,
+    ShutdownTimeout,
 }
 
 impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             CloseReason::EndOfStream => f.write_str("closed by the client"),
-            CloseReason::Failed(kind) => write!(f, "socket error: {kind}"),
-            CloseReason::Garbage(garbage) => garbage.fmt(f),
-            CloseReason::Refused(why) | CloseReason::NotLetIn(why) => f.write_str(why),
+            CloseReason::SocketError(kind) => write!(f, "socket error: {kind}"),
+            CloseReason::InvalidFrame(error) => error.fmt(f),
+            CloseReason::Rejected(reason) | CloseReason::CertificateRejected(reason) => f.write_str(reason),
             CloseReason::Idle => f.write_str("idle for longer than connections.max.idle.ms"),
             CloseReason::Stalled => {
                 f.write_str("request or response stalled for longer than connection_stall_timeout_ms")
             }
             CloseReason::Stopping => f.write_str("the broker is shutting down"),
-            CloseReason::Abandoned => {
+            CloseReason::ShutdownTimeout => {
                 f.write_str("the broker is shutting down and the shutdown timeout expired")
             }
         }

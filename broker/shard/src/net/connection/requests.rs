@@ -21,59 +21,59 @@ const SHORT_RECEIVE_BYTES: usize = 4096;
 const LOGIN_BYTES_MIN: usize = 4;
 
 /// The result of one read attempt.
-enum Received {
-    Something,
-    NothingNow,
+enum ReadOutcome {
+    Data,
+    WouldBlock,
 }
 
 impl Driver {
     /// Reads once and starts the complete requests. Returns whether it made progress.
     pub(super) fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
-        if let Some(permit) = &mut self.awaited_budget {
+        if let Some(permit) = &mut self.pending_permit {
             let Poll::Ready(permit) = permit.as_mut().poll(cx) else { return Ok(false) };
-            self.awaited_budget = None;
+            self.pending_permit = None;
             self.reader.grant(permit);
             if !self.reader.has_carry() {
-                self.begin_requests(Input::default())?;
+                self.start_requests(Input::default())?;
                 return Ok(true);
             }
         }
-        if !self.reader.has_carry() && self.stream.is_silent(cx) || self.must_not_read() {
+        if !self.reader.has_carry() && self.stream.is_read_pending(cx) || self.is_read_suspended() {
             return Ok(false);
         }
         if self.reader.has_carry() {
             let carry = self.reader.take_carry();
-            self.begin_requests(Input::new(&carry))?;
+            self.start_requests(Input::new(&carry))?;
             return Ok(true);
         }
         if self.tls.is_some() {
-            return Ok(matches!(self.poll_sealed(cx)?, Received::Something));
+            return Ok(matches!(self.poll_tls(cx)?, ReadOutcome::Data));
         }
-        let received = match self.poll_directly(cx)? {
+        let received = match self.poll_partial_frame(cx)? {
             Some(received) => received,
             None => self.poll_shared(cx)?,
         };
-        Ok(matches!(received, Received::Something))
+        Ok(matches!(received, ReadOutcome::Data))
     }
 
     /// Receives the rest of a partly received frame into its own buffer.
-    fn poll_directly(&mut self, cx: &mut Context<'_>) -> Result<Option<Received>, CloseReason> {
-        let Some((buffer, allowed)) = self.reader.direct() else { return Ok(None) };
+    fn poll_partial_frame(&mut self, cx: &mut Context<'_>) -> Result<Option<ReadOutcome>, CloseReason> {
+        let Some((buffer, max_bytes)) = self.reader.partial_buffer() else { return Ok(None) };
         self.net.counters.receives.increment();
-        match socket::poll_receive(&mut self.stream, buffer, allowed, cx) {
+        match socket::poll_receive(&mut self.stream, buffer, max_bytes, cx) {
             Poll::Ready(Ok(0)) => Err(CloseReason::EndOfStream),
             Poll::Ready(Ok(received)) => {
-                self.note_received(received);
-                self.begin_requests(Input::default())?;
-                Ok(Some(Received::Something))
+                self.on_received(received);
+                self.start_requests(Input::default())?;
+                Ok(Some(ReadOutcome::Data))
             }
-            Poll::Ready(Err(error)) => Err(CloseReason::Failed(error.kind())),
-            Poll::Pending => Ok(Some(Received::NothingNow)),
+            Poll::Ready(Err(error)) => Err(CloseReason::SocketError(error.kind())),
+            Poll::Pending => Ok(Some(ReadOutcome::WouldBlock)),
         }
     }
 
     /// Receives into one of the shard's shared buffers. No buffer is held while waiting for input.
-    fn poll_shared(&mut self, cx: &mut Context<'_>) -> Result<Received, CloseReason> {
+    fn poll_shared(&mut self, cx: &mut Context<'_>) -> Result<ReadOutcome, CloseReason> {
         let mut buffer = self.net.receive_buffers.take();
         let result = self.poll_buffer(cx, &mut buffer);
         self.net.receive_buffers.put_back(buffer);
@@ -84,7 +84,7 @@ impl Driver {
         &mut self,
         cx: &mut Context<'_>,
         buffer: &mut SharedBuffer,
-    ) -> Result<Received, CloseReason> {
+    ) -> Result<ReadOutcome, CloseReason> {
         let carry = self.reader.take_carry();
         assert!(carry.len() < LENGTH_BYTES, "longer carry is parsed before receiving");
         let memory = buffer.writable().expect("a taken buffer is not shared");
@@ -94,154 +94,155 @@ impl Driver {
         match Pin::new(&mut self.stream).poll_read(cx, &mut memory[carry.len()..limit]) {
             Poll::Ready(Ok(0)) => Err(CloseReason::EndOfStream),
             Poll::Ready(Ok(received)) => {
-                self.note_received(received);
+                self.on_received(received);
                 let filled = carry.len() + received;
                 // Lent frames bypass the budget, so copy them when it is low: copies wait for memory.
-                let may_stay =
-                    self.net.receive_buffers.may_lend() && self.net.budget.has(RECEIVE_BUFFER_BYTES);
-                self.begin_requests(match may_stay {
+                let can_lend = self.net.receive_buffers.may_lend()
+                    && self.net.budget.has_available(RECEIVE_BUFFER_BYTES);
+                self.start_requests(match can_lend {
                     true => Input::lent(buffer, filled),
                     false => Input::new(&buffer.as_ref()[..filled]),
                 })?;
-                Ok(Received::Something)
+                Ok(ReadOutcome::Data)
             }
-            Poll::Ready(Err(error)) => Err(CloseReason::Failed(error.kind())),
+            Poll::Ready(Err(error)) => Err(CloseReason::SocketError(error.kind())),
             Poll::Pending => {
-                self.reader.keep(&mut Input::new(&carry));
-                Ok(Received::NothingNow)
+                self.reader.save_carry(&mut Input::new(&carry));
+                Ok(ReadOutcome::WouldBlock)
             }
         }
     }
 
     /// Receives ciphertext into one shared buffer, and decrypts it into another, or into the buffer of a
     /// partial frame.
-    fn poll_sealed(&mut self, cx: &mut Context<'_>) -> Result<Received, CloseReason> {
-        let mut sealed = self.net.receive_buffers.take();
-        let mut opened = self.net.receive_buffers.take();
-        let outcome = self.poll_opened(cx, &mut sealed, &mut opened);
-        self.net.receive_buffers.put_back(sealed);
-        self.net.receive_buffers.put_back(opened);
+    fn poll_tls(&mut self, cx: &mut Context<'_>) -> Result<ReadOutcome, CloseReason> {
+        let mut ciphertext = self.net.receive_buffers.take();
+        let mut plaintext = self.net.receive_buffers.take();
+        let outcome = self.poll_decrypt(cx, &mut ciphertext, &mut plaintext);
+        self.net.receive_buffers.put_back(ciphertext);
+        self.net.receive_buffers.put_back(plaintext);
         outcome
     }
 
-    fn poll_opened(
+    fn poll_decrypt(
         &mut self,
         cx: &mut Context<'_>,
-        sealed: &mut SharedBuffer,
-        opened: &mut SharedBuffer,
-    ) -> Result<Received, CloseReason> {
+        ciphertext: &mut SharedBuffer,
+        plaintext: &mut SharedBuffer,
+    ) -> Result<ReadOutcome, CloseReason> {
         let tls = self.tls.as_mut().expect("checked by the caller");
-        let sealed = sealed.writable().expect("a taken buffer is not shared");
+        let ciphertext = ciphertext.writable().expect("a taken buffer is not shared");
         let limit = tls.receive_limit(RECEIVE_BUFFER_BYTES - LENGTH_BYTES);
         self.net.counters.receives.increment();
-        let received = match Pin::new(&mut self.stream).poll_read(cx, &mut sealed[..limit]) {
+        let received = match Pin::new(&mut self.stream).poll_read(cx, &mut ciphertext[..limit]) {
             Poll::Ready(Ok(0)) => return Err(CloseReason::EndOfStream),
             Poll::Ready(Ok(received)) => received,
-            Poll::Ready(Err(error)) => return Err(CloseReason::Failed(error.kind())),
-            Poll::Pending => return Ok(Received::NothingNow),
+            Poll::Ready(Err(error)) => return Err(CloseReason::SocketError(error.kind())),
+            Poll::Pending => return Ok(ReadOutcome::WouldBlock),
         };
         let carry = self.reader.take_carry();
         assert!(carry.len() < LENGTH_BYTES, "longer carry is parsed before receiving");
-        let memory = opened.writable().expect("a taken buffer is not shared");
+        let memory = plaintext.writable().expect("a taken buffer is not shared");
         memory[..carry.len()].copy_from_slice(&carry);
         let was_handshaking = tls.is_handshaking();
         let mut filled = carry.len();
-        let mut begun = self.reader.direct();
-        let outcome = tls.open(&mut sealed[..received], |mut content| {
-            if let Some((frame, allowed)) = &mut begun {
-                let (taken, rest) = content.split_at(content.len().min(*allowed));
+        let mut partial = self.reader.partial_buffer();
+        let outcome = tls.decrypt(&mut ciphertext[..received], |mut content| {
+            if let Some((frame, max_bytes)) = &mut partial {
+                let (taken, rest) = content.split_at(content.len().min(*max_bytes));
                 frame.extend_from_slice(taken);
-                *allowed -= taken.len();
+                *max_bytes -= taken.len();
                 content = rest;
             }
             memory[filled..filled + content.len()].copy_from_slice(content);
             filled += content.len();
         });
-        let outcome = outcome.and_then(|found| {
+        let outcome = outcome.and_then(|decrypted| {
             if was_handshaking && let Some(certificate) = tls.certificate() {
-                self.connection.login.borrow_mut().present(certificate)?;
+                self.connection.login.borrow_mut().record_certificate(certificate)?;
             }
-            Ok(found)
+            Ok(decrypted)
         });
-        self.note_received(received);
-        self.note_tls_bytes();
-        let found = match outcome {
-            Ok(found) => found,
-            Err(broken) => {
-                let (reason, is_about_certificate) = (broken.reason(), broken.is_about_certificate());
-                self.outgoing.push([Bytes::from(broken.alert)]);
-                if is_about_certificate {
-                    (self.net.services.certificate_refused)(&self.connection, &reason);
-                    return Err(CloseReason::NotLetIn(reason));
+        self.on_received(received);
+        self.update_tls_charge();
+        let decrypted = match outcome {
+            Ok(decrypted) => decrypted,
+            Err(failure) => {
+                let (reason, is_certificate_error) = (failure.reason(), failure.is_certificate_error());
+                self.outgoing.push([Bytes::from(failure.alert)]);
+                if is_certificate_error {
+                    (self.net.services.on_certificate_rejected)(&self.connection, &reason);
+                    return Err(CloseReason::CertificateRejected(reason));
                 }
-                return Err(CloseReason::Refused(reason));
+                return Err(CloseReason::Rejected(reason));
             }
         };
-        self.outgoing.push([Bytes::from(found.reply)]);
-        let may_stay = self.net.receive_buffers.may_lend() && self.net.budget.has(RECEIVE_BUFFER_BYTES);
-        self.begin_requests(match may_stay {
-            true => Input::lent(opened, filled),
-            false => Input::new(&opened.as_ref()[..filled]),
+        self.outgoing.push([Bytes::from(decrypted.reply)]);
+        let can_lend =
+            self.net.receive_buffers.may_lend() && self.net.budget.has_available(RECEIVE_BUFFER_BYTES);
+        self.start_requests(match can_lend {
+            true => Input::lent(plaintext, filled),
+            false => Input::new(&plaintext.as_ref()[..filled]),
         })?;
-        if found.is_end {
+        if decrypted.is_peer_closed {
             return Err(CloseReason::EndOfStream);
         }
-        Ok(Received::Something)
+        Ok(ReadOutcome::Data)
     }
 
-    fn note_received(&mut self, bytes: usize) {
+    fn on_received(&mut self, bytes: usize) {
         self.net.counters.received_bytes.add(bytes as u64);
-        self.bytes_since_turn += bytes;
-        self.connection.progress_ms.set(self.net.now_ms());
+        self.bytes_since_yield += bytes;
+        self.connection.last_progress_ms.set(self.net.now_ms());
     }
 
     /// Starts the complete requests in `input` until reading is suspended, and saves the remaining input.
-    fn begin_requests(&mut self, mut input: Input<'_>) -> Result<(), CloseReason> {
-        let begun = self.begin_whole_requests(&mut input);
-        if begun.is_ok() && !input.is_empty() {
-            self.reader.keep(&mut input);
+    fn start_requests(&mut self, mut input: Input<'_>) -> Result<(), CloseReason> {
+        let result = self.start_complete_requests(&mut input);
+        if result.is_ok() && !input.is_empty() {
+            self.reader.save_carry(&mut input);
         }
         self.net.counters.copied_bytes.add(self.reader.take_copied_bytes());
-        begun
+        result
     }
 
-    fn begin_whole_requests(&mut self, input: &mut Input<'_>) -> Result<(), CloseReason> {
+    fn start_complete_requests(&mut self, input: &mut Input<'_>) -> Result<(), CloseReason> {
         loop {
             let limits = &self.net.limits;
-            let lengths = match self.connection.is_let_in.get() {
-                true => FrameLengths { least: FRAME_BYTES_MIN, most: limits.frame_bytes_max },
+            let lengths = match self.connection.is_authenticated.get() {
+                true => FrameLengths { min: FRAME_BYTES_MIN, max: limits.frame_bytes_max },
                 // Raw SASL tokens have no request header.
-                false => FrameLengths { least: LOGIN_BYTES_MIN, most: limits.login_frame_bytes_max },
+                false => FrameLengths { min: LOGIN_BYTES_MIN, max: limits.login_frame_bytes_max },
             };
             let step = self.reader.step(input, lengths, &self.net.budget);
-            match step.map_err(CloseReason::Garbage)? {
-                Step::Frame(frame) => self.begin(frame),
+            match step.map_err(CloseReason::InvalidFrame)? {
+                Step::Frame(frame) => self.start_request(frame),
                 Step::NeedInput => return Ok(()),
                 Step::NeedBudget(permit) => {
-                    self.awaited_budget = Some(permit);
+                    self.pending_permit = Some(permit);
                     return Ok(());
                 }
             }
-            if (!input.is_empty() || self.reader.has_frame()) && self.must_not_read() {
+            if (!input.is_empty() || self.reader.has_frame()) && self.is_read_suspended() {
                 return Ok(());
             }
         }
     }
 
-    fn begin(&mut self, frame: Bytes) {
+    fn start_request(&mut self, frame: Bytes) {
         self.last_frame_was_large = frame.len() >= LARGE_FRAME_BYTES;
         let api_key = i16::from_be_bytes([frame[0], frame[1]]);
-        let received = Instant::now();
-        let in_flight = self.net.pulse.begin();
+        let received_at = Instant::now();
+        let in_flight = self.net.pulse.begin_work();
         let mut future = (self.net.services.dispatch)(&self.connection, frame);
-        let state = match future.as_mut().poll(&mut Context::from_waker(&self.connection.task)) {
+        let state = match future.as_mut().poll(&mut Context::from_waker(&self.connection.waker)) {
             Poll::Ready(outcome) => {
-                self.done_bytes += outcome.bytes();
+                self.completed_bytes += outcome.bytes();
                 RequestState::Done(outcome)
             }
             Poll::Pending => RequestState::Running(future),
         };
-        self.requests.push_back(Request { state, received, api_key, _in_flight: in_flight });
-        self.note_requests();
+        self.requests.push_back(Request { state, received_at, api_key, _in_flight: in_flight });
+        self.update_in_flight();
     }
 }

@@ -4,7 +4,7 @@ use std::net::Shutdown;
 use std::thread;
 
 use super::*;
-use crate::cluster::cipher::FIRST_BYTE;
+use crate::cluster::cipher::TLS_FIRST_BYTE;
 
 /// Connections to it come from 127.0.0.1, so it counts as another host.
 const OTHER_HOST: &str = "127.0.0.2";
@@ -30,7 +30,7 @@ fn proxy(node: &Node, fault: Fault) -> HostPort {
         let mut stalled = Vec::new();
         for client in listener.incoming().flatten() {
             let mut first = [0];
-            let is_tls = client.peek(&mut first).is_ok() && first == [FIRST_BYTE];
+            let is_tls = client.peek(&mut first).is_ok() && first == [TLS_FIRST_BYTE];
             match fault {
                 Fault::StallsTls if is_tls => stalled.push(client),
                 Fault::ClosesTls if is_tls => drop(client),
@@ -60,7 +60,7 @@ fn earlier_release() -> HostPort {
         let (mut tls, _) = listener.accept().expect("a connection");
         tls.read_exact(&mut [0; OPENING_BYTES]).expect("a ClientHello");
         drop(tls);
-        silent_acceptor(listener)
+        legacy_acceptor(listener)
     });
     address
 }
@@ -74,7 +74,7 @@ fn a_broken_tls_handshake_never_downgrades_a_link_to_a_node_that_supports_encryp
     on_executor(|pulse| async move {
         let (one, two) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
         let stalled = dial(&one, &proxy(&two, Fault::StallsTls)).await;
-        assert!(matches!(stalled, Err(LinkError::Silent)), "{stalled:?}");
+        assert!(matches!(stalled, Err(LinkError::TimedOut)), "{stalled:?}");
         let closed = dial(&one, &proxy(&two, Fault::ClosesTls)).await;
         assert!(matches!(closed, Err(LinkError::Downgrade(_))), "{closed:?}");
         assert_eq!(two.cluster.counters.accepted.get(), 0);
@@ -83,23 +83,23 @@ fn a_broken_tls_handshake_never_downgrades_a_link_to_a_node_that_supports_encryp
 }
 
 #[test]
-fn a_node_that_has_switched_tls_off_is_still_reached() {
+fn a_node_that_has_disabled_tls_is_still_reachable() {
     on_executor(|pulse| async move {
         let (one, before) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
         dial(&one, &proxy(&before, Fault::None)).await.expect("an encrypted link");
-        let after = Node::with(2, 0, SECRET, ClusterTls::Off, &pulse);
+        let after = Node::with_tls(2, 0, SECRET, ClusterTls::Off, &pulse);
         dial(&one, &proxy(&after, Fault::None)).await.expect("a link in clear text");
     });
 }
 
 #[test]
-fn a_node_of_an_earlier_release_gets_clear_text_unless_it_has_encrypted_before() {
+fn a_node_of_an_earlier_release_gets_plaintext_unless_it_has_used_tls_before() {
     on_executor(|pulse| async move {
         let one = Node::new(1, SECRET, &pulse);
         dial(&one, &earlier_release()).await.expect("a link in clear text");
-        let two = Node::with(2, 0, SECRET, ClusterTls::Required, &pulse);
+        let two = Node::with_tls(2, 0, SECRET, ClusterTls::Required, &pulse);
         two.dial(&one, 1, Purpose::Replication).await.expect("an encrypted link");
-        let refused = dial(&one, &earlier_release()).await;
-        assert!(matches!(refused, Err(LinkError::Downgrade(_))), "{refused:?}");
+        let result = dial(&one, &earlier_release()).await;
+        assert!(matches!(result, Err(LinkError::Downgrade(_))), "{result:?}");
     });
 }

@@ -3,19 +3,19 @@
 
 /// The default and the inclusive range of a group config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounded {
+pub struct BoundedConfig {
     pub name: &'static str,
     pub default: i32,
     pub min: i32,
     pub max: i32,
 }
 
-const fn row(name: &'static str, default: i32, min: i32, max: i32) -> Bounded {
-    Bounded { name, default, min, max }
+const fn row(name: &'static str, default: i32, min: i32, max: i32) -> BoundedConfig {
+    BoundedConfig { name, default, min, max }
 }
 
 /// All bounded configs, with Kafka's defaults.
-pub const BOUNDED: [Bounded; 14] = [
+pub const BOUNDED: [BoundedConfig; 14] = [
     row("consumer.assignment.interval.ms", 1_000, 0, 15_000),
     row("share.assignment.interval.ms", 1_000, 0, 15_000),
     row("share.delivery.count.limit", 5, 2, 10),
@@ -38,7 +38,7 @@ pub fn position(name: &str) -> Option<usize> {
 }
 
 /// The name of the broker setting for a group config's `bound`, which is `min` or `max`.
-pub fn limit_setting(name: &str, end: &str) -> String {
+pub fn limit_setting(name: &str, bound: &str) -> String {
     let (kind, rest) = name.split_once('.').expect("the name starts with the group type");
-    format!("group.{kind}.{end}.{}", rest.trim_start_matches("num."))
+    format!("group.{kind}.{bound}.{}", rest.trim_start_matches("num."))
 }

@@ -2,7 +2,7 @@
 
 use storage::planted::Planted;
 
-use super::bounded::{BOUNDED, Bounded};
+use super::bounded::{BOUNDED, BoundedConfig};
 
 /// The allowed online migrations between group protocols (`group.consumer.migration.policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub struct GroupConfig {
     /// `group.streams.max.size`: the maximum number of members of a streams group.
     pub group_streams_max_size: i32,
     /// Defaults and ranges of the other numeric group configs.
-    pub bounded: [Bounded; BOUNDED.len()],
+    pub bounded: [BoundedConfig; BOUNDED.len()],
     /// `offsets.retention.minutes`: the retention of the offsets of an empty group or an unsubscribed topic.
     pub offsets_retention_minutes: i32,
     /// `offsets.retention.check.interval.ms`: the interval between checks for expired offsets.

@@ -11,7 +11,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use crate::security::acl::CLUSTER_NAME;
-use crate::security::{Acls, Asker, Operation, Principal, ResourceType, Rights, Rules};
+use crate::security::{AccessRights, Acls, Operation, Principal, Requester, ResourceType, Rules};
 
 /// The group config that stores the owner, from format version 3. Clients can neither see nor set it. Without
 /// it, dead letters need no permissions.
@@ -56,13 +56,17 @@ impl DeadLetterOwner {
         target: &'t str,
         target_exists: bool,
     ) -> Option<(Operation, &'t str)> {
-        let rights = Rights { acls, rules, asker: Asker { principal: &self.principal, host: self.host } };
+        let rights = AccessRights {
+            acls,
+            rules,
+            requester: Requester { principal: &self.principal, host: self.host },
+        };
         let needs_create =
-            !target_exists && !rights.include(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
+            !target_exists && !rights.allows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
         [(Operation::Read, source), (Operation::Write, target)]
             .into_iter()
             .chain(needs_create.then_some((Operation::Create, target)))
-            .find(|(operation, topic)| !rights.include(*operation, ResourceType::Topic, topic))
+            .find(|(operation, topic)| !rights.allows(*operation, ResourceType::Topic, topic))
     }
 }
 
@@ -77,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_is_read_back_as_another() {
+    fn principal_names_round_trip_unambiguously() {
         for names in [&["ann"][..], &["ann 5:admin"], &[" é\n "], &["CN=a\\=b", "CN=a=b"]] {
             assert_eq!(DeadLetterOwner::parse(&owner(names).to_string()), Some(owner(names)));
         }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use coordinator::{ConsumerGroupMigrationPolicy, GroupConfig};
 pub use overrides::GroupOverrides;
 
-use super::definition::{ConfigDefinition, ConfigType, Importance, Support, Valid, check_each};
+use super::definition::{ConfigDefinition, ConfigType, Importance, Support, Validator, check_each};
 use crate::error::CoordError;
 
 /// The name of the only assignor of streams groups.
@@ -23,231 +23,231 @@ pub const ASSIGNOR_NAME: &str = "sticky";
 
 /// The definitions, sorted by name. The defaults assume default broker settings; see [`default_value`].
 pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
-    row(
+    define(
         "consumer.assignment.interval.ms",
         ConfigType::Int,
         "1000",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "Minimum time between two assignments of a consumer group.",
     ),
     offload("consumer.assignor.offload.enable"),
-    row(
+    define(
         "consumer.heartbeat.interval.ms",
         ConfigType::Int,
         "5000",
-        Valid::AtLeast(1),
+        Validator::AtLeast(1),
         "The heartbeat interval for members of a consumer group.",
     ),
-    row(
+    define(
         "consumer.session.timeout.ms",
         ConfigType::Int,
         "45000",
-        Valid::AtLeast(1),
+        Validator::AtLeast(1),
         "The session timeout for members of a consumer group. A member that sends no heartbeat for this long is removed.",
     ),
-    row(
+    define(
         "errors.deadletterqueue.copy.record.enable",
         ConfigType::Boolean,
         "false",
-        Valid::Any,
+        Validator::Any,
         "Whether a dead letter has the key and value of its record.",
     ),
-    row(
+    define(
         "errors.deadletterqueue.topic.name",
         ConfigType::String,
         "",
-        Valid::Any,
+        Validator::Any,
         "The topic for records that a share group rejects or gives up; empty for none.",
     ),
-    row(
+    define(
         "share.assignment.interval.ms",
         ConfigType::Int,
         "1000",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "Minimum time between two assignments of a share group.",
     ),
     offload("share.assignor.offload.enable"),
-    row(
+    define(
         "share.auto.offset.reset",
         ConfigType::String,
         "latest",
-        Valid::Any,
+        Validator::Any,
         "The initial offset of a share group in a partition: earliest, latest, or by_duration:PnDTnHnMn.nS.",
     ),
-    row(
+    define(
         "share.delivery.count.limit",
         ConfigType::Int,
         "5",
-        Valid::AtLeast(1),
+        Validator::AtLeast(1),
         "Deliveries after which a share group gives up a record.",
     ),
-    row(
+    define(
         "share.delivery.delay.ms",
         ConfigType::Long,
         "0",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "Minimum age of a record at its first delivery.",
     ),
-    row(
+    define(
         "share.heartbeat.interval.ms",
         ConfigType::Int,
         "5000",
-        Valid::AtLeast(1),
+        Validator::AtLeast(1),
         "Heartbeat interval for members of a share group.",
     ),
-    row(
+    define(
         "share.isolation.level",
         ConfigType::String,
         "read_uncommitted",
-        Valid::OneOf(&["read_committed", "read_uncommitted"]),
+        Validator::OneOf(&["read_committed", "read_uncommitted"]),
         "Whether a share group reads uncommitted transactional records.",
     ),
-    row(
+    define(
         "share.partition.max.record.locks",
         ConfigType::Int,
         "2000",
-        Valid::AtLeast(1),
+        Validator::AtLeast(1),
         "Unfinished records that a share group may have in one partition.",
     ),
-    row(
+    define(
         "share.paused",
         ConfigType::Boolean,
         "false",
-        Valid::Any,
+        Validator::Any,
         "Whether deliveries to a share group are paused.",
     ),
-    row(
+    define(
         "share.record.lock.duration.ms",
         ConfigType::Int,
         "30000",
-        Valid::AtLeast(1),
+        Validator::AtLeast(1),
         "How long a member of a share group holds an acquired record.",
     ),
-    row(
+    define(
         "share.record.ttl.ms",
         ConfigType::Long,
         "0",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "Age at which a record expires instead of being delivered; 0 for never.",
     ),
-    row(
+    define(
         "share.renew.acknowledge.enable",
         ConfigType::Boolean,
         "true",
-        Valid::Any,
+        Validator::Any,
         "Whether members of a share group may renew their locks.",
     ),
-    row(
+    define(
         "share.retry.backoff.max.ms",
         ConfigType::Int,
         "900000",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "Limit of the doubling of share.retry.backoff.ms.",
     ),
-    row(
+    define(
         "share.retry.backoff.ms",
         ConfigType::Int,
         "0",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "Delay before the second delivery of a record. It doubles with each delivery.",
     ),
-    row(
+    define(
         "share.session.timeout.ms",
         ConfigType::Int,
         "45000",
-        Valid::AtLeast(1),
+        Validator::AtLeast(1),
         "Session timeout for members of a share group.",
     ),
-    row(
+    define(
         "streams.acceptable.recovery.lag",
         ConfigType::Long,
         "10000",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "Changelog lag at which a member considers a task caught up.",
     ),
-    row(
+    define(
         "streams.assignment.interval.ms",
         ConfigType::Int,
         "1000",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "Minimum time between two assignments of a streams group.",
     ),
-    row(
+    define(
         "streams.assignor.name",
         ConfigType::String,
         ASSIGNOR_NAME,
-        Valid::OneOf(&[ASSIGNOR_NAME]),
+        Validator::OneOf(&[ASSIGNOR_NAME]),
         "The task assignor of a streams group.",
     ),
     offload("streams.assignor.offload.enable"),
-    row(
+    define(
         "streams.heartbeat.interval.ms",
         ConfigType::Int,
         "5000",
-        Valid::AtLeast(1),
+        Validator::AtLeast(1),
         "Heartbeat interval for members of a streams group.",
     ),
-    row(
+    define(
         "streams.initial.rebalance.delay.ms",
         ConfigType::Int,
         "3000",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "Time that an empty streams group waits for more members.",
     ),
-    row(
+    define(
         "streams.num.standby.replicas",
         ConfigType::Int,
         "0",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "Standby replicas for each stateful task of a streams group.",
     ),
-    row(
+    define(
         "streams.num.warmup.replicas",
         ConfigType::Int,
         "2",
-        Valid::AtLeast(0),
+        Validator::AtLeast(0),
         "No effect: the assignor assigns no warm-up tasks.",
     ),
-    row(
+    define(
         "streams.rack.aware.assignment.tags",
         ConfigType::List,
         "",
-        Valid::Any,
+        Validator::Any,
         "Client tags that members of a streams group should have. The assignor does not use them.",
     ),
-    row(
+    define(
         "streams.session.timeout.ms",
         ConfigType::Int,
         "45000",
-        Valid::AtLeast(1),
+        Validator::AtLeast(1),
         "Session timeout for members of a streams group.",
     ),
-    row(
+    define(
         "streams.task.offset.interval.ms",
         ConfigType::Int,
         "60000",
-        Valid::AtLeast(1),
+        Validator::AtLeast(1),
         "Interval at which members report the offsets of their tasks.",
     ),
 ];
 
-const fn row(
+const fn define(
     name: &'static str,
     kind: ConfigType,
     default: &'static str,
-    valid: Valid,
+    validator: Validator,
     documentation: &'static str,
 ) -> ConfigDefinition {
-    let (importance, support) = (Importance::Medium, Support::Works);
-    ConfigDefinition { name, kind, default, valid, importance, synonyms: &[], support, documentation }
+    let (importance, support) = (Importance::Medium, Support::Full);
+    ConfigDefinition { name, kind, default, validator, importance, synonyms: &[], support, documentation }
 }
 
 pub(super) const fn offload(name: &'static str) -> ConfigDefinition {
-    row(
+    define(
         name,
         ConfigType::Boolean,
         "true",
-        Valid::Any,
+        Validator::Any,
         "No effect: the coordinator computes assignments itself.",
     )
 }
@@ -260,12 +260,12 @@ pub fn group_config(name: &str) -> Option<&'static ConfigDefinition> {
 
 /// The value for a group that does not override the config: the broker's setting if there is one, else
 /// `dynamic` (the dynamic broker config `group.NAME`), else the built-in default.
-pub fn default_of(definition: &ConfigDefinition, broker: &GroupConfig, dynamic: Option<&str>) -> String {
+pub fn default_value(definition: &ConfigDefinition, broker: &GroupConfig, dynamic: Option<&str>) -> String {
     match definition.name {
         "consumer.heartbeat.interval.ms" => broker.group_consumer_heartbeat_interval_ms.to_string(),
         "consumer.session.timeout.ms" => broker.group_consumer_session_timeout_ms.to_string(),
         name => match bounded::position(name) {
-            Some(at) => broker.bounded[at].default.to_string(),
+            Some(index) => broker.bounded[index].default.to_string(),
             None => {
                 dynamic.map_or_else(|| definition.default.to_owned(), |value| definition.normalize(value))
             }
@@ -286,26 +286,26 @@ pub fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Res
     };
     let heartbeat = "consumer.heartbeat.interval.ms";
     let heartbeat_ms = number(heartbeat, broker.group_consumer_heartbeat_interval_ms);
-    within(
+    check_range(
         heartbeat,
         heartbeat_ms,
         (broker.group_consumer_min_heartbeat_interval_ms, broker.group_consumer_max_heartbeat_interval_ms),
     )?;
     let session = "consumer.session.timeout.ms";
     let session_ms = number(session, broker.group_consumer_session_timeout_ms);
-    within(
+    check_range(
         session,
         session_ms,
         (broker.group_consumer_min_session_timeout_ms, broker.group_consumer_max_session_timeout_ms),
     )?;
     for row in &broker.bounded {
-        within(row.name, number(row.name, row.default), (row.min, row.max))?;
+        check_range(row.name, number(row.name, row.default), (row.min, row.max))?;
     }
     for kind in ["consumer", "share", "streams"] {
         let [session, heartbeat] =
             ["session.timeout.ms", "heartbeat.interval.ms"].map(|name| format!("{kind}.{name}"));
         let value = |name: &str, default| {
-            number(name, bounded::position(name).map_or(default, |at| broker.bounded[at].default))
+            number(name, bounded::position(name).map_or(default, |index| broker.bounded[index].default))
         };
         if value(&session, session_ms) <= value(&heartbeat, heartbeat_ms) {
             return Err(CoordError::InvalidConfig(format!("{session} must be greater than {heartbeat}")));
@@ -319,7 +319,7 @@ pub fn check_defaults(configs: &BTreeMap<String, String>, broker: &GroupConfig) 
     broker.bounded.iter().try_for_each(|row| {
         let value = configs.get(&format!("group.{}", row.name)).and_then(|value| value.trim().parse().ok());
         value
-            .map_or(Ok(()), |value| within(row.name, value, (row.min, row.max)))
+            .map_or(Ok(()), |value| check_range(row.name, value, (row.min, row.max)))
             .map_err(|error| format!("group.{error}"))
     })
 }
@@ -334,30 +334,30 @@ fn check_tags(configs: &BTreeMap<String, String>) -> Result<(), CoordError> {
     }
 }
 
-fn within(name: &str, value: i32, (low, high): (i32, i32)) -> Result<(), CoordError> {
-    let limit = |end: &str| bounded::limit_setting(name, end);
-    let text = if value < low {
+fn check_range(name: &str, value: i32, (low, high): (i32, i32)) -> Result<(), CoordError> {
+    let limit = |bound: &str| bounded::limit_setting(name, bound);
+    let message = if value < low {
         format!("{name} must be greater than or equal to {}", limit("min"))
     } else if value > high {
         format!("{name} must be less than or equal to {}", limit("max"))
     } else {
         return Ok(());
     };
-    Err(CoordError::InvalidConfig(text))
+    Err(CoordError::InvalidConfig(message))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn outcome(name: &str, value: &str) -> Result<(), String> {
+    fn validate_one(name: &str, value: &str) -> Result<(), String> {
         let configs = BTreeMap::from([(name.to_owned(), value.to_owned())]);
         validate(&configs, &GroupConfig::default()).map_err(|error| error.to_string())
     }
 
     #[test]
     fn values_stay_within_the_brokers_limits() {
-        assert_eq!(outcome("consumer.session.timeout.ms", "50000"), Ok(()));
+        assert_eq!(validate_one("consumer.session.timeout.ms", "50000"), Ok(()));
         for (name, value, text) in [
             (
                 "consumer.session.timeout.ms",
@@ -381,12 +381,12 @@ mod tests {
             ),
             ("nope", "1", "Unknown group config name: nope"),
         ] {
-            assert_eq!(outcome(name, value), Err(text.to_owned()));
+            assert_eq!(validate_one(name, value), Err(text.to_owned()));
         }
     }
 
     #[test]
-    fn a_session_is_longer_than_the_time_between_heartbeats() {
+    fn the_session_timeout_must_exceed_the_heartbeat_interval() {
         let broker = GroupConfig {
             group_consumer_min_session_timeout_ms: 1000,
             group_consumer_session_timeout_ms: 6000,
@@ -400,24 +400,24 @@ mod tests {
     #[test]
     fn configs_of_share_and_streams_groups_stay_within_the_brokers_limits() {
         assert!(
-            outcome("share.session.timeout.ms", "1000")
+            validate_one("share.session.timeout.ms", "1000")
                 .unwrap_err()
                 .contains("group.share.min.session.timeout.ms")
         );
-        assert_eq!(outcome("share.session.timeout.ms", "50000"), Ok(()));
+        assert_eq!(validate_one("share.session.timeout.ms", "50000"), Ok(()));
         assert!(
-            outcome("streams.num.standby.replicas", "3")
+            validate_one("streams.num.standby.replicas", "3")
                 .unwrap_err()
                 .contains("group.streams.max.standby.replicas")
         );
     }
 
     #[test]
-    fn the_table_is_sorted_and_its_defaults_are_valid_and_those_of_the_broker() {
+    fn the_table_is_sorted_and_its_defaults_are_valid_and_match_the_brokers() {
         assert!(GROUP_CONFIGS.windows(2).all(|pair| pair[0].name < pair[1].name));
         for definition in GROUP_CONFIGS {
             definition.check(definition.default).unwrap();
-            assert_eq!(default_of(definition, &GroupConfig::default(), None), definition.default);
+            assert_eq!(default_value(definition, &GroupConfig::default(), None), definition.default);
         }
     }
 }

@@ -28,7 +28,7 @@ pub struct GroupOverrides {
 
 impl GroupOverrides {
     /// Parses configs that have passed [`crate::config::group::validate`].
-    pub fn of(configs: &BTreeMap<String, String>) -> Self {
+    pub fn from_configs(configs: &BTreeMap<String, String>) -> Self {
         let number = |name| configs.get(name).and_then(|value: &String| value.trim().parse().ok());
         GroupOverrides {
             consumer_session_timeout_ms: number(CONSUMER_SESSION_TIMEOUT_MS),
@@ -44,16 +44,16 @@ impl GroupOverrides {
     }
 
     /// The group's value of a config in [`BOUNDED`], clamped to the broker's current limits.
-    pub fn number(&self, name: &str, broker: &GroupConfig) -> i32 {
-        let at = bounded::position(name).expect("the name is in BOUNDED");
-        let row = broker.bounded[at];
-        self.bounded[at].map_or(row.default, |own| own.max(row.min).min(row.max))
+    pub fn bounded_value(&self, name: &str, broker: &GroupConfig) -> i32 {
+        let index = bounded::position(name).expect("the name is in BOUNDED");
+        let row = broker.bounded[index];
+        self.bounded[index].map_or(row.default, |value| value.max(row.min).min(row.max))
     }
 
     /// The group's session timeout, clamped to the broker's current limits.
     pub fn session_timeout_ms(&self, broker: &GroupConfig) -> i32 {
         match self.consumer_session_timeout_ms {
-            Some(own) => own
+            Some(value) => value
                 .max(broker.group_consumer_min_session_timeout_ms)
                 .min(broker.group_consumer_max_session_timeout_ms),
             None => broker.group_consumer_session_timeout_ms,
@@ -63,7 +63,7 @@ impl GroupOverrides {
     /// The group's heartbeat interval, clamped to the broker's current limits.
     pub fn heartbeat_interval_ms(&self, broker: &GroupConfig) -> i32 {
         match self.consumer_heartbeat_interval_ms {
-            Some(own) => own
+            Some(value) => value
                 .max(broker.group_consumer_min_heartbeat_interval_ms)
                 .min(broker.group_consumer_max_heartbeat_interval_ms),
             None => broker.group_consumer_heartbeat_interval_ms,
@@ -75,29 +75,36 @@ impl GroupOverrides {
 mod tests {
     use super::*;
 
-    fn of(configs: &[(&str, &str)]) -> GroupOverrides {
-        GroupOverrides::of(
+    fn parse(configs: &[(&str, &str)]) -> GroupOverrides {
+        GroupOverrides::from_configs(
             &configs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         )
     }
 
     #[test]
-    fn a_group_may_have_its_own_times_within_the_brokers_limits() {
-        let own = of(&[(CONSUMER_SESSION_TIMEOUT_MS, "50000"), (CONSUMER_HEARTBEAT_INTERVAL_MS, "6000")]);
+    fn a_group_overrides_its_session_timeout_and_heartbeat_interval() {
+        let overrides =
+            parse(&[(CONSUMER_SESSION_TIMEOUT_MS, "50000"), (CONSUMER_HEARTBEAT_INTERVAL_MS, "6000")]);
         let broker = GroupConfig::default();
-        assert_eq!((own.session_timeout_ms(&broker), own.heartbeat_interval_ms(&broker)), (50_000, 6_000));
-        let none = of(&[("share.paused", "true")]);
+        assert_eq!(
+            (overrides.session_timeout_ms(&broker), overrides.heartbeat_interval_ms(&broker)),
+            (50_000, 6_000)
+        );
+        let none = parse(&[("share.paused", "true")]);
         assert_eq!((none.session_timeout_ms(&broker), none.heartbeat_interval_ms(&broker)), (45_000, 5_000));
     }
 
     #[test]
-    fn a_value_that_the_brokers_limits_have_passed_by_is_brought_within_them() {
-        let own = GroupOverrides {
+    fn an_override_outside_the_brokers_limits_is_clamped() {
+        let overrides = GroupOverrides {
             consumer_session_timeout_ms: Some(1),
             consumer_heartbeat_interval_ms: Some(i32::MAX),
             ..Default::default()
         };
         let broker = GroupConfig::default();
-        assert_eq!((own.session_timeout_ms(&broker), own.heartbeat_interval_ms(&broker)), (45_000, 15_000));
+        assert_eq!(
+            (overrides.session_timeout_ms(&broker), overrides.heartbeat_interval_ms(&broker)),
+            (45_000, 15_000)
+        );
     }
 }

@@ -76,9 +76,9 @@ pub struct ShareConfig {
 
 impl ShareConfig {
     /// Combines a group's validated configs with the broker's defaults.
-    pub fn of(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Self {
+    pub fn from_configs(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Self {
         const RENEW: &str = "share.renew.acknowledge.enable";
-        let own = GroupOverrides::of(configs);
+        let overrides = GroupOverrides::from_configs(configs);
         let text = |name: &str| configs.get(name).map_or("", |value| value.trim());
         let number = |name: &str| {
             let default = || crate::config::group::group_config(name)?.default.parse().ok();
@@ -87,9 +87,12 @@ impl ShareConfig {
         ShareConfig {
             offset_reset: OffsetReset::parse(text(OFFSET_RESET)).unwrap_or(OffsetReset::Latest),
             is_read_committed: text("share.isolation.level") == "read_committed",
-            lock_ms: own.number("share.record.lock.duration.ms", broker),
-            delivery_limit: own.number("share.delivery.count.limit", broker).try_into().unwrap_or(i16::MAX),
-            max_unfinished: own.number("share.partition.max.record.locks", broker).into(),
+            lock_ms: overrides.bounded_value("share.record.lock.duration.ms", broker),
+            delivery_limit: overrides
+                .bounded_value("share.delivery.count.limit", broker)
+                .try_into()
+                .unwrap_or(i16::MAX),
+            max_unfinished: overrides.bounded_value("share.partition.max.record.locks", broker).into(),
             may_renew: !configs.contains_key(RENEW) || is_true(configs, RENEW),
             is_paused: is_true(configs, "share.paused"),
             backoff_ms: number("share.retry.backoff.ms"),
@@ -112,7 +115,7 @@ impl ShareConfig {
 
 /// The checks that the table of group configs cannot express.
 pub(crate) fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), CoordError> {
-    let config = ShareConfig::of(configs, broker);
+    let config = ShareConfig::from_configs(configs, broker);
     let problem = if let Some(value) =
         configs.get(OFFSET_RESET).filter(|value| OffsetReset::parse(value).is_none())
     {

@@ -4,7 +4,7 @@ use super::*;
 use crate::classic::ClassicGroupState;
 
 #[test]
-fn a_dynamic_member_is_given_an_id_and_has_to_join_again_with_it() {
+fn a_dynamic_member_must_rejoin_with_its_issued_id() {
     let mut harness = Harness::new();
     let reply = harness.join_now(&Join::default());
     assert_eq!(code(reply.error_code), ErrorCode::MEMBER_ID_REQUIRED);
@@ -12,8 +12,8 @@ fn a_dynamic_member_is_given_an_id_and_has_to_join_again_with_it() {
     assert_eq!(harness.state(), ClassicGroupState::Empty);
     let token = harness.join(&Join { member_id: &reply.member_id, ..Join::default() });
     assert!(harness.is_waiting(token));
-    harness.pass(3_000);
-    let joined = harness.joined(token);
+    harness.advance(3_000);
+    let joined = harness.join_response(token);
     assert_eq!(code(joined.error_code), ErrorCode::NONE);
     assert_eq!((joined.generation_id, &joined.leader), (1, &joined.member_id));
     assert_eq!(joined.protocol_name.as_deref(), Some("range"));
@@ -26,8 +26,8 @@ fn an_old_client_joins_without_a_second_request() {
     for version in 0..4 {
         let mut harness = Harness::new();
         let token = harness.join(&Join { version, ..Join::default() });
-        harness.pass(3_000);
-        assert_eq!(code(harness.joined(token).error_code), ErrorCode::NONE);
+        harness.advance(3_000);
+        assert_eq!(code(harness.join_response(token).error_code), ErrorCode::NONE);
     }
 }
 
@@ -40,10 +40,10 @@ fn before_version_7_the_protocol_in_an_error_is_empty_instead_of_null() {
 }
 
 #[test]
-fn a_given_id_that_is_not_used_in_time_is_unknown_and_leaves_no_group() {
+fn a_pending_member_expires_and_leaves_no_group() {
     let mut harness = Harness::new();
     let id = harness.join_now(&Join::default()).member_id;
-    harness.pass(10_000);
+    harness.advance(10_000);
     assert!(harness.coordinator.group(GROUP).is_none());
     let reply = harness.join_now(&Join { member_id: &id, ..Join::default() });
     assert_eq!(code(reply.error_code), ErrorCode::UNKNOWN_MEMBER_ID);
@@ -51,7 +51,7 @@ fn a_given_id_that_is_not_used_in_time_is_unknown_and_leaves_no_group() {
 }
 
 #[test]
-fn session_time_outs_outside_the_limits_are_refused() {
+fn out_of_range_session_timeouts_are_rejected() {
     let mut harness = Harness::new();
     for session_timeout_ms in [i32::MIN, 0, 5_999, 1_800_001] {
         let reply = harness.join_now(&Join { session_timeout_ms, ..Join::default() });
@@ -60,25 +60,25 @@ fn session_time_outs_outside_the_limits_are_refused() {
 }
 
 #[test]
-fn an_empty_group_id_is_refused() {
+fn an_empty_group_id_is_rejected() {
     let reply = Harness::new().join_now(&Join { group_id: "", ..Join::default() });
     assert_eq!(code(reply.error_code), ErrorCode::INVALID_GROUP_ID);
 }
 
 #[test]
-fn an_unknown_member_is_told_so_whether_the_group_exists_or_not() {
+fn an_unknown_member_is_rejected_whether_or_not_the_group_exists() {
     let mut harness = Harness::new();
-    let stranger = Join { member_id: "stranger", ..Join::default() };
-    assert_eq!(code(harness.join_now(&stranger).error_code), ErrorCode::UNKNOWN_MEMBER_ID);
+    let unknown_member = Join { member_id: "stranger", ..Join::default() };
+    assert_eq!(code(harness.join_now(&unknown_member).error_code), ErrorCode::UNKNOWN_MEMBER_ID);
     harness.stable_group(1);
-    assert_eq!(code(harness.join_now(&stranger).error_code), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(code(harness.join_now(&unknown_member).error_code), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
-fn members_without_a_common_protocol_do_not_get_in() {
+fn members_without_a_common_protocol_are_rejected() {
     let mut harness = Harness::new();
-    let nothing = Join { protocols: Vec::new(), ..Join::default() };
-    assert_eq!(code(harness.join_now(&nothing).error_code), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+    let no_protocols = Join { protocols: Vec::new(), ..Join::default() };
+    assert_eq!(code(harness.join_now(&no_protocols).error_code), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
     let no_type = Join { protocol_type: "", ..Join::default() };
     assert_eq!(code(harness.join_now(&no_type).error_code), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
     harness.stable_group(2);
@@ -89,8 +89,8 @@ fn members_without_a_common_protocol_do_not_get_in() {
 }
 
 #[test]
-fn a_protocol_that_one_member_names_twice_does_not_count_for_two() {
-    let mut harness = Harness::with(|config| config.group_initial_rebalance_delay_ms = 0);
+fn a_duplicate_protocol_of_one_member_is_counted_once() {
+    let mut harness = Harness::with_config(|config| config.group_initial_rebalance_delay_ms = 0);
     let first = Join {
         version: 3,
         protocols: vec![("range", vec![1]), ("a", vec![]), ("a", vec![])],
@@ -99,34 +99,34 @@ fn a_protocol_that_one_member_names_twice_does_not_count_for_two() {
     harness.join(&first);
     let second = Join { version: 3, protocols: vec![("range", vec![2])], ..Join::default() };
     let token = harness.join(&second);
-    harness.pass(60_000);
-    assert_eq!(harness.joined(token).protocol_name.as_deref(), Some("range"));
+    harness.advance(60_000);
+    assert_eq!(harness.join_response(token).protocol_name.as_deref(), Some("range"));
 }
 
 #[test]
-fn the_protocol_that_most_members_like_best_among_the_common_ones_wins() {
+fn the_most_preferred_common_protocol_is_selected() {
     let mut harness = Harness::new();
-    let likes = [["a", "b", "c"], ["b", "a", "c"], ["b", "c", "a"]];
-    let tokens: Vec<_> = likes
+    let preferences = [["a", "b", "c"], ["b", "a", "c"], ["b", "c", "a"]];
+    let tokens: Vec<_> = preferences
         .iter()
         .map(|names| {
             let protocols = names.iter().map(|name| (*name, name.as_bytes().to_vec())).collect();
             harness.join(&Join { version: 3, protocols, ..Join::default() })
         })
         .collect();
-    harness.pass(60_000);
+    harness.advance(60_000);
     for token in &tokens {
-        assert_eq!(harness.joined(*token).protocol_name.as_deref(), Some("b"));
+        assert_eq!(harness.join_response(*token).protocol_name.as_deref(), Some("b"));
     }
-    assert!(harness.joined(tokens[0]).members.iter().all(|member| *member.metadata == *b"b"));
+    assert!(harness.join_response(tokens[0]).members.iter().all(|member| *member.metadata == *b"b"));
 }
 
 #[test]
-fn only_the_leader_is_told_of_all_members() {
+fn only_the_leader_receives_the_member_list() {
     let mut harness = Harness::new();
     let tokens = [(); 3].map(|()| harness.join(&Join { version: 3, ..Join::default() }));
-    harness.pass(60_000);
-    let replies = tokens.map(|token| harness.joined(token).clone());
+    harness.advance(60_000);
+    let replies = tokens.map(|token| harness.join_response(token).clone());
     let leader = &replies[0].leader;
     for reply in &replies {
         assert_eq!((&reply.leader, reply.generation_id), (leader, 1));
@@ -135,7 +135,7 @@ fn only_the_leader_is_told_of_all_members() {
 }
 
 #[test]
-fn a_follower_that_joins_again_unchanged_is_told_of_the_generation_there_is() {
+fn a_follower_that_rejoins_unchanged_receives_the_current_generation() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     let reply = harness.join_now(&Join { member_id: &ids[1], ..Join::default() });
@@ -145,19 +145,19 @@ fn a_follower_that_joins_again_unchanged_is_told_of_the_generation_there_is() {
 }
 
 #[test]
-fn a_leader_that_joins_again_sets_off_a_rebalance() {
+fn a_rejoining_leader_triggers_a_rebalance() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     let leader = harness.join(&Join { member_id: &ids[0], ..Join::default() });
     assert_eq!(harness.state(), ClassicGroupState::PreparingRebalance);
     assert_eq!(harness.heartbeat(&ids[1]), ErrorCode::REBALANCE_IN_PROGRESS);
     let follower = harness.join(&Join { member_id: &ids[1], ..Join::default() });
-    assert_eq!(harness.joined(leader).generation_id, 2);
-    assert_eq!(harness.joined(follower).generation_id, 2);
+    assert_eq!(harness.join_response(leader).generation_id, 2);
+    assert_eq!(harness.join_response(follower).generation_id, 2);
 }
 
 #[test]
-fn a_member_whose_metadata_changes_sets_off_a_rebalance() {
+fn changed_member_metadata_triggers_a_rebalance() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     let changed = Join {
@@ -173,24 +173,24 @@ fn a_member_whose_metadata_changes_sets_off_a_rebalance() {
 }
 
 #[test]
-fn a_member_that_has_not_seen_the_answer_to_its_join_gets_it_again() {
+fn a_retried_join_receives_the_same_response() {
     let mut harness = Harness::new();
     let first = harness.join(&Join { version: 3, ..Join::default() });
     harness.join(&Join { version: 3, ..Join::default() });
-    harness.pass(6_000);
-    let leader = harness.joined(first).clone();
+    harness.advance(6_000);
+    let leader = harness.join_response(first).clone();
     assert_eq!(harness.state(), ClassicGroupState::CompletingRebalance);
-    let again = harness.join_now(&Join { version: 3, member_id: &leader.member_id, ..Join::default() });
-    assert_eq!(again, leader);
+    let retried = harness.join_now(&Join { version: 3, member_id: &leader.member_id, ..Join::default() });
+    assert_eq!(retried, leader);
 }
 
 #[test]
-fn a_join_that_takes_the_place_of_one_that_waits_lets_the_former_go() {
+fn a_second_join_of_a_member_fails_its_pending_join() {
     let mut harness = Harness::new();
     let id = harness.join_now(&Join::default()).member_id;
     let first = harness.join(&Join { member_id: &id, ..Join::default() });
     let second = harness.join(&Join { member_id: &id, ..Join::default() });
-    assert_eq!(code(harness.joined(first).error_code), ErrorCode::REBALANCE_IN_PROGRESS);
-    harness.pass(6_000);
-    assert_eq!(code(harness.joined(second).error_code), ErrorCode::NONE);
+    assert_eq!(code(harness.join_response(first).error_code), ErrorCode::REBALANCE_IN_PROGRESS);
+    harness.advance(6_000);
+    assert_eq!(code(harness.join_response(second).error_code), ErrorCode::NONE);
 }

@@ -7,7 +7,7 @@ use crate::api::GroupReply;
 use crate::classic::ClassicGroupState;
 
 #[test]
-fn a_member_that_leaves_is_gone_at_once_and_the_others_rebalance() {
+fn a_leaving_member_is_removed_immediately_and_the_others_rebalance() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     let reply = harness.leave(&[(&ids[0], None)]);
@@ -17,11 +17,11 @@ fn a_member_that_leaves_is_gone_at_once_and_the_others_rebalance() {
     );
     assert_eq!(harness.state(), ClassicGroupState::PreparingRebalance);
     let token = harness.join(&Join { member_id: &ids[1], ..Join::default() });
-    assert_eq!(harness.joined(token).leader, ids[1]);
+    assert_eq!(harness.join_response(token).leader, ids[1]);
 }
 
 #[test]
-fn the_last_member_that_leaves_makes_the_group_empty_for_good() {
+fn the_empty_state_is_persisted_when_the_last_member_leaves() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(1);
     harness.leave(&[(&ids[0], None)]);
@@ -30,7 +30,7 @@ fn the_last_member_that_leaves_makes_the_group_empty_for_good() {
 }
 
 #[test]
-fn each_member_of_a_batch_gets_a_code_of_its_own() {
+fn each_member_of_a_batch_gets_its_own_error_code() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     let reply =
@@ -41,7 +41,7 @@ fn each_member_of_a_batch_gets_a_code_of_its_own() {
 }
 
 #[test]
-fn before_version_3_the_one_members_error_is_that_of_the_answer() {
+fn before_version_3_the_member_error_is_the_top_level_error() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(1);
     let mut leave = |member_id: &str| {
@@ -61,27 +61,27 @@ fn before_version_3_the_one_members_error_is_that_of_the_answer() {
 }
 
 #[test]
-fn a_group_that_does_not_exist_knows_none_of_its_members() {
+fn leaving_an_unknown_group_returns_unknown_member_id() {
     let reply = Harness::new().leave(&[("anybody", None)]);
     assert_eq!(code(reply.members[0].error_code), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
-fn an_id_that_was_only_given_out_can_be_given_back_and_holds_nobody_up() {
+fn a_pending_member_that_leaves_unblocks_the_rebalance() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(1);
     let pending = harness.join_now(&Join::default()).member_id;
     let rejoined = harness.join(&Join { member_id: &ids[0], ..Join::default() });
     assert!(harness.is_waiting(rejoined), "the pending member may be about to join");
     assert_eq!(code(harness.leave(&[(&pending, None)]).members[0].error_code), ErrorCode::NONE);
-    assert_eq!(harness.joined(rejoined).generation_id, 2);
+    assert_eq!(harness.join_response(rejoined).generation_id, 2);
 }
 
 #[test]
-fn a_member_that_is_removed_while_it_waits_is_told_so() {
+fn removing_a_member_fails_its_pending_join() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
-    let waits = harness.join(&Join { member_id: &ids[0], ..Join::default() });
+    let pending_join = harness.join(&Join { member_id: &ids[0], ..Join::default() });
     harness.leave(&[(&ids[0], None)]);
-    assert_eq!(code(harness.joined(waits).error_code), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(code(harness.join_response(pending_join).error_code), ErrorCode::UNKNOWN_MEMBER_ID);
 }

@@ -4,86 +4,86 @@ use super::*;
 use crate::classic::ClassicGroupState;
 
 #[test]
-fn the_first_generation_waits_for_more_members_as_long_as_some_come_but_not_beyond_the_rebalance_time_out() {
+fn new_members_extend_the_initial_delay_up_to_the_rebalance_timeout() {
     let mut harness = Harness::new();
     let join = Join { version: 3, rebalance_timeout_ms: 7_000, ..Join::default() };
     let first = harness.join(&join);
-    harness.pass(2_900);
+    harness.advance(2_900);
     harness.join(&join);
-    harness.pass(200);
+    harness.advance(200);
     assert!(harness.is_waiting(first), "a new member extends the delay by 3 s");
     harness.join(&join);
-    harness.pass(2_900);
+    harness.advance(2_900);
     assert!(harness.is_waiting(first), "another extends it by the remaining 1 s");
     harness.join(&join);
-    harness.pass(1_000);
-    assert_eq!(harness.joined(first).members.len(), 4);
+    harness.advance(1_000);
+    assert_eq!(harness.join_response(first).members.len(), 4);
 }
 
 #[test]
-fn without_an_initial_delay_the_first_member_is_a_generation_of_its_own() {
-    let mut harness = Harness::with(|config| config.group_initial_rebalance_delay_ms = 0);
+fn without_an_initial_delay_the_first_join_completes_immediately() {
+    let mut harness = Harness::with_config(|config| config.group_initial_rebalance_delay_ms = 0);
     let first = harness.join(&Join { version: 3, ..Join::default() });
-    harness.pass(0);
-    assert_eq!(harness.joined(first).generation_id, 1);
+    harness.advance(0);
+    assert_eq!(harness.join_response(first).generation_id, 1);
 }
 
 #[test]
-fn a_rebalance_ends_when_all_members_are_back() {
+fn the_join_phase_completes_when_all_members_have_rejoined() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(3);
     let new = harness.join(&Join { version: 3, ..Join::default() });
     let tokens: Vec<_> =
         ids.iter().map(|id| harness.join(&Join { member_id: id, ..Join::default() })).collect();
-    assert!(tokens.iter().chain([&new]).all(|token| harness.joined(*token).generation_id == 2));
+    assert!(tokens.iter().chain([&new]).all(|token| harness.join_response(*token).generation_id == 2));
     assert_eq!(harness.state(), ClassicGroupState::CompletingRebalance);
 }
 
 #[test]
-fn members_that_do_not_come_back_in_time_are_left_behind() {
+fn members_that_do_not_rejoin_in_time_are_removed() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(3);
     let rejoined = harness.join(&Join { member_id: &ids[0], ..Join::default() });
     for _ in 0..9 {
-        harness.pass(6_000);
+        harness.advance(6_000);
         assert_eq!(harness.heartbeat(&ids[1]), ErrorCode::REBALANCE_IN_PROGRESS);
         harness.heartbeat(&ids[2]);
         assert!(harness.is_waiting(rejoined));
     }
-    harness.pass(6_000);
-    assert_eq!(harness.joined(rejoined).members.len(), 1);
+    harness.advance(6_000);
+    assert_eq!(harness.join_response(rejoined).members.len(), 1);
     assert_eq!(harness.heartbeat(&ids[1]), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
-fn a_leader_that_does_not_come_back_is_succeeded_by_somebody_who_does() {
+fn a_leader_that_does_not_rejoin_is_replaced() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(3);
     let new = harness.join(&Join { version: 3, ..Join::default() });
     let follower = harness.join(&Join { member_id: &ids[2], ..Join::default() });
-    harness.pass(60_000);
-    let leader = harness.joined(follower).leader.clone();
+    harness.advance(60_000);
+    let leader = harness.join_response(follower).leader.clone();
     assert_ne!(leader, ids[0]);
-    assert_eq!(harness.joined(new).leader, leader);
+    assert_eq!(harness.join_response(new).leader, leader);
 }
 
 #[test]
-fn a_member_that_is_silent_for_its_session_time_out_is_removed_and_the_others_rebalance() {
+fn a_session_timeout_removes_the_member_and_triggers_a_rebalance() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
-    harness.pass(9_000);
+    harness.advance(9_000);
     assert_eq!(harness.heartbeat(&ids[0]), ErrorCode::NONE);
-    harness.pass(1_000);
+    harness.advance(1_000);
     assert_eq!(harness.state(), ClassicGroupState::PreparingRebalance);
     assert_eq!(harness.heartbeat(&ids[1]), ErrorCode::UNKNOWN_MEMBER_ID);
     assert_eq!(harness.heartbeat(&ids[0]), ErrorCode::REBALANCE_IN_PROGRESS);
 }
 
 #[test]
-fn a_group_whose_members_all_die_is_empty_and_keeps_counting_generations() {
+fn a_group_whose_sessions_all_expire_becomes_empty_in_a_new_generation() {
     let mut harness = Harness::new();
     harness.stable_group(2);
-    harness.pass(60_000 + 10_000);
+    harness.advance(60_000 + 10_000);
     assert_eq!(harness.state(), ClassicGroupState::Empty);
     assert_eq!(harness.classic(GROUP).generation_id(), 2);
     let reloaded = harness.reloaded();
@@ -93,40 +93,40 @@ fn a_group_whose_members_all_die_is_empty_and_keeps_counting_generations() {
 }
 
 #[test]
-fn members_that_wait_need_no_heartbeats() {
+fn members_with_a_pending_join_need_no_heartbeats() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
-    let waits = harness.join(&Join { member_id: &ids[0], ..Join::default() });
+    let pending_join = harness.join(&Join { member_id: &ids[0], ..Join::default() });
     for _ in 0..6 {
-        harness.pass(9_000);
+        harness.advance(9_000);
         harness.heartbeat(&ids[1]);
     }
-    assert!(harness.is_waiting(waits));
+    assert!(harness.is_waiting(pending_join));
     let last = harness.join(&Join { member_id: &ids[1], ..Join::default() });
-    assert_eq!(harness.joined(last).generation_id, 2);
+    assert_eq!(harness.join_response(last).generation_id, 2);
     assert_eq!(harness.classic(GROUP).members().len(), 2);
 }
 
 #[test]
-fn a_new_member_whose_join_is_not_answered_within_five_minutes_is_given_up() {
+fn the_pending_join_of_a_new_member_times_out_after_five_minutes() {
     let mut harness = Harness::new();
     let slow = Join { rebalance_timeout_ms: 3_600_000, ..Join::default() };
     let id = harness.join_now(&slow).member_id;
     let first = harness.join(&Join { member_id: &id, ..slow.clone() });
-    harness.pass(6_000);
+    harness.advance(6_000);
     harness.sync(&id, &[]);
-    assert_eq!(harness.joined(first).generation_id, 1);
-    let newcomer = harness.join(&Join { version: 3, ..slow });
+    assert_eq!(harness.join_response(first).generation_id, 1);
+    let new_member = harness.join(&Join { version: 3, ..slow });
     for _ in 0..60 {
-        harness.pass(5_000);
+        harness.advance(5_000);
         harness.heartbeat(&id);
     }
-    let reply = harness.joined(newcomer);
+    let reply = harness.join_response(new_member);
     assert_eq!((code(reply.error_code), &*reply.member_id), (ErrorCode::UNKNOWN_MEMBER_ID, ""));
 }
 
 #[test]
-fn a_heartbeat_of_another_generation_is_refused_and_one_to_no_group_is_unknown() {
+fn heartbeats_with_a_wrong_generation_or_unknown_group_are_rejected() {
     let mut harness = Harness::new();
     assert_eq!(harness.heartbeat_as("anybody", 1, None), ErrorCode::UNKNOWN_MEMBER_ID);
     let ids = harness.stable_group(1);
@@ -138,32 +138,32 @@ fn a_heartbeat_of_another_generation_is_refused_and_one_to_no_group_is_unknown()
 fn heartbeats_between_join_and_sync_keep_the_session_alive() {
     let mut harness = Harness::new();
     let token = harness.join(&Join { version: 3, ..Join::default() });
-    harness.pass(3_000);
-    let id = harness.joined(token).member_id.clone();
+    harness.advance(3_000);
+    let id = harness.join_response(token).member_id.clone();
     for _ in 0..5 {
-        harness.pass(9_000);
+        harness.advance(9_000);
         assert_eq!(harness.heartbeat(&id), ErrorCode::NONE);
     }
     assert_eq!(harness.state(), ClassicGroupState::CompletingRebalance);
 }
 
 #[test]
-fn after_a_restart_the_group_goes_on_and_sessions_run_from_then() {
+fn a_restart_restores_the_group_and_restarts_its_sessions() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     let mut reloaded = harness.reloaded();
     assert_eq!(reloaded.state(), ClassicGroupState::Stable);
     assert_eq!(reloaded.heartbeat(&ids[0]), ErrorCode::NONE);
     let token = reloaded.sync(&ids[1], &[]);
-    assert_eq!(&*reloaded.synced(token).assignment, b"assignment-1");
-    reloaded.pass(9_999);
+    assert_eq!(&*reloaded.sync_response(token).assignment, b"assignment-1");
+    reloaded.advance(9_999);
     assert_eq!(reloaded.heartbeat(&ids[0]), ErrorCode::NONE);
-    reloaded.pass(1);
+    reloaded.advance(1);
     assert_eq!(reloaded.heartbeat(&ids[1]), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
-fn a_restart_in_the_middle_of_a_rebalance_brings_the_last_generation_back() {
+fn a_restart_during_a_rebalance_restores_the_last_generation() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     harness.join(&Join { version: 3, ..Join::default() });
@@ -174,11 +174,11 @@ fn a_restart_in_the_middle_of_a_rebalance_brings_the_last_generation_back() {
 }
 
 #[test]
-fn a_coordinator_that_ends_answers_everybody_who_waits() {
+fn a_resigning_coordinator_fails_pending_requests() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
-    let waits = harness.join(&Join { member_id: &ids[0], ..Join::default() });
+    let pending_join = harness.join(&Join { member_id: &ids[0], ..Join::default() });
     let output = harness.coordinator.resign(ErrorCode::NOT_COORDINATOR);
-    harness.carry_out(output);
-    assert_eq!(code(harness.joined(waits).error_code), ErrorCode::NOT_COORDINATOR);
+    harness.apply_output(output);
+    assert_eq!(code(harness.join_response(pending_join).error_code), ErrorCode::NOT_COORDINATOR);
 }

@@ -34,7 +34,7 @@ impl Assignor {
     /// All assignors, the default first.
     pub const ALL: [Assignor; 2] = [Assignor::Uniform, Assignor::Range];
 
-    pub fn by_name(name: &str) -> Option<Assignor> {
+    pub fn from_name(name: &str) -> Option<Assignor> {
         Assignor::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
@@ -52,8 +52,8 @@ impl Assignor {
             return Vec::new();
         }
         let owners = match (self, &group.subscriptions) {
-            (Assignor::Uniform, Subscriptions::Same) => uniform::assign(group),
-            (Assignor::Uniform, Subscriptions::Different(topics)) => heterogeneous::assign(group, topics),
+            (Assignor::Uniform, Subscriptions::Homogeneous) => uniform::assign(group),
+            (Assignor::Uniform, Subscriptions::Heterogeneous(topics)) => heterogeneous::assign(group, topics),
             (Assignor::Range, _) => range::assign(group),
         };
         owners.into_partitions(group)
@@ -81,9 +81,9 @@ pub struct AssignableMember<'a> {
 #[derive(Debug, Clone)]
 pub enum Subscriptions {
     /// All members subscribe to all topics.
-    Same,
+    Homogeneous,
     /// For each member, the sorted indexes of its topics in [`GroupSpec::topics`].
-    Different(Vec<Vec<usize>>),
+    Heterogeneous(Vec<Vec<usize>>),
 }
 
 /// The input of an assignor.
@@ -99,9 +99,9 @@ pub struct GroupSpec<'a> {
 impl GroupSpec<'_> {
     /// The sorted member indexes of each topic's subscribers; `None` if subscriptions are homogeneous.
     fn subscribers(&self) -> Option<Vec<Vec<u32>>> {
-        let Subscriptions::Different(topics_of_members) = &self.subscriptions else { return None };
+        let Subscriptions::Heterogeneous(topics_by_member) = &self.subscriptions else { return None };
         let mut subscribers = vec![Vec::new(); self.topics.len()];
-        for (member, topics) in topics_of_members.iter().enumerate() {
+        for (member, topics) in topics_by_member.iter().enumerate() {
             topics.iter().for_each(|topic| subscribers[*topic].push(member as u32));
         }
         Some(subscribers)
@@ -109,7 +109,7 @@ impl GroupSpec<'_> {
 }
 
 /// Marks a partition without an owner.
-const NOBODY: u32 = u32::MAX;
+const UNASSIGNED: u32 = u32::MAX;
 
 /// The member index of each partition's owner during an assignment, in one array that is ordered by topic.
 struct Owners {
@@ -119,7 +119,7 @@ struct Owners {
 }
 
 impl Owners {
-    fn nobody(topics: &[AssignableTopic]) -> Self {
+    fn unassigned(topics: &[AssignableTopic]) -> Self {
         let mut starts = Vec::with_capacity(topics.len() + 1);
         let mut total = 0;
         for topic in topics {
@@ -127,7 +127,7 @@ impl Owners {
             total += topic.partition_count;
         }
         starts.push(total);
-        Owners { starts, owners: vec![NOBODY; total] }
+        Owners { starts, owners: vec![UNASSIGNED; total] }
     }
 
     /// The total partition count.
@@ -143,15 +143,15 @@ impl Owners {
     }
 
     /// The owners of one topic's partitions.
-    fn of_topic(&self, topic: usize) -> &[u32] {
+    fn for_topic(&self, topic: usize) -> &[u32] {
         &self.owners[self.starts[topic]..self.starts[topic + 1]]
     }
 
     fn into_partitions(self, group: &GroupSpec<'_>) -> Vec<Partitions> {
         let mut assigned = vec![Vec::new(); group.members.len()];
         for (topic, AssignableTopic { id, .. }) in group.topics.iter().enumerate() {
-            for (partition, owner) in self.of_topic(topic).iter().enumerate() {
-                if *owner != NOBODY {
+            for (partition, owner) in self.for_topic(topic).iter().enumerate() {
+                if *owner != UNASSIGNED {
                     assigned[*owner as usize].push(TopicIdPartition::new(*id, PartitionId(partition as i32)));
                 }
             }

@@ -20,7 +20,7 @@ pub(super) const SESSION_TIMEOUT_MS: i32 = 10_000;
 
 /// The parameters of a classic JoinGroup.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Joining<'a> {
+pub(super) struct JoinParams<'a> {
     pub(super) member_id: &'a str,
     pub(super) instance_id: Option<&'a str>,
     pub(super) topics: &'a [&'a str],
@@ -30,9 +30,13 @@ pub(super) struct Joining<'a> {
 }
 
 impl Shell {
-    fn reply<T>(&mut self, token: ReplyToken, pick: impl FnOnce(GroupReply) -> Option<T>) -> Option<T> {
+    fn take_reply<T>(
+        &mut self,
+        token: ReplyToken,
+        extract: impl FnOnce(GroupReply) -> Option<T>,
+    ) -> Option<T> {
         let reply = self.replies.remove(&token.0)?;
-        Some(pick(reply).expect("a response of the expected type"))
+        Some(extract(reply).expect("a response of the expected type"))
     }
 
     pub(super) fn topics_view(&self) -> TopicsView {
@@ -50,13 +54,13 @@ impl Shell {
         TopicsView::new(self.version, self.topics.iter().map(view))
     }
 
-    fn subscription(&self, joining: &Joining<'_>) -> Vec<u8> {
+    fn subscription(&self, params: &JoinParams<'_>) -> Vec<u8> {
         let topics = self.topics_view();
-        let owned = joining.owned.by_topic().into_iter().filter_map(|(id, partitions)| {
+        let owned = params.owned.by_topic().into_iter().filter_map(|(id, partitions)| {
             Some(TopicPartition { topic: Cow::Owned(topics.name(id)?.to_string()), partitions })
         });
         let subscription = ConsumerProtocolSubscription {
-            topics: joining.topics.iter().map(|topic| topic.to_string().into()).collect(),
+            topics: params.topics.iter().map(|topic| topic.to_string().into()).collect(),
             owned_partitions: owned.collect(),
             ..ConsumerProtocolSubscription::default()
         };
@@ -67,17 +71,17 @@ impl Shell {
     }
 
     /// Sends a JoinGroup, whose response may be deferred.
-    pub(super) fn classic_join(&mut self, joining: &Joining<'_>) -> ReplyToken {
+    pub(super) fn classic_join(&mut self, params: &JoinParams<'_>) -> ReplyToken {
         let context = self.context(5);
         let context =
-            RequestContext { api_version: if joining.instance_id.is_some() { 5 } else { 3 }, ..context };
-        let metadata = self.subscription(joining).into();
+            RequestContext { api_version: if params.instance_id.is_some() { 5 } else { 3 }, ..context };
+        let metadata = self.subscription(params).into();
         let request = JoinGroupRequest {
             group_id: GROUP.into(),
             session_timeout_ms: SESSION_TIMEOUT_MS,
             rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
-            member_id: joining.member_id.to_owned().into(),
-            group_instance_id: joining.instance_id.map(|id| id.to_owned().into()),
+            member_id: params.member_id.to_owned().into(),
+            group_instance_id: params.instance_id.map(|id| id.to_owned().into()),
             protocol_type: "consumer".into(),
             protocols: vec![JoinGroupRequestProtocol {
                 name: "range".into(),
@@ -87,13 +91,13 @@ impl Shell {
             ..JoinGroupRequest::default()
         };
         let output = self.coordinator.join_group(&context, &request);
-        self.carry_out(output);
+        self.apply_output(output);
         context.token
     }
 
     /// Takes the JoinGroup response, if it is available.
-    pub(super) fn joined(&mut self, token: ReplyToken) -> Option<JoinGroupResponse<'static>> {
-        self.reply(token, |reply| match reply {
+    pub(super) fn take_join_response(&mut self, token: ReplyToken) -> Option<JoinGroupResponse<'static>> {
+        self.take_reply(token, |reply| match reply {
             GroupReply::JoinGroup(reply) => Some(reply),
             _ => None,
         })
@@ -119,16 +123,18 @@ impl Shell {
             ..SyncGroupRequest::default()
         };
         let output = self.coordinator.sync_group(&context, &request);
-        self.carry_out(output);
-        let reply = self.reply(context.token, |reply| match reply {
+        self.apply_output(output);
+        let reply = self.take_reply(context.token, |reply| match reply {
             GroupReply::SyncGroup(reply) => Some(reply),
             _ => None,
         });
         reply.expect("an immediate response")
     }
 
-    pub(super) fn partitions_in(&self, response: &SyncGroupResponse<'_>) -> Partitions {
-        consumer_protocol::assignment(&response.assignment, &self.topics_view()).expect("an assignment").0
+    pub(super) fn assigned_partitions(&self, response: &SyncGroupResponse<'_>) -> Partitions {
+        consumer_protocol::decode_assignment(&response.assignment, &self.topics_view())
+            .expect("an assignment")
+            .0
     }
 
     pub(super) fn classic_heartbeat(&mut self, member_id: &str, generation_id: i32) -> ErrorCode {
@@ -140,8 +146,8 @@ impl Shell {
             ..HeartbeatRequest::default()
         };
         let output = self.coordinator.heartbeat(&context, &request);
-        self.carry_out(output);
-        let error_code = self.reply(context.token, |reply| match reply {
+        self.apply_output(output);
+        let error_code = self.take_reply(context.token, |reply| match reply {
             GroupReply::Heartbeat(reply) => Some(reply.error_code),
             _ => None,
         });
@@ -155,8 +161,8 @@ impl Shell {
         let request =
             LeaveGroupRequest { group_id: GROUP.into(), members: vec![member], ..Default::default() };
         let output = self.coordinator.leave_group(&context, &request);
-        self.carry_out(output);
-        let error_codes = self.reply(context.token, |reply| match reply {
+        self.apply_output(output);
+        let error_codes = self.take_reply(context.token, |reply| match reply {
             GroupReply::LeaveGroup(reply) => Some((reply.error_code, reply.members[0].error_code)),
             _ => None,
         });

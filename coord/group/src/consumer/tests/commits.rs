@@ -53,8 +53,8 @@ fn commit(shell: &mut Shell, member_id: &str, epoch: i32, topics: &[&str]) -> (E
 
 fn subscribe(shell: &mut Shell, member_id: &str, epoch: i32, topics: &[&str]) -> i32 {
     let request = ConsumerGroupHeartbeatRequest {
-        subscribed_topic_names: joining(member_id, topics).subscribed_topic_names,
-        ..heartbeat(member_id, epoch)
+        subscribed_topic_names: join_request(member_id, topics).subscribed_topic_names,
+        ..heartbeat_request(member_id, epoch)
     };
     shell.send(1, &request).member_epoch
 }
@@ -94,7 +94,7 @@ fn a_revoked_partition_fences_older_epochs_even_after_it_returns() {
     assert_eq!(subscribe(&mut shell, "a", 3, &["second"]), 3);
     assert_eq!(commit(&mut shell, "a", 1, &["first"]), ACCEPTED, "it is pending revocation");
     let second = shell.partitions("second", [0]);
-    assert_eq!(shell.beat("a", 3, Some(&second)).member_epoch, 4);
+    assert_eq!(shell.heartbeat("a", 3, Some(&second)).member_epoch, 4);
     assert_eq!(commit(&mut shell, "a", 3, &["first"]), STALE);
     assert_eq!(subscribe(&mut shell, "a", 4, &["first", "second"]), 5);
     assert_eq!(commit(&mut shell, "a", 4, &["first"]), STALE);
@@ -115,7 +115,7 @@ fn records_without_assignment_epochs_allow_only_the_member_epoch_and_later_ones(
     shell.crash();
     assert_eq!(commit(&mut shell, "a", 2, &["first"]), STALE);
     shell.join("c", &["other"]);
-    assert_eq!(shell.beat("a", 3, None).member_epoch, 4);
+    assert_eq!(shell.heartbeat("a", 3, None).member_epoch, 4);
     assert_eq!(commit(&mut shell, "a", 3, &["first", "second"]), ACCEPTED);
 }
 

@@ -13,7 +13,7 @@ fn code(response: &ConsumerGroupHeartbeatResponse<'_>) -> ErrorCode {
 }
 
 #[test]
-fn the_first_member_gets_everything_with_its_first_heartbeat() {
+fn the_first_member_gets_all_partitions_with_its_first_heartbeat() {
     let mut shell = shell(3);
     let response = shell.join("a", &["foo"]);
     assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (1, 5_000));
@@ -23,17 +23,17 @@ fn the_first_member_gets_everything_with_its_first_heartbeat() {
 }
 
 #[test]
-fn a_heartbeat_that_changes_nothing_writes_nothing_and_repeats_no_assignment() {
+fn an_unchanged_heartbeat_writes_no_records_and_omits_the_assignment() {
     let mut shell = shell(3);
     shell.join("a", &["foo"]);
     let before = shell.log.len();
-    let response = shell.beat("a", 1, None);
+    let response = shell.heartbeat("a", 1, None);
     assert_eq!((code(&response), response.member_epoch, assigned(&response)), (ErrorCode::NONE, 1, None));
     assert_eq!(shell.log.len(), before);
 }
 
 #[test]
-fn a_second_member_waits_until_the_first_has_given_up_its_share() {
+fn a_second_member_waits_until_the_first_has_revoked_partitions() {
     let mut shell = shell(4);
     shell.join("a", &["foo"]);
     let second = shell.join("b", &["foo"]);
@@ -41,17 +41,17 @@ fn a_second_member_waits_until_the_first_has_given_up_its_share() {
     assert_eq!(shell.group().members()["b"].current.state, MemberState::UnreleasedPartitions);
 
     // The first member must revoke two partitions, and stays at its old epoch.
-    let first = shell.beat("a", 1, None);
+    let first = shell.heartbeat("a", 1, None);
     let kept = assigned(&first).expect("the assignment has changed");
     assert_eq!((first.member_epoch, kept.len()), (1, 2));
     assert_eq!(shell.group().state(), ConsumerGroupState::Reconciling);
     // No partition moves until the revocation is acknowledged.
-    assert_eq!(assigned(&shell.beat("b", 2, None)), None);
-    assert_eq!(assigned(&shell.beat("a", 1, Some(&shell.partitions("foo", 0..4)))), None);
-    assert_eq!(assigned(&shell.beat("b", 2, None)), None);
+    assert_eq!(assigned(&shell.heartbeat("b", 2, None)), None);
+    assert_eq!(assigned(&shell.heartbeat("a", 1, Some(&shell.partitions("foo", 0..4)))), None);
+    assert_eq!(assigned(&shell.heartbeat("b", 2, None)), None);
     // The first member acknowledges the revocation.
-    assert_eq!(shell.beat("a", 1, Some(&kept)).member_epoch, 2);
-    let second = assigned(&shell.beat("b", 2, None)).expect("partitions are free");
+    assert_eq!(shell.heartbeat("a", 1, Some(&kept)).member_epoch, 2);
+    let second = assigned(&shell.heartbeat("b", 2, None)).expect("partitions are free");
     assert_eq!(second.union(&kept), shell.partitions("foo", 0..4));
     assert_eq!(shell.group().state(), ConsumerGroupState::Stable);
 }
@@ -62,14 +62,14 @@ fn a_member_that_is_still_applying_its_assignment_has_to_confirm_a_revocation() 
     shell.join("a", &["foo"]);
     shell.join("b", &["foo"]);
     // The first member has no metadata yet, and then applies its first assignment after all.
-    let kept = assigned(&shell.beat("a", 1, Some(&Partitions::default()))).unwrap();
-    assert_eq!(assigned(&shell.beat("b", 2, None)), None);
-    shell.beat("a", 1, Some(&shell.partitions("foo", 0..4)));
-    assert_eq!(assigned(&shell.beat("b", 2, None)), None);
+    let kept = assigned(&shell.heartbeat("a", 1, Some(&Partitions::default()))).unwrap();
+    assert_eq!(assigned(&shell.heartbeat("b", 2, None)), None);
+    shell.heartbeat("a", 1, Some(&shell.partitions("foo", 0..4)));
+    assert_eq!(assigned(&shell.heartbeat("b", 2, None)), None);
 
-    assert_eq!(shell.beat("a", 1, Some(&kept)).member_epoch, 2);
+    assert_eq!(shell.heartbeat("a", 1, Some(&kept)).member_epoch, 2);
     let released = shell.partitions("foo", 0..4).difference(&kept);
-    assert_eq!(assigned(&shell.beat("b", 2, None)), Some(released));
+    assert_eq!(assigned(&shell.heartbeat("b", 2, None)), Some(released));
 }
 
 #[test]
@@ -77,146 +77,146 @@ fn a_member_that_never_gets_metadata_can_confirm_a_revocation() {
     let mut shell = shell(4);
     shell.join("a", &["foo"]);
     shell.join("b", &["foo"]);
-    let epochs = [(); 2].map(|()| shell.beat("a", 1, Some(&Partitions::default())).member_epoch);
+    let epochs = [(); 2].map(|()| shell.heartbeat("a", 1, Some(&Partitions::default())).member_epoch);
     assert_eq!(epochs, [1, 2]);
-    assert_eq!(assigned(&shell.beat("b", 2, None)).unwrap().len(), 2);
+    assert_eq!(assigned(&shell.heartbeat("b", 2, None)).unwrap().len(), 2);
 }
 
 #[test]
-fn a_member_that_leaves_hands_its_partitions_on_at_once() {
+fn a_leaving_member_releases_its_partitions_immediately() {
     let mut shell = shell(2);
     shell.join("a", &["foo"]);
-    assert_eq!(code(&shell.beat("a", -1, None)), ErrorCode::NONE);
+    assert_eq!(code(&shell.heartbeat("a", -1, None)), ErrorCode::NONE);
     assert_eq!(shell.group().state(), ConsumerGroupState::Empty);
     let response = shell.join("b", &["foo"]);
     assert_eq!(assigned(&response), Some(shell.partitions("foo", 0..2)));
 }
 
 #[test]
-fn a_member_that_falls_silent_is_removed_when_its_session_is_over() {
+fn a_member_is_removed_when_its_session_expires() {
     let mut shell = shell(2);
     shell.join("a", &["foo"]);
     shell.advance(30_000);
-    shell.beat("a", 1, None);
+    shell.heartbeat("a", 1, None);
     shell.advance(44_999);
     assert_eq!(shell.group().members().len(), 1);
     shell.advance(1);
     assert!(shell.group().is_empty());
-    assert_eq!(code(&shell.beat("a", 1, None)), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(code(&shell.heartbeat("a", 1, None)), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
-fn a_member_that_does_not_give_up_partitions_within_its_rebalance_time_out_is_removed() {
+fn a_member_that_does_not_revoke_within_its_rebalance_timeout_is_removed() {
     let mut shell = shell(2);
     shell.join("a", &["foo"]);
     shell.join("b", &["foo"]);
-    let told = shell.beat("a", 1, None);
-    assert_eq!(told.member_epoch, 1);
+    let response = shell.heartbeat("a", 1, None);
+    assert_eq!(response.member_epoch, 1);
     for _ in 0..11 {
         shell.advance(5_000);
-        shell.beat("a", 1, None);
-        shell.beat("b", 2, None);
+        shell.heartbeat("a", 1, None);
+        shell.heartbeat("b", 2, None);
     }
     assert_eq!(shell.group().members().len(), 2);
     shell.advance(5_000);
     assert!(!shell.group().members().contains_key("a"));
-    assert_eq!(assigned(&shell.beat("b", 2, None)), Some(shell.partitions("foo", 0..2)));
+    assert_eq!(assigned(&shell.heartbeat("b", 2, None)), Some(shell.partitions("foo", 0..2)));
 }
 
 #[test]
-fn sessions_and_the_wait_for_partitions_go_on_after_a_crash_of_the_coordinator() {
+fn session_and_rebalance_timeouts_apply_after_a_coordinator_crash() {
     let mut shell = shell(2);
     shell.join("a", &["foo"]);
     shell.join("b", &["foo"]);
-    shell.beat("a", 1, None);
+    shell.heartbeat("a", 1, None);
     shell.crash();
     assert_eq!(shell.group().members()["a"].current.state, MemberState::UnrevokedPartitions);
     for _ in 0..12 {
         shell.advance(5_000);
-        shell.beat("a", 1, None);
+        shell.heartbeat("a", 1, None);
     }
     // Member `b` exceeded its session timeout, and `a` its rebalance timeout.
     assert!(shell.group().is_empty());
 }
 
 #[test]
-fn a_wrong_epoch_is_fenced_but_the_epoch_before_is_taken_from_who_owns_nothing_new() {
+fn a_wrong_epoch_is_fenced_unless_the_member_only_missed_a_response() {
     let mut shell = shell(4);
     shell.join("a", &["foo"]);
     shell.join("b", &["foo"]);
-    let kept = assigned(&shell.beat("a", 1, None)).unwrap();
-    assert_eq!(shell.beat("a", 1, Some(&kept)).member_epoch, 2);
+    let kept = assigned(&shell.heartbeat("a", 1, None)).unwrap();
+    assert_eq!(shell.heartbeat("a", 1, Some(&kept)).member_epoch, 2);
     // The response with epoch 2 is lost.
-    assert_eq!(code(&shell.beat("a", 1, None)), ErrorCode::FENCED_MEMBER_EPOCH);
+    assert_eq!(code(&shell.heartbeat("a", 1, None)), ErrorCode::FENCED_MEMBER_EPOCH);
     assert_eq!(
-        code(&shell.beat("a", 1, Some(&shell.partitions("foo", 0..4)))),
+        code(&shell.heartbeat("a", 1, Some(&shell.partitions("foo", 0..4)))),
         ErrorCode::FENCED_MEMBER_EPOCH
     );
-    assert_eq!(shell.beat("a", 1, Some(&kept)).member_epoch, 2);
-    assert_eq!(code(&shell.beat("a", 3, Some(&kept))), ErrorCode::FENCED_MEMBER_EPOCH);
-    assert_eq!(code(&shell.beat("nobody", 2, None)), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(shell.heartbeat("a", 1, Some(&kept)).member_epoch, 2);
+    assert_eq!(code(&shell.heartbeat("a", 3, Some(&kept))), ErrorCode::FENCED_MEMBER_EPOCH);
+    assert_eq!(code(&shell.heartbeat("nobody", 2, None)), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
 fn a_member_without_an_id_gets_one_in_version_0_only() {
     let mut shell = shell(1);
-    let response = shell.send(0, &joining("", &["foo"]));
+    let response = shell.send(0, &join_request("", &["foo"]));
     assert_eq!(code(&response), ErrorCode::NONE);
     let id = response.member_id.expect("an id");
     assert_eq!(shell.group().members().keys().map(AsRef::as_ref).collect::<Vec<_>>(), [id.as_ref()]);
-    assert_eq!(code(&shell.send(1, &joining("", &["foo"]))), ErrorCode::INVALID_REQUEST);
+    assert_eq!(code(&shell.send(1, &join_request("", &["foo"]))), ErrorCode::INVALID_REQUEST);
 }
 
 #[test]
-fn requests_that_contradict_themselves_are_refused_with_a_reason() {
+fn invalid_requests_are_rejected_with_a_message() {
     let mut shell = shell(1);
-    let good = || joining("a", &["foo"]);
-    let bad = [
-        ConsumerGroupHeartbeatRequest { group_id: "".into(), ..good() },
-        ConsumerGroupHeartbeatRequest { instance_id: Some("".into()), ..good() },
-        ConsumerGroupHeartbeatRequest { rack_id: Some("".into()), ..good() },
-        ConsumerGroupHeartbeatRequest { rebalance_timeout_ms: -1, ..good() },
-        ConsumerGroupHeartbeatRequest { topic_partitions: None, ..good() },
-        ConsumerGroupHeartbeatRequest { topic_partitions: Some(vec![TopicPartitions::default()]), ..good() },
-        ConsumerGroupHeartbeatRequest { subscribed_topic_names: None, ..good() },
-        ConsumerGroupHeartbeatRequest { member_epoch: -3, ..good() },
-        ConsumerGroupHeartbeatRequest { member_epoch: -2, ..good() },
-        ConsumerGroupHeartbeatRequest { member_id: "x".repeat(40_000).into(), ..good() },
+    let valid = || join_request("a", &["foo"]);
+    let invalid = [
+        ConsumerGroupHeartbeatRequest { group_id: "".into(), ..valid() },
+        ConsumerGroupHeartbeatRequest { instance_id: Some("".into()), ..valid() },
+        ConsumerGroupHeartbeatRequest { rack_id: Some("".into()), ..valid() },
+        ConsumerGroupHeartbeatRequest { rebalance_timeout_ms: -1, ..valid() },
+        ConsumerGroupHeartbeatRequest { topic_partitions: None, ..valid() },
+        ConsumerGroupHeartbeatRequest { topic_partitions: Some(vec![TopicPartitions::default()]), ..valid() },
+        ConsumerGroupHeartbeatRequest { subscribed_topic_names: None, ..valid() },
+        ConsumerGroupHeartbeatRequest { member_epoch: -3, ..valid() },
+        ConsumerGroupHeartbeatRequest { member_epoch: -2, ..valid() },
+        ConsumerGroupHeartbeatRequest { member_id: "x".repeat(40_000).into(), ..valid() },
     ];
-    for request in bad {
+    for request in invalid {
         let response = shell.send(1, &request);
         assert_eq!(code(&response), ErrorCode::INVALID_REQUEST, "{request:?}");
         assert!(response.error_message.is_some());
     }
-    let wish = ConsumerGroupHeartbeatRequest { server_assignor: Some("sticky".into()), ..good() };
-    let response = shell.send(1, &wish);
+    let unsupported = ConsumerGroupHeartbeatRequest { server_assignor: Some("sticky".into()), ..valid() };
+    let response = shell.send(1, &unsupported);
     assert_eq!(code(&response), ErrorCode::UNSUPPORTED_ASSIGNOR);
     assert_eq!(
         response.error_message.as_deref(),
         Some("ServerAssignor sticky is not supported. Supported assignors: uniform, range.")
     );
-    assert_eq!(code(&shell.beat("a", 1, None)), ErrorCode::GROUP_ID_NOT_FOUND);
+    assert_eq!(code(&shell.heartbeat("a", 1, None)), ErrorCode::GROUP_ID_NOT_FOUND);
     assert!(shell.log.is_empty());
 }
 
 #[test]
-fn a_full_group_takes_nobody_else() {
+fn a_full_group_rejects_new_members() {
     let config = GroupConfig { group_consumer_max_size: 1, ..GroupConfig::default() };
     let mut shell = Shell::new(config, &[("foo", 2)]);
     shell.join("a", &["foo"]);
-    assert_eq!(code(&shell.send(1, &joining("b", &["foo"]))), ErrorCode::GROUP_MAX_SIZE_REACHED);
-    assert_eq!(code(&shell.beat("a", 1, None)), ErrorCode::NONE);
+    assert_eq!(code(&shell.send(1, &join_request("b", &["foo"]))), ErrorCode::GROUP_MAX_SIZE_REACHED);
+    assert_eq!(code(&shell.heartbeat("a", 1, None)), ErrorCode::NONE);
 }
 
 #[test]
-fn the_assignor_that_most_members_wish_for_is_used() {
+fn the_assignor_that_most_members_prefer_is_used() {
     let mut shell = Shell::new(GroupConfig::default(), &[("foo", 4), ("bar", 4)]);
-    let wish = |id: &str| ConsumerGroupHeartbeatRequest {
+    let prefer_range = |id: &str| ConsumerGroupHeartbeatRequest {
         server_assignor: Some("range".into()),
-        ..joining(id, &["foo", "bar"])
+        ..join_request(id, &["foo", "bar"])
     };
-    shell.send(1, &wish("a"));
-    shell.send(1, &wish("b"));
+    shell.send(1, &prefer_range("a"));
+    shell.send(1, &prefer_range("b"));
     let expected = shell.partitions("foo", 0..2).union(&shell.partitions("bar", 0..2));
     assert_eq!(shell.group().target("a"), expected);
     let described = shell.coordinator.consumer_group_describe(&[GROUP.into()]);
@@ -226,104 +226,110 @@ fn the_assignor_that_most_members_wish_for_is_used() {
 fn static_member(member_id: &str, instance_id: &str) -> ConsumerGroupHeartbeatRequest<'static> {
     ConsumerGroupHeartbeatRequest {
         instance_id: Some(instance_id.to_owned().into()),
-        ..joining(member_id, &["foo"])
+        ..join_request(member_id, &["foo"])
     }
 }
 
 #[test]
-fn a_static_member_that_comes_back_takes_its_partitions_over_without_a_rebalance() {
+fn a_rejoining_static_member_keeps_its_partitions_without_a_rebalance() {
     let mut shell = shell(4);
     shell.send(1, &static_member("a", "one"));
     shell.join("b", &["foo"]);
-    let kept = assigned(&shell.beat("a", 1, None)).unwrap();
-    shell.beat("a", 1, Some(&kept));
-    shell.beat("b", 2, None);
+    let kept = assigned(&shell.heartbeat("a", 1, None)).unwrap();
+    shell.heartbeat("a", 1, Some(&kept));
+    shell.heartbeat("b", 2, None);
 
     // The instance id cannot be reused while its owner is active.
     assert_eq!(code(&shell.send(1, &static_member("a2", "one"))), ErrorCode::UNRELEASED_INSTANCE_ID);
-    let leave = ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..heartbeat("a", -2) };
+    let leave =
+        ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..heartbeat_request("a", -2) };
     assert_eq!(shell.send(1, &leave).member_epoch, -2);
     assert_eq!(shell.group().group_epoch(), 2);
-    assert_eq!(assigned(&shell.beat("b", 2, None)), None);
+    assert_eq!(assigned(&shell.heartbeat("b", 2, None)), None);
 
-    let back = shell.send(1, &static_member("a2", "one"));
-    assert_eq!((code(&back), back.member_epoch, assigned(&back)), (ErrorCode::NONE, 2, Some(kept)));
+    let rejoined = shell.send(1, &static_member("a2", "one"));
+    assert_eq!(
+        (code(&rejoined), rejoined.member_epoch, assigned(&rejoined)),
+        (ErrorCode::NONE, 2, Some(kept))
+    );
     assert_eq!(shell.group().group_epoch(), 2);
     assert!(!shell.group().members().contains_key("a"));
     // The replaced member is fenced.
-    let old = ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..heartbeat("a", 2) };
+    let old = ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..heartbeat_request("a", 2) };
     assert_eq!(code(&shell.send(1, &old)), ErrorCode::FENCED_INSTANCE_ID);
 }
 
 #[test]
-fn a_static_member_that_does_not_come_back_in_time_loses_its_place() {
+fn a_static_member_that_does_not_rejoin_in_time_is_removed() {
     let mut shell = shell(2);
     shell.send(1, &static_member("a", "one"));
-    let leave = ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..heartbeat("a", -2) };
+    let leave =
+        ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..heartbeat_request("a", -2) };
     shell.send(1, &leave);
     shell.advance(45_000);
     assert!(shell.group().is_empty());
-    let other = ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..heartbeat("a", 1) };
+    let other =
+        ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..heartbeat_request("a", 1) };
     assert_eq!(code(&shell.send(1, &other)), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
-fn more_partitions_and_deleted_topics_are_noticed_with_the_next_heartbeat() {
+fn added_partitions_and_deleted_topics_are_detected_on_the_next_heartbeat() {
     let mut shell = Shell::new(GroupConfig::default(), &[("foo", 2), ("bar", 1), ("other", 1)]);
     shell.join("a", &["foo", "bar", "later"]);
     shell.set_topic("other", 5);
-    assert_eq!(assigned(&shell.beat("a", 1, None)), None);
+    assert_eq!(assigned(&shell.heartbeat("a", 1, None)), None);
     shell.set_topic("foo", 3);
-    let grown = assigned(&shell.beat("a", 1, None)).expect("a partition was added");
+    let grown = assigned(&shell.heartbeat("a", 1, None)).expect("a partition was added");
     assert_eq!(grown, shell.partitions("foo", 0..3).union(&shell.partitions("bar", 0..1)));
     shell.set_topic("later", 1);
-    assert_eq!(assigned(&shell.beat("a", 2, None)).map(|assigned| assigned.len()), Some(5));
+    assert_eq!(assigned(&shell.heartbeat("a", 2, None)).map(|assigned| assigned.len()), Some(5));
     let owned = grown.union(&shell.partitions("later", 0..1));
     shell.delete_topic("bar");
-    assert_eq!(shell.beat("a", 3, None).member_epoch, 3);
-    let left = shell.partitions("foo", 0..3).union(&shell.partitions("later", 0..1));
-    assert_eq!(shell.beat("a", 3, Some(&owned.intersection(&left))).member_epoch, 4);
-    assert_eq!(shell.group().members()["a"].current.assigned, left);
+    assert_eq!(shell.heartbeat("a", 3, None).member_epoch, 3);
+    let remaining = shell.partitions("foo", 0..3).union(&shell.partitions("later", 0..1));
+    assert_eq!(shell.heartbeat("a", 3, Some(&owned.intersection(&remaining))).member_epoch, 4);
+    assert_eq!(shell.group().members()["a"].current.assigned, remaining);
 }
 
 #[test]
-fn a_topic_that_is_deleted_and_created_again_is_another_topic() {
+fn a_recreated_topic_is_treated_as_a_new_topic() {
     let mut shell = shell(2);
     shell.join("a", &["foo"]);
     let old = shell.partitions("foo", 0..2);
     shell.delete_topic("foo");
     shell.set_topic("foo", 2);
-    assert_eq!(assigned(&shell.beat("a", 1, None)), Some(Partitions::default()));
+    assert_eq!(assigned(&shell.heartbeat("a", 1, None)), Some(Partitions::default()));
     assert_eq!(
-        assigned(&shell.beat("a", 1, Some(&Partitions::default()))),
+        assigned(&shell.heartbeat("a", 1, Some(&Partitions::default()))),
         Some(shell.partitions("foo", 0..2))
     );
     assert!(!shell.group().members()["a"].current.assigned.intersects(&old));
 }
 
 #[test]
-fn an_append_that_was_refused_leaves_no_trace_and_the_member_tries_again() {
+fn a_failed_append_changes_no_state_and_can_be_retried() {
     let mut shell = shell(2);
-    let response = shell.send_in_vain(&joining("a", &["foo"]));
+    let response = shell.send_with_failed_append(&join_request("a", &["foo"]));
     assert_eq!(code(&response), ErrorCode::NOT_COORDINATOR);
     assert!(shell.coordinator.group(GROUP).is_none());
     shell.join("a", &["foo"]);
     shell.set_topic("foo", 3);
-    shell.send_in_vain(&heartbeat("a", 1));
-    assert_eq!(assigned(&shell.beat("a", 1, None)), Some(shell.partitions("foo", 0..3)));
+    shell.send_with_failed_append(&heartbeat_request("a", 1));
+    assert_eq!(assigned(&shell.heartbeat("a", 1, None)), Some(shell.partitions("foo", 0..3)));
     // A removal that cannot be appended is retried later.
     shell.now_ms += 45_000;
     let output = shell.coordinator.tick(shell.now());
     assert!(!output.records.is_empty());
-    let output = shell.coordinator.append_refused(output, ErrorCode::NOT_COORDINATOR, shell.now());
-    shell.carry_out(output);
+    let output = shell.coordinator.on_append_rejected(output, ErrorCode::NOT_COORDINATOR, shell.now());
+    shell.apply_output(output);
     assert_eq!(shell.group().members().len(), 1);
     shell.advance(45_000);
     assert!(shell.group().is_empty());
 }
 
 #[test]
-fn only_members_in_their_epoch_commit_and_fetch_offsets() {
+fn offset_commits_and_fetches_validate_the_member_and_its_epoch() {
     let mut shell = shell(2);
     shell.join("a", &["foo"]);
     let group = shell.group();
@@ -347,7 +353,7 @@ fn only_members_in_their_epoch_commit_and_fetch_offsets() {
     assert_eq!(group.validate_offset_fetch(Some("a"), 2), Err(ErrorCode::STALE_MEMBER_EPOCH));
     assert_eq!(group.validate_offset_fetch(Some("b"), 1), Err(ErrorCode::UNKNOWN_MEMBER_ID));
     assert_eq!(group.validate_offset_fetch(None, -1), Ok(()));
-    shell.beat("a", -1, None);
+    shell.heartbeat("a", -1, None);
     assert_eq!(shell.group().validate_offset_commit("", -1, 9, &topics, partitions()), Ok(()));
 }
 
@@ -370,14 +376,14 @@ fn a_group_is_described_with_its_members_and_their_partitions() {
 }
 
 #[test]
-fn a_group_may_have_its_own_session_time_out_and_heartbeat_interval() {
+fn a_group_can_override_its_session_timeout_and_heartbeat_interval() {
     let mut shell = shell(1);
-    let own = coord_base::config::group::GroupOverrides {
+    let overrides = coord_base::config::group::GroupOverrides {
         consumer_session_timeout_ms: Some(50_000),
         consumer_heartbeat_interval_ms: Some(7_000),
         ..Default::default()
     };
-    shell.coordinator.set_group_overrides(Rc::new([(GROUP.to_owned(), own)].into()));
+    shell.coordinator.set_group_overrides(Rc::new([(GROUP.to_owned(), overrides)].into()));
     assert_eq!(shell.join("a", &["foo"]).heartbeat_interval_ms, 7_000);
     shell.advance(49_999);
     assert_eq!(shell.group().members().len(), 1);
@@ -386,7 +392,7 @@ fn a_group_may_have_its_own_session_time_out_and_heartbeat_interval() {
 }
 
 #[test]
-fn a_hundred_members_settle_on_two_hundred_partitions_with_no_more_moves_than_needed() {
+fn a_hundred_members_converge_on_two_hundred_partitions_with_minimal_moves() {
     let mut shell = shell(200);
     let ids: Vec<String> = (0..100).map(|index| format!("member-{index:03}")).collect();
     let mut owned: BTreeMap<&str, (i32, Partitions)> = BTreeMap::new();
@@ -400,7 +406,7 @@ fn a_hundred_members_settle_on_two_hundred_partitions_with_no_more_moves_than_ne
         assert!(rounds <= 4, "a round is a heartbeat of each member");
         for id in &ids {
             let (epoch, partitions) = owned[id.as_str()].clone();
-            let response = shell.beat(id, epoch, Some(&partitions));
+            let response = shell.heartbeat(id, epoch, Some(&partitions));
             assert_eq!(response.error_code, 0);
             owned.insert(id, (response.member_epoch, assigned(&response).unwrap_or(partitions)));
         }
@@ -408,10 +414,10 @@ fn a_hundred_members_settle_on_two_hundred_partitions_with_no_more_moves_than_ne
     assert!(owned.values().all(|(_, partitions)| partitions.len() == 2));
     // Half of the members leave. The others keep their partitions.
     for id in &ids[50..] {
-        shell.beat(id, -1, None);
+        shell.heartbeat(id, -1, None);
     }
     for id in &ids[..50] {
-        shell.beat(id, owned[id.as_str()].0, None);
+        shell.heartbeat(id, owned[id.as_str()].0, None);
         let target = shell.group().target(id);
         assert!(target.len() == 4 && owned[id.as_str()].1.is_subset(&target));
     }
@@ -421,12 +427,14 @@ fn a_hundred_members_settle_on_two_hundred_partitions_with_no_more_moves_than_ne
 fn a_change_of_the_preferred_assignor_starts_a_new_epoch() {
     let mut shell = shell(2);
     shell.join("a", &["foo"]);
-    let mut wish = |assignor: &'static str, epoch| {
-        let request =
-            ConsumerGroupHeartbeatRequest { server_assignor: Some(assignor.into()), ..heartbeat("a", epoch) };
+    let mut prefer = |assignor: &'static str, epoch| {
+        let request = ConsumerGroupHeartbeatRequest {
+            server_assignor: Some(assignor.into()),
+            ..heartbeat_request("a", epoch)
+        };
         shell.send(1, &request).member_epoch
     };
-    assert_eq!([wish("uniform", 1), wish("range", 1), wish("range", 2)], [1, 2, 2]);
+    assert_eq!([prefer("uniform", 1), prefer("range", 1), prefer("range", 2)], [1, 2, 2]);
 }
 
 #[test]
@@ -434,11 +442,11 @@ fn a_description_includes_partitions_pending_revocation_and_the_epoch_of_an_empt
     let mut shell = shell(2);
     shell.join("a", &["foo"]);
     shell.join("b", &["foo"]);
-    assert_eq!(assigned(&shell.beat("a", 1, None)).map(|partitions| partitions.len()), Some(1));
+    assert_eq!(assigned(&shell.heartbeat("a", 1, None)).map(|partitions| partitions.len()), Some(1));
     let describe = |shell: &Shell| shell.coordinator.consumer_group_describe(&[GROUP.into()]).remove(0);
     assert_eq!(describe(&shell).members[0].assignment.topic_partitions[0].partitions, [0, 1]);
-    shell.beat("a", -1, None);
-    shell.beat("b", -1, None);
+    shell.heartbeat("a", -1, None);
+    shell.heartbeat("b", -1, None);
     assert_eq!((describe(&shell).group_epoch, describe(&shell).assignment_epoch), (4, 4));
 }
 
@@ -454,10 +462,12 @@ fn joins_within_the_assignment_interval_share_one_assignment() {
         assert_eq!(shell.group().state().name(), "Assigning");
     }
     shell.advance(200);
-    let response = shell.beat("b", 1, None);
+    let response = shell.heartbeat("b", 1, None);
     assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (3, 5_000));
 
-    let unsubscribe =
-        ConsumerGroupHeartbeatRequest { subscribed_topic_names: Some(Vec::new()), ..heartbeat("a", 1) };
+    let unsubscribe = ConsumerGroupHeartbeatRequest {
+        subscribed_topic_names: Some(Vec::new()),
+        ..heartbeat_request("a", 1)
+    };
     assert_eq!(assigned(&shell.send(1, &unsubscribe)), Some(Partitions::default()));
 }

@@ -5,7 +5,7 @@ use protocol::messages::join_group::JoinGroupRequestProtocol;
 use protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
 use super::super::ConsumerGroupState;
-use super::classic::{Joining, SESSION_TIMEOUT_MS};
+use super::classic::{JoinParams, SESSION_TIMEOUT_MS};
 use super::*;
 use crate::GroupType;
 use crate::classic::ClassicGroupState;
@@ -16,8 +16,8 @@ fn shell() -> Shell {
 }
 
 /// The JoinGroup parameters of an eager member.
-fn eager(member_id: &str) -> Joining<'_> {
-    Joining { member_id, topics: &["foo"], ..Joining::default() }
+fn eager(member_id: &str) -> JoinParams<'_> {
+    JoinParams { member_id, topics: &["foo"], ..JoinParams::default() }
 }
 
 impl Shell {
@@ -29,16 +29,16 @@ impl Shell {
     fn classic_group(&mut self) -> (String, i32) {
         let token = self.classic_join(&eager(""));
         self.advance(1);
-        let joined = self.joined(token).expect("the only member has joined");
+        let joined = self.take_join_response(token).expect("the only member has joined");
         let all = self.partitions("foo", 0..4);
-        let synchronized = self.classic_sync(&joined, &[(&joined.member_id, all.clone())]);
-        assert_eq!((synchronized.error_code, self.partitions_in(&synchronized)), (0, all));
+        let sync_response = self.classic_sync(&joined, &[(&joined.member_id, all.clone())]);
+        assert_eq!((sync_response.error_code, self.assigned_partitions(&sync_response)), (0, all));
         (joined.member_id.to_string(), joined.generation_id)
     }
 }
 
 #[test]
-fn a_classic_group_becomes_a_consumer_group_when_the_first_member_of_the_new_protocol_comes() {
+fn a_classic_group_is_upgraded_when_the_first_consumer_protocol_member_joins() {
     let mut shell = shell();
     let (classic, generation) = shell.classic_group();
     let new = shell.join("new", &["foo"]);
@@ -49,13 +49,13 @@ fn a_classic_group_becomes_a_consumer_group_when_the_first_member_of_the_new_pro
     assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
     // An eager member revokes all partitions before it joins, and gets its share in the next generation.
     let token = shell.classic_join(&eager(&classic));
-    let joined = shell.joined(token).expect("an immediate response");
+    let joined = shell.take_join_response(token).expect("an immediate response");
     assert_eq!((joined.error_code, joined.generation_id), (0, generation + 1));
-    let synchronized = shell.classic_sync(&joined, &[]);
-    let own = shell.partitions_in(&synchronized);
-    assert_eq!(own.len(), 2);
-    let new = assigned(&shell.beat("new", generation + 1, None)).expect("partitions are free");
-    assert_eq!(new.union(&own), shell.partitions("foo", 0..4));
+    let sync_response = shell.classic_sync(&joined, &[]);
+    let owned = shell.assigned_partitions(&sync_response);
+    assert_eq!(owned.len(), 2);
+    let new = assigned(&shell.heartbeat("new", generation + 1, None)).expect("partitions are free");
+    assert_eq!(new.union(&owned), shell.partitions("foo", 0..4));
     assert_eq!(shell.group().state(), ConsumerGroupState::Stable);
     assert_eq!(shell.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
     let described = shell.coordinator.consumer_group_describe(&[GROUP.into()]);
@@ -63,15 +63,15 @@ fn a_classic_group_becomes_a_consumer_group_when_the_first_member_of_the_new_pro
 }
 
 #[test]
-fn the_group_becomes_classic_again_when_the_last_member_of_the_new_protocol_leaves() {
+fn a_group_is_downgraded_when_the_last_consumer_protocol_member_leaves() {
     let mut shell = shell();
     let (classic, generation) = shell.classic_group();
     shell.join("new", &["foo"]);
     let token = shell.classic_join(&eager(&classic));
-    let joined = shell.joined(token).unwrap();
+    let joined = shell.take_join_response(token).unwrap();
     shell.classic_sync(&joined, &[]);
-    shell.beat("new", generation + 1, None);
-    shell.beat("new", -1, None);
+    shell.heartbeat("new", generation + 1, None);
+    shell.heartbeat("new", -1, None);
     assert_eq!(shell.group_type(), GroupType::Classic);
     let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("a classic group") };
     assert_eq!(group.generation_id(), generation + 1);
@@ -80,21 +80,21 @@ fn the_group_becomes_classic_again_when_the_last_member_of_the_new_protocol_leav
     assert_eq!(group.state(), ClassicGroupState::PreparingRebalance);
     assert_eq!(shell.classic_heartbeat(&classic, generation + 1), ErrorCode::REBALANCE_IN_PROGRESS);
     let token = shell.classic_join(&eager(&classic));
-    let joined = shell.joined(token).expect("all have joined");
+    let joined = shell.take_join_response(token).expect("all have joined");
     assert_eq!((joined.leader.as_ref(), joined.generation_id), (classic.as_str(), generation + 2));
     let all = shell.partitions("foo", 0..4);
     assert_eq!(shell.classic_sync(&joined, &[(&classic, all)]).error_code, 0);
 }
 
 #[test]
-fn what_has_changed_its_protocol_is_the_same_after_a_crash() {
+fn upgrades_and_downgrades_survive_a_crash() {
     let mut shell = shell();
     let (classic, generation) = shell.classic_group();
     shell.join("new", &["foo"]);
     let before = shell.group().clone();
     shell.crash();
     assert_eq!(*shell.group(), before);
-    shell.beat("new", -1, None);
+    shell.heartbeat("new", -1, None);
     shell.crash();
     assert_eq!(shell.group_type(), GroupType::Classic);
     // The crash preceded the rebalance, but a member of the old generation must still rejoin.
@@ -102,7 +102,7 @@ fn what_has_changed_its_protocol_is_the_same_after_a_crash() {
 }
 
 #[test]
-fn a_policy_against_it_keeps_groups_as_they_are() {
+fn the_migration_policy_restricts_upgrades_and_downgrades() {
     for (policy, upgrades) in [
         (ConsumerGroupMigrationPolicy::Disabled, false),
         (ConsumerGroupMigrationPolicy::Downgrade, false),
@@ -115,37 +115,37 @@ fn a_policy_against_it_keeps_groups_as_they_are() {
         };
         let mut shell = Shell::new(config, &[("foo", 4)]);
         shell.classic_group();
-        let response = shell.send(1, &joining("new", &["foo"]));
+        let response = shell.send(1, &join_request("new", &["foo"]));
         let expected = if upgrades { ErrorCode::NONE } else { ErrorCode::GROUP_ID_NOT_FOUND };
         assert_eq!(ErrorCode(response.error_code), expected);
         if upgrades {
-            shell.beat("new", -1, None);
+            shell.heartbeat("new", -1, None);
             assert_eq!(shell.group_type(), GroupType::Consumer, "downgrade is disabled");
         }
     }
 }
 
 #[test]
-fn a_member_that_waits_for_the_classic_rebalance_is_told_to_join_the_new_group() {
+fn an_upgrade_fails_pending_classic_joins_with_rebalance_in_progress() {
     let mut shell = shell();
     let (classic, _) = shell.classic_group();
     let second = shell.classic_join(&eager(""));
-    assert_eq!(shell.joined(second), None);
+    assert_eq!(shell.take_join_response(second), None);
     shell.join("new", &["foo"]);
-    let told = shell.joined(second).expect("a response");
-    assert_eq!(ErrorCode(told.error_code), ErrorCode::REBALANCE_IN_PROGRESS);
+    let response = shell.take_join_response(second).expect("a response");
+    assert_eq!(ErrorCode(response.error_code), ErrorCode::REBALANCE_IN_PROGRESS);
     let token = shell.classic_join(&eager(&classic));
-    assert_eq!(shell.joined(token).map(|joined| joined.error_code), Some(0));
+    assert_eq!(shell.take_join_response(token).map(|joined| joined.error_code), Some(0));
 }
 
 #[test]
-fn an_empty_group_changes_its_protocol_with_whoever_comes_first() {
+fn an_empty_group_adopts_the_protocol_of_its_first_member() {
     let mut shell = shell();
     let (classic, _) = shell.classic_group();
     shell.classic_leave(&classic);
     shell.join("new", &["foo"]);
     assert_eq!(shell.group_type(), GroupType::Consumer);
-    shell.beat("new", -1, None);
+    shell.heartbeat("new", -1, None);
     shell.classic_group();
     assert_eq!(shell.group_type(), GroupType::Classic);
     let recovered = shell.recovered();
@@ -153,33 +153,33 @@ fn an_empty_group_changes_its_protocol_with_whoever_comes_first() {
 }
 
 #[test]
-fn a_classic_member_that_does_not_join_again_or_falls_silent_is_removed() {
+fn a_classic_member_that_does_not_rejoin_or_heartbeat_is_removed() {
     let mut shell = shell();
     let (classic, generation) = shell.classic_group();
     shell.join("new", &["foo"]);
     for _ in 0..12 {
         assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
-        shell.beat("new", generation + 1, None);
+        shell.heartbeat("new", generation + 1, None);
         shell.advance(5_000);
     }
     assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::UNKNOWN_MEMBER_ID);
-    assert_eq!(assigned(&shell.beat("new", generation + 1, None)), Some(shell.partitions("foo", 0..4)));
+    assert_eq!(assigned(&shell.heartbeat("new", generation + 1, None)), Some(shell.partitions("foo", 0..4)));
 
     let token = shell.classic_join(&eager(""));
-    let joined = shell.joined(token).unwrap();
+    let joined = shell.take_join_response(token).unwrap();
     assert_eq!(joined.error_code, 0);
     shell.advance(i64::from(SESSION_TIMEOUT_MS));
     assert_eq!(shell.group().members().len(), 1);
 }
 
 #[test]
-fn requests_of_the_classic_protocol_from_strangers_and_members_of_the_new_one_are_refused() {
+fn invalid_classic_requests_to_a_consumer_group_are_rejected() {
     let mut shell = shell();
     shell.join("new", &["foo"]);
     assert_eq!(shell.classic_heartbeat("new", 1), ErrorCode::UNKNOWN_MEMBER_ID);
     assert_eq!(shell.classic_heartbeat("nobody", 1), ErrorCode::UNKNOWN_MEMBER_ID);
     let token = shell.classic_join(&eager(""));
-    let joined = shell.joined(token).unwrap();
+    let joined = shell.take_join_response(token).unwrap();
     assert_eq!(shell.classic_heartbeat(&joined.member_id, 99), ErrorCode::ILLEGAL_GENERATION);
     let wrong = JoinGroupResponse { generation_id: 99, ..joined.clone() };
     assert_eq!(ErrorCode(shell.classic_sync(&wrong, &[]).error_code), ErrorCode::ILLEGAL_GENERATION);
@@ -192,62 +192,65 @@ fn requests_of_the_classic_protocol_from_strangers_and_members_of_the_new_one_ar
         ..JoinGroupRequest::default()
     };
     let output = shell.coordinator.join_group(&context, &request);
-    shell.carry_out(output);
+    shell.apply_output(output);
     assert_eq!(
-        ErrorCode(shell.joined(context.token).unwrap().error_code),
+        ErrorCode(shell.take_join_response(context.token).unwrap().error_code),
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL
     );
 }
 
 #[test]
-fn a_cooperative_classic_member_keeps_what_stays_its_own() {
+fn a_cooperative_classic_member_keeps_its_unrevoked_partitions() {
     let mut shell = shell();
     let (classic, generation) = shell.classic_group();
-    let cooperative = |owned: Partitions| Joining { owned, ..eager(&classic) };
+    let cooperative = |owned: Partitions| JoinParams { owned, ..eager(&classic) };
     shell.join("new", &["foo"]);
     assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
     let token = shell.classic_join(&cooperative(shell.partitions("foo", 0..4)));
-    let joined = shell.joined(token).expect("an immediate response");
+    let joined = shell.take_join_response(token).expect("an immediate response");
     assert_eq!(joined.generation_id, generation, "it must revoke partitions first");
-    let synchronized = shell.classic_sync(&joined, &[]);
-    let kept = shell.partitions_in(&synchronized);
+    let sync_response = shell.classic_sync(&joined, &[]);
+    let kept = shell.assigned_partitions(&sync_response);
     assert_eq!(kept.len(), 2);
     assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
     let token = shell.classic_join(&cooperative(kept.clone()));
-    let joined = shell.joined(token).expect("an immediate response");
+    let joined = shell.take_join_response(token).expect("an immediate response");
     assert_eq!(joined.generation_id, generation + 1);
-    let synchronized = shell.classic_sync(&joined, &[]);
-    assert_eq!(shell.partitions_in(&synchronized), kept);
+    let sync_response = shell.classic_sync(&joined, &[]);
+    assert_eq!(shell.assigned_partitions(&sync_response), kept);
     assert_eq!(shell.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
-    assert_eq!(assigned(&shell.beat("new", generation + 1, None)).map(|assigned| assigned.len()), Some(2));
+    assert_eq!(
+        assigned(&shell.heartbeat("new", generation + 1, None)).map(|assigned| assigned.len()),
+        Some(2)
+    );
 }
 
 #[test]
-fn a_static_member_that_goes_back_to_the_classic_protocol_takes_the_group_along_without_a_rebalance() {
+fn a_static_rejoin_with_the_classic_protocol_downgrades_without_a_rebalance() {
     let mut shell = shell();
     let (classic, generation) = shell.classic_group();
     let request =
-        ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..joining("new", &["foo"]) };
+        ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..join_request("new", &["foo"]) };
     assert_eq!(shell.send(1, &request).error_code, 0);
     let token = shell.classic_join(&eager(&classic));
-    let joined = shell.joined(token).unwrap();
+    let joined = shell.take_join_response(token).unwrap();
     shell.classic_sync(&joined, &[]);
-    let own = assigned(&shell.beat("new", generation + 1, None)).unwrap();
+    let owned = assigned(&shell.heartbeat("new", generation + 1, None)).unwrap();
 
-    let token = shell.classic_join(&Joining { instance_id: Some("one"), ..eager("") });
-    let joined = shell.joined(token).expect("an immediate response");
+    let token = shell.classic_join(&JoinParams { instance_id: Some("one"), ..eager("") });
+    let joined = shell.take_join_response(token).expect("an immediate response");
     assert_eq!((joined.error_code, joined.generation_id), (0, generation + 1));
     assert_eq!(shell.group_type(), GroupType::Classic);
     shell.advance(1);
     assert_eq!(shell.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
-    let synchronized = shell.classic_sync(&joined, &[]);
-    assert_eq!((synchronized.error_code, shell.partitions_in(&synchronized)), (0, own));
+    let sync_response = shell.classic_sync(&joined, &[]);
+    assert_eq!((sync_response.error_code, shell.assigned_partitions(&sync_response)), (0, owned));
     let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("a classic group") };
     assert_eq!((group.state(), group.members().len()), (ClassicGroupState::Stable, 2));
 }
 
 #[test]
-fn committed_offsets_stay_when_the_protocol_changes() {
+fn committed_offsets_survive_migration() {
     let mut shell = shell();
     let (classic, _) = shell.classic_group();
     let commit = |shell: &mut Shell, member_id: &str, generation_id: i32, offset: i64| {
@@ -268,7 +271,7 @@ fn committed_offsets_stay_when_the_protocol_changes() {
             ..Default::default()
         };
         let output = shell.coordinator.offset_commit(&context, &request);
-        shell.carry_out(output);
+        shell.apply_output(output);
         match shell.replies.remove(&context.token.0) {
             Some(GroupReply::OffsetCommit(reply)) => ErrorCode(reply.topics[0].partitions[0].error_code),
             other => panic!("expected a commit response: {other:?}"),
@@ -281,14 +284,14 @@ fn committed_offsets_stay_when_the_protocol_changes() {
     assert_eq!(commit(&mut shell, &classic, 2, 9), ErrorCode::ILLEGAL_GENERATION);
     assert_eq!(commit(&mut shell, "new", 2, 9), ErrorCode::NONE);
     assert_eq!(commit(&mut shell, "new", 1, 9), ErrorCode::STALE_MEMBER_EPOCH);
-    shell.beat("new", -1, None);
+    shell.heartbeat("new", -1, None);
     assert_eq!(shell.group_type(), GroupType::Classic);
     assert_eq!((committed(&shell.coordinator), committed(&shell.recovered())), (1, 1));
 
     // A crash in the middle of a classic join leaves only the consumer group's tombstone.
     shell.classic_leave(&classic);
     shell.join("new", &["foo"]);
-    shell.beat("new", -1, None);
+    shell.heartbeat("new", -1, None);
     shell.classic_join(&eager(""));
     assert!(shell.recovered().group(GROUP).is_some());
 }

@@ -63,7 +63,7 @@ impl Shell {
             version: 0,
             replies: BTreeMap::new(),
         };
-        let _ = shell.coordinator.loaded(shell.now());
+        let _ = shell.coordinator.on_loaded(shell.now());
         for (name, partitions) in topics {
             shell.set_topic(name, *partitions);
         }
@@ -94,8 +94,8 @@ impl Shell {
     fn publish_topics(&mut self) {
         self.version += 1;
         let topics = Rc::new(self.topics_view());
-        let output = self.coordinator.metadata_changed(&topics, self.now());
-        self.carry_out(output);
+        let output = self.coordinator.on_metadata_update(&topics, self.now());
+        self.apply_output(output);
     }
 
     fn partitions(&self, name: &str, partitions: impl IntoIterator<Item = i32>) -> Partitions {
@@ -117,7 +117,7 @@ impl Shell {
     }
 
     /// Appends and replays the records, and stores the replies.
-    fn carry_out(&mut self, output: Output) {
+    fn apply_output(&mut self, output: Output) {
         for record in &output.records {
             self.log.push(record.encode().expect("records can be encoded"));
             self.coordinator.replay(record);
@@ -138,8 +138,8 @@ impl Shell {
     fn crash(&mut self) {
         self.coordinator = self.recovered();
         self.publish_topics();
-        let output = self.coordinator.loaded(self.now());
-        self.carry_out(output);
+        let output = self.coordinator.on_loaded(self.now());
+        self.apply_output(output);
     }
 
     /// Advances the clock, firing each timer at its deadline.
@@ -149,7 +149,7 @@ impl Shell {
         {
             self.now_ms = self.now_ms.max(next_ms.0);
             let output = self.coordinator.tick(self.now());
-            self.carry_out(output);
+            self.apply_output(output);
         }
         self.now_ms = until_ms;
     }
@@ -161,12 +161,12 @@ impl Shell {
     ) -> ConsumerGroupHeartbeatResponse<'static> {
         let context = self.context(api_version);
         let output = self.coordinator.consumer_group_heartbeat(&context, request);
-        self.carry_out(output);
+        self.apply_output(output);
         self.heartbeat_reply(context.token)
     }
 
     /// Like `send`, but the append of any resulting records fails.
-    fn send_in_vain(
+    fn send_with_failed_append(
         &mut self,
         request: &ConsumerGroupHeartbeatRequest<'_>,
     ) -> ConsumerGroupHeartbeatResponse<'static> {
@@ -174,9 +174,9 @@ impl Shell {
         let output = self.coordinator.consumer_group_heartbeat(&context, request);
         let output = match output.records.is_empty() {
             true => output,
-            false => self.coordinator.append_refused(output, ErrorCode::NOT_COORDINATOR, self.now()),
+            false => self.coordinator.on_append_rejected(output, ErrorCode::NOT_COORDINATOR, self.now()),
         };
-        self.carry_out(output);
+        self.apply_output(output);
         self.heartbeat_reply(context.token)
     }
 
@@ -196,13 +196,13 @@ impl Shell {
 
     /// Joins a member that subscribes to `topics`, and asserts success.
     fn join(&mut self, member_id: &str, topics: &[&str]) -> ConsumerGroupHeartbeatResponse<'static> {
-        let response = self.send(1, &joining(member_id, topics));
+        let response = self.send(1, &join_request(member_id, topics));
         assert_eq!((response.error_code, response.error_message.clone()), (0, None));
         response
     }
 
     /// Sends a minimal heartbeat, optionally with the member's owned partitions.
-    fn beat(
+    fn heartbeat(
         &mut self,
         member_id: &str,
         epoch: i32,
@@ -210,13 +210,13 @@ impl Shell {
     ) -> ConsumerGroupHeartbeatResponse<'static> {
         let request = ConsumerGroupHeartbeatRequest {
             topic_partitions: owned.map(by_topic),
-            ..heartbeat(member_id, epoch)
+            ..heartbeat_request(member_id, epoch)
         };
         self.send(1, &request)
     }
 }
 
-fn heartbeat(member_id: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest<'static> {
+fn heartbeat_request(member_id: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest<'static> {
     ConsumerGroupHeartbeatRequest {
         group_id: GROUP.into(),
         member_id: member_id.to_owned().into(),
@@ -225,12 +225,12 @@ fn heartbeat(member_id: &str, member_epoch: i32) -> ConsumerGroupHeartbeatReques
     }
 }
 
-fn joining(member_id: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequest<'static> {
+fn join_request(member_id: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequest<'static> {
     ConsumerGroupHeartbeatRequest {
         rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
         subscribed_topic_names: Some(topics.iter().map(|topic| topic.to_string().into()).collect()),
         topic_partitions: Some(Vec::new()),
-        ..heartbeat(member_id, 0)
+        ..heartbeat_request(member_id, 0)
     }
 }
 

@@ -11,16 +11,16 @@ use coord_base::config::group::ConsumerGroupMigrationPolicy;
 use proptest::prelude::*;
 
 use super::super::ConsumerGroupState;
-use super::classic::Joining;
+use super::classic::JoinParams;
 use super::*;
 
 const CLIENTS: usize = 6;
 const CLASSIC_CLIENTS: usize = 3;
 const TOPICS: [&str; 4] = ["ant", "bee", "cat", "dog"];
-const INTERVAL_MS: i64 = 5_000;
+const HEARTBEAT_INTERVAL_MS: i64 = 5_000;
 
 #[derive(Debug, Clone, PartialEq)]
-enum Wish {
+enum Subscription {
     Names(Vec<usize>),
     Regex(&'static str),
 }
@@ -28,7 +28,7 @@ enum Wish {
 #[derive(Debug, Clone)]
 enum Step {
     /// A client starts, unless it is running. The flag selects static membership.
-    Start(usize, Wish, bool),
+    Start(usize, Subscription, bool),
     /// A client leaves gracefully (temporarily, if it is static).
     Leave(usize),
     /// A client crashes.
@@ -36,11 +36,11 @@ enum Step {
     /// A client sends a heartbeat. The response is lost if the flag is set.
     Heartbeat(usize, bool),
     /// A client sends a heartbeat whose records cannot be appended.
-    Refused(usize),
+    FailedAppend(usize),
     /// A client applies the assignment that it last received.
     Apply(usize),
     /// A client changes its subscription.
-    Subscribe(usize, Wish),
+    Subscribe(usize, Subscription),
     /// A classic client starts, unless it is running. It joins only if the group has members.
     StartClassic(usize),
     /// A classic client sends a heartbeat, and rejoins if required.
@@ -59,9 +59,9 @@ enum Step {
 struct Client {
     id: String,
     instance: Option<String>,
-    wish: Wish,
+    subscription: Subscription,
     /// The subscription that the coordinator has acknowledged.
-    told: Option<Wish>,
+    acked_subscription: Option<Subscription>,
     epoch: i32,
     /// The partitions that the client consumes.
     owned: Partitions,
@@ -69,7 +69,7 @@ struct Client {
     assignment: Option<Partitions>,
     /// Whether the next request includes all fields, as it does when joining and after an error or a lost
     /// response.
-    full: bool,
+    send_full_request: bool,
 }
 
 /// An eager classic protocol client that subscribes to the first two topics.
@@ -79,7 +79,7 @@ struct ClassicClient {
     generation_id: i32,
     owned: Partitions,
     /// Whether the client must join or rejoin before it can consume.
-    has_to_join: bool,
+    must_join: bool,
 }
 
 struct World {
@@ -87,7 +87,7 @@ struct World {
     clients: Vec<Option<Client>>,
     classic: Vec<Option<ClassicClient>>,
     /// How often each client has started. Each incarnation has its own member id.
-    lives: [usize; CLIENTS],
+    incarnations: [usize; CLIENTS],
     epochs: (i32, i32),
 }
 
@@ -102,57 +102,57 @@ impl World {
             shell: Shell::new(config, &[("ant", 3), ("bee", 5)]),
             clients: vec![None; CLIENTS],
             classic: vec![None; CLASSIC_CLIENTS],
-            lives: [0; CLIENTS],
+            incarnations: [0; CLIENTS],
             epochs: (0, 0),
         }
     }
 
     fn step(&mut self, step: &Step) {
         match step {
-            Step::Start(index, wish, is_static) => self.start(*index, wish, *is_static),
+            Step::Start(index, subscription, is_static) => self.start(*index, subscription, *is_static),
             Step::Leave(index) => self.leave(*index),
             Step::Kill(index) => self.clients[*index] = None,
-            Step::Heartbeat(index, lost) => self.heartbeat(*index, *lost, false),
-            Step::Refused(index) => self.heartbeat(*index, false, true),
+            Step::Heartbeat(index, lose_response) => self.heartbeat(*index, *lose_response, false),
+            Step::FailedAppend(index) => self.heartbeat(*index, false, true),
             Step::Apply(index) => self.apply(*index),
-            Step::Subscribe(index, wish) => {
+            Step::Subscribe(index, subscription) => {
                 if let Some(client) = &mut self.clients[*index] {
-                    client.wish = wish.clone();
+                    client.subscription = subscription.clone();
                 }
             }
             Step::StartClassic(index) => {
                 self.classic[*index]
-                    .get_or_insert_with(|| ClassicClient { has_to_join: true, ..ClassicClient::default() });
+                    .get_or_insert_with(|| ClassicClient { must_join: true, ..ClassicClient::default() });
                 self.classic_heartbeat(*index);
             }
             Step::HeartbeatClassic(index) => self.classic_heartbeat(*index),
-            Step::StopClassic(index, properly) => {
+            Step::StopClassic(index, graceful) => {
                 let stopped =
-                    self.classic[*index].take().filter(|client| *properly && self.has_member(&client.id));
+                    self.classic[*index].take().filter(|client| *graceful && self.has_member(&client.id));
                 if let Some(client) = stopped {
                     self.shell.classic_leave(&client.id);
                 }
             }
-            Step::Topic(index, more) => self.topic(TOPICS[*index], *more),
+            Step::Topic(index, added) => self.change_topic(TOPICS[*index], *added),
             Step::Wait(ms) => self.wait(*ms),
             Step::Crash => self.shell.crash(),
         }
     }
 
-    fn start(&mut self, index: usize, wish: &Wish, is_static: bool) {
+    fn start(&mut self, index: usize, subscription: &Subscription, is_static: bool) {
         if self.clients[index].is_some() {
             return;
         }
-        self.lives[index] += 1;
+        self.incarnations[index] += 1;
         self.clients[index] = Some(Client {
-            id: format!("member-{index}-{}", self.lives[index]),
+            id: format!("member-{index}-{}", self.incarnations[index]),
             instance: is_static.then(|| format!("instance-{index}")),
-            wish: wish.clone(),
-            told: None,
+            subscription: subscription.clone(),
+            acked_subscription: None,
             epoch: 0,
             owned: Partitions::default(),
             assignment: None,
-            full: true,
+            send_full_request: true,
         });
         self.heartbeat(index, false, false);
     }
@@ -162,14 +162,16 @@ impl World {
         if client.epoch > 0 {
             let epoch = if client.instance.is_some() { -2 } else { -1 };
             let instance_id = client.instance.map(Into::into);
-            self.shell
-                .send(1, &ConsumerGroupHeartbeatRequest { instance_id, ..heartbeat(&client.id, epoch) });
+            self.shell.send(
+                1,
+                &ConsumerGroupHeartbeatRequest { instance_id, ..heartbeat_request(&client.id, epoch) },
+            );
         }
     }
 
-    fn heartbeat(&mut self, index: usize, lost: bool, refused: bool) {
+    fn heartbeat(&mut self, index: usize, lose_response: bool, fail_append: bool) {
         let Some(client) = &mut self.clients[index] else { return };
-        if client.full {
+        if client.send_full_request {
             // The response to a full request repeats the assignment.
             client.assignment = None;
         }
@@ -178,29 +180,33 @@ impl World {
             // Omit the owned partitions while an assignment is unapplied: reporting them would release the
             // new ones.
             topic_partitions: client.assignment.is_none().then(|| by_topic(&client.owned)),
-            ..heartbeat(&client.id, client.epoch)
+            ..heartbeat_request(&client.id, client.epoch)
         };
-        if client.full || client.told.as_ref() != Some(&client.wish) {
+        if client.send_full_request || client.acked_subscription.as_ref() != Some(&client.subscription) {
             request.rebalance_timeout_ms = REBALANCE_TIMEOUT_MS;
-            let (names, regex) = match &client.wish {
-                Wish::Names(names) => (names.iter().map(|name| TOPICS[*name].into()).collect(), ""),
-                Wish::Regex(regex) => (Vec::new(), *regex),
+            let (names, regex) = match &client.subscription {
+                Subscription::Names(names) => (names.iter().map(|name| TOPICS[*name].into()).collect(), ""),
+                Subscription::Regex(regex) => (Vec::new(), *regex),
             };
             request.subscribed_topic_names = Some(names);
             request.subscribed_topic_regex = Some(regex.into());
         }
-        let response = if refused { self.shell.send_in_vain(&request) } else { self.shell.send(1, &request) };
+        let response = if fail_append {
+            self.shell.send_with_failed_append(&request)
+        } else {
+            self.shell.send(1, &request)
+        };
         let client = self.clients[index].as_mut().expect("the client is running");
-        if lost {
-            client.full = true;
+        if lose_response {
+            client.send_full_request = true;
             return;
         }
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
                 assert!(response.member_epoch >= client.epoch, "the epoch of {} went back", client.id);
                 client.epoch = response.member_epoch;
-                client.told = Some(client.wish.clone());
-                client.full = false;
+                client.acked_subscription = Some(client.subscription.clone());
+                client.send_full_request = false;
                 if let Some(assignment) = assigned(&response) {
                     client.assignment = Some(assignment);
                 }
@@ -209,10 +215,10 @@ impl World {
                 client.owned = Partitions::default();
                 client.assignment = None;
                 client.epoch = 0;
-                client.full = true;
+                client.send_full_request = true;
             }
             // The previous incarnation's session must expire first, or the append has failed.
-            ErrorCode::UNRELEASED_INSTANCE_ID | ErrorCode::NOT_COORDINATOR => client.full = true,
+            ErrorCode::UNRELEASED_INSTANCE_ID | ErrorCode::NOT_COORDINATOR => client.send_full_request = true,
             code => panic!("{code} for {request:?}: {:?}", response.error_message),
         }
     }
@@ -237,17 +243,17 @@ impl World {
     /// Simulates a classic client's heartbeat thread and its next poll in one step.
     fn classic_heartbeat(&mut self, index: usize) {
         let Some(client) = &mut self.classic[index] else { return };
-        if !client.has_to_join {
+        if !client.must_join {
             match self.shell.classic_heartbeat(&client.id, client.generation_id) {
                 ErrorCode::NONE => {}
-                ErrorCode::REBALANCE_IN_PROGRESS => client.has_to_join = true,
+                ErrorCode::REBALANCE_IN_PROGRESS => client.must_join = true,
                 ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION => {
-                    *client = ClassicClient { has_to_join: true, ..ClassicClient::default() };
+                    *client = ClassicClient { must_join: true, ..ClassicClient::default() };
                 }
                 code => panic!("{code} for the heartbeat of {client:?}"),
             }
         }
-        if client.has_to_join {
+        if client.must_join {
             client.owned = Partitions::default();
             let has_members = match self.shell.coordinator.group(GROUP) {
                 Some(Group::Consumer(group)) => !group.is_empty(),
@@ -262,37 +268,37 @@ impl World {
 
     fn classic_join(&mut self, index: usize) {
         let Some(client) = &mut self.classic[index] else { return };
-        let joining = Joining { member_id: &client.id, topics: &TOPICS[..2], ..Joining::default() };
-        let token = self.shell.classic_join(&joining);
-        let joined = self.shell.joined(token).expect("a consumer group responds immediately");
+        let params = JoinParams { member_id: &client.id, topics: &TOPICS[..2], ..JoinParams::default() };
+        let token = self.shell.classic_join(&params);
+        let joined = self.shell.take_join_response(token).expect("a consumer group responds immediately");
         assert_eq!(joined.error_code, 0);
         assert!(joined.generation_id >= client.generation_id, "the generation of {client:?} went back");
         client.id = joined.member_id.to_string();
         client.generation_id = joined.generation_id;
-        let synchronized = self.shell.classic_sync(&joined, &[]);
-        match ErrorCode(synchronized.error_code) {
+        let sync_response = self.shell.classic_sync(&joined, &[]);
+        match ErrorCode(sync_response.error_code) {
             ErrorCode::NONE => {
-                client.owned = self.shell.partitions_in(&synchronized);
-                client.has_to_join = false;
+                client.owned = self.shell.assigned_partitions(&sync_response);
+                client.must_join = false;
             }
             ErrorCode::REBALANCE_IN_PROGRESS => {}
             code => panic!("{code} for the SyncGroup of {client:?}"),
         }
     }
 
-    fn topic(&mut self, name: &str, more: usize) {
-        match (self.shell.topics.get(name), more) {
+    fn change_topic(&mut self, name: &str, added: usize) {
+        match (self.shell.topics.get(name), added) {
             (Some(_), 0) => self.shell.delete_topic(name),
-            (Some((_, partitions)), more) => self.shell.set_topic(name, (partitions + more).min(12)),
+            (Some((_, partitions)), added) => self.shell.set_topic(name, (partitions + added).min(12)),
             (None, 0) => {}
-            (None, more) => self.shell.set_topic(name, more),
+            (None, added) => self.shell.set_topic(name, added),
         }
     }
 
     fn wait(&mut self, ms: i64) {
         let until_ms = self.shell.now_ms + ms;
         while self.shell.now_ms < until_ms {
-            self.shell.advance(INTERVAL_MS.min(until_ms - self.shell.now_ms));
+            self.shell.advance(HEARTBEAT_INTERVAL_MS.min(until_ms - self.shell.now_ms));
             for index in 0..CLIENTS {
                 self.apply(index);
                 self.heartbeat(index, false, false);
@@ -342,72 +348,72 @@ impl World {
     }
 
     /// Checks that without further faults the group converges and every subscribed partition is consumed.
-    fn check_settles(&mut self) {
+    fn check_convergence(&mut self) {
         // Wait for the sessions of old incarnations to expire, and for regular expressions to be refreshed
         // (10 s).
-        self.wait(60_000 + 4 * INTERVAL_MS);
+        self.wait(60_000 + 4 * HEARTBEAT_INTERVAL_MS);
         if self.clients.iter().flatten().next().is_none() {
             // Classic clients do not join an empty group.
             self.classic = vec![None; CLASSIC_CLIENTS];
             self.wait(i64::from(REBALANCE_TIMEOUT_MS));
         }
-        let living = self.clients.iter().flatten().count() + self.classic.iter().flatten().count();
+        let running = self.clients.iter().flatten().count() + self.classic.iter().flatten().count();
         let Some(Group::Consumer(group)) = self.shell.coordinator.group(GROUP) else {
-            assert_eq!(living, 0);
+            assert_eq!(running, 0);
             return;
         };
-        assert_eq!(group.members().len(), living);
-        let expected = if living == 0 { ConsumerGroupState::Empty } else { ConsumerGroupState::Stable };
+        assert_eq!(group.members().len(), running);
+        let expected = if running == 0 { ConsumerGroupState::Empty } else { ConsumerGroupState::Stable };
         assert_eq!(group.state(), expected);
-        let mut wanted = BTreeSet::new();
+        let mut subscribed = BTreeSet::new();
         for client in self.clients.iter().flatten() {
-            let names: Vec<&str> = match &client.wish {
-                Wish::Names(names) => names.iter().map(|name| TOPICS[*name]).collect(),
-                Wish::Regex("[ab].*") => vec!["ant", "bee"],
-                Wish::Regex(_) => vec!["cat", "dog"],
+            let names: Vec<&str> = match &client.subscription {
+                Subscription::Names(names) => names.iter().map(|name| TOPICS[*name]).collect(),
+                Subscription::Regex("[ab].*") => vec!["ant", "bee"],
+                Subscription::Regex(_) => vec!["cat", "dog"],
             };
             for name in names.into_iter().filter(|name| self.shell.topics.contains_key(*name)) {
-                wanted.extend(self.shell.partitions(name, 0..self.shell.topics[name].1 as i32).iter());
+                subscribed.extend(self.shell.partitions(name, 0..self.shell.topics[name].1 as i32).iter());
             }
         }
         if self.classic.iter().flatten().next().is_some() {
             for name in TOPICS[..2].iter().filter(|name| self.shell.topics.contains_key(**name)) {
-                wanted.extend(self.shell.partitions(name, 0..self.shell.topics[*name].1 as i32).iter());
+                subscribed.extend(self.shell.partitions(name, 0..self.shell.topics[*name].1 as i32).iter());
             }
         }
         let consumers = self.clients.iter().flatten().map(|client| &client.owned);
         let classic = self.classic.iter().flatten().map(|client| &client.owned);
-        let used: BTreeSet<_> = consumers.chain(classic).flat_map(Partitions::iter).collect();
-        assert_eq!(used, wanted, "exactly the subscribed partitions are consumed");
+        let consumed: BTreeSet<_> = consumers.chain(classic).flat_map(Partitions::iter).collect();
+        assert_eq!(consumed, subscribed, "exactly the subscribed partitions are consumed");
         let before = self.shell.log.len();
-        self.wait(4 * INTERVAL_MS);
+        self.wait(4 * HEARTBEAT_INTERVAL_MS);
         assert_eq!(self.shell.log.len(), before, "a converged group writes no records");
     }
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
+fn subscription() -> impl Strategy<Value = Subscription> {
     prop_oneof![
-        4 => Just(Wish::Names(vec![0, 1])),
+        4 => Just(Subscription::Names(vec![0, 1])),
         2 => prop::collection::btree_set(0..TOPICS.len(), 0..=TOPICS.len())
-            .prop_map(|names| Wish::Names(names.into_iter().collect())),
-        1 => prop_oneof![Just(Wish::Regex("[ab].*")), Just(Wish::Regex("cat|dog"))],
+            .prop_map(|names| Subscription::Names(names.into_iter().collect())),
+        1 => prop_oneof![Just(Subscription::Regex("[ab].*")), Just(Subscription::Regex("cat|dog"))],
     ]
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let client = || 0..CLIENTS;
     prop_oneof![
-        6 => (client(), wish(), prop::bool::weighted(0.3)).prop_map(|(index, wish, is_static)| Step::Start(index, wish, is_static)),
+        6 => (client(), subscription(), prop::bool::weighted(0.3)).prop_map(|(index, subscription, is_static)| Step::Start(index, subscription, is_static)),
         2 => client().prop_map(Step::Leave),
         1 => client().prop_map(Step::Kill),
-        8 => (client(), prop::bool::weighted(0.2)).prop_map(|(index, lost)| Step::Heartbeat(index, lost)),
-        1 => client().prop_map(Step::Refused),
+        8 => (client(), prop::bool::weighted(0.2)).prop_map(|(index, lose_response)| Step::Heartbeat(index, lose_response)),
+        1 => client().prop_map(Step::FailedAppend),
         6 => client().prop_map(Step::Apply),
-        1 => (client(), wish()).prop_map(|(index, wish)| Step::Subscribe(index, wish)),
+        1 => (client(), subscription()).prop_map(|(index, subscription)| Step::Subscribe(index, subscription)),
         1 => (0..CLASSIC_CLIENTS).prop_map(Step::StartClassic),
         2 => (0..CLASSIC_CLIENTS).prop_map(Step::HeartbeatClassic),
-        1 => (0..CLASSIC_CLIENTS, any::<bool>()).prop_map(|(index, properly)| Step::StopClassic(index, properly)),
-        1 => (0..TOPICS.len(), 0usize..4).prop_map(|(topic, more)| Step::Topic(topic, more)),
+        1 => (0..CLASSIC_CLIENTS, any::<bool>()).prop_map(|(index, graceful)| Step::StopClassic(index, graceful)),
+        1 => (0..TOPICS.len(), 0usize..4).prop_map(|(topic, added)| Step::Topic(topic, added)),
         2 => prop_oneof![Just(1_000), Just(11_000), Just(50_000)].prop_map(Step::Wait),
         1 => Just(Step::Crash),
     ]
@@ -415,14 +421,14 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn no_partition_has_two_users_and_in_the_end_each_has_one(steps in prop::collection::vec(step(), 1..80)) {
+    fn no_partition_has_two_consumers_and_each_eventually_has_one(steps in prop::collection::vec(step(), 1..80)) {
         let mut world = World::new();
         for step in &steps {
             world.step(step);
             world.check();
         }
         world.check_recovery();
-        world.check_settles();
+        world.check_convergence();
         world.check_recovery();
     }
 }

@@ -1,16 +1,17 @@
 //! Tests of subscriptions with regular expressions.
 
 use coord_base::security::{
-    AclBinding, Acls, Asker, Operation, PatternType, Permission, Principal, ResourceType, Rights, Rules,
+    AccessRights, AclBinding, Acls, Operation, PatternType, Permission, Principal, Requester, ResourceType,
+    Rules,
 };
 
 use super::*;
 
-fn joining_regex(member_id: &str, regex: &str) -> ConsumerGroupHeartbeatRequest<'static> {
+fn regex_join_request(member_id: &str, regex: &str) -> ConsumerGroupHeartbeatRequest<'static> {
     ConsumerGroupHeartbeatRequest {
         subscribed_topic_names: None,
         subscribed_topic_regex: Some(regex.to_owned().into()),
-        ..joining(member_id, &[])
+        ..join_request(member_id, &[])
     }
 }
 
@@ -18,14 +19,14 @@ fn shell() -> Shell {
     Shell::new(GroupConfig::default(), &[("foo-1", 1), ("foo-2", 1), ("bar", 1)])
 }
 
-fn regexes_of(shell: &Shell) -> Vec<String> {
-    shell.group().resolved.keys().map(|regex| regex.to_string()).collect()
+fn resolved_regexes(shell: &Shell) -> Vec<String> {
+    shell.group().resolved_regexes.keys().map(|regex| regex.to_string()).collect()
 }
 
 #[test]
 fn a_member_gets_the_partitions_of_the_topics_that_match_with_its_first_heartbeat() {
     let mut shell = shell();
-    let response = shell.send(1, &joining_regex("a", "foo-.*"));
+    let response = shell.send(1, &regex_join_request("a", "foo-.*"));
     assert_eq!(
         assigned(&response),
         Some(shell.partitions("foo-1", [0]).union(&shell.partitions("foo-2", [0])))
@@ -34,19 +35,19 @@ fn a_member_gets_the_partitions_of_the_topics_that_match_with_its_first_heartbea
 }
 
 #[test]
-fn names_and_a_regular_expression_add_up() {
+fn topic_names_and_a_regular_expression_are_combined() {
     let mut shell = shell();
     let request = ConsumerGroupHeartbeatRequest {
         subscribed_topic_regex: Some("foo-.*".into()),
-        ..joining("a", &["bar", "foo-1"])
+        ..join_request("a", &["bar", "foo-1"])
     };
     assert_eq!(assigned(&shell.send(1, &request)).map(|assigned| assigned.len()), Some(3));
 }
 
 #[test]
-fn what_is_no_regular_expression_is_refused_and_changes_nothing() {
+fn an_invalid_regular_expression_is_rejected_and_changes_nothing() {
     let mut shell = shell();
-    let response = shell.send(1, &joining_regex("a", "foo-("));
+    let response = shell.send(1, &regex_join_request("a", "foo-("));
     assert_eq!(ErrorCode(response.error_code), ErrorCode::INVALID_REGULAR_EXPRESSION);
     let message = response.error_message.unwrap_or_default();
     assert!(
@@ -57,106 +58,106 @@ fn what_is_no_regular_expression_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_new_topic_that_matches_is_noticed_ten_seconds_after_the_last_look_at_the_earliest() {
+fn a_new_matching_topic_is_detected_only_after_the_minimum_refresh_interval() {
     let mut shell = shell();
-    shell.send(1, &joining_regex("a", "foo-.*"));
+    shell.send(1, &regex_join_request("a", "foo-.*"));
     shell.set_topic("foo-3", 1);
     shell.advance(10_000);
-    assert_eq!(assigned(&shell.beat("a", 1, None)), None);
+    assert_eq!(assigned(&shell.heartbeat("a", 1, None)), None);
     shell.advance(1);
-    assert_eq!(assigned(&shell.beat("a", 1, None)).map(|assigned| assigned.len()), Some(3));
+    assert_eq!(assigned(&shell.heartbeat("a", 1, None)).map(|assigned| assigned.len()), Some(3));
 }
 
 #[test]
-fn a_clock_that_is_set_back_does_not_keep_new_topics_from_being_noticed() {
+fn new_topics_are_detected_after_the_clock_jumps_back() {
     let mut shell = shell();
-    shell.send(1, &joining_regex("a", "foo-.*"));
+    shell.send(1, &regex_join_request("a", "foo-.*"));
     shell.wall_ahead_ms = -3_600_000;
     shell.set_topic("foo-3", 1);
     shell.advance(1);
-    assert_eq!(assigned(&shell.beat("a", 1, None)).map(|assigned| assigned.len()), Some(3));
+    assert_eq!(assigned(&shell.heartbeat("a", 1, None)).map(|assigned| assigned.len()), Some(3));
     let before = shell.log.len();
     shell.advance(10_000);
-    shell.beat("a", 2, None);
+    shell.heartbeat("a", 2, None);
     assert_eq!(shell.log.len(), before, "one refresh is enough");
 }
 
 #[test]
-fn one_that_comes_later_does_not_keep_another_from_noticing_new_topics() {
+fn a_new_regular_expression_does_not_delay_the_refresh_of_others() {
     let mut shell = shell();
-    shell.send(1, &joining_regex("a", "foo-.*"));
+    shell.send(1, &regex_join_request("a", "foo-.*"));
     shell.set_topic("foo-3", 1);
     shell.advance(6_000);
-    shell.send(1, &joining_regex("b", "b.*"));
+    shell.send(1, &regex_join_request("b", "b.*"));
     shell.advance(6_000);
-    shell.beat("b", 2, None);
+    shell.heartbeat("b", 2, None);
     assert_eq!(shell.group().target("a").len(), 3);
 }
 
 #[test]
-fn without_new_topics_regular_expressions_rest_until_the_refresh_interval_is_over() {
+fn without_new_topics_regular_expressions_are_resolved_once_per_refresh_interval() {
     let mut shell = shell();
-    shell.send(1, &joining_regex("a", "foo-.*"));
+    shell.send(1, &regex_join_request("a", "foo-.*"));
     let before = shell.log.len();
     for _ in 0..40 {
         shell.advance(15_000);
-        shell.beat("a", 1, None);
+        shell.heartbeat("a", 1, None);
     }
     assert_eq!(shell.log.len(), before);
     shell.advance(1_000);
-    shell.beat("a", 1, None);
+    shell.heartbeat("a", 1, None);
     assert_eq!(shell.log.len(), before + 1, "the refresh time is recorded");
     assert_eq!(shell.group().group_epoch(), 1);
 }
 
 #[test]
-fn a_regular_expression_that_nobody_has_any_more_is_forgotten() {
+fn a_regular_expression_without_subscribers_is_removed() {
     let mut shell = shell();
-    shell.send(1, &joining_regex("a", "foo-.*"));
-    shell.send(1, &joining_regex("b", "foo-.*"));
-    shell.send(1, &joining_regex("c", "b.*"));
-    assert_eq!(regexes_of(&shell), ["b.*", "foo-.*"]);
-    shell.beat("c", -1, None);
-    assert_eq!(regexes_of(&shell), ["foo-.*"]);
-    shell.beat("a", -1, None);
-    assert_eq!(regexes_of(&shell), ["foo-.*"]);
+    shell.send(1, &regex_join_request("a", "foo-.*"));
+    shell.send(1, &regex_join_request("b", "foo-.*"));
+    shell.send(1, &regex_join_request("c", "b.*"));
+    assert_eq!(resolved_regexes(&shell), ["b.*", "foo-.*"]);
+    shell.heartbeat("c", -1, None);
+    assert_eq!(resolved_regexes(&shell), ["foo-.*"]);
+    shell.heartbeat("a", -1, None);
+    assert_eq!(resolved_regexes(&shell), ["foo-.*"]);
     let request = ConsumerGroupHeartbeatRequest {
         subscribed_topic_regex: Some("".into()),
         subscribed_topic_names: Some(vec!["bar".into()]),
-        ..heartbeat("b", shell.group().members()["b"].current.member_epoch)
+        ..heartbeat_request("b", shell.group().members()["b"].current.member_epoch)
     };
     assert_eq!(shell.send(1, &request).error_code, 0);
-    assert!(regexes_of(&shell).is_empty());
+    assert!(resolved_regexes(&shell).is_empty());
     assert_eq!(shell.group().target("b"), shell.partitions("bar", [0]));
 }
 
 #[test]
-fn a_member_that_changes_its_regular_expression_gets_the_new_topics_and_gives_up_the_old() {
+fn changing_a_regular_expression_revokes_old_topics_and_assigns_new_ones() {
     let mut shell = shell();
-    shell.send(1, &joining_regex("a", "foo-.*"));
+    shell.send(1, &regex_join_request("a", "foo-.*"));
     let request = ConsumerGroupHeartbeatRequest {
         subscribed_topic_regex: Some("foo-2|bar".into()),
-        ..heartbeat("a", 1)
+        ..heartbeat_request("a", 1)
     };
     let response = shell.send(1, &request);
     let kept = shell.partitions("foo-2", [0]);
     assert_eq!((response.member_epoch, assigned(&response)), (1, Some(kept.clone())));
-    let response = shell.beat("a", 1, Some(&kept));
+    let response = shell.heartbeat("a", 1, Some(&kept));
     assert_eq!(assigned(&response), Some(kept.union(&shell.partitions("bar", [0]))));
 }
 
 #[test]
-fn what_a_regular_expression_stood_for_survives_a_crash() {
+fn resolved_regular_expressions_survive_a_crash() {
     let mut shell = shell();
-    shell.send(1, &joining_regex("a", "foo-.*"));
+    shell.send(1, &regex_join_request("a", "foo-.*"));
     let before = shell.group().clone();
     shell.crash();
     assert_eq!(*shell.group(), before);
-    assert_eq!(assigned(&shell.beat("a", 1, None)), None);
+    assert_eq!(assigned(&shell.heartbeat("a", 1, None)), None);
 }
 
 #[test]
-fn topics_that_the_member_may_not_describe_are_left_out_and_a_crash_does_not_bring_them() {
+fn unauthorized_topics_are_excluded_even_after_a_crash() {
     let mut shell = shell();
     let (rules, member, mut acls) = (Rules::default(), Principal::user("p"), Acls::default());
     for (permission, operation, pattern_type, name) in [
@@ -175,11 +176,13 @@ fn topics_that_the_member_may_not_describe_are_left_out_and_a_crash_does_not_bri
             permission,
         });
     }
-    let asker = Asker { principal: &member, host: [127, 0, 0, 1].into() };
-    let context =
-        RequestContext { rights: Some(Rights { acls: &acls, rules: &rules, asker }), ..shell.context(1) };
-    let output = shell.coordinator.consumer_group_heartbeat(&context, &joining_regex("a", ".*"));
-    shell.carry_out(output);
+    let requester = Requester { principal: &member, host: [127, 0, 0, 1].into() };
+    let context = RequestContext {
+        rights: Some(AccessRights { acls: &acls, rules: &rules, requester }),
+        ..shell.context(1)
+    };
+    let output = shell.coordinator.consumer_group_heartbeat(&context, &regex_join_request("a", ".*"));
+    shell.apply_output(output);
     let response = shell.heartbeat_reply(context.token);
     assert_eq!(assigned(&response), Some(shell.partitions("foo-1", [0])));
     shell.crash();

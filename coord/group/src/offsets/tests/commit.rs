@@ -11,7 +11,7 @@ use crate::classic::ClassicGroupState;
 use crate::harness::{Commit, GROUP, Harness, Join};
 
 #[test]
-fn somebody_outside_commits_and_the_group_comes_to_be() {
+fn a_commit_from_a_non_member_creates_a_simple_group() {
     let mut harness = Harness::new();
     assert_eq!(harness.commit(&Commit { metadata: "note", ..Commit::default() }), ErrorCode::NONE);
     for harness in [&harness, &harness.reloaded()] {
@@ -23,7 +23,7 @@ fn somebody_outside_commits_and_the_group_comes_to_be() {
 }
 
 #[test]
-fn an_unknown_group_with_a_generation_is_refused_in_the_words_of_the_version() {
+fn the_error_for_an_unknown_group_depends_on_the_request_version() {
     let mut harness = Harness::new();
     let commit = Commit { generation_id: 1, member_id: "member", ..Commit::default() };
     assert_eq!(harness.commit(&commit), ErrorCode::GROUP_ID_NOT_FOUND);
@@ -31,7 +31,7 @@ fn an_unknown_group_with_a_generation_is_refused_in_the_words_of_the_version() {
 }
 
 #[test]
-fn members_commit_in_their_generation_and_nobody_else() {
+fn only_members_of_the_current_generation_may_commit() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     let member = Commit { member_id: &ids[1], generation_id: 1, ..Commit::default() };
@@ -44,7 +44,7 @@ fn members_commit_in_their_generation_and_nobody_else() {
 }
 
 #[test]
-fn commits_are_taken_while_a_rebalance_is_prepared_and_not_while_it_is_completed() {
+fn commits_are_accepted_in_preparing_rebalance_but_not_in_completing_rebalance() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     harness.join(&Join { member_id: &ids[0], ..Join::default() });
@@ -61,7 +61,7 @@ fn a_commit_keeps_the_session_alive() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(1);
     for _ in 0..5 {
-        harness.pass(9_000);
+        harness.advance(9_000);
         let commit = Commit { member_id: &ids[0], generation_id: 1, ..Commit::default() };
         assert_eq!(harness.commit(&commit), ErrorCode::NONE);
     }
@@ -71,8 +71,8 @@ fn a_commit_keeps_the_session_alive() {
 fn a_static_member_that_was_replaced_cannot_commit() {
     let mut harness = Harness::new();
     let token = harness.join(&Join { instance: Some("i"), ..Join::default() });
-    harness.pass(3_000);
-    let id = harness.joined(token).member_id.to_string();
+    harness.advance(3_000);
+    let id = harness.join_response(token).member_id.to_string();
     harness.sync(&id, &[]);
     harness.join(&Join { instance: Some("i"), ..Join::default() });
     let commit = Commit { member_id: &id, instance: Some("i"), generation_id: 1, ..Commit::default() };
@@ -80,7 +80,7 @@ fn a_static_member_that_was_replaced_cannot_commit() {
 }
 
 #[test]
-fn metadata_is_measured_as_kafka_measures_it() {
+fn metadata_length_is_measured_in_utf16_units() {
     let mut harness = Harness::new();
     let fits = "é".repeat(4_096);
     assert_eq!(harness.commit(&Commit { metadata: &fits, ..Commit::default() }), ErrorCode::NONE);
@@ -94,7 +94,7 @@ fn metadata_is_measured_as_kafka_measures_it() {
 fn a_commit_that_cannot_be_appended_changes_nothing() {
     let mut harness = Harness::new();
     harness.commit(&Commit::default());
-    harness.refuses = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    harness.append_error = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     assert_eq!(
         harness.commit(&Commit { offset: 43, ..Commit::default() }),
         ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -103,7 +103,7 @@ fn a_commit_that_cannot_be_appended_changes_nothing() {
 }
 
 #[test]
-fn a_partition_without_offset_and_a_group_that_does_not_exist_have_minus_one_and_no_error() {
+fn fetching_a_missing_offset_or_group_returns_minus_one() {
     let mut harness = Harness::new();
     assert_eq!(harness.fetch("topic", 0), -1);
     harness.commit(&Commit::default());
@@ -111,7 +111,7 @@ fn a_partition_without_offset_and_a_group_that_does_not_exist_have_minus_one_and
 }
 
 #[test]
-fn without_topics_all_offsets_are_told() {
+fn a_fetch_without_topics_returns_all_offsets() {
     let mut harness = Harness::new();
     for (topic, partition) in [("b", 1), ("a", 0), ("b", 0)] {
         harness.commit(&Commit { topic, partition, ..Commit::default() });
@@ -122,24 +122,24 @@ fn without_topics_all_offsets_are_told() {
         ..OffsetFetchRequestGroup::default()
     };
     let reply = harness.coordinator.offset_fetch(&request, true);
-    let told: Vec<(&str, Vec<i32>)> = reply
+    let fetched: Vec<(&str, Vec<i32>)> = reply
         .topics
         .iter()
         .map(|topic| {
             (&*topic.name, topic.partitions.iter().map(|partition| partition.partition_index).collect())
         })
         .collect();
-    assert_eq!(told, [("a", vec![0]), ("b", vec![0, 1])]);
+    assert_eq!(fetched, [("a", vec![0]), ("b", vec![0, 1])]);
 }
 
 #[test]
-fn a_new_topic_does_not_inherit_the_offsets_of_one_of_the_same_name() {
+fn a_recreated_topic_does_not_inherit_offsets() {
     let mut harness = Harness::new();
-    let (former, new) = (Uuid::from_u128(1), Uuid::from_u128(2));
-    harness.commit(&Commit { topic_id: former, ..Commit::default() });
+    let (old, new) = (Uuid::from_u128(1), Uuid::from_u128(2));
+    harness.commit(&Commit { topic_id: old, ..Commit::default() });
     let harness = harness.reloaded();
-    assert_eq!(harness.fetch_as("topic", former, 0), 42);
-    assert_eq!(harness.fetch_as("topic", new, 0), -1);
+    assert_eq!(harness.fetch_with_topic_id("topic", old, 0), 42);
+    assert_eq!(harness.fetch_with_topic_id("topic", new, 0), -1);
     assert_eq!(harness.fetch("topic", 0), 42, "a fetch without a topic id matches");
 }
 
@@ -160,7 +160,7 @@ fn delete(harness: &mut Harness, topics: &[&str]) -> (ErrorCode, Vec<ErrorCode>)
 }
 
 #[test]
-fn offsets_of_topics_that_members_read_cannot_be_deleted() {
+fn offsets_of_subscribed_topics_cannot_be_deleted() {
     let mut harness = Harness::new();
     assert_eq!(delete(&mut harness, &["topic"]).0, ErrorCode::GROUP_ID_NOT_FOUND);
     let ids = harness.stable_group(1);
@@ -174,7 +174,7 @@ fn offsets_of_topics_that_members_read_cannot_be_deleted() {
 }
 
 #[test]
-fn offsets_of_members_that_are_no_consumers_cannot_be_deleted_at_all() {
+fn offsets_of_an_active_non_consumer_group_cannot_be_deleted() {
     let mut harness = Harness::new();
     harness.commit(&Commit::default());
     harness.join(&Join { version: 3, protocol_type: "connect", ..Join::default() });

@@ -8,136 +8,136 @@ use crate::api::GroupReply;
 use crate::harness::{Commit, GROUP, Harness, Join, subscription};
 
 const RETENTION_MS: i64 = 7 * 24 * 3_600_000;
-const CHECK_MS: i64 = 600_000;
+const CHECK_INTERVAL_MS: i64 = 600_000;
 
 #[test]
-fn offsets_of_nobody_in_particular_expire_with_their_commit_and_the_group_with_them() {
+fn offsets_of_a_simple_group_expire_by_commit_time_and_the_group_is_removed() {
     let mut harness = Harness::new();
     harness.commit(&Commit::default());
-    harness.pass(1_000_000);
+    harness.advance(1_000_000);
     harness.commit(&Commit { partition: 1, ..Commit::default() });
-    harness.pass(RETENTION_MS - 1_000_000 - CHECK_MS);
+    harness.advance(RETENTION_MS - 1_000_000 - CHECK_INTERVAL_MS);
     assert_eq!((harness.fetch("topic", 0), harness.fetch("topic", 1)), (42, 42));
-    harness.pass(2 * CHECK_MS);
+    harness.advance(2 * CHECK_INTERVAL_MS);
     assert_eq!((harness.fetch("topic", 0), harness.fetch("topic", 1)), (-1, 42));
     assert_eq!(harness.reloaded().coordinator.offset_count(), 1);
-    harness.pass(1_000_000 + CHECK_MS);
+    harness.advance(1_000_000 + CHECK_INTERVAL_MS);
     assert!(harness.coordinator.group(GROUP).is_none());
     assert!(harness.reloaded().coordinator.group(GROUP).is_none());
 }
 
 #[test]
-fn offsets_of_a_group_that_lost_its_members_are_kept_from_that_time_on() {
+fn retention_starts_when_the_group_becomes_empty() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(1);
     harness.commit(&Commit { member_id: &ids[0], generation_id: 1, ..Commit::default() });
     for _ in 0..2_000 {
-        harness.pass(9_000);
+        harness.advance(9_000);
         harness.heartbeat(&ids[0]);
     }
     harness.leave(&[(&ids[0], None)]);
     let mut harness = harness.reloaded();
-    harness.pass(RETENTION_MS - CHECK_MS);
+    harness.advance(RETENTION_MS - CHECK_INTERVAL_MS);
     assert_eq!(harness.fetch("topic", 0), 42, "the older commit time is ignored");
-    harness.pass(2 * CHECK_MS);
+    harness.advance(2 * CHECK_INTERVAL_MS);
     assert_eq!(harness.fetch("topic", 0), -1);
     assert!(harness.coordinator.group(GROUP).is_none());
 }
 
 #[test]
-fn members_that_are_alive_keep_the_offsets_of_their_topics_but_not_those_of_others() {
-    let mut harness = Harness::with(|config| config.offsets_retention_minutes = 60);
+fn an_active_group_expires_only_offsets_of_unsubscribed_topics() {
+    let mut harness = Harness::with_config(|config| config.offsets_retention_minutes = 60);
     let ids = harness.stable_group(1);
     for topic in ["topic", "left behind"] {
         harness.commit(&Commit { topic, member_id: &ids[0], generation_id: 1, ..Commit::default() });
     }
     for _ in 0..600 {
-        harness.pass(9_000);
+        harness.advance(9_000);
         assert_eq!(harness.heartbeat(&ids[0]), ErrorCode::NONE);
     }
     assert_eq!((harness.fetch("topic", 0), harness.fetch("left behind", 0)), (42, -1));
 }
 
 #[test]
-fn offsets_of_members_whose_topics_are_unknown_do_not_expire() {
-    let mut harness = Harness::with(|config| config.offsets_retention_minutes = 1);
+fn offsets_do_not_expire_while_subscriptions_are_unknown() {
+    let mut harness = Harness::with_config(|config| config.offsets_retention_minutes = 1);
     let token = harness.join(&Join { version: 3, protocols: vec![("range", vec![1])], ..Join::default() });
-    harness.pass(3_000);
-    let id = harness.joined(token).member_id.to_string();
+    harness.advance(3_000);
+    let id = harness.join_response(token).member_id.to_string();
     harness.sync(&id, &[]);
     harness.commit(&Commit { member_id: &id, generation_id: 1, ..Commit::default() });
     for _ in 0..200 {
-        harness.pass(9_000);
+        harness.advance(9_000);
         harness.heartbeat(&id);
     }
     assert_eq!(harness.fetch("topic", 0), 42);
 }
 
 #[test]
-fn an_old_client_says_itself_how_long_its_offsets_are_kept() {
+fn the_retention_time_of_an_old_request_version_is_honored() {
     let mut harness = Harness::new();
-    harness.commit(&Commit { version: 4, retention_time_ms: CHECK_MS, ..Commit::default() });
+    harness.commit(&Commit { version: 4, retention_time_ms: CHECK_INTERVAL_MS, ..Commit::default() });
     assert_eq!(harness.reloaded().coordinator.offsets(), harness.coordinator.offsets());
-    harness.pass(CHECK_MS - 1);
+    harness.advance(CHECK_INTERVAL_MS - 1);
     assert_eq!(harness.fetch("topic", 0), 42);
-    harness.pass(CHECK_MS);
+    harness.advance(CHECK_INTERVAL_MS);
     assert_eq!(harness.fetch("topic", 0), -1);
 }
 
 #[test]
-fn more_offsets_than_fit_into_a_batch_expire_batch_by_batch() {
-    let mut harness = Harness::with(|config| config.offsets_retention_minutes = 1);
+fn all_offsets_expire_even_if_they_exceed_one_batch() {
+    let mut harness = Harness::with_config(|config| config.offsets_retention_minutes = 1);
     for partition in 0..9_000 {
         harness.commit(&Commit { partition, ..Commit::default() });
         harness.commit(&Commit { partition, group_id: "another group", ..Commit::default() });
     }
     harness.log.clear();
-    harness.pass(2 * CHECK_MS);
+    harness.advance(2 * CHECK_INTERVAL_MS);
     assert_eq!((harness.coordinator.offset_count(), harness.coordinator.group_count()), (0, 0));
     assert_eq!(harness.log.len(), 18_002);
 }
 
 #[test]
-fn expiry_that_cannot_be_recorded_is_tried_again_later() {
-    let mut harness = Harness::with(|config| config.offsets_retention_minutes = 1);
+fn expiry_is_retried_after_a_failed_append() {
+    let mut harness = Harness::with_config(|config| config.offsets_retention_minutes = 1);
     harness.commit(&Commit::default());
-    harness.refuses = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-    harness.pass(CHECK_MS);
+    harness.append_error = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    harness.advance(CHECK_INTERVAL_MS);
     assert_eq!(harness.fetch("topic", 0), 42);
-    harness.refuses = None;
-    harness.pass(CHECK_MS);
+    harness.append_error = None;
+    harness.advance(CHECK_INTERVAL_MS);
     assert_eq!(harness.fetch("topic", 0), -1);
 }
 
 #[test]
-fn the_offsets_of_deleted_topics_go_and_later_commits_stay() {
+fn offsets_of_deleted_topics_are_removed_but_later_commits_are_kept() {
     let mut harness = Harness::new();
     for partition in 0..10_000 {
         harness.commit(&Commit { partition, ..Commit::default() });
     }
     harness.commit(&Commit { topic: "stays", ..Commit::default() });
-    let output = harness.coordinator.topics_deleted(&["topic", "unheard of"]);
+    let output = harness.coordinator.on_topics_deleted(&["topic", "unheard of"]);
     assert!(output.records.len() < 10_000, "more than one batch");
-    harness.carry_out(output);
+    harness.apply_output(output);
     harness.commit(&Commit { partition: 9_999, offset: 1, ..Commit::default() });
-    harness.pass(0);
+    harness.advance(0);
     assert_eq!(harness.coordinator.offset_count(), 2);
     assert_eq!((harness.fetch("topic", 9_999), harness.fetch("stays", 0)), (1, 42));
-    harness.pass(100_000);
+    harness.advance(100_000);
     assert_eq!(harness.coordinator.offset_count(), 2);
 }
 
 #[test]
-fn the_offsets_of_deleted_topics_go_even_if_that_cannot_be_recorded_at_first() {
+fn cleanup_of_deleted_topics_is_retried_after_a_failed_append() {
     let mut harness = Harness::new();
     harness.commit(&Commit::default());
-    harness.refuses = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-    let output = harness.coordinator.topics_deleted(&["topic"]);
-    harness.carry_out(output);
-    harness.pass(60_000);
+    harness.append_error = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    let output = harness.coordinator.on_topics_deleted(&["topic"]);
+    harness.apply_output(output);
+    harness.advance(60_000);
     assert_eq!(harness.fetch("topic", 0), 42);
-    harness.refuses = None;
-    harness.pass(60_000);
+    harness.append_error = None;
+    harness.advance(60_000);
     assert_eq!(harness.fetch("topic", 0), -1);
 }
 
@@ -153,7 +153,7 @@ fn delete_groups(harness: &mut Harness, groups: &[&'static str]) -> Vec<ErrorCod
 }
 
 #[test]
-fn a_group_without_members_is_deleted_with_its_offsets_and_one_with_members_is_not() {
+fn only_empty_groups_are_deleted_along_with_their_offsets() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(1);
     harness.commit(&Commit { group_id: "simple", ..Commit::default() });
@@ -168,7 +168,7 @@ fn a_group_without_members_is_deleted_with_its_offsets_and_one_with_members_is_n
 }
 
 #[test]
-fn groups_are_listed_by_state_and_type_in_any_case_of_letters() {
+fn state_and_type_filters_are_case_insensitive() {
     let mut harness = Harness::new();
     harness.stable_group(1);
     harness.commit(&Commit { group_id: "simple", ..Commit::default() });
@@ -211,13 +211,13 @@ fn a_description_shows_metadata_and_assignments_of_a_stable_group_only() {
 }
 
 #[test]
-fn offsets_do_not_expire_by_a_wall_clock_that_has_just_jumped() {
+fn a_wall_clock_jump_does_not_expire_offsets_immediately() {
     let mut harness = Harness::new();
     harness.commit(&Commit::default());
     harness.wall_ahead_ms = 2 * RETENTION_MS;
-    harness.pass(2 * CHECK_MS);
+    harness.advance(2 * CHECK_INTERVAL_MS);
     assert_eq!(harness.fetch("topic", 0), 42);
     harness.proven_ahead_ms = 2 * RETENTION_MS;
-    harness.pass(CHECK_MS);
+    harness.advance(CHECK_INTERVAL_MS);
     assert_eq!(harness.fetch("topic", 0), -1, "the jump has been confirmed");
 }

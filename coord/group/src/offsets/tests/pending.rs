@@ -32,21 +32,21 @@ fn step() -> impl Strategy<Value = Step> {
 struct Record {
     partition: i32,
     offset: Option<i64>,
-    open: Option<i64>,
+    pending_producer: Option<i64>,
 }
 
 /// The expected result of fetching the partition with `require_stable`.
 fn expected(log: &[Record], partition: i32) -> (i32, i64, ErrorCode) {
     let last = log.iter().rfind(|record| record.partition == partition);
     match last {
-        Some(Record { open: Some(_), .. }) => (partition, -1, ErrorCode::UNSTABLE_OFFSET_COMMIT),
+        Some(Record { pending_producer: Some(_), .. }) => (partition, -1, ErrorCode::UNSTABLE_OFFSET_COMMIT),
         last => (partition, last.and_then(|record| record.offset).unwrap_or(-1), ErrorCode::NONE),
     }
 }
 
 proptest! {
     #[test]
-    fn the_last_record_that_counts_wins_whichever_marker_comes_first(
+    fn the_last_unaborted_record_wins_regardless_of_marker_order(
         steps in prop::collection::vec(step(), 1..40),
     ) {
         let mut harness = Harness::new();
@@ -55,22 +55,22 @@ proptest! {
             match step {
                 Step::Commit { partition } => {
                     harness.commit(&Commit { partition, offset: number, ..Commit::default() });
-                    log.push(Record { partition, offset: Some(number), open: None });
+                    log.push(Record { partition, offset: Some(number), pending_producer: None });
                 }
                 Step::CommitInTransaction { producer_id, partition } => {
                     let commit = Commit { version: 5, partition, offset: number, ..Commit::default() };
                     harness.commit_in_transaction(producer_id, &commit);
-                    log.push(Record { partition, offset: Some(number), open: Some(producer_id) });
+                    log.push(Record { partition, offset: Some(number), pending_producer: Some(producer_id) });
                 }
                 Step::Delete { partition } => {
                     delete(&mut harness, partition);
-                    log.push(Record { partition, offset: None, open: None });
+                    log.push(Record { partition, offset: None, pending_producer: None });
                 }
                 Step::End { producer_id, is_commit } => {
                     harness.end_transaction(producer_id, is_commit);
-                    log.retain(|record| is_commit || record.open != Some(producer_id));
-                    for record in log.iter_mut().filter(|record| record.open == Some(producer_id)) {
-                        record.open = None;
+                    log.retain(|record| is_commit || record.pending_producer != Some(producer_id));
+                    for record in log.iter_mut().filter(|record| record.pending_producer == Some(producer_id)) {
+                        record.pending_producer = None;
                     }
                 }
             }

@@ -18,19 +18,19 @@ fn view(current: Option<Uuid>, deleted: &[Uuid]) -> TopicsView {
     TopicsView::new(1, current.map(topic)).with_deleted(deleted.iter().copied())
 }
 
-fn inform(harness: &mut Harness, view: TopicsView) {
-    let output = harness.coordinator.metadata_changed(&Rc::new(view), harness.now());
-    harness.carry_out(output);
+fn update_topics(harness: &mut Harness, view: TopicsView) {
+    let output = harness.coordinator.on_metadata_update(&Rc::new(view), harness.now());
+    harness.apply_output(output);
 }
 
 /// Returns a reloaded coordinator that has received `view` but has not ticked yet.
-fn failed_over(harness: &Harness, view: TopicsView) -> Harness {
+fn fail_over(harness: &Harness, view: TopicsView) -> Harness {
     let mut harness = harness.reloaded();
-    inform(&mut harness, view);
+    update_topics(&mut harness, view);
     harness
 }
 
-fn stored(harness: &Harness) -> Option<OffsetAndMetadata> {
+fn stored_offset(harness: &Harness) -> Option<OffsetAndMetadata> {
     harness.coordinator.offsets().get(GROUP, "topic", 0).cloned()
 }
 
@@ -45,38 +45,41 @@ fn an_offset_is_hidden_from_another_topic_but_removed_only_for_a_recorded_deleti
         (Some(NEW), &[OLD], -1, false),
         (None, &[OLD], -1, false),
     ] {
-        let mut harness = failed_over(&first, view(current, deleted));
+        let mut harness = fail_over(&first, view(current, deleted));
         assert_eq!(harness.fetch("topic", 0), fetched);
         assert_eq!(harness.fetch_stable(None).len(), usize::from(fetched >= 0));
-        harness.pass(0);
-        assert_eq!(stored(&harness).is_some(), is_kept, "{current:?}, {deleted:?}");
+        harness.advance(0);
+        assert_eq!(stored_offset(&harness).is_some(), is_kept, "{current:?}, {deleted:?}");
     }
 }
 
 #[test]
-fn a_late_notice_of_a_deletion_spares_the_offsets_of_the_new_topic() {
+fn a_late_deletion_notification_keeps_the_offsets_of_the_new_topic() {
     let mut harness = Harness::new();
-    inform(&mut harness, view(Some(NEW), &[OLD]));
+    update_topics(&mut harness, view(Some(NEW), &[OLD]));
     harness.commit(&Commit { topic_id: NEW, ..Commit::default() });
     harness.commit(&Commit { topic_id: OLD, partition: 1, ..Commit::default() });
-    let output = harness.coordinator.topics_deleted(&["topic"]);
-    harness.carry_out(output);
+    let output = harness.coordinator.on_topics_deleted(&["topic"]);
+    harness.apply_output(output);
     assert_eq!((harness.fetch("topic", 0), harness.coordinator.offset_count()), (42, 1));
 }
 
 #[test]
-fn offsets_without_an_id_get_that_of_the_existing_topic_and_are_otherwise_unchanged() {
+fn missing_topic_ids_are_backfilled_without_other_changes() {
     let mut first = Harness::new();
     for partition in 0..10_000 {
         first.commit(&Commit { partition, metadata: "m", ..Commit::default() });
     }
     first.commit(&Commit { topic: "unknown", ..Commit::default() });
-    first.pass(1000);
-    let mut harness = failed_over(&first, view(Some(OLD), &[]));
-    harness.pass(0);
-    assert_eq!(stored(&harness), stored(&first).map(|offset| OffsetAndMetadata { topic_id: OLD, ..offset }));
-    let mut harness = failed_over(&harness, view(Some(NEW), &[OLD]));
-    harness.pass(0);
+    first.advance(1000);
+    let mut harness = fail_over(&first, view(Some(OLD), &[]));
+    harness.advance(0);
+    assert_eq!(
+        stored_offset(&harness),
+        stored_offset(&first).map(|offset| OffsetAndMetadata { topic_id: OLD, ..offset })
+    );
+    let mut harness = fail_over(&harness, view(Some(NEW), &[OLD]));
+    harness.advance(0);
     assert_eq!((harness.fetch("unknown", 0), harness.coordinator.offset_count()), (42, 1));
 }
 
@@ -85,11 +88,11 @@ fn the_scan_does_not_supersede_an_open_transaction() {
     let mut first = Harness::new();
     first.commit(&Commit::default());
     first.commit_in_transaction(7, &Commit { offset: 50, ..Commit::default() });
-    let mut harness = failed_over(&first, view(Some(OLD), &[]));
-    harness.pass(0);
+    let mut harness = fail_over(&first, view(Some(OLD), &[]));
+    harness.advance(0);
     harness.end_transaction(7, true);
-    harness.pass(600_000);
-    assert_eq!(stored(&harness).map(|offset| (offset.offset, offset.topic_id)), Some((50, OLD)));
+    harness.advance(600_000);
+    assert_eq!(stored_offset(&harness).map(|offset| (offset.offset, offset.topic_id)), Some((50, OLD)));
 }
 
 #[test]
@@ -97,10 +100,11 @@ fn an_offset_with_an_expiry_time_gets_an_id_from_format_version_3_on() {
     let mut first = Harness::new();
     first.commit(&Commit { topic_id: OLD, version: 2, retention_time_ms: 5000, ..Commit::default() });
     for (format, topic_id) in [(FormatVersion::V2, Uuid::nil()), (FormatVersion::V3, OLD)] {
-        let mut harness = failed_over(&first, view(Some(OLD), &[]).with_format_version(format));
-        harness.pass(0);
+        let mut harness = fail_over(&first, view(Some(OLD), &[]).with_format_version(format));
+        harness.advance(0);
         assert_eq!(harness.log.len(), first.log.len() + usize::from(format == FormatVersion::V3));
-        let found = stored(&harness.reloaded()).map(|offset| (offset.topic_id, offset.expire_timestamp_ms));
+        let found =
+            stored_offset(&harness.reloaded()).map(|offset| (offset.topic_id, offset.expire_timestamp_ms));
         assert_eq!(found, Some((topic_id, Some(first.now().wall.0 + 5000))));
     }
 }

@@ -17,7 +17,7 @@ fn commit(offset: i64) -> Commit<'static> {
 }
 
 #[test]
-fn an_offset_counts_from_the_marker_on_and_is_unstable_until_then() {
+fn an_offset_is_unstable_until_its_commit_marker() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 1, partition: 1, ..Commit::default() });
     assert_eq!(harness.commit_in_transaction(7, &commit(5)), ErrorCode::NONE);
@@ -36,7 +36,7 @@ fn an_offset_counts_from_the_marker_on_and_is_unstable_until_then() {
 }
 
 #[test]
-fn an_aborted_transaction_leaves_the_offset_as_it_was() {
+fn an_aborted_transaction_leaves_the_offset_unchanged() {
     let mut harness = Harness::new();
     harness.commit(&Commit { offset: 1, ..Commit::default() });
     harness.commit_in_transaction(7, &commit(5));
@@ -49,7 +49,7 @@ fn an_aborted_transaction_leaves_the_offset_as_it_was() {
 }
 
 #[test]
-fn a_repeated_commit_takes_the_place_of_the_one_before() {
+fn a_second_commit_in_a_transaction_replaces_the_first() {
     let mut harness = Harness::new();
     harness.commit_in_transaction(7, &commit(5));
     harness.commit_in_transaction(7, &commit(6));
@@ -59,17 +59,17 @@ fn a_repeated_commit_takes_the_place_of_the_one_before() {
 }
 
 #[test]
-fn members_commit_in_their_generation_and_producers_of_old_do_not_say_which() {
+fn the_member_and_generation_are_validated_only_if_provided() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     let member = Commit { member_id: &ids[1], generation_id: 1, ..commit(5) };
     assert_eq!(harness.commit_in_transaction(7, &member), ErrorCode::NONE);
     let stale = Commit { generation_id: 0, ..member.clone() };
     assert_eq!(harness.commit_in_transaction(7, &stale), ErrorCode::ILLEGAL_GENERATION);
-    let stranger = Commit { member_id: "x", ..member.clone() };
-    assert_eq!(harness.commit_in_transaction(7, &stranger), ErrorCode::UNKNOWN_MEMBER_ID);
-    let static_stranger = Commit { instance: Some("i"), ..member };
-    assert_eq!(harness.commit_in_transaction(7, &static_stranger), ErrorCode::UNKNOWN_MEMBER_ID);
+    let unknown_member = Commit { member_id: "x", ..member.clone() };
+    assert_eq!(harness.commit_in_transaction(7, &unknown_member), ErrorCode::UNKNOWN_MEMBER_ID);
+    let unknown_instance = Commit { instance: Some("i"), ..member };
+    assert_eq!(harness.commit_in_transaction(7, &unknown_instance), ErrorCode::UNKNOWN_MEMBER_ID);
     for version in [0, 2, 5] {
         assert_eq!(harness.commit_in_transaction(7, &Commit { version, ..commit(5) }), ErrorCode::NONE);
     }
@@ -78,7 +78,7 @@ fn members_commit_in_their_generation_and_producers_of_old_do_not_say_which() {
 }
 
 #[test]
-fn a_marker_counts_whatever_the_group_does() {
+fn transactional_commits_apply_during_a_rebalance() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     let member = Commit { member_id: &ids[1], generation_id: 1, ..commit(5) };
@@ -121,35 +121,35 @@ fn members_of_a_consumer_group_commit_in_their_epoch() {
 }
 
 #[test]
-fn what_cannot_be_appended_is_an_error_and_metadata_has_its_limit() {
-    let mut harness = Harness::with(|config| config.offset_metadata_max_bytes = 4);
+fn oversized_metadata_and_failed_appends_return_errors() {
+    let mut harness = Harness::with_config(|config| config.offset_metadata_max_bytes = 4);
     let long = Commit { metadata: "12345", ..commit(5) };
     assert_eq!(harness.commit_in_transaction(7, &long), ErrorCode::OFFSET_METADATA_TOO_LARGE);
-    harness.refuses = Some(ErrorCode::NOT_COORDINATOR);
+    harness.append_error = Some(ErrorCode::NOT_COORDINATOR);
     assert_eq!(harness.commit_in_transaction(7, &commit(5)), ErrorCode::NOT_COORDINATOR);
     assert_eq!(harness.fetch_stable(None), []);
 }
 
 #[test]
-fn neither_offsets_nor_groups_expire_while_a_transaction_is_about_to_change_them() {
+fn pending_offsets_prevent_offset_and_group_expiry() {
     let mut harness = Harness::new();
     harness.commit(&commit(1));
     harness.commit(&Commit { partition: 1, ..commit(1) });
     harness.commit_in_transaction(7, &commit(5));
-    harness.pass(2 * RETENTION_MS);
+    harness.advance(2 * RETENTION_MS);
     assert_eq!((harness.fetch("topic", 0), harness.fetch("topic", 1)), (1, -1));
     harness.end_transaction(7, false);
-    harness.pass(RETENTION_MS);
+    harness.advance(RETENTION_MS);
     assert!(harness.coordinator.group(GROUP).is_none());
     harness.commit_in_transaction(7, &commit(5));
-    harness.pass(2 * RETENTION_MS);
+    harness.advance(2 * RETENTION_MS);
     assert!(harness.coordinator.group(GROUP).is_some(), "the pending offset keeps the group");
     harness.end_transaction(7, true);
     assert_eq!(harness.fetch("topic", 0), 5);
 }
 
 #[test]
-fn deletes_take_what_is_pending_along() {
+fn deleting_a_group_or_topic_discards_its_pending_offsets() {
     let mut harness = Harness::new();
     harness.commit(&commit(1));
     harness.commit_in_transaction(7, &Commit { partition: 1, ..commit(5) });
@@ -159,8 +159,8 @@ fn deletes_take_what_is_pending_along() {
     assert_eq!(harness.reloaded().fetch_stable(None), []);
     harness.commit_in_transaction(7, &commit(5));
     harness.commit_in_transaction(7, &Commit { topic: "other", ..commit(6) });
-    let output = harness.coordinator.topics_deleted(&["topic"]);
-    harness.carry_out(output);
+    let output = harness.coordinator.on_topics_deleted(&["topic"]);
+    harness.apply_output(output);
     harness.end_transaction(7, true);
     assert_eq!((harness.fetch("topic", 0), harness.fetch("other", 0)), (-1, 6));
 }

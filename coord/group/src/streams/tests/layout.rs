@@ -1,7 +1,7 @@
 //! Partition and task counts.
 
 use super::*;
-use crate::streams::layout::{Layout, Problem, check_resolvable};
+use crate::streams::layout::{Layout, LayoutError, check_resolvable};
 use crate::streams::{records, topology};
 
 /// The task count of each subtopology, or why the topics are incorrectly partitioned.
@@ -14,8 +14,8 @@ fn task_counts(
     let topology = topology::Topology::from_value(&value);
     check_resolvable(&topology).unwrap();
     let layout = Layout::new(&topology, &topics_view(1, topics));
-    match layout.problem {
-        Some(Problem::IncorrectlyPartitioned(detail)) => Err(detail),
+    match layout.error {
+        Some(LayoutError::IncorrectlyPartitioned(detail)) => Err(detail),
         _ => Ok(layout.task_counts.into_values().collect()),
     }
 }

@@ -10,16 +10,16 @@ fn an_invalid_topology_is_rejected_with_its_reason_and_creates_nothing() {
         let mut topology = word_count();
         change(&mut topology.subtopologies[1]);
         let (response, _) =
-            h.exchange(1, &Request { topology: Some(topology), ..Thread::new("a").request() });
+            h.send_heartbeat(1, &Request { topology: Some(topology), ..Thread::new("a").request() });
         assert_eq!(ErrorCode(response.error_code), ErrorCode::STREAMS_INVALID_TOPOLOGY, "{reason}");
         assert!(response.error_message.unwrap().contains(reason), "{reason}");
     };
     check("listed twice", |s| s.subtopology_id = "0".into());
     check("source twice", |s| s.source_topics.push("topic".into()));
     check("no source", |s| s.repartition_source_topics.clear());
-    check("no writer", |s| s.repartition_source_topics.push(internal("orphan")));
+    check("no writer", |s| s.repartition_source_topics.push(internal_topic("orphan")));
     check("cycle", |s| *s = subtopology("1", &[], &["loop"], &["loop"]));
-    check("__znodes", |s| s.state_changelog_topics.push(internal("__znodes")));
+    check("__znodes", |s| s.state_changelog_topics.push(internal_topic("__znodes")));
     check("a/b", |s| s.source_topics.push("a/b".into()));
     check("got 3", |s| s.state_changelog_topics[0].partitions = 3);
     check("count -1", |s| s.repartition_source_topics[0].partitions = -1);
@@ -48,7 +48,7 @@ fn an_invalid_heartbeat_changes_nothing() {
         Request { process_id: Some("p".repeat(1_025).into()), ..a.request() },
         Request { client_tags: Some(vec![KeyValue::default(); 33]), ..a.request() },
     ] {
-        assert_eq!(h.error_of(&request), ErrorCode::INVALID_REQUEST, "{request:?}");
+        assert_eq!(h.heartbeat_error(&request), ErrorCode::INVALID_REQUEST, "{request:?}");
     }
     assert_eq!(*h.streams(), before);
 }
@@ -57,21 +57,21 @@ fn an_invalid_heartbeat_changes_nothing() {
 fn members_and_topologies_are_bounded_and_released() {
     for pool in [Pool::Members, Pool::Offsets] {
         let (h, memory) = (&mut harness(), Rc::new(GroupMemory::new(1 << 20)));
-        h.coordinator.share_memory(memory.clone());
+        h.coordinator.set_memory_limits(memory.clone());
         let join = |number: usize| Request {
             group_id: if pool == Pool::Offsets { number.to_string().into() } else { GROUP.into() },
             task_offsets: Some(vec![TaskOffset { subtopology_id: "1".into(), ..Default::default() }]),
             ..Thread::new(&number.to_string()).request()
         };
-        h.refuses = Some(ErrorCode::NOT_COORDINATOR);
-        assert_eq!(h.error_of(&join(0)), ErrorCode::NOT_COORDINATOR);
+        h.append_error = Some(ErrorCode::NOT_COORDINATOR);
+        assert_eq!(h.heartbeat_error(&join(0)), ErrorCode::NOT_COORDINATOR);
         assert_eq!(Pool::ALL.map(|pool| memory.used_bytes(pool)), [0; 3]);
-        h.refuses = None;
+        h.append_error = None;
         let rejection =
-            (0..100).map(|number| h.error_of(&join(number))).find(|code| *code != ErrorCode::NONE);
+            (0..100).map(|number| h.heartbeat_error(&join(number))).find(|code| *code != ErrorCode::NONE);
         assert_eq!((rejection, memory.rejections(pool)), (Some(ErrorCode::GROUP_MAX_SIZE_REACHED), 1));
-        assert_eq!(h.error_of(&join(0)), ErrorCode::NONE);
-        h.pass(600_000);
+        assert_eq!(h.heartbeat_error(&join(0)), ErrorCode::NONE);
+        h.advance(600_000);
         assert_eq!(Pool::ALL.map(|pool| memory.used_bytes(pool)), [0; 3]);
     }
 }

@@ -22,14 +22,14 @@ use super::response::StatusCode;
 use super::tasks::{TaskId, Tasks, by_subtopology, tasks_of};
 use crate::GroupReply;
 use crate::consumer::{TopicView, TopicsView};
-use crate::harness::{Commit, GROUP, Harness, Logged};
+use crate::harness::{Commit, GROUP, Harness, LogEntry};
 
 type Request = StreamsGroupHeartbeatRequest<'static>;
 type Response = StreamsGroupHeartbeatResponse<'static>;
 
 const REBALANCE_TIMEOUT_MS: i32 = 30_000;
 
-fn internal(name: &str) -> TopicInfo<'static> {
+fn internal_topic(name: &str) -> TopicInfo<'static> {
     TopicInfo { name: owned(name), ..Default::default() }
 }
 
@@ -37,7 +37,7 @@ fn subtopology(id: &str, sources: &[&str], reads: &[&str], writes: &[&str]) -> S
     Subtopology {
         subtopology_id: owned(id),
         source_topics: sources.iter().map(|name| owned(name)).collect(),
-        repartition_source_topics: reads.iter().map(|name| internal(name)).collect(),
+        repartition_source_topics: reads.iter().map(|name| internal_topic(name)).collect(),
         repartition_sink_topics: writes.iter().map(|name| owned(name)).collect(),
         ..Default::default()
     }
@@ -46,7 +46,7 @@ fn subtopology(id: &str, sources: &[&str], reads: &[&str], writes: &[&str]) -> S
 /// Subtopology 0 repartitions `topic`, and the stateful subtopology 1 reads the result.
 fn word_count() -> Topology<'static> {
     let counting = Subtopology {
-        state_changelog_topics: vec![internal("changelog")],
+        state_changelog_topics: vec![internal_topic("changelog")],
         ..subtopology("1", &[], &["words"], &[])
     };
     Topology {
@@ -73,7 +73,7 @@ fn topics_view(version: i64, topics: &[(&str, usize)]) -> TopicsView {
 /// Creates a coordinator with no assignment delay, one standby replica, and the topics of [`word_count`] with
 /// two partitions each.
 fn harness_with(configure: impl FnOnce(&mut GroupConfig)) -> Harness {
-    let mut harness = Harness::with(|config| {
+    let mut harness = Harness::with_config(|config| {
         config.set_default("streams.initial.rebalance.delay.ms", 0);
         config.set_default("streams.assignment.interval.ms", 0);
         config.set_default("streams.num.standby.replicas", 1);
@@ -90,10 +90,14 @@ fn harness() -> Harness {
 impl Harness {
     fn set_topics(&mut self, topics: &[(&str, usize)]) {
         let view = Rc::new(topics_view(self.coordinator.topics().version() + 1, topics));
-        assert!(self.coordinator.metadata_changed(&view, self.now()).is_empty());
+        assert!(self.coordinator.on_metadata_update(&view, self.now()).is_empty());
     }
 
-    fn exchange(&mut self, version: i16, request: &Request) -> (Response, Vec<CreatableTopic<'static>>) {
+    fn send_heartbeat(
+        &mut self,
+        version: i16,
+        request: &Request,
+    ) -> (Response, Vec<CreatableTopic<'static>>) {
         let token =
             self.call(version, |coordinator, context| coordinator.streams_group_heartbeat(context, request));
         match self.replies.remove(&token) {
@@ -102,8 +106,8 @@ impl Harness {
         }
     }
 
-    fn error_of(&mut self, request: &Request) -> ErrorCode {
-        ErrorCode(self.exchange(1, request).0.error_code)
+    fn heartbeat_error(&mut self, request: &Request) -> ErrorCode {
+        ErrorCode(self.send_heartbeat(1, request).0.error_code)
     }
 
     fn streams(&self) -> &StreamsGroup {
@@ -116,15 +120,15 @@ impl Harness {
         let mut seen = BTreeSet::new();
         let tail = self.log.split_off(prefix.min(self.log.len()));
         self.log.reverse();
-        self.log.retain(|logged| match logged {
-            Logged::Record { key, value, .. } => seen.insert(key.clone()) && value.is_some(),
-            Logged::Marker { .. } => true,
+        self.log.retain(|entry| match entry {
+            LogEntry::Record { key, value, .. } => seen.insert(key.clone()) && value.is_some(),
+            LogEntry::Marker { .. } => true,
         });
         self.log.reverse();
         self.log.extend(tail);
         let topics = self.coordinator.topics().clone();
         *self = self.reloaded();
-        assert!(self.coordinator.metadata_changed(&topics, self.now()).is_empty());
+        assert!(self.coordinator.on_metadata_update(&topics, self.now()).is_empty());
     }
 }
 
@@ -147,17 +151,17 @@ impl Thread {
 
     fn request(&self) -> Request {
         let entry = |subtopology_id, partitions| TaskIds { subtopology_id, partitions, ..Default::default() };
-        let joins = self.epoch == 0;
+        let is_joining = self.epoch == 0;
         Request {
             group_id: GROUP.into(),
             member_id: owned(&self.id),
             member_epoch: self.epoch,
             instance_id: self.instance.as_deref().map(owned),
             endpoint_information_epoch: self.endpoint_epoch,
-            rebalance_timeout_ms: if joins { REBALANCE_TIMEOUT_MS } else { -1 },
-            topology: joins.then(word_count),
-            process_id: joins.then(|| owned(&self.process)),
-            user_endpoint: joins.then(|| Endpoint {
+            rebalance_timeout_ms: if is_joining { REBALANCE_TIMEOUT_MS } else { -1 },
+            topology: is_joining.then(word_count),
+            process_id: is_joining.then(|| owned(&self.process)),
+            user_endpoint: is_joining.then(|| Endpoint {
                 host: owned(&self.process),
                 port: 80,
                 ..Default::default()
@@ -174,8 +178,8 @@ impl Thread {
     }
 
     /// Sends a heartbeat that must succeed, and adopts its assignment.
-    fn beat(&mut self, harness: &mut Harness) -> Response {
-        let (response, _) = harness.exchange(1, &self.request());
+    fn heartbeat(&mut self, harness: &mut Harness) -> Response {
+        let (response, _) = harness.send_heartbeat(1, &self.request());
         assert_eq!(response.error_code, 0, "{response:?}");
         (self.epoch, self.endpoint_epoch) = (response.member_epoch, response.endpoint_information_epoch);
         if let Some(tasks) = assignment(&response) {
@@ -213,7 +217,7 @@ fn statuses(response: &Response) -> Vec<i8> {
 fn stable<const N: usize>(harness: &mut Harness, ids: [&str; N]) -> [Thread; N] {
     let mut threads = ids.map(Thread::new);
     for index in (0..N).cycle().take(4 * N) {
-        threads[index].beat(harness);
+        threads[index].heartbeat(harness);
     }
     assert_eq!(harness.streams().state_name(), "Stable");
     threads

@@ -19,40 +19,40 @@ struct World {
 }
 
 impl World {
-    fn below(&mut self, limit: usize) -> usize {
+    fn random_below(&mut self, limit: usize) -> usize {
         self.random.uuid().as_u128() as u32 as usize % limit
     }
 
     fn step(&mut self, number: usize) {
-        let index = self.below(THREADS.len());
-        match self.below(40) {
+        let index = self.random_below(THREADS.len());
+        match self.random_below(40) {
             0..=19 => self.heartbeat(index, true),
             20..=29 => self.adopt(index),
             30 | 31 => self.heartbeat(index, false),
             32 => {
-                self.harness.refuses = Some(ErrorCode::NOT_COORDINATOR);
+                self.harness.append_error = Some(ErrorCode::NOT_COORDINATOR);
                 self.heartbeat(index, false);
-                self.harness.refuses = None;
+                self.harness.append_error = None;
             }
             33 | 34 => self.restart(index, number),
             35 => {
-                let sources = 1 + self.below(5);
-                let changelog = if self.below(5) == 0 { 1 } else { sources };
+                let sources = 1 + self.random_below(5);
+                let changelog = if self.random_below(5) == 0 { 1 } else { sources };
                 self.harness.set_topics(&[("topic", sources), ("words", sources), ("changelog", changelog)]);
             }
             36 => {
                 let before = self.harness.coordinator.streams_group(GROUP).cloned();
-                let prefix = self.below(self.harness.log.len() + 1);
+                let prefix = self.random_below(self.harness.log.len() + 1);
                 self.harness.compact_and_reload(prefix);
                 assert_eq!(self.harness.coordinator.streams_group(GROUP).cloned(), before);
             }
-            _ => self.pass(3_000),
+            _ => self.advance_time(3_000),
         }
     }
 
     /// Advances time. A member whose session expires abandons its tasks immediately.
-    fn pass(&mut self, ms: i64) {
-        self.harness.pass(ms);
+    fn advance_time(&mut self, ms: i64) {
+        self.harness.advance(ms);
         for index in 0..THREADS.len() {
             let thread = &self.threads[index];
             if thread.epoch > 0 && !self.harness.streams().members.contains_key(&*thread.id) {
@@ -66,7 +66,7 @@ impl World {
         if self.pending[index].is_some() {
             (request.active_tasks, request.standby_tasks, request.warmup_tasks) = (None, None, None);
         }
-        let (response, _) = self.harness.exchange(1, &request);
+        let (response, _) = self.harness.send_heartbeat(1, &request);
         match ErrorCode(response.error_code) {
             _ if !is_delivered => self.pending[index] = None,
             ErrorCode::NONE => {
@@ -94,12 +94,12 @@ impl World {
     fn restart(&mut self, index: usize, number: usize) {
         self.abandon(index);
         let is_static = self.threads[index].instance.is_some();
-        if self.below(8) > 0 {
-            self.harness.error_of(&self.threads[index].at_epoch(if is_static { -2 } else { -1 }));
+        if self.random_below(8) > 0 {
+            self.harness.heartbeat_error(&self.threads[index].at_epoch(if is_static { -2 } else { -1 }));
         }
         self.threads[index].id = format!("m{number}");
         if is_static {
-            let process = ["a", "b", "c"][self.below(3)];
+            let process = ["a", "b", "c"][self.random_below(3)];
             self.threads[index].process = process.into();
         }
     }
@@ -139,7 +139,7 @@ fn run(seed: u64, planted: Planted) -> Result<(), &'static str> {
         world.heartbeat(index, true);
         world.adopt(index);
         world.check()?;
-        world.pass(1_000);
+        world.advance_time(1_000);
     }
     assert_eq!(world.harness.streams().state_name(), "Stable", "seed {seed}");
     let count =
@@ -162,7 +162,7 @@ fn no_task_has_two_owners_and_the_group_settles() {
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "planted bugs need debug assertions")]
 fn the_model_detects_planted_bugs() {
-    for bug in PlantedBug::ALL.into_iter().filter(|bug| bug.is_of_streams()) {
+    for bug in PlantedBug::ALL.into_iter().filter(|bug| bug.affects_streams()) {
         assert!((0..SEEDS).any(|seed| run(seed, Planted::bug(bug)).is_err()), "{bug:?}");
     }
 }

@@ -9,8 +9,8 @@ fn an_older_epoch_commits_only_for_tasks_held_since_then() {
     let h = &mut harness();
     let [mut a, b] = stable(h, ["a", "b"]);
     let before = a.clone();
-    h.error_of(&b.at_epoch(-1));
-    a.beat(h);
+    h.heartbeat_error(&b.at_epoch(-1));
+    a.heartbeat(h);
     h.compact_and_reload(usize::MAX);
     assert_eq!(h.commit(&before.commit()), ErrorCode::NONE);
     assert_eq!(h.commit_in_transaction(1, &before.commit()), ErrorCode::NONE);
@@ -33,26 +33,26 @@ fn offsets_of_inputs_expire_only_once_the_group_is_empty() {
     let topics = ["topic", "words", "other"];
     assert_eq!(topics.map(|topic| h.commit(&Commit { topic, ..a.commit() })), [ErrorCode::NONE; 3]);
     for _ in 0..3 {
-        h.pass(30_000);
-        a.beat(h);
+        h.advance(30_000);
+        a.heartbeat(h);
     }
     assert_eq!(topics.map(|topic| h.fetch(topic, 0)), [42, 42, -1]);
-    h.pass(50_000);
+    h.advance(50_000);
     h.compact_and_reload(usize::MAX);
-    h.pass(50_000);
+    h.advance(50_000);
     assert_eq!(
         topics.map(|topic| h.fetch(topic, 0)),
         [42, 42, -1],
         "retention counts from the last member's end"
     );
-    h.pass(15_000);
+    h.advance(15_000);
     assert_eq!(h.coordinator.group_count(), 0);
     h.compact_and_reload(usize::MAX);
     assert!(h.log.is_empty(), "every key has a tombstone");
 }
 
 #[test]
-fn only_an_empty_group_takes_a_new_topology() {
+fn only_an_empty_group_accepts_a_new_topology() {
     let h = &mut harness();
     let [a] = stable(h, ["a"]);
     h.commit(&a.commit());
@@ -62,11 +62,11 @@ fn only_an_empty_group_takes_a_new_topology() {
         ..Default::default()
     };
     let join = Request { topology: Some(topology), ..Thread::new("b").request() };
-    assert_eq!(h.error_of(&join), ErrorCode::INVALID_REQUEST);
-    h.error_of(&a.at_epoch(-1));
-    assert_eq!(assignment(&h.exchange(1, &join).0).unwrap().active.len(), 2);
+    assert_eq!(h.heartbeat_error(&join), ErrorCode::INVALID_REQUEST);
+    h.heartbeat_error(&a.at_epoch(-1));
+    assert_eq!(assignment(&h.send_heartbeat(1, &join).0).unwrap().active.len(), 2);
     assert_eq!(h.fetch("topic", 0), 42);
-    assert_eq!(statuses(&Thread::new("c").beat(h)), [StatusCode::StaleTopology as i8]);
+    assert_eq!(statuses(&Thread::new("c").heartbeat(h)), [StatusCode::StaleTopology as i8]);
 }
 
 /// Checks the group's type and offset, live and for every extent of compaction.
@@ -91,18 +91,18 @@ fn an_empty_group_converts_between_classic_and_streams_with_its_offsets() {
     h.commit(&Commit::default());
     for _ in 0..2 {
         let classic = h.stable_group(1);
-        assert_eq!(h.error_of(&Thread::new("a").request()), ErrorCode::GROUP_ID_NOT_FOUND);
+        assert_eq!(h.heartbeat_error(&Thread::new("a").request()), ErrorCode::GROUP_ID_NOT_FOUND);
         assert_restored(h, GroupType::Classic);
         h.leave(&[(&classic[0], None)]);
         let threads = stable(h, ["a", "b"]);
         assert_eq!(h.join_now(&Join::default()).error_code, ErrorCode::INCONSISTENT_GROUP_PROTOCOL.code());
         assert_restored(h, GroupType::Streams);
-        assert_eq!(threads.map(|thread| h.error_of(&thread.at_epoch(-1))), [ErrorCode::NONE; 2]);
+        assert_eq!(threads.map(|thread| h.heartbeat_error(&thread.at_epoch(-1))), [ErrorCode::NONE; 2]);
     }
-    h.refuses = Some(ErrorCode::NOT_COORDINATOR);
+    h.append_error = Some(ErrorCode::NOT_COORDINATOR);
     h.join(&Join::default());
     assert_restored(h, GroupType::Streams);
-    h.refuses = None;
+    h.append_error = None;
     h.join(&Join::default());
     assert_restored(h, GroupType::Classic);
 }

@@ -111,7 +111,7 @@ impl Cluster {
     fn propose(&mut self, members: &[BrokerId]) -> Result<(), CoordError> {
         let state = self.state();
         let members: Vec<(BrokerId, i64)> = members.iter().map(|id| (*id, self.epoch(*id))).collect();
-        let proposal = InSyncProposal {
+        let proposal = IsrProposal {
             sender: state.leader,
             leader_epoch: state.leader_epoch,
             partition_epoch: state.partition_epoch,
@@ -133,7 +133,7 @@ fn ids(list: &[BrokerId]) -> Vec<i32> {
 }
 
 #[test]
-fn a_silent_leader_is_replaced_by_the_next_replica_in_sync() {
+fn a_fenced_leader_is_replaced_by_the_next_in_sync_replica() {
     let mut cluster = Cluster::new("2");
     cluster.fence(BROKERS[0]);
     let state = cluster.state();
@@ -143,7 +143,7 @@ fn a_silent_leader_is_replaced_by_the_next_replica_in_sync() {
 }
 
 #[test]
-fn replicas_that_leave_below_the_minimum_stay_eligible_and_come_back_as_leaders() {
+fn replicas_that_leave_an_isr_below_the_minimum_stay_eligible_leaders() {
     let mut cluster = Cluster::new("2");
     for broker in &BROKERS[..3] {
         cluster.fence(*broker);
@@ -162,7 +162,7 @@ fn replicas_that_leave_below_the_minimum_stay_eligible_and_come_back_as_leaders(
 }
 
 #[test]
-fn a_broker_without_its_data_is_eligible_nowhere() {
+fn a_broker_that_lost_its_data_is_not_an_eligible_leader() {
     let mut cluster = Cluster::new("3");
     cluster.start(BROKERS[1], false);
     let state = cluster.state();
@@ -188,14 +188,14 @@ fn an_unclean_election_happens_only_where_the_topic_allows_it_and_is_recorded() 
 }
 
 #[test]
-fn a_proposal_counts_only_for_the_state_and_the_processes_that_its_leader_saw() {
+fn a_proposal_needs_current_leader_partition_and_broker_epochs() {
     let mut cluster = Cluster::new("1");
     cluster.propose(&BROKERS[..2]).unwrap();
     let state = cluster.state();
     assert_eq!(ids(&state.in_sync_replicas), [0, 1]);
     let stale = [(BROKERS[0], cluster.epoch(BROKERS[0])), (BROKERS[2], cluster.epoch(BROKERS[2]) - 1)];
     let current = [(BROKERS[0], cluster.epoch(BROKERS[0]))];
-    let proposal = |members, leader_epoch, partition_epoch| InSyncProposal {
+    let proposal = |members, leader_epoch, partition_epoch| IsrProposal {
         sender: BROKERS[0],
         leader_epoch,
         partition_epoch,
@@ -213,13 +213,13 @@ fn a_proposal_counts_only_for_the_state_and_the_processes_that_its_leader_saw() 
     assert_eq!(cluster.propose(&[BROKERS[0], BROKERS[2]]), Err(CoordError::IneligibleReplica));
     assert!(matches!(cluster.propose(&[BROKERS[1]]), Err(CoordError::InvalidRequest(_))));
     let (id, epoch) = (cluster.id(), cluster.epoch(BROKERS[0]) - 1);
-    let refused =
+    let rejected =
         cluster.run(|view| alter_partitions(view, epoch, &[(id, proposal(&current, LeaderEpoch(0), 2))]));
-    assert!(matches!(refused, Err(CoordError::StaleBrokerEpoch { .. })));
+    assert!(matches!(rejected, Err(CoordError::StaleBrokerEpoch { .. })));
 }
 
 #[test]
-fn a_broker_that_wants_to_stop_hands_over_what_it_leads() {
+fn a_controlled_shutdown_moves_leadership() {
     let mut cluster = Cluster::new("2");
     let reply = cluster.heartbeat(BROKERS[0], true);
     assert_eq!(reply, BrokerHeartbeatReply { is_caught_up: true, is_fenced: true, may_stop: true });
@@ -252,7 +252,7 @@ fn a_reassignment_adds_first_and_removes_when_the_new_replicas_are_in_sync() {
 }
 
 #[test]
-fn a_reassignment_that_is_called_off_leaves_the_replicas_of_before() {
+fn a_cancelled_reassignment_restores_the_original_replicas() {
     let mut cluster = Cluster::new("2");
     cluster.reassign(&Reassignment::To(vec![BROKERS[3], BROKERS[1], BROKERS[2]])).unwrap();
     cluster.reassign(&Reassignment::Cancel).unwrap();
@@ -264,25 +264,25 @@ fn a_reassignment_that_is_called_off_leaves_the_replicas_of_before() {
 }
 
 #[test]
-fn the_only_replica_that_has_everything_is_not_dropped_because_a_reassignment_ends() {
+fn changing_a_reassignment_cannot_drop_the_only_complete_replica() {
     let mut cluster = Cluster::new("1");
     cluster.reassign(&Reassignment::To(vec![BROKERS[3], BROKERS[1], BROKERS[2]])).unwrap();
     cluster.propose(&[BROKERS[0], BROKERS[3]]).unwrap();
     cluster.fence(BROKERS[0]);
     assert_eq!(ids(&cluster.state().in_sync_replicas), vec![3]);
-    let refuses = |cluster: &mut Cluster| {
+    let assert_rejected = |cluster: &mut Cluster| {
         for other in [Reassignment::Cancel, Reassignment::To(BROKERS[..3].to_vec())] {
             assert!(matches!(cluster.reassign(&other), Err(CoordError::InvalidReplicaAssignment(_))));
         }
     };
-    refuses(&mut cluster);
+    assert_rejected(&mut cluster);
     // The partition then has no leader, and broker 3 is the only eligible one.
     cluster.fence(BROKERS[3]);
-    refuses(&mut cluster);
+    assert_rejected(&mut cluster);
 }
 
 #[test]
-fn the_epoch_grows_when_a_replica_goes_so_that_what_it_acknowledged_does_not_count_for_its_successor() {
+fn removing_a_replica_raises_the_leader_epoch() {
     let mut cluster = Cluster::new("2");
     cluster.reassign(&Reassignment::To(vec![BROKERS[0], BROKERS[1], BROKERS[3]])).unwrap();
     assert_eq!(cluster.state().leader_epoch, LeaderEpoch(0), "no replica was removed yet");
@@ -295,7 +295,7 @@ fn the_epoch_grows_when_a_replica_goes_so_that_what_it_acknowledged_does_not_cou
 }
 
 #[test]
-fn a_process_that_registers_again_has_the_epoch_that_it_had() {
+fn a_repeated_registration_keeps_its_broker_epoch() {
     let mut cluster = Cluster::new("2");
     let command = RegisterBroker {
         id: BROKERS[3],
@@ -314,7 +314,7 @@ fn a_process_that_registers_again_has_the_epoch_that_it_had() {
 }
 
 #[test]
-fn a_change_of_min_insync_replicas_reaches_the_leader_with_the_state_in_which_it_holds() {
+fn changing_the_effective_min_isr_raises_the_partition_epoch() {
     let mut cluster = Cluster::new("2");
     let set = |cluster: &mut Cluster, value: &str| {
         let change = ConfigChange {
@@ -351,19 +351,19 @@ fn a_change_of_min_insync_replicas_reaches_the_leader_with_the_state_in_which_it
 }
 
 #[test]
-fn brokers_that_are_not_heard_of_for_a_session_expire_and_a_new_controller_waits_for_one() {
+fn sessions_expire_without_heartbeats_and_a_new_controller_grants_a_full_session() {
     let cluster = Cluster::new("1");
     let mut sessions = BrokerSessions::new(MonotonicMs(1_000));
     assert!(sessions.expired(&cluster.image, 9_000, MonotonicMs(10_000)).is_empty());
     assert_eq!(sessions.next_expiry_ms(&cluster.image, 9_000), Some(MonotonicMs(10_001)));
     for broker in &BROKERS[1..] {
-        sessions.heard(*broker, MonotonicMs(5_000));
+        sessions.touch(*broker, MonotonicMs(5_000));
     }
     assert_eq!(
         sessions.expired(&cluster.image, 9_000, MonotonicMs(10_001)),
         [(BROKERS[0], cluster.epoch(BROKERS[0]))]
     );
-    sessions.begin_anew(MonotonicMs(30_000));
+    sessions.reset(MonotonicMs(30_000));
     assert!(
         sessions.expired(&cluster.image, 9_000, MonotonicMs(39_000)).is_empty(),
         "a stalled controller restarts all sessions"
@@ -372,47 +372,47 @@ fn brokers_that_are_not_heard_of_for_a_session_expire_and_a_new_controller_waits
 }
 
 #[test]
-fn a_broker_that_is_let_in_has_been_heard_of_by_then_unless_it_is_an_earlier_process_that_speaks() {
+fn only_a_heartbeat_with_the_current_broker_epoch_extends_the_session() {
     let cluster = Cluster::new("1");
     let mut sessions = BrokerSessions::default();
     let epoch = cluster.epoch(BROKERS[0]);
-    sessions.heard_from(&cluster.image, BROKERS[0], epoch, MonotonicMs(5_000));
-    sessions.heard_from(&cluster.image, BROKERS[1], cluster.epoch(BROKERS[1]) - 1, MonotonicMs(5_000));
+    sessions.on_heartbeat(&cluster.image, BROKERS[0], epoch, MonotonicMs(5_000));
+    sessions.on_heartbeat(&cluster.image, BROKERS[1], cluster.epoch(BROKERS[1]) - 1, MonotonicMs(5_000));
     let expired = sessions.expired(&cluster.image, 3_000, MonotonicMs(5_100));
     let ids: Vec<BrokerId> = expired.into_iter().map(|(broker, _)| broker).collect();
     assert_eq!(ids, BROKERS[1..]);
 }
 
 #[test]
-fn brokers_at_whose_address_nobody_listens_leave_soon_unless_they_are_heard_of() {
+fn a_broker_that_stops_listening_expires_early_unless_it_sends_a_heartbeat() {
     let mut cluster = Cluster::new("1");
     let epochs: Vec<i64> = BROKERS.iter().map(|broker| cluster.epoch(*broker)).collect();
     // The start of a new controller does not count as contact with brokers that went down before it.
     let mut sessions = BrokerSessions::new(MonotonicMs(1_050));
-    let gone = [(BROKERS[0], MonotonicMs(1_000)), (BROKERS[1], MonotonicMs(1_000))];
-    assert!(sessions.left(&cluster.image, &gone, MonotonicMs(1_199)).is_empty());
-    sessions.heard(BROKERS[1], MonotonicMs(1_100));
-    assert_eq!(sessions.left(&cluster.image, &gone, MonotonicMs(1_200)), [(BROKERS[0], epochs[0])]);
+    let down_since = [(BROKERS[0], MonotonicMs(1_000)), (BROKERS[1], MonotonicMs(1_000))];
+    assert!(sessions.exited(&cluster.image, &down_since, MonotonicMs(1_199)).is_empty());
+    sessions.touch(BROKERS[1], MonotonicMs(1_100));
+    assert_eq!(sessions.exited(&cluster.image, &down_since, MonotonicMs(1_200)), [(BROKERS[0], epochs[0])]);
     cluster.fence(BROKERS[0]);
     assert!(
-        sessions.left(&cluster.image, &gone, MonotonicMs(1_300)).is_empty(),
+        sessions.exited(&cluster.image, &down_since, MonotonicMs(1_300)).is_empty(),
         "the broker is already fenced"
     );
 }
 
 #[test]
-fn a_broker_whose_disk_is_full_leads_nothing_that_others_can_lead_until_it_has_room() {
+fn a_broker_with_a_full_disk_loses_leadership_until_it_has_free_space() {
     let mut cluster = Cluster::new("2");
     let mut sessions = BrokerSessions::new(MonotonicMs(0));
-    sessions.note_disks(BROKERS[0], &[PRIMARY_DIRECTORY]);
-    assert_eq!(cluster.run(|view| Ok(relieve_full_brokers(view, sessions.full()))), Ok(1));
+    sessions.set_full_disks(BROKERS[0], &[PRIMARY_DIRECTORY]);
+    assert_eq!(cluster.run(|view| Ok(move_leaders_off_full_disks(view, sessions.full()))), Ok(1));
     let state = cluster.state();
     assert_eq!((state.leader, state.leader_epoch), (BROKERS[1], LeaderEpoch(1)));
     assert_eq!(ids(&state.in_sync_replicas), [0, 1, 2], "the replica stays in the ISR");
     cluster.run(|view| Ok(balance_leaders(view, sessions.full(), 10))).unwrap();
     assert_eq!(cluster.state().leader, BROKERS[1], "the preferred leader's disk is full");
 
-    sessions.note_disks(BROKERS[0], &[]);
+    sessions.set_full_disks(BROKERS[0], &[]);
     cluster.run(|view| Ok(balance_leaders(view, sessions.full(), 10))).unwrap();
     assert_eq!(cluster.state().leader, BROKERS[0]);
 }
@@ -422,17 +422,17 @@ fn brokers_with_full_disks_do_not_hand_leadership_to_each_other() {
     let mut cluster = Cluster::new("2");
     let mut full = FullDisks::default();
     BROKERS[..3].iter().for_each(|broker| full.set(*broker, &[PRIMARY_DIRECTORY]));
-    assert_eq!(cluster.run(|view| Ok(relieve_full_brokers(view, &full))), Ok(0));
+    assert_eq!(cluster.run(|view| Ok(move_leaders_off_full_disks(view, &full))), Ok(0));
     assert_eq!((cluster.state().leader, cluster.state().leader_epoch), (BROKERS[0], LeaderEpoch(0)));
 }
 
 #[test]
 fn the_full_disk_of_a_broker_is_forgotten_when_its_session_expires() {
     let mut sessions = BrokerSessions::new(MonotonicMs(0));
-    sessions.heard(BROKERS[0], MonotonicMs(0));
-    sessions.note_disks(BROKERS[0], &[PRIMARY_DIRECTORY]);
+    sessions.touch(BROKERS[0], MonotonicMs(0));
+    sessions.set_full_disks(BROKERS[0], &[PRIMARY_DIRECTORY]);
     for (now_ms, full) in [(1_000, 1), (1_001, 0)] {
-        sessions.forget_silent_disks(1_000, MonotonicMs(now_ms));
+        sessions.expire_full_disks(1_000, MonotonicMs(now_ms));
         assert_eq!(sessions.full().brokers().len(), full);
     }
 }

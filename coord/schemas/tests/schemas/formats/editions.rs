@@ -85,7 +85,7 @@ fn the_stored_text_has_the_syntax_of_its_edition() {
 }
 
 #[test]
-fn a_file_is_the_same_without_what_protoc_removes_from_descriptors() {
+fn source_only_options_and_visibility_do_not_affect_the_identity() {
     let removed = ["option features.enforce_naming_style = STYLE_LEGACY;", "local", "export"];
     let stripped = removed.iter().fold(EDITION_2024.to_owned(), |text, part| text.replace(part, ""));
     assert_eq!(parse(Protobuf, &stripped).identity(false), parse(Protobuf, EDITION_2024).identity(false));
@@ -119,7 +119,7 @@ fn a_schema_can_move_to_an_edition() {
 }
 
 #[test]
-fn what_an_edition_lacks_is_rejected() {
+fn syntax_that_editions_do_not_support_is_rejected() {
     assert_invalid(
         Protobuf,
         &[

@@ -1,4 +1,4 @@
-//! The three formats, through [`Parsed`].
+//! The three formats, through [`ParsedSchema`].
 
 mod avro;
 mod editions;
@@ -8,15 +8,15 @@ mod protobuf;
 mod self_compatibility;
 mod spellings;
 
-use schemas::{Format, Invalid, Parsed, Source};
+use schemas::{Format, ParsedSchema, SchemaError, Source};
 
-fn try_parse(format: Format, text: &str, references: &[(&str, &str)]) -> Result<Parsed, Invalid> {
+fn try_parse(format: Format, text: &str, references: &[(&str, &str)]) -> Result<ParsedSchema, SchemaError> {
     let references = references.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect();
-    let parsed = Parsed::new(&Source { format, text: text.to_owned(), references })?;
+    let parsed = ParsedSchema::new(&Source { format, text: text.to_owned(), references })?;
     parsed.defect().map_or(Ok(parsed), Err)
 }
 
-fn parse(format: Format, text: &str) -> Parsed {
+fn parse(format: Format, text: &str) -> ParsedSchema {
     try_parse(format, text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
@@ -31,7 +31,7 @@ fn assert_invalid(format: Format, cases: &[(&str, &str)]) {
 
 /// In each line, `A >> B` means that only A reads the other's data, `==` that both do, and `<>` that neither
 /// does.
-fn assert_verdicts(parse: impl Fn(&str) -> Parsed, table: &str) {
+fn assert_verdicts(parse: impl Fn(&str) -> ParsedSchema, table: &str) {
     let mut wrong = Vec::new();
     for line in table.trim().lines() {
         let signs = [(" >> ", [true, false]), (" == ", [true, true]), (" <> ", [false, false])];

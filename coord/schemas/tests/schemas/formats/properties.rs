@@ -17,7 +17,7 @@ const SCHEMAS: &[(Format, &str)] = &[
     (Format::Json, JSON),
     (Format::Protobuf, protobuf::PROTO2),
     (Format::Protobuf, protobuf::PROTO3),
-    (Format::Protobuf, protobuf::OF_CONFLUENT),
+    (Format::Protobuf, protobuf::CONFLUENT_DIALECT),
     (Format::Protobuf, editions::EDITION_2023),
 ];
 

@@ -37,7 +37,7 @@ extend M { repeated int32 more = 100 [packed = true]; }
 "#;
 
 /// Confluent's clients send and accept this, but protoc does not.
-pub const OF_CONFLUENT: &str = r#"
+pub const CONFLUENT_DIALECT: &str = r#"
 syntax = "proto3";
 package my-db.2024.stock;
 message Value {
@@ -50,8 +50,8 @@ message Value {
 "#;
 
 #[test]
-fn what_confluent_accepts_is_stored_with_the_import_of_its_options() {
-    let text = parse(Protobuf, OF_CONFLUENT).text(false).unwrap();
+fn the_confluent_dialect_is_stored_with_the_import_of_its_options() {
+    let text = parse(Protobuf, CONFLUENT_DIALECT).text(false).unwrap();
     for part in ["package my-db.2024.stock;", "import \"confluent/meta.proto\";", "int16"] {
         assert!(text.contains(part), "{text}");
     }
@@ -77,7 +77,7 @@ fn a_default_in_proto3_is_kept_because_java_omits_values_that_equal_it() {
 
 #[test]
 fn a_descriptor_keeps_the_options_whose_import_it_lacks() {
-    let schema = parse(Protobuf, OF_CONFLUENT);
+    let schema = parse(Protobuf, CONFLUENT_DIALECT);
     let mut descriptor = BASE64_STANDARD.decode(schema.serialized().unwrap()).unwrap();
     let import = b"\x1a\x14confluent/meta.proto";
     let at = descriptor.windows(import.len()).position(|bytes| bytes == import).unwrap();
@@ -99,7 +99,7 @@ fn the_type_of_a_field_may_move_to_another_package() {
 
 #[test]
 fn text_and_descriptor_convert_into_each_other() {
-    for original in [PROTO2, PROTO3, OF_CONFLUENT].map(|text| parse(Protobuf, text)) {
+    for original in [PROTO2, PROTO3, CONFLUENT_DIALECT].map(|text| parse(Protobuf, text)) {
         let (text, descriptor) = (original.text(false).unwrap(), original.serialized().unwrap());
         assert_eq!(parse(Protobuf, &text).serialized().unwrap(), descriptor, "{text}");
         assert_eq!(parse(Protobuf, &descriptor).text(true).unwrap(), original.text(true).unwrap());
@@ -183,7 +183,7 @@ fn a_group_in_an_extension_keeps_its_position() {
 }
 
 #[test]
-fn a_message_after_a_map_is_never_taken_for_another() {
+fn a_message_after_a_map_is_never_mistaken_for_another() {
     let with = |map: &str| {
         parse(
             Protobuf,
@@ -192,7 +192,7 @@ fn a_message_after_a_map_is_never_taken_for_another() {
             ),
         )
     };
-    let names = |schema: &schemas::Parsed| {
+    let names = |schema: &schemas::ParsedSchema| {
         [0, 2, 4].map(|index| schema.decode(&[4, 0, index]).ok().and_then(|json| json.chars().nth(2)))
     };
     let implied = with("map<bool, bool> l = 1;");
@@ -206,7 +206,7 @@ fn a_message_after_a_map_is_never_taken_for_another() {
 }
 
 #[test]
-fn what_protoc_accepts_has_one_normal_form() {
+fn schemas_that_protoc_accepts_have_one_normal_form() {
     let text = "syntax = \"proto3\";\n\nmessage M {\n  bool _id = 1;\n  bool id = 2;\n}\n";
     let schema = parse(Protobuf, &parse(Protobuf, text).serialized().unwrap());
     assert_eq!(schema.text(false).unwrap(), text);

@@ -2,7 +2,7 @@
 //! have the same identity.
 
 use schemas::registry::{Placement, Schema, State};
-use schemas::{Format, Parsed, Source};
+use schemas::{Format, ParsedSchema, Source};
 
 use super::parse;
 
@@ -46,7 +46,7 @@ fn avro_is_the_same_after_java_has_printed_it() {
 }
 
 #[test]
-fn a_fraction_is_no_spelling_of_an_integer_that_avro_requires() {
+fn a_fraction_is_not_equivalent_to_an_integer_that_avro_requires() {
     for text in [
         r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#,
         r#"{"type":"record","name":"R","fields":[{"name":"a","type":"long","default":2}]}"#,
@@ -54,7 +54,7 @@ fn a_fraction_is_no_spelling_of_an_integer_that_avro_requires() {
         let [integer, fraction] = ["2", "2.0"].map(|number| {
             let source =
                 Source { format: Format::Avro, text: text.replace('2', number), references: Vec::new() };
-            Parsed::new(&source).unwrap().identity(false).unwrap()
+            ParsedSchema::new(&source).unwrap().identity(false).unwrap()
         });
         assert_ne!(integer[..2], fraction[..2]);
     }
@@ -102,7 +102,7 @@ fn protobuf_is_the_same_after_java_has_printed_it() {
 }
 
 #[test]
-fn an_order_that_changes_the_meaning_of_records_is_told_apart() {
+fn a_reordering_that_changes_the_meaning_of_records_changes_the_identity() {
     let (map, written) = (
         "map<bool, bool> m = 1;",
         "repeated MEntry m = 1; message MEntry { option map_entry = true; optional bool key = 1; optional bool value = 2; }",

@@ -6,7 +6,7 @@ use protocol::{
 };
 
 use super::*;
-use crate::aborted::Aborted;
+use crate::aborted::AbortedTxnEntry;
 use crate::planted::Planted;
 use crate::types::ProducerId;
 
@@ -24,7 +24,7 @@ fn batch(options: BatchOptions, rows: &[Row<'_>]) -> Vec<u8> {
     builder.build().unwrap().to_vec()
 }
 
-fn at(base_offset: i64) -> BatchOptions {
+fn options_at(base_offset: i64) -> BatchOptions {
     BatchOptions { base_offset, partition_leader_epoch: 3, ..BatchOptions::default() }
 }
 
@@ -32,11 +32,11 @@ fn rules(batches: &[Vec<u8>], map_end: i64) -> FilterRules {
     rules_with(batches, map_end, &[])
 }
 
-fn rules_with(batches: &[Vec<u8>], map_end: i64, aborted: &[Aborted]) -> FilterRules {
+fn rules_with(batches: &[Vec<u8>], map_end: i64, aborted: &[AbortedTxnEntry]) -> FilterRules {
     let mut map = OffsetMap::new(100, 1 << 20, &[7; 16]);
-    let outcomes = Arc::new(Outcomes::new(aborted, Planted::default()));
+    let aborted_ranges = Arc::new(AbortedRanges::new(aborted, Planted::default()));
     for batch in batches {
-        assert_eq!(note_keys(&mut map, &outcomes, batch, Offset(0)), Ok(None));
+        assert_eq!(map_keys(&mut map, &aborted_ranges, batch, Offset(0)), Ok(None));
     }
     FilterRules {
         is_fully_replicated: true,
@@ -44,75 +44,72 @@ fn rules_with(batches: &[Vec<u8>], map_end: i64, aborted: &[Aborted]) -> FilterR
         map_end: Offset(map_end),
         now_ms: NOW,
         delete_retention_ms: DAY,
-        last_of_producer: AHashMap::new(),
-        outcomes,
+        last_records: AHashMap::new(),
+        aborted_ranges,
     }
 }
 
-fn stopped_at(offset: i64) -> LastOfProducer {
-    LastOfProducer { in_sequence: Some(offset), of_all: offset }
+fn last_record_at(offset: i64) -> LastRecord {
+    LastRecord { last_data_offset: Some(offset), last_offset: offset }
 }
 
-fn run(rules: &FilterRules, batches: &[Vec<u8>]) -> Filtered {
-    let (mut progress, bytes) = (Progress::default(), Bytes::from(batches.concat()));
+fn run(rules: &FilterRules, batches: &[Vec<u8>]) -> FilterResult {
+    let (mut state, bytes) = (FilterState::default(), Bytes::from(batches.concat()));
     // The first batch must not count as the start of a leader epoch.
-    progress.begins_epoch(&BatchView::parse(&bytes).unwrap());
-    filter(rules, &mut progress, &bytes).unwrap()
+    state.begins_epoch(&BatchView::parse(&bytes).unwrap());
+    filter(rules, &mut state, &bytes).unwrap()
 }
 
 /// (offset, key, value) of every record.
 fn records(bytes: &[u8]) -> Vec<(i64, String, Option<String>)> {
     let text = |b: &[u8]| String::from_utf8(b.to_vec()).unwrap();
-    let mut all = Vec::new();
+    let mut parsed = Vec::new();
     for batch in iter_batches(bytes) {
         let batch = batch.unwrap();
         batch.check_crc().unwrap();
         let payload = decompress(&batch, 1 << 20).unwrap();
         for record in RecordIter::new(&batch, &payload) {
             let record = record.unwrap();
-            all.push((record.offset, record.key.map(text).unwrap_or_default(), record.value.map(text)));
+            parsed.push((record.offset, record.key.map(text).unwrap_or_default(), record.value.map(text)));
         }
     }
-    all
+    parsed
 }
 
 #[test]
-fn of_each_key_the_latest_record_stays_at_its_offset_in_every_codec() {
+fn the_latest_record_of_each_key_keeps_its_offset_with_every_codec() {
     for compression in [Compression::None, Compression::Gzip, Compression::Lz4, Compression::Zstd] {
-        let options = |base| BatchOptions { compression, ..at(base) };
-        let all = [
+        let options = |base| BatchOptions { compression, ..options_at(base) };
+        let input = [
             batch(options(10), &[("a", Some("1")), ("b", Some("2")), ("a", Some("3"))]),
             batch(options(13), &[("a", Some("4"))]),
             batch(options(14), &[("c", Some("5")), ("b", Some("6"))]),
         ];
-        let filtered = run(&rules(&all, 16), &all);
+        let filtered = run(&rules(&input, 16), &input);
         let expected =
             [(13, "a", "4"), (14, "c", "5"), (15, "b", "6")].map(|(o, k, v)| (o, k.into(), Some(v.into())));
         assert_eq!(records(&filtered.bytes), expected);
         assert_eq!(filtered.batches.len(), 2, "an emptied batch is removed");
         assert_eq!((filtered.stats.records_read, filtered.stats.records_kept), (6, 3));
         assert!(!filtered.is_unchanged);
-        let again = run(&rules(&all, 16), std::slice::from_ref(&filtered.bytes));
-        assert!(
-            again.is_unchanged && again.bytes == filtered.bytes,
-            "cleaning is idempotent"
-        );
+        let again = run(&rules(&input, 16), std::slice::from_ref(&filtered.bytes));
+        assert!(again.is_unchanged && again.bytes == filtered.bytes, "cleaning is idempotent");
     }
 }
 
 #[test]
-fn what_is_left_of_a_batch_keeps_offsets_sequences_epoch_codec_and_timestamps() {
+fn a_filtered_batch_keeps_offsets_sequences_epoch_codec_and_timestamps() {
     let options = BatchOptions {
         compression: Compression::Gzip,
         producer_id: 5,
         producer_epoch: 2,
         base_sequence: 40,
-        ..at(10)
+        ..options_at(10)
     };
-    let all = [batch(options, &[("a", Some("1")), ("b", Some("2")), ("a", Some("3")), ("b", Some("4"))])];
-    let mut r = rules(&all, 15);
+    let input = [batch(options, &[("a", Some("1")), ("b", Some("2")), ("a", Some("3")), ("b", Some("4"))])];
+    let mut r = rules(&input, 15);
     r.map.put(b"b", Offset(14));
-    let filtered = run(&r, &all);
+    let filtered = run(&r, &input);
     let kept = BatchView::parse(&filtered.bytes).unwrap();
     assert_eq!((kept.base_offset(), kept.last_offset(), kept.record_count()), (10, 13, 1));
     assert_eq!((kept.base_sequence(), kept.last_sequence(), kept.leader_epoch()), (40, 43, 3));
@@ -125,10 +122,11 @@ fn what_is_left_of_a_batch_keeps_offsets_sequences_epoch_codec_and_timestamps() 
 }
 
 #[test]
-fn a_tombstone_gets_a_horizon_first_and_goes_only_behind_it() {
-    let all = [batch(at(0), &[("a", Some("1")), ("b", Some("2"))]), batch(at(2), &[("a", None)])];
-    let mut r = rules(&all, 4);
-    let first = run(&r, &all);
+fn a_tombstone_is_removed_only_after_its_delete_horizon() {
+    let input =
+        [batch(options_at(0), &[("a", Some("1")), ("b", Some("2"))]), batch(options_at(2), &[("a", None)])];
+    let mut r = rules(&input, 4);
+    let first = run(&r, &input);
     assert_eq!(records(&first.bytes), [(1, "b".into(), Some("2".into())), (2, "a".into(), None)]);
     let horizon = |bytes: &[u8]| iter_batches(bytes).last().unwrap().unwrap().delete_horizon_ms();
     assert_eq!(horizon(&first.bytes), Some(NOW + DAY));
@@ -150,44 +148,44 @@ fn a_tombstone_gets_a_horizon_first_and_goes_only_behind_it() {
 }
 
 #[test]
-fn the_last_batch_of_a_producer_and_of_the_pass_stay_as_empty_batches() {
-    let of = |base_offset, base_sequence| BatchOptions {
+fn the_last_batch_of_a_producer_and_of_the_pass_are_retained_as_empty_batches() {
+    let idempotent = |base_offset, base_sequence| BatchOptions {
         producer_id: 9,
         producer_epoch: 0,
         base_sequence,
-        ..at(base_offset)
+        ..options_at(base_offset)
     };
-    let all = [
-        batch(of(0, 0), &[("a", Some("1"))]),
-        batch(of(1, 1), &[("a", Some("2")), ("a", Some("3"))]),
-        batch(at(3), &[("a", Some("4"))]),
-        batch(at(4), &[("a", Some("5"))]),
+    let input = [
+        batch(idempotent(0, 0), &[("a", Some("1"))]),
+        batch(idempotent(1, 1), &[("a", Some("2")), ("a", Some("3"))]),
+        batch(options_at(3), &[("a", Some("4"))]),
+        batch(options_at(4), &[("a", Some("5"))]),
     ];
-    let mut r = rules(&all, 5);
+    let mut r = rules(&input, 5);
     r.map.put(b"a", Offset(9));
-    r.last_of_producer.insert(9, stopped_at(2));
-    let filtered = run(&r, &all);
-    let left: Vec<_> = iter_batches(&filtered.bytes).map(|b| b.unwrap()).collect();
-    let facts: Vec<_> = left
+    r.last_records.insert(9, last_record_at(2));
+    let filtered = run(&r, &input);
+    let remaining: Vec<_> = iter_batches(&filtered.bytes).map(|b| b.unwrap()).collect();
+    let headers: Vec<_> = remaining
         .iter()
         .map(|b| (b.base_offset(), b.last_offset(), b.record_count(), b.last_sequence()))
         .collect();
-    assert_eq!(facts, [(1, 2, 0, 2), (4, 4, 0, -1)]);
-    left.iter().for_each(|b| b.check_crc().unwrap());
+    assert_eq!(headers, [(1, 2, 0, 2), (4, 4, 0, -1)]);
+    remaining.iter().for_each(|b| b.check_crc().unwrap());
     assert!(filtered.batches.iter().all(|b| b.max_timestamp == -1), "an empty batch has no timestamp");
     let again = run(&r, std::slice::from_ref(&filtered.bytes));
     assert!(again.is_unchanged, "an empty batch that is needed stays");
-    r.last_of_producer.insert(9, stopped_at(20));
+    r.last_records.insert(9, last_record_at(20));
     r.map_end = Offset(6);
     assert!(run(&r, &[filtered.bytes]).bytes.is_empty(), "an unneeded empty batch is removed");
 }
 
 #[test]
-fn records_without_key_go_and_those_the_map_does_not_know_yet_stay() {
-    let all = [batch(at(0), &[("", Some("x")), ("a", Some("1")), ("a", Some("2")), ("", None)])];
-    let mut r = rules(&all, 4);
+fn keyless_records_are_removed_and_unmapped_records_are_retained() {
+    let input = [batch(options_at(0), &[("", Some("x")), ("a", Some("1")), ("a", Some("2")), ("", None)])];
+    let mut r = rules(&input, 4);
     r.map_end = Offset(2);
-    let filtered = run(&r, &all);
+    let filtered = run(&r, &input);
     let kept: Vec<_> = records(&filtered.bytes).iter().map(|(offset, ..)| *offset).collect();
     assert_eq!(kept, [2, 3], "offset 1 has a successor, 2 and 3 are beyond the map");
     assert_eq!(filtered.stats.keyless_removed, 1);
@@ -195,21 +193,23 @@ fn records_without_key_go_and_those_the_map_does_not_know_yet_stay() {
 }
 
 #[test]
-fn the_map_is_told_where_it_became_full() {
-    let all = batch(at(5), &[("a", Some("1")), ("b", Some("1")), ("a", Some("2")), ("c", Some("1"))]);
+fn mapping_returns_the_offset_at_which_the_map_filled_up() {
+    let input =
+        batch(options_at(5), &[("a", Some("1")), ("b", Some("1")), ("a", Some("2")), ("c", Some("1"))]);
     let mut map = OffsetMap::new(2, 1 << 20, &[0; 16]);
     while map.capacity() > 2 {
         map = OffsetMap::new(2, map.heap_bytes() - 24, &[0; 16]);
     }
-    assert_eq!(note_keys(&mut map, &Outcomes::default(), &all, Offset(5)), Ok(Some(Offset(8))));
+    assert_eq!(map_keys(&mut map, &AbortedRanges::default(), &input, Offset(5)), Ok(Some(Offset(8))));
     assert_eq!((map.get(b"a"), map.get(b"b")), (Some(Offset(7)), Some(Offset(6))));
-    let mut from = OffsetMap::new(9, 1 << 20, &[0; 16]);
-    assert_eq!(note_keys(&mut from, &Outcomes::default(), &all, Offset(7)), Ok(None));
-    assert_eq!((from.get(b"b"), from.get(b"a")), (None, Some(Offset(7))));
+    let mut partial_map = OffsetMap::new(9, 1 << 20, &[0; 16]);
+    assert_eq!(map_keys(&mut partial_map, &AbortedRanges::default(), &input, Offset(7)), Ok(None));
+    assert_eq!((partial_map.get(b"b"), partial_map.get(b"a")), (None, Some(Offset(7))));
 }
 
 fn in_transaction(producer_id: i64, base_offset: i64, rows: &[Row<'_>]) -> Vec<u8> {
-    let options = BatchOptions { is_transactional: true, producer_id, producer_epoch: 0, ..at(base_offset) };
+    let options =
+        BatchOptions { is_transactional: true, producer_id, producer_epoch: 0, ..options_at(base_offset) };
     batch(options, rows)
 }
 
@@ -220,11 +220,11 @@ fn marker(producer_id: i64, offset: i64, committed: bool) -> Vec<u8> {
     bytes
 }
 
-fn aborted(producer_id: i64, first_offset: i64, marker: i64) -> Aborted {
-    Aborted {
+fn aborted(producer_id: i64, first_offset: i64, marker: i64) -> AbortedTxnEntry {
+    AbortedTxnEntry {
         producer_id: ProducerId(producer_id),
         first_offset: Offset(first_offset),
-        marker: Offset(marker),
+        marker_offset: Offset(marker),
         last_stable_offset: Offset(marker + 1),
     }
 }
@@ -235,9 +235,9 @@ fn batches(bytes: &[u8]) -> Vec<(i64, i32)> {
 }
 
 #[test]
-fn aborted_records_go_at_once_and_displace_nothing_and_committed_ones_are_as_others() {
-    let all = [
-        batch(at(0), &[("a", Some("1")), ("b", Some("1"))]),
+fn aborted_records_are_removed_immediately_and_only_committed_ones_supersede_others() {
+    let input = [
+        batch(options_at(0), &[("a", Some("1")), ("b", Some("1"))]),
         in_transaction(1, 2, &[("a", Some("aborted")), ("c", Some("aborted"))]),
         in_transaction(2, 4, &[("b", Some("committed"))]),
         marker(1, 5, false),
@@ -245,27 +245,27 @@ fn aborted_records_go_at_once_and_displace_nothing_and_committed_ones_are_as_oth
         in_transaction(1, 7, &[("d", Some("committed"))]),
         marker(1, 8, true),
     ];
-    let filtered = run(&rules_with(&all, 9, &[aborted(1, 2, 5)]), &all);
+    let filtered = run(&rules_with(&input, 9, &[aborted(1, 2, 5)]), &input);
     assert_eq!(batches(&filtered.bytes), [(0, 1), (4, 1), (5, 1), (6, 1), (7, 1), (8, 1)]);
-    let left = records(&filtered.bytes[..filtered.bytes.len() - all[6].len()]);
-    let of_keys = left.iter().filter(|(_, key, _)| "abcd".contains(key.as_str()));
-    let left: Vec<_> = of_keys.map(|(offset, key, _)| (*offset, key.as_str())).collect();
-    assert_eq!(left, [(0, "a"), (4, "b"), (7, "d")]);
+    let remaining = records(&filtered.bytes[..filtered.bytes.len() - input[6].len()]);
+    let data_records = remaining.iter().filter(|(_, key, _)| "abcd".contains(key.as_str()));
+    let remaining: Vec<_> = data_records.map(|(offset, key, _)| (*offset, key.as_str())).collect();
+    assert_eq!(remaining, [(0, "a"), (4, "b"), (7, "d")]);
 }
 
 #[test]
-fn a_marker_outlives_its_batches_until_the_horizon_and_the_last_of_a_producer_stays() {
-    let all = [
+fn a_marker_is_retained_until_its_horizon_or_while_it_is_the_producers_last() {
+    let input = [
         in_transaction(1, 0, &[("a", Some("1"))]),
         marker(1, 1, false),
         marker(2, 2, true),
-        batch(at(3), &[("a", None)]),
+        batch(options_at(3), &[("a", None)]),
     ];
-    let mut r = rules_with(&all, 9, &[aborted(1, 0, 1)]);
-    r.last_of_producer.insert(2, LastOfProducer { in_sequence: None, of_all: 2 });
-    let mut progress = Progress::default();
-    let first = filter(&r, &mut progress, &Bytes::from(all.concat())).unwrap();
-    assert_eq!(progress.take_aborted_with_batches(), [Offset(1)]);
+    let mut r = rules_with(&input, 9, &[aborted(1, 0, 1)]);
+    r.last_records.insert(2, LastRecord { last_data_offset: None, last_offset: 2 });
+    let mut state = FilterState::default();
+    let first = filter(&r, &mut state, &Bytes::from(input.concat())).unwrap();
+    assert_eq!(state.take_aborted_with_batches(), [Offset(1)]);
     let horizons = |bytes: &[u8]| -> Vec<_> {
         iter_batches(bytes).map(|b| b.unwrap()).map(|b| (b.base_offset(), b.delete_horizon_ms())).collect()
     };
@@ -273,9 +273,9 @@ fn a_marker_outlives_its_batches_until_the_horizon_and_the_last_of_a_producer_st
     assert_eq!(horizons(&first.bytes), [(1, None), (2, horizon), (3, horizon)]);
     // The next pass finds no batch of the transaction and sets the horizon. A pass after the horizon removes
     // the marker.
-    r.outcomes = Arc::default();
-    let second = filter(&r, &mut progress, &Bytes::from(first.bytes)).unwrap();
-    assert_eq!(progress.take_aborted_with_batches(), []);
+    r.aborted_ranges = Arc::default();
+    let second = filter(&r, &mut state, &Bytes::from(first.bytes)).unwrap();
+    assert_eq!(state.take_aborted_with_batches(), []);
     assert_eq!(horizons(&second.bytes), [(1, horizon), (2, horizon), (3, horizon)]);
     let marker = EndTxnMarker::read(&BatchView::parse(&second.bytes).unwrap());
     assert_eq!(marker, Some(EndTxnMarker { committed: false, coordinator_epoch: 0 }));
@@ -285,20 +285,22 @@ fn a_marker_outlives_its_batches_until_the_horizon_and_the_last_of_a_producer_st
 
 #[test]
 fn damage_is_not_copied() {
-    let all = [batch(at(0), &[("a", Some("1"))]), batch(at(1), &[("a", Some("2"))])];
-    let mut damaged = all.concat();
+    let input = [batch(options_at(0), &[("a", Some("1"))]), batch(options_at(1), &[("a", Some("2"))])];
+    let mut damaged = input.concat();
     let last = damaged.len() - 1;
     damaged[last] ^= 1;
-    let r = rules(&all, 2);
-    let bad = filter(&r, &mut Progress::default(), &Bytes::from(damaged.clone())).unwrap_err();
-    let at = all[0].len();
-    assert!(matches!(bad, BadBatch { at: found, error: BatchError::CrcMismatch { .. } } if found == at));
-    assert!(note_keys(&mut rules(&[], 0).map, &r.outcomes, &damaged, Offset(0)).is_err());
+    let r = rules(&input, 2);
+    let bad = filter(&r, &mut FilterState::default(), &Bytes::from(damaged.clone())).unwrap_err();
+    let position = input[0].len();
+    assert!(
+        matches!(bad, BadBatch { position: found, error: BatchError::CrcMismatch { .. } } if found == position)
+    );
+    assert!(map_keys(&mut rules(&[], 0).map, &r.aborted_ranges, &damaged, Offset(0)).is_err());
 }
 
 #[test]
 fn the_start_of_a_leader_epoch_survives_as_an_empty_batch() {
-    let later = |base| BatchOptions { partition_leader_epoch: 4, ..at(base) };
+    let later = |base| BatchOptions { partition_leader_epoch: 4, ..options_at(base) };
     let transactional = BatchOptions {
         producer_id: 5,
         producer_epoch: 0,
@@ -306,17 +308,17 @@ fn the_start_of_a_leader_epoch_survives_as_an_empty_batch() {
         is_transactional: true,
         ..later(11)
     };
-    let all = [
-        batch(at(10), &[("a", Some("1"))]),
+    let input = [
+        batch(options_at(10), &[("a", Some("1"))]),
         batch(transactional, &[("b", Some("2")), ("b", Some("3"))]),
         batch(later(13), &[("b", Some("4"))]),
         batch(later(14), &[("b", Some("5"))]),
     ];
-    let filtered = run(&rules(&all, 15), &all);
-    let left = iter_batches(&filtered.bytes).flatten();
-    let left: Vec<_> = left
+    let filtered = run(&rules(&input, 15), &input);
+    let remaining = iter_batches(&filtered.bytes).flatten();
+    let remaining: Vec<_> = remaining
         .map(|b| (b.base_offset()..b.next_offset(), b.leader_epoch(), b.record_count(), b.is_transactional()))
         .collect();
-    assert_eq!(left, [(10..11, 3, 1, false), (11..13, 4, 0, false), (14..15, 4, 1, false)]);
-    assert!(run(&rules(&all, 15), &[filtered.bytes]).is_unchanged);
+    assert_eq!(remaining, [(10..11, 3, 1, false), (11..13, 4, 0, false), (14..15, 4, 1, false)]);
+    assert!(run(&rules(&input, 15), &[filtered.bytes]).is_unchanged);
 }

@@ -11,10 +11,10 @@ use crate::client::{ClusterBroker, Topic, TopicPartition};
 use crate::ctl::partition::moves::Moves;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Duties {
+struct BrokerLoad {
     /// The number of partitions for which the broker is the preferred leader.
-    leads: usize,
-    holds: usize,
+    leader_count: usize,
+    replica_count: usize,
 }
 
 /// Moves everything off `leaving`. Partitions that are being moved count by the replicas that they will have.
@@ -26,37 +26,38 @@ pub fn plan(topics: &[Topic], brokers: &[ClusterBroker], leaving: i32) -> Result
         brokers.iter().filter(|broker| broker.id != leaving && !broker.is_fenced).collect();
     let racks: BTreeMap<i32, Option<&str>> =
         brokers.iter().map(|broker| (broker.id, broker.rack.as_deref())).collect();
-    let mut duties: BTreeMap<i32, Duties> = BTreeMap::new();
+    let mut loads: BTreeMap<i32, BrokerLoad> = BTreeMap::new();
     for partition in topics.iter().flat_map(|topic| &topic.partitions) {
-        for (place, broker) in partition.replicas.iter().enumerate() {
-            let duties = duties.entry(*broker).or_default();
-            duties.leads += usize::from(place == 0);
-            duties.holds += 1;
+        for (position, broker) in partition.replicas.iter().enumerate() {
+            let load = loads.entry(*broker).or_default();
+            load.leader_count += usize::from(position == 0);
+            load.replica_count += 1;
         }
     }
     let mut moves = Moves::new();
     for topic in topics {
         for partition in &topic.partitions {
-            let Some(place) = partition.replicas.iter().position(|broker| *broker == leaving) else {
+            let Some(position) = partition.replicas.iter().position(|broker| *broker == leaving) else {
                 continue;
             };
             let id = TopicPartition::new(&topic.name, partition.index);
             let others: Vec<i32> =
                 partition.replicas.iter().copied().filter(|broker| *broker != leaving).collect();
-            let taken: BTreeSet<&str> =
+            let used_racks: BTreeSet<&str> =
                 others.iter().filter_map(|broker| racks.get(broker).copied().flatten()).collect();
-            let free = candidates.iter().filter(|broker| !others.contains(&broker.id));
-            let best = free.min_by_key(|broker| {
-                let Duties { leads, holds } = duties.get(&broker.id).copied().unwrap_or_default();
-                let shares_rack = broker.rack.as_deref().is_some_and(|rack| taken.contains(rack));
-                (shares_rack, if place == 0 { leads } else { 0 }, holds, broker.id)
+            let eligible = candidates.iter().filter(|broker| !others.contains(&broker.id));
+            let best = eligible.min_by_key(|broker| {
+                let BrokerLoad { leader_count, replica_count } =
+                    loads.get(&broker.id).copied().unwrap_or_default();
+                let shares_rack = broker.rack.as_deref().is_some_and(|rack| used_racks.contains(rack));
+                (shares_rack, if position == 0 { leader_count } else { 0 }, replica_count, broker.id)
             });
-            let Some(heir) = best.map(|broker| broker.id) else { return Err(id) };
-            let given = duties.entry(heir).or_default();
-            given.leads += usize::from(place == 0);
-            given.holds += 1;
+            let Some(target) = best.map(|broker| broker.id) else { return Err(id) };
+            let target_load = loads.entry(target).or_default();
+            target_load.leader_count += usize::from(position == 0);
+            target_load.replica_count += 1;
             let mut replicas = partition.replicas.clone();
-            replicas[place] = heir;
+            replicas[position] = target;
             moves.insert(id, replicas);
         }
     }
@@ -85,31 +86,31 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_led_and_held_is_shared_out_and_everything_else_stays() {
+    fn leaders_and_replicas_are_spread_and_other_replicas_stay() {
         let brokers: Vec<ClusterBroker> = (1..=4).map(|id| broker(id, None)).collect();
-        let lists: Vec<&[i32]> =
+        let assignments: Vec<&[i32]> =
             vec![&[1, 2], &[1, 3], &[1, 4], &[2, 1], &[3, 1], &[4, 1], &[2, 3], &[3, 4], &[4, 2]];
-        let moves = plan(&[topic("t", &lists)], &brokers, 1).expect("eligible brokers exist");
+        let moves = plan(&[topic("t", &assignments)], &brokers, 1).expect("eligible brokers exist");
         assert_eq!(moves.len(), 6, "only the broker's partitions move: {moves:?}");
-        let mut leads: BTreeMap<i32, usize> = BTreeMap::new();
-        let mut holds: BTreeMap<i32, usize> = BTreeMap::new();
-        for (index, before) in lists.iter().enumerate() {
-            let now = moves.get(&TopicPartition::new("t", index as i32)).map_or(*before, |now| now);
-            assert!(!now.contains(&1) && now[0] != now[1], "{now:?}");
-            let place = before.iter().position(|broker| *broker == 1);
-            assert!((0..2).all(|at| Some(at) == place || now[at] == before[at]), "{before:?} → {now:?}");
-            *leads.entry(now[0]).or_default() += 1;
-            now.iter().for_each(|broker| *holds.entry(*broker).or_default() += 1);
+        let mut leader_count: BTreeMap<i32, usize> = BTreeMap::new();
+        let mut replica_count: BTreeMap<i32, usize> = BTreeMap::new();
+        for (index, before) in assignments.iter().enumerate() {
+            let after = moves.get(&TopicPartition::new("t", index as i32)).map_or(*before, |after| after);
+            assert!(!after.contains(&1) && after[0] != after[1], "{after:?}");
+            let position = before.iter().position(|broker| *broker == 1);
+            assert!((0..2).all(|i| Some(i) == position || after[i] == before[i]), "{before:?} → {after:?}");
+            *leader_count.entry(after[0]).or_default() += 1;
+            after.iter().for_each(|broker| *replica_count.entry(*broker).or_default() += 1);
         }
         // Placement is greedy, so the result may be slightly uneven.
-        for counts in [leads, holds] {
-            let (most, least) = (counts.values().max(), counts.values().min());
-            assert!(counts.len() == 3 && most <= least.map(|least| least + 2).as_ref(), "{counts:?}");
+        for counts in [leader_count, replica_count] {
+            let (max, min) = (counts.values().max(), counts.values().min());
+            assert!(counts.len() == 3 && max <= min.map(|min| min + 2).as_ref(), "{counts:?}");
         }
     }
 
     #[test]
-    fn a_rack_that_the_other_replicas_are_not_on_comes_before_a_broker_with_less_to_do() {
+    fn an_unused_rack_takes_priority_over_a_lower_load() {
         let brokers =
             [broker(1, Some("a")), broker(2, Some("b")), broker(3, Some("b")), broker(4, Some("a"))];
         // Broker 4 has the highest load, but is the only candidate in the rack that the partition would lose.
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn fenced_brokers_get_nothing_and_a_partition_that_cannot_go_anywhere_is_named() {
+    fn fenced_brokers_are_skipped_and_an_unplaceable_partition_is_reported() {
         let mut brokers = vec![broker(1, None), broker(2, None), broker(3, None)];
         brokers[2].is_fenced = true;
         assert_eq!(plan(&[topic("t", &[&[2], &[1, 2]])], &brokers, 1), Err(TopicPartition::new("t", 1)));

@@ -28,7 +28,7 @@ pub fn run(args: &FinalizeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Res
     let features = client.features()?;
     let feature = features.iter().find(|feature| feature.name == FORMAT_VERSION);
     let feature = feature.ok_or_else(|| {
-        CtlError::Refused(format!(
+        CtlError::Rejected(format!(
             "the broker does not support the feature {FORMAT_VERSION}; upgrade all nodes first"
         ))
     })?;
@@ -66,5 +66,5 @@ pub fn run(args: &FinalizeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Res
 
 /// Whether the feature has levels that format version 1 does not allow.
 fn needs_finalizing(name: &str) -> bool {
-    FEATURES.iter().any(|known| known.name == name && known.max_level_in_format_1 < known.max_level)
+    FEATURES.iter().any(|feature| feature.name == name && feature.max_level_in_format_1 < feature.max_level)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coord::health::{PartitionProblems, Replication, is_growing};
+use coord::health::{PartitionProblems, ReplicaCounts, is_growing};
 use storage::data_dir::FormatVersion;
 
 use crate::client::{Partition, Reassignment, Topic, TopicPartition};
@@ -29,7 +29,7 @@ pub struct PartitionHealth {
 }
 
 impl PartitionHealth {
-    pub fn is_worth_a_look(&self) -> bool {
+    pub fn needs_attention(&self) -> bool {
         self.is_offline || self.is_under_replicated || self.is_under_min_isr || self.is_moving
     }
 
@@ -41,22 +41,22 @@ impl PartitionHealth {
             (self.is_under_min_isr, "under min.insync.replicas"),
             (self.is_moving, "moving"),
         ];
-        states.into_iter().filter_map(|(holds, text)| holds.then_some(text)).collect()
+        states.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
     }
 }
 
 fn problems(
     topic: &str,
     partition: &Partition,
-    moving: Option<&Reassignment>,
+    reassignment: Option<&Reassignment>,
     min_insync_replicas: usize,
     format: FormatVersion,
 ) -> PartitionProblems {
-    let replication = Replication {
+    let replication = ReplicaCounts {
         has_leader: partition.leader >= 0,
         replicas: partition.replicas.len(),
-        adding: moving.map_or(0, |moving| moving.adding.len()),
-        is_growing: is_growing(topic, moving.map_or(0, |moving| moving.removing.len())),
+        adding: reassignment.map_or(0, |reassignment| reassignment.adding.len()),
+        is_growing: is_growing(topic, reassignment.map_or(0, |reassignment| reassignment.removing.len())),
         in_sync: partition.in_sync_replicas.len(),
         min_insync_replicas,
         format,
@@ -65,39 +65,39 @@ fn problems(
 }
 
 /// Assesses all partitions. `min_insync_replicas` needs entries only for under-replicated topics.
-pub fn judge(
+pub fn assess(
     topics: &[Topic],
     reassignments: &[Reassignment],
     min_insync_replicas: &BTreeMap<String, usize>,
     format: FormatVersion,
 ) -> Vec<PartitionHealth> {
-    let moving: BTreeMap<&TopicPartition, &Reassignment> =
-        reassignments.iter().map(|moving| (&moving.partition, moving)).collect();
-    let judge_one = |topic: &Topic, found: &Partition| {
-        let partition = TopicPartition::new(&topic.name, found.index);
-        let moving = moving.get(&partition).copied();
+    let by_partition: BTreeMap<&TopicPartition, &Reassignment> =
+        reassignments.iter().map(|reassignment| (&reassignment.partition, reassignment)).collect();
+    let assess_partition = |topic: &Topic, info: &Partition| {
+        let partition = TopicPartition::new(&topic.name, info.index);
+        let reassignment = by_partition.get(&partition).copied();
         let problems = problems(
             &topic.name,
-            found,
-            moving,
+            info,
+            reassignment,
             min_insync_replicas.get(&topic.name).copied().unwrap_or(1),
             format,
         );
         PartitionHealth {
-            leader: found.leader,
-            replicas: found.replicas.clone(),
-            in_sync: found.in_sync_replicas.clone(),
+            leader: info.leader,
+            replicas: info.replicas.clone(),
+            in_sync: info.in_sync_replicas.clone(),
             is_offline: problems.offline > 0,
             is_under_replicated: problems.under_replicated > 0,
             is_under_min_isr: problems.under_min_isr > 0,
-            is_moving: moving.is_some(),
+            is_moving: reassignment.is_some(),
             lags: BTreeMap::new(),
             partition,
         }
     };
     topics
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(move |found| judge_one(topic, found)))
+        .flat_map(|topic| topic.partitions.iter().map(move |info| assess_partition(topic, info)))
         .collect()
 }
 
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_judged_by_leader_in_sync_replicas_and_what_is_being_moved() {
+    fn health_depends_on_the_leader_the_isr_and_reassignments() {
         let topic = Topic {
             name: "t".to_owned(),
             partitions: vec![
@@ -128,14 +128,15 @@ mod tests {
             ],
             ..Topic::default()
         };
-        let moving = Reassignment {
+        let reassignment = Reassignment {
             partition: TopicPartition::new("t", 4),
             replicas: vec![4, 1, 2],
             adding: vec![4],
             removing: vec![1],
         };
-        let judged = judge(&[topic], &[moving], &BTreeMap::from([("t".to_owned(), 2)]), FormatVersion::V2);
-        let states: Vec<String> = judged.iter().map(|health| health.states().join(" and ")).collect();
+        let assessed =
+            assess(&[topic], &[reassignment], &BTreeMap::from([("t".to_owned(), 2)]), FormatVersion::V2);
+        let states: Vec<String> = assessed.iter().map(|health| health.states().join(" and ")).collect();
         assert_eq!(
             states,
             [
@@ -147,6 +148,6 @@ mod tests {
                 "moving",
             ]
         );
-        assert_eq!(judged.iter().filter(|health| health.is_worth_a_look()).count(), 4);
+        assert_eq!(assessed.iter().filter(|health| health.needs_attention()).count(), 4);
     }
 }

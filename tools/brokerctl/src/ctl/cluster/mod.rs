@@ -38,7 +38,7 @@ use crate::client::{
     Topic, UnavailableCoordinator,
 };
 use health::PartitionHealth;
-use problems::Complaints;
+use problems::BrokerProblems;
 
 const NOTES: &str = "\
 A partition is listed if it is offline, under-replicated or being reassigned. LAG shows, as broker:records, how far each follower is \
@@ -49,7 +49,7 @@ a partition is offline or under-replicated, a replica is damaged, a node has met
 They need Describe on all topics, and Describe and DescribeConfigs on the cluster.";
 
 /// The interval between health checks with `--wait`.
-const WAIT_PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// If the quorum cannot be described within this time, the cluster is assumed to have no active controller.
 const QUORUM_TIMEOUT_SECONDS: u64 = 10;
@@ -119,17 +119,17 @@ struct Cluster {
     quorum: Option<Quorum>,
     /// The metadata quorum has no leader.
     lacks_controller: bool,
-    complaints: Complaints,
+    broker_problems: BrokerProblems,
     /// All partitions. Lags are fetched only for those that are displayed.
     partitions: Vec<PartitionHealth>,
     features: Vec<Feature>,
     log_dirs: Vec<LogDir>,
-    shows_all: bool,
+    verbose: bool,
 }
 
 struct Broker {
-    known: ClusterBroker,
-    leads: usize,
+    info: ClusterBroker,
+    leader_count: usize,
     replicas: usize,
 }
 
@@ -147,7 +147,7 @@ pub fn run(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
 }
 
 fn show(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
-    let cluster = look_until_well(args, global)?;
+    let cluster = wait_until_healthy(args, global)?;
     match global.json {
         true => writeln!(out, "{}", cluster.json()),
         false => cluster.write(out),
@@ -156,52 +156,58 @@ fn show(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<
     let problems = cluster.problems();
     match args.check || args.wait.is_some() {
         true if !problems.is_empty() => {
-            Err(CtlError::Refused(format!("the cluster is unhealthy: {}", problems.join("; "))))
+            Err(CtlError::Rejected(format!("the cluster is unhealthy: {}", problems.join("; "))))
         }
         _ => Ok(()),
     }
 }
 
 /// Describes the cluster once or, with `--wait`, until it is healthy or the deadline passes.
-fn look_until_well(args: &ClusterArgs, global: &GlobalArgs) -> Result<Cluster, CtlError> {
+fn wait_until_healthy(args: &ClusterArgs, global: &GlobalArgs) -> Result<Cluster, CtlError> {
     let deadline = Instant::now() + Duration::from_secs(args.wait.unwrap_or_default());
     loop {
         let mut attempt = global.clone();
         if args.wait.is_some() {
             // A broker that accepts the connection but never responds must not make the command overrun its
             // deadline.
-            let left = deadline.saturating_duration_since(Instant::now()).as_secs();
-            attempt.timeout = attempt.timeout.min(left.max(1));
+            let remaining_secs = deadline.saturating_duration_since(Instant::now()).as_secs();
+            attempt.timeout = attempt.timeout.min(remaining_secs.max(1));
         }
-        let impatient =
+        let quorum_args =
             GlobalArgs { timeout: attempt.timeout.min(QUORUM_TIMEOUT_SECONDS), ..attempt.clone() };
-        let looked = look(args, attempt.client()?, impatient.client()?);
-        let is_settled = match &looked {
-            Ok(cluster) => cluster.problems().is_empty() || cluster.complaints.denied.is_some(),
+        let result = describe(args, attempt.client()?, quorum_args.client()?);
+        let is_settled = match &result {
+            Ok(cluster) => {
+                cluster.problems().is_empty() || cluster.broker_problems.authorization_error.is_some()
+            }
             Err(error) => !error.is_retriable(),
         };
-        if is_settled || Instant::now() + WAIT_PAUSE >= deadline {
-            return Ok(looked?);
+        if is_settled || Instant::now() + POLL_INTERVAL >= deadline {
+            return Ok(result?);
         }
-        sleep(WAIT_PAUSE);
+        sleep(POLL_INTERVAL);
     }
 }
 
-fn look(args: &ClusterArgs, mut client: Client, mut impatient: Client) -> Result<Cluster, ClientError> {
-    let described = client.describe_cluster()?;
+fn describe(
+    args: &ClusterArgs,
+    mut client: Client,
+    mut quorum_client: Client,
+) -> Result<Cluster, ClientError> {
+    let description = client.describe_cluster()?;
     let topics = client.topics()?;
-    let (quorum, lacks_controller) = match settled_quorum(&mut impatient) {
+    let (quorum, lacks_controller) = match settled_quorum(&mut quorum_client) {
         // A missing active controller is a state to display, not a failure of the command.
-        Err(ClientError::Refused { .. }) => (None, true),
+        Err(ClientError::Rejected { .. }) => (None, true),
         Err(error) if error.is_retriable() => (None, true),
         outcome => (outcome?, false),
     };
-    let brokers: Vec<Broker> = described
+    let brokers: Vec<Broker> = description
         .brokers
         .into_iter()
-        .map(|known| {
-            let (leads, replicas) = duties(&topics, known.id);
-            Broker { known, leads, replicas }
+        .map(|info| {
+            let (leader_count, replicas) = broker_load(&topics, info.id);
+            Broker { info, leader_count, replicas }
         })
         .collect();
     let reassignments = if lacks_controller { Vec::new() } else { client.reassignments_if_supported()? };
@@ -210,30 +216,30 @@ fn look(args: &ClusterArgs, mut client: Client, mut impatient: Client) -> Result
     let is_finalized =
         features.iter().any(|feature| feature.name == FORMAT_VERSION && feature.level >= Some(2));
     let format = if is_finalized { FormatVersion::V2 } else { FormatVersion::V1 };
-    let judged = health::judge(&topics, &reassignments, &min_insync_replicas, format);
+    let assessed = health::assess(&topics, &reassignments, &min_insync_replicas, format);
     let (mut shown, rest): (Vec<_>, Vec<_>) =
-        judged.into_iter().partition(|health| args.verbose || health.is_worth_a_look());
+        assessed.into_iter().partition(|health| args.verbose || health.needs_attention());
     let partitions = shown.iter().map(|health| health.partition.clone()).collect();
-    let mut lags = client.follower_lags(&topics, &partitions, &down(&brokers, &topics))?;
+    let mut lags = client.follower_lags(&topics, &partitions, &down_brokers(&brokers, &topics))?;
     for health in &mut shown {
         health.lags = lags.remove(&health.partition).unwrap_or_default();
     }
     shown.extend(rest);
     let log_dirs = log_dirs(
         &mut client,
-        brokers.iter().filter(|broker| !broker.known.is_fenced).map(|broker| broker.known.id),
+        brokers.iter().filter(|broker| !broker.info.is_fenced).map(|broker| broker.info.id),
     )?;
     Ok(Cluster {
-        id: described.id,
-        controller: described.controller,
+        id: description.id,
+        controller: description.controller,
         lacks_controller: lacks_controller || quorum.as_ref().is_some_and(|quorum| quorum.leader < 0),
         quorum,
-        complaints: Complaints::ask(&mut client, &brokers, &topics, &log_dirs)?,
+        broker_problems: BrokerProblems::collect(&mut client, &brokers, &topics, &log_dirs)?,
         partitions: shown,
         features,
         log_dirs,
         brokers,
-        shows_all: args.verbose,
+        verbose: args.verbose,
     })
 }
 
@@ -242,7 +248,9 @@ fn look(args: &ClusterArgs, mut client: Client, mut impatient: Client) -> Result
 fn settled_quorum(client: &mut Client) -> Result<Option<Quorum>, ClientError> {
     for _ in 0..2 {
         match client.quorum()? {
-            Some(quorum) if quorum.silent_voters().next().is_some() => sleep(Duration::from_millis(300)),
+            Some(quorum) if quorum.unresponsive_voters().next().is_some() => {
+                sleep(Duration::from_millis(300))
+            }
             settled => return Ok(settled),
         }
     }
@@ -250,10 +258,11 @@ fn settled_quorum(client: &mut Client) -> Result<Option<Quorum>, ClientError> {
 }
 
 /// Brokers that hold replicas and are not up.
-fn down(brokers: &[Broker], topics: &[Topic]) -> BTreeSet<i32> {
-    let is_up = |id: &i32| brokers.iter().any(|broker| broker.known.id == *id && !broker.known.is_fenced);
-    let holders = topics.iter().flat_map(|topic| &topic.partitions).flat_map(|found| &found.replicas);
-    holders.filter(|id| !is_up(id)).copied().collect()
+fn down_brokers(brokers: &[Broker], topics: &[Topic]) -> BTreeSet<i32> {
+    let is_up = |id: &i32| brokers.iter().any(|broker| broker.info.id == *id && !broker.info.is_fenced);
+    let replica_ids =
+        topics.iter().flat_map(|topic| &topic.partitions).flat_map(|partition| &partition.replicas);
+    replica_ids.filter(|id| !is_up(id)).copied().collect()
 }
 
 /// `min.insync.replicas` of the topics with a replica that is not in sync.
@@ -261,22 +270,23 @@ fn min_insync_replicas(
     client: &mut Client,
     topics: &[Topic],
 ) -> Result<BTreeMap<String, usize>, ClientError> {
-    let mut found = BTreeMap::new();
-    let lacks = |topic: &&Topic| topic.partitions.iter().any(|p| p.in_sync_replicas.len() < p.replicas.len());
-    for topic in topics.iter().filter(lacks) {
+    let mut by_topic = BTreeMap::new();
+    let is_under_replicated =
+        |topic: &&Topic| topic.partitions.iter().any(|p| p.in_sync_replicas.len() < p.replicas.len());
+    for topic in topics.iter().filter(is_under_replicated) {
         let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.name.clone() };
         let entries = match client.describe_configs(&resource, false) {
             // The topic may have been deleted since it was listed.
-            Err(ClientError::Refused { .. }) => continue,
+            Err(ClientError::Rejected { .. }) => continue,
             Err(ClientError::Unsupported { .. }) => break,
             outcome => outcome?,
         };
         let entry = entries.into_iter().find(|entry| entry.name == "min.insync.replicas");
         if let Some(value) = entry.and_then(|entry| entry.value?.parse().ok()) {
-            found.insert(topic.name.clone(), value);
+            by_topic.insert(topic.name.clone(), value);
         }
     }
-    Ok(found)
+    Ok(by_topic)
 }
 
 /// Fails if the brokers hold a topic that is missing from `visible` because the principal may not describe
@@ -287,8 +297,9 @@ pub fn check_all_visible(
     log_dirs: &[LogDir],
 ) -> Result<(), ClientError> {
     let visible: BTreeSet<&str> = visible.iter().map(|topic| topic.name.as_str()).collect();
-    let held = log_dirs.iter().flat_map(|dir| &dir.replicas).map(|replica| replica.partition.topic.as_str());
-    for name in held.collect::<BTreeSet<_>>().difference(&visible) {
+    let stored_topics =
+        log_dirs.iter().flat_map(|dir| &dir.replicas).map(|replica| replica.partition.topic.as_str());
+    for name in stored_topics.collect::<BTreeSet<_>>().difference(&visible) {
         match client.topic(name, false) {
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => return Err(error),
             // The topic is being created or deleted.
@@ -314,35 +325,35 @@ pub fn log_dirs(client: &mut Client, brokers: impl Iterator<Item = i32>) -> Resu
 }
 
 /// Returns the broker's leader count and replica count.
-fn duties(topics: &[Topic], broker: i32) -> (usize, usize) {
+fn broker_load(topics: &[Topic], broker: i32) -> (usize, usize) {
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
-    let leads = partitions().filter(|partition| partition.leader == broker).count();
-    (leads, partitions().filter(|partition| partition.replicas.contains(&broker)).count())
+    let leader_count = partitions().filter(|partition| partition.leader == broker).count();
+    (leader_count, partitions().filter(|partition| partition.replicas.contains(&broker)).count())
 }
 
 impl Cluster {
-    fn shown(&self) -> impl Iterator<Item = &PartitionHealth> {
-        self.partitions.iter().filter(|health| self.shows_all || health.is_worth_a_look())
+    fn displayed_partitions(&self) -> impl Iterator<Item = &PartitionHealth> {
+        self.partitions.iter().filter(|health| self.verbose || health.needs_attention())
     }
 
-    fn count(&self, counts: impl Fn(&PartitionHealth) -> bool) -> usize {
-        self.partitions.iter().filter(|health| counts(health)).count()
+    fn count(&self, predicate: impl Fn(&PartitionHealth) -> bool) -> usize {
+        self.partitions.iter().filter(|health| predicate(health)).count()
     }
 
     fn json(&self) -> serde_json::Value {
         let broker = |broker: &Broker| {
-            let ClusterBroker { id, address, rack, is_fenced } = &broker.known;
+            let ClusterBroker { id, address, rack, is_fenced } = &broker.info;
             json!({
                 "id": id, "address": address, "rack": rack, "fenced": is_fenced,
-                "partitions_led": broker.leads, "replicas": broker.replicas,
+                "partitions_led": broker.leader_count, "replicas": broker.replicas,
             })
         };
-        let refusal = |(broker, cause): &(i32, String)| json!({ "broker": broker, "cause": cause });
-        let uncoordinated = |found: &UnavailableCoordinator| json!({ "partition": found.partition, "broker": found.broker, "error": found.code.name() });
+        let rejection = |(broker, cause): &(i32, String)| json!({ "broker": broker, "cause": cause });
+        let uncoordinated = |coordinator: &UnavailableCoordinator| json!({ "partition": coordinator.partition, "broker": coordinator.broker, "error": coordinator.code.name() });
         let feature = |feature: &Feature| json!({ "name": feature.name, "level": feature.level, "min": feature.min, "max": feature.max });
         let dir = |dir: &LogDir| {
             json!({
-                "broker": dir.broker, "path": dir.path, "replicas": dir.replicas.len(), "bytes": used(dir),
+                "broker": dir.broker, "path": dir.path, "replicas": dir.replicas.len(), "bytes": used_bytes(dir),
                 "total_bytes": dir.total_bytes, "usable_bytes": dir.usable_bytes, "offline": dir.is_offline,
                 "cordoned": dir.is_cordoned,
             })
@@ -359,9 +370,9 @@ impl Cluster {
             "brokers": self.brokers.iter().map(broker).collect::<Vec<_>>(),
             "quorum": self.quorum.as_ref().map(quorum_json),
             "problems": self.problems(),
-            "produce_refused": self.complaints.produce_refusals.iter().map(refusal).collect::<Vec<_>>(),
-            "groups_not_coordinated": self.complaints.uncoordinated.iter().map(uncoordinated).collect::<Vec<_>>(),
-            "damaged_replicas": self.complaints.damaged.iter().map(super::log::damage_json).collect::<Vec<_>>(),
+            "produce_refused": self.broker_problems.produce_rejections.iter().map(rejection).collect::<Vec<_>>(),
+            "groups_not_coordinated": self.broker_problems.unavailable_coordinators.iter().map(uncoordinated).collect::<Vec<_>>(),
+            "damaged_replicas": self.broker_problems.damaged.iter().map(super::log::damage_json).collect::<Vec<_>>(),
             "partition_counts": {
                 "all": self.partitions.len(),
                 "offline": self.count(|health| health.is_offline),
@@ -369,7 +380,7 @@ impl Cluster {
                 "under_min_isr": self.count(|health| health.is_under_min_isr),
                 "moving": self.count(|health| health.is_moving),
             },
-            "partitions": self.shown().map(partition).collect::<Vec<_>>(),
+            "partitions": self.displayed_partitions().map(partition).collect::<Vec<_>>(),
             "features": self.features.iter().map(feature).collect::<Vec<_>>(),
             "log_dirs": self.log_dirs.iter().map(dir).collect::<Vec<_>>(),
         })
@@ -378,26 +389,26 @@ impl Cluster {
     fn write(&self, out: &mut dyn Write) -> std::io::Result<()> {
         writeln!(out, "cluster {}   controller {}", self.id, self.controller)?;
         let row = |broker: &Broker| {
-            let ClusterBroker { id, address, rack, is_fenced } = &broker.known;
+            let ClusterBroker { id, address, rack, is_fenced } = &broker.info;
             vec![
                 id.to_string(),
                 address.clone(),
                 cell(rack.as_deref()),
                 if *is_fenced { "fenced" } else { "up" }.to_owned(),
-                broker.leads.to_string(),
+                broker.leader_count.to_string(),
                 broker.replicas.to_string(),
             ]
         };
         let rows: Vec<Vec<String>> = self.brokers.iter().map(row).collect();
         write_table(out, &["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS"], &rows)?;
-        let complaints: Vec<String> =
-            self.complaints.problems().into_iter().map(|problem| problem.text).collect();
-        if !complaints.is_empty() {
-            writeln!(out, "\n{}", complaints.join("\n"))?;
+        let broker_problems: Vec<String> =
+            self.broker_problems.problems().into_iter().map(|problem| problem.text).collect();
+        if !broker_problems.is_empty() {
+            writeln!(out, "\n{}", broker_problems.join("\n"))?;
         }
         self.write_quorum(out)?;
         self.write_partitions(out)?;
-        if self.shows_all && !self.features.is_empty() {
+        if self.verbose && !self.features.is_empty() {
             let row = |feature: &Feature| {
                 vec![feature.name.clone(), cell(feature.level), format!("{}..{}", feature.min, feature.max)]
             };
@@ -415,7 +426,7 @@ impl Cluster {
                         _ => dir.path.clone(),
                     },
                     dir.replicas.len().to_string(),
-                    bytes_text(used(dir)),
+                    bytes_text(used_bytes(dir)),
                     cell(dir.usable_bytes.map(bytes_text)),
                     cell(dir.total_bytes.map(bytes_text)),
                 ]
@@ -439,12 +450,12 @@ impl Cluster {
         if !observers.is_empty() {
             write!(out, "   observers {}", list_text(&observers))?;
         }
-        let furthest = quorum.members.iter().map(|member| quorum.lag(member)).max().unwrap_or_default();
-        writeln!(out, "   max lag {furthest}")?;
+        let max_lag = quorum.members.iter().map(|member| quorum.lag(member)).max().unwrap_or_default();
+        writeln!(out, "   max lag {max_lag}")?;
         if let Some(caveat) = self.observation().caveat() {
             writeln!(out, "note: {caveat}")?;
         }
-        if !self.shows_all {
+        if !self.verbose {
             return Ok(());
         }
         let row = |member: &QuorumMember| {
@@ -473,7 +484,7 @@ impl Cluster {
             (self.count(|health| health.is_under_min_isr), "under min.insync.replicas"),
             (self.count(|health| health.is_moving), "moving"),
         ];
-        let counts: Vec<String> = counts.iter().map(|(count, what)| format!("{count} {what}")).collect();
+        let counts: Vec<String> = counts.iter().map(|(count, label)| format!("{count} {label}")).collect();
         writeln!(out, "\n{all}: {}", counts.join(", "))?;
         let row = |health: &PartitionHealth| {
             let lags: Vec<String> = health.lags.iter().map(|(id, lag)| format!("{id}:{lag}")).collect();
@@ -487,7 +498,7 @@ impl Cluster {
                 health.states().join(", "),
             ]
         };
-        let rows: Vec<Vec<String>> = self.shown().map(row).collect();
+        let rows: Vec<Vec<String>> = self.displayed_partitions().map(row).collect();
         if rows.is_empty() {
             return Ok(());
         }
@@ -509,6 +520,6 @@ fn quorum_json(quorum: &Quorum) -> serde_json::Value {
     })
 }
 
-fn used(dir: &LogDir) -> u64 {
+fn used_bytes(dir: &LogDir) -> u64 {
     dir.replicas.iter().map(|replica| replica.bytes).sum()
 }

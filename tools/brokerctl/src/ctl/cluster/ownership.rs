@@ -33,11 +33,11 @@ pub fn reclaim(args: &ReclaimArgs, global: &GlobalArgs, out: &mut dyn Write) -> 
     if !global.json {
         return write_plan(&plan, args.execute, out).map_err(CtlError::stdout);
     }
-    let shown = json!({
+    let result = json!({
         "executed": args.execute, "reason": if plan.is_takeover { "takeover" } else { "outdated_disks" }, "late": plan.is_late,
         "other": plan.other.as_ref().map(|other| origin_json(other, json!({}))), "unknown_topics": plan.unknown_topics,
     });
-    writeln!(out, "{shown}").map_err(CtlError::stdout)
+    writeln!(out, "{result}").map_err(CtlError::stdout)
 }
 
 fn write_plan(plan: &ReclaimPlan, is_executed: bool, out: &mut dyn Write) -> std::io::Result<()> {

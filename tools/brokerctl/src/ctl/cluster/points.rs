@@ -10,7 +10,7 @@ use protocol::messages::VerifyRestorePointRequest;
 use serde_json::{Value, json};
 
 use crate::ctl::table::{bytes_text, count_text, write_table};
-use crate::ctl::time::{moment, utc_text};
+use crate::ctl::time::{parse_timestamp, utc_text};
 use crate::ctl::{CtlError, GlobalArgs};
 
 const VERIFY_NOTES: &str = "\
@@ -24,7 +24,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub struct PointArgs {
     /// Use the newest point that is not later than this, such as 2026-03-01T12:00:00Z or -10m [default: the
     /// newest]
-    #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp, allow_hyphen_values = true)]
     pub at: Option<i64>,
     /// The backup, if the bucket has several; see 'cluster restore-points'
     #[arg(long, value_name = "ID", value_parser = parse_id)]
@@ -53,7 +53,7 @@ pub struct VerifyArgs {
     #[arg(long)]
     quick: bool,
     /// Also fail if the point is earlier than this, such as -1h
-    #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp, allow_hyphen_values = true)]
     newer_than: Option<i64>,
 }
 
@@ -67,19 +67,19 @@ pub fn origin_text(origin: &PointOrigin) -> String {
 }
 
 /// Adds the origin's fields to the JSON object `object`.
-pub fn origin_json(origin: &PointOrigin, mut more: Value) -> Value {
-    let known = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    more["backup"] = json!(format!("{:016x}", origin.backup));
-    more["time_ms"] = json!(origin.time_ms);
-    more["cluster"] = json!({ "id": format!("{:016x}", origin.owner), "name": known(&origin.name), "host": known(&origin.host) });
-    more
+pub fn origin_json(origin: &PointOrigin, mut object: Value) -> Value {
+    let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    object["backup"] = json!(format!("{:016x}", origin.backup));
+    object["time_ms"] = json!(origin.time_ms);
+    object["cluster"] = json!({ "id": format!("{:016x}", origin.owner), "name": non_empty(&origin.name), "host": non_empty(&origin.host) });
+    object
 }
 
 pub fn missing_json(missing: &[MissingRecords]) -> Value {
     let object = |missing: &MissingRecords| {
         let (partition, offsets) = missing.records.clone().unzip();
         json!({
-            "topic": partition.as_ref().map(|at| &at.topic), "partition": partition.as_ref().map(|at| at.partition),
+            "topic": partition.as_ref().map(|id| &id.topic), "partition": partition.as_ref().map(|id| id.partition),
             "start_offset": offsets.as_ref().map(|offsets| offsets.start), "end_offset": offsets.map(|offsets| offsets.end),
             "cause": missing.cause,
         })
@@ -90,13 +90,13 @@ pub fn missing_json(missing: &[MissingRecords]) -> Value {
 /// Writes one line per missing range.
 pub fn write_missing(missing: &[MissingRecords], out: &mut dyn Write) -> std::io::Result<()> {
     missing.iter().try_for_each(|MissingRecords { records, cause }| {
-        let what = match records {
+        let description = match records {
             Some((partition, offsets)) => {
                 format!("{partition}, offsets {} to {}", offsets.start, offsets.end - 1)
             }
             None => "possibly the newest records of any partition that one shard led".to_owned(),
         };
-        writeln!(out, "missing: {} ({})", printable(&what), printable(cause))
+        writeln!(out, "missing: {} ({})", printable(&description), printable(cause))
     })
 }
 
@@ -109,15 +109,15 @@ pub fn list(global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
         return writeln!(out, "{}", Value::from_iter(points.iter().map(object))).map_err(CtlError::stdout);
     }
     let row = |RestorePoint { origin, is_own, is_complete }: &RestorePoint| {
-        let known = |text: &str| if text.is_empty() { "-".to_owned() } else { printable(text).to_string() };
+        let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { printable(text).to_string() };
         vec![
             format!("{:016x}", origin.backup),
             if *is_own { "this" } else { "other" }.to_owned(),
             utc_text(origin.time_ms),
             if *is_complete { "complete" } else { "partial" }.to_owned(),
             format!("{:016x}", origin.owner),
-            known(&origin.name),
-            known(&origin.host),
+            or_dash(&origin.name),
+            or_dash(&origin.host),
         ]
     };
     let header = ["BACKUP", "CLUSTER", "TIME", "STATE", "ID", "NAME", "HOST"];
@@ -133,11 +133,11 @@ pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
         read_contents: !args.quick,
         ..Default::default()
     };
-    let mut reported = Instant::now();
+    let mut last_report = Instant::now();
     let verified = global.client()?.verify_restore_point(request, |read_bytes| {
-        if global.is_for_terminal && reported.elapsed() >= REPORT_INTERVAL {
+        if global.is_for_terminal && last_report.elapsed() >= REPORT_INTERVAL {
             notice!("read {}", bytes_text(read_bytes));
-            reported = Instant::now();
+            last_report = Instant::now();
         }
     })?;
     let (origin, missing) = (&verified.origin, &verified.missing);

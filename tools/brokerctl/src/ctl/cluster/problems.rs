@@ -14,15 +14,15 @@ use super::{Broker, Cluster, check_all_visible};
 
 /// Problems that brokers report directly and that partition metadata does not show.
 #[derive(Debug, Default)]
-pub struct Complaints {
+pub struct BrokerProblems {
     /// Brokers that reject produce requests, with the reason.
-    pub produce_refusals: Vec<(i32, String)>,
+    pub produce_rejections: Vec<(i32, String)>,
     /// Brokers on which tiered storage is failing, with the reason.
     pub tiering_failures: Vec<(i32, String)>,
     /// Partitions of `__consumer_offsets` whose groups are not served.
-    pub uncoordinated: Vec<UnavailableCoordinator>,
+    pub unavailable_coordinators: Vec<UnavailableCoordinator>,
     /// An authorization failure that hides a part of the cluster's state.
-    pub denied: Option<String>,
+    pub authorization_error: Option<String>,
     pub damaged: Vec<DamagedReplica>,
     /// The number of directories in `strays/`, by broker.
     pub strays: Vec<(i32, usize)>,
@@ -30,59 +30,62 @@ pub struct Complaints {
     pub offline_directories: BTreeMap<i32, usize>,
 }
 
-impl Complaints {
+impl BrokerProblems {
     /// Queries all unfenced brokers.
-    pub fn ask(
+    pub fn collect(
         client: &mut Client,
         brokers: &[Broker],
         topics: &[Topic],
         log_dirs: &[LogDir],
-    ) -> Result<Complaints, ClientError> {
-        let denied = check_all_visible(client, topics, log_dirs).err().map(|error| error.to_string());
-        let mut complaints = Complaints { denied, ..Complaints::default() };
+    ) -> Result<BrokerProblems, ClientError> {
+        let authorization_error =
+            check_all_visible(client, topics, log_dirs).err().map(|error| error.to_string());
+        let mut broker_problems = BrokerProblems { authorization_error, ..BrokerProblems::default() };
         for dir in log_dirs.iter().filter(|dir| dir.is_offline) {
-            *complaints.offline_directories.entry(dir.broker).or_default() += 1;
+            *broker_problems.offline_directories.entry(dir.broker).or_default() += 1;
         }
-        for broker in brokers.iter().filter(|broker| !broker.known.is_fenced) {
-            let id = broker.known.id;
-            match client.produce_refusal(id) {
+        for broker in brokers.iter().filter(|broker| !broker.info.is_fenced) {
+            let id = broker.info.id;
+            match client.produce_rejection_reason(id) {
                 Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-                    complaints.denied = Some(error.to_string());
+                    broker_problems.authorization_error = Some(error.to_string());
                 }
-                refusal => {
-                    complaints.strays.extend(client.stray_partitions(id)?.map(|count| (id, count)));
-                    complaints.produce_refusals.extend(refusal?.map(|cause| (id, cause)));
-                    complaints.tiering_failures.extend(client.tiering_failure(id)?.map(|cause| (id, cause)));
+                rejection => {
+                    broker_problems.strays.extend(client.stray_partitions(id)?.map(|count| (id, count)));
+                    broker_problems.produce_rejections.extend(rejection?.map(|cause| (id, cause)));
+                    broker_problems
+                        .tiering_failures
+                        .extend(client.tiering_failure(id)?.map(|cause| (id, cause)));
                 }
             }
             match client.damaged_replicas(id) {
                 Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => {}
-                damaged => complaints.damaged.extend(damaged?),
+                damaged => broker_problems.damaged.extend(damaged?),
             }
         }
         if let Some(offsets) = topics.iter().find(|topic| topic.name == OFFSETS_TOPIC) {
-            complaints.uncoordinated = client.unavailable_coordinators(offsets)?;
+            broker_problems.unavailable_coordinators = client.unavailable_coordinators(offsets)?;
         }
-        Ok(complaints)
+        Ok(broker_problems)
     }
 
     /// One problem for each broker and kind.
     pub fn problems(&self) -> Vec<Problem> {
-        let refusals = self.produce_refusals.iter();
+        let rejections = self.produce_rejections.iter();
         let mut problems: Vec<Problem> =
-            refusals.map(|(broker, cause)| Problem::produce_rejected(*broker, cause)).collect();
+            rejections.map(|(broker, cause)| Problem::produce_rejected(*broker, cause)).collect();
         problems.extend(
             self.tiering_failures.iter().map(|(broker, cause)| Problem::tiering_failing(*broker, cause)),
         );
         let mut by_cause: BTreeMap<(i32, i16), Vec<i32>> = BTreeMap::new();
-        for UnavailableCoordinator { partition, broker, code } in &self.uncoordinated {
+        for UnavailableCoordinator { partition, broker, code } in &self.unavailable_coordinators {
             by_cause.entry((*broker, code.code())).or_default().push(*partition);
         }
         for ((broker, code), partitions) in by_cause {
             let (count, list) = (count_text(partitions.len(), "partition"), list_text(&partitions));
-            let why = code_text(ErrorCode(code), None);
+            let reason = code_text(ErrorCode(code), None);
             let text = format!(
-                "the group coordinator on broker {broker} is unavailable for {count} of {OFFSETS_TOPIC} ({list}): {why}"
+                "the group coordinator on broker {broker} is unavailable for {count} of {OFFSETS_TOPIC} ({list}): {reason}"
             );
             problems.push(Problem { kind: ProblemKind::CoordinatorUnavailable, text });
         }
@@ -98,8 +101,11 @@ impl Complaints {
                 .map(|(broker, count)| Problem::directories_offline(*broker, *count)),
         );
         problems.extend(self.strays.iter().map(|(broker, count)| Problem::strays(*broker, *count)));
-        let denied = self.denied.iter().map(|why| format!("the cluster cannot be checked completely: {why}"));
-        problems.extend(denied.map(|text| Problem { kind: ProblemKind::NotAuthorized, text }));
+        let authorization_error = self
+            .authorization_error
+            .iter()
+            .map(|reason| format!("the cluster cannot be checked completely: {reason}"));
+        problems.extend(authorization_error.map(|text| Problem { kind: ProblemKind::NotAuthorized, text }));
         problems
     }
 }
@@ -115,17 +121,17 @@ impl Cluster {
                 has_diverged: member.has_diverged,
             })
         });
-        let down = self.brokers.iter().filter(|broker| broker.known.is_fenced);
+        let down = self.brokers.iter().filter(|broker| broker.info.is_fenced);
         Observation {
             lacks_controller: self.lacks_controller,
-            brokers_down: down.map(|broker| broker.known.id).collect(),
+            brokers_down: down.map(|broker| broker.info.id).collect(),
             members: members.collect(),
             partitions: PartitionProblems {
                 offline: self.count(|health| health.is_offline),
                 under_replicated: self.count(|health| health.is_under_replicated),
                 under_min_isr: self.count(|health| health.is_under_min_isr),
             },
-            reported: self.complaints.problems(),
+            reported: self.broker_problems.problems(),
         }
     }
 
@@ -140,27 +146,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_brokers_refuse_is_said_once_for_each_of_them() {
-        let gone = |partition, broker, code| UnavailableCoordinator { partition, broker, code };
-        let complaints = Complaints {
-            produce_refusals: vec![(1, "the disk is full".to_owned())],
-            uncoordinated: vec![
-                gone(0, 2, ErrorCode::NOT_COORDINATOR),
-                gone(3, 2, ErrorCode::NOT_COORDINATOR),
-                gone(4, 3, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+    fn problems_are_reported_once_per_broker() {
+        let unavailable = |partition, broker, code| UnavailableCoordinator { partition, broker, code };
+        let broker_problems = BrokerProblems {
+            produce_rejections: vec![(1, "the disk is full".to_owned())],
+            unavailable_coordinators: vec![
+                unavailable(0, 2, ErrorCode::NOT_COORDINATOR),
+                unavailable(3, 2, ErrorCode::NOT_COORDINATOR),
+                unavailable(4, 3, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             ],
-            ..Complaints::default()
+            ..BrokerProblems::default()
         };
-        let sentences = complaints.problems().into_iter().map(|problem| problem.text).collect::<Vec<_>>();
-        assert_eq!(sentences.len(), 3);
-        assert_eq!(sentences[0], "broker 1 is rejecting produce requests: the disk is full");
+        let messages = broker_problems.problems().into_iter().map(|problem| problem.text).collect::<Vec<_>>();
+        assert_eq!(messages.len(), 3);
+        assert_eq!(messages[0], "broker 1 is rejecting produce requests: the disk is full");
         let start =
             "the group coordinator on broker 2 is unavailable for 2 partitions of __consumer_offsets (0,3): ";
-        assert!(
-            sentences[1].starts_with(start) && sentences[1].contains("NOT_COORDINATOR"),
-            "{}",
-            sentences[1]
-        );
-        assert!(sentences[2].contains("1 partition of"), "{}", sentences[2]);
+        assert!(messages[1].starts_with(start) && messages[1].contains("NOT_COORDINATOR"), "{}", messages[1]);
+        assert!(messages[2].contains("1 partition of"), "{}", messages[2]);
     }
 }

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use clap::Args;
-use coord::metadata::balance::{Load, Placed, Room, balance, loads};
+use coord::metadata::balance::{DiskBudget, Load, PartitionPlacement, balance, loads};
 use coord::names::is_internal;
 use serde_json::json;
 
 use crate::client::{Client, Topic, TopicPartition};
-use crate::ctl::partition::moves::{MoveOptions, Moves, carry_out};
+use crate::ctl::partition::moves::{MoveOptions, Moves, execute_moves};
 use crate::ctl::table::{bytes_text, count_text, list_text, write_table};
 use crate::ctl::{CtlError, GlobalArgs};
 
@@ -37,15 +37,15 @@ pub struct RebalanceArgs {
 pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let racks = racks(&mut client, &args.exclude)?;
-    let Placement { partitions: before, room, growing } = placement(&mut client, &racks)?;
-    let after = balance(&before, &racks, room);
-    let lacks_room = after != balance(&before, &racks, Room::default());
-    if lacks_room && before == after {
-        return Err(CtlError::Refused(
+    let Placement { partitions: before, capacity, growing } = placement(&mut client, &racks)?;
+    let after = balance(&before, &racks, capacity);
+    let lacks_capacity = after != balance(&before, &racks, DiskBudget::default());
+    if lacks_capacity && before == after {
+        return Err(CtlError::Rejected(
             "the cluster cannot be balanced further: no disk has room for the remaining moves, or those that do are cordoned".to_owned(),
         ));
     }
-    if lacks_room && !global.json {
+    if lacks_capacity && !global.json {
         writeln!(
             out,
             "The plan leaves out moves for lack of disk space. Cordoned directories count as full."
@@ -57,14 +57,14 @@ pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
             .map_err(CtlError::stdout)?;
     }
     if !args.execute {
-        let omissions = global.json.then(|| json!({ "lacks_room": lacks_room, "topics": growing }));
-        return show(&before, &after, &racks, omissions, out).map_err(CtlError::stdout);
+        let omissions = global.json.then(|| json!({ "lacks_room": lacks_capacity, "topics": growing }));
+        return write_plan(&before, &after, &racks, omissions, out).map_err(CtlError::stdout);
     }
-    let name = |placed: &Placed| TopicPartition::new(&*placed.topic, placed.partition);
+    let name = |entry: &PartitionPlacement| TopicPartition::new(&*entry.topic, entry.partition);
     let moves: Moves = changes(&before, &after).map(|(_, to)| (name(to), to.replicas.clone())).collect();
     if !moves.is_empty() {
-        carry_out(&mut client, moves, &args.options, global.json, out)?;
-        if args.options.is_hurried() {
+        execute_moves(&mut client, moves, &args.options, global.json, out)?;
+        if args.options.no_wait() {
             return Ok(());
         }
     }
@@ -73,7 +73,7 @@ pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
         // rebalance.
         client.elect(Some(&after.iter().map(name).collect::<Vec<_>>()), false)?;
     }
-    match global.json || lacks_room {
+    match global.json || lacks_capacity {
         true => Ok(()),
         false => writeln!(out, "The cluster is balanced.").map_err(CtlError::stdout),
     }
@@ -88,12 +88,12 @@ fn racks(client: &mut Client, excluded: &[i32]) -> Result<BTreeMap<i32, Option<S
     }
     brokers.retain(|broker| !excluded.contains(&broker.id));
     if let Some(id) = brokers.iter().find(|broker| broker.is_fenced).map(|broker| broker.id) {
-        return Err(CtlError::Refused(format!(
+        return Err(CtlError::Rejected(format!(
             "broker {id} is down; start it, run 'brokerctl broker decommission {id}', or add --exclude {id}"
         )));
     }
-    if client.reassignments()?.iter().any(|moving| !is_internal(&moving.partition.topic)) {
-        return Err(CtlError::Refused(
+    if client.reassignments()?.iter().any(|reassignment| !is_internal(&reassignment.partition.topic)) {
+        return Err(CtlError::Rejected(
             "reassignments are in progress; see 'brokerctl partition list'".to_owned(),
         ));
     }
@@ -103,25 +103,25 @@ fn racks(client: &mut Client, excluded: &[i32]) -> Result<BTreeMap<i32, Option<S
 /// The current placement, which is the input of the plan.
 struct Placement {
     /// The partitions that have no replica on an excluded broker.
-    partitions: Vec<Placed>,
-    room: Room,
+    partitions: Vec<PartitionPlacement>,
+    capacity: DiskBudget,
     /// The internal topics to which the controller may be adding replicas.
     growing: Vec<String>,
 }
 
 fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Result<Placement, CtlError> {
     let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
-    let mut room = Room::default();
+    let mut capacity = DiskBudget::default();
     for broker in racks.keys() {
         let mut directories = client.log_dirs(*broker, None)?;
         directories.retain(|directory| !directory.is_offline);
         let used =
             directories.iter().flat_map(|directory| &directory.replicas).map(|replica| replica.bytes).sum();
-        let open = directories.iter().filter(|directory| !directory.is_cordoned);
-        let free: Option<u64> = open.map(|directory| directory.usable_bytes).sum();
+        let uncordoned = directories.iter().filter(|directory| !directory.is_cordoned);
+        let free: Option<u64> = uncordoned.map(|directory| directory.usable_bytes).sum();
         let total: Option<u64> = directories.iter().map(|directory| directory.total_bytes).sum();
         if let Some((total, free)) = total.zip(free) {
-            room.set(*broker, used, free, RESERVE_BYTES.min(total / 10));
+            capacity.set(*broker, used, free, RESERVE_BYTES.min(total / 10));
         }
         for replica in directories.into_iter().flat_map(|directory| directory.replicas) {
             let size = sizes.entry(replica.partition).or_default();
@@ -132,55 +132,56 @@ fn placement(client: &mut Client, racks: &BTreeMap<i32, Option<String>>) -> Resu
     let topics = client.topics()?;
     let names: BTreeSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
     if sizes.keys().any(|partition| !names.contains(partition.topic.as_str())) {
-        return Err(CtlError::Refused("the brokers hold topics that you may not describe, or that are being deleted; a plan needs all topics".to_owned()));
+        return Err(CtlError::Rejected("the brokers hold topics that you may not describe, or that are being deleted; a plan needs all topics".to_owned()));
     }
-    let moving = client.reassignments()?;
+    let reassignments = client.reassignments()?;
     let is_growing = |topic: &Topic| {
         is_internal(&topic.name)
-            && (moving.iter().any(|moving| moving.partition.topic == topic.name)
-                || topic.partitions.iter().any(|found| found.replicas.len() < racks.len().min(3)))
+            && (reassignments.iter().any(|reassignment| reassignment.partition.topic == topic.name)
+                || topic.partitions.iter().any(|info| info.replicas.len() < racks.len().min(3)))
     };
     let (growing, settled): (Vec<_>, Vec<_>) = topics.into_iter().partition(is_growing);
     for topic in settled {
-        for found in topic
-            .partitions
-            .into_iter()
-            .filter(|found| found.replicas.iter().all(|id| racks.contains_key(id)))
+        for info in
+            topic.partitions.into_iter().filter(|info| info.replicas.iter().all(|id| racks.contains_key(id)))
         {
-            let partition = TopicPartition::new(&topic.name, found.index);
-            if found.leader < 0 {
-                return Err(CtlError::Refused(format!("{partition} is offline; see 'brokerctl cluster'")));
+            let partition = TopicPartition::new(&topic.name, info.index);
+            if info.leader < 0 {
+                return Err(CtlError::Rejected(format!("{partition} is offline; see 'brokerctl cluster'")));
             }
             let bytes = sizes.get(&partition).copied().unwrap_or_default();
-            placement.push(Placed {
+            placement.push(PartitionPlacement {
                 topic: topic.name.as_str().into(),
-                partition: found.index,
-                replicas: found.replicas,
+                partition: info.index,
+                replicas: info.replicas,
                 bytes,
             });
         }
     }
     Ok(Placement {
         partitions: placement,
-        room,
+        capacity,
         growing: growing.into_iter().map(|topic| topic.name).collect(),
     })
 }
 
-fn changes<'a>(before: &'a [Placed], after: &'a [Placed]) -> impl Iterator<Item = (&'a Placed, &'a Placed)> {
+fn changes<'a>(
+    before: &'a [PartitionPlacement],
+    after: &'a [PartitionPlacement],
+) -> impl Iterator<Item = (&'a PartitionPlacement, &'a PartitionPlacement)> {
     before.iter().zip(after).filter(|(from, to)| from != to)
 }
 
 /// Writes the plan: as JSON if `omissions` is given, otherwise as tables.
-fn show(
-    before: &[Placed],
-    after: &[Placed],
+fn write_plan(
+    before: &[PartitionPlacement],
+    after: &[PartitionPlacement],
     racks: &BTreeMap<i32, Option<String>>,
     omissions: Option<serde_json::Value>,
     out: &mut dyn Write,
 ) -> std::io::Result<()> {
-    let [now, then] = [before, after].map(|placement| loads(placement, racks.keys().copied()));
-    let copies = |(from, to): (&Placed, &Placed)| {
+    let [current, planned] = [before, after].map(|placement| loads(placement, racks.keys().copied()));
+    let copies = |(from, to): (&PartitionPlacement, &PartitionPlacement)| {
         to.replicas.iter().filter(|id| !from.replicas.contains(id)).count() as u64 * to.bytes
     };
     let copied_bytes: u64 = changes(before, after).map(copies).sum();
@@ -189,9 +190,9 @@ fn show(
             |load: &Load| json!({ "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes });
         let brokers: Vec<_> = racks
             .keys()
-            .map(|id| json!({ "id": id, "now": load(&now[id]), "planned": load(&then[id]) }))
+            .map(|id| json!({ "id": id, "now": load(&current[id]), "planned": load(&planned[id]) }))
             .collect();
-        let row = |(from, to): (&Placed, &Placed)| json!({ "topic": *to.topic, "partition": to.partition, "replicas": from.replicas, "to": to.replicas });
+        let row = |(from, to): (&PartitionPlacement, &PartitionPlacement)| json!({ "topic": *to.topic, "partition": to.partition, "replicas": from.replicas, "to": to.replicas });
         let moves: Vec<_> = changes(before, after).map(row).collect();
         return writeln!(
             out,
@@ -199,7 +200,7 @@ fn show(
             json!({ "brokers": brokers, "moves": moves, "copied_bytes": copied_bytes, "left_out": omissions })
         );
     }
-    let row = |(from, to): (&Placed, &Placed)| {
+    let row = |(from, to): (&PartitionPlacement, &PartitionPlacement)| {
         vec![
             to.topic.to_string(),
             to.partition.to_string(),
@@ -213,7 +214,7 @@ fn show(
     }
     write_table(out, &["TOPIC", "PARTITION", "REPLICAS", "TARGET REPLICAS"], &rows)?;
     let broker = |id: &i32| {
-        let change = |text: fn(&Load) -> String| format!("{} -> {}", text(&now[id]), text(&then[id]));
+        let change = |text: fn(&Load) -> String| format!("{} -> {}", text(&current[id]), text(&planned[id]));
         vec![
             id.to_string(),
             change(|load| load.replicas.to_string()),

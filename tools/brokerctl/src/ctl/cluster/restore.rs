@@ -158,35 +158,35 @@ fn write_plan(plan: &RestorePlan, out: &mut dyn Write) -> std::io::Result<()> {
 
 /// Reports the progress on standard error until the restore is complete. Tolerates node restarts.
 fn follow(global: &GlobalArgs) -> Result<(), CtlError> {
-    let (mut heard, mut reported, mut last_line) = (Instant::now(), Instant::now(), String::new());
+    let (mut last_response, mut last_report, mut last_line) = (Instant::now(), Instant::now(), String::new());
     loop {
         std::thread::sleep(POLL_INTERVAL);
-        let RestoreProgress { done_bytes, total_bytes, obstacle } = match global
+        let RestoreProgress { done_bytes, total_bytes, blocking_error: obstacle } = match global
             .client()
             .and_then(|mut client| Ok(client.restore_progress()?))
         {
             Ok(None) => return Ok(()),
             Ok(Some(progress)) => progress,
-            Err(CtlError::Client(error)) if is_denial(&error) => {
-                return Err(CtlError::Refused("the restore goes on, but the restored ACLs do not allow this user to follow it; run 'brokerctl cluster --wait' as an administrator".to_owned()));
+            Err(CtlError::Client(error)) if is_authorization_error(&error) => {
+                return Err(CtlError::Rejected("the restore goes on, but the restored ACLs do not allow this user to follow it; run 'brokerctl cluster --wait' as an administrator".to_owned()));
             }
-            Err(_) if heard.elapsed().as_secs() < global.timeout => continue,
+            Err(_) if last_response.elapsed().as_secs() < global.timeout => continue,
             Err(error) => {
-                return Err(CtlError::Refused(format!(
+                return Err(CtlError::Rejected(format!(
                     "{error}; the restore goes on, so run this command again"
                 )));
             }
         };
-        heard = Instant::now();
+        last_response = Instant::now();
         let obstacle = obstacle.map(|text| format!("; retrying: {}", printable(&text))).unwrap_or_default();
         let line = format!("restored {} of {}{obstacle}", bytes_text(done_bytes), bytes_text(total_bytes));
-        if line != last_line && reported.elapsed() >= REPORT_INTERVAL {
+        if line != last_line && last_report.elapsed() >= REPORT_INTERVAL {
             notice!("{line}");
-            (reported, last_line) = (heard, line);
+            (last_report, last_line) = (last_response, line);
         }
     }
 }
 
-fn is_denial(error: &ClientError) -> bool {
+fn is_authorization_error(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
 }

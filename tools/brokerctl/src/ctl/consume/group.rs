@@ -19,9 +19,9 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 /// The time allowed for revoking partitions, which takes one poll and a commit.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a member without partitions checks whether it should stop.
-const IDLE_PAUSE: Duration = Duration::from_millis(100);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Without `--follow`, how long a member waits for a non-empty assignment.
-const PATIENCE: Duration = Duration::from_secs(15);
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Joins `group`, consumes the assigned partitions to their end or until `stop` is set, commits, and leaves.
 pub fn read(
@@ -48,8 +48,8 @@ pub fn read(
         Ok(()) => session.commit(client),
         Err(_) => Ok(()),
     };
-    let left = client.leave(&mut session.member);
-    outcome.and(commit).and(left.map_err(CtlError::from))
+    let leave_result = client.leave(&mut session.member);
+    outcome.and(commit).and(leave_result.map_err(CtlError::from))
 }
 
 struct Session<'a> {
@@ -70,11 +70,11 @@ impl Session<'_> {
             if client.is_heartbeat_due(&self.member) {
                 match client.heartbeat(&mut self.member)? {
                     Heartbeat::Unchanged => {}
-                    Heartbeat::Assigned(partitions) => self.take(client, partitions)?,
+                    Heartbeat::Assigned(partitions) => self.apply_assignment(client, partitions)?,
                     Heartbeat::Lost => {
                         let group = printable(self.group);
                         notice!("brokerctl: this consumer was removed from group '{group}'; rejoining");
-                        self.forget();
+                        self.on_partitions_lost();
                     }
                 }
             }
@@ -82,7 +82,7 @@ impl Session<'_> {
                 return Ok(());
             }
             if self.reader.consumer.assignment().is_empty() {
-                sleep(IDLE_PAUSE);
+                sleep(IDLE_POLL_INTERVAL);
                 continue;
             }
             let recreated = self.reader.poll(client, out)?;
@@ -97,20 +97,24 @@ impl Session<'_> {
     /// Without `--follow`, the member stops at the end of its partitions, or if it is assigned none in time.
     fn is_finished(&self) -> bool {
         match self.empty_since {
-            Some(since) => !self.args.follow && since.elapsed() >= PATIENCE,
+            Some(since) => !self.args.follow && since.elapsed() >= ASSIGNMENT_TIMEOUT,
             None => self.reader.consumer.is_finished(),
         }
     }
 
     /// Commits and revokes the partitions that are no longer assigned, and starts consuming the new ones.
-    fn take(&mut self, client: &mut Client, partitions: BTreeSet<TopicPartition>) -> Result<(), CtlError> {
+    fn apply_assignment(
+        &mut self,
+        client: &mut Client,
+        partitions: BTreeSet<TopicPartition>,
+    ) -> Result<(), CtlError> {
         if !self.reader.consumer.assignment().is_subset(&partitions) {
             self.commit(client)?;
             self.reader.consumer.retain(&partitions);
             self.committed.retain(|partition, _| partitions.contains(partition));
         }
-        let had = self.reader.consumer.assignment();
-        let mut new = partitions.difference(&had).peekable();
+        let owned = self.reader.consumer.assignment();
+        let mut new = partitions.difference(&owned).peekable();
         if new.peek().is_some() {
             // A member without partitions does not poll, so its topics may have been recreated since the last
             // metadata refresh.
@@ -118,11 +122,11 @@ impl Session<'_> {
             self.forget_committed(&recreated);
             let committed = client.committed(self.group)?;
             for partition in new {
-                let known = committed.get(partition).map(|committed| committed.offset);
+                let committed_offset = committed.get(partition).map(|committed| committed.offset);
                 // Without a committed offset, the next commit includes the start position, so that the
                 // group's lag is known.
-                self.committed.extend(known.map(|offset| (partition.clone(), offset)));
-                self.reader.consumer.assign(partition.clone(), known);
+                self.committed.extend(committed_offset.map(|offset| (partition.clone(), offset)));
+                self.reader.consumer.assign(partition.clone(), committed_offset);
             }
         }
         self.empty_since = match (partitions.is_empty(), self.empty_since) {
@@ -138,7 +142,7 @@ impl Session<'_> {
         self.committed.retain(|partition, _| !recreated.contains(&partition.topic));
     }
 
-    fn forget(&mut self) {
+    fn on_partitions_lost(&mut self) {
         self.reader.consumer.retain(&BTreeSet::new());
         self.committed.clear();
         self.empty_since = Some(Instant::now());
@@ -147,34 +151,34 @@ impl Session<'_> {
     /// Commits the positions that have changed since the last commit.
     fn commit(&mut self, client: &mut Client) -> Result<(), CtlError> {
         self.next_commit = Instant::now() + COMMIT_INTERVAL;
-        let moved: BTreeMap<TopicPartition, i64> = self
+        let changed: BTreeMap<TopicPartition, i64> = self
             .reader
             .consumer
             .positions()
             .filter(|(partition, offset)| self.committed.get(partition) != Some(offset))
             .map(|(partition, offset)| (partition.clone(), offset))
             .collect();
-        if moved.is_empty() || self.args.no_commit {
+        if changed.is_empty() || self.args.no_commit {
             return Ok(());
         }
-        match client.commit(self.group, Some(self.member.identity()), &moved) {
+        match client.commit(self.group, Some(self.member.identity()), &changed) {
             // The member epoch is stale; a heartbeat returns the current one.
             Err(error) if error.code() == Some(ErrorCode::STALE_MEMBER_EPOCH) => {
                 let heartbeat = client.heartbeat(&mut self.member)?;
                 if heartbeat == Heartbeat::Lost {
-                    self.forget();
+                    self.on_partitions_lost();
                     return Ok(());
                 }
-                client.commit(self.group, Some(self.member.identity()), &moved)?;
-                self.committed.extend(moved);
+                client.commit(self.group, Some(self.member.identity()), &changed)?;
+                self.committed.extend(changed);
                 match heartbeat {
-                    Heartbeat::Assigned(partitions) => self.take(client, partitions),
+                    Heartbeat::Assigned(partitions) => self.apply_assignment(client, partitions),
                     Heartbeat::Unchanged | Heartbeat::Lost => Ok(()),
                 }
             }
             outcome => {
                 outcome?;
-                self.committed.extend(moved);
+                self.committed.extend(changed);
                 Ok(())
             }
         }

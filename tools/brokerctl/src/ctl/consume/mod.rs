@@ -24,7 +24,7 @@ pub use self::position::parse_position;
 use self::printer::Printer;
 use self::reader::Reader;
 use super::encoding::Encoding;
-use super::format::{Format, VERBS, unescape};
+use super::format::{FORMAT_HELP, Format, unescape};
 use super::signals::stop_on_signals;
 use super::{CtlError, GlobalArgs};
 use crate::client::{Acknowledgement, Client, Consumer, ConsumerConfig, LogPosition, select_partitions};
@@ -33,7 +33,7 @@ const NOT_FOR_SHARE_GROUPS: [&str; 6] = ["group", "no_commit", "partition", "fro
 
 /// Options of `consume`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = VERBS)]
+#[command(after_help = FORMAT_HELP)]
 pub struct ConsumeArgs {
     /// Topics to consume
     #[arg(required = true, value_name = "TOPIC")]
@@ -171,7 +171,7 @@ fn read(
     while !reader.consumer.is_finished() {
         reader.poll(client, out)?;
         if !args.follow {
-            reader.show_share();
+            reader.update_progress();
         }
     }
     Ok(())

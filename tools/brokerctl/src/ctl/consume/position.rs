@@ -1,7 +1,7 @@
 //! The syntax of a position in a partition.
 
 use crate::client::{LogPosition, OffsetSpec};
-use crate::ctl::time::{MOMENT_HELP, moment};
+use crate::ctl::time::{TIMESTAMP_HELP, parse_timestamp};
 
 /// Parses `earliest`, `latest`, an offset, `-N` or `@TIME`.
 pub fn parse_position(text: &str) -> Result<LogPosition, String> {
@@ -10,11 +10,11 @@ pub fn parse_position(text: &str) -> Result<LogPosition, String> {
         "latest" | "end" => Ok(LogPosition::Spec(OffsetSpec::Latest)),
         _ => {
             if let Some(at) = text.strip_prefix('@') {
-                return moment(at).map(|at| LogPosition::Spec(OffsetSpec::Timestamp(at)));
+                return parse_timestamp(at).map(|at| LogPosition::Spec(OffsetSpec::Timestamp(at)));
             }
             let invalid = |_| {
                 format!(
-                    "expected earliest, latest, an offset, -N for the last N offsets, or @TIME ({MOMENT_HELP}); got '{text}'"
+                    "expected earliest, latest, an offset, -N for the last N offsets, or @TIME ({TIMESTAMP_HELP}); got '{text}'"
                 )
             };
             match text.parse::<i64>().map_err(invalid)? {

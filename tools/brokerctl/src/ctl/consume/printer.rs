@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::ConsumeArgs;
 use crate::client::TopicPartition;
 use crate::ctl::encoding::Encoding;
-use crate::ctl::format::Shown;
+use crate::ctl::format::DisplayRecord;
 use crate::ctl::schema::Decoder;
 use crate::ctl::{CtlError, GlobalArgs};
 
@@ -43,7 +43,7 @@ impl<'a> Printer<'a> {
     ) -> Result<(Option<Vec<u8>>, Encoding), CtlError> {
         let encoding = [self.args.key_type, self.args.value_type][part as usize];
         let Some(decoder) =
-            self.decoder.as_ref().filter(|_| encoding == Encoding::Schema && part.of(record).is_some())
+            self.decoder.as_ref().filter(|_| encoding == Encoding::Schema && part.get(record).is_some())
         else {
             return Ok((None, encoding));
         };
@@ -69,34 +69,37 @@ impl<'a> Printer<'a> {
         delivery_count: Option<i16>,
         out: &mut dyn Write,
     ) -> Result<(), CtlError> {
-        let unreadable = |what: &str, reason: String| {
+        let decode_error = |part: &str, reason: String| {
             CtlError::Data(format!(
-                "{what} of {partition} at offset {}: {reason}; use --{what}-type hex to print the raw bytes",
+                "{part} of {partition} at offset {}: {reason}; use --{part}-type hex to print the raw bytes",
                 record.offset
             ))
         };
-        let (key, keys) = self.decode(partition, record, Part::Key)?;
-        let (value, values) = self.decode(partition, record, Part::Value)?;
+        let (key, key_encoding) = self.decode(partition, record, Part::Key)?;
+        let (value, value_encoding) = self.decode(partition, record, Part::Value)?;
         let (key, value) = (key.as_deref().or(record.key), value.as_deref().or(record.value));
         if self.json {
-            let key = keys.to_json_text(key).map_err(|reason| unreadable("key", reason))?;
-            let value = values.to_json_text(value).map_err(|reason| unreadable("value", reason))?;
+            let key = key_encoding.to_json_text(key).map_err(|reason| decode_error("key", reason))?;
+            let value = value_encoding.to_json_text(value).map_err(|reason| decode_error("value", reason))?;
             return write_json(partition, record, delivery_count, &key, &value, out)
                 .map_err(CtlError::stdout);
         }
-        let shown = Shown {
+        let view = DisplayRecord {
             topic: &partition.topic,
             partition: partition.partition,
             record,
-            key: key.map(|key| keys.show(key)).transpose().map_err(|reason| unreadable("key", reason))?,
-            value: value
-                .map(|value| values.show(value))
+            key: key
+                .map(|key| key_encoding.to_text(key))
                 .transpose()
-                .map_err(|reason| unreadable("value", reason))?,
+                .map_err(|reason| decode_error("key", reason))?,
+            value: value
+                .map(|value| value_encoding.to_text(value))
+                .transpose()
+                .map_err(|reason| decode_error("value", reason))?,
             null: &self.args.null,
             is_for_terminal: self.is_for_terminal,
         };
-        self.args.format.write(&shown, out).map_err(CtlError::stdout)
+        self.args.format.write(&view, out).map_err(CtlError::stdout)
     }
 }
 

@@ -64,9 +64,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Updates the percentage in the progress line.
-    pub fn show_share(&mut self) {
+    pub fn update_progress(&mut self) {
         let (consumed, total) = self.consumer.progress();
-        self.progress.set_share(consumed, total);
+        self.progress.set_fraction(consumed, total);
     }
 }
 

@@ -85,22 +85,23 @@ impl ShareReader<'_> {
     }
 
     fn poll(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<(), CtlError> {
-        let wanted = self.fetch_records.min(self.args.count.map_or(u64::MAX, |count| count - self.printed));
+        let max_records =
+            self.fetch_records.min(self.args.count.map_or(u64::MAX, |count| count - self.printed));
         let options =
-            ShareFetchOptions { max_records: wanted as i32, record_limit: true, ..Default::default() };
-        let (printed_before, mut began) = (self.printed, None);
+            ShareFetchOptions { max_records: max_records as i32, record_limit: true, ..Default::default() };
+        let (printed_before, mut started_at) = (self.printed, None);
         let result = client.poll_share(&mut self.consumer, options, |delivery| {
             if self.args.count == Some(self.printed) {
                 return Ok(Acknowledgement::Release);
             }
-            self.first_record_at.get_or_insert(*began.get_or_insert_with(Instant::now));
+            self.first_record_at.get_or_insert(*started_at.get_or_insert_with(Instant::now));
             self.printer.print(delivery.partition, delivery.record, Some(delivery.delivery_count), out)?;
             out.flush().map_err(CtlError::stdout)?;
             self.printed += 1;
             Ok::<_, CtlError>(self.args.acknowledgement())
         });
-        if let Some(began) = began {
-            self.fetch_records = next_fetch_records(self.printed - printed_before, began.elapsed());
+        if let Some(started_at) = started_at {
+            self.fetch_records = next_fetch_records(self.printed - printed_before, started_at.elapsed());
         }
         match result {
             Err(ConsumeError::Client(error @ ClientError::NoLeader { .. })) if self.args.follow => {
@@ -142,14 +143,14 @@ impl ShareReader<'_> {
         let offsets = client.retry(async |client| client.share_offsets(self.group).await)?;
         let lags: Vec<_> =
             self.partitions.iter().filter_map(|partition| offsets.get(partition).lag).collect();
-        let left = lags.iter().sum::<i64>() - if self.args.release { self.printed as i64 } else { 0 };
+        let remaining = lags.iter().sum::<i64>() - if self.args.release { self.printed as i64 } else { 0 };
         let has_timed_out = self.idle_since.get_or_insert_with(Instant::now).elapsed() >= IDLE_TIMEOUT;
-        if has_timed_out && left > 0 {
+        if has_timed_out && remaining > 0 {
             notice!(
-                "brokerctl: stopping at a lag of {left}; those records are locked, delayed, paused, assigned to other members, or waiting for their dead letters"
+                "brokerctl: stopping at a lag of {remaining}; those records are locked, delayed, paused, assigned to other members, or waiting for their dead letters"
             );
         }
-        Ok(has_timed_out || left <= 0 && lags.len() == self.partitions.len())
+        Ok(has_timed_out || remaining <= 0 && lags.len() == self.partitions.len())
     }
 }
 

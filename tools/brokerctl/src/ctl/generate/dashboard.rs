@@ -278,9 +278,9 @@ pub static ROWS: &[(&str, &[Panel])] = &[
 ];
 
 /// The number of columns in Grafana's grid.
-const WIDTH: usize = 24;
-const PANELS_IN_A_ROW: usize = 3;
-const HEIGHT: usize = 8;
+const GRID_WIDTH: usize = 24;
+const PANELS_PER_ROW: usize = 3;
+const PANEL_HEIGHT: usize = 8;
 
 /// Renders the dashboard in Grafana's import format.
 pub fn json() -> String {
@@ -289,17 +289,17 @@ pub fn json() -> String {
     for (heading, row) in ROWS {
         panels.push(json!({
             "id": panels.len() + 1, "type": "row", "title": heading, "collapsed": false, "panels": [],
-            "gridPos": { "x": 0, "y": y, "w": WIDTH, "h": 1 },
+            "gridPos": { "x": 0, "y": y, "w": GRID_WIDTH, "h": 1 },
         }));
         y += 1;
         for (index, panel) in row.iter().enumerate() {
-            let width = WIDTH / PANELS_IN_A_ROW;
-            let place = json!({
-                "x": index % PANELS_IN_A_ROW * width, "y": y + index / PANELS_IN_A_ROW * HEIGHT, "w": width, "h": HEIGHT,
+            let width = GRID_WIDTH / PANELS_PER_ROW;
+            let grid_pos = json!({
+                "x": index % PANELS_PER_ROW * width, "y": y + index / PANELS_PER_ROW * PANEL_HEIGHT, "w": width, "h": PANEL_HEIGHT,
             });
-            panels.push(drawn(panel, panels.len() + 1, &place));
+            panels.push(panel_json(panel, panels.len() + 1, &grid_pos));
         }
-        y += row.len().div_ceil(PANELS_IN_A_ROW) * HEIGHT;
+        y += row.len().div_ceil(PANELS_PER_ROW) * PANEL_HEIGHT;
     }
     let dashboard = json!({
         "title": "Broker",
@@ -330,12 +330,12 @@ fn variable(name: &str, query: &str) -> Value {
     })
 }
 
-fn drawn(panel: &Panel, id: usize, place: &Value) -> Value {
+fn panel_json(panel: &Panel, id: usize, grid_pos: &Value) -> Value {
     let targets = panel.queries.iter().zip('A'..).map(|((expr, legend), reference)| {
         json!({ "refId": reference, "datasource": data_source(), "expr": expr, "legendFormat": legend })
     });
     json!({
-        "id": id, "type": "timeseries", "title": panel.title, "datasource": data_source(), "gridPos": place,
+        "id": id, "type": "timeseries", "title": panel.title, "datasource": data_source(), "gridPos": grid_pos,
         "fieldConfig": { "defaults": { "unit": panel.unit, "min": 0 }, "overrides": [] },
         "options": { "legend": { "displayMode": "list", "placement": "bottom" }, "tooltip": { "mode": "multi", "sort": "desc" } },
         "targets": targets.collect::<Vec<_>>(),
@@ -347,15 +347,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn panels_have_ids_of_their_own_and_do_not_cover_each_other() {
+    fn panels_have_unique_ids_and_do_not_overlap() {
         let dashboard: Value = serde_json::from_str(&json()).expect("JSON");
         let panels = dashboard["panels"].as_array().expect("panels");
-        let mut taken = std::collections::BTreeSet::new();
+        let mut occupied = std::collections::BTreeSet::new();
         for panel in panels {
-            let at = |side: &str| panel["gridPos"][side].as_u64().expect("a number");
-            for x in at("x")..at("x") + at("w") {
-                for y in at("y")..at("y") + at("h") {
-                    assert!(x < WIDTH as u64 && taken.insert((x, y)), "{}", panel["title"]);
+            let grid = |key: &str| panel["gridPos"][key].as_u64().expect("a number");
+            for x in grid("x")..grid("x") + grid("w") {
+                for y in grid("y")..grid("y") + grid("h") {
+                    assert!(x < GRID_WIDTH as u64 && occupied.insert((x, y)), "{}", panel["title"]);
                 }
             }
         }

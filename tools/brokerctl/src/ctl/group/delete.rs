@@ -6,8 +6,8 @@ use clap::Args;
 use protocol::client::text::printable;
 use serde_json::json;
 
-use super::TopicChoice;
-use super::delete_offsets::Selection;
+use super::TopicSelector;
+use super::delete_offsets::OffsetSelection;
 use crate::client::{Client, ClientError};
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
@@ -21,7 +21,7 @@ pub struct DeleteArgs {
     /// Keep the groups and delete only their committed offsets for this topic or these partitions, such as
     /// orders:0,3 (repeatable); 'group delete-offsets' shows them first
     #[arg(long, short, value_name = "TOPIC[:PARTITIONS]")]
-    topic: Vec<TopicChoice>,
+    topic: Vec<TopicSelector>,
     /// Succeed if a group does not exist
     #[arg(long)]
     if_exists: bool,
@@ -53,8 +53,8 @@ pub fn run(client: &mut Client, args: &DeleteArgs, json: bool, out: &mut dyn Wri
     failure.map_or(Ok(()), Err)
 }
 
-fn delete_offsets(client: &mut Client, group: &str, topics: &[TopicChoice]) -> Result<String, CtlError> {
-    let selection = Selection::of(client, group, topics)?;
+fn delete_offsets(client: &mut Client, group: &str, topics: &[TopicSelector]) -> Result<String, CtlError> {
+    let selection = OffsetSelection::load(client, group, topics)?;
     selection.delete(client)?;
     let kind = if selection.is_share { "start" } else { "committed" };
     Ok(match selection.offsets.len() {

@@ -6,7 +6,7 @@ use std::io::Write;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::TopicChoice;
+use super::TopicSelector;
 use crate::client::{Client, TopicPartition};
 use crate::ctl::CtlError;
 use crate::ctl::table::{cell, write_table};
@@ -18,7 +18,7 @@ pub struct DeleteOffsetsArgs {
     group: String,
     /// Topic (repeatable); except in a share group, optionally with partitions, such as orders:0,3
     #[arg(long, short, required = true, value_name = "TOPIC[:PARTITIONS]")]
-    topic: Vec<TopicChoice>,
+    topic: Vec<TopicSelector>,
     /// Show the offsets without deleting them (the default)
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
@@ -28,18 +28,18 @@ pub struct DeleteOffsetsArgs {
 }
 
 /// The offsets that a group has in some partitions.
-pub struct Selection<'a> {
+pub struct OffsetSelection<'a> {
     group: &'a str,
     pub is_share: bool,
     pub offsets: BTreeMap<TopicPartition, Option<i64>>,
 }
 
-impl<'a> Selection<'a> {
+impl<'a> OffsetSelection<'a> {
     /// Loads the group's offsets for `topics`, which may have been deleted.
-    pub fn of(client: &mut Client, group: &'a str, topics: &[TopicChoice]) -> Result<Self, CtlError> {
+    pub fn load(client: &mut Client, group: &'a str, topics: &[TopicSelector]) -> Result<Self, CtlError> {
         // The empty group id can have offsets, but cannot be described.
         let is_share = !group.is_empty() && client.describe_group(group)?.is_share();
-        if is_share && topics.iter().any(|choice| !choice.partitions.is_empty()) {
+        if is_share && topics.iter().any(|selector| !selector.partitions.is_empty()) {
             return Err(CtlError::Usage(format!(
                 "the offsets of share group '{group}' can only be deleted for whole topics"
             )));
@@ -49,21 +49,21 @@ impl<'a> Selection<'a> {
                 .share_offsets(group)?
                 .0
                 .into_iter()
-                .map(|(partition, found)| (partition, found.start_offset))
+                .map(|(partition, stored)| (partition, stored.start_offset))
                 .collect(),
             false => client
                 .committed(group)?
                 .into_iter()
-                .map(|(partition, found)| (partition, Some(found.offset)))
+                .map(|(partition, stored)| (partition, Some(stored.offset)))
                 .collect(),
         };
         offsets.retain(|partition, _| {
-            topics.iter().any(|choice| {
-                choice.topic == partition.topic
-                    && (choice.partitions.is_empty() || choice.partitions.contains(&partition.partition))
+            topics.iter().any(|selector| {
+                selector.topic == partition.topic
+                    && (selector.partitions.is_empty() || selector.partitions.contains(&partition.partition))
             })
         });
-        Ok(Selection { group, is_share, offsets })
+        Ok(OffsetSelection { group, is_share, offsets })
     }
 
     pub fn delete(&self, client: &mut Client) -> Result<(), CtlError> {
@@ -85,18 +85,23 @@ pub fn run(
     json: bool,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let selection = Selection::of(client, &args.group, &args.topic)?;
+    let selection = OffsetSelection::load(client, &args.group, &args.topic)?;
     if args.execute {
         selection.delete(client)?;
     }
     write(&selection, args.execute, json, out).map_err(CtlError::stdout)
 }
 
-fn write(selection: &Selection<'_>, executed: bool, json: bool, out: &mut dyn Write) -> std::io::Result<()> {
+fn write(
+    selection: &OffsetSelection<'_>,
+    executed: bool,
+    json: bool,
+    out: &mut dyn Write,
+) -> std::io::Result<()> {
     let offsets = selection.offsets.iter();
     if json {
         let rows = offsets
-            .map(|(at, offset)| json!({ "topic": at.topic, "partition": at.partition, "offset": offset }));
+            .map(|(id, offset)| json!({ "topic": id.topic, "partition": id.partition, "offset": offset }));
         let rows = Value::from_iter(rows);
         return writeln!(
             out,
@@ -105,7 +110,7 @@ fn write(selection: &Selection<'_>, executed: bool, json: bool, out: &mut dyn Wr
         );
     }
     let rows: Vec<_> =
-        offsets.map(|(at, offset)| vec![at.topic.clone(), at.partition.to_string(), cell(*offset)]).collect();
+        offsets.map(|(id, offset)| vec![id.topic.clone(), id.partition.to_string(), cell(*offset)]).collect();
     if rows.is_empty() {
         return writeln!(out, "The group has no offsets for the selected partitions.");
     }

@@ -58,24 +58,24 @@ pub fn run(command: &GroupCommand, global: &GlobalArgs, out: &mut dyn Write) -> 
 
 /// A topic with an optional partition list, such as `orders` or `orders:0,3`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TopicChoice {
+pub struct TopicSelector {
     pub topic: String,
     /// An empty list selects all partitions.
     pub partitions: Vec<i32>,
 }
 
-impl TopicChoice {
+impl TopicSelector {
     /// The selected topics and partitions, without duplicates. All must exist.
     pub fn resolve(
         client: &mut Client,
-        choices: &[TopicChoice],
+        selectors: &[TopicSelector],
     ) -> Result<(Vec<Topic>, Vec<TopicPartition>), ClientError> {
         let mut topics: Vec<Topic> = Vec::new();
         let mut partitions = BTreeSet::new();
-        for choice in choices {
-            let topic = client.topic(&choice.topic, false)?;
-            partitions.extend(select_partitions(&topic, &choice.partitions)?);
-            if !topics.iter().any(|known| known.name == topic.name) {
+        for selector in selectors {
+            let topic = client.topic(&selector.topic, false)?;
+            partitions.extend(select_partitions(&topic, &selector.partitions)?);
+            if !topics.iter().any(|existing| existing.name == topic.name) {
                 topics.push(topic);
             }
         }
@@ -83,17 +83,17 @@ impl TopicChoice {
     }
 }
 
-impl FromStr for TopicChoice {
+impl FromStr for TopicSelector {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<TopicChoice, String> {
+    fn from_str(text: &str) -> Result<TopicSelector, String> {
         // Topic names cannot contain a colon.
         let (topic, partitions) = match text.split_once(':') {
             Some((topic, partitions)) => (topic, partitions.split(',').map(str::parse).collect()),
             None => (text, Ok(Vec::new())),
         };
         match partitions {
-            Ok(partitions) if !topic.is_empty() => Ok(TopicChoice { topic: topic.to_owned(), partitions }),
+            Ok(partitions) if !topic.is_empty() => Ok(TopicSelector { topic: topic.to_owned(), partitions }),
             _ => Err(format!("expected TOPIC or TOPIC:PARTITIONS, such as orders:0,3; got '{text}'")),
         }
     }
@@ -104,14 +104,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_stands_alone_or_with_partitions() {
-        let choice = |topic: &str, partitions: &[i32]| {
-            Ok(TopicChoice { topic: topic.to_owned(), partitions: partitions.to_vec() })
+    fn a_selector_is_a_topic_with_optional_partitions() {
+        let selector = |topic: &str, partitions: &[i32]| {
+            Ok(TopicSelector { topic: topic.to_owned(), partitions: partitions.to_vec() })
         };
-        assert_eq!("orders".parse(), choice("orders", &[]));
-        assert_eq!("orders:0,3".parse(), choice("orders", &[0, 3]));
+        assert_eq!("orders".parse(), selector("orders", &[]));
+        assert_eq!("orders:0,3".parse(), selector("orders", &[0, 3]));
         for bad in ["", ":1", "orders:", "orders:x"] {
-            assert!(bad.parse::<TopicChoice>().is_err(), "{bad} was accepted");
+            assert!(bad.parse::<TopicSelector>().is_err(), "{bad} was accepted");
         }
     }
 }

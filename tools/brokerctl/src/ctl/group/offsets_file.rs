@@ -37,7 +37,7 @@ struct Row<'f> {
 pub fn parse_offsets(text: &str, group: &str) -> Result<BTreeMap<TopicPartition, i64>, String> {
     let mut offsets = BTreeMap::new();
     let mut columns = None;
-    let mut others = BTreeSet::new();
+    let mut other_groups = BTreeSet::new();
     for (number, line) in text.lines().enumerate() {
         let line = line.trim();
         // Spreadsheets write empty rows, and a `sep=` line that declares the separator.
@@ -45,16 +45,16 @@ pub fn parse_offsets(text: &str, group: &str) -> Result<BTreeMap<TopicPartition,
         if is_empty || line.starts_with('#') || line.starts_with("sep=") {
             continue;
         }
-        let readings = SEPARATORS.map(|is_separator| fields(line, is_separator));
-        if let Some(header) = readings.iter().find_map(|fields| header(fields)) {
+        let candidates = SEPARATORS.map(|is_separator| split_fields(line, is_separator));
+        if let Some(header) = candidates.iter().find_map(|fields| parse_header(fields)) {
             columns = Some(header);
             continue;
         }
-        let Some(row) = readings.iter().find_map(|fields| row(fields, columns)) else {
+        let Some(row) = candidates.iter().find_map(|fields| parse_row(fields, columns)) else {
             return Err(format!("line {}: expected topic,partition,offset, got '{line}'", number + 1));
         };
-        if let Some(other) = row.group.filter(|of| *of != group) {
-            others.insert(other.to_owned());
+        if let Some(other) = row.group.filter(|id| *id != group) {
+            other_groups.insert(other.to_owned());
             continue;
         }
         let partition = TopicPartition::new(row.topic, row.partition);
@@ -65,21 +65,22 @@ pub fn parse_offsets(text: &str, group: &str) -> Result<BTreeMap<TopicPartition,
             ));
         }
     }
-    match (offsets.is_empty(), others.is_empty()) {
+    match (offsets.is_empty(), other_groups.is_empty()) {
         (false, _) => Ok(offsets),
         (true, true) => Err("no offsets found: expected lines of topic,partition,offset".to_owned()),
         (true, false) => {
-            let others: Vec<_> = others.iter().map(|other| format!("'{}'", printable(other))).collect();
-            Err(format!("no offsets for group '{group}', only for {}", others.join(", ")))
+            let other_groups: Vec<_> =
+                other_groups.iter().map(|other| format!("'{}'", printable(other))).collect();
+            Err(format!("no offsets for group '{group}', only for {}", other_groups.join(", ")))
         }
     }
 }
 
 /// Splits a line into unquoted fields, dropping trailing empty ones.
-fn fields(line: &str, is_separator: fn(char) -> bool) -> Vec<String> {
+fn split_fields(line: &str, is_separator: fn(char) -> bool) -> Vec<String> {
     let mut fields = vec![String::new()];
     let mut is_quoted = false;
-    let merges = is_separator(' ');
+    let collapses_whitespace = is_separator(' ');
     let mut chars = line.chars().peekable();
     while let Some(char) = chars.next() {
         let field = fields.last_mut().expect("fields is never empty");
@@ -89,7 +90,7 @@ fn fields(line: &str, is_separator: fn(char) -> bool) -> Vec<String> {
             '"' => is_quoted = !is_quoted,
             char if is_separator(char) && !is_quoted => {
                 // Consecutive whitespace counts as one separator.
-                if !(merges && field.is_empty()) {
+                if !(collapses_whitespace && field.is_empty()) {
                     fields.push(String::new());
                 }
             }
@@ -103,26 +104,26 @@ fn fields(line: &str, is_separator: fn(char) -> bool) -> Vec<String> {
 }
 
 /// Returns `None` if the line is not a header.
-fn header(fields: &[String]) -> Option<Columns> {
-    let plain = |field: &String| field.to_lowercase().replace([' ', '-', '_'], "");
-    let names: Vec<String> = fields.iter().map(plain).collect();
-    let at = |name: &str| names.iter().position(|found| found == name);
+fn parse_header(fields: &[String]) -> Option<Columns> {
+    let normalize = |field: &String| field.to_lowercase().replace([' ', '-', '_'], "");
+    let names: Vec<String> = fields.iter().map(normalize).collect();
+    let index_of = |name: &str| names.iter().position(|candidate| candidate == name);
     Some(Columns {
-        group: at("group"),
-        topic: at("topic")?,
-        partition: at("partition")?,
-        offset: OFFSET_NAMES.into_iter().find_map(at)?,
+        group: index_of("group"),
+        topic: index_of("topic")?,
+        partition: index_of("partition")?,
+        offset: OFFSET_NAMES.into_iter().find_map(index_of)?,
     })
 }
 
-fn row(fields: &[String], columns: Option<Columns>) -> Option<Row<'_>> {
+fn parse_row(fields: &[String], columns: Option<Columns>) -> Option<Row<'_>> {
     let columns = match (columns, fields.len()) {
         (Some(columns), _) => columns,
         (None, 3) => Columns { group: None, topic: 0, partition: 1, offset: 2 },
         (None, 4) => Columns { group: Some(0), topic: 1, partition: 2, offset: 3 },
         _ => return None,
     };
-    let field = |at: usize| fields.get(at).map(String::as_str);
+    let field = |index: usize| fields.get(index).map(String::as_str);
     Some(Row {
         group: columns.group.and_then(field),
         topic: field(columns.topic).filter(|topic| !topic.is_empty())?,
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_are_read_as_tools_and_spreadsheets_write_them() {
+    fn the_formats_of_tools_and_spreadsheets_are_parsed() {
         for (name, text) in [
             ("our export, with a comment", "# saved before the migration\n\"t\",0,5\nt,1,6\n\n"),
             ("several groups", "g,t,0,5\ng,t,1,6\nother,t,2,7\n"),
@@ -161,16 +162,17 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_are_no_offsets_are_named() {
+    fn invalid_lines_are_reported_by_number() {
         for bad in ["t,0", "t,x,1", "t,0,-1", "t,0,1.5", "t,0,1\nt,0,2", "Thema;Partition;Versatz\nt;0;1"] {
             assert!(parse_offsets(bad, "g").is_err_and(|reason| reason.starts_with("line ")), "{bad}");
         }
     }
 
     #[test]
-    fn a_file_without_offsets_for_the_group_is_refused() {
+    fn a_file_without_offsets_for_the_group_is_rejected() {
         assert!(parse_offsets("topic,partition,offset\n", "g").is_err());
-        let reason = parse_offsets("billing,t,0,5\n", "biling").expect_err("the offsets belong to another group");
+        let reason =
+            parse_offsets("billing,t,0,5\n", "biling").expect_err("the offsets belong to another group");
         assert_eq!(reason, "no offsets for group 'biling', only for 'billing'");
     }
 }

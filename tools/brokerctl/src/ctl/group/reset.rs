@@ -9,14 +9,14 @@ use protocol::client::text::{decode, printable};
 use serde_json::{Value, json};
 
 use super::offsets_file::parse_offsets;
-use super::{TopicChoice, find_share_group};
+use super::{TopicSelector, find_share_group};
 use crate::client::{
     Client, CommittedOffsets, GroupDescription, PartitionsByBroker, ResetPlan, ResetTarget, ShareOffsets,
     Topic, TopicPartition, select_partitions,
 };
 use crate::ctl::CtlError;
 use crate::ctl::table::{cell, count_text, write_table};
-use crate::ctl::time::moment;
+use crate::ctl::time::parse_timestamp;
 
 const EXAMPLES: &str = "\
 Without --execute, only the plan is shown. To execute it, the group must have no active members, because they would overwrite \
@@ -43,7 +43,7 @@ pub struct ResetArgs {
     share: bool,
     /// Topic, optionally with partitions, such as orders:0,3 (repeatable)
     #[arg(long, short, value_name = "TOPIC[:PARTITIONS]", conflicts_with_all = ["all_topics", "from_file"])]
-    topic: Vec<TopicChoice>,
+    topic: Vec<TopicSelector>,
     /// Select all topics for which the group has committed offsets
     #[arg(long, conflicts_with = "from_file")]
     all_topics: bool,
@@ -78,7 +78,7 @@ struct TargetArgs {
     shift_by: Option<i64>,
     /// Reset to the first record at or after this time: 2026-01-31, 2026-01-31T12:30:00Z, -2h (two hours
     /// ago), or Unix time in milliseconds
-    #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp, allow_hyphen_values = true)]
     to_datetime: Option<i64>,
     /// Reset to the offsets in this file of topic,partition,offset lines, as written by --export; a header, a
     /// leading group column, and semicolons, tabs or spaces as separators are also accepted
@@ -156,7 +156,7 @@ fn plan(
     let (topics, partitions) = match &from_file {
         Some(offsets) => with_topics(client, offsets.keys().cloned().collect())?,
         None if args.all_topics => with_topics(client, all)?,
-        None => chosen(client, args)?,
+        None => selected_partitions(client, args)?,
     };
     let target = match (from_file, &args.target) {
         (Some(offsets), _) => ResetTarget::Offsets(offsets),
@@ -174,8 +174,8 @@ fn plan(
 }
 
 fn read_offsets(path: &std::path::Path, group: &str) -> Result<BTreeMap<TopicPartition, i64>, CtlError> {
-    let failed = |source| CtlError::Io { what: format!("cannot read {}", path.display()), source };
-    let bytes = std::fs::read(path).map_err(failed)?;
+    let io_error = |source| CtlError::Io { context: format!("cannot read {}", path.display()), source };
+    let bytes = std::fs::read(path).map_err(io_error)?;
     let offsets = decode(&bytes).and_then(|text| parse_offsets(&text, group));
     offsets.map_err(|reason| CtlError::Data(format!("{}: {reason}", path.display())))
 }
@@ -189,21 +189,24 @@ fn with_topics(
     let mut topics = Vec::new();
     for name in names {
         let topic = client.topic(name, false)?;
-        let of_topic = partitions.iter().filter(|partition| partition.topic == name);
-        let indexes: Vec<i32> = of_topic.map(|partition| partition.partition).collect();
+        let topic_partitions = partitions.iter().filter(|partition| partition.topic == name);
+        let indexes: Vec<i32> = topic_partitions.map(|partition| partition.partition).collect();
         select_partitions(&topic, &indexes)?;
         topics.push(topic);
     }
     Ok((topics, partitions))
 }
 
-fn chosen(client: &mut Client, args: &ResetArgs) -> Result<(Vec<Topic>, Vec<TopicPartition>), CtlError> {
+fn selected_partitions(
+    client: &mut Client,
+    args: &ResetArgs,
+) -> Result<(Vec<Topic>, Vec<TopicPartition>), CtlError> {
     if args.topic.is_empty() {
         return Err(CtlError::Usage(
             "no topics specified: use --topic orders, --topic orders:0,3 or --all-topics".to_owned(),
         ));
     }
-    Ok(TopicChoice::resolve(client, &args.topic)?)
+    Ok(TopicSelector::resolve(client, &args.topic)?)
 }
 
 fn plan_json(plan: &ResetPlan, args: &ResetArgs) -> Value {

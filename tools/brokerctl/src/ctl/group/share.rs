@@ -10,7 +10,7 @@ pub fn find_share_group(client: &mut Client, id: &str) -> Result<Option<GroupDes
     }
     match client.find_group(id)? {
         Some(group) if !group.is_share() => {
-            Err(CtlError::Refused(format!("group '{id}' is a {} group, not a share group", group.kind)))
+            Err(CtlError::Rejected(format!("group '{id}' is a {} group, not a share group", group.kind)))
         }
         group => Ok(group),
     }

@@ -9,7 +9,7 @@ use protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::client::{
-    Client, Committed, GroupDescription, GroupMember, LogRange, PartitionsByBroker, ShareConfigs,
+    Client, CommittedOffset, GroupDescription, GroupMember, LogRange, PartitionsByBroker, ShareConfigs,
     ShareOffsets, TopicPartition,
 };
 use crate::ctl::CtlError;
@@ -72,11 +72,11 @@ pub fn describe(
         true => client.list_groups(&[], &[])?.into_iter().map(|group| group.id).collect(),
         false => args.groups.clone(),
     };
-    for (number, group) in groups.iter().enumerate() {
-        let report = Report::of(client, group)?;
+    for (index, group) in groups.iter().enumerate() {
+        let report = GroupReport::load(client, group)?;
         match json {
             true => writeln!(out, "{}", report.json()),
-            false => report.write(number > 0, out),
+            false => report.write(index > 0, out),
         }
         .map_err(CtlError::stdout)?;
     }
@@ -85,9 +85,9 @@ pub fn describe(
 
 /// A group with its offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Report {
+struct GroupReport {
     group: GroupDescription,
-    committed: BTreeMap<TopicPartition, Committed>,
+    committed: BTreeMap<TopicPartition, CommittedOffset>,
     /// The log start and end offsets of each partition that has a stored offset or is assigned. `None` if the
     /// partition was deleted or is offline.
     logs: BTreeMap<TopicPartition, Option<LogRange>>,
@@ -99,8 +99,8 @@ struct Report {
     share_configs: Option<ShareConfigs>,
 }
 
-impl Report {
-    fn of(client: &mut Client, id: &str) -> Result<Report, CtlError> {
+impl GroupReport {
+    fn load(client: &mut Client, id: &str) -> Result<GroupReport, CtlError> {
         let group = client.describe_group(id)?;
         let committed = if group.is_share() { BTreeMap::new() } else { client.committed(id)? };
         let share_offsets = group.is_share().then(|| client.share_offsets(id)).transpose()?;
@@ -117,15 +117,15 @@ impl Report {
         let ranges = client
             .on_leaders(leaders, async |client, leaders| client.log_ranges(leaders).await.complete())?;
         let is_leaderless = |partition: &&TopicPartition| {
-            let found = topics.get(&partition.topic).and_then(|topic| topic.partition(partition.partition));
-            found.is_some_and(|found| found.leader < 0)
+            let info = topics.get(&partition.topic).and_then(|topic| topic.partition(partition.partition));
+            info.is_some_and(|info| info.leader < 0)
         };
         let leaderless = partitions.iter().filter(is_leaderless).count();
         let logs = partitions.into_iter().map(|partition| {
             let log = ranges.get(&partition).copied();
             (partition, log)
         });
-        Ok(Report { group, committed, logs: logs.collect(), leaderless, share_offsets, share_configs })
+        Ok(GroupReport { group, committed, logs: logs.collect(), leaderless, share_offsets, share_configs })
     }
 
     /// Returns `None` if no offset is committed or the partition's log range is unknown.
@@ -180,8 +180,8 @@ impl Report {
         value
     }
 
-    fn write(&self, follows_another: bool, out: &mut dyn Write) -> std::io::Result<()> {
-        if follows_another {
+    fn write(&self, needs_separator: bool, out: &mut dyn Write) -> std::io::Result<()> {
+        if needs_separator {
             writeln!(out)?;
         }
         let group = &self.group;
@@ -299,7 +299,7 @@ fn assignment_text(assignment: &BTreeMap<String, Vec<i32>>) -> String {
 mod tests {
     use super::*;
 
-    fn report() -> Report {
+    fn report() -> GroupReport {
         let member = GroupMember {
             id: "m-1".to_owned(),
             instance_id: None,
@@ -320,16 +320,20 @@ mod tests {
             coordinator: 1,
             members: vec![member],
         };
-        let at = |partition| TopicPartition::new("t", partition);
-        let committed = |offset| Committed { offset, metadata: String::new() };
-        Report {
+        let topic_partition = |partition| TopicPartition::new("t", partition);
+        let committed = |offset| CommittedOffset { offset, metadata: String::new() };
+        GroupReport {
             group,
-            committed: BTreeMap::from([(at(0), committed(10)), (at(2), committed(3)), (at(3), committed(7))]),
+            committed: BTreeMap::from([
+                (topic_partition(0), committed(10)),
+                (topic_partition(2), committed(3)),
+                (topic_partition(3), committed(7)),
+            ]),
             logs: BTreeMap::from([
-                (at(0), Some(LogRange { start: 0, end: 15 })),
-                (at(1), Some(LogRange { start: 0, end: 5 })),
-                (at(2), Some(LogRange { start: 5, end: 9 })),
-                (at(3), None),
+                (topic_partition(0), Some(LogRange { start: 0, end: 15 })),
+                (topic_partition(1), Some(LogRange { start: 0, end: 5 })),
+                (topic_partition(2), Some(LogRange { start: 5, end: 9 })),
+                (topic_partition(3), None),
             ]),
             leaderless: 0,
             share_offsets: None,
@@ -338,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn lag_is_what_is_there_after_the_committed_offset() {
+    fn lag_counts_the_retained_records_after_the_committed_offset() {
         let report = report();
         let lag = |partition| report.lag(&TopicPartition::new("t", partition));
         assert_eq!(lag(0), Some(5));
@@ -349,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_show_who_reads_what_and_what_changes() {
+    fn the_output_shows_current_and_target_assignments() {
         let mut out = Vec::new();
         report().write(false, &mut out).expect("writing to a Vec cannot fail");
         let text = String::from_utf8(out).expect("text");

@@ -10,18 +10,18 @@ use protocol::records::{BatchError, copy_without_producer, fill_gap, iter_batche
 
 /// Batches to append to a target partition.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Converted {
+pub struct ConvertedBatches {
     /// The concatenated batches.
     pub bytes: Vec<u8>,
     /// The target's log end offset after the append.
     pub end: i64,
-    pub records: u64,
+    pub record_count: u64,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum NotCopied {
+pub enum ConvertError {
     /// A batch is corrupt or has a legacy message format.
-    #[error("cannot read the record batch at offset {offset}: {error}{}", old_format(error))]
+    #[error("cannot read the record batch at offset {offset}: {error}{}", old_format_hint(error))]
     Unreadable {
         /// The fetch offset, or the end offset of the preceding batch.
         offset: i64,
@@ -31,7 +31,7 @@ pub enum NotCopied {
     #[error(
         "the target partition ends at offset {end}, inside the source batch that starts at {base_offset}, so it is not a copy of this partition"
     )]
-    Amid {
+    EndInsideBatch {
         /// The target's log end offset.
         end: i64,
         /// The base offset of the source batch.
@@ -39,7 +39,7 @@ pub enum NotCopied {
     },
 }
 
-fn old_format(error: &BatchError) -> &'static str {
+fn old_format_hint(error: &BatchError) -> &'static str {
     match error {
         BatchError::OldMagic(_) => {
             "; it uses a message format older than Kafka 0.11, which source brokers keep writing if log.message.format.version says so"
@@ -53,34 +53,37 @@ fn old_format(error: &BatchError) -> &'static str {
 pub fn convert(
     records: &[u8],
     mut aborted: AbortedTransactions,
-    copied: i64,
+    target_end: i64,
     position: i64,
-) -> Result<Converted, NotCopied> {
-    let mut converted = Converted { end: copied, ..Converted::default() };
+) -> Result<ConvertedBatches, ConvertError> {
+    let mut converted = ConvertedBatches { end: target_end, ..ConvertedBatches::default() };
     // The end offset of the scanned batches, including skipped ones.
-    let mut seen = copied;
-    for batch in iter_batches(records).tolerate_cut_tail() {
-        let unreadable = |error| NotCopied::Unreadable { offset: seen.max(position), error };
+    let mut scanned_end = target_end;
+    for batch in iter_batches(records).allow_truncated_tail() {
+        let unreadable = |error| ConvertError::Unreadable { offset: scanned_end.max(position), error };
         let batch = batch.map_err(unreadable)?;
         batch.check_crc().map_err(unreadable)?;
-        let is_left_out = aborted.has(&batch) || batch.is_control();
-        if batch.next_offset() <= copied {
+        let is_skipped = aborted.is_aborted(&batch) || batch.is_control();
+        if batch.next_offset() <= target_end {
             continue;
         }
-        seen = seen.max(batch.next_offset());
-        if is_left_out {
+        scanned_end = scanned_end.max(batch.next_offset());
+        if is_skipped {
             continue;
         }
         if batch.base_offset() < converted.end {
-            return Err(NotCopied::Amid { end: converted.end, base_offset: batch.base_offset() });
+            return Err(ConvertError::EndInsideBatch {
+                end: converted.end,
+                base_offset: batch.base_offset(),
+            });
         }
         fill_gap(converted.end, batch.base_offset(), &mut converted.bytes);
         copy_without_producer(&batch, &mut converted.bytes);
         converted.end = batch.next_offset();
-        converted.records += u64::try_from(batch.record_count()).unwrap_or(0);
+        converted.record_count += u64::try_from(batch.record_count()).unwrap_or(0);
     }
-    fill_gap(converted.end, seen, &mut converted.bytes);
-    converted.end = seen;
+    fill_gap(converted.end, scanned_end, &mut converted.bytes);
+    converted.end = scanned_end;
     Ok(converted)
 }
 
@@ -115,7 +118,7 @@ mod tests {
 
     /// Returns the offsets of all records, and asserts that the batches are contiguous and have no producer
     /// id.
-    fn offsets(converted: &Converted, from: i64) -> Vec<i64> {
+    fn offsets(converted: &ConvertedBatches, from: i64) -> Vec<i64> {
         let (mut next, mut offsets) = (from, Vec::new());
         for batch in iter_batches(&converted.bytes) {
             let batch = batch.expect("a batch").checked().expect("a valid batch");
@@ -126,12 +129,12 @@ mod tests {
             offsets.extend(records.map(|record| record.expect("a record").offset));
         }
         assert_eq!(next, converted.end);
-        assert_eq!(converted.records, offsets.len() as u64);
+        assert_eq!(converted.record_count, offsets.len() as u64);
         offsets
     }
 
     #[test]
-    fn committed_records_keep_their_offsets_and_everything_else_leaves_gaps_without_holes() {
+    fn committed_records_keep_their_offsets_and_gaps_are_filled() {
         let log = [
             batch(5, 2, None),
             // Compaction has removed offsets 7 to 9.
@@ -144,8 +147,8 @@ mod tests {
         ]
         .concat();
         let aborted = || {
-            let named = AbortedTransaction { producer_id: 1, first_offset: 10, ..Default::default() };
-            AbortedTransactions::of(Some(&[named]))
+            let transaction = AbortedTransaction { producer_id: 1, first_offset: 10, ..Default::default() };
+            AbortedTransactions::new(Some(&[transaction]))
         };
         let all = convert(&log, aborted(), 0, 5).expect("valid batches");
         assert_eq!(offsets(&all, 0), [5, 6, 11, 12, 15]);
@@ -154,31 +157,31 @@ mod tests {
         assert_eq!((offsets(&rest, 13), rest.end), (vec![15], 17));
         assert_eq!(
             convert(&log, aborted(), 17, 17).expect("valid batches"),
-            Converted { end: 17, ..Default::default() }
+            ConvertedBatches { end: 17, ..Default::default() }
         );
     }
 
     #[test]
-    fn a_long_aborted_transaction_is_passed_over_piece_by_piece() {
-        let named = AbortedTransaction { producer_id: 1, first_offset: 0, ..Default::default() };
-        let piece = convert(&batch(0, 3, Some(1)), AbortedTransactions::of(Some(&[named])), 0, 0);
-        let piece = piece.expect("valid batches");
-        assert_eq!((offsets(&piece, 0), piece.end), (vec![], 3));
+    fn a_long_aborted_transaction_is_skipped_incrementally() {
+        let transaction = AbortedTransaction { producer_id: 1, first_offset: 0, ..Default::default() };
+        let converted = convert(&batch(0, 3, Some(1)), AbortedTransactions::new(Some(&[transaction])), 0, 0);
+        let converted = converted.expect("valid batches");
+        assert_eq!((offsets(&converted, 0), converted.end), (vec![], 3));
     }
 
     #[test]
-    fn what_is_no_continuation_or_damaged_is_refused() {
-        let none = || AbortedTransactions::of(None);
+    fn misaligned_corrupt_and_legacy_batches_are_rejected() {
+        let none = || AbortedTransactions::new(None);
         assert!(matches!(
             convert(&batch(0, 5, None), none(), 3, 3),
-            Err(NotCopied::Amid { end: 3, base_offset: 0 })
+            Err(ConvertError::EndInsideBatch { end: 3, base_offset: 0 })
         ));
         let mut damaged = batch(0, 1, None);
         *damaged.last_mut().expect("bytes") ^= 1;
-        assert!(matches!(convert(&damaged, none(), 0, 0), Err(NotCopied::Unreadable { .. })));
+        assert!(matches!(convert(&damaged, none(), 0, 0), Err(ConvertError::Unreadable { .. })));
         let mut old = batch(4, 1, None);
         old[16] = 1;
-        let refused = convert(&old, none(), 4, 4).expect_err("an old format");
-        assert!(refused.to_string().contains("older than Kafka 0.11"), "{refused}");
+        let error = convert(&old, none(), 4, 4).expect_err("an old format");
+        assert!(error.to_string().contains("older than Kafka 0.11"), "{error}");
     }
 }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use protocol::client::text::printable;
 use protocol::records::BatchView;
 
-use super::board::{Board, Copying, Ended};
-use crate::client::{Client, ClientError, Committed, CommittedOffsets, TopicPartition};
+use super::tracker::{PartitionProgress, ProgressTracker, StopReason};
+use crate::client::{Client, ClientError, CommittedOffset, CommittedOffsets, TopicPartition};
 
 /// The group whose offsets are the checkpoints.
 pub const GROUP: &str = "__brokerctl_migrate";
@@ -33,14 +33,14 @@ impl Checkpoint {
         Checkpoint { end: batch.next_offset(), leader_epoch: batch.leader_epoch(), crc: batch.crc() }
     }
 
-    fn parse(committed: &Committed) -> Option<Checkpoint> {
+    fn parse(committed: &CommittedOffset) -> Option<Checkpoint> {
         let (epoch, crc) = committed.metadata.strip_prefix("leader_epoch=")?.split_once(" crc=")?;
         let end = Some(committed.offset).filter(|end| *end > 0)?;
         Some(Checkpoint { end, leader_epoch: epoch.parse().ok()?, crc: crc.parse().ok()? })
     }
 
-    fn to_committed(self) -> Committed {
-        Committed {
+    fn to_committed(self) -> CommittedOffset {
+        CommittedOffset {
             offset: self.end,
             metadata: format!("leader_epoch={} crc={}", self.leader_epoch, self.crc),
         }
@@ -55,21 +55,24 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    pub fn load(&mut self, new: &mut Client) -> BTreeMap<TopicPartition, Checkpoint> {
-        let committed = new.committed(GROUP).inspect_err(|error| self.warn(error)).unwrap_or_default();
-        let parsed =
-            committed.into_iter().filter_map(|(partition, at)| Some((partition, Checkpoint::parse(&at)?)));
+    pub fn load(&mut self, target: &mut Client) -> BTreeMap<TopicPartition, Checkpoint> {
+        let committed = target.committed(GROUP).inspect_err(|error| self.warn(error)).unwrap_or_default();
+        let parsed = committed
+            .into_iter()
+            .filter_map(|(partition, stored)| Some((partition, Checkpoint::parse(&stored)?)));
         self.stored = parsed.collect();
         self.stored.clone()
     }
 
     /// Stores the checkpoints that have changed.
-    pub fn store(&mut self, new: &mut Client, board: &Board) {
-        let changed: BTreeMap<TopicPartition, Checkpoint> = board
+    pub fn store(&mut self, target: &mut Client, tracker: &ProgressTracker) {
+        let changed: BTreeMap<TopicPartition, Checkpoint> = tracker
             .partitions()
             .iter()
-            .filter(|(_, copying)| copying.is_going_on())
-            .filter_map(|(partition, copying)| Some((partition.clone(), copying.verification.reached()?)))
+            .filter(|(_, progress)| progress.is_active())
+            .filter_map(|(partition, progress)| {
+                Some((partition.clone(), progress.verification.checkpoint_to_store()?))
+            })
             .filter(|(partition, checkpoint)| self.stored.get(partition) != Some(checkpoint))
             .collect();
         if changed.is_empty() {
@@ -79,7 +82,7 @@ impl Checkpoints {
             .iter()
             .map(|(partition, checkpoint)| (partition.clone(), checkpoint.to_committed()))
             .collect();
-        match new.commit_with_metadata(GROUP, None, &offsets) {
+        match target.commit_with_metadata(GROUP, None, &offsets) {
             Ok(()) => self.stored.extend(changed),
             Err(error) => self.warn(&error),
         }
@@ -97,16 +100,18 @@ impl Checkpoints {
 }
 
 /// Removes the checkpoints of the partitions that have been switched.
-pub fn remove_switched(new: &mut Client, board: &Board) {
-    let is_switched = |(_, copying): &(&TopicPartition, &Copying)| copying.ended == Some(Ended::Switched);
+pub fn remove_switched(target: &mut Client, tracker: &ProgressTracker) {
+    let is_switched = |(_, progress): &(&TopicPartition, &PartitionProgress)| {
+        progress.stop_reason == Some(StopReason::Switched)
+    };
     let switched: Vec<_> =
-        board.partitions().iter().filter(is_switched).map(|(partition, _)| partition.clone()).collect();
+        tracker.partitions().iter().filter(is_switched).map(|(partition, _)| partition.clone()).collect();
     // If there are none, or the principal may not delete them, there is nothing to report: they expire.
     if !switched.is_empty()
-        && new.delete_offsets(GROUP, &switched).is_ok()
-        && new.committed(GROUP).is_ok_and(|left| left.is_empty())
+        && target.delete_offsets(GROUP, &switched).is_ok()
+        && target.committed(GROUP).is_ok_and(|remaining| remaining.is_empty())
     {
-        let _ = new.delete_group(GROUP);
+        let _ = target.delete_group(GROUP);
     }
 }
 
@@ -121,7 +126,7 @@ mod tests {
             let checkpoint = Checkpoint { end: i64::from(crc) + 1, leader_epoch: seed as i32 - 2, crc };
             let mut committed = checkpoint.to_committed();
             assert_eq!(Checkpoint::parse(&committed), Some(checkpoint));
-            assert_eq!(Checkpoint::parse(&Committed { offset: i64::MIN, ..committed.clone() }), None);
+            assert_eq!(Checkpoint::parse(&CommittedOffset { offset: i64::MIN, ..committed.clone() }), None);
             committed.metadata.insert(crc as usize % committed.metadata.len(), 'é');
             assert_eq!(Checkpoint::parse(&committed), None);
         }

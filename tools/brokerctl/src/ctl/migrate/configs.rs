@@ -26,15 +26,15 @@ const REQUIRED: [&str; 6] = [
 
 /// A config's effective value in the target cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Current {
+pub struct TargetConfig {
     pub value: String,
     /// Whether the config is set on the topic itself.
-    pub is_own: bool,
+    pub is_override: bool,
 }
 
 /// A config to set on a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CarriedConfig {
+pub struct ConfigToCopy {
     pub name: String,
     /// The effective value in the source cluster.
     pub value: String,
@@ -46,7 +46,7 @@ pub struct CarriedConfig {
     pub rejection: Option<String>,
 }
 
-impl CarriedConfig {
+impl ConfigToCopy {
     /// Whether records could be lost or changed without this config.
     pub fn is_required(&self) -> bool {
         REQUIRED.contains(&self.name.as_str())
@@ -61,7 +61,7 @@ impl CarriedConfig {
         }
     }
 
-    /// [`CarriedConfig::action`] as the value of the JSON field `todo`, whose prefixes are stable.
+    /// [`ConfigToCopy::action`] as the value of the JSON field `todo`, whose prefixes are stable.
     pub fn json_action(&self) -> String {
         match &self.rejection {
             None => "set".to_owned(),
@@ -72,21 +72,24 @@ impl CarriedConfig {
 }
 
 /// Returns the source topic's configs to set on a copy that has, or would have, the `current` ones.
-pub fn to_carry(original: &[ConfigEntry], current: &BTreeMap<String, Current>) -> Vec<CarriedConfig> {
-    let carried = original.iter().filter(|config| !NOT_COPIED.contains(&config.name.as_str()));
-    let carried = carried.filter_map(|config| {
+pub fn to_copy(
+    source_configs: &[ConfigEntry],
+    current: &BTreeMap<String, TargetConfig>,
+) -> Vec<ConfigToCopy> {
+    let selected = source_configs.iter().filter(|config| !NOT_COPIED.contains(&config.name.as_str()));
+    let selected = selected.filter_map(|config| {
         let (name, value) = (config.name.as_str(), config.value.as_deref()?);
         let current = current.get(name);
         let is_needed = match current {
             None => config.is_set(),
             // Keep an operator's override on the copy, unless it would delete records that the source
             // retains.
-            Some(current) if current.is_own => deletes_sooner(name, &current.value, value),
+            Some(current) if current.is_override => deletes_sooner(name, &current.value, value),
             // An override must also survive later changes of the target cluster's defaults.
             Some(_) if config.is_own => true,
             Some(current) => current.value != value && !is_more_durable(name, &current.value, value),
         };
-        is_needed.then(|| CarriedConfig {
+        is_needed.then(|| ConfigToCopy {
             name: name.to_owned(),
             value: value.to_owned(),
             source: config.source,
@@ -94,7 +97,7 @@ pub fn to_carry(original: &[ConfigEntry], current: &BTreeMap<String, Current>) -
             rejection: None,
         })
     });
-    carried.collect()
+    selected.collect()
 }
 
 /// Whether the value `new` deletes records that `old` keeps.
@@ -126,7 +129,7 @@ fn is_more_durable(name: &str, new: &str, old: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn is_carried(name: &str, (value, source): (&str, &'static str), current: Option<(&str, bool)>) -> bool {
+    fn is_copied(name: &str, (value, source): (&str, &'static str), current: Option<(&str, bool)>) -> bool {
         let original = ConfigEntry {
             name: name.to_owned(),
             value: Some(value.to_owned()),
@@ -138,13 +141,14 @@ mod tests {
             synonyms: Vec::new(),
             documentation: None,
         };
-        let current =
-            current.map(|(value, is_own)| (name.to_owned(), Current { value: value.to_owned(), is_own }));
-        !to_carry(&[original], &current.into_iter().collect()).is_empty()
+        let current = current.map(|(value, is_override)| {
+            (name.to_owned(), TargetConfig { value: value.to_owned(), is_override })
+        });
+        !to_copy(&[original], &current.into_iter().collect()).is_empty()
     }
 
     #[test]
-    fn effective_values_are_carried_over_unless_the_copy_is_as_safe_without() {
+    fn effective_values_are_copied_unless_the_target_is_at_least_as_safe() {
         for (name, original, current, expected) in [
             ("retention.ms", ("7776000000", "default"), Some(("604800000", false)), true),
             ("retention.ms", ("604800000", "default"), Some(("604800000", false)), false),
@@ -161,7 +165,7 @@ mod tests {
             ("message.format.version", ("2.0", "topic"), None, true),
             (MIGRATION_SOURCE, ("older/1", "topic"), Some(("", false)), false),
         ] {
-            assert_eq!(is_carried(name, original, current), expected, "{name}: {original:?} to {current:?}");
+            assert_eq!(is_copied(name, original, current), expected, "{name}: {original:?} to {current:?}");
         }
     }
 }

@@ -34,7 +34,7 @@ mod tests {
     use crate::client::ClientError;
 
     #[test]
-    fn an_error_states_the_outcome_and_keeps_its_exit_code_and_advice() {
+    fn an_error_states_the_outcome_and_keeps_its_exit_code_and_hint() {
         for (cutover, outcome) in [
             (Cutover::NotStarted, "; no topics were switched"),
             (Cutover::Requested, "; some topics may have been switched"),
@@ -43,7 +43,7 @@ mod tests {
             let error =
                 cutover.annotate(ClientError::NoSuchTopic { name: "a".to_owned(), nearest: None }.into());
             assert!(error.to_string().starts_with(&format!("topic 'a' does not exist{outcome}")), "{error}");
-            assert_eq!((error.exit_code(), error.advice().is_some()), (4, true));
+            assert_eq!((error.exit_code(), error.hint().is_some()), (4, true));
         }
     }
 }

@@ -19,16 +19,16 @@ impl GroupConfigSync {
     /// Rejected configs cause only a warning, because no record depends on them.
     pub fn sync(
         &mut self,
-        old: &mut Client,
-        new: &mut Client,
+        source: &mut Client,
+        target: &mut Client,
         groups: &[GroupState],
     ) -> Result<(), ClientError> {
         for GroupState { id, .. } in groups {
             if self.done.contains(id) {
                 continue;
             }
-            match copy(old, new, id) {
-                Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => {
+            match copy(source, target, id) {
+                Err(error @ ClientError::Rejected { .. }) if !error.is_retriable() => {
                     warn(id, &format!("skipped its configs: {error}"))
                 }
                 outcome => outcome?,
@@ -39,9 +39,9 @@ impl GroupConfigSync {
     }
 }
 
-fn copy(old: &mut Client, new: &mut Client, group: &str) -> Result<(), ClientError> {
+fn copy(source: &mut Client, target: &mut Client, group: &str) -> Result<(), ClientError> {
     let resource = ConfigResource { kind: ResourceKind::Group, name: group.to_owned() };
-    let mut configs = match old.describe_configs(&resource, false) {
+    let mut configs = match source.describe_configs(&resource, false) {
         // Kafka has group configs from 4.0 on.
         Err(error) if error.code() == Some(ErrorCode::INVALID_REQUEST) => return Ok(()),
         outcome => outcome?,
@@ -50,26 +50,26 @@ fn copy(old: &mut Client, new: &mut Client, group: &str) -> Result<(), ClientErr
     if configs.is_empty() {
         return Ok(());
     }
-    let current = new.describe_configs(&resource, false)?;
+    let current = target.describe_configs(&resource, false)?;
     let mut changes = Vec::new();
     for (name, value) in configs.into_iter().filter_map(|config| Some((config.name, config.value?))) {
         match current
             .iter()
-            .find(|there| there.is_own && there.name == name)
-            .and_then(|there| there.value.as_ref())
+            .find(|entry| entry.is_own && entry.name == name)
+            .and_then(|entry| entry.value.as_ref())
         {
-            Some(kept) if *kept != value => {
-                warn(group, &format!("{name} stays {kept}, but is {value} in the source cluster"))
+            Some(existing) if *existing != value => {
+                warn(group, &format!("{name} stays {existing}, but is {value} in the source cluster"))
             }
             Some(_) => {}
             None => changes.push(ConfigChange { name, operation: ConfigOperation::Set, value }),
         }
     }
     // Try all changes in one request first, because some configs are valid only in combination.
-    if changes.is_empty() || new.alter_configs(&resource, &changes, false).is_ok() {
+    if changes.is_empty() || target.alter_configs(&resource, &changes, false).is_ok() {
         return Ok(());
     }
-    changes.chunks(1).try_for_each(|change| match new.alter_configs(&resource, change, false) {
+    changes.chunks(1).try_for_each(|change| match target.alter_configs(&resource, change, false) {
         Err(error) if error.code() == Some(ErrorCode::INVALID_CONFIG) => {
             warn(group, &format!("skipped {}: {error}", change[0].name));
             Ok(())

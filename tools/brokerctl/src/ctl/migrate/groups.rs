@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::error::ErrorCode;
 
-use super::board::Board;
 use super::selection::SelectionArgs;
-use crate::client::{Client, ClientError, Committed, GroupListing, TopicPartition};
+use super::tracker::ProgressTracker;
+use crate::client::{Client, ClientError, CommittedOffset, GroupListing, TopicPartition};
 
 /// The migration state of one source group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,9 +21,9 @@ pub struct GroupState {
     /// The number of those partitions whose committed offset differs in the target cluster.
     pub different: usize,
     /// Whether the group has members in the source cluster.
-    pub is_used_in_old: bool,
+    pub is_active_in_source: bool,
     /// Whether the group has members in the target cluster.
-    pub is_used_in_new: bool,
+    pub is_active_in_target: bool,
 }
 
 /// Copies committed offsets to the target cluster.
@@ -39,61 +39,64 @@ impl GroupSync {
     /// the changes in the target.
     pub fn sync(
         &mut self,
-        (old, new): (&mut Client, &mut Client),
-        board: &Board,
+        (source, target): (&mut Client, &mut Client),
+        tracker: &ProgressTracker,
         selection: &SelectionArgs,
-        writes: bool,
+        commit: bool,
     ) -> Result<Vec<GroupState>, ClientError> {
         let ends: BTreeMap<TopicPartition, i64> = {
-            let partitions = board.partitions();
-            let copied = partitions.iter().filter(|(_, copying)| copying.is_going_on());
+            let partitions = tracker.partitions();
+            let copied = partitions.iter().filter(|(_, progress)| progress.is_active());
             copied
-                .filter_map(|(partition, copying)| Some((partition.clone(), copying.confirmed_end()?)))
+                .filter_map(|(partition, progress)| Some((partition.clone(), progress.confirmed_end()?)))
                 .collect()
         };
         let topics: BTreeSet<&str> = ends.keys().map(|partition| partition.topic.as_str()).collect();
-        let there: BTreeMap<String, GroupListing> =
-            new.list_groups(&[], &[])?.into_iter().map(|group| (group.id.clone(), group)).collect();
+        let target_groups: BTreeMap<String, GroupListing> =
+            target.list_groups(&[], &[])?.into_iter().map(|group| (group.id.clone(), group)).collect();
         let mut states = Vec::new();
-        for group in old.list_groups(&[], &[])?.iter().filter(|group| selection.has_group(group)) {
-            let committed = old.committed(&group.id)?;
-            let wanted: BTreeMap<TopicPartition, Committed> = committed
+        for group in source.list_groups(&[], &[])?.iter().filter(|group| selection.includes_group(group)) {
+            let committed = source.committed(&group.id)?;
+            let desired: BTreeMap<TopicPartition, CommittedOffset> = committed
                 .into_iter()
                 .filter_map(|(partition, committed)| {
                     // An offset beyond the copy's log end offset would trigger the consumer's offset reset.
                     let offset = committed.offset.min(*ends.get(&partition)?);
-                    Some((partition, Committed { offset, ..committed }))
+                    Some((partition, CommittedOffset { offset, ..committed }))
                 })
                 .collect();
-            let is_used_in_old = is_used(old, group)?;
+            let is_active_in_source = is_active(source, group)?;
             // Include groups whose members have not committed yet.
-            if wanted.is_empty() && !(is_used_in_old && reads(old, &group.id, &topics)?) {
+            if desired.is_empty() && !(is_active_in_source && is_consuming(source, &group.id, &topics)?) {
                 continue;
             }
-            let copy = there.get(&group.id);
-            let found = match copy {
-                Some(_) => new.committed(&group.id)?,
+            let copy = target_groups.get(&group.id);
+            let current = match copy {
+                Some(_) => target.committed(&group.id)?,
                 None => BTreeMap::new(),
             };
             let mut state = GroupState {
                 id: group.id.clone(),
-                partitions: wanted.len(),
-                different: wanted.iter().filter(|(partition, at)| found.get(partition) != Some(at)).count(),
-                is_used_in_old,
-                is_used_in_new: copy.map_or(Ok(false), |copy| is_used(new, copy))?,
+                partitions: desired.len(),
+                different: desired
+                    .iter()
+                    .filter(|(partition, entry)| current.get(partition) != Some(entry))
+                    .count(),
+                is_active_in_source,
+                is_active_in_target: copy.map_or(Ok(false), |copy| is_active(target, copy))?,
             };
-            if writes && !state.is_used_in_new && state.different > 0 {
-                let changes = self.changes(&group.id, wanted, &found);
-                match new.commit_with_metadata(&group.id, None, &changes) {
+            if commit && !state.is_active_in_target && state.different > 0 {
+                let changes = self.changes(&group.id, desired, &current);
+                match target.commit_with_metadata(&group.id, None, &changes) {
                     Ok(()) => {
                         state.different = state.different.saturating_sub(changes.len());
-                        for (partition, at) in changes {
-                            self.written.insert((group.id.clone(), partition), at.offset);
+                        for (partition, entry) in changes {
+                            self.written.insert((group.id.clone(), partition), entry.offset);
                         }
                     }
                     // A member has just joined.
                     Err(error) if error.code() == Some(ErrorCode::UNKNOWN_MEMBER_ID) => {
-                        state.is_used_in_new = true;
+                        state.is_active_in_target = true;
                     }
                     Err(error) => return Err(error),
                 }
@@ -107,23 +110,24 @@ impl GroupSync {
     fn changes(
         &self,
         group: &str,
-        wanted: BTreeMap<TopicPartition, Committed>,
-        found: &BTreeMap<TopicPartition, Committed>,
-    ) -> BTreeMap<TopicPartition, Committed> {
-        let is_to_change = |(partition, wanted): &(TopicPartition, Committed)| match found.get(partition) {
-            None => true,
-            Some(there) if there == wanted => false,
-            Some(there) => {
-                let written = self.written.get(&(group.to_owned(), partition.clone()));
-                written == Some(&there.offset) || there.offset <= wanted.offset
-            }
-        };
-        wanted.into_iter().filter(is_to_change).collect()
+        desired: BTreeMap<TopicPartition, CommittedOffset>,
+        current: &BTreeMap<TopicPartition, CommittedOffset>,
+    ) -> BTreeMap<TopicPartition, CommittedOffset> {
+        let needs_commit =
+            |(partition, desired): &(TopicPartition, CommittedOffset)| match current.get(partition) {
+                None => true,
+                Some(existing) if existing == desired => false,
+                Some(existing) => {
+                    let written = self.written.get(&(group.to_owned(), partition.clone()));
+                    written == Some(&existing.offset) || existing.offset <= desired.offset
+                }
+            };
+        desired.into_iter().filter(needs_commit).collect()
     }
 }
 
 /// Whether members of a group are assigned partitions of these topics.
-fn reads(client: &mut Client, group: &str, topics: &BTreeSet<&str>) -> Result<bool, ClientError> {
+fn is_consuming(client: &mut Client, group: &str, topics: &BTreeSet<&str>) -> Result<bool, ClientError> {
     match client.describe_group(group) {
         Ok(description) => {
             let assigned = description.members.iter().flat_map(|member| member.assignment.keys());
@@ -135,7 +139,7 @@ fn reads(client: &mut Client, group: &str, topics: &BTreeSet<&str>) -> Result<bo
 }
 
 /// Whether a group has members.
-fn is_used(client: &mut Client, group: &GroupListing) -> Result<bool, ClientError> {
+fn is_active(client: &mut Client, group: &GroupListing) -> Result<bool, ClientError> {
     match group.state.as_str() {
         "Empty" | "Dead" => Ok(false),
         // Older brokers omit the state from ListGroups.
@@ -153,20 +157,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_move_forward_and_back_only_where_nobody_else_has_committed() {
+    fn an_offset_is_rewound_only_if_no_other_client_has_committed() {
         let partition = |index| TopicPartition::new("t", index);
-        let at = |offset| Committed { offset, metadata: String::new() };
-        let offsets = |pairs: &[(i32, i64)]| -> BTreeMap<TopicPartition, Committed> {
-            pairs.iter().map(|(index, offset)| (partition(*index), at(*offset))).collect()
+        let committed = |offset| CommittedOffset { offset, metadata: String::new() };
+        let offsets = |pairs: &[(i32, i64)]| -> BTreeMap<TopicPartition, CommittedOffset> {
+            pairs.iter().map(|(index, offset)| (partition(*index), committed(*offset))).collect()
         };
         let mut sync = GroupSync::default();
         sync.written.insert(("g".to_owned(), partition(3)), 30);
-        let wanted = offsets(&[(0, 5), (1, 5), (2, 5), (3, 5), (4, 5)]);
+        let desired = offsets(&[(0, 5), (1, 5), (2, 5), (3, 5), (4, 5)]);
         // Partition 1 is unchanged, 2 was consumed further in the target, and 3 was reset in the source after
         // it was copied.
-        let found = offsets(&[(0, 2), (1, 5), (2, 9), (3, 30)]);
-        let changes = sync.changes("g", wanted.clone(), &found);
+        let current = offsets(&[(0, 2), (1, 5), (2, 9), (3, 30)]);
+        let changes = sync.changes("g", desired.clone(), &current);
         assert_eq!(changes, offsets(&[(0, 5), (3, 5), (4, 5)]));
-        assert_eq!(sync.changes("h", wanted, &found), offsets(&[(0, 5), (4, 5)]));
+        assert_eq!(sync.changes("h", desired, &current), offsets(&[(0, 5), (4, 5)]));
     }
 }

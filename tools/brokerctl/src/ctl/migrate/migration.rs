@@ -7,29 +7,29 @@ use std::thread;
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::board::{Board, Copying, Ended};
 use super::checkpoints::{self, Checkpoint, Checkpoints};
 use super::copier::Worker;
+use super::endpoints::{ClusterEndpoint, EndpointArgs};
 use super::group_configs::GroupConfigSync;
 use super::groups::{GroupState, GroupSync};
-use super::plan::{self, Planned, TopicState};
+use super::plan::{self, PlannedTopic, TopicState};
 use super::selection::SelectionArgs;
-use super::sides::{Side, SideArgs};
+use super::tracker::{PartitionProgress, ProgressTracker, StopReason};
 use super::verification::Verification;
-use super::{PrepareArgs, failed};
+use super::{PrepareArgs, fail_on_problems};
 use crate::client::{Client, ClientError, OffsetSpec, PartitionsByBroker, Topic, TopicPartition};
 use crate::ctl::{CtlError, GlobalArgs};
 
 pub struct Migration<'a> {
-    pub old_side: Side,
-    pub new_side: Side,
-    pub old: Client,
-    pub new: Client,
-    pub old_cluster: String,
+    pub source_endpoint: ClusterEndpoint,
+    pub target_endpoint: ClusterEndpoint,
+    pub source: Client,
+    pub target: Client,
+    pub source_cluster_id: String,
     /// The number of unfenced brokers in the target cluster.
-    new_brokers: usize,
+    target_broker_count: usize,
     pub selection: &'a SelectionArgs,
-    pub board: Arc<Board>,
+    pub tracker: Arc<ProgressTracker>,
     /// How far earlier runs have verified the copies.
     pub checkpoints: Checkpoints,
     workers: usize,
@@ -42,31 +42,31 @@ pub struct Migration<'a> {
 impl<'a> Migration<'a> {
     /// Connects to both clusters, and checks that they are distinct and that the target supports migration.
     pub fn open(
-        sides: &SideArgs,
+        endpoints: &EndpointArgs,
         selection: &'a SelectionArgs,
         global: &GlobalArgs,
         workers: usize,
     ) -> Result<Migration<'a>, CtlError> {
-        let (old_side, new_side) = sides.sides(global)?;
-        let (mut old, mut new) = (old_side.client(), new_side.client());
-        let (old_cluster, new_cluster) = (old.describe_cluster()?, new.describe_cluster()?);
-        if old_cluster.id == new_cluster.id && old_cluster.brokers == new_cluster.brokers {
+        let (source_endpoint, target_endpoint) = endpoints.resolve(global)?;
+        let (mut source, mut target) = (source_endpoint.client(), target_endpoint.client());
+        let (source_cluster, target_cluster) = (source.describe_cluster()?, target.describe_cluster()?);
+        if source_cluster.id == target_cluster.id && source_cluster.brokers == target_cluster.brokers {
             return Err(CtlError::Usage(format!(
                 "{} and {} are the same cluster",
-                old_side.address(),
-                new_side.address()
+                source_endpoint.address(),
+                target_endpoint.address()
             )));
         }
-        plan::check_takes_copies(&mut new)?;
+        plan::require_copy_support(&mut target)?;
         Ok(Migration {
-            old_side,
-            new_side,
-            old,
-            new,
-            old_cluster: old_cluster.id,
-            new_brokers: new_cluster.brokers.iter().filter(|broker| !broker.is_fenced).count(),
+            source_endpoint,
+            target_endpoint,
+            source,
+            target,
+            source_cluster_id: source_cluster.id,
+            target_broker_count: target_cluster.brokers.iter().filter(|broker| !broker.is_fenced).count(),
             selection,
-            board: Arc::default(),
+            tracker: Arc::default(),
             checkpoints: Checkpoints::default(),
             workers,
             groups: GroupSync::default(),
@@ -76,129 +76,133 @@ impl<'a> Migration<'a> {
     }
 
     /// Returns the selected topics with their states in the target cluster.
-    pub fn plan(&mut self) -> Result<Vec<Planned>, CtlError> {
-        plan::plan(&mut self.old, &mut self.new, self.selection, &self.old_cluster)
+    pub fn plan(&mut self) -> Result<Vec<PlannedTopic>, CtlError> {
+        plan::plan(&mut self.source, &mut self.target, self.selection, &self.source_cluster_id)
     }
 
     /// The default replication factor of a copy: that of the source topic, limited to the number of target
     /// brokers.
-    pub fn replicas_of(&self, topic: &Topic) -> i16 {
+    pub fn replication_factor_for(&self, topic: &Topic) -> i16 {
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(1);
-        i16::try_from(replicas.min(self.new_brokers).max(1)).unwrap_or(i16::MAX)
+        i16::try_from(replicas.min(self.target_broker_count).max(1)).unwrap_or(i16::MAX)
     }
 
     /// Creates missing copies, updates the configs and partition counts of existing ones, and starts tracking
     /// them. Returns notes for the operator.
-    pub fn prepare(&mut self, planned: &[Planned], args: &PrepareArgs) -> Result<Vec<String>, CtlError> {
+    pub fn prepare(&mut self, planned: &[PlannedTopic], args: &PrepareArgs) -> Result<Vec<String>, CtlError> {
         plan::require_no_problem(planned)?;
-        let mut remarks = Vec::new();
+        let mut notes = Vec::new();
         let mut copied = Vec::new();
         for topic in planned {
-            let name = &topic.old.name;
-            let replicas = args.replication_factor.unwrap_or_else(|| self.replicas_of(&topic.old));
+            let name = &topic.source_topic.name;
+            let replicas =
+                args.replication_factor.unwrap_or_else(|| self.replication_factor_for(&topic.source_topic));
             match &topic.state {
                 TopicState::Missing => {
-                    remarks.extend(plan::configure(&mut self.old, &mut self.new, topic, replicas)?);
+                    notes.extend(plan::configure(&mut self.source, &mut self.target, topic, replicas)?);
                 }
                 TopicState::Empty if !args.into_empty => {
-                    remarks.push(format!(
+                    notes.push(format!(
                         "{name}: skipped because it already exists in the target cluster; it is empty, so --into-empty can copy into it"
                     ));
                     continue;
                 }
                 TopicState::Empty | TopicState::Copy => {
-                    remarks.extend(plan::configure(&mut self.old, &mut self.new, topic, replicas)?);
-                    if topic.new_partitions > topic.old.partitions.len() {
-                        remarks.push(format!(
+                    notes.extend(plan::configure(&mut self.source, &mut self.target, topic, replicas)?);
+                    if topic.target_partitions > topic.source_topic.partitions.len() {
+                        notes.push(format!(
                             "{name}: the topic has {} partitions in the target cluster and {} in the source cluster, so keys will map to different partitions after the switch",
-                            topic.new_partitions,
-                            topic.old.partitions.len()
+                            topic.target_partitions,
+                            topic.source_topic.partitions.len()
                         ));
                     }
-                    if topic.new_partitions < topic.old.partitions.len() {
-                        let count = i32::try_from(topic.old.partitions.len()).unwrap_or(i32::MAX);
-                        self.new.create_partitions(name, count, false)?;
+                    if topic.target_partitions < topic.source_topic.partitions.len() {
+                        let count = i32::try_from(topic.source_topic.partitions.len()).unwrap_or(i32::MAX);
+                        self.target.create_partitions(name, count, false)?;
                     }
                 }
-                TopicState::Own => {
-                    remarks.push(format!(
+                TopicState::Independent => {
+                    notes.push(format!(
                         "{name}: skipped because it has its own records in the target cluster"
                     ));
                     continue;
                 }
                 TopicState::Diverged(_) => unreachable!("rejected above"),
-                TopicState::Other(source) => {
-                    return Err(CtlError::Refused(format!(
-                        "{name} in the target cluster is a copy of another topic ({source}, not {}): two migrations use the same name; delete one of the topics, or exclude it with --exclude-topic",
-                        topic.source
+                TopicState::Other(other) => {
+                    return Err(CtlError::Rejected(format!(
+                        "{name} in the target cluster is a copy of another topic ({other}, not {}): two migrations use the same name; delete one of the topics, or exclude it with --exclude-topic",
+                        topic.source_id
                     )));
                 }
             }
             copied.push(topic);
         }
         let is_resumed = copied.iter().any(|topic| topic.state == TopicState::Copy);
-        let checkpoints = if is_resumed { self.checkpoints.load(&mut self.new) } else { BTreeMap::new() };
-        self.put_on_board(&copied, &checkpoints)?;
-        Ok(remarks)
+        let checkpoints = if is_resumed { self.checkpoints.load(&mut self.target) } else { BTreeMap::new() };
+        self.track_topics(&copied, &checkpoints)?;
+        Ok(notes)
     }
 
     /// Adds the partitions of `topics` to the tracker, from which the workers pick them up.
-    pub fn put_on_board(
+    pub fn track_topics(
         &mut self,
-        topics: &[&Planned],
+        topics: &[&PlannedTopic],
         checkpoints: &BTreeMap<TopicPartition, Checkpoint>,
     ) -> Result<(), CtlError> {
-        let by_name: BTreeMap<&str, &Planned> =
-            topics.iter().map(|topic| (topic.old.name.as_str(), *topic)).collect();
+        let by_name: BTreeMap<&str, &PlannedTopic> =
+            topics.iter().map(|topic| (topic.source_topic.name.as_str(), *topic)).collect();
         let sizes = self.sizes(topics);
-        let olds = || topics.iter().map(|topic| &topic.old);
-        let partitions: Vec<TopicPartition> = olds().flat_map(Topic::topic_partitions).collect();
+        let source_topics = || topics.iter().map(|topic| &topic.source_topic);
+        let partitions: Vec<TopicPartition> = source_topics().flat_map(Topic::topic_partitions).collect();
         let mut offsets = |spec| -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-            let offsets = self.old.offsets(olds(), &partitions, spec)?;
-            self.old.require_leaders(olds(), &partitions)?;
+            let offsets = self.source.offsets(source_topics(), &partitions, spec)?;
+            self.source.require_leaders(source_topics(), &partitions)?;
             Ok(offsets)
         };
         let starts = offsets(OffsetSpec::Earliest)?;
         let (stable, ends) = (offsets(OffsetSpec::LatestCommitted)?, offsets(OffsetSpec::Latest)?);
-        let copying = partitions.iter().map(|partition| {
+        let progress = partitions.iter().map(|partition| {
             let topic = by_name[partition.topic.as_str()];
             let offsets = (starts[partition], stable[partition], ends[partition]);
             let bytes =
                 sizes.get(partition).copied().unwrap_or_else(|| (offsets.2 - offsets.0).max(0) as u64);
-            let mut copying = Copying::new(topic.source.clone(), topic.old.id, offsets, bytes);
+            let mut progress =
+                PartitionProgress::new(topic.source_id.clone(), topic.source_topic.id, offsets, bytes);
             if topic.state == TopicState::Copy {
                 // The migration began in an earlier run, so everything after the end of the copy is expected.
-                copying.first_expected = 0;
-                copying.verification = Verification::new(checkpoints.get(partition).copied());
+                progress.first_expected = 0;
+                progress.verification = Verification::new(checkpoints.get(partition).copied());
             }
-            (partition.clone(), copying)
+            (partition.clone(), progress)
         });
-        for topic in olds() {
-            if plan::is_compacted(&mut self.old, &topic.name)? {
-                self.board.note_compacted(&topic.name);
+        for topic in source_topics() {
+            if plan::is_compacted(&mut self.source, &topic.name)? {
+                self.tracker.mark_compacted(&topic.name);
             }
         }
-        self.board.add(copying, self.workers);
+        self.tracker.add(progress, self.workers);
         Ok(())
     }
 
     /// The approximate disk size of each source partition. Partitions whose leader reports no size are
     /// omitted.
-    pub fn sizes(&mut self, topics: &[&Planned]) -> BTreeMap<TopicPartition, u64> {
-        let sources = || topics.iter().map(|topic| &topic.old);
+    pub fn sizes(&mut self, topics: &[&PlannedTopic]) -> BTreeMap<TopicPartition, u64> {
+        let sources = || topics.iter().map(|topic| &topic.source_topic);
         let partitions: Vec<TopicPartition> = sources().flat_map(Topic::topic_partitions).collect();
-        self.old.partition_sizes(&PartitionsByBroker::leaders(sources(), &partitions)).found
+        self.source.partition_sizes(&PartitionsByBroker::leaders(sources(), &partitions)).found
     }
 
     /// Copies committed offsets and group configs, and returns the groups' states.
     pub fn sync_groups(&mut self) -> Result<Vec<GroupState>, ClientError> {
-        let outcome =
-            self.groups.sync((&mut self.old, &mut self.new), &self.board, self.selection, true).and_then(
-                |groups| self.group_configs.sync(&mut self.old, &mut self.new, &groups).map(|()| groups),
-            );
+        let outcome = self
+            .groups
+            .sync((&mut self.source, &mut self.target), &self.tracker, self.selection, true)
+            .and_then(|groups| {
+                self.group_configs.sync(&mut self.source, &mut self.target, &groups).map(|()| groups)
+            });
         if outcome.is_err() {
-            self.old.reset();
-            self.new.reset();
+            self.source.reset();
+            self.target.reset();
         }
         outcome
     }
@@ -206,27 +210,28 @@ impl<'a> Migration<'a> {
     /// Runs the workers until `monitor` returns.
     pub fn copy_while<T>(
         &mut self,
-        watch: impl FnOnce(&mut Self) -> Result<T, CtlError>,
+        monitor: impl FnOnce(&mut Self) -> Result<T, CtlError>,
     ) -> Result<T, CtlError> {
         for signal in [SIGINT, SIGTERM] {
-            let failed = |source| CtlError::Io { what: "cannot install a signal handler".to_owned(), source };
+            let io_error =
+                |source| CtlError::Io { context: "cannot install a signal handler".to_owned(), source };
             signal_hook::flag::register_conditional_shutdown(
                 signal,
                 128 + signal,
                 Arc::clone(&self.interrupted),
             )
-            .map_err(failed)?;
-            signal_hook::flag::register(signal, Arc::clone(&self.interrupted)).map_err(failed)?;
+            .map_err(io_error)?;
+            signal_hook::flag::register(signal, Arc::clone(&self.interrupted)).map_err(io_error)?;
         }
         let workers: Vec<_> = (0..self.workers)
-            .map(|number| {
-                let (board, old, new) =
-                    (Arc::clone(&self.board), self.old_side.clone(), self.new_side.clone());
-                thread::spawn(move || Worker::new(number, &board, &old, &new).run())
+            .map(|index| {
+                let (tracker, source, target) =
+                    (Arc::clone(&self.tracker), self.source_endpoint.clone(), self.target_endpoint.clone());
+                thread::spawn(move || Worker::new(index, &tracker, &source, &target).run())
             })
             .collect();
-        let outcome = watch(self);
-        self.board.stop();
+        let outcome = monitor(self);
+        self.tracker.stop();
         for worker in workers {
             if worker.join().is_err() {
                 return Err(CtlError::Data(
@@ -234,8 +239,8 @@ impl<'a> Migration<'a> {
                 ));
             }
         }
-        self.checkpoints.store(&mut self.new, &self.board);
-        checkpoints::remove_switched(&mut self.new, &self.board);
+        self.checkpoints.store(&mut self.target, &self.tracker);
+        checkpoints::remove_switched(&mut self.target, &self.tracker);
         // A worker may have failed after the last check by `monitor`.
         outcome.and_then(|result| self.require_no_failure().map(|()| result))
     }
@@ -246,13 +251,14 @@ impl<'a> Migration<'a> {
 
     /// Fails if a partition has failed permanently.
     pub fn require_no_failure(&self) -> Result<(), CtlError> {
-        let failure = |(partition, copying): (&TopicPartition, &Copying)| match &copying.ended {
-            Some(Ended::Failed(why)) => Some(format!("{partition}: {why}")),
-            Some(Ended::Diverged(message)) => Some(message.clone()),
-            Some(Ended::Switched) | None => None,
-        };
-        let failures: BTreeSet<String> = self.board.partitions().iter().filter_map(failure).collect();
+        let failure =
+            |(partition, progress): (&TopicPartition, &PartitionProgress)| match &progress.stop_reason {
+                Some(StopReason::Failed(reason)) => Some(format!("{partition}: {reason}")),
+                Some(StopReason::Diverged(message)) => Some(message.clone()),
+                Some(StopReason::Switched) | None => None,
+            };
+        let failures: BTreeSet<String> = self.tracker.partitions().iter().filter_map(failure).collect();
         let failures = Vec::from_iter(failures);
-        failed(&failures, failures.len() as u64)
+        fail_on_problems(&failures, failures.len() as u64)
     }
 }

@@ -1,8 +1,8 @@
 //! Records persistently that a copy differs from its source.
 //!
-//! The first mismatch is appended to the copy's `migration.source`. The topic then accepts neither producers
-//! nor further copies, and every `migrate` step of every release rejects it. The mark outlives the evidence,
-//! which retention may delete, and is deleted with the topic.
+//! The first mismatch is appended to the copy's `migration.source_id`. The topic then accepts neither
+//! producers nor further copies, and every `migrate` step of every release rejects it. The mark outlives the
+//! evidence, which retention may delete, and is deleted with the topic.
 
 use std::fmt;
 
@@ -29,9 +29,9 @@ impl fmt::Display for Mismatch {
 }
 
 impl Mismatch {
-    /// Parses the mismatch in `mark`, the `migration.source` of a copy of `source_id`.
-    pub fn parse(mark: &str, source: &str) -> Option<Mismatch> {
-        let (partition, offsets) = mark.strip_prefix(source)?.strip_prefix(SEPARATOR)?.split_once(':')?;
+    /// Parses the mismatch in `mark`, the `migration.source_id` of a copy of `source_id`.
+    pub fn parse(mark: &str, source_id: &str) -> Option<Mismatch> {
+        let (partition, offsets) = mark.strip_prefix(source_id)?.strip_prefix(SEPARATOR)?.split_once(':')?;
         let (first, last) = offsets.split_once('-')?;
         Some(Mismatch {
             partition: partition.parse().ok()?,
@@ -55,7 +55,7 @@ impl Mismatch {
     }
 }
 
-/// The parsed `migration.source` of a target topic.
+/// The parsed `migration.source_id` of a target topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mark {
     /// Not a copy: the topic accepts producers.
@@ -70,37 +70,42 @@ pub enum Mark {
 
 impl Mark {
     /// Interprets the config's `value` relative to the source topic `source_id`.
-    pub fn of(value: Option<&str>, source: &str) -> Mark {
+    pub fn from_config(value: Option<&str>, source_id: &str) -> Mark {
         match value.unwrap_or_default() {
             "" => Mark::None,
-            value if value == source => Mark::Copy,
-            value => {
-                Mismatch::parse(value, source).map_or_else(|| Mark::Other(value.to_owned()), Mark::Diverged)
-            }
+            value if value == source_id => Mark::Copy,
+            value => Mismatch::parse(value, source_id)
+                .map_or_else(|| Mark::Other(value.to_owned()), Mark::Diverged),
         }
     }
 
     /// The current mark of `topic`.
-    pub fn read(new: &mut Client, topic: &str, source: &str) -> Result<Mark, ClientError> {
-        let mut values = new.retry(async |new| new.config_in_topics(&[topic], MIGRATION_SOURCE).await)?;
+    pub fn read(target: &mut Client, topic: &str, source_id: &str) -> Result<Mark, ClientError> {
+        let mut values =
+            target.retry(async |target| target.config_in_topics(&[topic], MIGRATION_SOURCE).await)?;
         let value = values.remove(topic).expect("a result for each requested topic")?;
-        Ok(Mark::of(value.as_deref(), source))
+        Ok(Mark::from_config(value.as_deref(), source_id))
     }
 }
 
 /// Stores `mismatch`, unless the topic has another one or is no longer a copy of `source_id`. Returns the
 /// resulting mark.
-pub fn record(new: &mut Client, topic: &str, source: &str, mismatch: Mismatch) -> Result<Mark, ClientError> {
-    let mark = Mark::read(new, topic, source)?;
+pub fn record(
+    target: &mut Client,
+    topic: &str,
+    source_id: &str,
+    mismatch: Mismatch,
+) -> Result<Mark, ClientError> {
+    let mark = Mark::read(target, topic, source_id)?;
     // Marking a topic that has been switched would lock out its producers.
     if mark != Mark::Copy {
         return Ok(mark);
     }
     let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() };
-    let value = format!("{source}{SEPARATOR}{mismatch}");
+    let value = format!("{source_id}{SEPARATOR}{mismatch}");
     let changes =
         [ConfigChange { name: MIGRATION_SOURCE.to_owned(), operation: ConfigOperation::Set, value }];
-    new.retry(async |new| new.alter_configs(&resource, &changes, false).await)?;
+    target.retry(async |target| target.alter_configs(&resource, &changes, false).await)?;
     Ok(Mark::Diverged(mismatch))
 }
 
@@ -109,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_round_trips_and_no_damaged_one_counts_as_a_sound_copy() {
+    fn a_mark_round_trips_and_a_corrupt_one_is_not_a_valid_copy() {
         let mut seed = 59_u64;
         let mut next = || {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -118,10 +123,10 @@ mod tests {
         for _ in 0..1000 {
             let mismatch = Mismatch { partition: (next() >> 32) as i32, first: next(), last: next() };
             let mut mark = format!("old/t{SEPARATOR}{mismatch}");
-            assert_eq!(Mark::of(Some(&mark), "old/t"), Mark::Diverged(mismatch));
-            assert_eq!(Mark::of(Some(&mark), "old/"), Mark::Other(mark.clone()));
+            assert_eq!(Mark::from_config(Some(&mark), "old/t"), Mark::Diverged(mismatch));
+            assert_eq!(Mark::from_config(Some(&mark), "old/"), Mark::Other(mark.clone()));
             mark.insert((next() >> 32) as usize % mark.len(), 'é');
-            assert_eq!(Mark::of(Some(&mark), "old/t"), Mark::Other(mark.clone()));
+            assert_eq!(Mark::from_config(Some(&mark), "old/t"), Mark::Other(mark.clone()));
         }
     }
 }

@@ -28,26 +28,26 @@
 
 mod access;
 mod batches;
-mod board;
 mod checkpoints;
 mod compare;
 mod configs;
 mod copier;
 mod cutover;
+mod endpoints;
+mod eta;
 mod finish;
 mod follow;
 mod group_configs;
 mod groups;
 mod migration;
 mod mismatch;
-mod pace;
 mod plan;
 mod selection;
-mod sides;
 mod skipped;
 mod source_changes;
 mod source_topics;
 mod status;
+mod tracker;
 mod verification;
 mod verify;
 
@@ -60,7 +60,7 @@ use self::migration::Migration;
 use super::{CtlError, GlobalArgs};
 
 /// The maximum number of names listed in a message.
-const NAMES_MAX: usize = 5;
+const MAX_LISTED_NAMES: usize = 5;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -76,7 +76,7 @@ pub struct MigrateArgs {
     #[command(subcommand)]
     step: Option<Step>,
     #[command(flatten)]
-    sides: sides::SideArgs,
+    sides: endpoints::EndpointArgs,
     #[command(flatten)]
     selection: selection::SelectionArgs,
     #[command(flatten)]
@@ -141,7 +141,7 @@ pub fn run(args: &MigrateArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
 }
 
 /// Fails unless `count`, the total number of problems, is zero. `problems` may list only some of them.
-fn failed(problems: &[String], count: u64) -> Result<(), CtlError> {
+fn fail_on_problems(problems: &[String], count: u64) -> Result<(), CtlError> {
     match count {
         0 => Ok(()),
         1 => Err(CtlError::Data(problems.concat())),
@@ -150,10 +150,10 @@ fn failed(problems: &[String], count: u64) -> Result<(), CtlError> {
 }
 
 /// `2 topics are still receiving records (a, b)`
-fn names_text(names: &[&str], one: &str, many: &str) -> String {
-    let mut shown = names.iter().take(NAMES_MAX).copied().collect::<Vec<_>>().join(", ");
-    if names.len() > NAMES_MAX {
-        shown.push_str(", …");
+fn names_text(names: &[&str], singular: &str, plural: &str) -> String {
+    let mut list = names.iter().take(MAX_LISTED_NAMES).copied().collect::<Vec<_>>().join(", ");
+    if names.len() > MAX_LISTED_NAMES {
+        list.push_str(", …");
     }
-    format!("{} {} ({shown})", names.len(), if names.len() == 1 { one } else { many })
+    format!("{} {} ({list})", names.len(), if names.len() == 1 { singular } else { plural })
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use protocol::error::ErrorCode;
 use protocol::uuid_text;
 
-use super::configs::{self, CarriedConfig, Current};
-use super::failed;
+use super::configs::{self, ConfigToCopy, TargetConfig};
+use super::fail_on_problems;
 use super::mismatch::{Mark, Mismatch};
 use super::selection::SelectionArgs;
 use super::source_topics;
@@ -32,7 +32,7 @@ pub enum TopicState {
     /// A copy that was found to differ from the source topic.
     Diverged(Mismatch),
     /// An unmarked topic with records, which accepts producers. It has been switched or is unrelated.
-    Own,
+    Independent,
     /// A copy of another topic, with that topic's source id.
     Other(String),
 }
@@ -46,23 +46,23 @@ impl TopicState {
 
 /// A selected source topic and its state in the target cluster.
 #[derive(Debug, Clone)]
-pub struct Planned {
-    pub old: Topic,
+pub struct PlannedTopic {
+    pub source_topic: Topic,
     /// The value of `migration.source` that identifies the source topic.
-    pub source: String,
+    pub source_id: String,
     pub state: TopicState,
     /// The partition count of the target topic, or 0 if it is missing.
-    pub new_partitions: usize,
+    pub target_partitions: usize,
 }
 
-impl Planned {
+impl PlannedTopic {
     /// The error if the copy differs from its source, or if the source topic was recreated.
     pub fn problem(&self) -> Option<String> {
-        let cluster = |source: &str| source.rsplit_once('/').map(|(cluster, _)| cluster.to_owned());
+        let cluster = |source_id: &str| source_id.rsplit_once('/').map(|(cluster, _)| cluster.to_owned());
         match &self.state {
-            TopicState::Diverged(mismatch) => Some(mismatch.message(&self.old.name)),
-            TopicState::Other(other) if cluster(other) == cluster(&self.source) => {
-                Some(recreated_text(&self.old.name))
+            TopicState::Diverged(mismatch) => Some(mismatch.message(&self.source_topic.name)),
+            TopicState::Other(other) if cluster(other) == cluster(&self.source_id) => {
+                Some(recreated_text(&self.source_topic.name))
             }
             _ => None,
         }
@@ -77,25 +77,27 @@ pub fn recreated_text(topic: &str) -> String {
     )
 }
 
-/// Fails if one of the topics has a [`Planned::problem`].
-pub fn require_no_problem(planned: &[Planned]) -> Result<(), CtlError> {
-    let problems: Vec<String> = planned.iter().filter_map(Planned::problem).collect();
-    failed(&problems, problems.len() as u64)
+/// Fails if one of the topics has a [`PlannedTopic::problem`].
+pub fn require_no_problem(planned: &[PlannedTopic]) -> Result<(), CtlError> {
+    let problems: Vec<String> = planned.iter().filter_map(PlannedTopic::problem).collect();
+    fail_on_problems(&problems, problems.len() as u64)
 }
 
 /// Whether the source topic is compacted.
-pub fn is_compacted(old: &mut Client, topic: &str) -> Result<bool, ClientError> {
+pub fn is_compacted(source_client: &mut Client, topic: &str) -> Result<bool, ClientError> {
     let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() };
-    let policy =
-        old.describe_configs(&resource, false)?.into_iter().find(|config| config.name == "cleanup.policy");
+    let policy = source_client
+        .describe_configs(&resource, false)?
+        .into_iter()
+        .find(|config| config.name == "cleanup.policy");
     Ok(policy.and_then(|config| config.value).is_some_and(|value| value.contains("compact")))
 }
 
 /// Fails unless all brokers of the target cluster support migration.
-pub fn check_takes_copies(new: &mut Client) -> Result<(), CtlError> {
-    match new.broker_without_copy_support()? {
+pub fn require_copy_support(target_client: &mut Client) -> Result<(), CtlError> {
+    match target_client.broker_without_copy_support()? {
         None => Ok(()),
-        Some((id, address)) => Err(CtlError::Refused(format!(
+        Some((id, address)) => Err(CtlError::Rejected(format!(
             "broker {id} of the target cluster ({address}) does not support migration: it is another Kafka implementation, or an older release that must be upgraded first"
         ))),
     }
@@ -103,37 +105,40 @@ pub fn check_takes_copies(new: &mut Client) -> Result<(), CtlError> {
 
 /// Describes the selected topics in both clusters.
 pub fn plan(
-    old: &mut Client,
-    new: &mut Client,
+    source_client: &mut Client,
+    target_client: &mut Client,
     selection: &SelectionArgs,
-    old_cluster: &str,
-) -> Result<Vec<Planned>, CtlError> {
-    let mut topics = source_topics::list(old)?;
-    if let Some(name) = source_topics::add_unlisted(old, &mut topics, selection.topic_names())?.first() {
-        return Err(old.no_such_topic(name).into());
+    source_cluster_id: &str,
+) -> Result<Vec<PlannedTopic>, CtlError> {
+    let mut topics = source_topics::list(source_client)?;
+    if let Some(name) =
+        source_topics::add_unlisted(source_client, &mut topics, selection.topic_names())?.first()
+    {
+        return Err(source_client.no_such_topic(name).into());
     }
     // A copy whose source topic is hidden by an ACL would be left behind unnoticed.
-    let copies = copies_without_source(new, selection, old_cluster, &topics)?;
-    source_topics::add_unlisted(old, &mut topics, copies.iter().map(String::as_str))?;
-    let topics: Vec<Topic> = topics.into_values().filter(|topic| selection.has_topic(topic)).collect();
+    let copies = copies_without_source(target_client, selection, source_cluster_id, &topics)?;
+    source_topics::add_unlisted(source_client, &mut topics, copies.iter().map(String::as_str))?;
+    let topics: Vec<Topic> = topics.into_values().filter(|topic| selection.includes_topic(topic)).collect();
     let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-    let there = new.topics_named(&names)?;
-    let existing: Vec<&str> = there.keys().map(String::as_str).collect();
-    let mut marks = new.config_in_topics(&existing, MIGRATION_SOURCE)?;
+    let target_topics = target_client.topics_named(&names)?;
+    let existing: Vec<&str> = target_topics.keys().map(String::as_str).collect();
+    let mut marks = target_client.config_in_topics(&existing, MIGRATION_SOURCE)?;
     let mut planned = Vec::new();
-    for original in topics {
-        let id = if original.id.is_nil() { original.name.clone() } else { uuid_text(original.id) };
-        let source = format!("{old_cluster}/{id}");
-        let copy = there.get(&original.name);
+    for source_topic in topics {
+        let id =
+            if source_topic.id.is_nil() { source_topic.name.clone() } else { uuid_text(source_topic.id) };
+        let source_id = format!("{source_cluster_id}/{id}");
+        let copy = target_topics.get(&source_topic.name);
         let state = match copy {
             None => TopicState::Missing,
             Some(copy) => {
                 let mark = marks.remove(&copy.name).expect("a result for each requested topic")?;
-                state_of(new, copy, mark.as_deref(), &source)?
+                target_state(target_client, copy, mark.as_deref(), &source_id)?
             }
         };
-        let new_partitions = copy.map_or(0, |copy| copy.partitions.len());
-        planned.push(Planned { old: original, source, state, new_partitions });
+        let target_partitions = copy.map_or(0, |copy| copy.partitions.len());
+        planned.push(PlannedTopic { source_topic, source_id, state, target_partitions });
     }
     Ok(planned)
 }
@@ -141,19 +146,19 @@ pub fn plan(
 /// The selected target topics that are copies from the source cluster, and whose source topics are not in
 /// `sources`.
 fn copies_without_source(
-    new: &mut Client,
+    target_client: &mut Client,
     selection: &SelectionArgs,
-    old_cluster: &str,
+    source_cluster_id: &str,
     sources: &BTreeMap<String, Topic>,
 ) -> Result<Vec<String>, ClientError> {
-    let targets = new.topics()?;
+    let targets = target_client.topics()?;
     let names: Vec<&str> = targets
         .iter()
-        .filter(|target| selection.has_topic(target) && !sources.contains_key(&target.name))
+        .filter(|target| selection.includes_topic(target) && !sources.contains_key(&target.name))
         .map(|target| target.name.as_str())
         .collect();
-    let (prefix, mut copies) = (format!("{old_cluster}/"), Vec::new());
-    for (name, mark) in new.config_in_topics(&names, MIGRATION_SOURCE)? {
+    let (prefix, mut copies) = (format!("{source_cluster_id}/"), Vec::new());
+    for (name, mark) in target_client.config_in_topics(&names, MIGRATION_SOURCE)? {
         match mark {
             Ok(Some(mark)) if mark.starts_with(&prefix) => copies.push(name),
             Ok(_) => {}
@@ -168,84 +173,89 @@ fn copies_without_source(
 }
 
 /// `mark` is the value of [`MIGRATION_SOURCE`] in `copy`.
-fn state_of(
-    new: &mut Client,
+fn target_state(
+    target_client: &mut Client,
     copy: &Topic,
     mark: Option<&str>,
-    source: &str,
+    source_id: &str,
 ) -> Result<TopicState, CtlError> {
-    match Mark::of(mark, source) {
+    match Mark::from_config(mark, source_id) {
         Mark::Copy => return Ok(TopicState::Copy),
         Mark::Diverged(mismatch) => return Ok(TopicState::Diverged(mismatch)),
-        Mark::Other(known) => return Ok(TopicState::Other(known)),
+        Mark::Other(other) => return Ok(TopicState::Other(other)),
         Mark::None => {}
     }
     let partitions: Vec<_> = copy.topic_partitions().collect();
-    let ends = new.offsets([copy], &partitions, OffsetSpec::Latest)?;
-    new.require_leaders([copy], &partitions)?;
-    Ok(if ends.values().all(|end| *end == 0) { TopicState::Empty } else { TopicState::Own })
+    let ends = target_client.offsets([copy], &partitions, OffsetSpec::Latest)?;
+    target_client.require_leaders([copy], &partitions)?;
+    Ok(if ends.values().all(|end| *end == 0) { TopicState::Empty } else { TopicState::Independent })
 }
 
 /// Returns the configs to set on a topic's copy, whether or not it exists yet. Changes nothing.
-pub fn configs_to_carry(
-    old: &mut Client,
-    new: &mut Client,
-    planned: &Planned,
+pub fn configs_to_copy(
+    source_client: &mut Client,
+    target_client: &mut Client,
+    planned: &PlannedTopic,
     replication_factor: i16,
-) -> Result<Vec<CarriedConfig>, ClientError> {
+) -> Result<Vec<ConfigToCopy>, ClientError> {
     let resource = resource(planned);
     let current = match planned.state {
         TopicState::Missing => {
-            let defaults = write_configs(new, planned, replication_factor, &[], true)?.into_iter();
-            defaults.map(|(name, value)| (name, Current { value, is_own: false })).collect()
+            let defaults = write_configs(target_client, planned, replication_factor, &[], true)?.into_iter();
+            defaults.map(|(name, value)| (name, TargetConfig { value, is_override: false })).collect()
         }
         _ => {
             let current = |config: ConfigEntry| {
-                Some((config.name, Current { value: config.value?, is_own: config.is_own }))
+                Some((config.name, TargetConfig { value: config.value?, is_override: config.is_own }))
             };
-            new.describe_configs(&resource, false)?.into_iter().filter_map(current).collect()
+            target_client.describe_configs(&resource, false)?.into_iter().filter_map(current).collect()
         }
     };
-    let mut carried = configs::to_carry(&old.describe_configs(&resource, false)?, &current);
-    let mut rejection =
-        |configs: &[CarriedConfig]| match write_configs(new, planned, replication_factor, configs, true) {
-            Err(ClientError::Refused { code: ErrorCode::INVALID_CONFIG, message, .. }) => {
-                Ok(Some(message.unwrap_or_default()))
-            }
-            outcome => outcome.map(|_| None),
-        };
-    if rejection(&carried)?.is_some() {
-        for config in &mut carried {
+    let mut selected = configs::to_copy(&source_client.describe_configs(&resource, false)?, &current);
+    let mut rejection = |configs: &[ConfigToCopy]| match write_configs(
+        target_client,
+        planned,
+        replication_factor,
+        configs,
+        true,
+    ) {
+        Err(ClientError::Rejected { code: ErrorCode::INVALID_CONFIG, message, .. }) => {
+            Ok(Some(message.unwrap_or_default()))
+        }
+        outcome => outcome.map(|_| None),
+    };
+    if rejection(&selected)?.is_some() {
+        for config in &mut selected {
             config.rejection = rejection(std::slice::from_ref(config))?;
         }
     }
-    Ok(carried)
+    Ok(selected)
 }
 
 /// Creates a copy, turns an empty topic into a copy, or updates a copy, in each case with the source topic's
 /// configs. Returns notes for the operator.
 pub fn configure(
-    old: &mut Client,
-    new: &mut Client,
-    planned: &Planned,
+    source_client: &mut Client,
+    target_client: &mut Client,
+    planned: &PlannedTopic,
     replication_factor: i16,
 ) -> Result<Vec<String>, CtlError> {
-    let topic = &planned.old.name;
-    let (mut remarks, mut accepted) = (Vec::new(), Vec::new());
-    for config in configs_to_carry(old, new, planned, replication_factor)? {
-        let CarriedConfig { name, value, .. } = &config;
+    let topic = &planned.source_topic.name;
+    let (mut notes, mut accepted) = (Vec::new(), Vec::new());
+    for config in configs_to_copy(source_client, target_client, planned, replication_factor)? {
+        let ConfigToCopy { name, value, .. } = &config;
         match &config.rejection {
             Some(reason) if config.is_required() => {
-                return Err(CtlError::Refused(format!(
+                return Err(CtlError::Rejected(format!(
                     "{topic}: the target cluster rejects {name}={value} ({reason}), and without it records could be lost or changed; \
                      change the config in the source cluster, or exclude the topic with --exclude-topic"
                 )));
             }
-            Some(reason) => remarks.push(format!("{topic}: skipped config {name}={value}: {reason}")),
+            Some(reason) => notes.push(format!("{topic}: skipped config {name}={value}: {reason}")),
             None => {
                 let replaced = config.replaces.as_ref().filter(|replaced| *replaced != value);
                 if let Some(replaced) = replaced.filter(|_| planned.state != TopicState::Missing) {
-                    remarks.push(format!(
+                    notes.push(format!(
                         "{topic}: {name} changed from {replaced} to {value} to match the source cluster"
                     ));
                 }
@@ -253,37 +263,43 @@ pub fn configure(
             }
         }
     }
-    write_configs(new, planned, replication_factor, &accepted, false)?;
-    Ok(remarks)
+    write_configs(target_client, planned, replication_factor, &accepted, false)?;
+    Ok(notes)
 }
 
-fn resource(planned: &Planned) -> ConfigResource {
-    ConfigResource { kind: ResourceKind::Topic, name: planned.old.name.clone() }
+fn resource(planned: &PlannedTopic) -> ConfigResource {
+    ConfigResource { kind: ResourceKind::Topic, name: planned.source_topic.name.clone() }
 }
 
 /// Sets these configs and the mark on the copy, creating it if it is missing. Returns all configs of a newly
 /// created topic.
 fn write_configs(
-    new: &mut Client,
-    planned: &Planned,
+    target_client: &mut Client,
+    planned: &PlannedTopic,
     replication_factor: i16,
-    configs: &[CarriedConfig],
+    configs: &[ConfigToCopy],
     validate_only: bool,
 ) -> Result<BTreeMap<String, String>, ClientError> {
     let mut configs: Vec<_> =
         configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
     // A copy has its mark; setting it again could undo a concurrent switch.
     if planned.state != TopicState::Copy {
-        configs.push((MIGRATION_SOURCE.to_owned(), planned.source.clone()));
+        configs.push((MIGRATION_SOURCE.to_owned(), planned.source_id.clone()));
     }
     if planned.state == TopicState::Missing {
-        let count = i32::try_from(planned.old.partitions.len()).unwrap_or(i32::MAX);
-        return create_topic(new, &planned.old.name, (count, replication_factor), &configs, validate_only);
+        let count = i32::try_from(planned.source_topic.partitions.len()).unwrap_or(i32::MAX);
+        return create_topic(
+            target_client,
+            &planned.source_topic.name,
+            (count, replication_factor),
+            &configs,
+            validate_only,
+        );
     }
     if !configs.is_empty() {
         let set = |(name, value)| ConfigChange { name, operation: ConfigOperation::Set, value };
         let changes: Vec<_> = configs.into_iter().map(set).collect();
-        new.alter_configs(&resource(planned), &changes, validate_only)?;
+        target_client.alter_configs(&resource(planned), &changes, validate_only)?;
     }
     Ok(BTreeMap::new())
 }
@@ -303,8 +319,8 @@ fn create_topic(
         configs: configs.to_vec(),
     };
     match client.create_topic(&topic, validate_only) {
-        Err(ClientError::Refused { what, code, message }) => {
-            Err(ClientError::Refused { what: format!("{what} in the target cluster"), code, message })
+        Err(ClientError::Rejected { action: what, code, message }) => {
+            Err(ClientError::Rejected { action: format!("{what} in the target cluster"), code, message })
         }
         created => Ok(created?.configs),
     }
@@ -320,7 +336,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         selection: SelectionArgs,
     }
@@ -328,8 +344,8 @@ mod tests {
     /// The states of the planned topics, or the exit code. The source cluster's id is "old".
     fn states(source: &FakeBroker, target: &FakeBroker, args: &[&str]) -> Result<Vec<TopicState>, u8> {
         let client = |broker: &FakeBroker| Client::new(vec![broker.address.clone()], Duration::from_secs(30));
-        let line = Line::parse_from(["migrate"].iter().chain(args));
-        let planned = plan(&mut client(source), &mut client(target), &line.selection, "old");
+        let cli = TestCli::parse_from(["migrate"].iter().chain(args));
+        let planned = plan(&mut client(source), &mut client(target), &cli.selection, "old");
         Ok(planned.map_err(|error| error.exit_code())?.into_iter().map(|topic| topic.state).collect())
     }
 
@@ -366,7 +382,7 @@ mod tests {
             (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Ok(vec![])),
             (ErrorCode::UNKNOWN_SERVER_ERROR, Err(1)),
         ] {
-            target.refuse_configs("unrelated", code);
+            target.reject_describe_configs("unrelated", code);
             assert_eq!(states(&source, &target, &[]), expected, "{code:?}");
         }
     }
@@ -379,6 +395,6 @@ mod tests {
         let other = TopicState::Other("other/b".to_owned());
         let expected = vec![TopicState::Copy, other, TopicState::Empty, TopicState::Missing];
         assert_eq!(states(&source, &target, &[]), Ok(expected));
-        assert_eq!(target.described_configs(), 2);
+        assert_eq!(target.describe_configs_count(), 2);
     }
 }

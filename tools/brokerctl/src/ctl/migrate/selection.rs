@@ -6,7 +6,7 @@ use crate::client::{GroupListing, Topic};
 use crate::ctl::pattern::Pattern;
 
 /// The name prefix of topics that are internal to brokers and management tools.
-const OWN_PREFIX: &str = "__";
+const INTERNAL_PREFIX: &str = "__";
 
 /// Options that select topics and groups.
 #[derive(Debug, Clone, Args)]
@@ -35,22 +35,22 @@ pub struct SelectionArgs {
 
 impl SelectionArgs {
     /// Whether all ACLs and quotas are copied.
-    pub fn has_all_access(&self) -> bool {
+    pub fn includes_all_access(&self) -> bool {
         self.all_access || self.topics.is_empty()
     }
 
-    pub fn has_topic(&self, topic: &Topic) -> bool {
+    pub fn includes_topic(&self, topic: &Topic) -> bool {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(&topic.name));
-        let is_named = match topic.name.starts_with(OWN_PREFIX) {
+        let is_selected = match topic.name.starts_with(INTERNAL_PREFIX) {
             // Such topics may belong to tools and be meaningless in another cluster, so they must be selected
             // explicitly.
             true => {
-                let named = self.topics.iter().filter(|pattern| pattern.begins_with(OWN_PREFIX));
-                named.clone().any(|pattern| pattern.matches(&topic.name))
+                let explicit = self.topics.iter().filter(|pattern| pattern.starts_with(INTERNAL_PREFIX));
+                explicit.clone().any(|pattern| pattern.matches(&topic.name))
             }
             false => self.topics.is_empty() || matches(&self.topics),
         };
-        !topic.is_internal && is_named && !matches(&self.excluded_topics)
+        !topic.is_internal && is_selected && !matches(&self.excluded_topics)
     }
 
     /// The topics that were selected by literal name rather than by pattern.
@@ -59,12 +59,12 @@ impl SelectionArgs {
     }
 
     /// Share groups are never migrated, because they have no committed offsets.
-    pub fn has_group(&self, group: &GroupListing) -> bool {
+    pub fn includes_group(&self, group: &GroupListing) -> bool {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(&group.id));
-        let is_named = self.groups.is_empty() || matches(&self.groups);
+        let is_selected = self.groups.is_empty() || matches(&self.groups);
         group.kind != "share"
             && group.id != super::checkpoints::GROUP
-            && is_named
+            && is_selected
             && !matches(&self.excluded_groups)
     }
 }
@@ -75,17 +75,17 @@ mod tests {
 
     fn selected<'a>(args: &[&str], names: &[&'a str]) -> Vec<&'a str> {
         #[derive(clap::Parser)]
-        struct Line {
+        struct TestCli {
             #[command(flatten)]
             selection: SelectionArgs,
         }
-        let line = <Line as clap::Parser>::parse_from(["migrate"].iter().chain(args));
+        let cli = <TestCli as clap::Parser>::parse_from(["migrate"].iter().chain(args));
         let topic = |name: &str| Topic { name: name.to_owned(), ..Topic::default() };
-        names.iter().copied().filter(|name| line.selection.has_topic(&topic(name))).collect()
+        names.iter().copied().filter(|name| cli.selection.includes_topic(&topic(name))).collect()
     }
 
     #[test]
-    fn the_brokers_own_topics_are_left_out_unless_they_are_named() {
+    fn double_underscore_topics_are_excluded_unless_selected_explicitly() {
         let names = ["orders", "_schemas", "__amazon_msk_canary", "payments"];
         assert_eq!(selected(&[], &names), ["orders", "_schemas", "payments"]);
         assert_eq!(selected(&["--topic", "*s"], &names), ["orders", "_schemas", "payments"]);

@@ -9,22 +9,22 @@ type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// Fails if one of the source topics `names` has uncopied records, or if an offline partition makes that
 /// unknown.
-pub fn check(old: &mut Client, new: &mut Client, names: &[&str]) -> Result<(), CtlError> {
+pub fn check(source_client: &mut Client, target_client: &mut Client, names: &[&str]) -> Result<(), CtlError> {
     let mut uncopied = Vec::new();
     for name in names {
-        let source = match old.topic(name, false) {
+        let source = match source_client.topic(name, false) {
             Err(ClientError::NoSuchTopic { .. }) => continue,
             source => source?,
         };
-        let target = new.topic(name, false)?;
-        if has_records_beyond(old, &source, new, &target)? {
+        let target = target_client.topic(name, false)?;
+        if has_records_beyond(source_client, &source, target_client, &target)? {
             uncopied.push(*name);
         }
     }
     if uncopied.is_empty() {
         return Ok(());
     }
-    Err(CtlError::Refused(format!(
+    Err(CtlError::Rejected(format!(
         "the source cluster has uncopied records in {}, because the target cluster has a topic of that name that is \
          not a copy; use --into-empty if that topic is empty, or exclude it with --exclude-topic",
         uncopied.join(", ")
@@ -33,9 +33,9 @@ pub fn check(old: &mut Client, new: &mut Client, names: &[&str]) -> Result<(), C
 
 /// Whether `source` has records at offsets that `target` has not reached.
 fn has_records_beyond(
-    old: &mut Client,
+    source_client: &mut Client,
     source: &Topic,
-    new: &mut Client,
+    target_client: &mut Client,
     target: &Topic,
 ) -> Result<bool, CtlError> {
     let offsets = |client: &mut Client, topic: &Topic, spec| {
@@ -43,14 +43,14 @@ fn has_records_beyond(
         client.require_leaders([topic], &partitions)?;
         client.offsets([topic], &partitions, spec)
     };
-    let starts = offsets(old, source, OffsetSpec::Earliest)?;
-    let ends = offsets(old, source, OffsetSpec::Latest)?;
-    let reached = offsets(new, target, OffsetSpec::Latest)?;
-    has_offsets_beyond(&starts, &ends, &reached)
+    let starts = offsets(source_client, source, OffsetSpec::Earliest)?;
+    let ends = offsets(source_client, source, OffsetSpec::Latest)?;
+    let target_ends = offsets(target_client, target, OffsetSpec::Latest)?;
+    has_offsets_beyond(&starts, &ends, &target_ends)
 }
 
 /// Whether a partition has offsets in `starts..ends` that are not below `target_ends`.
-fn has_offsets_beyond(starts: &Offsets, ends: &Offsets, reached: &Offsets) -> Result<bool, CtlError> {
+fn has_offsets_beyond(starts: &Offsets, ends: &Offsets, target_ends: &Offsets) -> Result<bool, CtlError> {
     let is_incomplete =
         |partition: &&TopicPartition| starts.contains_key(partition) != ends.contains_key(partition);
     if let Some(partition) = starts.keys().chain(ends.keys()).find(is_incomplete) {
@@ -60,7 +60,7 @@ fn has_offsets_beyond(starts: &Offsets, ends: &Offsets, reached: &Offsets) -> Re
     }
     // The target topic may have fewer partitions.
     Ok(ends.iter().zip(starts.values()).any(|((partition, end), start)| {
-        end > start && reached.get(partition).is_none_or(|reached| end > reached)
+        end > start && target_ends.get(partition).is_none_or(|target_ends| end > target_ends)
     }))
 }
 
@@ -84,13 +84,13 @@ mod tests {
     }
 
     #[test]
-    fn an_offline_partition_is_not_taken_for_an_empty_one() {
+    fn an_offline_partition_is_not_treated_as_empty() {
         let (source, target) = (broker(&[100]), broker(&[0]));
         assert_eq!(exit_code(&source, &target), 1);
-        source.lead("t", 0, false);
+        source.set_online("t", 0, false);
         assert_eq!(exit_code(&source, &target), 3);
-        source.lead("t", 0, true);
-        target.lead("t", 0, false);
+        source.set_online("t", 0, true);
+        target.set_online("t", 0, false);
         assert_eq!(exit_code(&source, &target), 3);
     }
 

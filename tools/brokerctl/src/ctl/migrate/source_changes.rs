@@ -3,58 +3,67 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::board::{Board, Copying};
 use super::cutover::Cutover;
 use super::migration::Migration;
-use super::plan::{Planned, TopicState};
+use super::plan::{PlannedTopic, TopicState};
+use super::tracker::{PartitionProgress, ProgressTracker};
 use super::{names_text, skipped, source_topics};
 use crate::client::{OffsetSpec, Topic, TopicPartition, is_recreated};
 use crate::ctl::CtlError;
 
 /// Fails if the selected source topics differ from `planned`, or have records that were not copied.
-pub fn check(migration: &mut Migration<'_>, planned: &[Planned], cutover: Cutover) -> Result<(), CtlError> {
+pub fn check(
+    migration: &mut Migration<'_>,
+    planned: &[PlannedTopic],
+    cutover: Cutover,
+) -> Result<(), CtlError> {
     let current = check_topics(migration, planned, cutover)?;
-    let (copied, others): (Vec<&Planned>, Vec<&Planned>) =
+    let (copied, others): (Vec<&PlannedTopic>, Vec<&PlannedTopic>) =
         planned.iter().partition(|topic| topic.state == TopicState::Copy);
-    let copied: Vec<&Topic> = copied.iter().filter_map(|topic| current.get(&topic.old.name)).collect();
+    let copied: Vec<&Topic> =
+        copied.iter().filter_map(|topic| current.get(&topic.source_topic.name)).collect();
     check_end_offsets(migration, &copied)?;
-    let names: Vec<&str> = others.iter().map(|topic| topic.old.name.as_str()).collect();
-    skipped::check(&mut migration.old, &mut migration.new, &names)
+    let names: Vec<&str> = others.iter().map(|topic| topic.source_topic.name.as_str()).collect();
+    skipped::check(&mut migration.source, &mut migration.target, &names)
 }
 
 /// Fails if the selected source topics differ from `planned`, and otherwise returns them.
 pub fn check_topics(
     migration: &mut Migration<'_>,
-    planned: &[Planned],
+    planned: &[PlannedTopic],
     cutover: Cutover,
 ) -> Result<BTreeMap<String, Topic>, CtlError> {
-    let mut current = source_topics::list(&mut migration.old)?;
-    current.retain(|_, topic| migration.selection.has_topic(topic));
-    let names = planned.iter().map(|topic| topic.old.name.as_str());
-    source_topics::add_unlisted(&mut migration.old, &mut current, names)?;
+    let mut current = source_topics::list(&mut migration.source)?;
+    current.retain(|_, topic| migration.selection.includes_topic(topic));
+    let names = planned.iter().map(|topic| topic.source_topic.name.as_str());
+    source_topics::add_unlisted(&mut migration.source, &mut current, names)?;
     check_metadata(planned, &current, cutover)?;
     Ok(current)
 }
 
 /// Fails if a topic was created, or if a copied topic was deleted, recreated or given more partitions.
 fn check_metadata(
-    planned: &[Planned],
+    planned: &[PlannedTopic],
     current: &BTreeMap<String, Topic>,
     cutover: Cutover,
 ) -> Result<(), CtlError> {
-    let known: BTreeSet<&str> = planned.iter().map(|topic| topic.old.name.as_str()).collect();
+    let known: BTreeSet<&str> = planned.iter().map(|topic| topic.source_topic.name.as_str()).collect();
     let created: Vec<&str> =
         current.keys().map(String::as_str).filter(|name| !known.contains(name)).collect();
     let (mut deleted, mut recreated, mut expanded) = (Vec::new(), Vec::new(), Vec::new());
-    for Planned { old: before, .. } in planned.iter().filter(|topic| topic.state == TopicState::Copy) {
+    for PlannedTopic { source_topic: before, .. } in
+        planned.iter().filter(|topic| topic.state == TopicState::Copy)
+    {
         let name = before.name.as_str();
         match current.get(name) {
             None => deleted.push(name),
             // Without topic ids, only a lower partition count reveals it.
-            Some(now) if is_recreated(before.id, now) || now.partitions.len() < before.partitions.len() => {
+            Some(after)
+                if is_recreated(before.id, after) || after.partitions.len() < before.partitions.len() =>
+            {
                 recreated.push(name);
             }
-            Some(now) if now.partitions.len() > before.partitions.len() => expanded.push(name),
+            Some(after) if after.partitions.len() > before.partitions.len() => expanded.push(name),
             Some(_) => {}
         }
     }
@@ -62,7 +71,7 @@ fn check_metadata(
         Cutover::Done => "add the partitions in the target cluster with 'brokerctl topic alter'",
         _ => "run 'brokerctl migrate finish' again",
     };
-    let error = if deleted.is_empty() { CtlError::Refused } else { CtlError::NotFound };
+    let error = if deleted.is_empty() { CtlError::Rejected } else { CtlError::NotFound };
     let changes = [
         (
             created,
@@ -84,8 +93,11 @@ fn check_metadata(
     let problems: Vec<String> = changes
         .into_iter()
         .filter(|(names, ..)| !names.is_empty())
-        .map(|(names, (one, many), remedy)| {
-            format!("{} in the source cluster in the meantime; {remedy}", names_text(&names, one, many))
+        .map(|(names, (singular, plural), remedy)| {
+            format!(
+                "{} in the source cluster in the meantime; {remedy}",
+                names_text(&names, singular, plural)
+            )
         })
         .collect();
     if problems.is_empty() { Ok(()) } else { Err(error(problems.join(". "))) }
@@ -95,25 +107,25 @@ fn check_metadata(
 fn check_end_offsets(migration: &mut Migration<'_>, topics: &[&Topic]) -> Result<(), CtlError> {
     let topics = || topics.iter().copied();
     let partitions: Vec<TopicPartition> = topics().flat_map(Topic::topic_partitions).collect();
-    let ends = migration.old.offsets(topics(), &partitions, OffsetSpec::Latest)?;
-    migration.old.require_leaders(topics(), &partitions)?;
-    let late = late_partitions(&migration.board, &ends);
+    let ends = migration.source.offsets(topics(), &partitions, OffsetSpec::Latest)?;
+    migration.source.require_leaders(topics(), &partitions)?;
+    let late = late_partitions(&migration.tracker, &ends);
     if late.is_empty() {
         return Ok(());
     }
-    Err(CtlError::Refused(format!(
+    Err(CtlError::Rejected(format!(
         "new records arrived in the source cluster during the switch and were not copied: {}",
         late.join(", ")
     )))
 }
 
 /// The partitions whose copies are not known to end at `ends`.
-fn late_partitions(board: &Board, ends: &BTreeMap<TopicPartition, i64>) -> Vec<String> {
-    let partitions = board.partitions();
+fn late_partitions(tracker: &ProgressTracker, ends: &BTreeMap<TopicPartition, i64>) -> Vec<String> {
+    let partitions = tracker.partitions();
     let late = ends.iter().filter_map(|(partition, end)| {
-        let copying = partitions.get(partition);
-        let copied = copying.and_then(Copying::confirmed_end).unwrap_or(0);
-        (copied != *end).then(|| match copying.and_then(|copying| copying.trouble.as_ref()) {
+        let progress = partitions.get(partition);
+        let copied = progress.and_then(PartitionProgress::confirmed_end).unwrap_or(0);
+        (copied != *end).then(|| match progress.and_then(|progress| progress.last_error.as_ref()) {
             Some(cause) => format!("{partition} from offset {copied} ({cause})"),
             None => format!("{partition} from offset {copied}"),
         })
@@ -140,12 +152,17 @@ mod tests {
         Topic { name: name.to_owned(), id: Uuid::from_u128(id), is_internal: false, partitions }
     }
 
-    fn planned(before: &Topic, state: TopicState) -> Planned {
-        Planned { old: before.clone(), source: String::new(), state, new_partitions: before.partitions.len() }
+    fn planned(before: &Topic, state: TopicState) -> PlannedTopic {
+        PlannedTopic {
+            source_topic: before.clone(),
+            source_id: String::new(),
+            state,
+            target_partitions: before.partitions.len(),
+        }
     }
 
-    fn error(before: &Topic, state: TopicState, now: &[Topic], cutover: Cutover) -> Option<String> {
-        let current = now.iter().map(|topic| (topic.name.clone(), topic.clone())).collect();
+    fn error(before: &Topic, state: TopicState, after: &[Topic], cutover: Cutover) -> Option<String> {
+        let current = after.iter().map(|topic| (topic.name.clone(), topic.clone())).collect();
         check_metadata(&[planned(before, state)], &current, cutover)
             .err()
             .map(|error| cutover.annotate(error).to_string())
@@ -154,7 +171,7 @@ mod tests {
     #[test]
     fn every_change_to_the_source_topics_is_reported_with_the_outcome() {
         let before = topic("a", 1, 2);
-        for (now, expected) in [
+        for (after, expected) in [
             (vec![before.clone(), topic("b", 2, 1)], "1 topic was created (b)"),
             (vec![], "1 topic was deleted (a)"),
             (vec![topic("a", 2, 2)], "1 topic was recreated (a)"),
@@ -162,7 +179,7 @@ mod tests {
             (vec![topic("a", 1, 3)], "1 topic was given more partitions (a)"),
         ] {
             for cutover in [Cutover::NotStarted, Cutover::Done] {
-                let message = error(&before, TopicState::Copy, &now, cutover).expect(expected);
+                let message = error(&before, TopicState::Copy, &after, cutover).expect(expected);
                 assert!(message.starts_with(expected), "{message}");
                 assert_eq!(message.contains("no topics were switched"), cutover == Cutover::NotStarted);
             }
@@ -174,18 +191,23 @@ mod tests {
         let (before, cutover) = (topic("a", 1, 2), Cutover::NotStarted);
         assert_eq!(error(&before, TopicState::Copy, &[topic("a", 1, 2)], cutover), None);
         assert_eq!(error(&before, TopicState::Copy, &[topic("a", 0, 2)], cutover), None);
-        assert_eq!(error(&before, TopicState::Own, &[], cutover), None);
+        assert_eq!(error(&before, TopicState::Independent, &[], cutover), None);
     }
 
     #[test]
     fn late_records_are_found_while_the_end_of_the_copy_is_unknown() {
-        let (board, partition) = (Board::default(), TopicPartition::new("a", 0));
-        let copying =
-            Copying { last_copied: Some(5), ..Copying::new(String::new(), Uuid::nil(), (0, 5, 5), 0) };
-        board.add([(partition.clone(), copying)], 1);
-        let late = |end| late_partitions(&board, &BTreeMap::from([(partition.clone(), end)]));
+        let (tracker, partition) = (ProgressTracker::default(), TopicPartition::new("a", 0));
+        let progress = PartitionProgress {
+            last_target_end: Some(5),
+            ..PartitionProgress::new(String::new(), Uuid::nil(), (0, 5, 5), 0)
+        };
+        tracker.add([(partition.clone(), progress)], 1);
+        let late = |end| late_partitions(&tracker, &BTreeMap::from([(partition.clone(), end)]));
         assert_eq!((late(5), late(6)), (vec![], vec!["a-0 from offset 5".to_owned()]));
-        board.partitions().values_mut().for_each(|copying| copying.trouble = Some("denied".to_owned()));
+        tracker
+            .partitions()
+            .values_mut()
+            .for_each(|progress| progress.last_error = Some("denied".to_owned()));
         assert_eq!(late(6), ["a-0 from offset 5 (denied)"]);
     }
 

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use crate::client::{Client, ClientError, Topic};
 
 /// The topics that the principal may describe, by name.
-pub fn list(old: &mut Client) -> Result<BTreeMap<String, Topic>, ClientError> {
-    Ok(old.topics()?.into_iter().map(|topic| (topic.name.clone(), topic)).collect())
+pub fn list(source: &mut Client) -> Result<BTreeMap<String, Topic>, ClientError> {
+    Ok(source.topics()?.into_iter().map(|topic| (topic.name.clone(), topic)).collect())
 }
 
 /// Requests each of `names` that `topics` lacks, and adds it. Returns the names that do not exist; a denied
 /// topic is an error.
 pub fn add_unlisted<'a>(
-    old: &mut Client,
+    source: &mut Client,
     topics: &mut BTreeMap<String, Topic>,
     names: impl IntoIterator<Item = &'a str>,
 ) -> Result<Vec<&'a str>, ClientError> {
@@ -22,7 +22,7 @@ pub fn add_unlisted<'a>(
         if topics.contains_key(name) {
             continue;
         }
-        match old.topic(name, false) {
+        match source.topic(name, false) {
             Err(ClientError::NoSuchTopic { .. }) => missing.push(name),
             topic => {
                 topics.insert(name.to_owned(), topic?);

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::groups::GroupSync;
 use super::migration::Migration;
-use super::plan::{self, Planned, TopicState};
+use super::plan::{self, PlannedTopic, TopicState};
 use crate::client::{OffsetSpec, TopicPartition};
 use crate::ctl::CtlError;
 use crate::ctl::table::{cell, write_table};
@@ -21,41 +21,46 @@ pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) ->
 
 fn show(
     migration: &mut Migration<'_>,
-    planned: &[Planned],
+    planned: &[PlannedTopic],
     is_json: bool,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     let mut rows = Vec::new();
     for topic in planned {
-        rows.push((topic, behind(migration, topic)?));
+        rows.push((topic, topic_lag(migration, topic)?));
     }
-    let copies: Vec<Planned> =
+    let copies: Vec<PlannedTopic> =
         planned.iter().filter(|topic| topic.state == TopicState::Copy).cloned().collect();
     let mut groups = Vec::new();
     if !copies.is_empty() {
-        migration.put_on_board(&copies.iter().collect::<Vec<_>>(), &BTreeMap::new())?;
+        migration.track_topics(&copies.iter().collect::<Vec<_>>(), &BTreeMap::new())?;
         for (partition, end) in copy_ends(migration, &copies)? {
-            migration.board.found(&partition, end);
+            migration.tracker.set_target_end(&partition, end);
         }
-        let clients = (&mut migration.old, &mut migration.new);
-        groups = GroupSync::default().sync(clients, &migration.board, migration.selection, false)?;
+        let clients = (&mut migration.source, &mut migration.target);
+        groups = GroupSync::default().sync(clients, &migration.tracker, migration.selection, false)?;
     }
     if is_json {
-        let topics = rows.iter().map(|(topic, behind)| {
-            json!({ "topic": topic.old.name, "state": state_names(&topic.state).0, "partitions": topic.old.partitions.len(), "behind": behind })
+        let topics = rows.iter().map(|(topic, topic_lag)| {
+            json!({ "topic": topic.source_topic.name, "state": state_names(&topic.state).0, "partitions": topic.source_topic.partitions.len(), "behind": topic_lag })
         });
         let groups = groups.iter().map(|group| {
             json!({
                 "group": group.id, "partitions": group.partitions, "different": group.different,
-                "used_in_old": group.is_used_in_old, "used_in_new": group.is_used_in_new,
+                "used_in_old": group.is_active_in_source, "used_in_new": group.is_active_in_target,
             })
         });
         let value = json!({ "topics": topics.collect::<Vec<_>>(), "groups": groups.collect::<Vec<_>>() });
         return writeln!(out, "{value}").map_err(CtlError::stdout);
     }
-    let cells = rows.iter().map(|(topic, behind)| {
-        let partitions = topic.old.partitions.len().to_string();
-        vec![topic.old.name.clone(), partitions, cell(*behind), state_names(&topic.state).1.to_owned()]
+    let cells = rows.iter().map(|(topic, topic_lag)| {
+        let partitions = topic.source_topic.partitions.len().to_string();
+        vec![
+            topic.source_topic.name.clone(),
+            partitions,
+            cell(*topic_lag),
+            state_names(&topic.state).1.to_owned(),
+        ]
     });
     write_table(out, &["TOPIC", "PARTITIONS", "LAG", "STATE"], &cells.collect::<Vec<_>>())
         .map_err(CtlError::stdout)?;
@@ -64,13 +69,18 @@ fn show(
     }
     writeln!(out).map_err(CtlError::stdout)?;
     let cells = groups.iter().map(|group| {
-        let used = match (group.is_used_in_old, group.is_used_in_new) {
+        let active_in = match (group.is_active_in_source, group.is_active_in_target) {
             (false, false) => "neither",
             (true, false) => "source",
             (false, true) => "target",
             (true, true) => "both",
         };
-        vec![group.id.clone(), group.partitions.to_string(), group.different.to_string(), used.to_owned()]
+        vec![
+            group.id.clone(),
+            group.partitions.to_string(),
+            group.different.to_string(),
+            active_in.to_owned(),
+        ]
     });
     write_table(out, &["GROUP", "PARTITIONS", "DIFFERING OFFSETS", "ACTIVE IN"], &cells.collect::<Vec<_>>())
         .map_err(CtlError::stdout)
@@ -81,7 +91,9 @@ fn state_names(state: &TopicState) -> (&'static str, &'static str) {
     match state {
         TopicState::Missing => ("not begun", "not started"),
         TopicState::Copy => ("copying", "copying"),
-        TopicState::Own | TopicState::Empty => ("switched, or never copied", "switched, or never copied"),
+        TopicState::Independent | TopicState::Empty => {
+            ("switched, or never copied", "switched, or never copied")
+        }
         TopicState::Diverged(_) => ("diverged", "differs from the source"),
         TopicState::Other(_) => ("a copy of another topic", "copy of another topic"),
     }
@@ -89,15 +101,15 @@ fn state_names(state: &TopicState) -> (&'static str, &'static str) {
 
 /// The number of offsets left to copy; `None` if the target topic is not a copy, or if a partition is
 /// offline.
-fn behind(migration: &mut Migration<'_>, topic: &Planned) -> Result<Option<i64>, CtlError> {
+fn topic_lag(migration: &mut Migration<'_>, topic: &PlannedTopic) -> Result<Option<i64>, CtlError> {
     if topic.state != TopicState::Copy {
         return Ok(None);
     }
-    let partitions: Vec<TopicPartition> = topic.old.topic_partitions().collect();
-    let ends = migration.old.offsets([&topic.old], &partitions, OffsetSpec::Latest)?;
-    let target = migration.new.topics_named(&[&topic.old.name])?;
-    let Some(target) = target.get(&topic.old.name) else { return Ok(None) };
-    let copied = migration.new.offsets(
+    let partitions: Vec<TopicPartition> = topic.source_topic.topic_partitions().collect();
+    let ends = migration.source.offsets([&topic.source_topic], &partitions, OffsetSpec::Latest)?;
+    let target = migration.target.topics_named(&[&topic.source_topic.name])?;
+    let Some(target) = target.get(&topic.source_topic.name) else { return Ok(None) };
+    let copied = migration.target.offsets(
         [target],
         &target.topic_partitions().collect::<Vec<_>>(),
         OffsetSpec::Latest,
@@ -122,13 +134,13 @@ fn lag(
 
 fn copy_ends(
     migration: &mut Migration<'_>,
-    copies: &[Planned],
+    copies: &[PlannedTopic],
 ) -> Result<Vec<(TopicPartition, i64)>, CtlError> {
-    let names: Vec<&str> = copies.iter().map(|topic| topic.old.name.as_str()).collect();
-    let topics = migration.new.topics_named(&names)?;
+    let names: Vec<&str> = copies.iter().map(|topic| topic.source_topic.name.as_str()).collect();
+    let topics = migration.target.topics_named(&names)?;
     let partitions: Vec<TopicPartition> =
         topics.values().flat_map(|topic| topic.topic_partitions()).collect();
-    Ok(migration.new.offsets(topics.values(), &partitions, OffsetSpec::Latest)?.into_iter().collect())
+    Ok(migration.target.offsets(topics.values(), &partitions, OffsetSpec::Latest)?.into_iter().collect())
 }
 
 #[cfg(test)]

@@ -11,28 +11,28 @@ use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
 use protocol::records::{BatchError, iter_batches};
 
 use super::checkpoints::Checkpoint;
-use super::compare::{Answers, compare};
+use super::compare::{FetchPair, compare};
 use crate::client::{
     Client, ClientError, FetchLimits, FetchedPartition, LeaderCache, OffsetSpec, TopicPartition,
 };
 
-const FETCH: FetchLimits =
+const FETCH_LIMITS: FetchLimits =
     FetchLimits { partition_max_bytes: 16 << 20, max_bytes: 16 << 20, max_wait_ms: 500 };
 /// A broker returns the first batch whatever the limit (KIP-74).
-const FIRST_BATCH: FetchLimits = FetchLimits { partition_max_bytes: 1, ..FETCH };
+const FIRST_BATCH_LIMITS: FetchLimits = FetchLimits { partition_max_bytes: 1, ..FETCH_LIMITS };
 /// After this many consecutive empty responses, compaction is assumed to have removed the records.
-pub const EMPTY_RESPONSES_MAX: u32 = 5;
+pub const MAX_EMPTY_RESPONSES: u32 = 5;
 
 /// A client of one cluster, with its partition leaders.
-pub struct Cluster {
+pub struct ClusterClient {
     pub client: Client,
     /// The leaders of the topics that the client reads or writes.
     pub leaders: LeaderCache,
 }
 
-impl Cluster {
-    pub fn new(client: Client) -> Cluster {
-        Cluster { client, leaders: LeaderCache::default() }
+impl ClusterClient {
+    pub fn new(client: Client) -> ClusterClient {
+        ClusterClient { client, leaders: LeaderCache::default() }
     }
 
     /// Returns `None` if the fetch must be retried because of a partition error or throttling.
@@ -74,7 +74,7 @@ pub struct Scope<'a> {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     /// The number of identical records.
-    pub same: u64,
+    pub identical: u64,
     /// The offsets of the differing records in ascending order, each with a description.
     pub different: Vec<(i64, &'static str)>,
 }
@@ -133,25 +133,25 @@ impl Verification {
     }
 
     /// The checkpoint for later runs: everything below it has been verified.
-    pub fn reached(&self) -> Option<Checkpoint> {
+    pub fn checkpoint_to_store(&self) -> Option<Checkpoint> {
         self.checkpoint.filter(|_| !self.has_skipped)
     }
 
     /// Compares the next records, if there are any, and confirms the checkpoint.
     pub fn step(
         &mut self,
-        old: &mut Cluster,
-        new: &mut Cluster,
+        source: &mut ClusterClient,
+        target: &mut ClusterClient,
         scope: &Scope<'_>,
     ) -> Result<Findings, VerifyError> {
         let from = self.checked.max(scope.offsets.start);
         let (findings, end, last) = match from < scope.offsets.end {
-            true => self.compare_from(old, new, scope, from)?,
+            true => self.compare_from(source, target, scope, from)?,
             false => (Findings::default(), from, None),
         };
         if !findings.different.is_empty() {
             self.checked = end;
-        } else if self.is_checkpoint_intact(old, scope)? {
+        } else if self.is_checkpoint_intact(source, scope)? {
             self.checked = end;
             self.checkpoint = last.filter(|last| last.end > self.checkpoint_end()).or(self.checkpoint);
         } else {
@@ -165,81 +165,89 @@ impl Verification {
     /// Returns the findings, the offset up to which they reach, and the last source batch below it.
     fn compare_from(
         &mut self,
-        old: &mut Cluster,
-        new: &mut Cluster,
+        source: &mut ClusterClient,
+        target: &mut ClusterClient,
         scope: &Scope<'_>,
         from: i64,
     ) -> Result<(Findings, i64, Option<Checkpoint>), VerifyError> {
         let unavailable = |cluster| VerifyError::Unavailable { offset: from, cluster };
-        let copy =
-            new.fetch(scope.partition, from, FETCH, READ_COMMITTED)?.filter(|copy| !copy.records.is_empty());
+        let copy = target
+            .fetch(scope.partition, from, FETCH_LIMITS, READ_COMMITTED)?
+            .filter(|copy| !copy.records.is_empty());
         let Some(copy) = copy else {
             // The target's start follows the source's, so it has to be read first.
-            let copy_start = new.offset(scope.partition, OffsetSpec::Earliest)?;
-            return Err(match copy_start.zip(old.offset(scope.partition, OffsetSpec::Earliest)?) {
+            let copy_start = target.offset(scope.partition, OffsetSpec::Earliest)?;
+            return Err(match copy_start.zip(source.offset(scope.partition, OffsetSpec::Earliest)?) {
                 Some((copy_start, start)) if start < copy_start => VerifyError::BelowStart(start..copy_start),
                 _ => unavailable("target"),
             });
         };
-        let original =
-            old.fetch(scope.partition, from, FETCH, READ_COMMITTED)?.ok_or(unavailable("source"))?;
+        let original = source
+            .fetch(scope.partition, from, FETCH_LIMITS, READ_COMMITTED)?
+            .ok_or(unavailable("source"))?;
         let to = scope.offsets.end.min(original.last_stable_offset);
         // A slow read from tiered storage is empty too.
-        if to <= from || original.records.is_empty() && !(self.stays_empty() && scope.is_compacted) {
+        if to <= from || original.records.is_empty() && !(self.record_empty_response() && scope.is_compacted)
+        {
             return Err(unavailable("source"));
         }
-        let answers = Answers { original: &original.records, aborted: original.aborted, copy: &copy.records };
-        let compared = compare(answers, from, to)?;
-        if compared.end <= from {
+        let fetches = FetchPair { source: &original.records, aborted: original.aborted, copy: &copy.records };
+        let comparison = compare(fetches, from, to)?;
+        if comparison.end <= from {
             return Err(unavailable("source"));
         }
         let mut last = None;
-        for batch in iter_batches(&original.records).tolerate_cut_tail() {
+        for batch in iter_batches(&original.records).allow_truncated_tail() {
             let batch = batch?;
-            if batch.next_offset() <= compared.end {
+            if batch.next_offset() <= comparison.end {
                 last = Some(Checkpoint::after(&batch));
             }
         }
-        let extra = compared.extra.into_iter().filter(|_| !scope.is_compacted);
-        let wrong = compared
-            .wrong
+        let extra = comparison.extra.into_iter().filter(|_| !scope.is_compacted);
+        let mismatched = comparison
+            .mismatched
             .into_iter()
             .map(|offset| (offset, "is missing or different in the target cluster"));
         let mut different: Vec<_> =
-            wrong.chain(extra.map(|offset| (offset, "exists only in the target cluster"))).collect();
+            mismatched.chain(extra.map(|offset| (offset, "exists only in the target cluster"))).collect();
         different.sort_unstable();
-        Ok((Findings { same: compared.same, different }, compared.end, last))
+        Ok((Findings { identical: comparison.identical, different }, comparison.end, last))
     }
 
     /// Whether the source still has the checkpoint's batch, or has deleted everything up to it.
-    fn is_checkpoint_intact(&mut self, old: &mut Cluster, scope: &Scope<'_>) -> Result<bool, VerifyError> {
+    fn is_checkpoint_intact(
+        &mut self,
+        source: &mut ClusterClient,
+        scope: &Scope<'_>,
+    ) -> Result<bool, VerifyError> {
         let Some(checkpoint) = self.checkpoint.filter(|checkpoint| checkpoint.end > scope.offsets.start)
         else {
             return Ok(true);
         };
         let offset = checkpoint.end - 1;
         let unavailable = VerifyError::Unavailable { offset, cluster: "source" };
-        let Some(fetched) = old.fetch(scope.partition, offset, FIRST_BATCH, READ_UNCOMMITTED)? else {
-            return match old.offset(scope.partition, OffsetSpec::Latest)? {
+        let Some(fetched) = source.fetch(scope.partition, offset, FIRST_BATCH_LIMITS, READ_UNCOMMITTED)?
+        else {
+            return match source.offset(scope.partition, OffsetSpec::Latest)? {
                 Some(end) if end < checkpoint.end => Ok(false),
                 _ => Err(unavailable),
             };
         };
-        match iter_batches(&fetched.records).tolerate_cut_tail().next() {
+        match iter_batches(&fetched.records).allow_truncated_tail().next() {
             Some(batch) => Ok(Checkpoint::after(&batch?) == checkpoint),
-            None if self.stays_empty() => Ok(false),
+            None if self.record_empty_response() => Ok(false),
             None => Err(unavailable),
         }
     }
 
     /// Counts an empty response; returns whether there have been too many.
-    fn stays_empty(&mut self) -> bool {
+    fn record_empty_response(&mut self) -> bool {
         self.empty_responses += 1;
         self.is_stalled()
     }
 
     /// Whether the source keeps returning nothing, although it is not throttling.
     pub fn is_stalled(&self) -> bool {
-        self.empty_responses >= EMPTY_RESPONSES_MAX
+        self.empty_responses >= MAX_EMPTY_RESPONSES
     }
 }

@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::migration::Migration;
 use super::mismatch::{self, Mismatch};
-use super::plan::{self, MIGRATION_SOURCE, Planned, TopicState};
-use super::verification::{Cluster, Scope, Verification, VerifyError};
+use super::plan::{self, MIGRATION_SOURCE, PlannedTopic, TopicState};
+use super::verification::{ClusterClient, Scope, Verification, VerifyError};
 use crate::client::{OffsetSpec, TopicPartition};
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
@@ -24,50 +24,53 @@ pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) ->
     if !planned.iter().any(|topic| topic.state.is_copy_of_source() || topic.problem().is_some()) {
         return Err(CtlError::NotFound("no migration is in progress for the selected topics".to_owned()));
     }
-    let checkpoints = migration.checkpoints.load(&mut migration.new);
-    let (mut old, mut new) =
-        (Cluster::new(migration.old_side.client()), Cluster::new(migration.new_side.client()));
-    let (mut same, mut rows, mut problems, mut remedies) = (0, Vec::new(), Vec::new(), Vec::new());
+    let checkpoints = migration.checkpoints.load(&mut migration.target);
+    let (mut source, mut target) = (
+        ClusterClient::new(migration.source_endpoint.client()),
+        ClusterClient::new(migration.target_endpoint.client()),
+    );
+    let (mut identical, mut rows, mut problems, mut remedies) = (0, Vec::new(), Vec::new(), Vec::new());
     for topic in &planned {
         if !topic.state.is_copy_of_source() {
             problems.extend(topic.problem());
             continue;
         }
-        let name = &topic.old.name;
-        let is_compacted = plan::is_compacted(&mut migration.old, name)?;
-        let mut found = Vec::new();
-        for partition in topic.old.topic_partitions().take(topic.new_partitions) {
+        let name = &topic.source_topic.name;
+        let is_compacted = plan::is_compacted(&mut migration.source, name)?;
+        let mut mismatches = Vec::new();
+        for partition in topic.source_topic.topic_partitions().take(topic.target_partitions) {
             let verification = Verification::new(checkpoints.get(&partition).copied());
             let Some(mismatch) =
-                compare(&mut old, &mut new, &partition, verification, is_compacted, &mut same)?
+                compare(&mut source, &mut target, &partition, verification, is_compacted, &mut identical)?
             else {
                 continue;
             };
-            mismatch::record(&mut migration.new, name, &topic.source, mismatch)?;
+            mismatch::record(&mut migration.target, name, &topic.source_id, mismatch)?;
             rows.push(json!({
                 "topic": name, "partition": mismatch.partition, "first_offset": mismatch.first, "last_offset": mismatch.last,
             }));
-            found.push(mismatch);
+            mismatches.push(mismatch);
         }
-        let is_identical_now = found.is_empty();
-        add_recorded(topic, &mut found);
-        if !found.is_empty() {
-            let offsets: Vec<String> = found.iter().map(|mismatch| mismatch.offsets_text(name)).collect();
+        let is_identical_now = mismatches.is_empty();
+        add_recorded(topic, &mut mismatches);
+        if !mismatches.is_empty() {
+            let offsets: Vec<String> =
+                mismatches.iter().map(|mismatch| mismatch.offsets_text(name)).collect();
             problems.push(format!("the clusters differ at {}", offsets.join(", ")));
-            let brokerctl = format!("  brokerctl --bootstrap {}", migration.new_side.address());
-            remedies.extend(remedy(name, &found, is_compacted, &brokerctl));
+            let brokerctl = format!("  brokerctl --bootstrap {}", migration.target_endpoint.address());
+            remedies.extend(remedy(name, &mismatches, is_compacted, &brokerctl));
             if is_identical_now {
                 remedies.extend([
                     "The records that the source has now are identical. If it has recovered the lost ones, keep the copy instead:".to_owned(),
-                    format!("{brokerctl} config set topic {name} {MIGRATION_SOURCE}={}", topic.source),
+                    format!("{brokerctl} config set topic {name} {MIGRATION_SOURCE}={}", topic.source_id),
                 ]);
             }
         }
     }
     if is_json {
-        writeln!(out, "{}", json!({ "same": same, "mismatches": rows, "remedy": remedies }))
+        writeln!(out, "{}", json!({ "same": identical, "mismatches": rows, "remedy": remedies }))
     } else {
-        writeln!(out, "checked: {} identical in both clusters", count_text(same as usize, "record"))
+        writeln!(out, "checked: {} identical in both clusters", count_text(identical as usize, "record"))
             .and_then(|()| remedies.iter().try_for_each(|line| writeln!(out, "{}", printable(line))))
     }
     .map_err(CtlError::stdout)?;
@@ -76,33 +79,34 @@ pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) ->
 
 /// Compares a whole partition, and adds the number of matching records to `identical`.
 fn compare(
-    old: &mut Cluster,
-    new: &mut Cluster,
+    source: &mut ClusterClient,
+    target: &mut ClusterClient,
     partition: &TopicPartition,
     mut verification: Verification,
     is_compacted: bool,
-    same: &mut u64,
+    identical: &mut u64,
 ) -> Result<Option<Mismatch>, CtlError> {
     // In this order, because a running migration advances both.
-    let copied = required_offset(new, partition, OffsetSpec::Latest)?;
-    let end = required_offset(old, partition, OffsetSpec::Latest)?;
-    let mut offsets = required_offset(old, partition, OffsetSpec::Earliest)?..copied.min(end);
+    let copied = required_offset(target, partition, OffsetSpec::Latest)?;
+    let end = required_offset(source, partition, OffsetSpec::Latest)?;
+    let mut offsets = required_offset(source, partition, OffsetSpec::Earliest)?..copied.min(end);
     let mut range = (end < copied).then_some((end, copied - 1));
-    let mut progressed = Instant::now();
+    let mut last_progress = Instant::now();
     while verification.checked.max(offsets.start) < offsets.end {
-        match verification.step(old, new, &Scope { partition, offsets: offsets.clone(), is_compacted }) {
+        match verification.step(source, target, &Scope { partition, offsets: offsets.clone(), is_compacted })
+        {
             Ok(findings) => {
-                progressed = Instant::now();
-                *same += findings.same;
+                last_progress = Instant::now();
+                *identical += findings.identical;
                 for (offset, _) in findings.different {
                     let (first, last) = range.unwrap_or((offset, offset));
                     range = Some((first.min(offset), last.max(offset)));
                 }
             }
-            Err(VerifyError::Unavailable { .. }) if progressed.elapsed() < old.client.timeout() => {
+            Err(VerifyError::Unavailable { .. }) if last_progress.elapsed() < source.client.timeout() => {
                 sleep(RETRY_BACKOFF);
-                new.client.refresh_leaders(&mut new.leaders, &[&partition.topic])?;
-                offsets.start = required_offset(old, partition, OffsetSpec::Earliest)?;
+                target.client.refresh_leaders(&mut target.leaders, &[&partition.topic])?;
+                offsets.start = required_offset(source, partition, OffsetSpec::Earliest)?;
             }
             Err(VerifyError::Client(error)) => return Err(error.into()),
             Err(error) => return Err(CtlError::Data(format!("{partition}: {error}"))),
@@ -112,7 +116,7 @@ fn compare(
 }
 
 fn required_offset(
-    cluster: &mut Cluster,
+    cluster: &mut ClusterClient,
     partition: &TopicPartition,
     spec: OffsetSpec,
 ) -> Result<i64, CtlError> {
@@ -122,20 +126,23 @@ fn required_offset(
 }
 
 /// Adds the mismatch that was recorded earlier, whose records the source may have deleted since.
-fn add_recorded(topic: &Planned, found: &mut Vec<Mismatch>) {
+fn add_recorded(topic: &PlannedTopic, mismatches: &mut Vec<Mismatch>) {
     let TopicState::Diverged(recorded) = topic.state else { return };
-    match found.iter_mut().find(|mismatch| mismatch.partition == recorded.partition) {
-        Some(now) => (now.first, now.last) = (now.first.min(recorded.first), now.last.max(recorded.last)),
-        None => found.push(recorded),
+    match mismatches.iter_mut().find(|mismatch| mismatch.partition == recorded.partition) {
+        Some(current) => {
+            (current.first, current.last) =
+                (current.first.min(recorded.first), current.last.max(recorded.last))
+        }
+        None => mismatches.push(recorded),
     }
 }
 
 /// The instructions to copy a topic again without losing the target's records.
-fn remedy(name: &str, found: &[Mismatch], is_compacted: bool, brokerctl: &str) -> Vec<String> {
+fn remedy(name: &str, mismatches: &[Mismatch], is_compacted: bool, brokerctl: &str) -> Vec<String> {
     let mut lines = vec![format!(
         "Save the differing records of {name}, which may be their only copy, and delete the target topic:"
     )];
-    for Mismatch { partition, first, last } in found {
+    for Mismatch { partition, first, last } in mismatches {
         // Compaction of the source hides where the lost records begin and end.
         let range = if is_compacted {
             String::new()

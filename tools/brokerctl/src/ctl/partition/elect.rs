@@ -6,30 +6,30 @@ use clap::Args;
 use protocol::error::ErrorCode;
 use serde_json::json;
 
-use super::chosen;
+use super::resolve_selectors;
 use crate::client::{Client, ClientError, Election};
 use crate::ctl::CtlError;
-use crate::ctl::group::TopicChoice;
+use crate::ctl::group::TopicSelector;
 
 /// Options of `partition elect`.
 #[derive(Debug, Args)]
 pub struct ElectArgs {
     /// Topic, optionally with partitions, such as orders:0,3 [default: all partitions]
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
-    topics: Vec<TopicChoice>,
+    topics: Vec<TopicSelector>,
     /// Allow an out-of-sync replica to lead an offline partition; records that it lacks are lost
     #[arg(long, requires = "topics")]
     unclean: bool,
 }
 
 pub fn run(client: &mut Client, args: &ElectArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
-    let meant = chosen(client, &args.topics)?.concat();
-    let partitions = (!args.topics.is_empty()).then_some(meant.as_slice());
+    let selected = resolve_selectors(client, &args.topics)?.concat();
+    let partitions = (!args.topics.is_empty()).then_some(selected.as_slice());
     let elections = client.elect(partitions, args.unclean)?;
-    let (failed, done): (Vec<Election>, Vec<Election>) =
-        elections.into_iter().partition(|election| !is_fine(election));
+    let (failed, succeeded): (Vec<Election>, Vec<Election>) =
+        elections.into_iter().partition(|election| !is_success(election));
     if json {
-        let rows: Vec<_> = done
+        let rows: Vec<_> = succeeded
             .iter()
             .map(|election| {
                 json!({
@@ -40,23 +40,23 @@ pub fn run(client: &mut Client, args: &ElectArgs, json: bool, out: &mut dyn Writ
             .collect();
         writeln!(out, "{}", json!(rows)).map_err(CtlError::stdout)?;
     } else {
-        write(&done, !failed.is_empty(), out).map_err(CtlError::stdout)?;
+        write(&succeeded, !failed.is_empty(), out).map_err(CtlError::stdout)?;
     }
     match failed.into_iter().next() {
         Some(Election { partition, code, message }) => {
-            let what = format!("electing a leader for {partition}");
-            Err(ClientError::Refused { what, code, message }.into())
+            let context = format!("electing a leader for {partition}");
+            Err(ClientError::Rejected { action: context, code, message }.into())
         }
         None => Ok(()),
     }
 }
 
-fn is_fine(election: &Election) -> bool {
+fn is_success(election: &Election) -> bool {
     election.code.is_none() || election.code == ErrorCode::ELECTION_NOT_NEEDED
 }
 
-fn write(done: &[Election], has_failures: bool, out: &mut dyn Write) -> std::io::Result<()> {
-    let elected: Vec<&Election> = done.iter().filter(|election| election.code.is_none()).collect();
+fn write(succeeded: &[Election], has_failures: bool, out: &mut dyn Write) -> std::io::Result<()> {
+    let elected: Vec<&Election> = succeeded.iter().filter(|election| election.code.is_none()).collect();
     for election in &elected {
         writeln!(out, "{}: elected a new leader", election.partition)?;
     }

@@ -15,7 +15,7 @@ use std::io::Write;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::group::TopicChoice;
+use super::group::TopicSelector;
 use super::table::{list_text, write_table};
 use super::{CtlError, GlobalArgs};
 use crate::client::{Client, Reassignment, TopicPartition, select_partitions};
@@ -56,7 +56,7 @@ pub enum PartitionCommand {
 pub struct MoveArgs {
     /// Topic, optionally with partitions, such as orders:0,3
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
-    topics: Vec<TopicChoice>,
+    topics: Vec<TopicSelector>,
     /// Target replicas, as comma-separated broker ids
     #[arg(long, required = true, value_delimiter = ',', value_name = "BROKERS")]
     to: Vec<i32>,
@@ -69,7 +69,7 @@ pub struct MoveArgs {
 pub struct CancelArgs {
     /// Topic, optionally with partitions, such as orders:0,3
     #[arg(required_unless_present = "all", value_name = "TOPIC[:PARTITIONS]")]
-    topics: Vec<TopicChoice>,
+    topics: Vec<TopicSelector>,
     /// Cancel all reassignments
     #[arg(long, conflicts_with = "topics")]
     all: bool,
@@ -79,12 +79,12 @@ pub fn run(command: &PartitionCommand, global: &GlobalArgs, out: &mut dyn Write)
     let mut client = global.client()?;
     match command {
         PartitionCommand::Move(args) => {
-            let chosen = chosen(&mut client, &args.topics)?;
-            moves::carry_out(&mut client, targets(chosen, &args.to), &args.options, global.json, out)
+            let selected = resolve_selectors(&mut client, &args.topics)?;
+            moves::execute_moves(&mut client, targets(selected, &args.to), &args.options, global.json, out)
         }
         PartitionCommand::List => {
-            let under_way = client.reassignments()?;
-            write_reassignments(&under_way, global.json, out).map_err(CtlError::stdout)?;
+            let in_progress = client.reassignments()?;
+            write_reassignments(&in_progress, global.json, out).map_err(CtlError::stdout)?;
             if global.json { Ok(()) } else { throttle::list(&mut client, out) }
         }
         PartitionCommand::Cancel(args) => cancel(&mut client, args, global.json, out),
@@ -94,23 +94,26 @@ pub fn run(command: &PartitionCommand, global: &GlobalArgs, out: &mut dyn Write)
 }
 
 /// Returns the selected partitions, grouped by selector.
-fn chosen(client: &mut Client, choices: &[TopicChoice]) -> Result<Vec<Vec<TopicPartition>>, CtlError> {
+fn resolve_selectors(
+    client: &mut Client,
+    selectors: &[TopicSelector],
+) -> Result<Vec<Vec<TopicPartition>>, CtlError> {
     let mut partitions = Vec::new();
-    for choice in choices {
-        let topic = client.topic(&choice.topic, false)?;
-        partitions.push(select_partitions(&topic, &choice.partitions)?);
+    for selector in selectors {
+        let topic = client.topic(&selector.topic, false)?;
+        partitions.push(select_partitions(&topic, &selector.partitions)?);
     }
     Ok(partitions)
 }
 
 /// Assigns `brokers` to every partition, rotating the list by one for each partition of a topic to spread
 /// leadership.
-fn targets(chosen: Vec<Vec<TopicPartition>>, brokers: &[i32]) -> Moves {
+fn targets(selected: Vec<Vec<TopicPartition>>, brokers: &[i32]) -> Moves {
     let mut moves = Moves::new();
-    for partitions in chosen {
-        for (place, partition) in partitions.into_iter().enumerate() {
+    for partitions in selected {
+        for (index, partition) in partitions.into_iter().enumerate() {
             let mut replicas = brokers.to_vec();
-            replicas.rotate_left(place % brokers.len());
+            replicas.rotate_left(index % brokers.len());
             moves.insert(partition, replicas);
         }
     }
@@ -118,53 +121,53 @@ fn targets(chosen: Vec<Vec<TopicPartition>>, brokers: &[i32]) -> Moves {
 }
 
 fn cancel(client: &mut Client, args: &CancelArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
-    let meant = chosen(client, &args.topics)?.concat();
-    let under_way = client.reassignments()?.into_iter().map(|moving| moving.partition);
-    let under_way: Vec<TopicPartition> =
-        under_way.filter(|partition| args.all || meant.contains(partition)).collect();
-    if let Some(still) = meant.iter().find(|partition| !args.all && !under_way.contains(partition)) {
-        return Err(CtlError::NotFound(format!("no reassignment is in progress for {still}")));
+    let selected = resolve_selectors(client, &args.topics)?.concat();
+    let in_progress = client.reassignments()?.into_iter().map(|reassignment| reassignment.partition);
+    let in_progress: Vec<TopicPartition> =
+        in_progress.filter(|partition| args.all || selected.contains(partition)).collect();
+    if let Some(idle) = selected.iter().find(|partition| !args.all && !in_progress.contains(partition)) {
+        return Err(CtlError::NotFound(format!("no reassignment is in progress for {idle}")));
     }
-    client.cancel_reassignments(&under_way)?;
+    client.cancel_reassignments(&in_progress)?;
     match json {
         true => {
-            let rows: Vec<_> = under_way
+            let rows: Vec<_> = in_progress
                 .iter()
                 .map(|partition| json!({ "topic": partition.topic, "partition": partition.partition }))
                 .collect();
             writeln!(out, "{}", json!(rows))
         }
-        false if under_way.is_empty() => writeln!(out, "No reassignments are in progress."),
+        false if in_progress.is_empty() => writeln!(out, "No reassignments are in progress."),
         false => {
-            under_way.iter().try_for_each(|partition| writeln!(out, "{partition}: reassignment canceled"))
+            in_progress.iter().try_for_each(|partition| writeln!(out, "{partition}: reassignment canceled"))
         }
     }
     .map_err(CtlError::stdout)
 }
 
-fn write_reassignments(under_way: &[Reassignment], json: bool, out: &mut dyn Write) -> std::io::Result<()> {
+fn write_reassignments(in_progress: &[Reassignment], json: bool, out: &mut dyn Write) -> std::io::Result<()> {
     if json {
-        let row = |moving: &Reassignment| {
+        let row = |reassignment: &Reassignment| {
             json!({
-                "topic": moving.partition.topic, "partition": moving.partition.partition, "replicas": moving.replicas,
-                "adding": moving.adding, "removing": moving.removing,
+                "topic": reassignment.partition.topic, "partition": reassignment.partition.partition, "replicas": reassignment.replicas,
+                "adding": reassignment.adding, "removing": reassignment.removing,
             })
         };
-        return writeln!(out, "{}", json!(under_way.iter().map(row).collect::<Vec<_>>()));
+        return writeln!(out, "{}", json!(in_progress.iter().map(row).collect::<Vec<_>>()));
     }
-    if under_way.is_empty() {
+    if in_progress.is_empty() {
         return writeln!(out, "No reassignments are in progress.");
     }
-    let row = |moving: &Reassignment| {
+    let row = |reassignment: &Reassignment| {
         vec![
-            moving.partition.topic.clone(),
-            moving.partition.partition.to_string(),
-            list_text(&moving.replicas),
-            list_text(&moving.adding),
-            list_text(&moving.removing),
+            reassignment.partition.topic.clone(),
+            reassignment.partition.partition.to_string(),
+            list_text(&reassignment.replicas),
+            list_text(&reassignment.adding),
+            list_text(&reassignment.removing),
         ]
     };
-    let rows: Vec<Vec<String>> = under_way.iter().map(row).collect();
+    let rows: Vec<Vec<String>> = in_progress.iter().map(row).collect();
     write_table(out, &["TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING"], &rows)
 }
 
@@ -173,12 +176,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_of_a_topic_share_the_leaders_and_a_single_one_gets_the_list_as_it_is() {
+    fn the_replica_list_is_rotated_per_selected_partition() {
         let partitions = |indexes: &[i32]| indexes.iter().map(|i| TopicPartition::new("t", *i)).collect();
         let all = targets(vec![partitions(&[0, 1, 2, 3])], &[7, 8, 9]);
         let lists: Vec<Vec<i32>> = all.into_values().collect();
         assert_eq!(lists, [[7, 8, 9], [8, 9, 7], [9, 7, 8], [7, 8, 9]]);
-        let one = targets(vec![partitions(&[3])], &[9, 7]);
-        assert_eq!(one[&TopicPartition::new("t", 3)], [9, 7]);
+        let single = targets(vec![partitions(&[3])], &[9, 7]);
+        assert_eq!(single[&TopicPartition::new("t", 3)], [9, 7]);
     }
 }

@@ -14,9 +14,9 @@ use crate::ctl::progress::Progress;
 use crate::ctl::table::list_text;
 
 /// The interval between checks for completed reassignments.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between queries of the new replicas' sizes.
-const SIZE_POLL: Duration = Duration::from_secs(2);
+const SIZE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The target replicas by partition, with the preferred leader first.
 pub type Moves = ReplicaAssignments;
@@ -37,28 +37,28 @@ pub struct MoveOptions {
 
 impl MoveOptions {
     /// Whether the command exits without waiting for the reassignments.
-    pub fn is_hurried(&self) -> bool {
+    pub fn no_wait(&self) -> bool {
         self.no_wait
     }
 }
 
 /// Runs the reassignments under the optional throttle, and reports each completion. If the command is
 /// interrupted, those in progress continue in the cluster.
-pub fn carry_out(
+pub fn execute_moves(
     client: &mut Client,
     moves: Moves,
     options: &MoveOptions,
     json: bool,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let Some(rate) = options.throttle else { return carry_out_freely(client, moves, options, json, out) };
+    let Some(rate) = options.throttle else { return run_reassignments(client, moves, options, json, out) };
     let throttle = client.set_throttle(&moves, rate)?;
-    let outcome = carry_out_freely(client, moves, options, json, out);
+    let outcome = run_reassignments(client, moves, options, json, out);
     client.clear_throttle_if_idle(&throttle)?;
     outcome
 }
 
-fn carry_out_freely(
+fn run_reassignments(
     client: &mut Client,
     moves: Moves,
     options: &MoveOptions,
@@ -67,41 +67,43 @@ fn carry_out_freely(
 ) -> Result<(), CtlError> {
     if options.no_wait {
         client.start_reassignments(&moves)?;
-        return tell(&moves, "is being reassigned to", json, out).map_err(CtlError::stdout);
+        return report(&moves, "is being reassigned to", json, out).map_err(CtlError::stdout);
     }
-    let mut share = Share::new(client, &moves)?;
-    let mut waiting = moves;
-    let mut under_way = Moves::new();
+    let mut progress = MoveProgress::new(client, &moves)?;
+    let mut pending = moves;
+    let mut in_progress = Moves::new();
     loop {
-        let free = usize::from(options.at_once) - under_way.len();
-        let next: Vec<TopicPartition> = waiting.keys().take(free).cloned().collect();
-        let next: Moves = next.into_iter().filter_map(|partition| waiting.remove_entry(&partition)).collect();
+        let free_slots = usize::from(options.at_once) - in_progress.len();
+        let next: Vec<TopicPartition> = pending.keys().take(free_slots).cloned().collect();
+        let next: Moves = next.into_iter().filter_map(|partition| pending.remove_entry(&partition)).collect();
         client.start_reassignments(&next)?;
-        under_way.extend(next);
-        let arrived = arrived(client, &under_way)?;
-        under_way.retain(|partition, _| !arrived.contains_key(partition));
-        tell(&arrived, "reassigned to", json, out).and_then(|()| out.flush()).map_err(CtlError::stdout)?;
-        share.draw(client, &arrived, &under_way);
-        if under_way.is_empty() && waiting.is_empty() {
+        in_progress.extend(next);
+        let completed = completed_moves(client, &in_progress)?;
+        in_progress.retain(|partition, _| !completed.contains_key(partition));
+        report(&completed, "reassigned to", json, out)
+            .and_then(|()| out.flush())
+            .map_err(CtlError::stdout)?;
+        progress.draw(client, &completed, &in_progress);
+        if in_progress.is_empty() && pending.is_empty() {
             return Ok(());
         }
-        sleep(POLL);
+        sleep(POLL_INTERVAL);
     }
 }
 
 /// The reassignments that have completed. Fails if one has ended with other replicas than its target.
-fn arrived(client: &mut Client, under_way: &Moves) -> Result<Moves, CtlError> {
-    let finished = client.finished_reassignments(under_way)?;
-    match finished.iter().find(|(partition, replicas)| under_way.get(partition) != Some(replicas)) {
+fn completed_moves(client: &mut Client, in_progress: &Moves) -> Result<Moves, CtlError> {
+    let finished = client.finished_reassignments(in_progress)?;
+    match finished.iter().find(|(partition, replicas)| in_progress.get(partition) != Some(replicas)) {
         None => Ok(finished),
-        Some((partition, replicas)) => Err(CtlError::Refused(format!(
+        Some((partition, replicas)) => Err(CtlError::Rejected(format!(
             "the reassignment of {partition} was changed or canceled by another client; its replicas are now {}",
             list_text(replicas)
         ))),
     }
 }
 
-fn tell(moves: &Moves, verb: &str, json: bool, out: &mut dyn Write) -> std::io::Result<()> {
+fn report(moves: &Moves, verb: &str, json: bool, out: &mut dyn Write) -> std::io::Result<()> {
     for (partition, to) in moves {
         match json {
             true => {
@@ -116,41 +118,47 @@ fn tell(moves: &Moves, verb: &str, json: bool, out: &mut dyn Write) -> std::io::
 }
 
 /// Tracks the bytes copied, for the progress line.
-struct Share {
+struct MoveProgress {
     progress: Progress,
     /// The expected final size of each new replica that is still incomplete.
-    missing: BTreeMap<(TopicPartition, i32), u64>,
-    all: u64,
+    expected_bytes: BTreeMap<(TopicPartition, i32), u64>,
+    total_bytes: u64,
     copied: u64,
-    next: Instant,
+    next_size_poll: Instant,
 }
 
-impl Share {
-    fn new(client: &mut Client, moves: &Moves) -> Result<Share, CtlError> {
-        let progress = Progress::new(true).counting("partitions");
-        let missing = if progress.is_shown() { new_replicas(client, moves)? } else { BTreeMap::new() };
-        Ok(Share { progress, all: missing.values().sum(), missing, copied: 0, next: Instant::now() })
+impl MoveProgress {
+    fn new(client: &mut Client, moves: &Moves) -> Result<MoveProgress, CtlError> {
+        let progress = Progress::new(true).with_unit("partitions");
+        let expected_bytes = if progress.is_shown() { new_replicas(client, moves)? } else { BTreeMap::new() };
+        Ok(MoveProgress {
+            progress,
+            total_bytes: expected_bytes.values().sum(),
+            expected_bytes,
+            copied: 0,
+            next_size_poll: Instant::now(),
+        })
     }
 
     /// Accounts for the `completed` reassignments and redraws the progress line.
-    fn draw(&mut self, client: &mut Client, arrived: &Moves, under_way: &Moves) {
-        self.progress.add(arrived.len() as u64, 0);
-        self.missing.retain(|(partition, _), _| !arrived.contains_key(partition));
-        if !self.progress.is_shown() || Instant::now() < self.next {
+    fn draw(&mut self, client: &mut Client, completed: &Moves, in_progress: &Moves) {
+        self.progress.add(completed.len() as u64, 0);
+        self.expected_bytes.retain(|(partition, _), _| !completed.contains_key(partition));
+        if !self.progress.is_shown() || Instant::now() < self.next_size_poll {
             return self.progress.draw();
         }
-        self.next = Instant::now() + SIZE_POLL;
-        let brokers: BTreeSet<i32> = under_way.values().flatten().copied().collect();
+        self.next_size_poll = Instant::now() + SIZE_POLL_INTERVAL;
+        let brokers: BTreeSet<i32> = in_progress.values().flatten().copied().collect();
         let sizes: BTreeMap<i32, BTreeMap<TopicPartition, u64>> =
             brokers.into_iter().map(|broker| (broker, sizes(client, broker))).collect();
-        let left = self.missing.iter().map(|((partition, broker), bytes)| {
-            let there = sizes.get(broker).and_then(|sizes| sizes.get(partition));
-            bytes.saturating_sub(there.copied().unwrap_or_default())
+        let remaining = self.expected_bytes.iter().map(|((partition, broker), bytes)| {
+            let current = sizes.get(broker).and_then(|sizes| sizes.get(partition));
+            bytes.saturating_sub(current.copied().unwrap_or_default())
         });
-        let copied = self.all.saturating_sub(left.sum()).max(self.copied);
+        let copied = self.total_bytes.saturating_sub(remaining.sum()).max(self.copied);
         self.progress.add(0, copied - self.copied);
         self.copied = copied;
-        self.progress.set_share(copied, self.all);
+        self.progress.set_fraction(copied, self.total_bytes);
         self.progress.draw();
     }
 }
@@ -162,18 +170,18 @@ fn new_replicas(
 ) -> Result<BTreeMap<(TopicPartition, i32), u64>, ClientError> {
     let names: BTreeSet<&str> = moves.keys().map(|partition| partition.topic.as_str()).collect();
     let topics = client.topics_named(&names.into_iter().collect::<Vec<_>>())?;
-    let mut new: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
     for (partition, to) in moves {
         let topic = topics.get(&partition.topic);
-        let Some(found) = topic.and_then(|topic| topic.partition(partition.partition)) else { continue };
-        let added = to.iter().filter(|broker| !found.replicas.contains(broker));
-        new.entry(found.leader).or_default().extend(added.map(|broker| (partition.clone(), *broker)));
+        let Some(info) = topic.and_then(|topic| topic.partition(partition.partition)) else { continue };
+        let added = to.iter().filter(|broker| !info.replicas.contains(broker));
+        by_leader.entry(info.leader).or_default().extend(added.map(|broker| (partition.clone(), *broker)));
     }
     let mut bytes = BTreeMap::new();
-    for (leader, replicas) in new {
-        let of_leader = sizes(client, leader);
+    for (leader, replicas) in by_leader {
+        let leader_sizes = sizes(client, leader);
         bytes.extend(replicas.into_iter().map(|replica| {
-            let bytes = of_leader.get(&replica.0).copied().unwrap_or_default();
+            let bytes = leader_sizes.get(&replica.0).copied().unwrap_or_default();
             (replica, bytes)
         }));
     }

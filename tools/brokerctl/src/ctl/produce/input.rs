@@ -7,7 +7,7 @@ pub type Header = (Vec<u8>, Option<Vec<u8>>);
 
 /// A record parsed from the input. A key or value of `None` is null.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Input {
+pub struct InputRecord {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub headers: Vec<Header>,
@@ -18,8 +18,8 @@ pub struct Input {
 }
 
 /// Parses one input line, and prepends the headers of `--header`.
-pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
-    let mut input = if args.json_input { json::parse(args, text)? } else { line_input(args, text)? };
+pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<InputRecord, String> {
+    let mut input = if args.json_input { json::parse(args, text)? } else { parse_line(args, text)? };
     let common =
         args.header.iter().map(|(name, value)| (name.clone().into_bytes(), Some(value.clone().into_bytes())));
     input.headers.splice(0..0, common);
@@ -28,7 +28,7 @@ pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
 
 /// Whether `text` is a blank line to skip, because the format requires JSON or a separator. Otherwise a blank
 /// line is a record.
-pub fn is_nothing(args: &ProduceArgs, text: &[u8]) -> bool {
+pub fn is_skipped_blank(args: &ProduceArgs, text: &[u8]) -> bool {
     let separators = [&args.key_separator, &args.header_separator];
     let mut separators = separators.into_iter().flatten().peekable();
     let needs_json = args.value_type == crate::ctl::encoding::Encoding::Schema && !args.null_empty;
@@ -37,7 +37,7 @@ pub fn is_nothing(args: &ProduceArgs, text: &[u8]) -> bool {
         && !separators.any(|separator| split(text, separator).is_some())
 }
 
-fn line_input(args: &ProduceArgs, line: &[u8]) -> Result<Input, String> {
+fn parse_line(args: &ProduceArgs, line: &[u8]) -> Result<InputRecord, String> {
     let (headers, line) = match &args.header_separator {
         Some(separator) => {
             let (headers, rest) = split(line, separator).ok_or("missing header separator")?;
@@ -64,7 +64,7 @@ fn line_input(args: &ProduceArgs, line: &[u8]) -> Result<Input, String> {
         let read = args.value_type.read(value).map_err(|reason| format!("value: {reason}"))?;
         Some(read.into_owned())
     };
-    Ok(Input { key: key.map(|key| key.into_owned()), value, headers, ..Input::default() })
+    Ok(InputRecord { key: key.map(|key| key.into_owned()), value, headers, ..InputRecord::default() })
 }
 
 /// Splits at the first `separator`.
@@ -93,7 +93,7 @@ mod tests {
         args: ProduceArgs,
     }
 
-    fn read(options: &str, text: &str) -> Result<Input, String> {
+    fn read(options: &str, text: &str) -> Result<InputRecord, String> {
         let words = ["produce", "t"].into_iter().chain(options.split_whitespace());
         parse(&Options::try_parse_from(words).expect("valid options").args, text.as_bytes())
     }
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_headers_key_and_value_as_far_as_separators_are_given() {
+    fn a_line_is_split_into_headers_key_and_value() {
         let input = read(r"-K : --header-separator \t -H all=1", "a=1,b=\tk:v:w").expect("read");
         assert_eq!((input.key, input.value), (bytes("k"), bytes("v:w")));
         let names: Vec<_> = input.headers.iter().map(|(name, _)| String::from_utf8_lossy(name)).collect();
@@ -114,17 +114,25 @@ mod tests {
     }
 
     #[test]
-    fn a_blank_line_is_a_record_only_where_it_can_be_one() {
-        let is_nothing = |options: &str, text: &str| {
+    fn a_blank_line_is_skipped_if_json_or_a_separator_is_required() {
+        let is_skipped_blank = |options: &str, text: &str| {
             let words = ["produce", "t"].into_iter().chain(options.split_whitespace());
-            is_nothing(&Options::try_parse_from(words).expect("valid options").args, text.as_bytes())
+            is_skipped_blank(&Options::try_parse_from(words).expect("valid options").args, text.as_bytes())
         };
-        assert!(is_nothing("--json-input", " \r") && is_nothing("-K :", "") && is_nothing(r"-K \t", " "));
-        assert!(!is_nothing("", "") && !is_nothing(r"-K \t", "\t") && !is_nothing("-K : --binary", ""));
+        assert!(
+            is_skipped_blank("--json-input", " \r")
+                && is_skipped_blank("-K :", "")
+                && is_skipped_blank(r"-K \t", " ")
+        );
+        assert!(
+            !is_skipped_blank("", "")
+                && !is_skipped_blank(r"-K \t", "\t")
+                && !is_skipped_blank("-K : --binary", "")
+        );
     }
 
     #[test]
-    fn null_is_what_was_named_so() {
+    fn the_null_options_produce_null_keys_and_values() {
         let input = read("-K : --null NULL", "NULL:NULL").expect("read");
         assert_eq!((input.key, input.value), (None, None));
         assert_eq!(read("--null-empty", "").expect("read").value, None);
@@ -139,10 +147,10 @@ mod tests {
     }
 
     #[test]
-    fn json_objects_carry_all_that_a_record_has() {
+    fn json_input_sets_all_record_fields() {
         let text = r#"{"topic":"x","partition":2,"offset":9,"timestamp":77,"key":null,"value":{"hex":"ff"},"headers":[["a","1"],["b",null]]}"#;
         let input = read("--json-input", text).expect("read");
-        let expected = Input {
+        let expected = InputRecord {
             key: None,
             value: Some(vec![255]),
             headers: vec![(b"a".to_vec(), bytes("1")), (b"b".to_vec(), None)],
@@ -168,9 +176,9 @@ mod tests {
     }
 
     #[test]
-    fn what_kcat_prints_is_the_same_record() {
+    fn the_json_output_of_kcat_is_accepted() {
         let text = r#"{"topic":"x","partition":2,"offset":9,"tstype":"create","ts":77,"broker":1,"headers":["a","1","b",null],"key":"k","payload":"v"}"#;
-        let expected = Input {
+        let expected = InputRecord {
             key: bytes("k"),
             value: bytes("v"),
             headers: vec![(b"a".to_vec(), bytes("1")), (b"b".to_vec(), None)],
@@ -180,11 +188,11 @@ mod tests {
         assert_eq!(read("--json-input", text), Ok(expected));
         let text = r#"{"tstype":"unknown","ts":0,"headers":{"a":["1","2"]},"key":null,"payload":null}"#;
         let headers = vec![(b"a".to_vec(), bytes("1")), (b"a".to_vec(), bytes("2"))];
-        assert_eq!(read("--json-input", text), Ok(Input { headers, ..Input::default() }));
+        assert_eq!(read("--json-input", text), Ok(InputRecord { headers, ..InputRecord::default() }));
     }
 
     #[test]
-    fn only_a_value_that_is_null_makes_a_deletion() {
+    fn a_tombstone_requires_an_explicit_null_value() {
         assert_eq!(read("--json-input", r#"{"key":"k","value":null}"#).expect("a tombstone").value, None);
         for (text, reason) in [
             (r#"{"key":"k"}"#, "missing field 'value'"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::ProduceArgs;
-use super::input::{Header, Input};
+use super::input::{Header, InputRecord};
 use crate::ctl::encoding::Encoding;
 use crate::ctl::raw_json::RawJson;
 
@@ -17,11 +17,11 @@ const JSON_NULL: &str = "json_null";
 const PAYLOAD: &str = "payload";
 const KCAT_FIELDS: [&str; 4] = ["tstype", "ts", "broker", PAYLOAD];
 /// Shorter names are not checked for typos, because a single edit often yields a different word.
-const SHORTEST_MISSPELT: usize = 5;
+const MIN_TYPO_CHECK_LEN: usize = 5;
 
 /// Parses one object. Only the value is required. An unknown field is ignored, unless it looks like a
 /// misspelling of a missing one.
-pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
+pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<InputRecord, String> {
     let object: Object<'_> = match RawJson::parse(text).map(RawJson::members) {
         Ok(Some(members)) => members.into_iter().collect(),
         Ok(None) => return Err("expected a JSON object with a 'value' field".to_owned()),
@@ -38,8 +38,8 @@ pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
     };
     let value = value_name(&object)?;
     for name in ["key", "headers", "partition", "timestamp"] {
-        if let Some(meant) = misspelt(&object, name) {
-            return Err(format!("unknown field '{meant}'; did you mean '{name}'?"));
+        if let Some(typo) = find_misspelling(&object, name) {
+            return Err(format!("unknown field '{typo}'; did you mean '{name}'?"));
         }
     }
     let field = |name: &str| object.get(name).copied().filter(|value| !value.is_null());
@@ -62,7 +62,7 @@ pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
     let has_kcat_time =
         matches!(field("tstype").and_then(RawJson::get::<String>).as_deref(), Some("create" | "logappend"));
     let timestamp = if has_kcat_time && !object.contains_key("timestamp") { "ts" } else { "timestamp" };
-    Ok(Input {
+    Ok(InputRecord {
         key: bytes("key", args.key_type)?,
         value: bytes(value, args.value_type)?,
         headers: headers(field("headers"))?,
@@ -79,24 +79,24 @@ fn value_name(object: &Object<'_>) -> Result<&'static str, String> {
     if object.contains_key(PAYLOAD) {
         return Ok(PAYLOAD);
     }
-    Err(match misspelt(object, "value").or_else(|| misspelt(object, PAYLOAD)) {
-        Some(meant) => format!("missing field 'value': found '{meant}' instead"),
+    Err(match find_misspelling(object, "value").or_else(|| find_misspelling(object, PAYLOAD)) {
+        Some(typo) => format!("missing field 'value': found '{typo}' instead"),
         None => "missing field 'value'; use \"value\":null for a tombstone".to_owned(),
     })
 }
 
 /// The unknown field that looks like `name`, if `name` is missing.
-fn misspelt<'o>(object: &'o Object<'_>, name: &str) -> Option<&'o str> {
+fn find_misspelling<'o>(object: &'o Object<'_>, name: &str) -> Option<&'o str> {
     if object.contains_key(name) {
         return None;
     }
     let unknown =
         object.keys().filter(|field| !FIELDS.contains(&&field[..]) && !KCAT_FIELDS.contains(&&field[..]));
-    let looks_alike = |field: &&String| {
+    let is_similar = |field: &&String| {
         let field = field.trim().to_lowercase();
-        field == name || (name.len() >= SHORTEST_MISSPELT && strsim::damerau_levenshtein(&field, name) == 1)
+        field == name || (name.len() >= MIN_TYPO_CHECK_LEN && strsim::damerau_levenshtein(&field, name) == 1)
     };
-    unknown.into_iter().find(looks_alike).map(String::as_str)
+    unknown.into_iter().find(is_similar).map(String::as_str)
 }
 
 /// `[["name", "value"], …]`, `{"name": "value", …}`, or kcat's `["name", "value", …]` and
@@ -107,14 +107,14 @@ fn headers(headers: Option<RawJson<'_>>) -> Result<Vec<Header>, String> {
         Ok(value) => Ok((name, value)),
         Err(reason) => Err(format!("header {}: {reason}", String::from_utf8_lossy(&name))),
     };
-    let mut found = Vec::new();
+    let mut parsed = Vec::new();
     if let Some(members) = headers.members() {
         for (name, values) in members {
             for value in values.elements().unwrap_or_else(|| vec![values]) {
-                found.push(header(name.clone().into_bytes(), value)?);
+                parsed.push(header(name.clone().into_bytes(), value)?);
             }
         }
-        return Ok(found);
+        return Ok(parsed);
     }
     let items =
         headers.elements().ok_or_else(|| format!("headers must be an array or an object, got {headers}"))?;
@@ -129,7 +129,7 @@ fn headers(headers: Option<RawJson<'_>>) -> Result<Vec<Header>, String> {
         };
         let (name, value) =
             pair.ok_or_else(|| format!("invalid header {item}: expected [\"name\", \"value\"]"))?;
-        found.push(header(name, value)?);
+        parsed.push(header(name, value)?);
     }
-    Ok(found)
+    Ok(parsed)
 }

@@ -12,7 +12,7 @@
 
 mod input;
 mod json;
-mod pieces;
+mod lines;
 mod writer;
 
 use std::fs::File;
@@ -26,10 +26,10 @@ use protocol::error::ErrorCode;
 use protocol::records::Part;
 use serde_json::json;
 
-use self::pieces::{Piece, Pieces};
+use self::lines::{Line, LineReader};
 use self::writer::Writer;
 use super::encoding::Encoding;
-use super::format::{one_byte, unescape};
+use super::format::{parse_byte, unescape};
 use super::progress::Progress;
 use super::schema::{Encoder, EncoderArgs};
 use super::table::count_text;
@@ -38,7 +38,7 @@ use super::{CtlError, GlobalArgs};
 use crate::client::{Client, ClientError, Topic};
 
 /// The size of the input buffer.
-const INPUT_BYTES: usize = 256 << 10;
+const INPUT_BUFFER_BYTES: usize = 256 << 10;
 
 const EXAMPLES: &str = "\
 Input is treated as text: carriage returns at line ends and a leading byte-order mark are removed, unless --binary is given. \
@@ -61,7 +61,7 @@ pub struct ProduceArgs {
     #[arg(long, short = 'i', value_name = "FILE")]
     file: Option<PathBuf>,
     /// Single-byte record delimiter, such as \0 for the output of 'find -print0'
-    #[arg(long, short = 'D', value_name = "BYTE", value_parser = one_byte, default_value = "\\n")]
+    #[arg(long, short = 'D', value_name = "BYTE", value_parser = parse_byte, default_value = "\\n")]
     delimiter: u8,
     /// Keep every byte between delimiters, including trailing carriage returns and a byte-order mark
     #[arg(long)]
@@ -131,37 +131,38 @@ pub fn run(
     let mut file;
     let mut size = None;
     let input: &mut dyn BufRead = match &args.file {
-        None => &mut BufReader::with_capacity(INPUT_BYTES, input),
+        None => &mut BufReader::with_capacity(INPUT_BUFFER_BYTES, input),
         Some(path) => {
-            let failed = |source| CtlError::Io { what: format!("cannot open {}", path.display()), source };
-            let opened = File::open(path).map_err(failed)?;
+            let io_error =
+                |source| CtlError::Io { context: format!("cannot open {}", path.display()), source };
+            let opened = File::open(path).map_err(io_error)?;
             size =
                 opened.metadata().ok().filter(|metadata| metadata.is_file()).map(|metadata| metadata.len());
-            file = BufReader::with_capacity(INPUT_BYTES, opened);
+            file = BufReader::with_capacity(INPUT_BUFFER_BYTES, opened);
             &mut file
         }
     };
     let mut client = global.client()?;
     let has_schema = [args.key_type, args.value_type].map(|encoding| encoding == Encoding::Schema);
     let encoder = Encoder::new(&mut client, &args.topic, &args.schemas, has_schema)?;
-    let (topic, is_new) = topic(&mut client, args)?;
+    let (topic, is_new) = resolve_topic(&mut client, args)?;
     let mut writer = Writer::new(args, client, topic)?;
     // A progress line would interfere with interactive input.
     let progress = Progress::new(args.file.is_some() || !std::io::stdin().is_terminal());
-    let mut pieces = Pieces::new(args, input);
-    let is_typed = global.is_conversation && args.file.is_none() && !global.json;
-    let outcome = read(args, &encoder, &mut writer, &mut pieces, size, progress, is_typed);
+    let mut lines = LineReader::new(args, input);
+    let is_interactive = global.is_conversation && args.file.is_none() && !global.json;
+    let outcome = produce_lines(args, &encoder, &mut writer, &mut lines, size, progress, is_interactive);
     // Records that precede an invalid line are still produced.
     let outcome = writer.flush().and(outcome);
-    if is_typed {
+    if is_interactive {
         // End the line of the last prompt.
         eprintln!();
     }
-    if let Some(left_out) = pieces.left_out().filter(|_| !args.json_input) {
-        notice!("brokerctl: {left_out}");
+    if let Some(message) = lines.stripped_notice().filter(|_| !args.json_input) {
+        notice!("brokerctl: {message}");
     }
     let (records, bytes) = writer.written();
-    outcome.map_err(|cause| CtlError::Partly { cause: Box::new(cause), written: records })?;
+    outcome.map_err(|cause| CtlError::PartiallyProduced { cause: Box::new(cause), written: records })?;
     match global.json {
         true => {
             let value = json!({ "topic": args.topic, "records": records, "bytes": bytes, "created": is_new });
@@ -173,7 +174,7 @@ pub fn run(
 }
 
 /// Looks up the topic, auto-creating it unless `--no-create` is set. Also returns whether it was created.
-fn topic(client: &mut Client, args: &ProduceArgs) -> Result<(Topic, bool), ClientError> {
+fn resolve_topic(client: &mut Client, args: &ProduceArgs) -> Result<(Topic, bool), ClientError> {
     let nearest = match client.topic(&args.topic, false) {
         Err(ClientError::NoSuchTopic { nearest, .. }) if !args.no_create => Some(nearest),
         // Another client is creating the topic.
@@ -193,42 +194,42 @@ fn creation_text(topic: &Topic, nearest: Option<&str>) -> String {
     format!("topic '{}' did not exist and was created with {partitions}{hint}", printable(&topic.name))
 }
 
-fn read(
+fn produce_lines(
     args: &ProduceArgs,
     encoder: &Encoder<'_>,
     writer: &mut Writer<'_>,
-    pieces: &mut Pieces<'_>,
+    lines: &mut LineReader<'_>,
     size: Option<u64>,
     mut progress: Progress,
-    is_typed: bool,
+    is_interactive: bool,
 ) -> Result<(), CtlError> {
     let (mut records, mut consumed) = (0u64, 0u64);
     let prompt = || {
-        if is_typed {
+        if is_interactive {
             eprint!("> ");
         }
     };
     prompt();
-    while let Some(Piece { text, number, size: read, is_last_for_now }) = pieces.read_next()? {
-        if !input::is_nothing(args, text) {
+    while let Some(Line { text, number, size: read, drains_buffer }) = lines.read_next()? {
+        if !input::is_skipped_blank(args, text) {
             records += 1;
             let line = if number == records { String::new() } else { format!(" (line {number})") };
-            let wrong = |reason| CtlError::Data(format!("record {records} of the input{line}: {reason}"));
-            let mut record = input::parse(args, text).map_err(wrong)?;
-            encoder.encode(Part::Key, &mut record.key, &mut record.headers).map_err(wrong)?;
-            encoder.encode(Part::Value, &mut record.value, &mut record.headers).map_err(wrong)?;
+            let invalid = |reason| CtlError::Data(format!("record {records} of the input{line}: {reason}"));
+            let mut record = input::parse(args, text).map_err(invalid)?;
+            encoder.encode(Part::Key, &mut record.key, &mut record.headers).map_err(invalid)?;
+            encoder.encode(Part::Value, &mut record.value, &mut record.headers).map_err(invalid)?;
             writer.add(record)?;
             progress.add(1, read);
         }
         consumed += read;
         if let Some(size) = size {
-            progress.set_share(consumed, size);
+            progress.set_fraction(consumed, size);
         }
         progress.draw();
-        if is_last_for_now {
+        if drains_buffer {
             writer.flush()?;
-            for place in writer.take_places().into_iter().filter(|_| is_typed) {
-                notice!("  {}", place_text(place));
+            for batch in writer.take_flushed().into_iter().filter(|_| is_interactive) {
+                notice!("  {}", offsets_text(batch));
             }
             prompt();
         }
@@ -237,7 +238,7 @@ fn read(
 }
 
 /// Formats the partition and offsets of a produced batch, for interactive use.
-fn place_text((partition, offset, count): (i32, Option<i64>, i32)) -> String {
+fn offsets_text((partition, offset, count): (i32, Option<i64>, i32)) -> String {
     match (offset, count) {
         (Some(offset), 1) => format!("partition {partition}, offset {offset}"),
         (Some(offset), count) => {
@@ -252,14 +253,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_types_sees_where_it_went() {
-        assert_eq!(place_text((2, Some(7), 1)), "partition 2, offset 7");
-        assert_eq!(place_text((2, Some(7), 3)), "partition 2, offsets 7 to 9");
-        assert_eq!(place_text((0, None, 1)), "partition 0");
+    fn interactive_output_shows_the_partition_and_offsets() {
+        assert_eq!(offsets_text((2, Some(7), 1)), "partition 2, offset 7");
+        assert_eq!(offsets_text((2, Some(7), 3)), "partition 2, offsets 7 to 9");
+        assert_eq!(offsets_text((0, None, 1)), "partition 0");
     }
 
     #[test]
-    fn a_topic_that_was_made_is_told_with_the_one_that_may_have_been_meant() {
+    fn the_auto_creation_notice_suggests_a_similar_topic() {
         let topic = Topic { name: "ordres".to_owned(), ..Topic::default() };
         let text = creation_text(&topic, Some("orders"));
         assert!(

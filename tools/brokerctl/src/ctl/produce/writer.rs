@@ -7,12 +7,12 @@ use protocol::partitioner::{partition_for_key, partition_without_key};
 use protocol::records::{BatchBuilder, BatchOptions, NO_SEQUENCE, RecordHeader, sequence_after};
 
 use super::ProduceArgs;
-use super::input::Input;
+use super::input::InputRecord;
 use crate::client::{Client, ClientError, ProduceBatch, Topic, select_partitions};
 use crate::ctl::CtlError;
 use crate::ctl::time::now_ms;
 
-const ALL_REPLICAS: i16 = -1;
+const ACKS_ALL: i16 = -1;
 /// Id and epoch of a producer that is not idempotent.
 const NO_PRODUCER: (i64, i16) = (-1, -1);
 /// How long to wait for a producer id if idempotence is optional.
@@ -26,18 +26,18 @@ pub struct Writer<'a> {
     topic: Topic,
     producer: (i64, i16),
     sequences: BTreeMap<i32, i32>,
-    batches: BTreeMap<i32, Gathered>,
+    batches: BTreeMap<i32, PendingBatch>,
     /// Incremented by each flush, to rotate the partition of records without a key.
-    turn: usize,
+    flush_count: usize,
     /// The partition of records without a key until the next flush, chosen on first use.
-    keyless: Option<i32>,
+    sticky_partition: Option<i32>,
     records: u64,
     bytes: u64,
     /// The batches of the last flush: partition, base offset if the broker returned one, and record count.
-    places: Vec<(i32, Option<i64>, i32)>,
+    flushed: Vec<(i32, Option<i64>, i32)>,
 }
 
-struct Gathered {
+struct PendingBatch {
     batch: BatchBuilder,
     /// The total size of the keys and values.
     bytes: u64,
@@ -52,7 +52,7 @@ impl<'a> Writer<'a> {
                 topic.name
             )));
         }
-        let producer = if args.acks == ALL_REPLICAS { producer(&mut client, args)? } else { NO_PRODUCER };
+        let producer = if args.acks == ACKS_ALL { init_producer(&mut client, args)? } else { NO_PRODUCER };
         Ok(Writer {
             args,
             client,
@@ -60,11 +60,11 @@ impl<'a> Writer<'a> {
             producer,
             sequences: BTreeMap::new(),
             batches: BTreeMap::new(),
-            turn: 0,
-            keyless: None,
+            flush_count: 0,
+            sticky_partition: None,
             records: 0,
             bytes: 0,
-            places: Vec::new(),
+            flushed: Vec::new(),
         })
     }
 
@@ -75,18 +75,18 @@ impl<'a> Writer<'a> {
 
     /// Takes the batches of the last flush: partition, base offset if the broker returned one, and record
     /// count.
-    pub fn take_places(&mut self) -> Vec<(i32, Option<i64>, i32)> {
-        std::mem::take(&mut self.places)
+    pub fn take_flushed(&mut self) -> Vec<(i32, Option<i64>, i32)> {
+        std::mem::take(&mut self.flushed)
     }
 
     /// Adds a record, and flushes if its batch is full.
-    pub fn add(&mut self, input: Input) -> Result<(), CtlError> {
+    pub fn add(&mut self, input: InputRecord) -> Result<(), CtlError> {
         let (key, value) = (input.key.as_deref(), input.value.as_deref());
         let partition = self.partition_of(&input)?;
         let size = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
         // Flush first, so that the rejection of an oversized record does not affect other records.
-        let gathered = self.batches.get(&partition).map_or(0, |gathered| gathered.batch.uncompressed_size());
-        if gathered > 0 && gathered + size > BATCH_BYTES {
+        let pending = self.batches.get(&partition).map_or(0, |pending| pending.batch.uncompressed_size());
+        if pending > 0 && pending + size > BATCH_BYTES {
             self.flush()?;
         }
         let headers: Vec<RecordHeader<'_>> =
@@ -102,8 +102,8 @@ impl<'a> Writer<'a> {
             base_sequence,
             ..BatchOptions::default()
         };
-        let new = || Gathered { batch: BatchBuilder::new(options), bytes: 0 };
-        let Gathered { batch, bytes } = self.batches.entry(partition).or_insert_with(new);
+        let new = || PendingBatch { batch: BatchBuilder::new(options), bytes: 0 };
+        let PendingBatch { batch, bytes } = self.batches.entry(partition).or_insert_with(new);
         batch.append(input.timestamp.unwrap_or_else(now_ms), key, value, &headers);
         *bytes += size as u64;
         if batch.uncompressed_size() >= BATCH_BYTES {
@@ -112,30 +112,32 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn partition_of(&mut self, input: &Input) -> Result<i32, CtlError> {
+    fn partition_of(&mut self, input: &InputRecord) -> Result<i32, CtlError> {
         let count = self.topic.partitions.len();
-        let known = |at: usize| self.topic.partitions[at].index;
+        let partition_at = |position: usize| self.topic.partitions[position].index;
         match (self.args.partition.or(input.partition), input.key.as_deref()) {
             (Some(partition), _) => {
                 select_partitions(&self.topic, &[partition])?;
                 Ok(partition)
             }
-            (None, Some(key)) => Ok(known(partition_for_key(key, count as u32) as usize)),
+            (None, Some(key)) => Ok(partition_at(partition_for_key(key, count as u32) as usize)),
             (None, None) => {
-                let has_leader = |at: u32| self.topic.partitions[at as usize].leader >= 0;
-                let next = || known(partition_without_key(self.turn, count as u32, has_leader) as usize);
-                Ok(*self.keyless.get_or_insert_with(next))
+                let has_leader = |position: u32| self.topic.partitions[position as usize].leader >= 0;
+                let next = || {
+                    partition_at(partition_without_key(self.flush_count, count as u32, has_leader) as usize)
+                };
+                Ok(*self.sticky_partition.get_or_insert_with(next))
             }
         }
     }
 
     /// Sends all pending batches, one partition at a time.
     pub fn flush(&mut self) -> Result<(), CtlError> {
-        self.turn += 1;
-        self.keyless = None;
-        self.places.clear();
+        self.flush_count += 1;
+        self.sticky_partition = None;
+        self.flushed.clear();
         let mut failure = None;
-        for (partition, Gathered { batch, bytes }) in std::mem::take(&mut self.batches) {
+        for (partition, PendingBatch { batch, bytes }) in std::mem::take(&mut self.batches) {
             let count = batch.record_count();
             let built = batch.build().map_err(|error| {
                 CtlError::Data(format!("partition {partition}: cannot build a record batch: {error}"))
@@ -148,21 +150,21 @@ impl<'a> Writer<'a> {
             });
             match written {
                 Ok(offset) => {
-                    self.places.push((partition, offset, count));
+                    self.flushed.push((partition, offset, count));
                     let sequence = self.sequences.entry(partition).or_insert(0);
                     *sequence = sequence_after(*sequence, count);
                     self.records += u64::try_from(count).unwrap_or_default();
                     self.bytes += bytes;
                 }
                 Err(error) => {
-                    let is_gone = matches!(
+                    let is_disconnected = matches!(
                         error,
                         CtlError::Client(ClientError::Connect { .. } | ClientError::Connection { .. })
                     );
                     failure.get_or_insert(error);
                     // Other partitions may still succeed after a rejection, but not after a connection
                     // failure.
-                    if is_gone {
+                    if is_disconnected {
                         break;
                     }
                 }
@@ -174,7 +176,7 @@ impl<'a> Writer<'a> {
 
 /// The producer id and epoch. Without `--idempotent` they are optional: old brokers have none, ACLs may deny
 /// them, and they require an active controller.
-fn producer(client: &mut Client, args: &ProduceArgs) -> Result<(i64, i16), ClientError> {
+fn init_producer(client: &mut Client, args: &ProduceArgs) -> Result<(i64, i16), ClientError> {
     if args.idempotent {
         return client.init_producer_id();
     }

@@ -43,7 +43,7 @@ pub struct RemoveArgs {
 }
 
 pub fn run(command: &QuorumCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
-    let (id, votes) = match command {
+    let (id, is_voter) = match command {
         QuorumCommand::Recover(args) => return recover::run(args, global, out),
         QuorumCommand::Add(AddArgs { id }) => {
             let mut client = global.client()?;
@@ -64,8 +64,8 @@ pub fn run(command: &QuorumCommand, global: &GlobalArgs, out: &mut dyn Write) ->
             (*id, false)
         }
     };
-    match (global.json, votes) {
-        (true, _) => writeln!(out, "{}", json!({ "node": id, "votes": votes })),
+    match (global.json, is_voter) {
+        (true, _) => writeln!(out, "{}", json!({ "node": id, "votes": is_voter })),
         _ if matches!(command, QuorumCommand::Unregister(_)) => writeln!(out, "unregistered controller {id}"),
         (false, true) => writeln!(out, "added node {id} as a voter of the metadata quorum"),
         (false, false) => writeln!(out, "removed node {id} from the voters of the metadata quorum"),

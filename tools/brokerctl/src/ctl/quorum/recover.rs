@@ -23,7 +23,7 @@ with the highest term and, among those, the highest index. That node becomes the
 If a node reports that it has committed metadata that the quorum has lost, choose that node, whatever its term.";
 
 const LOG_FILE: &str = "metadata.log";
-const NAMES_SHOWN: usize = 20;
+const MAX_LISTED_NAMES: usize = 20;
 
 /// Options of `quorum recover`.
 #[derive(Debug, Args)]
@@ -38,29 +38,31 @@ pub struct RecoverArgs {
 
 pub fn run(args: &RecoverArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let path = args.data_dir.join(LOG_FILE);
-    let unusable = |why: String| CtlError::Refused(format!("cannot recover from {}: {why}", path.display()));
+    let unusable =
+        |reason: String| CtlError::Rejected(format!("cannot recover from {}: {reason}", path.display()));
     // Opening the directory would create it.
     fs::metadata(&path).map_err(|error| unusable(error.to_string()))?;
     let _lock = data_dir::open(&args.data_dir).map_err(|error| unusable(error.to_string()))?;
     let identity =
         broker_config::identity::read(&args.data_dir).map_err(|error| unusable(error.to_string()))?;
-    let me = BrokerId(identity.ok_or_else(|| unusable("meta.properties is missing".to_owned()))?.node_id);
+    let node_id =
+        BrokerId(identity.ok_or_else(|| unusable("meta.properties is missing".to_owned()))?.node_id);
     let survivor = read(&path).map_err(unusable)?;
-    let report = Report::new(&survivor, me);
+    let report = Report::new(&survivor, node_id);
     if !global.json {
         report.write(out).map_err(CtlError::stdout)?;
     }
     let backup =
         path.with_extension(format!("log.before-recovery-{}", recoveries_before(survivor.last.index) + 1));
     if args.execute {
-        replace(&path, &backup, &survivor.rebuild(me)).map_err(|error| unusable(error.to_string()))?;
+        replace(&path, &backup, &survivor.rebuild(node_id)).map_err(|error| unusable(error.to_string()))?;
     }
     match (global.json, args.execute) {
         (true, _) => writeln!(out, "{}", report.json(args.execute)),
-        (false, false) => writeln!(out, "No changes were made. Add --execute to make node {me} the only voter."),
+        (false, false) => writeln!(out, "No changes were made. Add --execute to make node {node_id} the only voter."),
         (false, true) => writeln!(
             out,
-            "Node {me} is now the only voter; its former log is {}.\nStart it first, then the other nodes, and add voters with 'brokerctl quorum add'.",
+            "Node {node_id} is now the only voter; its former log is {}.\nStart it first, then the other nodes, and add voters with 'brokerctl quorum add'.",
             backup.display()
         ),
     }
@@ -89,23 +91,23 @@ fn replace(path: &Path, backup: &Path, records: &[JournalRecord]) -> io::Result<
     File::open(path.with_file_name("."))?.sync_all()
 }
 
-fn first_names(names: &[impl Borrow<str>]) -> String {
-    let more = if names.len() > NAMES_SHOWN { ", and more: see --json" } else { "" };
-    names[..names.len().min(NAMES_SHOWN)].join(", ") + more
+fn truncated_list(names: &[impl Borrow<str>]) -> String {
+    let more = if names.len() > MAX_LISTED_NAMES { ", and more: see --json" } else { "" };
+    names[..names.len().min(MAX_LISTED_NAMES)].join(", ") + more
 }
 
 /// The facts that the operator needs to choose a node and to assess the possible loss.
 struct Report<'a> {
     survivor: &'a Survivor,
-    me: BrokerId,
+    node_id: BrokerId,
     other_voters: Vec<i32>,
     /// Partitions whose complete replicas are all on the other voters.
     at_risk: Vec<String>,
 }
 
 impl<'a> Report<'a> {
-    fn new(survivor: &'a Survivor, me: BrokerId) -> Self {
-        let others = survivor.members.voters.iter().filter(|id| **id != me);
+    fn new(survivor: &'a Survivor, node_id: BrokerId) -> Self {
+        let others = survivor.members.voters.iter().filter(|id| **id != node_id);
         let mut other_voters: Vec<i32> = others.map(|id| id.0).collect();
         other_voters.sort_unstable();
         let mut at_risk = Vec::new();
@@ -116,7 +118,7 @@ impl<'a> Report<'a> {
                 }
             }
         }
-        Report { survivor, me, other_voters, at_risk }
+        Report { survivor, node_id, other_voters, at_risk }
     }
 
     fn topic_names(&self) -> Vec<&str> {
@@ -126,7 +128,7 @@ impl<'a> Report<'a> {
     fn json(&self, is_executed: bool) -> serde_json::Value {
         let Survivor { last, image, .. } = self.survivor;
         json!({
-            "node": self.me.0, "cluster_id": protocol::uuid_text(image.cluster_id()), "term": last.term, "index": last.index,
+            "node": self.node_id.0, "cluster_id": protocol::uuid_text(image.cluster_id()), "term": last.term, "index": last.index,
             "topics": image.topic_count(), "other_voters": self.other_voters, "partitions_at_risk": self.at_risk,
             "topic_names": self.topic_names(), "executed": is_executed,
         })
@@ -139,11 +141,11 @@ impl<'a> Report<'a> {
         writeln!(
             out,
             "node {}   cluster {cluster}   term {}   index {}   {topics}",
-            self.me, last.term, last.index
+            self.node_id, last.term, last.index
         )?;
-        writeln!(out, "topics: {}", first_names(&self.topic_names()))?;
-        if let Some(why) = &self.survivor.conflict {
-            writeln!(out, "later entries are dropped: {why}")?;
+        writeln!(out, "topics: {}", truncated_list(&self.topic_names()))?;
+        if let Some(reason) = &self.survivor.conflict {
+            writeln!(out, "later entries are dropped: {reason}")?;
             writeln!(out, "other nodes may have them too: rename their metadata.log before you start them")?;
         }
         writeln!(out, "voters that lose their vote: {}\n\nWhat may be lost:", list_text(&self.other_voters))?;
@@ -161,7 +163,7 @@ impl<'a> Report<'a> {
         )?;
         if !self.at_risk.is_empty() {
             let count = count_text(self.at_risk.len(), "partition");
-            let names = first_names(&self.at_risk);
+            let names = truncated_list(&self.at_risk);
             writeln!(out, "- Records of {count} with no in-sync replica outside those voters: {names}.")?;
             writeln!(
                 out,

@@ -41,7 +41,7 @@ pub trait Registry {
             200 if !json.is_null() => Ok(json),
             404 => Err(CtlError::NotFound(message())),
             500.. => Err(CtlError::Unreachable(message())),
-            _ => Err(CtlError::Refused(message())),
+            _ => Err(CtlError::Rejected(message())),
         }
     }
 

@@ -4,28 +4,28 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use protocol::records::{self, Part, SchemaId};
-use schemas::Parsed;
-use schemas::registry::{Deleted, Record, Selector, State, Version};
+use schemas::ParsedSchema;
+use schemas::registry::{DeletedFilter, Record, Selector, State, Version};
 
 use super::api::{Registry, escaped};
 use crate::client::Client;
 use crate::ctl::CtlError;
 
-const CACHED_MAX: usize = 10_000;
+const MAX_CACHED_SCHEMAS: usize = 10_000;
 
-fn parse(client: &mut Client, version: &Version) -> Result<Parsed, CtlError> {
-    let (mut known, mut wanted): (_, Vec<_>) = (State::default(), version.targets().collect());
-    while let Some((subject, number)) = wanted.pop() {
-        if known.version(&subject, Selector::Number(number), Deleted::Included).is_err() {
+fn parse(client: &mut Client, version: &Version) -> Result<ParsedSchema, CtlError> {
+    let (mut resolved, mut pending): (_, Vec<_>) = (State::default(), version.targets().collect());
+    while let Some((subject, number)) = pending.pop() {
+        if resolved.version(&subject, Selector::Number(number), DeletedFilter::Included).is_err() {
             let target = Version {
                 subject: subject.as_str().into(),
                 ..client.version(&subject, &number.to_string(), true)?
             };
-            wanted.extend(target.targets());
-            known.replay(Record::Schema(target.into()));
+            pending.extend(target.targets());
+            resolved.replay(Record::Schema(target.into()));
         }
     }
-    Parsed::new(&known.source(version.context(), &version.schema)?)
+    ParsedSchema::new(&resolved.source(version.context(), &version.schema)?)
         .map_err(|error| CtlError::Data(format!("schema {}: {error}", version.id)))
 }
 
@@ -37,7 +37,7 @@ fn by_id(client: &mut Client, id: SchemaId, subject: &str) -> Result<Version, Ct
 /// Decodes by the schema id in each record.
 pub struct Decoder {
     client: Client,
-    schemas: BTreeMap<(String, SchemaId), Result<Parsed, String>>,
+    schemas: BTreeMap<(String, SchemaId), Result<ParsedSchema, String>>,
 }
 
 impl Decoder {
@@ -53,18 +53,18 @@ impl Decoder {
         record: &records::Record<'_>,
         part: Part,
     ) -> Result<Result<String, String>, CtlError> {
-        let Some((id, payload)) = SchemaId::of(record, part) else {
+        let Some((id, payload)) = SchemaId::from_record(record, part) else {
             return Ok(Err("it has no schema id".to_owned()));
         };
-        if self.schemas.len() >= CACHED_MAX {
+        if self.schemas.len() >= MAX_CACHED_SCHEMAS {
             self.schemas.clear();
         }
         let schema = match self.schemas.entry((part.subject(topic), id)) {
-            Entry::Occupied(known) => known.into_mut(),
+            Entry::Occupied(cached) => cached.into_mut(),
             Entry::Vacant(slot) => match by_id(&mut self.client, id, &slot.key().0)
                 .and_then(|version| parse(&mut self.client, &version))
             {
-                Err(CtlError::NotFound(reason) | CtlError::Data(reason) | CtlError::Refused(reason)) => {
+                Err(CtlError::NotFound(reason) | CtlError::Data(reason) | CtlError::Rejected(reason)) => {
                     slot.insert(Err(reason))
                 }
                 parsed => slot.insert(Ok(parsed?)),
@@ -93,7 +93,7 @@ pub struct EncoderArgs {
 
 /// Encodes keys and values with one schema each.
 pub struct Encoder<'a> {
-    schemas: [Option<(i32, Parsed)>; 2],
+    schemas: [Option<(i32, ParsedSchema)>; 2],
     message: Option<&'a str>,
 }
 

@@ -15,7 +15,7 @@ use super::api::{Registry, escaped, setting_path};
 use super::{sources, transfer};
 use crate::client::Client;
 use crate::ctl::table::{count_text, write_table};
-use crate::ctl::{CtlError, GlobalArgs, ask};
+use crate::ctl::{CtlError, GlobalArgs, prompt};
 
 #[derive(Debug, Subcommand)]
 pub enum SchemaCommand {
@@ -64,7 +64,7 @@ pub enum SchemaCommand {
     /// Copy the schemas of another registry, with their ids
     Import(ImportArgs),
     /// Write all schemas to standard output, or copy them to another registry, with their ids
-    Export(OtherRegistry),
+    Export(ExternalRegistryArgs),
 }
 
 /// A schema in a file.
@@ -112,7 +112,7 @@ pub struct ImportArgs {
     #[arg(long)]
     topic: Option<String>,
     #[command(flatten)]
-    other: OtherRegistry,
+    other: ExternalRegistryArgs,
     /// Check for conflicts without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -120,7 +120,7 @@ pub struct ImportArgs {
 
 /// A registry that is reached over HTTP.
 #[derive(Debug, Args)]
-pub struct OtherRegistry {
+pub struct ExternalRegistryArgs {
     /// URL of the other registry
     #[arg(long)]
     url: Option<String>,
@@ -135,7 +135,7 @@ pub struct OtherRegistry {
     url_certificate: Option<PathBuf>,
 }
 
-impl OtherRegistry {
+impl ExternalRegistryArgs {
     fn client(&self, timeout: Duration) -> Result<Option<RestClient>, CtlError> {
         let tls = Tls {
             authorities: self.url_ca.clone(),
@@ -227,12 +227,12 @@ pub fn run(
             if *permanent
                 && global.is_conversation
                 && !yes
-                && !ask::agrees(
+                && !prompt::confirm(
                     input,
                     "Records that use these schemas can no longer be decoded. Delete them?",
                 )?
             {
-                return Err(CtlError::Refused("canceled; nothing was deleted".to_owned()));
+                return Err(CtlError::Rejected("canceled; nothing was deleted".to_owned()));
             }
             let version =
                 version.as_ref().map(|version| format!("/versions/{}", escaped(version))).unwrap_or_default();
@@ -254,7 +254,7 @@ pub fn run(
         SchemaCommand::Mode(args) => setting(client, "mode", "mode", args)?,
         SchemaCommand::Import(args) => import(client, args)?,
         SchemaCommand::Export(other) => {
-            let state = sources::of_cluster(client)?;
+            let state = sources::from_cluster(client)?;
             let Some(mut other) = other.client(client.timeout())? else {
                 return state.export().try_for_each(|record| print(&record.to_line(), out));
             };
@@ -295,10 +295,11 @@ fn list(
     let (mut versions, mut limit) = (Vec::<Value>::new(), 1000);
     loop {
         match client.get(&format!("/schemas?{query}&offset={}&limit={limit}", versions.len())) {
-            Ok(Value::Array(more)) if !more.is_empty() => versions
-                .extend(more.iter().map(|it| Value::from_iter(FIELDS.map(|key| (key, it[key].clone()))))),
+            Ok(Value::Array(page)) if !page.is_empty() => versions.extend(
+                page.iter().map(|entry| Value::from_iter(FIELDS.map(|key| (key, entry[key].clone())))),
+            ),
             // The schemas may be too large for one response.
-            Err(CtlError::Refused(_)) if limit > 1 => limit /= 10,
+            Err(CtlError::Rejected(_)) if limit > 1 => limit /= 10,
             Err(error) => return Err(error),
             Ok(_) => break,
         }
@@ -327,15 +328,16 @@ fn setting(client: &mut Client, setting: &str, key: &str, args: &SettingArgs) ->
 }
 
 fn import(client: &mut Client, args: &ImportArgs) -> Result<Report, CtlError> {
-    let sources::Loaded { state, ignored } = match (&args.file, args.other.client(client.timeout())?) {
-        (Some(path), _) => sources::of_file(path)?,
-        (_, Some(mut other)) => sources::of_registry(&mut other)?,
-        _ => sources::of_topic(client, args.topic.as_deref().unwrap_or_default())?,
+    let sources::LoadedRegistry { state, ignored } = match (&args.file, args.other.client(client.timeout())?)
+    {
+        (Some(path), _) => sources::from_file(path)?,
+        (_, Some(mut other)) => sources::from_registry(&mut other)?,
+        _ => sources::from_topic(client, args.topic.as_deref().unwrap_or_default())?,
     };
     if ignored > 0 && state.export().next().is_none() {
         return Err(CtlError::Data(format!("none of the {ignored} records belongs to a schema registry")));
     }
-    let (total, target) = (state.version_count(), sources::of_cluster(client)?);
+    let (total, target) = (state.version_count(), sources::from_cluster(client)?);
     let imported = transfer::import(client, &state, &target, args.file.is_none(), args.dry_run)?;
     let mut line = format!(
         "{} {imported} of {}",

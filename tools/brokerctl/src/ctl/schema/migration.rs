@@ -8,7 +8,7 @@ use protocol::ErrorCode;
 use schemas::registry::{Record, State};
 
 use super::sources;
-use super::transfer::{check_conflicts, import, listed, notes};
+use super::transfer::{check_conflicts, import, notes, summarize};
 use crate::client::Client;
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
@@ -24,30 +24,31 @@ pub enum Stage {
     AfterSwitch,
 }
 
-fn failed(what: &'static str) -> impl Fn(CtlError) -> CtlError {
+fn with_context(action: &'static str) -> impl Fn(CtlError) -> CtlError {
     move |error| {
-        CtlError::Data(format!("cannot {what}: {error}; to keep your own registry, use --no-schemas"))
+        CtlError::Data(format!("cannot {action}: {error}; to keep your own registry, use --no-schemas"))
     }
 }
 
 /// Imports the source's built-in registry and its `_schemas` topic. Returns notes for the operator.
 pub fn migrate(
-    old: &mut Client,
-    new: &mut Client,
+    source_client: &mut Client,
+    target_client: &mut Client,
     copied: &[&str],
     stage: Stage,
 ) -> Result<Vec<String>, CtlError> {
     let (is_copied, mut warnings) = (copied.contains(&FOREIGN_SCHEMAS_TOPIC), Vec::new());
-    let mut state = own_registry(old).map_err(|error| match has_fenced_broker(old) {
-        true => {
-            failed("read the source's schema registry, or rule one out while a source broker is down")(error)
-        }
-        false => failed("read the source's schema registry")(error),
-    })?;
-    match foreign_registry(old) {
+    let mut state =
+        builtin_registry(source_client).map_err(|error| match has_fenced_broker(source_client) {
+            true => with_context(
+                "read the source's schema registry, or rule one out while a source broker is down",
+            )(error),
+            false => with_context("read the source's schema registry")(error),
+        })?;
+    match foreign_registry(source_client) {
         Ok(foreign) => {
-            let rest = state.missing_of_former(&foreign);
-            check_conflicts(&rest, &state).map_err(failed("combine _schemas with the source's own registry"))?;
+            let rest = state.missing_entries_of(&foreign);
+            check_conflicts(&rest, &state).map_err(with_context("combine _schemas with the source's own registry"))?;
             rest.export().for_each(|record| state.replay(record));
             warnings.extend(superseded(&foreign, &state));
             warnings.extend(superseded_settings(&foreign, &state));
@@ -57,14 +58,21 @@ pub fn migrate(
             "warning: no permission to read {FOREIGN_SCHEMAS_TOPIC} in the source, so no schemas are imported from it. If records \
              refer to them, grant READ on it, keep their registry, or run 'brokerctl schema import --url URL' before the first registration in the target"
         )),
-        Err(error) => return Err(failed("read _schemas in the source")(error)),
+        Err(error) => return Err(with_context("read _schemas in the source")(error)),
     }
     let mut summary = None;
     if is_copied || state.export().next().is_some() {
-        let target = sources::of_cluster(new).map_err(failed("read the target's schema registry"))?;
+        let target = sources::from_cluster(target_client)
+            .map_err(with_context("read the target's schema registry"))?;
         warnings.extend(kept_settings(&state.yield_to(&target)));
-        import(new, &state, &target, is_copied && stage == Stage::AfterSwitch, stage == Stage::Start)
-            .map_err(failed("import the schemas into the target"))?;
+        import(
+            target_client,
+            &state,
+            &target,
+            is_copied && stage == Stage::AfterSwitch,
+            stage == Stage::Start,
+        )
+        .map_err(with_context("import the schemas into the target"))?;
         summary = (stage != Stage::BeforeSwitch).then(|| {
             let verb = if stage == Stage::Start { "will get" } else { "has" };
             let versions = count_text(state.version_count(), "version");
@@ -74,16 +82,16 @@ pub fn migrate(
     Ok(summary.into_iter().chain(warnings.into_iter().filter(|_| stage != Stage::AfterSwitch)).collect())
 }
 
-fn own_registry(old: &mut Client) -> Result<State, CtlError> {
-    match may_have(old, SCHEMAS_TOPIC)?.then(|| sources::of_cluster(old)) {
+fn builtin_registry(source_client: &mut Client) -> Result<State, CtlError> {
+    match may_exist(source_client, SCHEMAS_TOPIC)?.then(|| sources::from_cluster(source_client)) {
         None | Some(Err(CtlError::Client(ClientError::Unsupported { .. }))) => Ok(State::default()),
         Some(outcome) => outcome,
     }
 }
 
-fn foreign_registry(old: &mut Client) -> Result<State, CtlError> {
-    match may_have(old, FOREIGN_SCHEMAS_TOPIC)? {
-        true => Ok(sources::of_topic(old, FOREIGN_SCHEMAS_TOPIC)?.state),
+fn foreign_registry(source_client: &mut Client) -> Result<State, CtlError> {
+    match may_exist(source_client, FOREIGN_SCHEMAS_TOPIC)? {
+        true => Ok(sources::from_topic(source_client, FOREIGN_SCHEMAS_TOPIC)?.state),
         false => Ok(State::default()),
     }
 }
@@ -97,7 +105,7 @@ fn is_denied(error: &ClientError) -> bool {
 }
 
 /// False only if the topic is known not to exist.
-fn may_have(client: &mut Client, topic: &str) -> Result<bool, ClientError> {
+fn may_exist(client: &mut Client, topic: &str) -> Result<bool, ClientError> {
     match client.topic(topic, false) {
         Ok(_) => Ok(true),
         Err(ClientError::NoSuchTopic { .. }) => Ok(false),
@@ -120,8 +128,8 @@ fn may_have(client: &mut Client, topic: &str) -> Result<bool, ClientError> {
 fn superseded(foreign: &State, merged: &State) -> Option<String> {
     let lost = foreign
         .with_prefix("")
-        .filter(|it| !it.is_deleted && !merged.contains(&Record::Schema(Arc::clone(it))));
-    listed(
+        .filter(|entry| !entry.is_deleted && !merged.contains(&Record::Schema(Arc::clone(entry))));
+    summarize(
         "warning: versions in _schemas stay deleted or absent, as in the source's own registry",
         &lost.map(|version| format!("'{}' version {}", version.subject, version.number)).collect::<Vec<_>>(),
     )
@@ -133,7 +141,7 @@ fn superseded_settings(foreign: &State, merged: &State) -> Option<String> {
         Record::Mode(scope, _) => Some(format!("{} mode", scope_name(&scope))),
         _ => None,
     });
-    listed(
+    summarize(
         "warning: settings in _schemas are superseded by the source's own registry",
         &lost.collect::<Vec<_>>(),
     )
@@ -144,7 +152,7 @@ fn scope_name(scope: &str) -> String {
 }
 
 fn kept_settings(scopes: &[String]) -> Option<String> {
-    listed(
+    summarize(
         "warning: the target's registry keeps configs or modes that differ from the source's",
         &scopes.iter().map(|scope| scope_name(scope)).collect::<Vec<_>>(),
     )

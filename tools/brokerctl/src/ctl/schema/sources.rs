@@ -14,12 +14,12 @@ use crate::ctl::CtlError;
 
 /// A registry's state, and the number of records that were ignored while loading it.
 #[derive(Default)]
-pub struct Loaded {
+pub struct LoadedRegistry {
     pub state: State,
     pub ignored: usize,
 }
 
-impl Loaded {
+impl LoadedRegistry {
     fn replay(&mut self, record: Option<Record>) {
         match record {
             Some(record) => self.state.replay(record),
@@ -29,7 +29,7 @@ impl Loaded {
 }
 
 /// Loads the cluster's built-in registry.
-pub fn of_cluster(client: &mut Client) -> Result<State, CtlError> {
+pub fn from_cluster(client: &mut Client) -> Result<State, CtlError> {
     let mut replica = Replica::default();
     while !replica.is_loaded() {
         let request = replica.request(-1, &[], 0)?;
@@ -47,8 +47,8 @@ pub fn of_cluster(client: &mut Client) -> Result<State, CtlError> {
 }
 
 /// Loads the schema topic of Confluent's registry, Karapace or Redpanda.
-pub fn of_topic(client: &mut Client, name: &str) -> Result<Loaded, CtlError> {
-    let (topic, mut loaded) = (client.topic(name, false)?, Loaded::default());
+pub fn from_topic(client: &mut Client, name: &str) -> Result<LoadedRegistry, CtlError> {
+    let (topic, mut loaded) = (client.topic(name, false)?, LoadedRegistry::default());
     let config = ConsumerConfig {
         from: LogPosition::Spec(OffsetSpec::Earliest),
         until: None,
@@ -94,15 +94,15 @@ pub fn of_topic(client: &mut Client, name: &str) -> Result<Loaded, CtlError> {
 
 pub fn read_text(path: &Path) -> Result<String, CtlError> {
     let bytes = std::fs::read(if path == "-" { Path::new("/dev/stdin") } else { path });
-    let bytes =
-        bytes.map_err(|source| CtlError::Io { what: format!("cannot read {}", path.display()), source })?;
+    let bytes = bytes
+        .map_err(|source| CtlError::Io { context: format!("cannot read {}", path.display()), source })?;
     protocol::client::text::decode(&bytes)
         .map_err(|reason| CtlError::Data(format!("{}: {reason}", path.display())))
 }
 
 /// Loads a file written by `schema export`.
-pub fn of_file(path: &Path) -> Result<Loaded, CtlError> {
-    let mut loaded = Loaded::default();
+pub fn from_file(path: &Path) -> Result<LoadedRegistry, CtlError> {
+    let mut loaded = LoadedRegistry::default();
     for (line, number) in serde_json::Deserializer::from_str(&read_text(path)?).into_iter::<Value>().zip(1..)
     {
         let invalid = |error: &dyn std::fmt::Display| {
@@ -114,20 +114,20 @@ pub fn of_file(path: &Path) -> Result<Loaded, CtlError> {
     Ok(loaded)
 }
 
-fn texts(json: &Value) -> impl Iterator<Item = &str> {
+fn strings(json: &Value) -> impl Iterator<Item = &str> {
     json.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
 /// Loads another registry through its REST API.
-pub fn of_registry(registry: &mut dyn Registry) -> Result<Loaded, CtlError> {
-    let (mut loaded, mut subjects) = (Loaded::default(), BTreeSet::new());
+pub fn from_registry(registry: &mut dyn Registry) -> Result<LoadedRegistry, CtlError> {
+    let (mut loaded, mut subjects) = (LoadedRegistry::default(), BTreeSet::new());
     // Some registries limit the length of the list, and some ignore the offset.
     loop {
-        let known = subjects.len();
+        let offset = subjects.len();
         subjects.extend(
-            texts(&registry.get(&format!("/subjects?deleted=true&offset={known}"))?).map(str::to_owned),
+            strings(&registry.get(&format!("/subjects?deleted=true&offset={offset}"))?).map(str::to_owned),
         );
-        if subjects.len() == known {
+        if subjects.len() == offset {
             break;
         }
     }
@@ -138,12 +138,13 @@ pub fn of_registry(registry: &mut dyn Registry) -> Result<Loaded, CtlError> {
             let is_deleted = !live.as_array().is_some_and(|live| live.contains(number));
             let version = Version { is_deleted, ..registry.version(name, &number.to_string(), true)? };
             if loaded.state.max_id(version.context()) == 0 {
-                let found = registry.get_optional(&format!(
+                let response = registry.get_optional(&format!(
                     "/schemas/ids/{}?fetchMaxId=true&subject={}",
                     version.id,
                     escaped(name)
                 ))?;
-                let max_id = found["maxId"].as_i64().and_then(|id| id.try_into().ok()).unwrap_or(version.id);
+                let max_id =
+                    response["maxId"].as_i64().and_then(|id| id.try_into().ok()).unwrap_or(version.id);
                 loaded.state.replay(Record::MaxId(version.context().to_owned(), max_id));
             }
             loaded.state.replay(Record::Schema(version.into()));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use schemas::registry::{Compatibility, Deleted, Mode, Record, Selector, State, Version};
+use schemas::registry::{Compatibility, DeletedFilter, Mode, Record, Selector, State, Version};
 use serde_json::{Value, json};
 
 use super::api::{Registry, escaped, setting_path};
@@ -11,16 +11,17 @@ use crate::client::Client;
 use crate::ctl::CtlError;
 
 const REQUEST_BYTES: usize = 256 << 10;
-const PROBLEMS_LISTED: usize = 20;
+const MAX_LISTED_PROBLEMS: usize = 20;
 
 /// Formats `heading` with the number of problems and the first few of them. Returns `None` if there are none.
-pub fn listed(what: &str, problems: &[String]) -> Option<String> {
+pub fn summarize(heading: &str, problems: &[String]) -> Option<String> {
     let count = problems.len();
-    (count > 0).then(|| format!("{what} ({count}): {}", problems[..count.min(PROBLEMS_LISTED)].join("; ")))
+    (count > 0)
+        .then(|| format!("{heading} ({count}): {}", problems[..count.min(MAX_LISTED_PROBLEMS)].join("; ")))
 }
 
-pub fn fail_on(what: &str, problems: Vec<String>) -> Result<(), CtlError> {
-    listed(what, &problems).map_or(Ok(()), |text| Err(CtlError::Data(text)))
+pub fn fail_on(heading: &str, problems: Vec<String>) -> Result<(), CtlError> {
+    summarize(heading, &problems).map_or(Ok(()), |text| Err(CtlError::Data(text)))
 }
 
 pub fn check_conflicts(source: &State, target: &State) -> Result<(), CtlError> {
@@ -30,11 +31,11 @@ pub fn check_conflicts(source: &State, target: &State) -> Result<(), CtlError> {
     fail_on("nothing was copied, because of conflicts", conflicts.collect())
 }
 
-fn verify(source: &State, has: impl Fn(&std::sync::Arc<Version>) -> bool) -> Result<(), CtlError> {
-    let different = source.with_prefix("").filter(|version| !has(version));
+fn verify(source: &State, is_present: impl Fn(&std::sync::Arc<Version>) -> bool) -> Result<(), CtlError> {
+    let different = source.with_prefix("").filter(|version| !is_present(version));
     fail_on(
         "versions differ after copying",
-        different.map(|it| format!("'{}' version {}", it.subject, it.number)).collect(),
+        different.map(|entry| format!("'{}' version {}", entry.subject, entry.number)).collect(),
     )
 }
 
@@ -57,13 +58,13 @@ pub fn import(
         let mut lines = records.iter().map(Record::to_line).peekable();
         while lines.peek().is_some() {
             let mut bytes = 0;
-            let some: Vec<String> = std::iter::from_fn(|| {
+            let chunk: Vec<String> = std::iter::from_fn(|| {
                 lines.next_if(|_| bytes < REQUEST_BYTES).inspect(|line| bytes += line.len())
             })
             .collect();
-            client.send("POST", "/v1/import", &format!("[{}]", some.join(",")))?;
+            client.send("POST", "/v1/import", &format!("[{}]", chunk.join(",")))?;
         }
-        let result = sources::of_cluster(client)?;
+        let result = sources::from_cluster(client)?;
         verify(source, |version| result.contains(&Record::Schema(version.clone())))?;
     }
     Ok(records.iter().filter(|record| matches!(record, Record::Schema(_))).count())
@@ -74,12 +75,12 @@ pub fn notes(state: &State) -> String {
     let unusable = state.with_prefix("").filter_map(|version| {
         let error = state
             .source(version.context(), &version.schema)
-            .and_then(|source| Ok(schemas::Parsed::new(&source)?))
+            .and_then(|source| Ok(schemas::ParsedSchema::new(&source)?))
             .err()?;
         Some(format!("'{}' version {}: {error}", version.subject, version.number))
     });
     let warning =
-        listed("; warning: some versions can only be served as text", &unusable.collect::<Vec<_>>());
+        summarize("; warning: some versions can only be served as text", &unusable.collect::<Vec<_>>());
     mode_note(state) + &warning.unwrap_or_default()
 }
 
@@ -104,7 +105,7 @@ fn in_dependency_order(state: &State) -> Vec<&Version> {
             } else if seen.insert((&version.subject, version.number)) {
                 pending.push((version, true));
                 let targets = version.targets().filter_map(|(name, number)| {
-                    state.version(&name, Selector::Number(number), Deleted::Included).ok()
+                    state.version(&name, Selector::Number(number), DeletedFilter::Included).ok()
                 });
                 pending.extend(targets.map(|target| (&**target, false)));
             }
@@ -115,15 +116,15 @@ fn in_dependency_order(state: &State) -> Vec<&Version> {
 
 /// Copies the schemas to another registry. Each subject is in IMPORT mode during the copy.
 pub fn export(state: &State, registry: &mut dyn Registry) -> Result<(), CtlError> {
-    let (ordered, before) = (in_dependency_order(state), sources::of_registry(registry)?.state);
+    let (ordered, before) = (in_dependency_order(state), sources::from_registry(registry)?.state);
     // The other registry may have reformatted the schemas that an earlier run copied.
-    let is_same = |it: &Version| {
-        copy_in(&before, it).is_some()
-            && normal_form(state, it).is_some_and(|ours| Some(ours) == normal_form(&before, it))
+    let is_same = |entry: &Version| {
+        is_deleted_in(&before, entry).is_some()
+            && normal_form(state, entry).is_some_and(|form| Some(form) == normal_form(&before, entry))
     };
     fail_on(
         "nothing was copied, because of conflicts",
-        ordered.iter().filter_map(|it| before.conflict(it).filter(|_| !is_same(it))).collect(),
+        ordered.iter().filter_map(|entry| before.conflict(entry).filter(|_| !is_same(entry))).collect(),
     )?;
     let subjects: BTreeSet<&str> = ordered.iter().map(|version| &*version.subject).collect();
     let copied = subjects
@@ -137,23 +138,25 @@ pub fn export(state: &State, registry: &mut dyn Registry) -> Result<(), CtlError
             .err()
             .map(|error| format!("'{subject}': {error}"))
     });
-    let left = fail_on("subjects may be left in IMPORT mode", failures.take(PROBLEMS_LISTED).collect());
-    match (copied, left) {
-        (Err(error), Err(left)) => return Err(CtlError::Data(format!("{error}; {left}"))),
-        (copied, left) => copied.and(left)?,
+    let restored =
+        fail_on("subjects may be left in IMPORT mode", failures.take(MAX_LISTED_PROBLEMS).collect());
+    match (copied, restored) {
+        (Err(error), Err(restored)) => return Err(CtlError::Data(format!("{error}; {restored}"))),
+        (copied, restored) => copied.and(restored)?,
     }
     for (_, context) in state.contexts().filter(|(_, prefix)| !prefix.is_empty()) {
         if let Some(mode) = state.own_mode(context) {
             set_mode(registry, context, Some(mode))?;
         }
     }
-    let after = sources::of_registry(registry)?.state;
-    verify(state, |version| copy_in(&after, version) == Some(version.is_deleted))
+    let after = sources::from_registry(registry)?.state;
+    verify(state, |version| is_deleted_in(&after, version) == Some(version.is_deleted))
 }
 
 /// Whether the copy of a version in `other` is soft-deleted; `None` if it has none.
-fn copy_in(other: &State, version: &Version) -> Option<bool> {
-    let copy = other.version(&version.subject, Selector::Number(version.number), Deleted::Included).ok()?;
+fn is_deleted_in(other: &State, version: &Version) -> Option<bool> {
+    let copy =
+        other.version(&version.subject, Selector::Number(version.number), DeletedFilter::Included).ok()?;
     (copy.id == version.id).then_some(copy.is_deleted)
 }
 
@@ -177,19 +180,23 @@ fn copy(
     registry: &mut dyn Registry,
 ) -> Result<(), CtlError> {
     let path = |version: &Version| format!("/subjects/{}/versions", escaped(&version.subject));
-    let failed = |version: &Version, error: CtlError| {
+    let copy_error = |version: &Version, error: CtlError| {
         CtlError::Data(format!("cannot copy '{}' version {}: {error}", version.subject, version.number))
     };
-    for version in ordered.iter().filter(|version| copy_in(before, version).is_none()) {
+    for version in ordered.iter().filter(|version| is_deleted_in(before, version).is_none()) {
         let mut json = version.schema.to_json();
         (json["id"], json["version"]) = (version.id.into(), version.number.into());
-        registry.send("POST", &path(version), &json.to_string()).map_err(|error| failed(version, error))?;
+        registry
+            .send("POST", &path(version), &json.to_string())
+            .map_err(|error| copy_error(version, error))?;
     }
-    for version in
-        ordered.iter().rev().filter(|version| version.is_deleted && copy_in(before, version) != Some(true))
+    for version in ordered
+        .iter()
+        .rev()
+        .filter(|version| version.is_deleted && is_deleted_in(before, version) != Some(true))
     {
         let path = format!("{}/{}", path(version), version.number);
-        registry.send("DELETE", &path, "").map_err(|error| failed(version, error))?;
+        registry.send("DELETE", &path, "").map_err(|error| copy_error(version, error))?;
     }
     for record in state.export().filter(|record| !before.contains(record)) {
         if let Record::Config(scope, Some(mut config)) = record {
@@ -201,6 +208,9 @@ fn copy(
 }
 
 fn normal_form(state: &State, version: &Version) -> Option<String> {
-    let own = state.with_id(version.context(), version.id).next()?;
-    schemas::Parsed::new(&state.source(own.context(), &own.schema).ok()?).ok()?.resolved(true).ok()
+    let stored = state.with_id(version.context(), version.id).next()?;
+    schemas::ParsedSchema::new(&state.source(stored.context(), &stored.schema).ok()?)
+        .ok()?
+        .resolved(true)
+        .ok()
 }

@@ -75,22 +75,23 @@ pub struct EntryArgs {
 
 fn operation(text: &str) -> Result<Operation, String> {
     Operation::from_name(text).ok_or_else(|| {
-        let names: Vec<_> = Operation::ALL.iter().map(|known| known.name().to_ascii_lowercase()).collect();
+        let names: Vec<_> =
+            Operation::ALL.iter().map(|candidate| candidate.name().to_ascii_lowercase()).collect();
         format!("expected one of: {}", names.join(", "))
     })
 }
 
 pub fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
-    let (entries, what) = match command {
+    let (entries, verb) = match command {
         AclCommand::List(args) => {
             let (resource_type, resource_name) = match (&args.topic, &args.group) {
                 (Some(topic), _) => (Some(ResourceType::Topic), Some(topic.clone())),
                 (_, Some(group)) => (Some(ResourceType::Group), Some(group.clone())),
                 _ => (None, None),
             };
-            let question = AclFilter { resource_type, resource_name, principal: args.principal.clone() };
-            return show(&client.acls(&question)?, global, out);
+            let filter = AclFilter { resource_type, resource_name, principal: args.principal.clone() };
+            return show(&client.acls(&filter)?, global, out);
         }
         AclCommand::Add(args) => {
             let entries = args.entries()?;
@@ -99,9 +100,9 @@ pub fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write) -> Re
         }
         AclCommand::Remove(args) => {
             let entries = args.entries()?;
-            let known = client
+            let existing = client
                 .acls(&AclFilter { principal: Some(args.principal.clone()), ..AclFilter::default() })?;
-            if let Some(missing) = entries.iter().find(|entry| !known.contains(entry)) {
+            if let Some(missing) = entries.iter().find(|entry| !existing.contains(entry)) {
                 let text = format!(
                     "ACL not found: {} {} on {} '{}' for {}; 'brokerctl acl list' shows all ACLs",
                     missing.permission,
@@ -118,7 +119,7 @@ pub fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write) -> Re
     };
     match global.json {
         true => show(&entries, global, out),
-        false => writeln!(out, "{} {what}", count_text(entries.len(), "ACL")).map_err(CtlError::stdout),
+        false => writeln!(out, "{} {verb}", count_text(entries.len(), "ACL")).map_err(CtlError::stdout),
     }
 }
 
@@ -172,8 +173,8 @@ impl EntryArgs {
         for (resource_type, names) in named {
             for name in names {
                 resources.push(match name.strip_suffix(WILDCARD) {
-                    Some(begin) if !begin.is_empty() => {
-                        (resource_type, PatternType::Prefixed, begin.to_owned())
+                    Some(prefix) if !prefix.is_empty() => {
+                        (resource_type, PatternType::Prefixed, prefix.to_owned())
                     }
                     _ => (resource_type, PatternType::Literal, name.clone()),
                 });

@@ -57,7 +57,7 @@ pub fn run(command: &QuotaCommand, global: &GlobalArgs, out: &mut dyn Write) -> 
     let SetArgs { user, client_id, ip, quotas } = match command {
         QuotaCommand::List => {
             let entries = client.quotas()?;
-            let whom = |entity: &[(String, Option<String>)]| {
+            let entity_text = |entity: &[(String, Option<String>)]| {
                 let parts = entity
                     .iter()
                     .map(|(kind, name)| format!("{kind} {}", name.as_deref().unwrap_or("(default)")));
@@ -82,7 +82,7 @@ pub fn run(command: &QuotaCommand, global: &GlobalArgs, out: &mut dyn Write) -> 
                     entry
                         .quotas
                         .iter()
-                        .map(|(key, value)| vec![whom(&entry.entity), key.clone(), value.to_string()])
+                        .map(|(key, value)| vec![entity_text(&entry.entity), key.clone(), value.to_string()])
                 })
                 .collect();
             return write_table(out, &["ENTITY", "QUOTA", "VALUE"], &rows).map_err(CtlError::stdout);

@@ -99,13 +99,13 @@ pub fn run(
                 args.iterations,
                 &salt,
             )?;
-            told(global, out, &args.name, "password set")
+            write_result(global, out, &args.name, "password set")
         }
         UserCommand::Remove(RemoveArgs { name }) => {
             if !global.client()?.delete_user(name)? {
                 return Err(CtlError::NotFound(format!("user '{name}' does not exist")));
             }
-            told(global, out, name, "removed")
+            write_result(global, out, name, "removed")
         }
         UserCommand::Hash(args) => {
             let password = password(args, input)?;
@@ -127,10 +127,10 @@ impl SetArgs {
     }
 }
 
-fn told(global: &GlobalArgs, out: &mut dyn Write, user: &str, what: &str) -> Result<(), CtlError> {
+fn write_result(global: &GlobalArgs, out: &mut dyn Write, user: &str, outcome: &str) -> Result<(), CtlError> {
     match global.json {
         true => writeln!(out, "{}", json!({ "user": user })),
-        false => writeln!(out, "user '{}': {what}", printable(user)),
+        false => writeln!(out, "user '{}': {outcome}", printable(user)),
     }
     .map_err(CtlError::stdout)
 }
@@ -138,12 +138,12 @@ fn told(global: &GlobalArgs, out: &mut dyn Write, user: &str, what: &str) -> Res
 fn password(args: &SetArgs, input: &mut dyn BufRead) -> Result<String, CtlError> {
     let text = match &args.password_file {
         Some(file) => std::fs::read_to_string(file)
-            .map_err(|source| CtlError::Io { what: redact::path(file), source })?,
+            .map_err(|source| CtlError::Io { context: redact::path(file), source })?,
         None => {
             let mut line = String::new();
             input
                 .read_line(&mut line)
-                .map_err(|source| CtlError::Io { what: "standard input".to_owned(), source })?;
+                .map_err(|source| CtlError::Io { context: "standard input".to_owned(), source })?;
             line
         }
     };

@@ -7,7 +7,7 @@ use protocol::client::text::printable;
 use protocol::error::ErrorCode;
 use serde_json::json;
 
-use super::{chosen, parse_entry};
+use super::{expand_patterns, parse_entry};
 use crate::client::{Client, ConfigChange, ConfigOperation, ConfigResource, OffsetSpec, ResourceKind};
 use crate::ctl::CtlError;
 use crate::ctl::pattern::Pattern;
@@ -42,7 +42,7 @@ struct ChangeArgs {
 }
 
 pub fn alter(client: &mut Client, args: &AlterArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
-    let names = chosen(client, std::slice::from_ref(&args.name))?;
+    let names = expand_patterns(client, std::slice::from_ref(&args.name))?;
     names.iter().try_for_each(|name| alter_one(client, name, args, json, out))
 }
 
@@ -82,34 +82,34 @@ fn alter_one(
         });
         return writeln!(out, "{value}").map_err(CtlError::stdout);
     }
-    let mut done = Vec::new();
+    let mut descriptions = Vec::new();
     if let Some(count) = args.changes.partitions {
-        done.push(format!("set the partition count to {count} (from {})", topic.partitions.len()));
+        descriptions.push(format!("set the partition count to {count} (from {})", topic.partitions.len()));
     }
-    done.extend(args.changes.set.iter().map(|(name, value)| format!("set {name}={value}")));
-    done.extend(args.changes.unset.iter().map(|name| format!("unset {name}")));
+    descriptions.extend(args.changes.set.iter().map(|(name, value)| format!("set {name}={value}")));
+    descriptions.extend(args.changes.unset.iter().map(|name| format!("unset {name}")));
     let verb = if args.check { "would " } else { "" };
-    let line = format!("{name}: {verb}{}", done.join(", "));
+    let line = format!("{name}: {verb}{}", descriptions.join(", "));
     writeln!(out, "{}", printable(&line)).map_err(CtlError::stdout)
 }
 
 /// Builds the confirmation prompt for deleting the topics, including their record count.
-pub fn question(client: &mut Client, names: &[String]) -> Result<String, CtlError> {
+pub fn delete_prompt(client: &mut Client, names: &[String]) -> Result<String, CtlError> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let topics = client.topics_named(&names)?;
     let partitions: Vec<_> = topics.values().flat_map(|topic| topic.topic_partitions()).collect();
     let starts = client.offsets(topics.values(), &partitions, OffsetSpec::Earliest)?;
     let ends = client.offsets(topics.values(), &partitions, OffsetSpec::Latest)?;
     let records: i64 = ends.iter().map(|(partition, end)| end - starts.get(partition).unwrap_or(end)).sum();
-    let what = match names[..] {
+    let subject = match names[..] {
         [name] => format!("topic {name}"),
         _ => format!("{} ({})", count_text(names.len(), "topic"), names.join(", ")),
     };
     let records = count_text(usize::try_from(records).unwrap_or(0), "record");
     Ok(match partitions.len() - ends.len() {
-        0 => format!("Delete {what} with {records}?"),
+        0 => format!("Delete {subject} with {records}?"),
         offline => format!(
-            "Delete {what} with at least {records} ({} not counted)?",
+            "Delete {subject} with at least {records} ({} not counted)?",
             count_text(offline, "offline partition")
         ),
     })
@@ -159,9 +159,9 @@ mod tests {
         let broker = FakeBroker::start();
         broker.add_partition("t", Log { end: 100, ..Log::default() });
         let mut client = Client::new(vec![broker.address.clone()], Duration::from_secs(30));
-        let mut ask = || question(&mut client, &["t".to_owned()]).expect("reachable");
-        assert_eq!(ask(), "Delete topic t with 100 records?");
-        broker.lead("t", 0, false);
-        assert_eq!(ask(), "Delete topic t with at least 0 records (1 offline partition not counted)?");
+        let mut prompt = || delete_prompt(&mut client, &["t".to_owned()]).expect("reachable");
+        assert_eq!(prompt(), "Delete topic t with 100 records?");
+        broker.set_online("t", 0, false);
+        assert_eq!(prompt(), "Delete topic t with at least 0 records (1 offline partition not counted)?");
     }
 }

@@ -69,11 +69,11 @@ pub fn run(client: &mut Client, args: &CreateArgs, json: bool, out: &mut dyn Wri
         });
         writeln!(out, "{value}").map_err(CtlError::stdout)
     } else {
-        let done = match (existed, args.check) {
+        let outcome = match (existed, args.check) {
             (true, _) => "already exists",
             (false, true) => "would be created",
             (false, false) => "created",
         };
-        writeln!(out, "{}: {done}", printable(&args.name)).map_err(CtlError::stdout)
+        writeln!(out, "{}: {outcome}", printable(&args.name)).map_err(CtlError::stdout)
     }
 }

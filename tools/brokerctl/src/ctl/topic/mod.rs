@@ -17,7 +17,7 @@ use std::io::{BufRead, Write};
 use clap::Subcommand;
 
 use super::pattern::Pattern;
-use super::{CtlError, GlobalArgs, ask};
+use super::{CtlError, GlobalArgs, prompt};
 use crate::client::{Client, Topic};
 
 #[derive(Debug, Subcommand)]
@@ -67,33 +67,36 @@ pub enum TopicCommand {
 
 /// Expands patterns to topic names, without duplicates. A literal name is returned whether or not the topic
 /// exists.
-fn chosen(client: &mut Client, patterns: &[Pattern]) -> Result<Vec<String>, CtlError> {
-    chosen_or_missing(client, patterns, false)
+fn expand_patterns(client: &mut Client, patterns: &[Pattern]) -> Result<Vec<String>, CtlError> {
+    expand_patterns_with(client, patterns, false)
 }
 
 /// Like [`expand_patterns`], but with `allow_no_match` a pattern need not match any topic.
-fn chosen_or_missing(
+fn expand_patterns_with(
     client: &mut Client,
     patterns: &[Pattern],
-    may_be_missing: bool,
+    allow_no_match: bool,
 ) -> Result<Vec<String>, CtlError> {
     let mut topics: Option<Vec<Topic>> = None;
     let mut names: Vec<String> = Vec::new();
     for pattern in patterns {
-        let found: Vec<String> = match pattern.name() {
+        let matched: Vec<String> = match pattern.name() {
             Some(name) => vec![name.to_owned()],
             None => {
                 if topics.is_none() {
                     topics = Some(client.topics()?);
                 }
-                let known = topics.iter().flatten().filter(|topic| !topic.is_internal);
-                known.filter(|topic| pattern.matches(&topic.name)).map(|topic| topic.name.clone()).collect()
+                let user_topics = topics.iter().flatten().filter(|topic| !topic.is_internal);
+                user_topics
+                    .filter(|topic| pattern.matches(&topic.name))
+                    .map(|topic| topic.name.clone())
+                    .collect()
             }
         };
-        if found.is_empty() && !may_be_missing {
+        if matched.is_empty() && !allow_no_match {
             return Err(CtlError::NotFound(format!("no topic matches '{pattern}'")));
         }
-        names.extend(found);
+        names.extend(matched);
     }
     let mut seen = std::collections::BTreeSet::new();
     names.retain(|name| seen.insert(name.clone()));
@@ -111,20 +114,22 @@ pub fn run(
         TopicCommand::Create(args) => create::run(&mut client, args, global.json, out),
         TopicCommand::List { names, internal } => show::list(&mut client, names, *internal, global.json, out),
         TopicCommand::Describe { names } => {
-            let names = chosen(&mut client, names)?;
+            let names = expand_patterns(&mut client, names)?;
             names.iter().try_for_each(|name| show::describe(&mut client, name, global.json, out))
         }
         TopicCommand::Restore(args) => restore::run(&mut client, args, global.json, out),
         TopicCommand::Clone { source, name } => create::clone(&mut client, source, name, global.json, out),
         TopicCommand::Alter(args) => change::alter(&mut client, args, global.json, out),
         TopicCommand::Delete { names, if_exists, yes } => {
-            let names = chosen_or_missing(&mut client, names, *if_exists)?;
+            let names = expand_patterns_with(&mut client, names, *if_exists)?;
             if names.is_empty() {
                 return Ok(());
             }
-            if global.is_conversation && !yes && !ask::agrees(input, &change::question(&mut client, &names)?)?
+            if global.is_conversation
+                && !yes
+                && !prompt::confirm(input, &change::delete_prompt(&mut client, &names)?)?
             {
-                return Err(CtlError::Refused("canceled; nothing was deleted".to_owned()));
+                return Err(CtlError::Rejected("canceled; nothing was deleted".to_owned()));
             }
             change::delete(&mut client, &names, *if_exists, global.json, out)
         }

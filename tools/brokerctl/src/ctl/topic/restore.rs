@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::ctl::CtlError;
 use crate::ctl::cluster::points::{missing_json, origin_json, origin_text, write_missing};
 use crate::ctl::table::count_text;
-use crate::ctl::time::moment;
+use crate::ctl::time::parse_timestamp;
 
 const NOTES: &str = "\
 The topic gets the records, offsets and configs that it had in the restore point, and a new id. Group offsets are not restored. \
@@ -24,7 +24,7 @@ pub struct RestoreArgs {
     name: String,
     /// Use the newest point that has the topic and is not later than this, such as 2026-03-01T12:00:00Z or
     /// -10m [default: the newest]
-    #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp, allow_hyphen_values = true)]
     at: Option<i64>,
     /// Restore it under this name
     #[arg(long = "as", value_name = "NEW")]
@@ -49,11 +49,11 @@ pub fn run(client: &mut Client, args: &RestoreArgs, json: bool, out: &mut dyn Wr
     })?;
     let written = if json {
         let id = (!args.dry_run).then(|| protocol::uuid_text(restored.id));
-        let shown = json!({
+        let fields = json!({
             "name": name, "id": id, "source": args.name, "partitions": restored.partitions, "offsets": restored.offsets,
             "dry_run": args.dry_run, "missing": missing_json(&restored.missing),
         });
-        writeln!(out, "{}", origin_json(&restored.origin, shown))
+        writeln!(out, "{}", origin_json(&restored.origin, fields))
     } else {
         let verb = if args.dry_run { "would restore" } else { "restored" };
         let (partitions, offsets) =

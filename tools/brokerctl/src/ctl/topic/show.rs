@@ -21,11 +21,11 @@ pub fn list(
     json: bool,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    let is_chosen = |topic: &Topic| {
+    let is_selected = |topic: &Topic| {
         (internal || !topic.is_internal)
             && (names.is_empty() || names.iter().any(|pattern| pattern.matches(&topic.name)))
     };
-    let topics: Vec<Topic> = client.topics()?.into_iter().filter(is_chosen).collect();
+    let topics: Vec<Topic> = client.topics()?.into_iter().filter(is_selected).collect();
     let replication = |topic: &Topic| topic.partitions.iter().map(|p| p.replicas.len()).max().unwrap_or(0);
     if json {
         let value: Vec<_> = topics
@@ -63,7 +63,7 @@ struct Description {
 /// A leader that has just stopped stays in the metadata until it is fenced, so connection failures are
 /// retried.
 const FAILOVER_ATTEMPTS: u32 = 10;
-const FAILOVER_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
+const FAILOVER_BACKOFF: std::time::Duration = std::time::Duration::from_millis(500);
 
 pub fn describe(client: &mut Client, name: &str, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut attempts = 1;
@@ -75,7 +75,7 @@ pub fn describe(client: &mut Client, name: &str, json: bool, out: &mut dyn Write
             }
             outcome => return outcome,
         }
-        std::thread::sleep(FAILOVER_PAUSE);
+        std::thread::sleep(FAILOVER_BACKOFF);
     }
 }
 
@@ -92,7 +92,7 @@ fn describe_topic(
         start: client.offsets([&topic], &partitions, OffsetSpec::Earliest)?,
         end: client.offsets([&topic], &partitions, OffsetSpec::Latest)?,
         sizes: sizes(client, &PartitionsByBroker::leaders([&topic], &partitions))?,
-        configs: own_configs(client, name, json)?,
+        configs: config_overrides(client, name, json)?,
         topic,
     };
     if description.configs.contains_key("remote.storage.enable") {
@@ -124,7 +124,11 @@ fn sizes(
 /// The topic's config overrides; empty if the broker does not support DescribeConfigs. If the user may not
 /// describe configs, text output warns and JSON output fails, because a script would mistake an empty object
 /// for the absence of overrides.
-fn own_configs(client: &mut Client, name: &str, json: bool) -> Result<BTreeMap<String, String>, CtlError> {
+fn config_overrides(
+    client: &mut Client,
+    name: &str,
+    json: bool,
+) -> Result<BTreeMap<String, String>, CtlError> {
     let resource = ConfigResource { kind: ResourceKind::Topic, name: name.to_owned() };
     let entries = match client.describe_configs(&resource, false) {
         Err(ClientError::Unsupported { .. }) => Vec::new(),
@@ -134,8 +138,8 @@ fn own_configs(client: &mut Client, name: &str, json: bool) -> Result<BTreeMap<S
         }
         entries => entries?,
     };
-    let own = entries.into_iter().filter(|entry| entry.is_own);
-    Ok(own.map(|entry| (entry.name, entry.value.unwrap_or_else(|| "(sensitive)".to_owned()))).collect())
+    let overrides = entries.into_iter().filter(|entry| entry.is_own);
+    Ok(overrides.map(|entry| (entry.name, entry.value.unwrap_or_else(|| "(sensitive)".to_owned()))).collect())
 }
 
 impl Description {

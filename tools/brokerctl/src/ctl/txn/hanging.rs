@@ -10,7 +10,7 @@ use crate::client::{
     select_partitions,
 };
 use crate::ctl::CtlError;
-use crate::ctl::group::TopicChoice;
+use crate::ctl::group::TopicSelector;
 use crate::ctl::table::write_table;
 use crate::ctl::time::{now_ms, utc_text};
 
@@ -27,7 +27,7 @@ may describe, so --force is also required without DESCRIBE permission on all of 
 pub struct HangingArgs {
     /// Topic, optionally with partitions, such as orders:0,3 (repeatable) [default: all topics]
     #[arg(long, short, value_name = "TOPIC[:PARTITIONS]")]
-    topic: Vec<TopicChoice>,
+    topic: Vec<TopicSelector>,
     /// Ignore transactions whose producer has written a record within this many seconds
     #[arg(long, default_value_t = u64::from(DEFAULT_HANGING_IDLE_SECONDS), value_name = "SECONDS")]
     idle: u64,
@@ -65,12 +65,12 @@ pub fn find(
         client.hanging_transactions(leaders, before_ms).await?.complete()
     })?;
     if json {
-        let rows = hanging.iter().map(|found| {
+        let rows = hanging.iter().map(|txn| {
             json!({
-                "topic": found.partition.topic, "partition": found.partition.partition, "start_offset": found.start_offset,
-                "producer_id": found.producer_id, "producer_epoch": found.producer_epoch,
-                "coordinator_epoch": found.coordinator_epoch,
-                "last_timestamp_ms": found.last_timestamp_ms,
+                "topic": txn.partition.topic, "partition": txn.partition.partition, "start_offset": txn.start_offset,
+                "producer_id": txn.producer_id, "producer_epoch": txn.producer_epoch,
+                "coordinator_epoch": txn.coordinator_epoch,
+                "last_timestamp_ms": txn.last_timestamp_ms,
             })
         });
         return writeln!(out, "{}", Value::from_iter(rows)).map_err(CtlError::stdout);
@@ -78,14 +78,14 @@ pub fn find(
     if hanging.is_empty() {
         return writeln!(out, "No hanging transactions found.").map_err(CtlError::stdout);
     }
-    let rows = hanging.into_iter().map(|found| {
+    let rows = hanging.into_iter().map(|txn| {
         vec![
-            found.partition.topic,
-            found.partition.partition.to_string(),
-            found.start_offset.to_string(),
-            found.producer_id.to_string(),
-            found.producer_epoch.to_string(),
-            utc_text(found.last_timestamp_ms),
+            txn.partition.topic,
+            txn.partition.partition.to_string(),
+            txn.start_offset.to_string(),
+            txn.producer_id.to_string(),
+            txn.producer_epoch.to_string(),
+            utc_text(txn.last_timestamp_ms),
         ]
     });
     let header = ["TOPIC", "PARTITION", "START OFFSET", "PRODUCER ID", "EPOCH", "LAST TIMESTAMP"];
@@ -99,7 +99,7 @@ pub fn abort(client: &mut Client, args: &AbortArgs, json: bool, out: &mut dyn Wr
     let leader = client.leader(&topic, args.partition)?;
     let plan = client.plan_abort(leader, &partition, args.start_offset, args.force)?;
     let end = client.offsets([&topic], std::slice::from_ref(&partition), OffsetSpec::Latest)?;
-    let held_back = end.get(&partition).map_or(0, |end| plan.transaction().held_back(*end));
+    let held_back = end.get(&partition).map_or(0, |end| plan.transaction().blocked_offsets(*end));
     if args.execute {
         client.abort_transaction(&plan)?;
     }
@@ -126,13 +126,16 @@ pub fn abort(client: &mut Client, args: &AbortArgs, json: bool, out: &mut dyn Wr
 }
 
 /// The selected partitions, which must be online, or all online partitions if there is no selection.
-fn selected_leaders(client: &mut Client, choices: &[TopicChoice]) -> Result<PartitionsByBroker, CtlError> {
-    if choices.is_empty() {
+fn selected_leaders(
+    client: &mut Client,
+    selectors: &[TopicSelector],
+) -> Result<PartitionsByBroker, CtlError> {
+    if selectors.is_empty() {
         let topics = client.topics()?;
         let partitions: Vec<TopicPartition> = topics.iter().flat_map(Topic::topic_partitions).collect();
         return Ok(PartitionsByBroker::leaders(&topics, &partitions));
     }
-    let (topics, partitions) = TopicChoice::resolve(client, choices)?;
+    let (topics, partitions) = TopicSelector::resolve(client, selectors)?;
     client.require_leaders(&topics, &partitions)?;
     Ok(PartitionsByBroker::leaders(&topics, &partitions))
 }

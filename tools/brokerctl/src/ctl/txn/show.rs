@@ -32,9 +32,9 @@ pub struct DescribeArgs {
 }
 
 pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
-    let found = client.list_transactions(&args.state, &args.producer)?;
+    let listings = client.list_transactions(&args.state, &args.producer)?;
     if json {
-        let rows = found.iter().map(|listing| {
+        let rows = listings.iter().map(|listing| {
             json!({
                 "transactional_id": listing.id, "producer_id": listing.producer_id, "state": listing.state,
                 "coordinator": listing.coordinator,
@@ -42,7 +42,7 @@ pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Writ
         });
         return writeln!(out, "{}", Value::from_iter(rows)).map_err(CtlError::stdout);
     }
-    let rows = found.into_iter().map(|listing| {
+    let rows = listings.into_iter().map(|listing| {
         vec![listing.id, listing.producer_id.to_string(), listing.state, listing.coordinator.to_string()]
     });
     let header = ["TRANSACTIONAL ID", "PRODUCER ID", "STATE", "COORDINATOR"];
@@ -56,38 +56,38 @@ pub fn describe(
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     for id in &args.ids {
-        let found = client.describe_transaction(id)?;
+        let txn = client.describe_transaction(id)?;
         match json {
-            true => writeln!(out, "{}", described(&found)),
-            false => write(&found, out),
+            true => writeln!(out, "{}", to_json(&txn)),
+            false => write(&txn, out),
         }
         .map_err(CtlError::stdout)?;
     }
     Ok(())
 }
 
-fn described(found: &TransactionDescription) -> Value {
-    let (producer_id, producer_epoch) = found.producer;
+fn to_json(txn: &TransactionDescription) -> Value {
+    let (producer_id, producer_epoch) = txn.producer;
     json!({
-        "transactional_id": found.id, "coordinator": found.coordinator, "state": found.state,
-        "producer_id": producer_id, "producer_epoch": producer_epoch, "timeout_ms": found.timeout_ms,
-        "started_ms": found.started_ms, "partitions": found.partitions,
+        "transactional_id": txn.id, "coordinator": txn.coordinator, "state": txn.state,
+        "producer_id": producer_id, "producer_epoch": producer_epoch, "timeout_ms": txn.timeout_ms,
+        "started_ms": txn.started_ms, "partitions": txn.partitions,
     })
 }
 
-fn write(found: &TransactionDescription, out: &mut dyn Write) -> std::io::Result<()> {
-    let (producer_id, producer_epoch) = found.producer;
-    let (id, state) = (printable(&found.id), printable(&found.state));
-    let (coordinator, timeout) = (found.coordinator, f64::from(found.timeout_ms) / 1000.0);
+fn write(txn: &TransactionDescription, out: &mut dyn Write) -> std::io::Result<()> {
+    let (producer_id, producer_epoch) = txn.producer;
+    let (id, state) = (printable(&txn.id), printable(&txn.state));
+    let (coordinator, timeout) = (txn.coordinator, f64::from(txn.timeout_ms) / 1000.0);
     write!(
         out,
         "transactional id {id}   {state}   producer {producer_id}, epoch {producer_epoch}   coordinator {coordinator}"
     )?;
-    match found.started_ms {
+    match txn.started_ms {
         Some(started_ms) => writeln!(out, "   started {}   timeout {timeout} s", utc_text(started_ms))?,
         None => writeln!(out)?,
     }
-    for (topic, partitions) in &found.partitions {
+    for (topic, partitions) in &txn.partitions {
         writeln!(out, "  {}:{}", printable(topic), list_text(partitions))?;
     }
     Ok(())

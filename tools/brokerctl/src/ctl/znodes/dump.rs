@@ -34,9 +34,9 @@ pub(super) fn warn_kinds_unknown() {
 }
 
 /// Prints the subtree at `root`.
-pub(super) fn dump(server: &mut Server, top: &str, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(super) fn dump(server: &mut Server, root: &str, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut incomplete = 0;
-    server.walk(top, &mut |entry| {
+    server.walk(root, &mut |entry| {
         let problem = match &entry.1 {
             Ok(node) => node.has_masked_acl().then_some(MASKED_ACL),
             Err(reason) => Some(reason.as_str()),
@@ -53,7 +53,7 @@ pub(super) fn dump(server: &mut Server, top: &str, out: &mut dyn Write) -> Resul
     match incomplete {
         0 => Ok(()),
         count => {
-            Err(CtlError::Refused(format!("the dump is incomplete: permission denied for {count} znode(s)")))
+            Err(CtlError::Rejected(format!("the dump is incomplete: permission denied for {count} znode(s)")))
         }
     }
 }
@@ -63,14 +63,14 @@ pub(super) fn read(input: &mut dyn BufRead) -> Result<Vec<Entry>, CtlError> {
     let mut bytes = Vec::new();
     input
         .read_to_end(&mut bytes)
-        .map_err(|source| CtlError::Io { what: "standard input".to_owned(), source })?;
-    let whole =
-        decode(&bytes).map_err(|why| CtlError::Data(format!("invalid dump: {why}; nothing was imported")))?;
+        .map_err(|source| CtlError::Io { context: "standard input".to_owned(), source })?;
+    let content = decode(&bytes)
+        .map_err(|reason| CtlError::Data(format!("invalid dump: {reason}; nothing was imported")))?;
     let mut entries = Vec::new();
-    for (number, text) in (1..).zip(whole.lines()) {
+    for (number, text) in (1..).zip(content.lines()) {
         if !text.trim().is_empty() {
             let invalid =
-                |why| CtlError::Data(format!("line {number} of the dump: {why}; nothing was imported"));
+                |reason| CtlError::Data(format!("line {number} of the dump: {reason}; nothing was imported"));
             entries.push(parse(text).map_err(invalid)?);
         }
     }
@@ -82,7 +82,8 @@ fn line((path, node): &Entry) -> Value {
         Ok(node) => node,
         Err(reason) => return json!({ "path": path, "error": reason }),
     };
-    let acl: Vec<_> = node.acl.iter().map(|one| json!([one.permissions, one.scheme, one.id])).collect();
+    let acl: Vec<_> =
+        node.acl.iter().map(|entry| json!([entry.permissions, entry.scheme, entry.id])).collect();
     let data = match node.data.as_deref().map(|data| (data, std::str::from_utf8(data))) {
         None => Value::Null,
         Some((_, Ok(text))) => json!(text),
@@ -187,29 +188,29 @@ mod tests {
     }
 
     #[test]
-    fn a_dump_is_read_as_it_was_written() {
+    fn a_dump_round_trips() {
         for entry in entries() {
             assert_eq!(parse(&line(&entry).to_string()), Ok(entry));
         }
     }
 
     #[test]
-    fn a_dump_is_read_as_editors_and_shells_save_it() {
+    fn a_dump_may_have_crlf_a_bom_or_utf_16() {
         let entries = entries();
         let text: String = entries.iter().map(|entry| format!("{}\r\n", line(entry))).collect();
-        let marked = format!("\u{feff}{text}");
-        let utf_16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for mut bytes in [text.as_bytes(), marked.as_bytes(), &utf_16] {
+        let with_bom = format!("\u{feff}{text}");
+        let utf_16: Vec<u8> = with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for mut bytes in [text.as_bytes(), with_bom.as_bytes(), &utf_16] {
             assert_eq!(read(&mut bytes).expect("read"), entries);
         }
     }
 
     #[test]
-    fn a_field_of_the_wrong_type_is_named() {
+    fn a_field_of_the_wrong_type_is_reported() {
         for entry in entries().iter().filter(|(_, node)| node.is_ok()) {
-            let whole = line(entry);
-            for field in whole.as_object().expect("an object").keys() {
-                let mut damaged = whole.clone();
+            let valid = line(entry);
+            for field in valid.as_object().expect("an object").keys() {
+                let mut damaged = valid.clone();
                 damaged[field] = json!(1.5);
                 assert_eq!(parse(&damaged.to_string()), Err(format!("missing or invalid \"{field}\"")));
             }

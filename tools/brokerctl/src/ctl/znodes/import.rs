@@ -52,9 +52,9 @@ pub(super) struct ImportArgs {
 pub(super) struct Report {
     copied: u64,
     updated: u64,
-    known: u64,
+    unchanged: u64,
     deleted: u64,
-    left_out: u64,
+    skipped: u64,
     /// Paths at which the target differs from the source, each with the reason.
     problems: Vec<(String, String)>,
     notes: Vec<&'static str>,
@@ -63,31 +63,32 @@ pub(super) struct Report {
 impl Report {
     /// Prints the report, and fails if it has problems.
     pub(super) fn print(&self, as_json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
-        let Report { copied, updated, known, deleted, left_out, problems, notes } = self;
+        let Report { copied, updated, unchanged, deleted, skipped, problems, notes } = self;
         let mut lines = Vec::new();
         if as_json {
             let problems: Vec<_> =
-                problems.iter().map(|(path, why)| json!({ "path": path, "reason": why })).collect();
+                problems.iter().map(|(path, reason)| json!({ "path": path, "reason": reason })).collect();
             let report = json!({
-                "copied": copied, "updated": updated, "known": known, "deleted": deleted, "left_out": left_out,
+                "copied": copied, "updated": updated, "known": unchanged, "deleted": deleted, "left_out": skipped,
                 "problems": problems, "notes": notes,
             });
             lines.push(report.to_string());
         } else {
-            lines
-                .extend(problems.iter().map(|(path, why)| printable(&format!("{path}: {why}")).into_owned()));
+            lines.extend(
+                problems.iter().map(|(path, reason)| printable(&format!("{path}: {reason}")).into_owned()),
+            );
             // That note has been printed to standard error as a warning.
             let notes = notes.iter().filter(|note| **note != KINDS_UNKNOWN);
             lines.extend(notes.map(|note| format!("Note: {note}.")));
             lines.push(format!(
-                "{copied} znodes copied, {updated} updated, {known} unchanged, {deleted} deleted, {left_out} skipped (ephemeral or built-in)."
+                "{copied} znodes copied, {updated} updated, {unchanged} unchanged, {deleted} deleted, {skipped} skipped (ephemeral or built-in)."
             ));
         }
         let printed = lines.iter().try_for_each(|line| writeln!(out, "{line}")).map_err(CtlError::stdout);
         match problems.first() {
             None => printed,
-            Some((path, why)) => Err(CtlError::Refused(format!(
-                "the import is incomplete: {} problem(s), the first at {path}: {why}",
+            Some((path, reason)) => Err(CtlError::Rejected(format!(
+                "the import is incomplete: {} problem(s), the first at {path}: {reason}",
                 problems.len()
             ))),
         }
@@ -103,8 +104,8 @@ enum Failure {
 
 impl From<ZookeeperError> for Failure {
     fn from(error: ZookeeperError) -> Failure {
-        let ZookeeperError::Refused { code, .. } = error else { return Failure::Fatal(error.into()) };
-        let why = match code {
+        let ZookeeperError::Rejected { code, .. } = error else { return Failure::Fatal(error.into()) };
+        let reason = match code {
             ErrorCode::NO_AUTH => "permission denied on the target (see --auth)",
             ErrorCode::NO_NODE => {
                 "the parent znode does not exist on the target; import it, or create it with 'znodes set'"
@@ -115,12 +116,12 @@ impl From<ZookeeperError> for Failure {
             ErrorCode::QUOTA_EXCEEDED => "a quota, zookeeper_memory or the disk is exhausted on the target",
             _ => "rejected by the target",
         };
-        Failure::Problem(format!("{why} [{}]", code.name()))
+        Failure::Problem(format!("{reason} [{}]", code.name()))
     }
 }
 
-fn problem<T>(why: &str) -> Result<T, Failure> {
-    Err(Failure::Problem(why.to_owned()))
+fn problem<T>(reason: &str) -> Result<T, Failure> {
+    Err(Failure::Problem(reason.to_owned()))
 }
 
 struct Import<'a> {
@@ -142,7 +143,7 @@ pub(super) fn import(
 ) -> Result<Report, CtlError> {
     entries.retain(|(path, _)| path::is_within(path, &args.path));
     // Each node is followed by all its descendants, which RestoreNode relies on for read-only parents.
-    entries.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
+    entries.sort_by(|(a, _), (b, _)| a.split('/').cmp(b.split('/')));
     if let Some(pair) = entries.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         return Err(CtlError::Data(format!(
             "duplicate path {} in the dump; nothing was imported",
@@ -157,20 +158,20 @@ pub(super) fn import(
         children.entry(parent).or_default().insert(name);
     }
     let mut import = Import { args, target, children, present: BTreeMap::new(), report: Report::default() };
-    let mut left = &entries[..];
-    while let Some(((path, node), rest)) = left.split_first() {
-        left = rest;
-        let mut why = match import.take(path, node, *path == entries[0].0) {
+    let mut remaining = &entries[..];
+    while let Some(((path, node), rest)) = remaining.split_first() {
+        remaining = rest;
+        let mut reason = match import.import_node(path, node, *path == entries[0].0) {
             Ok(()) => continue,
             Err(Failure::Fatal(error)) => return Err(error),
-            Err(Failure::Problem(why)) => why,
+            Err(Failure::Problem(reason)) => reason,
         };
-        let below = rest.iter().take_while(|(other, _)| path::is_within(other, path)).count();
-        if below > 0 && !import.present.contains_key(path.as_str()) {
-            why += &format!("; also skipped {below} descendant(s)");
-            left = &rest[below..];
+        let descendants = rest.iter().take_while(|(other, _)| path::is_within(other, path)).count();
+        if descendants > 0 && !import.present.contains_key(path.as_str()) {
+            reason += &format!("; also skipped {descendants} descendant(s)");
+            remaining = &rest[descendants..];
         }
-        import.report.problems.push((path.clone(), why));
+        import.report.problems.push((path.clone(), reason));
     }
     import.finish(&entries)
 }
@@ -183,16 +184,21 @@ impl<'a> Import<'a> {
         }
     }
 
-    fn take(&mut self, source: &'a str, node: &Result<Node, String>, is_top: bool) -> Result<(), Failure> {
+    fn import_node(
+        &mut self,
+        source: &'a str,
+        node: &Result<Node, String>,
+        is_root: bool,
+    ) -> Result<(), Failure> {
         let node = node
             .as_ref()
-            .map_err(|why| Failure::Problem(format!("cannot be read from the source: {why}")))?;
+            .map_err(|reason| Failure::Problem(format!("cannot be read from the source: {reason}")))?;
         let is_transient = matches!(node.kind, Some(NodeKind::Ephemeral | NodeKind::Generated));
-        if is_transient && is_top {
+        if is_transient && is_root {
             return problem("ephemeral znodes and a broker's cluster metadata cannot be imported");
         }
         if is_transient || (source != "/" && path::is_built_in(source)) {
-            self.report.left_out += 1;
+            self.report.skipped += 1;
             return Ok(());
         }
         let path = self.target_path(source);
@@ -208,7 +214,7 @@ impl<'a> Import<'a> {
             // A parent of the cluster's metadata, such as `/config`, that is not stored yet.
             Ok((Node { kind: Some(NodeKind::Generated), .. }, _)) => None,
             Ok(existing) => Some(existing),
-            Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }) => None,
+            Err(ZookeeperError::Rejected { code: ErrorCode::NO_NODE, .. }) => None,
             Err(error) => {
                 // The node's children may still be accessible.
                 self.present.insert(source, false);
@@ -223,12 +229,12 @@ impl<'a> Import<'a> {
         }
         match existing {
             None => {
-                self.write(source, &path, &self.wanted(source, node, None), None)?;
+                self.write(source, &path, &self.desired(source, node, None), None)?;
                 self.report.copied += 1;
             }
             Some((existing, names)) => {
                 self.update(source, &path, node, &existing)?;
-                self.look_for_extras(source, &path, &names)?;
+                self.handle_extra_children(source, &path, &names)?;
             }
         }
         self.present.insert(source, true);
@@ -237,32 +243,32 @@ impl<'a> Import<'a> {
 
     /// Returns the desired state of the node on the target. Metadata that the source lacks is taken from the
     /// target.
-    fn wanted(&self, source: &str, node: &Node, existing: Option<&Node>) -> Node {
-        let at_target = existing.and_then(|existing| existing.history);
+    fn desired(&self, source: &str, node: &Node, existing: Option<&Node>) -> Node {
+        let target_history = existing.and_then(|existing| existing.history);
         let mut history = node.history.unwrap_or_else(|| {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let now_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
-            let known = at_target.unwrap_or(History {
+            let current = target_history.unwrap_or(History {
                 created_ms: now_ms,
                 modified_ms: now_ms,
                 ..History::default()
             });
             let differs = existing.is_some_and(|existing| existing.data != node.data);
             History {
-                version: known.version.wrapping_add(differs.into()),
-                modified_ms: if differs { now_ms } else { known.modified_ms },
-                sequence: self.children.get(source).map_or(0, least_sequence),
-                ..known
+                version: current.version.wrapping_add(differs.into()),
+                modified_ms: if differs { now_ms } else { current.modified_ms },
+                sequence: self.children.get(source).map_or(0, min_sequence),
+                ..current
             }
         });
-        let sequences = [history.sequence, at_target.map_or(0, |known| known.sequence)];
+        let sequences = [history.sequence, target_history.map_or(0, |current| current.sequence)];
         history.sequence = sequences[0].cast_unsigned().max(sequences[1].cast_unsigned()).cast_signed();
         let kind = node.kind.or(existing.and_then(|existing| existing.kind));
         match existing {
             // An untouched root must not replace the ACL of the target's, and servers count the usage of
             // quotas themselves.
             Some(existing) if is_untouched_root(source, node) || is_quota_usage(source) => {
-                let history = at_target.map(|known| History { sequence: history.sequence, ..known });
+                let history = target_history.map(|current| History { sequence: history.sequence, ..current });
                 Node { history, ..existing.clone() }
             }
             _ => Node { kind, history: Some(history), ..node.clone() },
@@ -273,18 +279,20 @@ impl<'a> Import<'a> {
         if existing.kind == Some(NodeKind::Ephemeral) {
             return problem("the target has an ephemeral znode at this path");
         }
-        let wanted = self.wanted(source, node, Some(existing));
-        let has_same_content = (&wanted.data, &wanted.acl) == (&existing.data, &existing.acl);
-        if wanted == *existing || (has_same_content && !self.target.has_extensions) {
-            *(if source == "/" { &mut self.report.left_out } else { &mut self.report.known }) += 1;
+        let desired = self.desired(source, node, Some(existing));
+        let has_same_content = (&desired.data, &desired.acl) == (&existing.data, &existing.acl);
+        if desired == *existing || (has_same_content && !self.target.has_extensions) {
+            *(if source == "/" { &mut self.report.skipped } else { &mut self.report.unchanged }) += 1;
             return Ok(());
         }
         if existing.has_masked_acl() {
             return problem(MASKED_ACL);
         }
-        let is_conflict = match (node.history, wanted.history, existing.history) {
+        let is_conflict = match (node.history, desired.history, existing.history) {
             _ if is_untouched_root(path, existing) => false,
-            (Some(_), Some(theirs), Some(ours)) => was_changed_at_target((&wanted, theirs), (existing, ours)),
+            (Some(_), Some(source_history), Some(target_history)) => {
+                was_changed_at_target((&desired, source_history), (existing, target_history))
+            }
             _ => !has_same_content,
         };
         if is_conflict && !self.args.overwrite {
@@ -292,9 +300,9 @@ impl<'a> Import<'a> {
                 "differs from the source and may be newer on the target; use --overwrite to replace it",
             );
         }
-        self.write(source, path, &wanted, Some(existing))?;
+        self.write(source, path, &desired, Some(existing))?;
         let is_only_counter = is_untouched_root(source, node);
-        *(if is_only_counter { &mut self.report.left_out } else { &mut self.report.updated }) += 1;
+        *(if is_only_counter { &mut self.report.skipped } else { &mut self.report.updated }) += 1;
         Ok(())
     }
 
@@ -339,7 +347,7 @@ impl<'a> Import<'a> {
             };
             requests.push(Request::Op(Op::Create { kind, path, data, acl, flags: mode.flags(), ttl_ms }));
         }
-        match requests.iter().try_for_each(|request| self.target.client.ask(request, |_| ())) {
+        match requests.iter().try_for_each(|request| self.target.client.call(request, |_| ())) {
             // Servers close the connection if a request is too large.
             Err(error @ ZookeeperError::Connection { .. }) => {
                 Err(Failure::Fatal(CtlError::Unreachable(format!(
@@ -353,26 +361,27 @@ impl<'a> Import<'a> {
 
     /// Reports or deletes the children that exist only on the target. Children of the root are ignored: they
     /// belong to other applications.
-    fn look_for_extras(&mut self, source: &str, path: &str, names: &[String]) -> Result<(), Failure> {
-        let at_source = self.children.get(source);
-        let is_extra =
-            |name: &&String| path != "/" && !at_source.is_some_and(|all| all.contains(name.as_str()));
+    fn handle_extra_children(&mut self, source: &str, path: &str, names: &[String]) -> Result<(), Failure> {
+        let source_children = self.children.get(source);
+        let is_extra = |name: &&String| {
+            path != "/" && !source_children.is_some_and(|children| children.contains(name.as_str()))
+        };
         let extras: Vec<String> = names.iter().filter(is_extra).map(|name| path::child(path, name)).collect();
         for extra in extras {
             match self.remove_extra(&extra) {
-                Err(Failure::Problem(why)) => self.report.problems.push((extra, why)),
+                Err(Failure::Problem(reason)) => self.report.problems.push((extra, reason)),
                 other => other?,
             }
         }
         Ok(())
     }
 
-    fn remove_extra(&mut self, top: &str) -> Result<(), Failure> {
-        if self.target.read(top).is_ok_and(|(node, _)| node.kind == Some(NodeKind::Generated)) {
+    fn remove_extra(&mut self, root: &str) -> Result<(), Failure> {
+        if self.target.read(root).is_ok_and(|(node, _)| node.kind == Some(NodeKind::Generated)) {
             return Ok(());
         }
         let mut entries = Vec::new();
-        let walked = self.target.walk(top, &mut |(path, node)| {
+        let walked = self.target.walk(root, &mut |(path, node)| {
             entries.push((path, node.is_ok_and(|node| node.kind == Some(NodeKind::Ephemeral))));
             Ok(())
         });
@@ -389,7 +398,7 @@ impl<'a> Import<'a> {
             );
         }
         for (path, _) in entries.iter().rev() {
-            self.target.client.ask(&Request::Op(Op::Delete { path, version: -1 }), |_| ())?;
+            self.target.client.call(&Request::Op(Op::Delete { path, version: -1 }), |_| ())?;
             self.report.deleted += 1;
         }
         Ok(())
@@ -416,16 +425,17 @@ impl<'a> Import<'a> {
             let path = self.target_path(source);
             let is_equal = match self.target.read(&path) {
                 Ok((existing, _)) => {
-                    let numbers =
-                        |node: &Node| node.history.map(|all| (all.version, all.acl_version, all.sequence));
-                    numbers(&self.wanted(source, node, Some(&existing))) == numbers(&existing)
+                    let numbers = |node: &Node| {
+                        node.history.map(|history| (history.version, history.acl_version, history.sequence))
+                    };
+                    numbers(&self.desired(source, node, Some(&existing))) == numbers(&existing)
                 }
-                Err(ZookeeperError::Refused { .. }) => false,
+                Err(ZookeeperError::Rejected { .. }) => false,
                 Err(error) => return Err(error.into()),
             };
             if !is_equal {
-                let why = "copied, but the target cannot set its versions and sequence counter";
-                self.report.problems.push((source.clone(), why.to_owned()));
+                let reason = "copied, but the target cannot set its versions and sequence counter";
+                self.report.problems.push((source.clone(), reason.to_owned()));
             }
         }
         Ok(self.report)
@@ -433,21 +443,25 @@ impl<'a> Import<'a> {
 }
 
 /// Whether the target's node may have a change that the source's lacks.
-fn was_changed_at_target((source, theirs): (&Node, History), (target, ours): (&Node, History)) -> bool {
+fn was_changed_at_target(
+    (source, source_history): (&Node, History),
+    (target, target_history): (&Node, History),
+) -> bool {
     // A copy keeps its creation time. If the times differ, the target may have created the node itself, and
     // versions are not comparable.
-    if theirs.created_ms != ours.created_ms
+    if source_history.created_ms != target_history.created_ms
         && (&source.data, &source.acl, source.kind) != (&target.data, &target.acl, target.kind)
     {
         return true;
     }
-    let was_created_again = theirs.created_ms > ours.modified_ms;
-    let is_data_newer = ours.version > theirs.version
+    let was_recreated = source_history.created_ms > target_history.modified_ms;
+    let is_data_newer = target_history.version > source_history.version
         || (source.data != target.data
-            && (ours.version == theirs.version || ours.modified_ms > theirs.modified_ms));
-    let is_acl_newer = ours.acl_version > theirs.acl_version
-        || (source.acl != target.acl && ours.acl_version == theirs.acl_version);
-    !was_created_again && (is_data_newer || is_acl_newer)
+            && (target_history.version == source_history.version
+                || target_history.modified_ms > source_history.modified_ms));
+    let is_acl_newer = target_history.acl_version > source_history.acl_version
+        || (source.acl != target.acl && target_history.acl_version == source_history.acl_version);
+    !was_recreated && (is_data_newer || is_acl_newer)
 }
 
 fn is_untouched_root(path: &str, node: &Node) -> bool {
@@ -462,7 +476,7 @@ fn is_quota_usage(path: &str) -> bool {
 }
 
 /// The lowest sequence counter that cannot generate a duplicate of these child names.
-fn least_sequence(names: &BTreeSet<&str>) -> i32 {
+fn min_sequence(names: &BTreeSet<&str>) -> i32 {
     let after = |name: &&str| {
         let digits = name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?;
         let number = digits.parse::<i32>().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()));

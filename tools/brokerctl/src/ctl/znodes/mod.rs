@@ -26,7 +26,7 @@ use super::{CtlError, GlobalArgs};
 use crate::zookeeper::{Zookeeper, ZookeeperError};
 
 /// The timeout of one wait for a watch event. The wait is then repeated.
-const EVENT_PATIENCE: Duration = Duration::from_secs(3600);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Options of all `znodes` subcommands.
 #[derive(Debug, Args)]
@@ -120,10 +120,10 @@ impl From<ZookeeperError> for CtlError {
     fn from(error: ZookeeperError) -> CtlError {
         let text = error.to_string();
         match error {
-            ZookeeperError::Refused { code: ErrorCode::NO_NODE, what } => {
+            ZookeeperError::Rejected { code: ErrorCode::NO_NODE, context: what } => {
                 CtlError::NotFound(format!("znode {what} does not exist"))
             }
-            ZookeeperError::Refused { .. } => CtlError::Refused(text),
+            ZookeeperError::Rejected { .. } => CtlError::Rejected(text),
             ZookeeperError::Connect { .. } | ZookeeperError::Connection { .. } => CtlError::Unreachable(text),
             ZookeeperError::Protocol { .. } => CtlError::Data(text),
         }
@@ -152,7 +152,7 @@ pub fn run(
         ZnodesCommand::Get { path, stat: true, .. } => show_stat(&mut client, path, global, out)?,
         ZnodesCommand::Get { path, encoding, .. } => {
             let (data, ..) = read_node(&mut client, path)?;
-            let text = encoding.show(data.as_deref().unwrap_or_default()).map_err(CtlError::Data)?;
+            let text = encoding.to_text(data.as_deref().unwrap_or_default()).map_err(CtlError::Data)?;
             let text = if global.is_for_terminal {
                 printable(&String::from_utf8_lossy(&text)).into_owned().into_bytes()
             } else {
@@ -218,14 +218,14 @@ fn open(
     let connector = Connector::new(config.map(Settings::read).transpose()?.unwrap_or_default().security)?;
     let mut client = Zookeeper::connect_with(&connector, address, Duration::from_secs(global.timeout))?;
     if let Some(credentials) = auth {
-        client.ask(&Request::Auth { scheme: "digest", credentials: credentials.as_bytes() }, |_| ())?;
+        client.call(&Request::Auth { scheme: "digest", credentials: credentials.as_bytes() }, |_| ())?;
     }
     Ok(client)
 }
 
 fn children(client: &mut Zookeeper, path: &str) -> Result<Vec<String>, CtlError> {
     let names =
-        client.ask(&Request::GetChildren { path, watch: false, with_stat: false }, |reply| match reply {
+        client.call(&Request::GetChildren { path, watch: false, with_stat: false }, |reply| match reply {
             Reply::Names(names) => names.into_iter().map(std::borrow::Cow::into_owned).collect(),
             _ => Vec::new(),
         });
@@ -235,15 +235,15 @@ fn children(client: &mut Zookeeper, path: &str) -> Result<Vec<String>, CtlError>
 }
 
 /// The paths of `root` and all its descendants, parents first.
-fn descendants(client: &mut Zookeeper, top: &str) -> Result<Vec<String>, CtlError> {
-    let (mut paths, mut left) = (Vec::new(), vec![top.to_owned()]);
-    while let Some(path) = left.pop() {
+fn descendants(client: &mut Zookeeper, root: &str) -> Result<Vec<String>, CtlError> {
+    let (mut paths, mut pending) = (Vec::new(), vec![root.to_owned()]);
+    while let Some(path) = pending.pop() {
         let names = match children(client, &path) {
             // The znode was deleted after its parent was listed.
-            Err(CtlError::NotFound(_)) if path != top => continue,
+            Err(CtlError::NotFound(_)) if path != root => continue,
             names => names?,
         };
-        left.extend(names.iter().rev().map(|name| path::child(&path, name)));
+        pending.extend(names.iter().rev().map(|name| path::child(&path, name)));
         paths.push(path);
     }
     Ok(paths)
@@ -271,7 +271,7 @@ fn show_stat(
 ) -> Result<(), CtlError> {
     let (_, acl, stat) = read_node(client, path)?;
     let acl: Vec<String> =
-        acl.iter().map(|one| format!("{}:{}:{}", one.scheme, one.id, one.permissions)).collect();
+        acl.iter().map(|entry| format!("{}:{}:{}", entry.scheme, entry.id, entry.permissions)).collect();
     let rows = [
         ("version", i64::from(stat.version)),
         ("children", i64::from(stat.num_children)),
@@ -297,8 +297,8 @@ fn show_stat(
 
 fn set(client: &mut Zookeeper, path: &str, data: &[u8], version: Option<i32>) -> Result<(), CtlError> {
     let change = Request::Op(Op::SetData { path, data: Some(data), version: version.unwrap_or(-1) });
-    match client.ask(&change, |_| ()) {
-        Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }) if version.is_none() => {
+    match client.call(&change, |_| ()) {
+        Err(ZookeeperError::Rejected { code: ErrorCode::NO_NODE, .. }) if version.is_none() => {
             Ok(create_with_parents(client, path, data)?)
         }
         changed => changed.map_err(CtlError::from),
@@ -307,9 +307,9 @@ fn set(client: &mut Zookeeper, path: &str, data: &[u8], version: Option<i32>) ->
 
 fn create_with_parents(client: &mut Zookeeper, path: &str, data: &[u8]) -> Result<(), ZookeeperError> {
     match (create(client, path, Some(data), vec![Acl::OPEN]), path::split(path)) {
-        (Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }), Some((parent, _))) => {
+        (Err(ZookeeperError::Rejected { code: ErrorCode::NO_NODE, .. }), Some((parent, _))) => {
             match create_with_parents(client, parent, &[]) {
-                Ok(()) | Err(ZookeeperError::Refused { code: ErrorCode::NODE_EXISTS, .. }) => {
+                Ok(()) | Err(ZookeeperError::Rejected { code: ErrorCode::NODE_EXISTS, .. }) => {
                     create(client, path, Some(data), vec![Acl::OPEN])
                 }
                 failed => failed,
@@ -327,13 +327,13 @@ fn create(
 ) -> Result<(), ZookeeperError> {
     let flags = CreateMode::Persistent { is_sequential: false }.flags();
     client
-        .ask(&Request::Op(Op::Create { kind: OpCode::CREATE, path, data, acl, flags, ttl_ms: None }), |_| ())
+        .call(&Request::Op(Op::Create { kind: OpCode::CREATE, path, data, acl, flags, ttl_ms: None }), |_| ())
 }
 
 fn rm(client: &mut Zookeeper, path: &str, recursive: bool) -> Result<(), CtlError> {
     let paths = if recursive { descendants(client, path)? } else { vec![path.to_owned()] };
     for path in paths.iter().rev() {
-        client.ask(&Request::Op(Op::Delete { path, version: -1 }), |_| ())?;
+        client.call(&Request::Op(Op::Delete { path, version: -1 }), |_| ())?;
     }
     Ok(())
 }
@@ -344,9 +344,9 @@ fn watch(
     global: &GlobalArgs,
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
-    client.ask(&Request::AddWatch { path, mode: WatchMode::PersistentRecursive as i32 }, |_| ())?;
+    client.call(&Request::AddWatch { path, mode: WatchMode::PersistentRecursive as i32 }, |_| ())?;
     loop {
-        let Some((kind, path)) = client.event(EVENT_PATIENCE)? else { continue };
+        let Some((kind, path)) = client.next_event(EVENT_TIMEOUT)? else { continue };
         let kind = match kind {
             EventKind::Created => "created",
             EventKind::Deleted => "deleted",

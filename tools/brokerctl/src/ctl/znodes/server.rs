@@ -51,7 +51,7 @@ pub(super) struct Server {
     /// Whether the server supports DescribeNode and RestoreNode.
     pub has_extensions: bool,
     /// Whether `/admin`, `/config` and so on are a cluster's metadata, where a write is a command.
-    shows_cluster: bool,
+    exposes_metadata: bool,
 }
 
 impl Server {
@@ -59,10 +59,10 @@ impl Server {
     pub(super) fn open(connect: impl Fn() -> Result<Zookeeper, CtlError>) -> Result<Server, CtlError> {
         let mut client = connect()?;
         let is_generated = |reply: Reply<'_>| matches!(reply, Reply::Description(NodeKind::Generated, _));
-        match client.ask(&Request::DescribeNode { path: PROBE_PATH }, is_generated) {
-            Ok(shows_cluster) => return Ok(Server { client, has_extensions: true, shows_cluster }),
-            Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE | ErrorCode::NO_AUTH, .. }) => {
-                return Ok(Server { client, has_extensions: true, shows_cluster: false });
+        match client.call(&Request::DescribeNode { path: PROBE_PATH }, is_generated) {
+            Ok(exposes_metadata) => return Ok(Server { client, has_extensions: true, exposes_metadata }),
+            Err(ZookeeperError::Rejected { code: ErrorCode::NO_NODE | ErrorCode::NO_AUTH, .. }) => {
+                return Ok(Server { client, has_extensions: true, exposes_metadata: false });
             }
             // ZooKeeper closes the connection after an unknown request. The session then times out.
             Err(_) => drop(client.close()),
@@ -70,25 +70,25 @@ impl Server {
         let mut client = connect()?;
         // Generated nodes have no creation time.
         let has_no_time = |reply: Reply<'_>| matches!(reply, Reply::Stat(stat) if stat.ctime == 0);
-        let shows_cluster = match client.ask(&Request::Exists { path: PROBE_PATH, watch: false }, has_no_time)
-        {
-            Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE | ErrorCode::NO_AUTH, .. }) => false,
-            found => found?,
-        };
-        Ok(Server { client, has_extensions: false, shows_cluster })
+        let exposes_metadata =
+            match client.call(&Request::Exists { path: PROBE_PATH, watch: false }, has_no_time) {
+                Err(ZookeeperError::Rejected { code: ErrorCode::NO_NODE | ErrorCode::NO_AUTH, .. }) => false,
+                result => result?,
+            };
+        Ok(Server { client, has_extensions: false, exposes_metadata })
     }
 
     /// Whether a path belongs to the cluster's metadata on this server.
     pub(super) fn is_reserved(&self, path: &str) -> bool {
-        self.shows_cluster
-            && if self.has_extensions { kafka::is_shown(path) } else { kafka::is_below_root(path) }
+        self.exposes_metadata
+            && if self.has_extensions { kafka::is_virtual(path) } else { kafka::is_below_root(path) }
     }
 
     /// Reads a node and the sorted names of its children.
     pub(super) fn read(&mut self, path: &str) -> Result<(Node, Vec<String>), ZookeeperError> {
         let (data, acl, stat) = read_node(&mut self.client, path)?;
         let listing = Request::GetChildren { path, watch: false, with_stat: true };
-        let (mut names, listed): (Vec<String>, Stat) = self.client.ask(&listing, |reply| match reply {
+        let (mut names, listed): (Vec<String>, Stat) = self.client.call(&listing, |reply| match reply {
             Reply::Children(names, stat) => (names.into_iter().map(Cow::into_owned).collect(), stat),
             _ => Default::default(),
         })?;
@@ -96,7 +96,7 @@ impl Server {
         let (kind, sequence) = if self.is_reserved(path) {
             (Some(NodeKind::Generated), 0)
         } else if self.has_extensions {
-            self.client.ask(&Request::DescribeNode { path }, |reply| match reply {
+            self.client.call(&Request::DescribeNode { path }, |reply| match reply {
                 Reply::Description(kind, sequence) => (Some(kind), sequence),
                 _ => (None, 0),
             })?
@@ -119,20 +119,20 @@ impl Server {
     /// Calls `visit` for each node in the subtree at `root`, parents first.
     pub(super) fn walk(
         &mut self,
-        top: &str,
-        take: &mut dyn FnMut(Entry) -> Result<(), CtlError>,
+        root: &str,
+        visit: &mut dyn FnMut(Entry) -> Result<(), CtlError>,
     ) -> Result<(), CtlError> {
-        let mut left = vec![top.to_owned()];
-        while let Some(path) = left.pop() {
+        let mut pending = vec![root.to_owned()];
+        while let Some(path) = pending.pop() {
             match self.read(&path) {
                 Ok((node, names)) => {
-                    left.extend(names.iter().rev().map(|name| path::child(&path, name)));
-                    take((path, Ok(node)))?;
+                    pending.extend(names.iter().rev().map(|name| path::child(&path, name)));
+                    visit((path, Ok(node)))?;
                 }
                 // The znode was deleted after its parent was listed.
-                Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }) if path != top => {}
-                Err(ZookeeperError::Refused { code: ErrorCode::NO_AUTH, .. }) => {
-                    take((path, Err("no READ permission (see --auth)".to_owned())))?;
+                Err(ZookeeperError::Rejected { code: ErrorCode::NO_NODE, .. }) if path != root => {}
+                Err(ZookeeperError::Rejected { code: ErrorCode::NO_AUTH, .. }) => {
+                    visit((path, Err("no READ permission (see --auth)".to_owned())))?;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -142,15 +142,15 @@ impl Server {
 }
 
 /// A node's data, ACL and stat.
-pub(super) type Stored = (Option<Vec<u8>>, Vec<Acl<'static>>, Stat);
+pub(super) type RawNode = (Option<Vec<u8>>, Vec<Acl<'static>>, Stat);
 
 /// Reads a node using only standard ZooKeeper requests.
-pub(super) fn read_node(client: &mut Zookeeper, path: &str) -> Result<Stored, ZookeeperError> {
-    let (data, stat) = client.ask(&Request::GetData { path, watch: false }, |reply| match reply {
+pub(super) fn read_node(client: &mut Zookeeper, path: &str) -> Result<RawNode, ZookeeperError> {
+    let (data, stat) = client.call(&Request::GetData { path, watch: false }, |reply| match reply {
         Reply::Data(data, stat) => (data.map(Cow::into_owned), stat),
         _ => Default::default(),
     })?;
-    let (acl, aversion) = client.ask(&Request::GetAcl { path }, |reply| match reply {
+    let (acl, aversion) = client.call(&Request::GetAcl { path }, |reply| match reply {
         Reply::Acl(acl, stat) => (acl.into_iter().map(Acl::into_owned).collect(), stat.aversion),
         _ => Default::default(),
     })?;

@@ -11,58 +11,58 @@ use protocol::partitioner::partition_of_group;
 use storage::Offset;
 
 use super::plan::{Plan, Sequences};
-use super::{Character, Task};
-use crate::client::share::Home;
-use crate::client::{Base, ClientEnv};
+use super::{Task, TransactorConfig};
+use crate::client::membership::CoordinatorLocation;
+use crate::client::{ClientBase, ClientEnv};
 use crate::message::{
-    OFFSETS_TOPIC, OffsetOf, PartitionMetadata, Request, Response, TRANSACTIONS_TOPIC, TransactionRequest,
+    OFFSETS_TOPIC, OffsetKey, PartitionMetadata, Request, Response, TRANSACTIONS_TOPIC, TransactionRequest,
 };
-use crate::transactions::{GROUPS, TransactionId, Work};
+use crate::transactions::{GROUP_PREFIX, TransactionId, Work};
 
 /// The maximum number of input batches per transaction.
 const INPUTS_MAX: u64 = 4;
 /// The transaction is aborted after more consecutive failures than this.
-const PATIENCE: u32 = 25;
+const FAILURES_MAX: u32 = 25;
 
 #[derive(Debug)]
 pub struct Instance {
-    character: Character,
+    config: TransactorConfig,
     number: u32,
-    base: Base<Task>,
+    base: ClientBase<Task>,
     /// The current steps, which may run in any order.
     tasks: BTreeSet<Task>,
     producer: Option<Producer>,
     /// The next input offset to process, if known.
     position: Option<i64>,
     sequences: Sequences,
-    transactions: u32,
+    transaction_count: u32,
     plan: Option<Plan>,
     /// The length of the oracle's position history and the coordinator's epoch when the position was
     /// requested.
-    asked: (usize, LeaderEpoch),
+    position_request: (usize, LeaderEpoch),
     /// The number of failures since the last completed step.
     failures: u32,
-    rests_until_us: u64,
-    is_over: bool,
+    paused_until_us: u64,
+    is_terminated: bool,
 }
 
 impl Instance {
     /// Creates an instance whose correlation ids start above `base_correlation_id`.
-    pub fn new(character: Character, number: u32, first: u64) -> Self {
+    pub fn new(config: TransactorConfig, number: u32, base_correlation_id: u64) -> Self {
         Instance {
-            character,
+            config,
             number,
-            base: Base { next_number: first, ..Base::default() },
+            base: ClientBase { last_correlation_id: base_correlation_id, ..ClientBase::default() },
             tasks: BTreeSet::from([Task::Begin(None)]),
             producer: None,
             position: None,
             sequences: Sequences::new(),
-            transactions: 0,
+            transaction_count: 0,
             plan: None,
-            asked: (0, LeaderEpoch::UNKNOWN),
+            position_request: (0, LeaderEpoch::UNKNOWN),
             failures: 0,
-            rests_until_us: 0,
-            is_over: false,
+            paused_until_us: 0,
+            is_terminated: false,
         }
     }
 
@@ -71,76 +71,76 @@ impl Instance {
     }
 
     /// Whether the instance was fenced or got another fatal error.
-    pub fn is_over(&self) -> bool {
-        self.is_over
+    pub fn is_terminated(&self) -> bool {
+        self.is_terminated
     }
 
     /// Whether the instance is outside a transaction and has its input position.
-    fn is_at_rest(&self) -> bool {
+    fn is_idle(&self) -> bool {
         self.tasks.contains(&Task::Read)
     }
 
-    pub fn unfinished(&self) -> Option<String> {
-        let is_busy = !self.is_over && !self.is_at_rest();
+    pub fn pending_work(&self) -> Option<String> {
+        let is_busy = !self.is_terminated && !self.is_idle();
         let work = self.plan.as_ref().map(|plan| plan.work);
         is_busy.then(|| format!("process {} is still at {:?} of {work:?}", self.number, self.tasks))
     }
 
-    pub fn turn(&mut self, env: &mut ClientEnv<'_>) {
-        self.base.refresh(env);
-        if !self.base.timed_out(env.now_us).is_empty() {
-            self.failed(env);
+    pub fn tick(&mut self, env: &mut ClientEnv<'_>) {
+        self.base.refresh_metadata(env);
+        if !self.base.take_timed_out(env.now_us).is_empty() {
+            self.on_retriable_failure(env);
         }
-        self.act(env);
+        self.send_pending(env);
     }
 
     /// Sends a request for each current step that has none in flight.
-    fn act(&mut self, env: &mut ClientEnv<'_>) {
-        if self.is_over || env.now_us < self.rests_until_us || env.is_ending && self.is_at_rest() {
+    fn send_pending(&mut self, env: &mut ClientEnv<'_>) {
+        if self.is_terminated || env.now_us < self.paused_until_us || env.is_ending && self.is_idle() {
             return;
         }
         for task in self.tasks.clone() {
-            if !self.base.asked.values().any(|(_, asked)| *asked == task) {
-                self.ask(task, env);
+            if !self.base.in_flight.values().any(|(_, sent)| *sent == task) {
+                self.send(task, env);
             }
         }
     }
 
-    fn ask(&mut self, task: Task, env: &mut ClientEnv<'_>) {
+    fn send(&mut self, task: Task, env: &mut ClientEnv<'_>) {
         let Some((to, request)) = self.request(task, env) else {
-            self.base.wants_metadata = true;
+            self.base.needs_metadata = true;
             return;
         };
         self.note(env, || format!("asks {to} for {task:?}"));
-        self.base.ask(to, task, request, env);
-        if self.may_be_late(task) && env.random.one_in(60) {
-            let (to, number, request) = env.requests.pop().expect("the request was just queued");
+        self.base.send(to, task, request, env);
+        if self.may_be_delayed(task) && env.random.one_in(60) {
+            let (to, correlation_id, request) = env.requests.pop().expect("the request was just queued");
             let delay_us = env.random.between(300_000, 2_500_000);
-            env.late_requests.push((delay_us, to, number, request));
+            env.delayed_requests.push((delay_us, to, correlation_id, request));
         }
     }
 
     /// Whether the request may be overtaken by later ones. The older transaction protocol does not tolerate
     /// that with any broker: a late EndTxn ends the next transaction.
-    fn may_be_late(&self, task: Task) -> bool {
-        let harms_older = matches!(task, Task::CommitOffset | Task::SetBack | Task::End(_));
-        self.character.has_epoch_per_transaction() || !harms_older
+    fn may_be_delayed(&self, task: Task) -> bool {
+        let breaks_older_protocol = matches!(task, Task::CommitOffset | Task::SetBack | Task::End(_));
+        self.config.has_epoch_per_transaction() || !breaks_older_protocol
     }
 
     fn request(&mut self, task: Task, env: &mut ClientEnv<'_>) -> Option<(BrokerId, Request)> {
         let producer = self.producer.unwrap_or(Producer { id: -1, epoch: -1 });
-        let version = self.character.version;
+        let version = self.config.version;
         match task {
-            Task::Begin(expected) => self.coordinate(transaction::Request::Init {
+            Task::Begin(expected) => self.coordinator_request(transaction::Request::Init {
                 timeout_ms: env.random.between(200, 1_500) as i32,
                 expected,
                 spare_producer_id: None,
             }),
             Task::FindPosition => {
-                let (home, of) = self.offset()?;
-                let known = env.oracle.transactions.position_asked(self.character.number);
-                self.asked = (known, env.leader_epoch(home.id));
-                Some((home.leader, Request::FetchStableOffset(of)))
+                let (coordinator, key) = self.input_offset_key()?;
+                let history_len = env.oracle.transactions.position_history_len(self.config.number);
+                self.position_request = (history_len, env.leader_epoch(coordinator.id));
+                Some((coordinator.leader, Request::FetchStableOffset(key)))
             }
             Task::Read => {
                 let PartitionMetadata { id, leader, leader_epoch, .. } = self.input()?;
@@ -149,21 +149,23 @@ impl Instance {
             }
             Task::AddPartitions => {
                 let partitions = self.plan.as_ref()?.partitions.clone();
-                self.coordinate(transaction::Request::Add { producer, partitions, version })
+                self.coordinator_request(transaction::Request::Add { producer, partitions, version })
             }
             Task::AddOffsets => {
-                let (home, _) = self.offset()?;
-                let partitions = Partitions::from([(OFFSETS_TOPIC.to_owned(), [home.id.partition.0].into())]);
-                self.coordinate(transaction::Request::Add { producer, partitions, version })
+                let (coordinator, _) = self.input_offset_key()?;
+                let partitions =
+                    Partitions::from([(OFFSETS_TOPIC.to_owned(), [coordinator.id.partition.0].into())]);
+                self.coordinator_request(transaction::Request::Add { producer, partitions, version })
             }
-            Task::Write(at) => {
-                let has_own_epoch = self.character.has_epoch_per_transaction();
-                let plan = self.plan.as_mut().filter(|plan| plan.may_send(at, has_own_epoch))?;
-                let write = &mut plan.writes[at];
+            Task::Write(index) => {
+                let has_epoch_per_transaction = self.config.has_epoch_per_transaction();
+                let plan =
+                    self.plan.as_mut().filter(|plan| plan.may_send(index, has_epoch_per_transaction))?;
+                let write = &mut plan.writes[index];
                 let leader = self.base.metadata.partition(write.partition)?.leader;
                 write.invoked_us.get_or_insert(env.now_us);
                 let request = TransactionRequest::Produce {
-                    transactional_id: self.character.transactional_id(),
+                    transactional_id: self.config.transactional_id(),
                     version,
                     partition: write.partition,
                     batch: write.bytes.clone(),
@@ -171,23 +173,23 @@ impl Instance {
                 leader.is_some().then_some((leader, Request::Transaction(request)))
             }
             Task::CommitOffset => {
-                let (home, of) = self.offset()?;
+                let (coordinator, key) = self.input_offset_key()?;
                 let work = self.plan.as_ref()?.work;
                 let request = TransactionRequest::CommitOffset {
-                    transactional_id: self.character.transactional_id(),
+                    transactional_id: self.config.transactional_id(),
                     version,
                     producer,
-                    of,
+                    key,
                     offset: work.to,
                     metadata: work.encode(),
                 };
-                Some((home.leader, Request::Transaction(request)))
+                Some((coordinator.leader, Request::Transaction(request)))
             }
             Task::SetBack => {
-                let (home, of) = self.offset()?;
-                Some((home.leader, Request::CommitOffset(of, self.plan.as_ref()?.work.from, None)))
+                let (coordinator, key) = self.input_offset_key()?;
+                Some((coordinator.leader, Request::CommitOffset(key, self.plan.as_ref()?.work.from, None)))
             }
-            Task::End(is_commit) => self.coordinate(transaction::Request::End {
+            Task::End(is_commit) => self.coordinator_request(transaction::Request::End {
                 producer,
                 is_commit,
                 version,
@@ -197,26 +199,34 @@ impl Instance {
     }
 
     /// Addresses a request to the transaction coordinator.
-    fn coordinate(&self, request: transaction::Request) -> Option<(BrokerId, Request)> {
-        let transactional_id = self.character.transactional_id();
+    fn coordinator_request(&self, request: transaction::Request) -> Option<(BrokerId, Request)> {
+        let transactional_id = self.config.transactional_id();
         let partitions = self.base.metadata.partitions.iter();
         let partitions: Vec<_> =
             partitions.filter(|partition| partition.topic == TRANSACTIONS_TOPIC).collect();
         if partitions.is_empty() {
             return None;
         }
-        let home = partition_of_group(&transactional_id, partitions.len() as i32);
-        let leader = partitions[home as usize].leader;
-        let request = TransactionRequest::Coordinate { transactional_id, request };
+        let coordinator_partition = partition_of_group(&transactional_id, partitions.len() as i32);
+        let leader = partitions[coordinator_partition as usize].leader;
+        let request = TransactionRequest::Coordinator { transactional_id, request };
         leader.is_some().then_some((leader, Request::Transaction(request)))
     }
 
     /// The group coordinator and the key of the committed input offset.
-    fn offset(&self) -> Option<(Home, OffsetOf)> {
-        let home = Home::find(&self.base.metadata, self.character.number as usize % 2)?;
+    fn input_offset_key(&self) -> Option<(CoordinatorLocation, OffsetKey)> {
+        let coordinator = CoordinatorLocation::find(&self.base.metadata, self.config.number as usize % 2)?;
         let input = self.input()?;
-        let group = format!("{GROUPS}{}", self.character.number);
-        Some((home, OffsetOf { home: home.id, group, topic: input.topic, partition: input.id.partition.0 }))
+        let group = format!("{GROUP_PREFIX}{}", self.config.number);
+        Some((
+            coordinator,
+            OffsetKey {
+                coordinator_partition: coordinator.id,
+                group,
+                topic: input.topic,
+                partition: input.id.partition.0,
+            },
+        ))
     }
 
     /// The partition that all transactors read. They write only to the others, because open transactions
@@ -225,104 +235,108 @@ impl Instance {
         self.base.metadata.data_partitions().last().cloned()
     }
 
-    pub fn response(&mut self, number: u64, response: &Response, env: &mut ClientEnv<'_>) {
-        let Some(task) = self.base.answered(number, response) else { return self.act(env) };
+    pub fn on_response(&mut self, correlation_id: u64, on_response: &Response, env: &mut ClientEnv<'_>) {
+        let Some(task) = self.base.complete(correlation_id, on_response) else {
+            return self.send_pending(env);
+        };
         // Responses for an abandoned transaction are ignored.
         if self.tasks.contains(&task) {
-            self.heard(task, response, env);
-            self.act(env);
+            self.handle_response(task, on_response, env);
+            self.send_pending(env);
         }
     }
 
     /// Adds a line to the trace.
     fn note(&self, env: &mut ClientEnv<'_>, text: impl FnOnce() -> String) {
-        env.trace.note(|| format!("copier {}, process {}: {}", self.character.number, self.number, text()));
+        env.trace.note(|| format!("copier {}, process {}: {}", self.config.number, self.number, text()));
     }
 
-    fn heard(&mut self, task: Task, response: &Response, env: &mut ClientEnv<'_>) {
+    fn handle_response(&mut self, task: Task, response: &Response, env: &mut ClientEnv<'_>) {
         if !matches!(response, Response::FetchedCommitted(..)) {
             self.note(env, || format!("{task:?} is answered with {response:?}"));
         }
         match (task, response) {
             (Task::Begin(_), Response::Producer(Ok(producer))) => {
                 env.oracle.count("transactional producers", 1);
-                env.oracle.transactions.begun(self.character.number, *producer);
+                env.oracle.transactions.on_initialized(self.config.number, *producer);
                 self.producer = Some(*producer);
                 self.sequences.clear();
-                self.done(task, [Task::FindPosition]);
+                self.complete(task, [Task::FindPosition]);
             }
-            (Task::FindPosition, Response::Offset(found, epoch)) if *epoch >= self.asked.1 => {
+            (Task::FindPosition, Response::Offset(found, epoch)) if *epoch >= self.position_request.1 => {
                 let found = (*found).max(0);
-                env.oracle.position_found(self.character.number, self.asked.0, found);
+                env.oracle.check_position(self.config.number, self.position_request.0, found);
                 self.position = Some(found);
-                self.done(task, [Task::Read]);
+                self.complete(task, [Task::Read]);
             }
             (Task::Read, Response::FetchedCommitted(batches, aborted)) => {
                 let (Some(input), Some(position)) = (self.input(), self.position) else { return };
-                env.oracle.read_committed(input.id, Offset(position), batches, aborted);
+                env.oracle.check_committed_fetch(input.id, Offset(position), batches, aborted);
                 let count = env.random.between(1, INPUTS_MAX) as usize;
                 match batches.iter().take(count).last() {
-                    Some(last) => self.plan(position, last.span.end_offset.0, env),
-                    None => self.rests_until_us = env.now_us + 20_000,
+                    Some(last) => self.begin_transaction(position, last.span.end_offset.0, env),
+                    None => self.paused_until_us = env.now_us + 20_000,
                 }
             }
             (Task::Read, Response::OutOfRange(log_start)) => {
                 let (Some(input), Some(position)) = (self.input(), self.position) else { return };
-                env.oracle.out_of_range(input.id, Offset(position), *log_start);
-                env.oracle.transactions.input_begins(self.character.number, log_start.0);
+                env.oracle.check_out_of_range(input.id, Offset(position), *log_start);
+                env.oracle.transactions.on_input_start(self.config.number, log_start.0);
                 self.position = Some(log_start.0);
             }
-            (Task::AddPartitions | Task::AddOffsets, Response::Producer(Ok(_))) => self.done(task, []),
-            (Task::Write(at), Response::Produced(Ok(offset))) => self.written(at, *offset, env),
+            (Task::AddPartitions | Task::AddOffsets, Response::Producer(Ok(_))) => self.complete(task, []),
+            (Task::Write(index), Response::Produced(Ok(offset))) => self.on_written(index, *offset, env),
             (Task::CommitOffset | Task::SetBack, Response::OffsetCommitted(ErrorCode::NONE)) => {
-                self.done(task, []);
+                self.complete(task, []);
                 if task == Task::CommitOffset && env.random.one_in(12) {
                     self.tasks.remove(&Task::End(true));
                     self.tasks.insert(Task::SetBack);
                 }
             }
-            (Task::End(is_commit), Response::Producer(Ok(producer))) => self.ended(is_commit, *producer, env),
+            (Task::End(is_commit), Response::Producer(Ok(producer))) => {
+                self.on_transaction_ended(is_commit, *producer, env)
+            }
             (
                 _,
                 Response::Producer(Err(code))
                 | Response::Produced(Err(code))
                 | Response::OffsetCommitted(code),
-            ) => self.refused(*code, env),
-            _ => self.failed(env),
+            ) => self.on_error(*code, env),
+            _ => self.on_retriable_failure(env),
         }
     }
 
     /// Completes a step. If no other remains, advances the transaction to its next phase.
-    fn done<const N: usize>(&mut self, task: Task, next: [Task; N]) {
+    fn complete<const N: usize>(&mut self, task: Task, next: [Task; N]) {
         self.failures = 0;
         if let Some(plan) = &mut self.plan {
-            plan.is_set_back |= task == Task::SetBack;
+            plan.is_rewound |= task == Task::SetBack;
         }
         self.tasks.remove(&task);
         self.tasks.extend(next);
         let Some(plan) = self.plan.as_ref().filter(|_| self.tasks.is_empty()) else { return };
         self.tasks = match task {
             Task::AddPartitions => (0..plan.writes.len()).map(Task::Write).collect(),
-            Task::Write(_) if !self.character.has_epoch_per_transaction() => [Task::AddOffsets].into(),
+            Task::Write(_) if !self.config.has_epoch_per_transaction() => [Task::AddOffsets].into(),
             Task::AddOffsets => [Task::CommitOffset].into(),
             _ => [Task::End(true)].into(),
         };
     }
 
     /// Begins a transaction for the input offsets `from..to`.
-    fn plan(&mut self, from: i64, to: i64, env: &mut ClientEnv<'_>) {
+    fn begin_transaction(&mut self, from: i64, to: i64, env: &mut ClientEnv<'_>) {
         let (Some(producer), Some(input)) = (self.producer, self.input()) else { return };
-        self.transactions += 1;
+        self.transaction_count += 1;
         let transaction = TransactionId {
-            transactor: self.character.number,
+            transactor: self.config.number,
             instance: self.number,
-            number: self.transactions,
+            number: self.transaction_count,
         };
         let outputs = self.base.metadata.data_partitions().filter(|partition| partition.id != input.id);
         let outputs: Vec<PartitionMetadata> = outputs.cloned().collect();
         let work = Work { transaction, from, to };
-        let plan = Plan::draw(work, producer, &outputs, &mut self.sequences, env);
-        self.tasks = match self.character.has_epoch_per_transaction() {
+        let plan = Plan::generate(work, producer, &outputs, &mut self.sequences, env);
+        self.tasks = match self.config.has_epoch_per_transaction() {
             true => (0..plan.writes.len()).map(Task::Write).chain([Task::CommitOffset]).collect(),
             false => [Task::AddPartitions].into(),
         };
@@ -330,71 +344,71 @@ impl Instance {
         self.failures = 0;
         if env.random.one_in(60) {
             // Stall, possibly for longer than the transaction timeout.
-            self.rests_until_us = env.now_us + env.random.between(500_000, 5_000_000);
+            self.paused_until_us = env.now_us + env.random.between(500_000, 5_000_000);
         }
     }
 
-    fn written(&mut self, at: usize, offset: Offset, env: &mut ClientEnv<'_>) {
+    fn on_written(&mut self, index: usize, offset: Offset, env: &mut ClientEnv<'_>) {
         let (Some(plan), Some(producer)) = (&mut self.plan, self.producer) else { return };
-        let write = &mut plan.writes[at];
+        let write = &mut plan.writes[index];
         write.is_written = true;
         let times_us = (write.invoked_us.unwrap_or_default(), env.now_us);
         let (id, sequence) = (write.partition, (producer.id, write.base_sequence));
-        env.oracle.written_in_transaction(plan.work.transaction, id, offset, sequence, times_us);
-        self.done(Task::Write(at), []);
+        env.oracle.on_transactional_write(plan.work.transaction, id, offset, sequence, times_us);
+        self.complete(Task::Write(index), []);
         if self.tasks.contains(&Task::End(true)) && env.random.one_in(8) {
             self.tasks = [Task::End(false)].into();
         }
     }
 
-    fn ended(&mut self, is_commit: bool, producer: Producer, env: &mut ClientEnv<'_>) {
+    fn on_transaction_ended(&mut self, is_commit: bool, producer: Producer, env: &mut ClientEnv<'_>) {
         let Some(plan) = self.plan.take() else { return };
-        env.oracle.transaction_ended(plan.work.transaction, is_commit);
+        env.oracle.on_transaction_ended(plan.work.transaction, is_commit);
         // Late responses must not be attributed to the next transaction.
-        self.base.asked.clear();
+        self.base.in_flight.clear();
         self.failures = 0;
         self.tasks = [Task::FindPosition].into();
-        if is_commit && !plan.is_set_back {
+        if is_commit && !plan.is_rewound {
             self.position = Some(plan.work.to);
             self.tasks = [Task::Read].into();
         }
-        if self.character.has_epoch_per_transaction() {
+        if self.config.has_epoch_per_transaction() {
             self.producer = Some(producer);
             self.sequences.clear();
-        } else if !plan.is_settled() {
+        } else if !plan.is_fully_written() {
             // The next sequence numbers are unknown, so bump the epoch.
             self.tasks = [Task::Begin(self.producer)].into();
         }
     }
 
-    fn refused(&mut self, code: ErrorCode, env: &mut ClientEnv<'_>) {
+    fn on_error(&mut self, code: ErrorCode, env: &mut ClientEnv<'_>) {
         match code {
             ErrorCode::PRODUCER_FENCED
             | ErrorCode::INVALID_PRODUCER_EPOCH
             | ErrorCode::INVALID_PRODUCER_ID_MAPPING
             | ErrorCode::INVALID_TXN_STATE => {
                 env.oracle.count("transactional producers fenced", 1);
-                self.is_over = true;
+                self.is_terminated = true;
             }
             ErrorCode::TRANSACTION_ABORTABLE => self.abort(),
-            _ => self.failed(env),
+            _ => self.on_retriable_failure(env),
         }
     }
 
     /// Backs off before a retry. After too many failures, aborts the transaction unless it is already ending.
-    fn failed(&mut self, env: &mut ClientEnv<'_>) {
+    fn on_retriable_failure(&mut self, env: &mut ClientEnv<'_>) {
         self.failures += 1;
-        self.base.wants_metadata = true;
-        self.rests_until_us = self.rests_until_us.max(env.now_us + env.random.between(2_000, 40_000));
+        self.base.needs_metadata = true;
+        self.paused_until_us = self.paused_until_us.max(env.now_us + env.random.between(2_000, 40_000));
         let is_ending = self.tasks.iter().any(|task| matches!(task, Task::End(_)));
-        if self.failures > PATIENCE && self.plan.is_some() && !is_ending {
+        if self.failures > FAILURES_MAX && self.plan.is_some() && !is_ending {
             self.abort();
         }
     }
 
     fn abort(&mut self) {
         self.failures = 0;
-        self.base.asked.clear();
+        self.base.in_flight.clear();
         self.tasks = [Task::End(false)].into();
     }
 }

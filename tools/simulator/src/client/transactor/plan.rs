@@ -33,7 +33,7 @@ pub struct Plan {
     /// The partitions of the writes.
     pub partitions: Partitions,
     /// Whether the group's offset was rewound to the start of this transaction's input.
-    pub is_set_back: bool,
+    pub is_rewound: bool,
 }
 
 /// The next sequence number of each partition that was written to.
@@ -41,14 +41,14 @@ pub type Sequences = BTreeMap<TopicIdPartition, i32>;
 
 impl Plan {
     /// Plans random writes to some of `outputs`.
-    pub fn draw(
+    pub fn generate(
         work: Work,
         producer: Producer,
         outputs: &[PartitionMetadata],
         sequences: &mut Sequences,
         env: &mut ClientEnv<'_>,
     ) -> Self {
-        let mut plan = Plan { work, writes: Vec::new(), partitions: Partitions::new(), is_set_back: false };
+        let mut plan = Plan { work, writes: Vec::new(), partitions: Partitions::new(), is_rewound: false };
         for _ in 0..env.random.between(1, WRITES_MAX) {
             let Some(output) = env.random.pick(outputs) else { break };
             plan.partitions.entry(output.topic.clone()).or_default().insert(output.id.partition.0);
@@ -66,7 +66,7 @@ impl Plan {
             for _ in 0..records {
                 builder.append(
                     env.now_us as i64 / 1_000,
-                    env.key().as_deref(),
+                    env.random_key().as_deref(),
                     Some(work.encode().as_bytes()),
                     &[],
                 );
@@ -84,16 +84,16 @@ impl Plan {
 
     /// Whether a batch may be sent. Without an epoch per transaction, a leader may accept any sequence number
     /// from an unknown producer, so the partition's earlier batches must be acknowledged first.
-    pub fn may_send(&self, at: usize, has_own_epoch: bool) -> bool {
-        let before = self.writes[..at].iter();
-        has_own_epoch
+    pub fn may_send(&self, index: usize, has_epoch_per_transaction: bool) -> bool {
+        let before = self.writes[..index].iter();
+        has_epoch_per_transaction
             || before
-                .filter(|write| write.partition == self.writes[at].partition)
+                .filter(|write| write.partition == self.writes[index].partition)
                 .all(|write| write.is_written)
     }
 
     /// Whether all batches were acknowledged.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_fully_written(&self) -> bool {
         self.writes.iter().all(|write| write.is_written)
     }
 }

@@ -13,7 +13,7 @@ fn file_with(content: &str) -> tempfile::NamedTempFile {
 }
 
 /// A `server.properties`, and a JAAS file in `KAFKA_OPTS`.
-fn with_jaas(properties: &str, jaas: &str, variables: &str) -> Result<Loaded, ConfigError> {
+fn with_jaas(properties: &str, jaas: &str, variables: &str) -> Result<LoadedConfig, ConfigError> {
     let file = file_with(jaas);
     from_both(
         properties,
@@ -22,17 +22,17 @@ fn with_jaas(properties: &str, jaas: &str, variables: &str) -> Result<Loaded, Co
 }
 
 /// Returns whether ACLs are enforced, and asserts that a warning reports it.
-fn enforces_acls(loaded: Result<Loaded, ConfigError>) -> bool {
+fn enforces_acls(loaded: Result<LoadedConfig, ConfigError>) -> bool {
     let loaded = loaded.unwrap();
     let enforces = loaded.merged.config.authorizer_rules().is_some();
-    let told = if enforces { "add authorizer.class.name= (an empty value)" } else { "has full access" };
-    assert!(notes(&loaded).contains(told), "{}", notes(&loaded));
+    let expected = if enforces { "add authorizer.class.name= (an empty value)" } else { "has full access" };
+    assert!(notes(&loaded).contains(expected), "{}", notes(&loaded));
     enforces
 }
 
 #[test]
 fn only_stores_that_the_last_release_could_not_read_get_kafkas_authorizer() {
-    for (content, more, enforces) in [
+    for (content, extra, enforces) in [
         (PEM, "", true),
         (PEM, "ssl.keystore.type=PEM\nssl.keystore.password=x\nlog.dirs=/a,/b", true),
         (PEM, "ssl.truststore.type=JKS", false),
@@ -42,10 +42,10 @@ fn only_stores_that_the_last_release_could_not_read_get_kafkas_authorizer() {
     ] {
         let store = file_with(content);
         let text = format!(
-            "listeners=SSL://:1\nssl.client.auth=required\nssl.keystore.location={}\n{more}",
+            "listeners=SSL://:1\nssl.client.auth=required\nssl.keystore.location={}\n{extra}",
             store.path().display()
         );
-        assert_eq!(enforces_acls(from_file(&text)), enforces, "{content} {more}");
+        assert_eq!(enforces_acls(from_file(&text)), enforces, "{content} {extra}");
     }
     let loaded = from_variables("KAFKA_LISTENERS=SASL_PLAINTEXT://:1").unwrap();
     assert!(notes(&loaded).contains("add KAFKA_AUTHORIZER_CLASS_NAME= (an empty value)"));
@@ -122,16 +122,16 @@ fn plain_without_users_accepts_scram_users_only_where_the_last_release_did() {
 fn an_unknown_module_or_a_missing_section_stops_a_first_start() {
     let (sasl, used) = ("listeners=SASL_PLAINTEXT://:1", used_directory(""));
     let client = format!("KafkaClient {{ {PLAIN}; }};");
-    for (jaas, told) in [
+    for (jaas, expected) in [
         (
             "KafkaServer { com.acme.PlainLoginModule required user_a=b; };",
             "the login module com.acme.PlainLoginModule",
         ),
         (&client, "no section KafkaServer or sasl_plaintext.KafkaServer"),
     ] {
-        assert!(refusal(with_jaas(sasl, jaas, "")).contains(told));
+        assert!(error_text(with_jaas(sasl, jaas, "")).contains(expected));
         let loaded = with_jaas(&format!("{sasl}\nlog.dirs={}", used.path().display()), jaas, "").unwrap();
-        assert_eq!(notes(&loaded).matches(told).count(), 1);
+        assert_eq!(notes(&loaded).matches(expected).count(), 1);
         assert!(loaded.merged.config.of_listeners.is_empty());
         assert!(with_jaas("listeners=PLAINTEXT://:1", jaas, "").is_ok());
         let inline = format!(
@@ -140,24 +140,24 @@ fn an_unknown_module_or_a_missing_section_stops_a_first_start() {
         assert!(with_jaas(&inline, jaas, "").is_ok());
     }
     assert!(
-        refusal(from_file(&format!("{sasl}\nsasl.jaas.config=com.acme.Ldap required;")))
+        error_text(from_file(&format!("{sasl}\nsasl.jaas.config=com.acme.Ldap required;")))
             .contains("com.acme.Ldap")
     );
 }
 
 #[test]
 fn a_kerberos_module_without_mechanisms_enables_only_gssapi() {
-    for (more, expected) in [
+    for (extra, expected) in [
         ("", &["GSSAPI"][..]),
         ("sasl.enabled.mechanisms=GSSAPI,SCRAM-SHA-512", &["SCRAM-SHA-512", "GSSAPI"]),
     ] {
         let loaded = with_jaas(
-            &format!("listeners=SASL_PLAINTEXT://:1\n{more}"),
+            &format!("listeners=SASL_PLAINTEXT://:1\n{extra}"),
             &format!("KafkaServer {{ {KERBEROS}; }};"),
             "",
         );
-        let own = loaded.as_ref().unwrap().merged.config.for_listener("SASL_PLAINTEXT").unwrap();
-        assert_eq!(own.offered_mechanisms(crate::SecurityProtocol::SaslPlaintext), expected);
+        let config = loaded.as_ref().unwrap().merged.config.for_listener("SASL_PLAINTEXT").unwrap();
+        assert_eq!(config.offered_mechanisms(crate::SecurityProtocol::SaslPlaintext), expected);
         assert!(!enforces_acls(loaded));
     }
 }
@@ -170,12 +170,12 @@ fn variables_are_unescaped_unless_that_would_change_principals_in_an_upgrade() {
         ))
         .unwrap()
     };
-    let (escaped, read) = (r"RULE:^CN=a\\.b$/x/", r"RULE:^CN=a\.b$/x/");
-    assert_eq!(load("JKS", escaped).merged.config.ssl_principal_mapping_rules, read);
-    let kept = load("PEM", escaped);
-    assert_eq!(kept.merged.config.ssl_principal_mapping_rules, escaped);
-    assert!(notes(&kept).contains(&format!("set it to {read}")));
-    assert_eq!(kept.merged.config.ssl_key_password.unwrap().reveal(), r"a\b");
+    let (escaped, unescaped) = (r"RULE:^CN=a\\.b$/x/", r"RULE:^CN=a\.b$/x/");
+    assert_eq!(load("JKS", escaped).merged.config.ssl_principal_mapping_rules, unescaped);
+    let unchanged = load("PEM", escaped);
+    assert_eq!(unchanged.merged.config.ssl_principal_mapping_rules, escaped);
+    assert!(notes(&unchanged).contains(&format!("set it to {unescaped}")));
+    assert_eq!(unchanged.merged.config.ssl_key_password.unwrap().reveal(), r"a\b");
     assert_eq!(
         load("PEM", r"RULE:^CN=a\\($/x/").merged.config.ssl_principal_mapping_rules,
         r"RULE:^CN=a\($/x/"

@@ -14,7 +14,7 @@ fn an_undeclared_controller_listener_serves_no_clients() {
 #[test]
 fn a_retention_that_bitnami_ignores_is_rejected_on_the_first_start() {
     let variables = "KAFKA_CFG_NODE_ID=1\nKAFKA_LOG_RETENTION_MS=1000";
-    assert!(refusal(from_variables(variables)).contains("rename it to KAFKA_CFG_LOG_RETENTION_MS"));
+    assert!(error_text(from_variables(variables)).contains("rename it to KAFKA_CFG_LOG_RETENTION_MS"));
     let used = used_directory("");
     let loaded = from_variables(&format!("{variables}\nKAFKA_LOG_DIRS={}", used.path().display()));
     assert!(notes(&loaded.unwrap()).contains("bitnami/kafka ignores it"));
@@ -23,18 +23,18 @@ fn a_retention_that_bitnami_ignores_is_rejected_on_the_first_start() {
 
 #[test]
 fn only_variables_that_change_the_mounted_file_are_ambiguous() {
-    let given = |lines: &[(&str, &str)]| {
-        lines.iter().map(|(key, value)| Given::new("", key, value)).collect::<Vec<_>>()
+    let raw_settings = |lines: &[(&str, &str)]| {
+        lines.iter().map(|(key, value)| RawSetting::new("", key, value)).collect::<Vec<_>>()
     };
-    let file = given(&[("listeners", "SASL_SSL://:1"), ("node.id", "1")]);
-    let variables = given(&[
+    let file = raw_settings(&[("listeners", "SASL_SSL://:1"), ("node.id", "1")]);
+    let variables = raw_settings(&[
         ("LISTENERS", "PLAINTEXT://:1"),
         ("LOG_RETENTION_MS", "1"),
         ("NODE_ID", "1"),
         ("CLIENT_USERS", "a"),
         ("HEAP_OPTS", "x"),
     ]);
-    assert_eq!(bitnami::overriding(&file, &variables), variables[..2]);
+    assert_eq!(bitnami::overriding_variables(&file, &variables), variables[..2]);
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn former_names_and_secret_files_are_read() {
         assert_eq!(config.data_dir, Path::new("/new"));
     }
     assert!(
-        refusal(from_variables("KAFKA_CFG_NODE_ID=1\nKAFKA_CLIENT_USERS_FILE=/missing"))
+        error_text(from_variables("KAFKA_CFG_NODE_ID=1\nKAFKA_CLIENT_USERS_FILE=/missing"))
             .contains("cannot read /missing")
     );
 }

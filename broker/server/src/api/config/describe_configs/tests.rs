@@ -1,6 +1,6 @@
 //! Tests of DescribeConfigs responses, encoded and decoded in each version.
 
-use broker_config::testing::set_at_run_time;
+use broker_config::testing::set_dynamic_config;
 use coord::config::ConfigType;
 use coord::metadata::{MetadataRecord, PartitionImage};
 use coord::types::BrokerId;
@@ -24,7 +24,7 @@ fn image() -> MetadataImage {
         partitions: vec![partition.into()],
     };
     image.replay(&record).expect("a new topic");
-    set_at_run_time(&mut image, ConfigResourceType::Group, "g", "consumer.session.timeout.ms", "50000");
+    set_dynamic_config(&mut image, ConfigResourceType::Group, "g", "consumer.session.timeout.ms", "50000");
     image
 }
 
@@ -47,7 +47,7 @@ fn request<'a>(resources: Vec<DescribeConfigsResource<'a>>) -> DescribeConfigsRe
 }
 
 /// Encodes and decodes the response in `version`, and passes it to `read`.
-fn ask<R>(
+fn describe<R>(
     request: &DescribeConfigsRequest<'_>,
     version: i16,
     read: impl FnOnce(&DescribeConfigsResponse<'_>) -> R,
@@ -74,7 +74,7 @@ fn ask<R>(
     ];
     let cluster =
         row("log.segment.bytes", ConfigType::Int, vec![(ConfigSource::DynamicDefaultBroker, text("4"))]);
-    let known = Known {
+    let describer = ConfigDescriber {
         authorize: &|_, _| Ok(()),
         image: &image,
         node_id: 1,
@@ -84,7 +84,7 @@ fn ask<R>(
         group: GroupConfig::default(),
     };
     let mut encoder = Encoder::new();
-    known.response(request).encode(&mut encoder, version).expect("encodable");
+    describer.response(request).encode(&mut encoder, version).expect("encodable");
     let bytes = encoder.finish_contiguous();
     let mut decoder = Decoder::new(&bytes);
     let response = DescribeConfigsResponse::decode(&mut decoder, version).expect("decodable");
@@ -104,27 +104,31 @@ fn config<'r>(result: &'r DescribeConfigsResult<'r>, name: &str) -> &'r Describe
 #[test]
 fn a_topic_has_all_configs_with_their_sources_in_every_version() {
     for version in versions() {
-        ask(&request(vec![resource(TOPIC, "t", None)]), version, |response| {
+        describe(&request(vec![resource(TOPIC, "t", None)]), version, |response| {
             let result = &response.results[0];
             assert_eq!((result.error_code, result.resource_type), (0, TOPIC));
             assert_eq!(result.configs.len(), TOPIC_CONFIGS.len());
-            let shown = |name: &str| {
+            let summary = |name: &str| {
                 let config = config(result, name);
                 let synonyms = config.synonyms.iter();
                 let synonyms = synonyms.map(|s| (s.name.to_string(), s.source)).collect::<Vec<_>>();
                 (config.value.clone().unwrap().into_owned(), config.config_source, synonyms)
             };
-            let named = |names: &[(&str, i8)]| {
+            let synonym_list = |names: &[(&str, i8)]| {
                 names.iter().map(|(name, source)| (name.to_string(), *source)).collect::<Vec<_>>()
             };
-            assert_eq!(shown("retention.ms"), ("77".to_owned(), 1, named(&[("retention.ms", 1)])));
+            assert_eq!(summary("retention.ms"), ("77".to_owned(), 1, synonym_list(&[("retention.ms", 1)])));
             assert_eq!(
-                shown("segment.bytes"),
-                ("2000000".to_owned(), 4, named(&[("log.segment.bytes", 4), ("log.segment.bytes", 5)]))
+                summary("segment.bytes"),
+                (
+                    "2000000".to_owned(),
+                    4,
+                    synonym_list(&[("log.segment.bytes", 4), ("log.segment.bytes", 5)])
+                )
             );
             assert_eq!(
-                shown("cleanup.policy"),
-                ("delete".to_owned(), 5, named(&[("log.cleanup.policy", 5)]))
+                summary("cleanup.policy"),
+                ("delete".to_owned(), 5, synonym_list(&[("log.cleanup.policy", 5)]))
             );
             let retention = config(result, "retention.ms");
             assert!(!retention.read_only && !retention.is_sensitive);
@@ -136,18 +140,18 @@ fn a_topic_has_all_configs_with_their_sources_in_every_version() {
 }
 
 #[test]
-fn this_broker_has_its_settings_and_the_cluster_what_was_set_for_all() {
-    let asked = request(vec![resource(BROKER, "1", None), resource(BROKER, "", None)]);
+fn a_broker_id_selects_its_settings_and_the_empty_name_the_cluster_defaults() {
+    let query = request(vec![resource(BROKER, "1", None), resource(BROKER, "", None)]);
     for version in versions() {
-        ask(&asked, version, |response| {
-            let [own, cluster] = &response.results[..] else { panic!("two results") };
-            let changeable: Vec<_> = own.configs.iter().filter(|c| !c.read_only).map(|c| &*c.name).collect();
-            assert_eq!(changeable, ["max.connections"]);
-            let partitions = config(own, "num.partitions");
+        describe(&query, version, |response| {
+            let [broker, cluster] = &response.results[..] else { panic!("two results") };
+            let dynamic: Vec<_> = broker.configs.iter().filter(|c| !c.read_only).map(|c| &*c.name).collect();
+            assert_eq!(dynamic, ["max.connections"]);
+            let partitions = config(broker, "num.partitions");
             assert_eq!((partitions.value.as_deref(), partitions.config_source), (Some("3"), 4));
             let values: Vec<_> = partitions.synonyms.iter().map(|s| s.value.as_deref()).collect();
             assert_eq!(values, [Some("3"), Some("1")]);
-            let rack = config(own, "broker.rack");
+            let rack = config(broker, "broker.rack");
             assert_eq!((rack.value.as_deref(), rack.config_source, rack.synonyms.len()), (None, 5, 0));
             assert_eq!((cluster.error_code, cluster.configs.len()), (0, 1));
             let segment = config(cluster, "log.segment.bytes");
@@ -157,27 +161,27 @@ fn this_broker_has_its_settings_and_the_cluster_what_was_set_for_all() {
 }
 
 #[test]
-fn any_group_has_its_own_values_and_else_the_brokers() {
+fn group_configs_fall_back_to_the_broker_defaults() {
     for version in versions() {
-        ask(
+        describe(
             &request(vec![resource(GROUP, "g", None), resource(GROUP, "other", None)]),
             version,
             |response| {
-                let shown = |group: usize| {
+                let summary = |group: usize| {
                     let session = config(&response.results[group], "consumer.session.timeout.ms");
                     let synonyms = session.synonyms.iter().map(|synonym| synonym.source).collect::<Vec<_>>();
                     (session.value.clone().unwrap().into_owned(), session.config_source, synonyms)
                 };
-                assert_eq!(shown(0), ("50000".to_owned(), 8, vec![8]));
-                assert_eq!(shown(1), ("45000".to_owned(), 5, vec![5]));
+                assert_eq!(summary(0), ("50000".to_owned(), 8, vec![8]));
+                assert_eq!(summary(1), ("45000".to_owned(), 5, vec![5]));
             },
         );
     }
 }
 
 #[test]
-fn names_choose_and_what_is_not_asked_for_is_left_out() {
-    let only = DescribeConfigsRequest {
+fn only_the_requested_configs_and_details_are_returned() {
+    let filtered = DescribeConfigsRequest {
         resources: vec![
             resource(TOPIC, "t", Some(&["segment.ms", "no.such", "retention.ms"])),
             resource(BROKER, "1", Some(&["broker.rack"])),
@@ -185,7 +189,7 @@ fn names_choose_and_what_is_not_asked_for_is_left_out() {
         ],
         ..Default::default()
     };
-    ask(&only, 4, |response| {
+    describe(&filtered, 4, |response| {
         let names = |n: usize| {
             let configs = response.results[n].configs.iter();
             configs.map(|config| config.name.to_string()).collect::<Vec<_>>()
@@ -196,14 +200,18 @@ fn names_choose_and_what_is_not_asked_for_is_left_out() {
         let mut configs = response.results.iter().flat_map(|result| &result.configs);
         assert!(configs.all(|config| config.synonyms.is_empty() && config.documentation.is_none()));
     });
-    ask(&request(vec![resource(TOPIC, "t", Some(&[]))]), 4, |response| {
-        assert_eq!(response.results[0].configs.len(), TOPIC_CONFIGS.len(), "an empty list selects all configs");
+    describe(&request(vec![resource(TOPIC, "t", Some(&[]))]), 4, |response| {
+        assert_eq!(
+            response.results[0].configs.len(),
+            TOPIC_CONFIGS.len(),
+            "an empty list selects all configs"
+        );
     });
 }
 
 #[test]
-fn what_cannot_be_described_is_refused_as_in_kafka() {
-    let asked = request(vec![
+fn invalid_resources_are_rejected_as_in_kafka() {
+    let query = request(vec![
         resource(TOPIC, "missing", None),
         resource(TOPIC, "bad name", None),
         resource(TOPIC, "", None),
@@ -216,7 +224,7 @@ fn what_cannot_be_described_is_refused_as_in_kafka() {
         resource(TOPIC, "t", None),
     ]);
     let outcomes = |request: &DescribeConfigsRequest<'_>, version| {
-        ask(request, version, |response| {
+        describe(request, version, |response| {
             let results = response.results.iter();
             results
                 .map(|r| (ErrorCode(r.error_code), r.error_message.as_deref().unwrap_or("").to_owned()))
@@ -224,7 +232,7 @@ fn what_cannot_be_described_is_refused_as_in_kafka() {
         })
     };
     for version in versions() {
-        let texts = outcomes(&asked, version);
+        let texts = outcomes(&query, version);
         let texts: Vec<_> = texts.iter().map(|(error, text)| (*error, text.as_str())).collect();
         assert_eq!(
             texts,
@@ -251,8 +259,8 @@ fn what_cannot_be_described_is_refused_as_in_kafka() {
                 (ErrorCode::NONE, ""),
             ]
         );
-        let spoilt = request(vec![resource(TOPIC, "t", None), resource(3, "t", None)]);
-        let errors = outcomes(&spoilt, version);
+        let with_unknown_type = request(vec![resource(TOPIC, "t", None), resource(3, "t", None)]);
+        let errors = outcomes(&with_unknown_type, version);
         assert!(errors.iter().all(|(error, text)| *error == ErrorCode::INVALID_REQUEST && !text.is_empty()));
     }
 }

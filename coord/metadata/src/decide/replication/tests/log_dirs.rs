@@ -1,6 +1,6 @@
 //! Tests of replica moves between directories, and of failed and replaced disks.
 use super::*;
-use crate::decide::{FORMAT_VERSION, place_added_replicas, set_replica_directory, settle_directories};
+use crate::decide::{FORMAT_VERSION, place_added_replicas, reconcile_directories, set_replica_directory};
 use crate::{LogDirs, ReplicaDirectory, decode_entry, encode_entry};
 
 const DISK: Uuid = Uuid::from_u128(7);
@@ -26,7 +26,7 @@ impl Cluster {
         let command =
             RegisterBroker { id, incarnation_id, rack: None, endpoints, fenced: true, shards: 2, log_dirs };
         self.run(|view| register_replica_broker(view, command, true, true)).unwrap();
-        self.run(|view| Ok(settle_directories(view, id))).unwrap();
+        self.run(|view| Ok(reconcile_directories(view, id))).unwrap();
         self.heartbeat(id, false);
         let snapshot = self.image.snapshot();
         assert_eq!(decode_entry(&encode_entry(&snapshot)).unwrap(), snapshot);
@@ -84,7 +84,7 @@ fn a_move_causes_no_unclean_election_and_a_restart_cancels_it() {
 }
 
 #[test]
-fn a_replica_leads_again_when_its_disk_returns_but_not_when_that_is_replaced() {
+fn a_replica_leads_again_if_its_disk_returns_but_not_if_it_is_replaced() {
     let mut cluster = Cluster::alone_on_disk();
     cluster.restart(LEADER, &[], &[DISK]);
     assert_eq!(cluster.state().leader, BrokerId::NONE);
@@ -108,17 +108,17 @@ fn an_unclean_election_prefers_an_outdated_replica_to_one_on_a_replaced_disk() {
 }
 
 #[test]
-fn a_full_disk_gives_up_only_its_own_leaders() {
+fn a_full_disk_moves_only_the_leaders_on_that_disk() {
     let mut cluster = Cluster::with_disk();
     let mut full = FullDisks::default();
     for (directory, moved) in [(DISK, 0), (PRIMARY_DIRECTORY, 1)] {
         full.set(LEADER, &[directory]);
-        assert_eq!(cluster.run(|view| Ok(relieve_full_brokers(view, &full))), Ok(moved));
+        assert_eq!(cluster.run(|view| Ok(move_leaders_off_full_disks(view, &full))), Ok(moved));
     }
 }
 
 #[test]
-fn added_replicas_go_to_the_directory_with_the_fewest() {
+fn added_replicas_go_to_the_least_loaded_directory() {
     let mut cluster = Cluster::with_disk();
     cluster.restart(BROKERS[3], &[DISK], &[]);
     let view =

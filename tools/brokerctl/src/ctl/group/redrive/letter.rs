@@ -10,7 +10,7 @@ const HEADER_PREFIX: &str = "__dlq.errors.";
 
 /// A record's key, value and headers, excluding the dead-letter headers.
 #[derive(Clone)]
-pub struct Contents {
+pub struct RecordContents {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -18,18 +18,21 @@ pub struct Contents {
     pub bytes: usize,
 }
 
-impl Contents {
-    pub fn of(record: &Record<'_>) -> Contents {
-        let own = record.headers.clone().filter(|header| !header.key.starts_with(HEADER_PREFIX.as_bytes()));
-        Contents {
+impl RecordContents {
+    pub fn from_record(record: &Record<'_>) -> RecordContents {
+        let original_headers =
+            record.headers.clone().filter(|header| !header.key.starts_with(HEADER_PREFIX.as_bytes()));
+        RecordContents {
             key: record.key.map(Vec::from),
             value: record.value.map(Vec::from),
-            headers: own.map(|header| (header.key.to_vec(), header.value.map(Vec::from))).collect(),
+            headers: original_headers
+                .map(|header| (header.key.to_vec(), header.value.map(Vec::from)))
+                .collect(),
             bytes: record.size,
         }
     }
 
-    pub fn has_key_and_value_of(&self, other: &Contents) -> bool {
+    pub fn has_key_and_value_of(&self, other: &RecordContents) -> bool {
         self.key == other.key && self.value == other.value
     }
 
@@ -44,11 +47,11 @@ pub struct DeadLetter {
     pub source: TopicPartition,
     pub source_offset: i64,
     /// `None` if the record must be read from its source.
-    pub copy: Option<Contents>,
+    pub copy: Option<RecordContents>,
 }
 
 impl DeadLetter {
-    pub fn is_of_group(record: &Record<'_>, group: &str) -> bool {
+    pub fn belongs_to_group(record: &Record<'_>, group: &str) -> bool {
         header(record, "group").is_some_and(|header| header.value == Some(group.as_bytes()))
     }
 
@@ -59,7 +62,7 @@ impl DeadLetter {
         Some(DeadLetter {
             source: TopicPartition { topic: field(record, "topic")?, partition: field(record, "partition")? },
             source_offset: field(record, "offset").filter(|offset: &i64| *offset >= 0)?,
-            copy: is_copy.then(|| Contents::of(record)),
+            copy: is_copy.then(|| RecordContents::from_record(record)),
         })
     }
 }

@@ -9,9 +9,9 @@ use std::sync::atomic::Ordering;
 
 use protocol::client::text::printable;
 
-use super::letter::{Contents, DeadLetter};
+use super::letter::{DeadLetter, RecordContents};
 use super::sender::Sender;
-use super::sources::{Resolution, Sources, consumer_of, recreated};
+use super::sources::{Resolution, Sources, new_consumer, topic_recreated_error};
 use crate::client::{Client, Consumer, ConsumerEvent, OffsetSpec, ShareOffsets, TopicPartition};
 use crate::ctl::CtlError;
 use crate::ctl::group::find_share_group;
@@ -37,8 +37,8 @@ type Letters = Vec<(i64, Option<DeadLetter>)>;
 /// Consecutive dead letters with the same source.
 #[derive(Default)]
 struct Batch {
-    to: Option<TopicPartition>,
-    records: Vec<Contents>,
+    destination: Option<TopicPartition>,
+    records: Vec<RecordContents>,
     /// The offset of each record in the dead-letter partition.
     offsets: Vec<i64>,
     bytes: usize,
@@ -66,13 +66,15 @@ impl<'a> Redrive<'a> {
     ) -> Result<Self, CtlError> {
         let topic = client.topic(topic, false)?;
         let progress = match find_share_group(client, progress_group)? {
-            Some(found) => found.require_inactive().and_then(|()| client.share_offsets(progress_group))?,
+            Some(description) => {
+                description.require_inactive().and_then(|()| client.share_offsets(progress_group))?
+            }
             None => ShareOffsets::default(),
         };
         let partitions: Vec<_> = topic.topic_partitions().collect();
         client.require_leaders([&topic], &partitions)?;
         let mut stored = client.offsets([&topic], &partitions, OffsetSpec::Earliest)?;
-        let mut consumer = consumer_of(&topic, true);
+        let mut consumer = new_consumer(&topic, true);
         for (partition, offset) in &mut stored {
             *offset = progress.get(partition).start_offset.unwrap_or(*offset);
             consumer.assign(partition.clone(), Some(*offset));
@@ -101,7 +103,7 @@ impl<'a> Redrive<'a> {
                 self.consumer.positions().map(|(partition, end)| (partition.clone(), end)).collect();
             for (partition, end) in positions {
                 if stop.load(Ordering::Relaxed) {
-                    return Err(CtlError::Refused(
+                    return Err(CtlError::Rejected(
                         "interrupted; run the command again to continue".to_owned(),
                     ));
                 }
@@ -125,7 +127,9 @@ impl<'a> Redrive<'a> {
         let mut letters: BTreeMap<_, Letters> = BTreeMap::new();
         client.poll(&mut self.consumer, |event| {
             match event {
-                ConsumerEvent::Record(partition, record) if DeadLetter::is_of_group(record, self.group) => {
+                ConsumerEvent::Record(partition, record)
+                    if DeadLetter::belongs_to_group(record, self.group) =>
+                {
                     letters
                         .entry(partition.clone())
                         .or_default()
@@ -135,7 +139,7 @@ impl<'a> Redrive<'a> {
                 ConsumerEvent::OffsetReset { partition, from, to } => {
                     notice!("brokerctl: offset {from} of {partition} was deleted; resuming at offset {to}");
                 }
-                ConsumerEvent::TopicRecreated(topic) => return Err(recreated(topic)),
+                ConsumerEvent::TopicRecreated(topic) => return Err(topic_recreated_error(topic)),
                 ConsumerEvent::FetchesDone | ConsumerEvent::WaitingForLeader(_) => {}
             }
             Ok(())
@@ -172,16 +176,18 @@ impl<'a> Redrive<'a> {
                 Resolution::Undecided => {
                     self.send(client, batch, next)?;
                     *next = offset;
-                    return Err(CtlError::Refused(format!(
+                    return Err(CtlError::Rejected(format!(
                         "the record at {} is in or behind an open transaction; run the command again when that has ended",
                         source()
                     )));
                 }
             };
-            if batch.to.as_ref() != Some(&letter.source) || batch.bytes + contents.bytes > BATCH_BYTES {
+            if batch.destination.as_ref() != Some(&letter.source)
+                || batch.bytes + contents.bytes > BATCH_BYTES
+            {
                 self.send(client, std::mem::take(&mut batch), next)?;
             }
-            batch.to = Some(letter.source);
+            batch.destination = Some(letter.source);
             batch.bytes += contents.bytes;
             batch.records.push(contents);
             batch.offsets.push(offset);
@@ -190,7 +196,7 @@ impl<'a> Redrive<'a> {
     }
 
     fn send(&mut self, client: &mut Client, batch: Batch, next: &mut i64) -> Result<(), CtlError> {
-        let Some(to) = batch.to else { return Ok(()) };
+        let Some(to) = batch.destination else { return Ok(()) };
         let mut sent = 0;
         while sent < batch.records.len() {
             *next = batch.offsets[sent];

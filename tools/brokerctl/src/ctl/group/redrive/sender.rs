@@ -7,7 +7,7 @@ use protocol::compression::Compression;
 use protocol::error::ErrorCode;
 use protocol::records::{BatchBuilder, BatchOptions, sequence_after};
 
-use super::letter::Contents;
+use super::letter::RecordContents;
 use crate::client::{Client, ProduceBatch, Topic, TopicPartition};
 use crate::ctl::CtlError;
 use crate::ctl::time::now_ms;
@@ -31,7 +31,7 @@ impl Sender {
         &mut self,
         client: &mut Client,
         to: &TopicPartition,
-        mut records: &[Contents],
+        mut records: &[RecordContents],
     ) -> Result<usize, CtlError> {
         let topic = match self.topics.entry(to.topic.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),

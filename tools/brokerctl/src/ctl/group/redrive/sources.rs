@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use protocol::error::ErrorCode;
 
-use super::letter::{Contents, DeadLetter};
+use super::letter::{DeadLetter, RecordContents};
 use crate::client::{
     Client, ClientError, Consumer, ConsumerConfig, ConsumerEvent, LogPosition, OffsetSpec, Topic,
     TopicPartition,
@@ -17,10 +17,10 @@ use crate::client::{
 use crate::ctl::CtlError;
 
 /// The number of fetches that are kept: the latest for each partition and isolation level.
-const CACHED_FETCHES_MAX: usize = 32;
+const MAX_CACHED_FETCHES: usize = 32;
 
 /// A consumer that stops at the current end, and skips deleted offsets.
-pub fn consumer_of(topic: &Topic, read_committed: bool) -> Consumer {
+pub fn new_consumer(topic: &Topic, read_committed: bool) -> Consumer {
     let config = ConsumerConfig {
         from: LogPosition::Spec(OffsetSpec::Earliest),
         until: None,
@@ -34,14 +34,14 @@ pub fn consumer_of(topic: &Topic, read_committed: bool) -> Consumer {
 }
 
 /// All records that exist in a range of offsets.
-struct Fetched {
+struct FetchedRange {
     offsets: Range<i64>,
-    records: BTreeMap<i64, Contents>,
+    records: BTreeMap<i64, RecordContents>,
 }
 
 /// The result of looking up a dead letter's source record.
 pub enum Resolution {
-    Send(Contents),
+    Send(RecordContents),
     /// The broker confirms that the source partition is gone, or, without a copy, the record itself.
     Gone,
     Aborted,
@@ -53,7 +53,7 @@ pub enum Resolution {
 pub struct Sources {
     topics: BTreeMap<String, Topic>,
     /// By partition, and by whether only committed records were read.
-    fetches: BTreeMap<(TopicPartition, bool), Fetched>,
+    fetches: BTreeMap<(TopicPartition, bool), FetchedRange>,
 }
 
 impl Sources {
@@ -63,7 +63,7 @@ impl Sources {
             let topic = match client.topic(&source.topic, false) {
                 Err(
                     ClientError::NoSuchTopic { .. }
-                    | ClientError::Refused { code: ErrorCode::INVALID_TOPIC_EXCEPTION, .. },
+                    | ClientError::Rejected { code: ErrorCode::INVALID_TOPIC_EXCEPTION, .. },
                 ) => Topic::default(),
                 result => result?,
             };
@@ -80,7 +80,8 @@ impl Sources {
         let is_stable = committed.offsets.contains(&offset);
         let uncommitted = self.read(client, source, offset, false)?.records.get(&offset);
         // A record that differs from the copy belongs to a recreated topic.
-        let is_same = |record: &Contents| copy.as_ref().is_none_or(|copy| copy.has_key_and_value_of(record));
+        let is_same =
+            |record: &RecordContents| copy.as_ref().is_none_or(|copy| copy.has_key_and_value_of(record));
         Ok(match uncommitted.is_some_and(is_same) {
             true if is_stable => Resolution::Aborted,
             true => Resolution::Undecided,
@@ -95,13 +96,13 @@ impl Sources {
         source: &TopicPartition,
         offset: i64,
         read_committed: bool,
-    ) -> Result<&Fetched, CtlError> {
+    ) -> Result<&FetchedRange, CtlError> {
         let key = (source.clone(), read_committed);
         if !self.fetches.get(&key).is_some_and(|fetched| fetched.offsets.contains(&offset)) {
-            if self.fetches.len() >= CACHED_FETCHES_MAX {
+            if self.fetches.len() >= MAX_CACHED_FETCHES {
                 self.fetches.pop_first();
             }
-            let mut consumer = consumer_of(&self.topics[&source.topic], read_committed);
+            let mut consumer = new_consumer(&self.topics[&source.topic], read_committed);
             self.fetches.insert(key.clone(), fetch(client, &mut consumer, source, offset)?);
             // Leaders may have moved.
             self.topics.extend(consumer.topics().clone());
@@ -115,16 +116,16 @@ fn fetch(
     consumer: &mut Consumer,
     source: &TopicPartition,
     offset: i64,
-) -> Result<Fetched, CtlError> {
-    let mut fetched = Fetched { offsets: offset..offset, records: BTreeMap::new() };
+) -> Result<FetchedRange, CtlError> {
+    let mut fetched = FetchedRange { offsets: offset..offset, records: BTreeMap::new() };
     consumer.assign(source.clone(), Some(offset));
     while fetched.offsets.is_empty() && !consumer.is_finished() {
         client.poll(consumer, |event| match event {
             ConsumerEvent::Record(_, record) if record.offset >= offset => {
-                fetched.records.insert(record.offset, Contents::of(record));
+                fetched.records.insert(record.offset, RecordContents::from_record(record));
                 Ok(())
             }
-            ConsumerEvent::TopicRecreated(topic) => Err(recreated(topic)),
+            ConsumerEvent::TopicRecreated(topic) => Err(topic_recreated_error(topic)),
             _ => Ok(()),
         })?;
         fetched.offsets.end = consumer.positions().next().map_or(offset, |(_, next)| next);
@@ -132,6 +133,6 @@ fn fetch(
     Ok(fetched)
 }
 
-pub fn recreated(topic: &str) -> CtlError {
-    CtlError::Refused(format!("topic '{topic}' was recreated during the redrive"))
+pub fn topic_recreated_error(topic: &str) -> CtlError {
+    CtlError::Rejected(format!("topic '{topic}' was recreated during the redrive"))
 }

@@ -12,7 +12,7 @@ use crate::client::ClientError;
 /// `allow.everyone.if.no.acl.found` opens a resource without ACLs. A DENY for this unused principal closes
 /// it, as its rejected ACLs would have.
 pub const PLACEHOLDER: &str = "User:brokerctl-migrate-placeholder";
-const EVERYONE: &str = "User:*";
+const WILDCARD_PRINCIPAL: &str = "User:*";
 const ACLS_PER_REQUEST: usize = 1_000;
 
 pub type Acls = BTreeSet<AclBinding>;
@@ -22,7 +22,7 @@ pub type Create<'c> = dyn FnMut(&[AclBinding]) -> Result<(), ClientError> + 'c;
 /// The ACLs that apply to `topics`, as literal ACLs: a prefix or a wildcard would also apply to the target's
 /// other topics.
 pub fn narrowed(source: &Acls, topics: &[&str]) -> Acls {
-    let of_topic = |topic: &str| {
+    let for_topic = |topic: &str| {
         let literal = |acl: &AclBinding| AclBinding {
             resource_name: topic.to_owned(),
             pattern_type: PatternType::Literal,
@@ -30,14 +30,14 @@ pub fn narrowed(source: &Acls, topics: &[&str]) -> Acls {
         };
         source.iter().filter(|acl| covers_topic(acl, topic)).map(literal).collect::<Vec<_>>()
     };
-    topics.iter().copied().flat_map(of_topic).collect()
+    topics.iter().copied().flat_map(for_topic).collect()
 }
 
 /// The state of one ACL transfer.
 #[derive(Default)]
 pub struct Transfer {
     /// The ACLs that the target cluster should have.
-    pub wanted: Acls,
+    pub desired: Acls,
     /// The ACLs that the target cluster is known to have.
     pub target: Acls,
     /// The desired ACLs that were rejected or withheld, with the reason.
@@ -47,8 +47,11 @@ pub struct Transfer {
 impl Transfer {
     /// Creates the missing ACLs. Fails on any error that is not specific to one ACL.
     pub fn run(&mut self, create: &mut Create<'_>) -> Result<(), ClientError> {
-        let (denials, grants): (Vec<_>, Vec<_>) =
-            self.wanted.difference(&self.target).cloned().partition(|acl| acl.permission == Permission::Deny);
+        let (denials, grants): (Vec<_>, Vec<_>) = self
+            .desired
+            .difference(&self.target)
+            .cloned()
+            .partition(|acl| acl.permission == Permission::Deny);
         // First, so that an interrupted copy does not allow what the source denies.
         self.add(&denials, create)?;
         self.omitted.retain(|denial, _| !is_denied_from_all_hosts(denial, &self.target));
@@ -68,7 +71,7 @@ impl Transfer {
     /// Whether the target cluster may allow something on this topic that the source's ACLs forbid.
     pub fn exposes(&self, topic: &str) -> bool {
         let on_topic = |acl: &&AclBinding| covers_topic(acl, topic);
-        let mut missing = self.wanted.iter().filter(on_topic).filter(|acl| !self.target.contains(acl));
+        let mut missing = self.desired.iter().filter(on_topic).filter(|acl| !self.target.contains(acl));
         missing.any(|acl| {
             let mut present = self.target.iter().filter(on_topic).peekable();
             present.peek().is_none()
@@ -115,7 +118,7 @@ impl Transfer {
 pub fn rejection(error: ClientError) -> Result<String, ClientError> {
     const GENERAL: [ErrorCode; 2] = [ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ErrorCode::SECURITY_DISABLED];
     match error {
-        ClientError::Refused { code, message, .. } if !code.is_retriable() && !GENERAL.contains(&code) => {
+        ClientError::Rejected { code, message, .. } if !code.is_retriable() && !GENERAL.contains(&code) => {
             Ok(code_text(code, message.as_deref()))
         }
         error => Err(error),
@@ -159,8 +162,8 @@ fn restricts(denial: &AclBinding, grant: &AclBinding) -> bool {
         && denial.resource_type == grant.resource_type
         && (covers(denial, &grant.resource_name) || covers(grant, &denial.resource_name))
         && (denial.principal == grant.principal
-            || denial.principal == EVERYONE
-            || grant.principal == EVERYONE)
+            || denial.principal == WILDCARD_PRINCIPAL
+            || grant.principal == WILDCARD_PRINCIPAL)
         && address(denial).zip(address(grant)).is_none_or(|(denied, granted)| denied == granted)
         && shares_operation
 }
@@ -189,8 +192,8 @@ mod tests {
     }
 
     /// A copy to a cluster that rejects subnets.
-    fn transfer(wanted: &[&str], target: &[&str]) -> Transfer {
-        let mut transfer = Transfer { wanted: acls(wanted), target: acls(target), ..Transfer::default() };
+    fn transfer(desired: &[&str], target: &[&str]) -> Transfer {
+        let mut transfer = Transfer { desired: acls(desired), target: acls(target), ..Transfer::default() };
         let mut create = |batch: &[AclBinding]| match batch.iter().any(|acl| acl.host.contains('/')) {
             true => check(String::new, ErrorCode::INVALID_REQUEST.0, Some("Invalid host")),
             false => Ok(()),
@@ -203,10 +206,10 @@ mod tests {
     fn a_rejected_acl_does_not_stop_the_others() {
         let valid = ["DENY READ a eve *", "DENY READ z eve *", "ALLOW READ a ann *", "ALLOW READ z ann *"];
         let invalid = ["DENY READ a bob 10.0.0.0/8", "ALLOW READ z bob 10.0.0.0/8"];
-        let done = transfer(&[&valid[..], &invalid].concat(), &[]);
-        assert_eq!(done.target, acls(&valid));
-        assert_eq!(done.omitted.keys().cloned().collect::<Acls>(), acls(&invalid));
-        assert!(!done.exposes("a") && !done.exposes("z"));
+        let result = transfer(&[&valid[..], &invalid].concat(), &[]);
+        assert_eq!(result.target, acls(&valid));
+        assert_eq!(result.omitted.keys().cloned().collect::<Acls>(), acls(&invalid));
+        assert!(!result.exposes("a") && !result.exposes("z"));
     }
 
     #[test]
@@ -224,32 +227,34 @@ mod tests {
             ("READ logs c", "READ logs- c", false),
         ] {
             let (denial, grant) = (format!("DENY {denial} 10.0.0.0/8"), format!("ALLOW {grant} *"));
-            let done = transfer(&[&denial, &grant], &[]);
-            assert_eq!(done.omitted.contains_key(&acl(&grant)), is_withheld, "{denial}, {grant}");
-            assert_eq!(done.target.contains(&acl(&grant)), !is_withheld, "{denial}, {grant}");
+            let result = transfer(&[&denial, &grant], &[]);
+            assert_eq!(result.omitted.contains_key(&acl(&grant)), is_withheld, "{denial}, {grant}");
+            assert_eq!(result.target.contains(&acl(&grant)), !is_withheld, "{denial}, {grant}");
         }
     }
 
     #[test]
     fn a_resource_without_any_of_its_acls_gets_a_placeholder() {
-        let done = transfer(&["ALLOW READ logs ann 10.0.0.0/8", "DENY WRITE logs c 10.0.0.0/8"], &[]);
-        assert_eq!(done.target, acls(&["DENY ALL logs brokerctl-migrate-placeholder *"]));
-        assert!(!done.exposes("logs"));
+        let result = transfer(&["ALLOW READ logs ann 10.0.0.0/8", "DENY WRITE logs c 10.0.0.0/8"], &[]);
+        assert_eq!(result.target, acls(&["DENY ALL logs brokerctl-migrate-placeholder *"]));
+        assert!(!result.exposes("logs"));
     }
 
     #[test]
     fn an_existing_grant_exposes_a_topic_until_its_denial_exists_for_all_hosts() {
         let source = ["DENY READ logs c 10.0.0.0/8", "ALLOW READ * * *"];
-        let done = transfer(&source, &["ALLOW READ * * *"]);
-        assert!(done.exposes("logs") && !done.exposes("orders"));
-        let done = transfer(&source, &["DENY READ logs c *"]);
-        assert!(!done.exposes("logs") && done.omitted.is_empty() && done.target.contains(&acl(source[1])));
+        let result = transfer(&source, &["ALLOW READ * * *"]);
+        assert!(result.exposes("logs") && !result.exposes("orders"));
+        let result = transfer(&source, &["DENY READ logs c *"]);
+        assert!(
+            !result.exposes("logs") && result.omitted.is_empty() && result.target.contains(&acl(source[1]))
+        );
     }
 
     #[test]
     fn a_general_error_ends_the_copy_and_leaves_topics_with_acls_exposed() {
-        let wanted = acls(&["DENY READ a eve *", "DENY READ b eve *", "ALLOW READ a * *"]);
-        let (mut transfer, mut requests) = (Transfer { wanted, ..Transfer::default() }, 0);
+        let desired = acls(&["DENY READ a eve *", "DENY READ b eve *", "ALLOW READ a * *"]);
+        let (mut transfer, mut requests) = (Transfer { desired, ..Transfer::default() }, 0);
         let outcome = transfer.run(&mut |_| {
             requests += 1;
             check(String::new, ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0, None)

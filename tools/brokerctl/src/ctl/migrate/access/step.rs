@@ -23,7 +23,7 @@ const REMEDY: &str =
 #[derive(Default)]
 pub struct Report {
     /// Messages for the operator.
-    pub remarks: Vec<String>,
+    pub notes: Vec<String>,
     /// The topics on which the target cluster may allow what the source's ACLs forbid.
     pub exposed: Vec<String>,
     is_incomplete: bool,
@@ -37,7 +37,7 @@ impl Report {
         }
         let names: Vec<&str> = self.exposed.iter().map(String::as_str).collect();
         let topics = names_text(&names, "topic", "topics");
-        Err(CtlError::Refused(format!(
+        Err(CtlError::Rejected(format!(
             "{topics} would be less protected in the target cluster, because ACLs are missing there; {REMEDY}"
         )))
     }
@@ -46,14 +46,14 @@ impl Report {
     pub fn require_complete(&self) -> Result<(), CtlError> {
         match self.is_incomplete {
             true => {
-                Err(CtlError::Refused(format!("ACLs or quotas are missing in the target cluster; {REMEDY}")))
+                Err(CtlError::Rejected(format!("ACLs or quotas are missing in the target cluster; {REMEDY}")))
             }
             false => Ok(()),
         }
     }
 
-    fn omit(&mut self, what: &str, reason: &str) {
-        self.remarks.push(format!("warning: cannot copy {what}: {reason}"));
+    fn omit(&mut self, subject: &str, reason: &str) {
+        self.notes.push(format!("warning: cannot copy {subject}: {reason}"));
         self.is_incomplete = true;
     }
 }
@@ -69,7 +69,7 @@ pub fn copy(migration: &mut Migration<'_>, topics: &[&str], is_dry_run: bool) ->
         step.report.omit("quotas", &error.to_string());
     }
     if let Err(error) = step.users() {
-        step.report.remarks.push(format!("warning: users were not compared: {error}"));
+        step.report.notes.push(format!("warning: users were not compared: {error}"));
     }
     // Last, because they also restrict this tool.
     step.acls(topics);
@@ -84,7 +84,7 @@ struct Step<'m, 'a> {
 
 impl Step<'_, '_> {
     fn acls(&mut self, topics: &[&str]) {
-        let source: Acls = match self.migration.old.acls(&AclFilter::default()) {
+        let source: Acls = match self.migration.source.acls(&AclFilter::default()) {
             Ok(source) => source.into_iter().collect(),
             Err(ClientError::Unsupported { .. }) => return,
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => return,
@@ -93,17 +93,17 @@ impl Step<'_, '_> {
                 return self.report.omit("ACLs", &format!("source cluster: {error}"));
             }
         };
-        let wanted = if self.migration.selection.has_all_access() {
+        let desired = if self.migration.selection.includes_all_access() {
             source.clone()
         } else {
             let is_skipped = |acl: &&AclBinding| !topics.iter().any(|topic| acls::covers_topic(acl, topic));
             self.note_skipped(source.iter().filter(is_skipped).count(), "ACL");
             acls::narrowed(&source, topics)
         };
-        if wanted.is_empty() {
+        if desired.is_empty() {
             return;
         }
-        let mut transfer = Transfer { wanted, ..Transfer::default() };
+        let mut transfer = Transfer { desired, ..Transfer::default() };
         if let Err(error) = self.create_acls(&mut transfer, &source) {
             self.report.omit("ACLs", &format!("target cluster: {error}"));
         }
@@ -115,64 +115,67 @@ impl Step<'_, '_> {
     }
 
     fn create_acls(&mut self, transfer: &mut Transfer, source: &Acls) -> Result<(), ClientError> {
-        let before: Acls = self.migration.new.acls(&AclFilter::default())?.into_iter().collect();
+        let before: Acls = self.migration.target.acls(&AclFilter::default())?.into_iter().collect();
         transfer.target.clone_from(&before);
         let outcome = transfer.run(&mut |acls| match self.is_dry_run {
             true => as_response(acls.iter().try_for_each(coord::security::acl::check)),
-            false => self.migration.new.add_acls(acls),
+            false => self.migration.target.add_acls(acls),
         });
         let (copied, placeholders): (Vec<_>, Vec<_>) =
-            transfer.target.difference(&before).partition(|acl| transfer.wanted.contains(acl));
+            transfer.target.difference(&before).partition(|acl| transfer.desired.contains(acl));
         self.note_copied(copied.len(), "ACL");
         let verb = if self.is_dry_run { "would add" } else { "added" };
-        self.report.remarks.extend(
+        self.report.notes.extend(
             placeholders.into_iter().map(|acl| {
                 format!("{verb} {}, so that the resource is not left without ACLs", acls::text(acl))
             }),
         );
-        let is_own = |acl: &&AclBinding| !transfer.wanted.contains(acl) && acl.principal != PLACEHOLDER;
-        if let own @ 1.. = before.difference(source).filter(is_own).count() {
+        let is_target_only =
+            |acl: &&AclBinding| !transfer.desired.contains(acl) && acl.principal != PLACEHOLDER;
+        if let count @ 1.. = before.difference(source).filter(is_target_only).count() {
             self.report
-                .remarks
-                .push(format!("kept {} that only the target cluster has", count_text(own, "ACL")));
+                .notes
+                .push(format!("kept {} that only the target cluster has", count_text(count, "ACL")));
         }
         outcome
     }
 
     fn quotas(&mut self) -> Result<(), ClientError> {
-        let source = match self.migration.old.quotas() {
+        let source = match self.migration.source.quotas() {
             // Quotas protect no data, so permission to list them is optional.
             Err(error)
                 if matches!(error, ClientError::Unsupported { .. })
                     || error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) =>
             {
-                self.report.remarks.push(format!("warning: quotas were not compared: {error}"));
+                self.report.notes.push(format!("warning: quotas were not compared: {error}"));
                 return Ok(());
             }
             source => source?,
         };
-        if source.is_empty() || !self.migration.selection.has_all_access() {
+        if source.is_empty() || !self.migration.selection.includes_all_access() {
             self.note_skipped(source.iter().map(|entry| entry.quotas.len()).sum(), "quota");
             return Ok(());
         }
-        let (target, mut copied) = (self.migration.new.quotas()?, 0);
+        let (target, mut copied) = (self.migration.target.quotas()?, 0);
         for entry in source {
             let existing = target
                 .iter()
                 .find(|other| BTreeSet::from_iter(&other.entity) == BTreeSet::from_iter(&entry.entity));
             let is_set = |name: &str| {
-                existing.is_some_and(|existing| existing.quotas.iter().any(|(known, _)| known == name))
+                existing.is_some_and(|existing| existing.quotas.iter().any(|(key, _)| key == name))
             };
             for (name, value) in entry.quotas.iter().filter(|(name, _)| !is_set(name)) {
                 let outcome = match self.is_dry_run {
                     true => as_response(check_quota(&entry.entity, name, *value)),
-                    false => self.migration.new.alter_quotas(&entry.entity, &[(name.clone(), Some(*value))]),
+                    false => {
+                        self.migration.target.alter_quotas(&entry.entity, &[(name.clone(), Some(*value))])
+                    }
                 };
                 match outcome {
                     Ok(()) => copied += 1,
                     Err(error) => {
-                        let what = format!("the quota {name}={value} of {}", entity_text(&entry.entity));
-                        self.report.omit(&what, &acls::rejection(error)?);
+                        let subject = format!("the quota {name}={value} of {}", entity_text(&entry.entity));
+                        self.report.omit(&subject, &acls::rejection(error)?);
                     }
                 }
             }
@@ -182,14 +185,14 @@ impl Step<'_, '_> {
     }
 
     fn users(&mut self) -> Result<(), ClientError> {
-        let source = self.migration.old.scram_users()?;
+        let source = self.migration.source.scram_users()?;
         let target: BTreeSet<_> =
-            self.migration.new.scram_users()?.into_iter().map(|user| user.name).collect();
+            self.migration.target.scram_users()?.into_iter().map(|user| user.name).collect();
         let mut missing: Vec<_> =
             source.into_iter().map(|user| user.name).filter(|name| !target.contains(name)).collect();
         missing.sort();
         if !missing.is_empty() {
-            self.report.remarks.push(format!(
+            self.report.notes.push(format!(
                 "passwords cannot be copied; run 'brokerctl user set' in the target cluster for: {}",
                 missing.join(", ")
             ));
@@ -200,13 +203,13 @@ impl Step<'_, '_> {
     fn note_copied(&mut self, count: usize, noun: &str) {
         if count > 0 {
             let verb = if self.is_dry_run { "would copy" } else { "copied" };
-            self.report.remarks.push(format!("{verb} {}", count_text(count, noun)));
+            self.report.notes.push(format!("{verb} {}", count_text(count, noun)));
         }
     }
 
     fn note_skipped(&mut self, count: usize, noun: &str) {
         if count > 0 {
-            self.report.remarks.push(format!(
+            self.report.notes.push(format!(
                 "skipped {} not specific to the selected topics; --all-access copies them",
                 count_text(count, noun)
             ));

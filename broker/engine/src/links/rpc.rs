@@ -1,0 +1,190 @@
+//! Requests and responses over links. Any number of requests may be in flight on one link.
+//!
+//! ```text
+//! request  := version u8 (= 1) | correlation id u64 | payload
+//! response := correlation id u64 | payload
+//! ```
+//! Integers are big-endian. When a link fails, so do its pending requests, and each caller decides whether to
+//! retry.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_runtime as runtime;
+use broker_transport::cluster::{Link, LinkError, Purpose};
+use broker_transport::net::LENGTH_BYTES;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use coord::types::BrokerId;
+use futures::future::LocalBoxFuture;
+use protocol::frame::{decode_response, encode_request};
+use protocol::{DecodeError, EncodeError, Message, Request};
+use tokio::sync::{Mutex, oneshot};
+
+use super::{DialHost, NodeLink};
+use crate::replication::Host;
+
+const LOGGER: &str = "broker::cluster::asking";
+
+const VERSION: u8 = 1;
+const REQUEST_HEADER_BYTES: usize = 9;
+const CORRELATION_BYTES: usize = 8;
+/// After a response of this size, the receiver yields so that the caller can charge or drop it. Otherwise a
+/// fast link could exhaust memory.
+const LARGE_RESPONSE_BYTES: usize = 64 << 10;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Encodes a Kafka request for another node, without its length prefix.
+pub fn request_frame<'a, Q: Request<'a>>(request: &Q, version: i16) -> Result<Bytes, EncodeError> {
+    Ok(Bytes::from(encode_request(0, None, request, version)?.concat()).slice(LENGTH_BYTES..))
+}
+
+/// Decodes a Kafka response from another node, which includes its length prefix.
+pub fn decode_response_frame<'a, R: Message<'a>>(frame: &'a [u8], version: i16) -> Result<R, DecodeError> {
+    Ok(decode_response(frame.get(LENGTH_BYTES..).unwrap_or_default(), version)?.1)
+}
+
+/// Sends a shard's requests of one purpose to other nodes, over one link per node.
+pub struct RpcClient<L = Link> {
+    purpose: Purpose,
+    nodes: RefCell<BTreeMap<BrokerId, Rc<ConnectionSlot<L>>>>,
+}
+
+/// The connection to a node, if there is one. The lock is held while dialing.
+type ConnectionSlot<L> = Mutex<Option<Rc<RpcConnection<L>>>>;
+
+struct RpcConnection<L> {
+    link: Rc<L>,
+    /// Ordered, so that a broken link fails its requests in the same order in every simulation of a seed.
+    pending: RefCell<BTreeMap<u64, oneshot::Sender<Bytes>>>,
+    next_correlation_id: Cell<u64>,
+}
+
+impl<L: NodeLink> RpcClient<L> {
+    pub fn new(purpose: Purpose) -> Self {
+        RpcClient { purpose, nodes: RefCell::default() }
+    }
+
+    /// Sends a request to `node` and returns the response. Opens a link if needed.
+    ///
+    /// # Errors
+    /// No response was received. The node may still have executed the request.
+    pub async fn call(
+        &self,
+        shard: &Rc<impl DialHost<PeerLink = L>>,
+        node: BrokerId,
+        request: Bytes,
+    ) -> Result<Bytes, LinkError> {
+        self.connect(shard, node).await?.call(&**shard, request).await
+    }
+
+    /// Closes all links that are not being opened.
+    pub fn close(&self) {
+        for slot in self.nodes.take().into_values() {
+            if let Some(connection) = slot.try_lock().ok().and_then(|mut slot| slot.take()) {
+                connection.link.close();
+            }
+        }
+    }
+
+    async fn connect(
+        &self,
+        shard: &Rc<impl DialHost<PeerLink = L>>,
+        node: BrokerId,
+    ) -> Result<Rc<RpcConnection<L>>, LinkError> {
+        let slot = Rc::clone(self.nodes.borrow_mut().entry(node).or_default());
+        let mut slot = slot.lock().await;
+        if let Some(connection) = slot.as_ref().filter(|connection| !connection.link.is_closed()) {
+            return Ok(Rc::clone(connection));
+        }
+        let link = shard.dial(node, self.purpose).await?;
+        let connection =
+            Rc::new(RpcConnection { link, pending: RefCell::default(), next_correlation_id: Cell::new(0) });
+        *slot = Some(Rc::clone(&connection));
+        shard.spawn(Box::pin(receive_responses(Rc::clone(&connection))));
+        Ok(connection)
+    }
+}
+
+async fn receive_responses(connection: Rc<RpcConnection<impl NodeLink>>) {
+    while let Ok(mut frame) = connection.link.recv().await {
+        if frame.len() < CORRELATION_BYTES {
+            break;
+        }
+        let (correlation_id, is_large) = (frame.get_u64(), frame.len() >= LARGE_RESPONSE_BYTES);
+        if let Some(waiter) = connection.pending.borrow_mut().remove(&correlation_id) {
+            // The caller may have stopped waiting.
+            let _ = waiter.send(frame);
+        }
+        if is_large {
+            storage::wake::yield_now().await;
+        }
+    }
+    connection.link.close();
+    // Dropping the senders fails all pending requests.
+    connection.pending.take();
+}
+
+impl<L: NodeLink> RpcConnection<L> {
+    async fn call(&self, host: &impl Host, request: Bytes) -> Result<Bytes, LinkError> {
+        let correlation_id = self.next_correlation_id.replace(self.next_correlation_id.get() + 1);
+        let (sender, response) = oneshot::channel();
+        self.pending.borrow_mut().insert(correlation_id, sender);
+        let mut header = BytesMut::with_capacity(REQUEST_HEADER_BYTES);
+        header.put_u8(VERSION);
+        header.put_u64(correlation_id);
+        if let Err(error) = self.link.send(vec![header.freeze(), request]).await {
+            self.pending.borrow_mut().remove(&correlation_id);
+            return Err(error);
+        }
+        match host.timeout(RESPONSE_TIMEOUT, response).await {
+            Some(response) => response.map_err(|_| LinkError::Closed),
+            None => {
+                self.link.close();
+                Err(LinkError::TimedOut)
+            }
+        }
+    }
+}
+
+/// Serves the requests on a link until it closes. `handler` is called in order of arrival and may do part of
+/// its work synchronously; its futures run concurrently. A response that exceeds the peer's size limit is
+/// replaced by `if_too_large`.
+pub async fn serve_rpc<F>(link: Rc<Link>, if_too_large: Bytes, handler: impl Fn(Bytes) -> F)
+where
+    F: Future<Output = Vec<Bytes>> + 'static,
+{
+    serve_requests(link, runtime::spawn, if_too_large, handler).await;
+}
+
+/// [`serve_rpc`] for any kind of link. `spawn` runs the task that completes and sends one response.
+pub(crate) async fn serve_requests<F>(
+    link: Rc<impl NodeLink>,
+    spawn: impl Fn(LocalBoxFuture<'static, ()>),
+    if_too_large: Bytes,
+    handler: impl Fn(Bytes) -> F,
+) where
+    F: Future<Output = Vec<Bytes>> + 'static,
+{
+    while let Ok(mut frame) = link.recv().await {
+        if frame.len() < REQUEST_HEADER_BYTES || frame.get_u8() != VERSION {
+            broker_log::warn!(node = link.peer().0, "cannot decode a request from a node");
+            link.close();
+            return;
+        }
+        let correlation_id = Bytes::copy_from_slice(&frame.split_to(CORRELATION_BYTES));
+        let response = handler(frame);
+        let (link, if_too_large) = (Rc::clone(&link), if_too_large.clone());
+        spawn(Box::pin(async move {
+            let mut segments = vec![correlation_id.clone()];
+            segments.extend(response.await);
+            // Other send failures close the link, which the caller notices. An oversized response does not.
+            if let Err(error @ LinkError::TooLarge { .. }) = link.send(segments).await {
+                broker_log::warn!(node = link.peer().0, %error, "response to a node's request is too large");
+                let _ = link.send(vec![correlation_id, if_too_large]).await;
+            }
+        }));
+    }
+}

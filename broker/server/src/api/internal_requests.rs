@@ -1,0 +1,62 @@
+//! Kafka requests that a node issues internally, with its own permissions.
+
+use std::rc::Rc;
+
+use broker_transport::net::LENGTH_BYTES;
+use bytes::Bytes;
+use protocol::Request;
+use protocol::frame::{decode_response, encode_request};
+use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+
+use super::operator;
+use crate::security::Session;
+use crate::shard::Shard;
+
+const CREATE_TOPICS_VERSION: i16 = 7;
+const CREATE_TOPICS_TIMEOUT_MS: i32 = 5_000;
+
+/// Error codes and their messages.
+pub type Outcomes = Vec<(i16, Option<String>)>;
+
+/// Handles an internal request locally, or forwards it to the active controller.
+///
+/// # Errors
+/// A message that explains why there is no response.
+pub async fn send<'q, Q: Request<'q>>(
+    shard: &Rc<Shard>,
+    request: &Q,
+    version: i16,
+    read: impl for<'r> FnOnce(Q::Response<'r>) -> Outcomes,
+) -> Result<Outcomes, String> {
+    let segments = encode_request(0, Some("broker"), request, version).map_err(|error| error.to_string())?;
+    let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
+    let response_segments = operator::handle(shard, Session::for_node(), frame)
+        .await
+        .map_err(|rejection| rejection.to_string())?;
+    let encoded: Bytes = response_segments.into_iter().collect::<Vec<Bytes>>().concat().into();
+    let (_, response) =
+        decode_response::<Q::Response<'_>>(encoded.get(LENGTH_BYTES..).unwrap_or_default(), version)
+            .map_err(|error| error.to_string())?;
+    Ok(read(response))
+}
+
+/// Creates a topic with this node's permissions. Returns the controller's error code and message.
+pub async fn create_topic(
+    shard: &Rc<Shard>,
+    topic: CreatableTopic<'_>,
+) -> Result<(protocol::ErrorCode, Option<String>), String> {
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: CREATE_TOPICS_TIMEOUT_MS,
+        ..Default::default()
+    };
+    let outcomes = send(shard, &request, CREATE_TOPICS_VERSION, |response| {
+        response
+            .topics
+            .iter()
+            .map(|topic| (topic.error_code, topic.error_message.as_deref().map(str::to_owned)))
+            .collect()
+    });
+    let (code, reason) = outcomes.await?.pop().ok_or("the response is empty")?;
+    Ok((protocol::ErrorCode(code), reason))
+}

@@ -1,0 +1,116 @@
+//! State transitions for a log that is truncated, sealed, taken offline or deleted.
+
+use super::{Availability, LogFields, LogState};
+use crate::{
+    partition::{
+        index::SegmentIndex,
+        stash::{Stash, StashContents},
+        truncate::Truncation,
+    },
+    store::checkpoint::PartitionCheckpoint,
+};
+use std::rc::Rc;
+
+impl LogState {
+    /// Records that a deleted segment's file is about to be overwritten, which invalidates reads in progress.
+    pub fn on_file_recycled(&mut self) {
+        self.log.swaps += 1;
+        self.log.recycled_files += 1;
+    }
+
+    pub fn set_stash(&mut self, stash: Option<Stash>) {
+        self.log.stash = stash;
+    }
+
+    pub fn set_sealed(&mut self, is_sealed: bool) {
+        self.log.is_sealed = is_sealed;
+    }
+
+    /// Rejects appends until the truncation ends.
+    pub fn begin_truncation(&mut self) {
+        self.log.is_truncating = true;
+    }
+
+    /// Blocks segment reads before the truncation checkpoint is written. If the truncation fails,
+    /// `checkpoint` remains the log's checkpoint.
+    pub fn prepare_truncation(&mut self, checkpoint: PartitionCheckpoint) {
+        let log = &mut self.log;
+        assert_eq!(log.written_end, log.log_end, "everything is in segments");
+        log.is_swapping = true;
+        log.journal_from = checkpoint.journal_from;
+        log.last_checkpoint = Some(Box::new(checkpoint));
+    }
+
+    /// Applies a truncation in memory, after the files have been truncated.
+    pub fn apply_truncation(&mut self, truncation: Truncation) {
+        let log = &mut self.log;
+        let Truncation { end, log_start, segments, epochs, producers, transactions, .. } = truncation;
+        assert!(log.is_truncating && log.is_swapping, "appends and reads are blocked");
+        (log.log_start, log.log_end, log.written_end, log.durable_end) = (log_start, end, end, end);
+        (log.producers, log.transactions) = (producers, transactions);
+        log.set_high_watermark(log.high_watermark.clamp(log_start, end));
+        log.committed_end = log.high_watermark;
+        log.clean_end = log.clean_end.min(end);
+        log.gaps_below = log.gaps_below.min(end);
+        log.damage = log.damage.restricted_to(segments.first().map_or(end, |first| first.base_offset)..end);
+        log.preallocated = segments.last().map_or(0, |active| active.size);
+        log.active_index = SegmentIndex::starting_at(log.preallocated);
+        (log.segments, log.leader_epochs) = (segments, epochs);
+        log.tail.evict_through(u64::MAX);
+        log.unwritten_bytes = 0;
+        if let Some(large_batches) = &mut log.large_batches {
+            large_batches.on_truncated();
+        }
+        log.swaps += 1;
+        log.truncations += 1;
+        log.waiters.wake_all();
+        log.check_invariants();
+        self.on_segments_changed();
+    }
+
+    /// Restores the state from the stash, after the log was truncated to empty.
+    pub(in crate::partition) fn restore_from_stash(&mut self, contents: StashContents) {
+        let StashContents { checkpoint, mut segments } = contents;
+        self.restore_checkpoint(&PartitionCheckpoint {
+            journal_from: self.log.journal_from,
+            ..checkpoint.clone()
+        });
+        let (active, file) =
+            checkpoint.active.zip(segments.pop()).expect("it was checked when it was loaded");
+        self.restore_segments(segments, active, &file);
+        self.log.committed_end = self.log.high_watermark;
+        self.raise_high_watermark_to_log_start();
+    }
+
+    /// Unblocks appends and reads, whether or not the truncation succeeded.
+    pub fn end_truncation(&mut self) {
+        (self.log.is_truncating, self.log.is_swapping) = (false, false);
+    }
+
+    /// Sets the checkpoint to preserve while the log is offline, or clears it for a healthy log.
+    pub fn set_last_checkpoint(&mut self, checkpoint: Option<PartitionCheckpoint>) {
+        self.log.last_checkpoint = checkpoint.map(Box::new);
+    }
+
+    /// Takes the log offline, preserves its checkpoint and wakes its waiters.
+    pub fn take_offline(&mut self, reason: Rc<str>) {
+        if self.log.last_checkpoint.is_none() {
+            self.log.last_checkpoint = Some(Box::new(PartitionCheckpoint::from_state(&self.log)));
+        }
+        self.log.availability = Availability::Offline(reason);
+        self.log.waiters.wake_all();
+    }
+
+    /// Marks the log as deleted and wakes its waiters.
+    pub fn mark_deleted(&mut self) {
+        self.log.availability = Availability::Deleted;
+        self.log.waiters.wake_all();
+    }
+
+    /// Resets the state once the files are deleted. Invalidates reads in progress, because another partition
+    /// may reuse the directory name.
+    pub fn on_files_deleted(&mut self) {
+        let swaps = self.log.swaps + 1;
+        self.log = LogFields { availability: Availability::Deleted, swaps, ..LogFields::default() };
+    }
+}

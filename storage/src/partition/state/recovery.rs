@@ -1,0 +1,148 @@
+//! State transitions during recovery: first from the checkpoint, then from the segments, then from the
+//! journal.
+
+use super::LogState;
+use crate::{
+    partition::{
+        damage::Damage,
+        index::{IndexedBatch, SegmentIndex},
+        leader_epoch::LeaderEpochCache,
+        producer_state::{ProducerBatch, ProducerStates},
+        segment::SegmentMeta,
+        transactions::Transactions,
+    },
+    store::{checkpoint::PartitionCheckpoint, config::HighWatermarkMode},
+    types::{LeaderEpoch, Offset},
+};
+use protocol::records::BatchView;
+
+impl LogState {
+    /// Initializes the state from a checkpoint.
+    pub fn restore_checkpoint(&mut self, checkpoint: &PartitionCheckpoint) {
+        let log = &mut self.log;
+        log.log_start = checkpoint.log_start;
+        let end = checkpoint.flushed_end;
+        (log.written_end, log.log_end, log.durable_end) = (end, end, end);
+        log.high_watermark = checkpoint.high_watermark;
+        log.clean_end = checkpoint.clean_end;
+        log.journal_from = checkpoint.journal_from;
+        // Format version 1 does not record where a log has gaps.
+        let integrity = checkpoint.integrity.as_ref();
+        (log.gaps_below, log.damage) =
+            integrity.map_or((end, Damage::default()), |stored| (stored.gaps_below, stored.damage.clone()));
+        log.leader_epochs = LeaderEpochCache::from_entries(checkpoint.epochs.iter().copied());
+        log.producers = ProducerStates::from_entries(checkpoint.producers.iter().cloned());
+        let undo = checkpoint.undo.iter().cloned().collect();
+        log.transactions = Transactions::restore(&log.producers, undo, checkpoint.aborted.clone());
+        log.check_invariants();
+        if integrity.is_none() {
+            log.assumed_gaps_below = end;
+            self.set_records_integrity(self.log.records_integrity);
+        }
+    }
+
+    /// Installs the segments that the checkpoint covers. The active one takes its size from the checkpoint,
+    /// and its file attributes from `file`.
+    pub fn restore_segments(&mut self, closed: Vec<SegmentMeta>, active: SegmentMeta, file: &SegmentMeta) {
+        let SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, .. } = *file;
+        let active = SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, ..active };
+        let log = &mut self.log;
+        log.segments = closed;
+        log.segments.push(active);
+        log.active_index = SegmentIndex::starting_at(active.size);
+        log.log_start = log.log_start.max(log.segments[0].base_offset);
+        log.check_invariants();
+        self.on_segments_changed();
+    }
+
+    /// Adds a segment that is newer than the checkpoint. It counts as empty until it is scanned.
+    pub fn add_recovered_segment(&mut self, segment: SegmentMeta) {
+        let log = &mut self.log;
+        if log.segments.is_empty() {
+            log.log_start = log.log_start.max(segment.base_offset);
+        }
+        if segment.base_offset > log.written_end {
+            (log.written_end, log.gaps_below) = (segment.base_offset, segment.base_offset);
+        }
+        log.log_end = log.written_end;
+        self.on_segment_opened();
+        let active = self.log.segments.last_mut().expect("just opened");
+        *active = SegmentMeta { size: 0, max_timestamp: Some(-1), ..segment };
+    }
+
+    /// Adds a valid batch that was found after the known end of the active segment.
+    pub fn add_recovered_batch(&mut self, batch: &BatchView<'_>) {
+        let log = &mut self.log;
+        let base_offset = Offset(batch.base_offset());
+        assert!(base_offset >= log.written_end, "batches are found in order");
+        if base_offset > log.written_end {
+            log.gaps_below = base_offset;
+        }
+        log.leader_epochs.assign(LeaderEpoch(batch.leader_epoch()), base_offset);
+        if let Some(producer) = ProducerBatch::from_batch(batch) {
+            log.apply_producer_batch(&producer, producer.timestamp_ms);
+        }
+        let active = log.segments.last_mut().expect("there is an active segment");
+        let entry = IndexedBatch {
+            last_offset: Offset(batch.last_offset()),
+            position: active.size,
+            size: batch.size() as u32,
+            max_timestamp: batch.max_record_timestamp(),
+        };
+        log.active_index.add_batch(active.base_offset, entry, log.config.index_interval_bytes);
+        active.add_batch(batch.size() as u32, batch.max_record_timestamp(), active.modified_ms);
+        log.written_end = Offset(batch.last_offset()).next();
+        log.log_end = log.written_end;
+        log.check_invariants();
+    }
+
+    /// Marks everything recovered from the segments as durable.
+    pub fn on_segments_recovered(&mut self) {
+        let log = &mut self.log;
+        assert!(log.log_start <= log.log_end, "a checkpoint's log start is not beyond its end");
+        log.durable_end = log.log_end;
+        log.check_invariants();
+    }
+
+    /// Applies a high watermark entry from the journal.
+    pub fn replay_high_watermark(&mut self, high_watermark: Offset) {
+        let log = &mut self.log;
+        log.set_high_watermark(log.high_watermark.max(high_watermark.min(log.log_end)));
+        log.check_invariants();
+    }
+
+    /// Skips the journal entries up to `commit`, in which an earlier log of this partition was deleted.
+    pub fn skip_journal_through(&mut self, commit: u64) {
+        self.log.journal_from = commit;
+    }
+
+    /// Resets the journal-related state, after all replayed entries have been flushed to segments.
+    pub fn on_replay_flushed(&mut self) {
+        self.evict_through(u64::MAX);
+        (self.log.last_commit, self.log.is_dirty) = (0, false);
+    }
+
+    /// Completes recovery, once all recovered data is durable. The journal continues after `last_commit`, and
+    /// reuses higher numbers if a power failure dropped unsynced commits or the number of shards has changed.
+    pub fn finish_recovery(&mut self, last_commit: u64) {
+        let log = &mut self.log;
+        log.durable_end = log.log_end;
+        log.set_high_watermark(match log.high_watermark_mode {
+            HighWatermarkMode::FollowsDurableEnd => log.log_end,
+            HighWatermarkMode::Replicated => log.high_watermark.clamp(log.log_start, log.log_end),
+        });
+        log.committed_end = log.high_watermark;
+        log.journal_from = log.journal_from.min(last_commit);
+        if let Some(checkpoint) = &mut log.last_checkpoint {
+            checkpoint.journal_from = checkpoint.journal_from.min(last_commit);
+        }
+        log.check_invariants();
+    }
+
+    /// Initializes the high watermark of a new partition that has adopted an existing directory.
+    pub fn on_directory_adopted(&mut self) {
+        if self.log.high_watermark_mode == HighWatermarkMode::FollowsDurableEnd {
+            self.advance_high_watermark(self.log.durable_end);
+        }
+    }
+}
