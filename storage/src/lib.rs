@@ -44,9 +44,10 @@ pub use error::{DiskError, DiskOperation, JournalError, StorageError};
 pub use read_outcome::ReadOutcome;
 pub use types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition};
 
+pub use partition::cleanup::cleaner;
 pub use partition::{
     AbortedTransaction, ActiveProducer, AppendContext, AppendError, AppendOutcome, LogOffsets,
-    OpenTransaction, PartitionLog, ReadError, cleaner,
+    OpenTransaction, PartitionLog, ReadError,
 };
 pub use store::{PartitionSpec, RecoveryReport, ShardStore, StoreConfig, StoreStats};
 pub use wake::WakeSignal;

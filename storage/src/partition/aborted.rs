@@ -11,22 +11,18 @@
 //! ```
 //! All integers are big-endian.
 
-use crate::{
-    aborted::{AbortedTxnEntry, collect_overlapping},
-    disk::{Disk, DiskFile, OpenMode},
-    error::StorageError,
-    partition::{
-        directory::write_file,
-        error::ReadError,
-        intact_batches::{IntactBatches, ScanItem},
-        log::{LogInner, PartitionLog},
-        producer_state::{BatchKind, ProducerBatch, ProducerStates},
-        segment::SegmentMeta,
-        transactions::Transactions,
-    },
-    planted::PlantedBug,
-    types::{Offset, ProducerId},
-};
+use crate::aborted::{AbortedTxnEntry, collect_overlapping};
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::error::StorageError;
+use crate::partition::directory::write_file;
+use crate::partition::error::ReadError;
+use crate::partition::log::{LogInner, PartitionLog};
+use crate::partition::producer_state::{BatchKind, ProducerBatch, ProducerStates};
+use crate::partition::repair::intact_batches::{IntactBatches, ScanItem};
+use crate::partition::segment::SegmentMeta;
+use crate::partition::transactions::Transactions;
+use crate::planted::PlantedBug;
+use crate::types::{Offset, ProducerId};
 use protocol::records::iter_batches;
 use std::rc::Rc;
 

@@ -1,21 +1,17 @@
 //! Log operations for replication: follower appends, the high watermark, the log start offset and leader
 //! epochs.
 
-use crate::{
-    clock::WallClockMs,
-    disk::Disk,
-    error::StorageError,
-    journal::{CommitSeq, Durability, EntryHeader, EntryKind},
-    partition::{
-        append::BatchContent,
-        error::{AppendError, ReadError},
-        leader_epoch::EpochEntry,
-        log::PartitionLog,
-        producer_state::ProducerBatch,
-    },
-    store::HighWatermarkMode,
-    types::{LeaderEpoch, Offset},
-};
+use crate::clock::WallClockMs;
+use crate::disk::Disk;
+use crate::error::StorageError;
+use crate::journal::{CommitSeq, Durability, EntryHeader, EntryKind};
+use crate::partition::error::{AppendError, ReadError};
+use crate::partition::leader_epoch::EpochEntry;
+use crate::partition::log::PartitionLog;
+use crate::partition::producer_state::ProducerBatch;
+use crate::partition::write::append::BatchContent;
+use crate::store::HighWatermarkMode;
+use crate::types::{LeaderEpoch, Offset};
 use protocol::records::CheckedBatch;
 
 /// The result of a follower append.

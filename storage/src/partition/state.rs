@@ -18,19 +18,19 @@ use crate::aborted::AbortedTxnEntry;
 use crate::clock::{MonotonicMs, WallClockMs};
 use crate::config::LogConfig;
 use crate::journal::Durability;
-use crate::partition::backlog::Backlog;
-use crate::partition::damage::Damage;
-use crate::partition::flush_policy::UnsyncedRecords;
 use crate::partition::index::{IndexedBatch, SegmentIndex};
-use crate::partition::large_batch::{Bypass, LargeBatchEnd, LargeBatches};
 use crate::partition::leader_epoch::LeaderEpochCache;
 use crate::partition::producer_state::{
     BatchKind, ProducerBatch, ProducerEntry, ProducerSnapshot, ProducerStates,
 };
+use crate::partition::recovery::stash::Stash;
+use crate::partition::repair::damage::Damage;
 use crate::partition::segment::SegmentMeta;
-use crate::partition::stash::Stash;
 use crate::partition::tail::{Tail, TailBatch};
 use crate::partition::transactions::Transactions;
+use crate::partition::write::backlog::Backlog;
+use crate::partition::write::flush_policy::UnsyncedRecords;
+use crate::partition::write::large_batch::{Bypass, LargeBatchEnd, LargeBatches};
 use crate::planted::PlantedBug;
 use crate::store::checkpoint::PartitionCheckpoint;
 use crate::store::config::HighWatermarkMode;

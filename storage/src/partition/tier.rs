@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::cleanup::retention::{RetentionDecision, RetentionInput, decide};
 use super::log::{LogInner, PartitionLog};
-use super::retention::{RetentionDecision, RetentionInput, decide};
 use super::segment::SegmentMeta;
 use super::state::LogFields;
 use crate::disk::Disk;

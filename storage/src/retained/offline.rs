@@ -14,7 +14,7 @@ use crate::clock::MonotonicMs;
 use crate::partition::directory::{METADATA_FILE, parse_metadata};
 use crate::partition::segment::parse_file_name;
 use crate::record_log::decode_file;
-use crate::store::strays::STRAYS;
+use crate::store::cleanup::strays::STRAYS;
 use crate::types::{Offset, PartitionId, TopicIdPartition};
 
 /// A location of retained files.

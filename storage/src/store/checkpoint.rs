@@ -413,7 +413,7 @@ mod tests {
                 let closed = SegmentMeta { size: 9, max_timestamp: None, ..SegmentMeta::new(Offset(0)) };
                 Integrity {
                     gaps_below: Offset(2),
-                    damage: crate::partition::damage::Damage {
+                    damage: crate::partition::repair::damage::Damage {
                         missing,
                         mixed_below: Offset(1),
                         is_incomplete: true,

@@ -4,25 +4,19 @@
 //! synced. The store first writes the log's checkpoint, and then renames the copy into `topics/`. A crash
 //! before the rename repeats both steps.
 
-use crate::{
-    disk::{Disk, DiskFile, OpenMode},
-    error::StorageError,
-    partition::{
-        directory::{ignore_not_found, remove_directory},
-        log::{LogInner, PartitionLog},
-        recover::{RecoveryError, RecoveryHints, ShutdownKind},
-    },
-    record_log::decode_file,
-    retained::SegmentPosition,
-    store::{
-        ShardStore,
-        checkpoint::{Checkpoints, PartitionCheckpoint, RecordBuilder},
-        config::{PartitionSpec, TopicStatus},
-        layout::remove_tree,
-        strays::set_aside,
-    },
-    types::{PartitionId, TopicIdPartition},
-};
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::error::StorageError;
+use crate::partition::directory::{ignore_not_found, remove_directory};
+use crate::partition::log::{LogInner, PartitionLog};
+use crate::partition::recovery::segments::{RecoveryError, RecoveryHints, ShutdownKind};
+use crate::record_log::decode_file;
+use crate::retained::SegmentPosition;
+use crate::store::ShardStore;
+use crate::store::checkpoint::{Checkpoints, PartitionCheckpoint, RecordBuilder};
+use crate::store::cleanup::strays::set_aside;
+use crate::store::config::{PartitionSpec, TopicStatus};
+use crate::store::recovery::layout::remove_tree;
+use crate::types::{PartitionId, TopicIdPartition};
 use std::{
     path::{Path, PathBuf},
     rc::Rc,

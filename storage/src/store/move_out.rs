@@ -4,24 +4,18 @@
 //! truncation are not paused: a file that they have changed is copied again. The last pass runs on the sealed
 //! and flushed log.
 
-use crate::{
-    disk::{BLOCK, Disk, DiskFile, OpenMode, block_align},
-    error::StorageError,
-    partition::{
-        aborted,
-        damaged_files::DAMAGED_SUFFIX,
-        directory::{ignore_not_found, write_file, write_metadata},
-        log::PartitionLog,
-        segment::{file_name, parse_file_name},
-    },
-    planted::PlantedBug,
-    record_log::encode_file,
-    store::{
-        checkpoint::{PartitionCheckpoint, RecordBuilder},
-        move_in::{HANDOVER_FILE, StagedLog, remove_staged},
-    },
-    types::Offset,
-};
+use crate::disk::{BLOCK, Disk, DiskFile, OpenMode, block_align};
+use crate::error::StorageError;
+use crate::partition::aborted;
+use crate::partition::directory::{ignore_not_found, write_file, write_metadata};
+use crate::partition::log::PartitionLog;
+use crate::partition::repair::damaged_files::DAMAGED_SUFFIX;
+use crate::partition::segment::{file_name, parse_file_name};
+use crate::planted::PlantedBug;
+use crate::record_log::encode_file;
+use crate::store::checkpoint::{PartitionCheckpoint, RecordBuilder};
+use crate::store::move_in::{HANDOVER_FILE, StagedLog, remove_staged};
+use crate::types::Offset;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},

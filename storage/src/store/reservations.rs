@@ -8,7 +8,9 @@
 //! Appends do no accounting. A shard adds what it claims to the volume's sum, and corrects its part whenever
 //! it [measures](super::space) the free space.
 
-use super::{StoreConfig, cache::LogIndex, shared::Shared};
+use super::StoreConfig;
+use super::read::cache::LogIndex;
+use super::shared::Shared;
 use crate::{clock::MonotonicMs, disk::Disk, error::StorageError, partition::directory::ignore_not_found};
 use std::{
     cell::{Cell, RefCell},

@@ -11,7 +11,7 @@ use ahash::AHashMap;
 use crate::aborted::AbortedTxnEntry;
 use crate::disk::{Disk, DiskResult, OpenMode};
 use crate::partition::index::SegmentIndex;
-use crate::store::cache::LogIndex;
+use crate::store::read::cache::LogIndex;
 use crate::types::Offset;
 
 /// Identifies a segment file by log, base offset and revision. The revision distinguishes a file from its

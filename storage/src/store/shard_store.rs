@@ -16,8 +16,8 @@ use crate::error::{JournalError, StorageError};
 use crate::journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, Scan};
 use crate::partition::directory::{remove_directory, write_file};
 use crate::partition::log::{LogInner, PartitionLog, directory_name};
-use crate::partition::read_cold;
-use crate::partition::recover::{RecoveryError, RecoveryHints};
+use crate::partition::read::cold;
+use crate::partition::recovery::segments::{RecoveryError, RecoveryHints};
 use crate::partition::state::Availability;
 use crate::retained::{Retained, SegmentPosition};
 use crate::store::checkpoint::Checkpoints;
@@ -26,14 +26,14 @@ use crate::store::config::{
     CommitEvent, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus,
 };
 use crate::store::disk_gates::DiskGates;
-use crate::store::flusher::Round;
-use crate::store::layout::Layout;
-use crate::store::recovery::{
+use crate::store::recovery::layout::Layout;
+use crate::store::recovery::replay::{
     JOURNAL_LOST_FILE, Replay, are_checkpoints_lost, is_journal_lost, recover_logs, recover_without_journal,
     release,
 };
 use crate::store::shared::Shared;
-use crate::store::{drain, flusher, large_batches};
+use crate::store::write::flusher::Round;
+use crate::store::write::{drain, flusher, large_batches};
 use crate::types::{LeaderEpoch, Offset, TopicIdPartition};
 
 const LOGGER: &str = "storage::store::shard_store";
@@ -249,7 +249,7 @@ impl<D: Disk> ShardStore<D> {
             large_batches::run(shared.clone()),
             drain::run(shared.clone()),
         );
-        let cold = read_cold::run(shared.clone()).boxed_local();
+        let cold = cold::run(shared.clone()).boxed_local();
         let space = try_join(super::space::run(shared.clone()), super::reservations::run(shared.clone()));
         let space = space.map(|outcome| outcome.map(drop)).boxed_local();
         let segments = async move {
@@ -316,7 +316,9 @@ impl<D: Disk> ShardStore<D> {
                 Ok(_) if (self.shared.config.topic_status)(*id) == TopicStatus::Tiered => {
                     self.shared.move_to_reassigned(*id, &directory).await?;
                 }
-                Ok(_) => super::strays::set_aside(disk, &self.shared.config.data_dir, &directory).await?,
+                Ok(_) => {
+                    super::cleanup::strays::set_aside(disk, &self.shared.config.data_dir, &directory).await?
+                }
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error.into()),
             }
@@ -692,6 +694,6 @@ async fn remove_stale<D: Disk>(disk: &D, dir: &Path) -> Result<(), StorageError>
     match disk.list(dir).await {
         Err(error) if error.is_not_found() => Ok(()),
         Err(error) => Err(error.into()),
-        Ok(_) => super::layout::remove_tree(disk, dir).await,
+        Ok(_) => super::recovery::layout::remove_tree(disk, dir).await,
     }
 }

@@ -1,31 +1,28 @@
 //! The state that all logs of a shard share: journal, caches, files, flags and counters.
 
-use crate::{
-    clock::{MonotonicMs, ProvenWallClockMs},
-    data_dir::FormatVersion,
-    disk::Disk,
-    error::StorageError,
-    journal::{CommitSeq, Journal, Pressure},
-    partition::{log::LogInner, state::LogState},
-    retained::Retained,
-    store::{
-        cache::{CommitCache, LogIndex},
-        cache_demand::CacheDemand,
-        config::{CommitEvent, JournalBypass, StoreConfig},
-        dirty::{DirtyLog, DirtyLogs},
-        disk_gates::DiskGates,
-        large_batches::LargeBatchQueue,
-        pacing::{PRESSURE_THRESHOLD, Throttle},
-        producers::ProducerLimit,
-        read_ahead::{PieceRead, ReadAhead},
-        reservations::Reservations,
-        saturation::Saturation,
-        segment_files::FileCache,
-        spares::Spares,
-    },
-    types::TopicIdPartition,
-    wake::Notify,
-};
+use crate::clock::{MonotonicMs, ProvenWallClockMs};
+use crate::data_dir::FormatVersion;
+use crate::disk::Disk;
+use crate::error::StorageError;
+use crate::journal::{CommitSeq, Journal, Pressure};
+use crate::partition::log::LogInner;
+use crate::partition::state::LogState;
+use crate::retained::Retained;
+use crate::store::cleanup::producers::ProducerLimit;
+use crate::store::cleanup::spares::Spares;
+use crate::store::config::{CommitEvent, JournalBypass, StoreConfig};
+use crate::store::disk_gates::DiskGates;
+use crate::store::read::cache::{CommitCache, LogIndex};
+use crate::store::read::cache_demand::CacheDemand;
+use crate::store::read::read_ahead::{PieceRead, ReadAhead};
+use crate::store::reservations::Reservations;
+use crate::store::segment_files::FileCache;
+use crate::store::write::dirty::{DirtyLog, DirtyLogs};
+use crate::store::write::large_batches::LargeBatchQueue;
+use crate::store::write::pacing::{PRESSURE_THRESHOLD, Throttle};
+use crate::store::write::saturation::Saturation;
+use crate::types::TopicIdPartition;
+use crate::wake::Notify;
 use ahash::AHashMap;
 use std::{
     cell::{Cell, RefCell},

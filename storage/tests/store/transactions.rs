@@ -499,7 +499,7 @@ impl Model {
                     continue;
                 }
                 BatchKind::Transactional => {
-                    drop(producer.transaction_start.get_or_insert(Offset(entry.base)))
+                    producer.transaction_start.get_or_insert(Offset(entry.base));
                 }
                 BatchKind::Plain => {}
             }

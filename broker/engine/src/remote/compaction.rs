@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use storage::cleaner::{Compactor, Rewrite, due_for_compaction};
-use storage::partition::cleaner::{CleanerConfig, CleanerHost};
+use storage::partition::cleanup::cleaner::{CleanerConfig, CleanerHost};
 use storage::remote::{ChunkBuilder, Extent};
 use storage::{Offset, ProvenWallClockMs};
 

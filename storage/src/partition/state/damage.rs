@@ -1,10 +1,10 @@
 //! State transitions for damage that is detected, repaired or accepted.
 
 use super::LogState;
-use crate::{
-    partition::{damage::Damage, repair::RepairOutcome, segment::SegmentMeta},
-    types::Offset,
-};
+use crate::partition::repair::damage::Damage;
+use crate::partition::repair::rewrite::RepairOutcome;
+use crate::partition::segment::SegmentMeta;
+use crate::types::Offset;
 use std::ops::Range;
 
 impl LogState {

@@ -1,14 +1,10 @@
 //! State transitions for a log that is truncated, sealed, taken offline or deleted.
 
 use super::{Availability, LogFields, LogState};
-use crate::{
-    partition::{
-        index::SegmentIndex,
-        stash::{Stash, StashContents},
-        truncate::Truncation,
-    },
-    store::checkpoint::PartitionCheckpoint,
-};
+use crate::partition::index::SegmentIndex;
+use crate::partition::recovery::stash::{Stash, StashContents};
+use crate::partition::write::truncate::Truncation;
+use crate::store::checkpoint::PartitionCheckpoint;
 use std::rc::Rc;
 
 impl LogState {

@@ -2,18 +2,15 @@
 //! journal.
 
 use super::LogState;
-use crate::{
-    partition::{
-        damage::Damage,
-        index::{IndexedBatch, SegmentIndex},
-        leader_epoch::LeaderEpochCache,
-        producer_state::{ProducerBatch, ProducerStates},
-        segment::SegmentMeta,
-        transactions::Transactions,
-    },
-    store::{checkpoint::PartitionCheckpoint, config::HighWatermarkMode},
-    types::{LeaderEpoch, Offset},
-};
+use crate::partition::index::{IndexedBatch, SegmentIndex};
+use crate::partition::leader_epoch::LeaderEpochCache;
+use crate::partition::producer_state::{ProducerBatch, ProducerStates};
+use crate::partition::repair::damage::Damage;
+use crate::partition::segment::SegmentMeta;
+use crate::partition::transactions::Transactions;
+use crate::store::checkpoint::PartitionCheckpoint;
+use crate::store::config::HighWatermarkMode;
+use crate::types::{LeaderEpoch, Offset};
 use protocol::records::BatchView;
 
 impl LogState {

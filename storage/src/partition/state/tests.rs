@@ -1,7 +1,7 @@
 //! Tests of log state transitions.
 
 use super::*;
-use crate::partition::truncate::Truncation;
+use crate::partition::write::truncate::Truncation;
 
 /// Batches of ten records and 100 bytes, one in each commit.
 fn batch(number: i64) -> AppendedBatch {

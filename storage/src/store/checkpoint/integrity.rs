@@ -11,10 +11,9 @@
 //! two sizes), 8 (the checksum follows) and 16 (the timestamp follows).
 
 use super::{MalformedRecord, Reader};
-use crate::{
-    partition::{damage::Damage, segment::SegmentMeta},
-    types::Offset,
-};
+use crate::partition::repair::damage::Damage;
+use crate::partition::segment::SegmentMeta;
+use crate::types::Offset;
 
 const INCOMPLETE: u8 = 1;
 const HAS_ABORTED: u8 = 1;

@@ -1,0 +1,216 @@
+//! Offset lookups by timestamp (ListOffsets; KIP-79, KIP-734).
+
+use super::scan::{ScanEnd, scan_batches};
+use crate::disk::Disk;
+use crate::partition::error::ReadError;
+use crate::partition::log::{LogInner, PartitionLog};
+use crate::partition::segment::SegmentMeta;
+use crate::types::{LeaderEpoch, Offset};
+use protocol::records::{BatchView, RecordIter, decompress};
+use std::ops::ControlFlow;
+
+/// The limit on the decompressed size of one batch.
+const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
+
+/// A record found by its timestamp.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TimestampedOffset {
+    /// In milliseconds.
+    pub timestamp: i64,
+    pub offset: Offset,
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl<D: Disk> PartitionLog<D> {
+    /// The first record, from the log start on, whose timestamp is at least `timestamp`. The caller compares
+    /// it with the high watermark.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampedOffset>, ReadError> {
+        loop {
+            let local_start = self.local_start_offset();
+            if let Some(found) = Box::pin(self.remote_offset_for_timestamp(timestamp)).await? {
+                return Ok(Some(found));
+            }
+            let found = self.local_offset_for_timestamp(timestamp).await?;
+            // Retry if segments were deleted in between, because neither search covered them.
+            if self.config().tiering.is_none() || self.local_start_offset() == local_start {
+                return Ok(found);
+            }
+        }
+    }
+
+    async fn local_offset_for_timestamp(
+        &self,
+        timestamp: i64,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        let at_least = |t| t >= timestamp;
+        let found = self
+            .inner
+            .retry_on_file_change(async || self.find_first_record(at_least, at_least, Some(timestamp)).await)
+            .await?;
+        // A missing record could have been the first match.
+        let state = self.inner.state.borrow();
+        state
+            .check_not_missing(state.log_start..found.map_or(state.log_end, |found| found.offset))
+            .map(|()| found)
+    }
+
+    /// The first record with the largest timestamp of the log; `None` if no record has one.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn max_timestamp(&self) -> Result<Option<TimestampedOffset>, ReadError> {
+        let local = self.inner.retry_on_file_change(async || self.find_max_timestamp().await).await?;
+        let start = self.exact_log_start_offset()?;
+        let remote = self.manifest().and_then(|manifest| {
+            manifest
+                .extents
+                .iter()
+                .filter(|extent| extent.end > start)
+                .map(|extent| extent.max_timestamp)
+                .max()
+        });
+        match remote.filter(|remote| *remote >= local.map_or(0, |local| local.timestamp)) {
+            Some(largest) => Ok(self.offset_for_timestamp(largest).await?.or(local)),
+            None => Ok(local),
+        }
+    }
+
+    async fn find_max_timestamp(&self) -> Result<Option<TimestampedOffset>, ReadError> {
+        let mut largest = -1;
+        let segments = self.inner.readable_segments()?;
+        for (segment, is_active) in &segments {
+            largest = largest.max(self.inner.largest_timestamp(segment, *is_active).await?);
+        }
+        {
+            let state = self.inner.state.borrow();
+            let unwritten = state.tail.iter_from(state.written_end).map(|b| b.max_timestamp);
+            largest = unwritten.fold(largest, i64::max);
+        }
+        if largest < 0 {
+            return Ok(None);
+        }
+        let is_largest = |t| t >= largest;
+        self.find_first_record(is_largest, is_largest, Some(largest)).await
+    }
+
+    async fn find_first_record(
+        &self,
+        batch_matches: impl Fn(i64) -> bool,
+        record_matches: impl Fn(i64) -> bool,
+        min_timestamp: Option<i64>,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        let inner = &self.inner;
+        for (segment, is_active) in inner.readable_segments()? {
+            if !batch_matches(inner.largest_timestamp(&segment, is_active).await?) {
+                continue;
+            }
+            let log_start = inner.state.borrow().log_start;
+            let base = segment.base_offset;
+            let position = inner
+                .with_index(&segment, is_active, |index| match min_timestamp {
+                    Some(t) => {
+                        index.position_floor(base, index.offset_before_timestamp(base, t).max(log_start))
+                    }
+                    None => 0,
+                })
+                .await?;
+            let file = inner.open_segment(&segment).await?;
+            let mut found = Ok(None);
+            let scanned = scan_batches(&file, position, segment.size, |_, batch| {
+                if !batch_matches(batch.max_timestamp()) {
+                    return ControlFlow::Continue(());
+                }
+                found = batch
+                    .check_crc()
+                    .map_err(|error| error.to_string())
+                    .and_then(|()| find_in_batch(batch, log_start, &record_matches));
+                if matches!(found, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })
+            .await?;
+            if let ScanEnd::NotABatch(_) = scanned.end {
+                return Err(inner.corruption_error(&segment, scanned.position, "not a record batch").into());
+            }
+            match found {
+                Ok(None) => {}
+                Ok(record) => return Ok(record),
+                Err(reason) => {
+                    return Err(inner.corruption_error(&segment, scanned.position, &reason).into());
+                }
+            }
+        }
+        Ok(inner.find_in_tail(batch_matches, record_matches))
+    }
+}
+
+impl<D: Disk> LogInner<D> {
+    /// The segments with records at or above the log start, and whether each is active.
+    fn readable_segments(&self) -> Result<Vec<(SegmentMeta, bool)>, ReadError> {
+        let state = self.state.borrow();
+        state.check_available()?;
+        let last = state.segments.len();
+        let mut segments = Vec::with_capacity(last);
+        for (i, segment) in state.segments.iter().enumerate() {
+            let end = state.segments.get(i + 1).map_or(state.written_end, |s| s.base_offset);
+            if segment.size > 0 && end > state.log_start {
+                segments.push((*segment, i + 1 == last));
+            }
+        }
+        Ok(segments)
+    }
+
+    /// Largest timestamp of a segment, -1 if none; read from its index if it is not known.
+    pub(crate) async fn largest_timestamp(
+        &self,
+        segment: &SegmentMeta,
+        is_active: bool,
+    ) -> Result<i64, ReadError> {
+        if let Some(timestamp) = segment.max_timestamp {
+            return Ok(timestamp);
+        }
+        let found =
+            self.with_index(segment, is_active, |i| i.max_timestamp().map_or(-1, |m| m.timestamp)).await?;
+        self.state.borrow_mut().update_segment_timestamps(segment, |meta| {
+            if meta.size == segment.size {
+                meta.max_timestamp.get_or_insert(found);
+            }
+        });
+        Ok(found)
+    }
+
+    /// Searches the batches that are not in a segment yet.
+    fn find_in_tail(
+        &self,
+        batch_matches: impl Fn(i64) -> bool,
+        record_matches: impl Fn(i64) -> bool,
+    ) -> Option<TimestampedOffset> {
+        let state = self.state.borrow();
+        let cache = self.shared.cache.borrow();
+        let candidates = state.tail.iter_from(state.written_end).filter(|b| batch_matches(b.max_timestamp));
+        candidates.filter_map(|b| cache.slice(b.commit, b.location, b.size)).find_map(|bytes| {
+            find_in_batch(&BatchView::parse(&bytes).ok()?, state.log_start, &record_matches).ok()?
+        })
+    }
+}
+
+/// Returns the first record of a batch, at or above `from`, whose timestamp matches.
+pub(super) fn find_in_batch(
+    batch: &BatchView<'_>,
+    from: Offset,
+    record_matches: impl Fn(i64) -> bool,
+) -> Result<Option<TimestampedOffset>, String> {
+    let payload = decompress(batch, MAX_DECOMPRESSED_BYTES).map_err(|e| e.to_string())?;
+    for record in RecordIter::new(batch, &payload) {
+        let record = record.map_err(|e| e.to_string())?;
+        if record.offset >= from.0 && record_matches(record.timestamp) {
+            return Ok(Some(TimestampedOffset {
+                timestamp: record.timestamp,
+                offset: Offset(record.offset),
+                leader_epoch: LeaderEpoch(batch.leader_epoch()),
+            }));
+        }
+    }
+    Ok(None)
+}
