@@ -6,39 +6,39 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// A monotonic clock with a known Unix time for its zero.
 #[derive(Debug, Clone, Copy)]
-pub struct Clock {
+pub(crate) struct Clock {
     zero: Instant,
     zero_unix_ns: u64,
 }
 
 impl Clock {
     /// A clock whose zero is `delay` from now (so that all workers can be ready when the schedule starts).
-    pub fn starting_in(delay: Duration) -> Clock {
+    pub(crate) fn starting_in(delay: Duration) -> Clock {
         let unix = since_epoch();
         Clock { zero: Instant::now() + delay, zero_unix_ns: (unix + delay).as_nanos() as u64 }
     }
 
     /// Nanoseconds since the clock's zero, or 0 before it.
     #[inline]
-    pub fn now_ns(&self) -> u64 {
+    pub(crate) fn now_ns(&self) -> u64 {
         Instant::now().saturating_duration_since(self.zero).as_nanos() as u64
     }
 
     /// The time remaining until `at_ns`; zero if it has passed.
     #[inline]
-    pub fn until(&self, at_ns: u64) -> Duration {
+    pub(crate) fn until(&self, at_ns: u64) -> Duration {
         (self.zero + Duration::from_nanos(at_ns)).saturating_duration_since(Instant::now())
     }
 
     /// Converts `at_ns` to nanoseconds since the Unix epoch.
     #[inline]
-    pub fn unix_ns(&self, at_ns: u64) -> u64 {
+    pub(crate) fn unix_ns(&self, at_ns: u64) -> u64 {
         self.zero_unix_ns + at_ns
     }
 }
 
 /// The wall clock in milliseconds since the Unix epoch.
-pub fn unix_ms() -> u64 {
+pub(crate) fn unix_ms() -> u64 {
     since_epoch().as_millis() as u64
 }
 

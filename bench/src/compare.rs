@@ -13,7 +13,7 @@ use crate::{terminal, units};
 
 /// Options of `bench compare`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct CompareArgs {
+pub(crate) struct CompareArgs {
     /// Baseline result: a file with the --json output of a run
     a: PathBuf,
     /// Result to compare with the baseline
@@ -140,7 +140,7 @@ const IGNORED_SETTINGS: [&str; 2] = ["bootstrap", "topic"];
 /// A ratio of hardware limits outside this range indicates a different machine, or one in a different state.
 const SAME_MACHINE_RATIO: std::ops::RangeInclusive<f64> = 0.8..=1.25;
 
-pub fn run(args: &CompareArgs) -> Result<(), BenchError> {
+pub(crate) fn run(args: &CompareArgs) -> Result<(), BenchError> {
     let comparison = Comparison::new(&args.a, &read(&args.a)?, &args.b, &read(&args.b)?);
     if args.json {
         let text = serde_json::to_string_pretty(&comparison).expect("a comparison holds only plain values");

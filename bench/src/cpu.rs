@@ -63,7 +63,7 @@ fn parse_stat(text: &str, ticks_per_second: u64) -> Option<CpuTime> {
 
 /// The CPU usage of a process during a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-pub struct CpuCost {
+pub(crate) struct CpuCost {
     pub user_seconds: f64,
     pub system_seconds: f64,
     /// Total CPU time divided by elapsed time.
@@ -87,14 +87,14 @@ impl CpuCost {
     }
 
     /// User plus system time.
-    pub fn seconds(&self) -> f64 {
+    pub(crate) fn seconds(&self) -> f64 {
         self.user_seconds + self.system_seconds
     }
 }
 
 /// The CPU usage of this process and, with `--broker-pid`, of the broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-pub struct CpuCosts {
+pub(crate) struct CpuCosts {
     /// The load generator.
     pub generator: CpuCost,
     /// The sum over all broker processes.
@@ -103,7 +103,7 @@ pub struct CpuCosts {
 
 impl CpuCosts {
     /// Fills in the cost per record and per GB.
-    pub fn with_unit_costs(self, records: u64, payload_bytes: u64) -> CpuCosts {
+    pub(crate) fn with_unit_costs(self, records: u64, payload_bytes: u64) -> CpuCosts {
         CpuCosts {
             generator: self.generator.with_unit_costs(records, payload_bytes),
             broker: self.broker.map(|cost| cost.with_unit_costs(records, payload_bytes)),
@@ -112,7 +112,7 @@ impl CpuCosts {
 }
 
 /// Rejects process ids that do not exist or whose CPU time cannot be read.
-pub fn check_processes(pids: &[u32]) -> Result<(), BenchError> {
+pub(crate) fn check_processes(pids: &[u32]) -> Result<(), BenchError> {
     pids.iter().try_for_each(|pid| match CpuTime::for_process(*pid) {
         Ok(_) => Ok(()),
         Err(error) => Err(BenchError::Option(format!(
@@ -123,7 +123,7 @@ pub fn check_processes(pids: &[u32]) -> Result<(), BenchError> {
 
 /// The CPU time counters at one instant.
 #[derive(Debug, Clone, Copy)]
-pub struct CpuSnapshot {
+pub(crate) struct CpuSnapshot {
     at: Instant,
     generator: CpuTime,
     broker: Option<CpuTime>,
@@ -132,7 +132,7 @@ pub struct CpuSnapshot {
 impl CpuSnapshot {
     /// Reads the counters. `broker` lists the broker's process ids. If it is empty or one has exited, only
     /// this process is measured.
-    pub fn now(broker: &[u32]) -> CpuSnapshot {
+    pub(crate) fn now(broker: &[u32]) -> CpuSnapshot {
         let times: io::Result<Vec<CpuTime>> = broker.iter().map(|pid| CpuTime::for_process(*pid)).collect();
         let broker = times.ok().filter(|times| !times.is_empty());
         CpuSnapshot {
@@ -143,7 +143,7 @@ impl CpuSnapshot {
     }
 
     /// The CPU usage since `before`.
-    pub fn since(&self, before: &CpuSnapshot) -> CpuCosts {
+    pub(crate) fn since(&self, before: &CpuSnapshot) -> CpuCosts {
         let elapsed = self.at - before.at;
         let broker = self.broker.zip(before.broker).map(|(now, then)| now.since(then));
         CpuCosts {

@@ -7,11 +7,11 @@ use kafka_client::ClientError;
 use protocol::error::ErrorCode;
 
 /// The name under which requests without a response are counted in reports.
-pub const CONNECTION_LOST: &str = "CONNECTION_LOST";
+pub(crate) const CONNECTION_LOST: &str = "CONNECTION_LOST";
 
 /// An error that ends the program.
 #[derive(Debug, thiserror::Error)]
-pub enum BenchError {
+pub(crate) enum BenchError {
     /// An invalid option or combination of options, or a local failure such as starting an executor.
     #[error("{0}")]
     Option(String),
@@ -40,6 +40,6 @@ pub enum BenchError {
 
 /// The name under which a failed request is counted in reports: that of its error code, if a broker
 /// responded.
-pub fn error_name(error: &ClientError) -> &'static str {
+pub(crate) fn error_name(error: &ClientError) -> &'static str {
     error.code().map_or(CONNECTION_LOST, ErrorCode::name)
 }

@@ -17,18 +17,18 @@ thread_local! {
 
 /// Whether the tasks of this executor busy-poll. They then poll sockets and deadlines directly, because going
 /// through the executor's ring would cost more than the wake-up that spinning avoids.
-pub fn is_spinning() -> bool {
+pub(crate) fn is_spinning() -> bool {
     IS_SPINNING.get()
 }
 
 /// The cores that this process may use, ascending.
-pub fn allowed_cores() -> Result<Vec<usize>, BenchError> {
+pub(crate) fn allowed_cores() -> Result<Vec<usize>, BenchError> {
     sys::allowed_cores()
         .map_err(|source| BenchError::Limit { name: "the available CPU cores".to_owned(), source })
 }
 
 /// Validates the requested cores. Defaults to the last core that this process may use.
-pub fn choose_cores(requested: Option<&[usize]>) -> Result<Vec<usize>, BenchError> {
+pub(crate) fn choose_cores(requested: Option<&[usize]>) -> Result<Vec<usize>, BenchError> {
     let allowed = allowed_cores()?;
     match requested {
         None => Ok(allowed.last().into_iter().copied().collect()),
@@ -46,7 +46,7 @@ pub fn choose_cores(requested: Option<&[usize]>) -> Result<Vec<usize>, BenchErro
 /// With `spin` the thread busy-polls, which removes wake-up time from latencies but uses the whole core. If
 /// that core handles the disk's interrupts (`/proc/interrupts`), each synced write of the broker waits for
 /// the next scheduler tick: 8 ms instead of 0.4.
-pub fn spawn<F, T>(
+pub(crate) fn spawn<F, T>(
     core: usize,
     spin: bool,
     task: impl FnOnce() -> F + Send + 'static,
@@ -71,7 +71,7 @@ where
 }
 
 /// Returns the output of `future`, or `None` if `timeout` expires first.
-pub async fn with_timeout<T>(timeout: Duration, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn with_timeout<T>(timeout: Duration, future: impl Future<Output = T>) -> Option<T> {
     let deadline = Instant::now() + timeout;
     let (mut future, mut timer) = (pin!(future), pin!(Timer::after(timeout)));
     poll_fn(|cx| match future.as_mut().poll(cx) {
@@ -88,7 +88,7 @@ pub async fn with_timeout<T>(timeout: Duration, future: impl Future<Output = T>)
 }
 
 /// Runs `task` to completion on the current thread, for setup and cleanup.
-pub fn run<T>(task: impl Future<Output = T> + 'static) -> Result<T, BenchError> {
+pub(crate) fn run<T>(task: impl Future<Output = T> + 'static) -> Result<T, BenchError> {
     broker_runtime::block_on(task).map_err(start_error)
 }
 

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use crate::error::BenchError;
 
 /// Reads JSON from a UTF-8 or UTF-16 file. `expected` describes the contents for error messages.
-pub fn read_json<T: DeserializeOwned>(path: &Path, expected: &str) -> Result<T, BenchError> {
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, expected: &str) -> Result<T, BenchError> {
     let input_error = |reason: String| BenchError::Input { path: path.to_owned(), reason };
     let bytes = std::fs::read(path).map_err(|error| input_error(error.to_string()))?;
     let text = decode(&bytes).map_err(&input_error)?;

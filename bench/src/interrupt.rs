@@ -24,13 +24,13 @@ struct Flags {
 static FLAGS: OnceLock<Flags> = OnceLock::new();
 
 /// The interrupt state of one run.
-pub struct InterruptWatcher<'a> {
+pub(crate) struct InterruptWatcher<'a> {
     flags: &'a Flags,
     interrupted_at: Option<Instant>,
 }
 
 /// Installs the signal handlers. Before the first call, signals terminate the process.
-pub fn listen() -> InterruptWatcher<'static> {
+pub(crate) fn listen() -> InterruptWatcher<'static> {
     let flags = FLAGS.get_or_init(|| {
         let flags = Flags::default();
         for signal in [SIGINT, SIGTERM] {
@@ -52,7 +52,7 @@ impl<'a> InterruptWatcher<'a> {
 
     /// Whether a signal has arrived. Call it periodically: it also arms termination once the debounce time
     /// has passed.
-    pub fn is_interrupted(&mut self, now: Instant) -> bool {
+    pub(crate) fn is_interrupted(&mut self, now: Instant) -> bool {
         if !self.flags.is_interrupted.load(Ordering::Relaxed) {
             return false;
         }

@@ -14,7 +14,7 @@ use crate::units;
 
 /// Options that select the cluster, the topic and the cores.
 #[derive(Debug, Clone, clap::Args)]
-pub struct TargetArgs {
+pub(crate) struct TargetArgs {
     #[command(flatten)]
     pub connect: ConnectArgs,
     /// Topic name
@@ -37,7 +37,7 @@ pub struct TargetArgs {
 
 impl TargetArgs {
     /// The cores to run on.
-    pub fn cores(&self) -> Result<Vec<usize>, BenchError> {
+    pub(crate) fn cores(&self) -> Result<Vec<usize>, BenchError> {
         let requested = match &self.cores {
             None => None,
             Some(text) => Some(
@@ -48,7 +48,7 @@ impl TargetArgs {
     }
 
     /// The settings for the report, excluding the connection settings.
-    pub fn settings(&self) -> BTreeMap<&'static str, String> {
+    pub(crate) fn settings(&self) -> BTreeMap<&'static str, String> {
         let cores = self.cores.clone().unwrap_or_else(|| "last".to_owned());
         BTreeMap::from([
             ("topic", self.topic.clone()),
@@ -62,7 +62,7 @@ impl TargetArgs {
 /// Options for comparing a run with the hardware limits.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Hardware limits")]
-pub struct WithLimitsArgs {
+pub(crate) struct WithLimitsArgs {
     /// Measure the hardware limits before the run and report the results relative to them
     #[arg(long)]
     pub with_limits: bool,
@@ -75,7 +75,7 @@ pub struct WithLimitsArgs {
 
 impl WithLimitsArgs {
     /// Reads or measures the limits, if the options request them.
-    pub fn resolve(&self) -> Result<Option<Limits>, BenchError> {
+    pub(crate) fn resolve(&self) -> Result<Option<Limits>, BenchError> {
         match &self.limits {
             Some(path) => Limits::read(path).map(Some),
             None => self.with_limits.then(|| Limits::measure(&self.how)).transpose(),
@@ -85,7 +85,7 @@ impl WithLimitsArgs {
 
 /// Runs `measure` and writes the report to all requested outputs. Unwritable outputs are detected before the
 /// run.
-pub fn measure_and_report(
+pub(crate) fn measure_and_report(
     output: &OutputArgs,
     limits: &WithLimitsArgs,
     has_consumers: bool,

@@ -12,7 +12,7 @@ use protocol::error::ErrorCode;
 use crate::client::{Brokers, Client, Connection};
 
 /// A group member with its own connection to the coordinator.
-pub struct Member {
+pub(crate) struct Member {
     client: Client,
     membership: ClassicMember,
     /// The connection for commits; `None` until it is needed, and after it failed.
@@ -21,7 +21,7 @@ pub struct Member {
 
 impl Member {
     /// Joins the group, and waits until it is stable with `members` members.
-    pub async fn join(
+    pub(crate) async fn join(
         brokers: &Brokers,
         group: &str,
         subscription: Subscription,
@@ -46,23 +46,23 @@ impl Member {
     }
 
     /// Joins again after a commit was rejected because of a rebalance.
-    pub async fn rejoin(&mut self) -> Result<(), ClientError> {
+    pub(crate) async fn rejoin(&mut self) -> Result<(), ClientError> {
         self.coordinator = None;
         self.membership.join(&self.client).await
     }
 
     /// Connects to the coordinator unless already connected. Call it before a commit that is timed.
-    pub async fn connect(&mut self) -> Result<(), ClientError> {
+    pub(crate) async fn connect(&mut self) -> Result<(), ClientError> {
         ensure_connected(&mut self.coordinator, &self.client, self.membership.group()).await.map(drop)
     }
 
     /// The partitions assigned to this member.
-    pub fn assigned(&self) -> &[i32] {
+    pub(crate) fn assigned(&self) -> &[i32] {
         self.membership.assigned()
     }
 
     /// The committed offsets of the assigned partitions that have one.
-    pub async fn committed(&self) -> Result<BTreeMap<i32, i64>, ClientError> {
+    pub(crate) async fn committed(&self) -> Result<BTreeMap<i32, i64>, ClientError> {
         let group_offsets = self.client.committed(self.membership.group()).await?;
         let topic_offsets =
             group_offsets.into_iter().filter(|(partition, _)| partition.topic == self.membership.topic());
@@ -72,7 +72,7 @@ impl Member {
     }
 
     /// Commits offsets by partition index, without retrying.
-    pub async fn commit(&mut self, offsets: &[(i32, i64)]) -> Result<(), ClientError> {
+    pub(crate) async fn commit(&mut self, offsets: &[(i32, i64)]) -> Result<(), ClientError> {
         let coordinator =
             ensure_connected(&mut self.coordinator, &self.client, self.membership.group()).await?;
         let result = self.membership.commit(coordinator, offsets).await;
@@ -84,7 +84,7 @@ impl Member {
     }
 
     /// Leaves the group if connected. A failure does not affect the results, so it is ignored.
-    pub async fn leave(self) {
+    pub(crate) async fn leave(self) {
         if let Some(mut coordinator) = self.coordinator {
             let _ = self.membership.leave(&mut coordinator).await;
         }

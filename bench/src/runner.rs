@@ -25,7 +25,7 @@ const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const END_DELAY_NS: u64 = 300_000_000;
 
 /// A producer, a consumer or another source of load.
-pub trait Worker: Send + 'static {
+pub(crate) trait Worker: Send + 'static {
     /// The worker's state once it is connected.
     type Ready: 'static;
     /// The worker's final result.
@@ -49,7 +49,7 @@ pub trait Worker: Send + 'static {
 
 /// A worker's channel to the main thread: sends completed intervals, and provides the end time of the run.
 #[derive(Debug, Clone)]
-pub struct IntervalSender {
+pub(crate) struct IntervalSender {
     role: usize,
     events: Sender<Event>,
     /// See [`IntervalSender::end_ns`].
@@ -58,20 +58,20 @@ pub struct IntervalSender {
 
 impl IntervalSender {
     /// Sends a completed interval to the main thread.
-    pub fn publish(&self, interval: Interval) {
+    pub(crate) fn publish(&self, interval: Interval) {
         // A send fails only if the run was aborted, in which case the interval is not needed.
         let _ = self.events.send(Event::Interval(self.role, Box::new(interval)));
     }
 
     /// When the run ends, since its start: earlier than planned if it was interrupted.
-    pub fn end_ns(&self) -> u64 {
+    pub(crate) fn end_ns(&self) -> u64 {
         self.end_ns.load(Ordering::Relaxed)
     }
 
     /// Creates a sender for a run that ends at `end_ns`, and a function that returns the intervals published
     /// so far.
     #[cfg(test)]
-    pub fn recording(end_ns: u64) -> (IntervalSender, impl Fn() -> Vec<Interval>) {
+    pub(crate) fn recording(end_ns: u64) -> (IntervalSender, impl Fn() -> Vec<Interval>) {
         let (events, receiver) = mpsc::channel();
         let interval = |event| if let Event::Interval(_, interval) = event { Some(*interval) } else { None };
         let intervals = IntervalSender { role: 0, events, end_ns: Arc::new(AtomicU64::new(end_ns)) };
@@ -91,7 +91,7 @@ enum Event {
 }
 
 /// Runs workers and prints their progress.
-pub struct Runner<'a> {
+pub(crate) struct Runner<'a> {
     pub cores: Vec<usize>,
     /// Whether workers busy-poll instead of sleeping.
     pub spin: bool,
@@ -110,7 +110,7 @@ pub struct Runner<'a> {
 }
 
 /// The raw results of a run.
-pub struct RunOutcome<E> {
+pub(crate) struct RunOutcome<E> {
     /// One for each role.
     pub collectors: Vec<Collector>,
     /// One for each worker.
@@ -125,7 +125,7 @@ pub struct RunOutcome<E> {
 
 impl Runner<'_> {
     /// Assigns `workers` to the cores round-robin and runs them.
-    pub fn run<W: Worker>(&self, workers: Vec<W>) -> Result<RunOutcome<W::Summary>, BenchError> {
+    pub(crate) fn run<W: Worker>(&self, workers: Vec<W>) -> Result<RunOutcome<W::Summary>, BenchError> {
         check_processes(self.broker_pids)?;
         let mut workers_per_role = vec![0; self.progress_lines.len()];
         workers.iter().for_each(|worker| workers_per_role[worker.role()] += 1);

@@ -14,7 +14,7 @@ const FRACTION_BITS: u32 = 32;
 
 /// A constant rate from the start of the run until its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     /// Nanoseconds between records, as fixed point with [`FRACTION_BITS`].
     period: u128,
     /// When the first record is due, in the same unit; less than a period.
@@ -28,7 +28,7 @@ impl Schedule {
     ///
     /// # Panics
     /// If `rate` is not positive.
-    pub fn new(rate: f64, duration_ns: u64) -> Schedule {
+    pub(crate) fn new(rate: f64, duration_ns: u64) -> Schedule {
         assert!(rate > 0.0, "a schedule needs a positive rate");
         let period = ((1e9 / rate) * (1u64 << FRACTION_BITS) as f64).round().max(1.0) as u128;
         let total = ((u128::from(duration_ns) << FRACTION_BITS) / period) as u64;
@@ -37,29 +37,29 @@ impl Schedule {
 
     /// Delays the schedule by `fraction` (in `0..1`) of a period, so that the schedules of several producers
     /// interleave evenly.
-    pub fn with_phase(self, fraction: f64) -> Schedule {
+    pub(crate) fn with_phase(self, fraction: f64) -> Schedule {
         Schedule { phase: (fraction.clamp(0.0, 0.999) * self.period as f64) as u128, ..self }
     }
 
     /// Drops the records that are due after `end_ns`.
-    pub fn until(self, end_ns: u64) -> Schedule {
+    pub(crate) fn until(self, end_ns: u64) -> Schedule {
         Schedule { total: self.due(end_ns), ..self }
     }
 
     /// The number of records in the run.
-    pub fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.total
     }
 
     /// The intended send time of record `index`.
     #[inline]
-    pub fn intended_ns(&self, index: u64) -> u64 {
+    pub(crate) fn intended_ns(&self, index: u64) -> u64 {
         ((u128::from(index) * self.period + self.phase) >> FRACTION_BITS) as u64
     }
 
     /// The number of records whose intended time is at or before `now_ns`.
     #[inline]
-    pub fn due(&self, now_ns: u64) -> u64 {
+    pub(crate) fn due(&self, now_ns: u64) -> u64 {
         // The smallest index whose intended time is later than now.
         let until = ((u128::from(now_ns) + 1) << FRACTION_BITS).saturating_sub(self.phase);
         let index = until.div_ceil(self.period) as u64;
@@ -73,7 +73,7 @@ impl Schedule {
 /// record `i` has key `i mod k`, whose hash selects the partition. Each partition owns a set of positions in
 /// the cycle.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ScheduleSlice {
+pub(crate) struct ScheduleSlice {
     /// Length of the cycle: the number of partitions or of keys.
     cycle: u64,
     /// This partition's positions in the cycle, ascending.
@@ -85,7 +85,7 @@ impl ScheduleSlice {
     ///
     /// # Panics
     /// If a position is outside the cycle or the positions are not ascending.
-    pub fn new(cycle: u64, positions: Vec<u64>) -> ScheduleSlice {
+    pub(crate) fn new(cycle: u64, positions: Vec<u64>) -> ScheduleSlice {
         assert!(positions.windows(2).all(|pair| pair[0] < pair[1]), "positions must ascend");
         assert!(positions.last().is_none_or(|last| *last < cycle), "positions must lie in the cycle");
         ScheduleSlice { cycle, positions }
@@ -93,7 +93,7 @@ impl ScheduleSlice {
 
     /// Counts this partition's records among the first `records` of the schedule.
     #[inline]
-    pub fn count_in(&self, records: u64) -> u64 {
+    pub(crate) fn count_in(&self, records: u64) -> u64 {
         let remainder = records % self.cycle;
         let in_remainder = match self.positions.as_slice() {
             [only] => u64::from(*only < remainder),
@@ -107,7 +107,7 @@ impl ScheduleSlice {
     /// # Panics
     /// If the slice is empty.
     #[inline]
-    pub fn index_of(&self, j: u64) -> u64 {
+    pub(crate) fn index_of(&self, j: u64) -> u64 {
         match self.positions.as_slice() {
             [only] => j * self.cycle + only,
             positions => {
@@ -119,12 +119,12 @@ impl ScheduleSlice {
 
     /// The cycle position of this partition's `j`-th record. With keys, it is the key's number.
     #[inline]
-    pub fn position_of(&self, j: u64) -> u64 {
+    pub(crate) fn position_of(&self, j: u64) -> u64 {
         self.positions[(j % self.positions.len() as u64) as usize]
     }
 
     /// Whether no record ever goes to this partition (possible with few keys).
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.positions.is_empty()
     }
 }

@@ -9,14 +9,14 @@ use crate::executor;
 
 /// Stores a notification until its single waiter consumes it.
 #[derive(Debug, Default)]
-pub struct Signal {
+pub(crate) struct Signal {
     notified: Cell<bool>,
     waiter: RefCell<Option<Waker>>,
 }
 
 impl Signal {
     /// Wakes the waiter, or makes its next wait return immediately.
-    pub fn notify(&self) {
+    pub(crate) fn notify(&self) {
         self.notified.set(true);
         if let Some(waiter) = self.waiter.take() {
             waiter.wake();
@@ -24,7 +24,7 @@ impl Signal {
     }
 
     /// Waits for [`Signal::notify`] or until `timeout` expires.
-    pub async fn wait(&self, timeout: Option<Duration>) {
+    pub(crate) async fn wait(&self, timeout: Option<Duration>) {
         match timeout {
             None => self.notified().await,
             Some(timeout) => {

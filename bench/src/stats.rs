@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 
 /// The length of one interval of the timeline.
-pub const INTERVAL_NS: u64 = 1_000_000_000;
+pub(crate) const INTERVAL_NS: u64 = 1_000_000_000;
 
 /// The highest trackable latency, one hour. Larger values are clamped.
 const HIGHEST_NS: u64 = 3_600_000_000_000;
@@ -17,13 +17,13 @@ const HIGHEST_NS: u64 = 3_600_000_000_000;
 const LOWEST_NS: u64 = 100;
 
 /// An empty latency histogram in nanoseconds, with three significant digits.
-pub fn new_histogram() -> Histogram<u64> {
+pub(crate) fn new_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(LOWEST_NS, HIGHEST_NS, 3).expect("constant bounds are valid")
 }
 
 /// The statistics of one worker for one second.
 #[derive(Debug, Clone)]
-pub struct Interval {
+pub(crate) struct Interval {
     /// The index in the timeline, from 0.
     pub second: u64,
     /// The start time, since the start of the run.
@@ -61,7 +61,7 @@ pub struct Interval {
 }
 
 impl Interval {
-    pub fn new(second: u64) -> Interval {
+    pub(crate) fn new(second: u64) -> Interval {
         Interval {
             second,
             start_ns: second * INTERVAL_NS,
@@ -83,17 +83,17 @@ impl Interval {
     }
 
     /// Counts an error that affected `records` records.
-    pub fn count_error(&mut self, name: &str, records: u64) {
+    pub(crate) fn count_error(&mut self, name: &str, records: u64) {
         *self.errors.entry(name.to_owned()).or_default() += records;
     }
 
     /// Records the latency of a record that was due during the warm-up.
-    pub fn record_warmup_latency(&mut self, latency_ns: u64) {
+    pub(crate) fn record_warmup_latency(&mut self, latency_ns: u64) {
         self.warmup_latency.get_or_insert_with(new_histogram).saturating_record(latency_ns);
     }
 
     /// Merges another worker's statistics for the same second, or adds an interval to the totals.
-    pub fn merge(&mut self, other: &Interval) {
+    pub(crate) fn merge(&mut self, other: &Interval) {
         self.latency.add(&other.latency).expect("all histograms have the same bounds");
         if let Some(latency) = &other.warmup_latency {
             let sum = self.warmup_latency.get_or_insert_with(new_histogram);
@@ -117,7 +117,7 @@ impl Interval {
 
 /// The summary of one interval, as shown in reports.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
-pub struct Point {
+pub(crate) struct Point {
     /// The index in the timeline, from 0.
     pub second: u64,
     /// The start time, since the start of the run.
@@ -150,19 +150,19 @@ pub struct Point {
 
 impl Point {
     /// The end time, since the start of the run.
-    pub fn end_seconds(&self) -> f64 {
+    pub(crate) fn end_seconds(&self) -> f64 {
         self.start_seconds + self.seconds
     }
 
     /// Whether the interval lasts a full second, so that its counts are rates.
-    pub fn is_full_second(&self) -> bool {
+    pub(crate) fn is_full_second(&self) -> bool {
         self.seconds >= 1.0
     }
 }
 
 /// Merges the intervals of all workers with the same role.
 #[derive(Debug)]
-pub struct Collector {
+pub(crate) struct Collector {
     workers: usize,
     warmup_seconds: u64,
     /// Intervals that some workers have not delivered yet, each with the number of workers that have.
@@ -173,7 +173,7 @@ pub struct Collector {
 
 impl Collector {
     /// A collector of `workers` workers that leaves the first `warmup_seconds` out of the totals.
-    pub fn new(workers: usize, warmup_seconds: u64) -> Collector {
+    pub(crate) fn new(workers: usize, warmup_seconds: u64) -> Collector {
         Collector {
             workers,
             warmup_seconds,
@@ -184,7 +184,7 @@ impl Collector {
     }
 
     /// Adds one worker's interval. Returns the merged interval once every worker has delivered it.
-    pub fn deliver(&mut self, interval: Interval) -> Option<(Point, Interval)> {
+    pub(crate) fn deliver(&mut self, interval: Interval) -> Option<(Point, Interval)> {
         let second = interval.second;
         let merged = match self.pending.remove(&second) {
             None => (1, interval),
@@ -202,7 +202,7 @@ impl Collector {
 
     /// Completes the pending intervals at the end of the run. A worker that finishes early does not deliver
     /// the last ones.
-    pub fn close(&mut self) -> Vec<(Point, Interval)> {
+    pub(crate) fn close(&mut self) -> Vec<(Point, Interval)> {
         let pending = std::mem::take(&mut self.pending);
         pending.into_values().map(|(_, interval)| self.complete(interval)).collect()
     }
@@ -238,27 +238,27 @@ impl Collector {
     }
 
     /// The timeline so far.
-    pub fn points(&self) -> &[Point] {
+    pub(crate) fn points(&self) -> &[Point] {
         &self.points
     }
 
     /// The counts and latencies after the warm-up, including the drain.
-    pub fn total(&self) -> &Interval {
+    pub(crate) fn total(&self) -> &Interval {
         &self.total
     }
 
     /// The points between the warm-up and the drain.
-    pub fn measured(&self) -> impl Iterator<Item = &Point> {
+    pub(crate) fn measured(&self) -> impl Iterator<Item = &Point> {
         self.points.iter().filter(|point| !point.warmup && !point.is_drain)
     }
 
     /// The largest backlog at the end of any measured second.
-    pub fn largest_backlog(&self) -> u64 {
+    pub(crate) fn largest_backlog(&self) -> u64 {
         self.measured().map(|point| point.backlog).max().unwrap_or_default()
     }
 
     /// The backlog at the end of the schedule.
-    pub fn final_backlog(&self) -> u64 {
+    pub(crate) fn final_backlog(&self) -> u64 {
         self.measured().last().map_or(0, |point| point.backlog)
     }
 }

@@ -7,10 +7,10 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
 /// The alignment of memory, position and length that direct I/O requires.
-pub const DIRECT_ALIGN: usize = 4096;
+pub(crate) const DIRECT_ALIGN: usize = 4096;
 
 /// Pins the calling thread to `core`.
-pub fn pin_to_core(core: usize) -> io::Result<()> {
+pub(crate) fn pin_to_core(core: usize) -> io::Result<()> {
     // SAFETY: `cpu_set_t` is a plain bit set, for which all zeros is the empty set. CPU_SET stays in bounds
     // for cores below CPU_SETSIZE (asserted), and the kernel only reads the set during the call.
     let result = unsafe {
@@ -23,7 +23,7 @@ pub fn pin_to_core(core: usize) -> io::Result<()> {
 }
 
 /// The cores that this process may run on, ascending.
-pub fn allowed_cores() -> io::Result<Vec<usize>> {
+pub(crate) fn allowed_cores() -> io::Result<Vec<usize>> {
     // SAFETY: all zeros is a valid `cpu_set_t`, the kernel writes at most the given size, and all indexes are
     // below CPU_SETSIZE.
     unsafe {
@@ -36,7 +36,7 @@ pub fn allowed_cores() -> io::Result<Vec<usize>> {
 }
 
 /// The CPU time of the calling thread.
-pub fn thread_cpu_time() -> Duration {
+pub(crate) fn thread_cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the kernel writes one timespec, which lives for the duration of the call.
     let outcome = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
@@ -46,7 +46,7 @@ pub fn thread_cpu_time() -> Duration {
 
 /// Reads from a socket without blocking, bypassing the executor. Fails with [`io::ErrorKind::WouldBlock`] if
 /// no data is available.
-pub fn try_receive(socket: RawFd, buffer: &mut [u8]) -> io::Result<usize> {
+pub(crate) fn try_receive(socket: RawFd, buffer: &mut [u8]) -> io::Result<usize> {
     // SAFETY: the pointer and length come from a slice that is exclusively borrowed for the call. An invalid
     // descriptor only causes an error.
     let received =
@@ -55,7 +55,7 @@ pub fn try_receive(socket: RawFd, buffer: &mut [u8]) -> io::Result<usize> {
 }
 
 /// Preallocates a range of a file, which then reads as zeros.
-pub fn preallocate(file: &File, position: u64, bytes: u64) -> io::Result<()> {
+pub(crate) fn preallocate(file: &File, position: u64, bytes: u64) -> io::Result<()> {
     let [position, bytes] = [position, bytes].map(|n| libc::off_t::try_from(n).map_err(io::Error::other));
     // SAFETY: the call takes no pointers, and the descriptor stays open during it.
     match unsafe { libc::posix_fallocate(file.as_raw_fd(), position?, bytes?) } {
@@ -65,24 +65,24 @@ pub fn preallocate(file: &File, position: u64, bytes: u64) -> io::Result<()> {
 }
 
 /// Zeroed memory whose first byte lies on a [`DIRECT_ALIGN`] boundary.
-pub struct AlignedBuffer {
+pub(crate) struct AlignedBuffer {
     memory: Vec<u8>,
     start: usize,
     len: usize,
 }
 
 impl AlignedBuffer {
-    pub fn new(len: usize) -> AlignedBuffer {
+    pub(crate) fn new(len: usize) -> AlignedBuffer {
         let memory = vec![0; len + DIRECT_ALIGN];
         let start = memory.as_ptr().align_offset(DIRECT_ALIGN);
         AlignedBuffer { memory, start, len }
     }
 
-    pub fn as_mut(&mut self) -> &mut [u8] {
+    pub(crate) fn as_mut(&mut self) -> &mut [u8] {
         &mut self.memory[self.start..self.start + self.len]
     }
 
-    pub fn as_ref(&self) -> &[u8] {
+    pub(crate) fn as_ref(&self) -> &[u8] {
         &self.memory[self.start..self.start + self.len]
     }
 }

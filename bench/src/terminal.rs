@@ -10,12 +10,12 @@ use protocol::redact;
 use crate::error::BenchError;
 
 /// Prints a result. A broken pipe, as with `head`, is not an error.
-pub fn print(text: &str) -> Result<(), BenchError> {
+pub(crate) fn print(text: &str) -> Result<(), BenchError> {
     print_to(&mut io::stdout().lock(), text)
 }
 
 /// Like `print`, for any writer.
-pub fn print_to(out: &mut impl Write, text: &str) -> Result<(), BenchError> {
+pub(crate) fn print_to(out: &mut impl Write, text: &str) -> Result<(), BenchError> {
     match out.write_all(printable_lines(text).as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         outcome => outcome.map_err(|source| BenchError::Output { path: "stdout".into(), source }),
@@ -24,6 +24,6 @@ pub fn print_to(out: &mut impl Write, text: &str) -> Result<(), BenchError> {
 
 /// Prints a line to standard error, with secrets redacted. Write errors are ignored, because they do not
 /// affect the run.
-pub fn print_status(line: impl Display) {
+pub(crate) fn print_status(line: impl Display) {
     let _ = io::stderr().write_all(printable_lines(&redact::message(&format!("{line}\n"))).as_bytes());
 }

@@ -10,34 +10,34 @@ use crate::runner::IntervalSender;
 use crate::stats::{INTERVAL_NS, Interval};
 
 /// The timeline of one worker. Times are nanoseconds since the start of the run.
-pub struct Timeline {
+pub(crate) struct Timeline {
     current: RefCell<Interval>,
     sender: IntervalSender,
     is_finished: Cell<bool>,
 }
 
 impl Timeline {
-    pub fn new(sender: IntervalSender) -> Timeline {
+    pub(crate) fn new(sender: IntervalSender) -> Timeline {
         Timeline { current: RefCell::new(Interval::new(0)), sender, is_finished: Cell::new(false) }
     }
 
     /// When the schedule ends: earlier than planned if the run was interrupted.
-    pub fn end_ns(&self) -> u64 {
+    pub(crate) fn end_ns(&self) -> u64 {
         self.sender.end_ns()
     }
 
     /// The current interval as of the last `roll`.
-    pub fn current(&self) -> RefMut<'_, Interval> {
+    pub(crate) fn current(&self) -> RefMut<'_, Interval> {
         self.current.borrow_mut()
     }
 
     /// Publishes the intervals that have ended by `now_ns`. Call it before counting an event.
-    pub fn roll(&self, now_ns: u64) {
+    pub(crate) fn roll(&self, now_ns: u64) {
         self.roll_with_backlog(now_ns, |_| 0);
     }
 
     /// Like [`Timeline::roll`]; `backlog` returns the backlog at the last moment of an interval.
-    pub fn roll_with_backlog(&self, now_ns: u64, backlog: impl Fn(u64) -> u64) {
+    pub(crate) fn roll_with_backlog(&self, now_ns: u64, backlog: impl Fn(u64) -> u64) {
         while !self.is_finished.get() {
             let boundary_ns = self.boundary_ns();
             if now_ns < boundary_ns {
@@ -48,7 +48,7 @@ impl Timeline {
     }
 
     /// Publishes the last interval, which ends at `now_ns`. Later events are ignored.
-    pub fn finish(&self, now_ns: u64, backlog: u64) {
+    pub(crate) fn finish(&self, now_ns: u64, backlog: u64) {
         self.roll(now_ns);
         self.publish(now_ns, backlog);
         self.is_finished.set(true);

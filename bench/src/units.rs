@@ -6,7 +6,7 @@ use crate::error::BenchError;
 
 /// An invalid number on the command line. The message names the value and the accepted forms.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum UnitError {
+pub(crate) enum UnitError {
     /// The text is not a number followed by a known suffix.
     #[error("invalid {kind} '{text}': expected {allowed}")]
     Malformed {
@@ -28,12 +28,12 @@ fn split(text: &str) -> Option<(f64, &str)> {
 }
 
 /// Rounds a duration up to whole seconds.
-pub fn ceil_seconds(duration: Duration) -> u64 {
+pub(crate) fn ceil_seconds(duration: Duration) -> u64 {
     duration.as_secs_f64().ceil() as u64
 }
 
 /// Rejects a measurement time below one second.
-pub fn validate_duration(duration: Duration) -> Result<(), BenchError> {
+pub(crate) fn validate_duration(duration: Duration) -> Result<(), BenchError> {
     if duration < Duration::from_secs(1) {
         return Err(BenchError::Option(format!("--duration must be at least 1s, got {duration:?}")));
     }
@@ -42,7 +42,7 @@ pub fn validate_duration(duration: Duration) -> Result<(), BenchError> {
 
 /// The target rate of producers.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Rate {
+pub(crate) enum Rate {
     /// Open loop: this many records per second, regardless of the broker's speed.
     PerSecond(f64),
     /// Closed loop: as fast as the requests in flight allow.
@@ -50,7 +50,7 @@ pub enum Rate {
 }
 
 /// Parses `1000`, `50k`, `1M`, `1.5M/s` or `max`.
-pub fn parse_rate(text: &str) -> Result<Rate, UnitError> {
+pub(crate) fn parse_rate(text: &str) -> Result<Rate, UnitError> {
     const ALLOWED: &str = "records per second, such as 1000, 50k or 1M, or 'max' for a closed loop";
     let malformed = || UnitError::Malformed { text: text.to_owned(), kind: "rate", allowed: ALLOWED };
     if text.eq_ignore_ascii_case("max") {
@@ -70,7 +70,7 @@ pub fn parse_rate(text: &str) -> Result<Rate, UnitError> {
 
 /// Parses `100`, `1KiB`, `16k`, `1MiB`, `1MB` into bytes (`k`, `m`, `g` alone are powers of 1024, as in
 /// `KiB`).
-pub fn parse_size(text: &str) -> Result<usize, UnitError> {
+pub(crate) fn parse_size(text: &str) -> Result<usize, UnitError> {
     const ALLOWED: &str = "a number of bytes, such as 100, 1KiB, 16k, 1MiB, 1MB or 1GiB";
     let malformed = || UnitError::Malformed { text: text.to_owned(), kind: "size", allowed: ALLOWED };
     let (number, suffix) = split(text).ok_or_else(malformed)?;
@@ -89,7 +89,7 @@ pub fn parse_size(text: &str) -> Result<usize, UnitError> {
 }
 
 /// Parses `30`, `30s`, `500ms`, `2m`, `1h` (a bare number is seconds).
-pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     const ALLOWED: &str = "a value such as 30s, 500ms, 250us, 2m or 1h";
     let malformed = || UnitError::Malformed { text: text.to_owned(), kind: "duration", allowed: ALLOWED };
     let (number, suffix) = split(text).ok_or_else(malformed)?;
@@ -106,7 +106,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
 }
 
 /// Parses a set of cores: `1`, `0-3`, `0,2,4-5`.
-pub fn parse_cores(text: &str) -> Result<Vec<usize>, UnitError> {
+pub(crate) fn parse_cores(text: &str) -> Result<Vec<usize>, UnitError> {
     let malformed = || UnitError::Malformed {
         text: text.to_owned(),
         kind: "core list",
@@ -128,27 +128,27 @@ pub fn parse_cores(text: &str) -> Result<Vec<usize>, UnitError> {
 }
 
 /// `1234567.0` as `1.23M`: for counts and rates of records.
-pub fn count(value: f64) -> String {
+pub(crate) fn count(value: f64) -> String {
     scaled(value, 1000.0, &["", "k", "M", "G", "T"])
 }
 
 /// Bytes per second as `1.23 GB/s` (powers of 1000, as network and disk figures are written).
-pub fn bytes_per_second(value: f64) -> String {
+pub(crate) fn bytes_per_second(value: f64) -> String {
     scaled(value, 1000.0, &[" B/s", " kB/s", " MB/s", " GB/s", " TB/s"])
 }
 
 /// Bytes as `1.50 MiB`.
-pub fn bytes(value: f64) -> String {
+pub(crate) fn bytes(value: f64) -> String {
     scaled(value, 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB"])
 }
 
 /// Nanoseconds as `123 µs`, `1.23 ms` or `4.56 s`.
-pub fn nanos(value: u64) -> String {
+pub(crate) fn nanos(value: u64) -> String {
     scaled(value as f64, 1000.0, &[" ns", " µs", " ms", " s"])
 }
 
 /// A fraction as `41.2 %`.
-pub fn percent(fraction: f64) -> String {
+pub(crate) fn percent(fraction: f64) -> String {
     format!("{:.1} %", fraction * 100.0)
 }
 

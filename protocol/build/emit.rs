@@ -7,7 +7,7 @@ use crate::{
 use std::fmt::Write;
 
 /// The text of `messages.rs`.
-pub fn messages(modules: &[Module]) -> String {
+pub(crate) fn messages(modules: &[Module]) -> String {
     let mut out = String::new();
     for module in modules.iter().filter(|module| !module.messages.is_empty()) {
         let doc = match &module.api {
@@ -151,7 +151,7 @@ fn needs_default_impl(s: &Struct) -> bool {
 }
 
 /// The default value of the field as a Rust expression.
-pub fn default_value(field: &Field) -> String {
+pub(crate) fn default_value(field: &Field) -> String {
     if field.null_default() {
         return "None".to_string();
     }
@@ -261,7 +261,7 @@ fn callback_macro(out: &mut String, modules: &[Module]) {
 }
 
 /// The text of `api_key.rs`.
-pub fn api_key(modules: &[Module]) -> String {
+pub(crate) fn api_key(modules: &[Module]) -> String {
     let mut apis: Vec<_> = modules.iter().filter_map(|module| Some((module.api.as_ref()?, module))).collect();
     apis.sort_by_key(|(api, _)| api.key);
     let mut out = String::new();

@@ -7,13 +7,13 @@ use crate::{
 use std::fmt::Write;
 
 /// Which of the versions that contain a struct are flexible. `When` holds the condition on `version`.
-pub enum Flexible {
+pub(crate) enum Flexible {
     Never,
     Always,
     When(String),
 }
 
-pub fn flexible(message: &Message, s: &Struct) -> Flexible {
+pub(crate) fn flexible(message: &Message, s: &Struct) -> Flexible {
     match message.flexible_from {
         Some(from) if from <= s.versions.low => Flexible::Always,
         Some(from) if from <= s.versions.high => Flexible::When(format!("version >= {from}")),
@@ -22,7 +22,7 @@ pub fn flexible(message: &Message, s: &Struct) -> Flexible {
 }
 
 /// Emits `let flexible = …;`.
-pub fn flexible_binding(out: &mut String, message: &Message, s: &Struct) {
+pub(crate) fn flexible_binding(out: &mut String, message: &Message, s: &Struct) {
     let value = match flexible(message, s) {
         Flexible::Never => "false".to_string(),
         Flexible::Always => "true".to_string(),
@@ -31,7 +31,7 @@ pub fn flexible_binding(out: &mut String, message: &Message, s: &Struct) {
     writeln!(out, "let flexible = {value};").unwrap();
 }
 
-pub fn decode(out: &mut String, message: &Message, s: &Struct) {
+pub(crate) fn decode(out: &mut String, message: &Message, s: &Struct) {
     writeln!(out, "#[allow(unused_variables, clippy::manual_range_contains)]").unwrap();
     writeln!(
         out,

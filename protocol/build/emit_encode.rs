@@ -7,7 +7,7 @@ use crate::{
 };
 use std::fmt::Write;
 
-pub fn encode(out: &mut String, message: &Message, s: &Struct) {
+pub(crate) fn encode(out: &mut String, message: &Message, s: &Struct) {
     writeln!(out, "#[allow(unused_variables, clippy::manual_range_contains)]").unwrap();
     writeln!(
         out,

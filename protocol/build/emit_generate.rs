@@ -5,7 +5,7 @@
 use crate::model::{Base, Field, Message, Module, Struct};
 use std::fmt::Write;
 
-pub fn generators(modules: &[Module]) -> String {
+pub(crate) fn generators(modules: &[Module]) -> String {
     let mut out = String::new();
     for module in modules {
         for message in &module.messages {

@@ -2,23 +2,23 @@
 
 /// An inclusive range of versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Range {
+pub(crate) struct Range {
     pub low: i16,
     pub high: i16,
 }
 
 impl Range {
-    pub fn contains(self, version: i16) -> bool {
+    pub(crate) fn contains(self, version: i16) -> bool {
         self.low <= version && version <= self.high
     }
 
-    pub fn intersect(self, other: Range) -> Range {
+    pub(crate) fn intersect(self, other: Range) -> Range {
         Range { low: self.low.max(other.low), high: self.high.min(other.high) }
     }
 
     /// The condition that `version` is in this range, given that it is in `valid`. `None` if that always
     /// holds.
-    pub fn condition(self, valid: Range) -> Option<String> {
+    pub(crate) fn condition(self, valid: Range) -> Option<String> {
         match (self.low <= valid.low, self.high >= valid.high) {
             (true, true) => None,
             (false, true) => Some(format!("version >= {}", self.low)),
@@ -30,28 +30,28 @@ impl Range {
 }
 
 /// One Rust module: an API, or a few data messages that belong together.
-pub struct Module {
+pub(crate) struct Module {
     pub name: String,
     pub api: Option<Api>,
     pub messages: Vec<Message>,
 }
 
 /// An API key. Its module has no messages if the schema gives only its name and first flexible version.
-pub struct Api {
+pub(crate) struct Api {
     pub name: String,
     pub key: i16,
     pub flexible_from: Option<i16>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Request,
     Response,
     Data,
 }
 
 /// A top-level message; `structs[0]` is the message itself.
-pub struct Message {
+pub(crate) struct Message {
     pub name: String,
     pub kind: Kind,
     pub versions: Range,
@@ -60,24 +60,24 @@ pub struct Message {
 }
 
 impl Message {
-    pub fn find(&self, name: &str) -> &Struct {
+    pub(crate) fn find(&self, name: &str) -> &Struct {
         self.structs
             .iter()
             .find(|s| s.name == name)
             .unwrap_or_else(|| panic!("{}: no struct {name}", self.name))
     }
 
-    pub fn flexible(&self, version: i16) -> bool {
+    pub(crate) fn flexible(&self, version: i16) -> bool {
         self.flexible_from.is_some_and(|from| version >= from)
     }
 
     /// Whether any version in use is flexible, so that the structs carry unknown tagged fields.
-    pub fn ever_flexible(&self) -> bool {
+    pub(crate) fn ever_flexible(&self) -> bool {
         self.flexible(self.versions.high)
     }
 
     /// Whether the struct borrows from the frame and so has a lifetime parameter.
-    pub fn borrows(&self, s: &Struct) -> bool {
+    pub(crate) fn borrows(&self, s: &Struct) -> bool {
         self.ever_flexible()
             || s.fields.iter().any(|field| match &field.base {
                 Base::String | Base::Bytes | Base::Records => true,
@@ -87,17 +87,17 @@ impl Message {
     }
 
     /// The Rust type of the struct, with its lifetime if it has one.
-    pub fn struct_type(&self, s: &Struct) -> String {
+    pub(crate) fn struct_type(&self, s: &Struct) -> String {
         if self.borrows(s) { format!("{}<'a>", s.name) } else { s.name.clone() }
     }
 
     /// The minimum encoded size of the struct over all of its versions.
-    pub fn min_wire_size(&self, s: &Struct) -> usize {
+    pub(crate) fn min_wire_size(&self, s: &Struct) -> usize {
         self.min_of_versions(s, false)
     }
 
     /// Like [`Message::min_wire_size`], but assumes one element in each `few` array.
-    pub fn usual_wire_size(&self, s: &Struct) -> usize {
+    pub(crate) fn usual_wire_size(&self, s: &Struct) -> usize {
         self.min_of_versions(s, true)
     }
 
@@ -151,7 +151,7 @@ impl Message {
     }
 }
 
-pub struct Struct {
+pub(crate) struct Struct {
     pub name: String,
     /// The versions in which the struct can occur.
     pub versions: Range,
@@ -160,12 +160,12 @@ pub struct Struct {
 
 impl Struct {
     /// The untagged fields, in wire order.
-    pub fn untagged(&self) -> impl Iterator<Item = &Field> {
+    pub(crate) fn untagged(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(|field| field.tag.is_none())
     }
 
     /// Tagged fields by ascending tag.
-    pub fn tagged(&self) -> Vec<&Field> {
+    pub(crate) fn tagged(&self) -> Vec<&Field> {
         let mut tagged: Vec<_> = self.fields.iter().filter(|field| field.tag.is_some()).collect();
         tagged.sort_by_key(|field| field.tag);
         tagged
@@ -173,7 +173,7 @@ impl Struct {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Base {
+pub(crate) enum Base {
     Bool,
     Int8,
     Int16,
@@ -188,7 +188,7 @@ pub enum Base {
     Struct(String),
 }
 
-pub struct Field {
+pub(crate) struct Field {
     pub name: String,
     pub base: Base,
     pub array: bool,
@@ -207,12 +207,12 @@ pub struct Field {
 
 impl Field {
     /// Whether the default value is null.
-    pub fn null_default(&self) -> bool {
+    pub(crate) fn null_default(&self) -> bool {
         self.default.as_deref() == Some("null")
     }
 
     /// The field's name as a Rust identifier.
-    pub fn ident(&self) -> String {
+    pub(crate) fn ident(&self) -> String {
         match self.name.as_str() {
             "match" | "type" => format!("r#{}", self.name),
             _ => self.name.clone(),

@@ -5,7 +5,7 @@ use crate::model::{Api, Base, Field, Kind, Message, Module, Range, Struct};
 /// A line number and an error message.
 type ParseError = (usize, String);
 
-pub fn parse(text: &str) -> Result<Vec<Module>, ParseError> {
+pub(crate) fn parse(text: &str) -> Result<Vec<Module>, ParseError> {
     let lines: Vec<Line> = text
         .lines()
         .enumerate()

@@ -175,7 +175,7 @@ struct Waiter {
 }
 
 impl ByteGate {
-    pub fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self {
             limit: Cell::new(limit),
             used: Cell::default(),
@@ -185,7 +185,7 @@ impl ByteGate {
     }
 
     /// Changes the limit. Operations in flight are not affected.
-    pub fn set_limit(&self, limit: usize) {
+    pub(crate) fn set_limit(&self, limit: usize) {
         if self.limit.replace(limit) < limit {
             self.wake_first();
         }
@@ -193,7 +193,7 @@ impl ByteGate {
 
     /// Waits until all earlier waiters have been admitted and `bytes` more fit. A request larger than the
     /// limit runs alone.
-    pub async fn acquire(&self, bytes: usize) -> ByteGateGuard<'_> {
+    pub(crate) async fn acquire(&self, bytes: usize) -> ByteGateGuard<'_> {
         let pending = PendingAcquire { gate: self, ticket: self.next_ticket.get() };
         self.next_ticket.set(pending.ticket + 1);
         poll_fn(|cx| pending.poll_acquire(bytes, cx.waker())).await;

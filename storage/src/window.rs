@@ -94,22 +94,22 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    pub fn new(window: Arc<Window>) -> Self {
+    pub(crate) fn new(window: Arc<Window>) -> Self {
         Sampler { window, sample: Sample::default(), baseline: Duration::ZERO, baseline_samples: 0 }
     }
 
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.window.size.load(Relaxed)
     }
 
     /// The last median at size 1, or zero.
-    pub fn baseline(&self) -> Duration {
+    pub(crate) fn baseline(&self) -> Duration {
         self.baseline
     }
 
     /// Records a commit's latency. `has_demand` is whether the window was limiting any I/O when the commit
     /// ended.
-    pub fn record_commit(&mut self, latency: Duration, has_demand: bool) {
+    pub(crate) fn record_commit(&mut self, latency: Duration, has_demand: bool) {
         let (size, sample) = (self.size(), &mut self.sample);
         if sample.size != size || sample.commits == SAMPLE_COMMITS {
             *sample = Sample { size, ..Sample::default() };

@@ -11,33 +11,33 @@ use super::{Client, Connection};
 use crate::error::BenchError;
 
 /// Sent as `client.id`.
-pub const CLIENT_ID: &str = "bench";
+pub(crate) const CLIENT_ID: &str = "bench";
 /// Kafka's default `request.timeout.ms`.
-pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Kafka's name for connections that are neither encrypted nor authenticated.
 const PLAINTEXT: &str = "PLAINTEXT";
 
 /// The connection settings of a run, by option name.
-pub type ConnectionSettings = Vec<(&'static str, String)>;
+pub(crate) type ConnectionSettings = Vec<(&'static str, String)>;
 
 /// The brokers of a run. Cheap to clone, and can be sent to other threads.
 #[derive(Debug, Clone)]
-pub struct Brokers(Arc<Cluster>);
+pub(crate) struct Brokers(Arc<Cluster>);
 
 impl Brokers {
     /// Resolves the brokers from the command-line options.
-    pub fn from_args(args: &ConnectArgs) -> Result<Brokers, BenchError> {
+    pub(crate) fn from_args(args: &ConnectArgs) -> Result<Brokers, BenchError> {
         let cluster = args.cluster().map_err(|error| BenchError::Option(error.to_string()))?;
         Ok(Brokers(Arc::new(cluster)))
     }
 
     /// A new client, which shares no connection with others.
-    pub fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         self.client_with_retry_timeout(REQUEST_TIMEOUT)
     }
 
     /// Like [`Brokers::client`], with another retry timeout.
-    pub fn client_with_retry_timeout(&self, retry_timeout: Duration) -> Client {
+    pub(crate) fn client_with_retry_timeout(&self, retry_timeout: Duration) -> Client {
         let config = Config {
             credentials: self.0.connector.security.credentials.clone(),
             retry_timeout,
@@ -47,7 +47,7 @@ impl Brokers {
     }
 
     /// The connection settings for the report, including the cipher that `client` negotiates.
-    pub async fn settings(&self, client: &Client) -> Result<ConnectionSettings, ClientError> {
+    pub(crate) async fn settings(&self, client: &Client) -> Result<ConnectionSettings, ClientError> {
         let mut settings = vec![("bootstrap", self.0.bootstrap.join(","))];
         let protocol = self.0.connector.protocol();
         if protocol != PLAINTEXT {
@@ -62,7 +62,7 @@ impl Brokers {
 
 /// Opens a connection for a produce or fetch loop, to the address in the client's latest metadata. It
 /// bypasses the client's pool, so that the client keeps its own connection for metadata refreshes.
-pub async fn connect_to_broker(client: &Client, id: i32) -> Result<Connection, ClientError> {
+pub(crate) async fn connect_to_broker(client: &Client, id: i32) -> Result<Connection, ClientError> {
     let address = client.cached_brokers().remove(&id).ok_or(ClientError::UnknownBroker { id })?;
     Connection::open(client.transport(), client.config(), &address).await
 }

@@ -16,8 +16,8 @@ mod tls;
 mod topic;
 mod transport;
 
-pub use brokers::{Brokers, CLIENT_ID, ConnectionSettings, REQUEST_TIMEOUT, connect_to_broker};
-pub use kafka_client::Topic;
-pub use socket::{FrameReader, Socket};
-pub use topic::{ensure_topic, leaders, list_offsets};
-pub use transport::{Client, Connection, FramedSocket, TransactionalProducer};
+pub(crate) use brokers::{Brokers, CLIENT_ID, ConnectionSettings, REQUEST_TIMEOUT, connect_to_broker};
+pub(crate) use kafka_client::Topic;
+pub(crate) use socket::{FrameReader, Socket};
+pub(crate) use topic::{ensure_topic, leaders, list_offsets};
+pub(crate) use transport::{Client, Connection, FramedSocket, TransactionalProducer};

@@ -32,7 +32,7 @@ const RECEIVE_BYTES: usize = 64 << 10;
 /// Limits the TCP and the TLS handshake each, so that an unreachable broker does not delay a failover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub struct Socket {
+pub(crate) struct Socket {
     /// The broker's `host:port`, for error messages.
     address: String,
     stream: RefCell<TcpStream>,
@@ -41,7 +41,7 @@ pub struct Socket {
 
 impl Socket {
     /// Connects to `host:port`, and performs the TLS handshake if `connector` requires one.
-    pub async fn connect(
+    pub(crate) async fn connect(
         connector: &Connector,
         address: &str,
         timeout: Duration,
@@ -87,12 +87,12 @@ impl Socket {
     }
 
     /// The error for a malformed response.
-    pub fn protocol_error(&self, reason: impl ToString) -> ClientError {
+    pub(crate) fn protocol_error(&self, reason: impl ToString) -> ClientError {
         ClientError::Protocol { address: self.address.clone(), reason: reason.to_string() }
     }
 
     /// Waits up to `timeout` for a response. After a timeout the socket must not be used again.
-    pub async fn with_timeout<T>(
+    pub(crate) async fn with_timeout<T>(
         &self,
         timeout: Duration,
         response: impl Future<Output = Result<T, ClientError>>,
@@ -104,7 +104,7 @@ impl Socket {
     }
 
     /// The negotiated cipher suite, if the connection uses TLS.
-    pub fn cipher(&self) -> Option<CipherSuite> {
+    pub(crate) fn cipher(&self) -> Option<CipherSuite> {
         self.tls.as_ref()?.cipher()
     }
 
@@ -140,7 +140,7 @@ impl Socket {
     }
 
     /// Writes an encoded request.
-    pub async fn write_frame(&self, frame: Few<Bytes>) -> Result<(), ClientError> {
+    pub(crate) async fn write_frame(&self, frame: Few<Bytes>) -> Result<(), ClientError> {
         for segment in frame {
             self.write_all(&segment).await?;
         }
@@ -148,7 +148,7 @@ impl Socket {
     }
 
     /// Writes all of `bytes`, encrypted if the connection uses TLS.
-    pub async fn write_all(&self, bytes: &[u8]) -> Result<(), ClientError> {
+    pub(crate) async fn write_all(&self, bytes: &[u8]) -> Result<(), ClientError> {
         let Some(tls) = &self.tls else { return self.send_all(bytes).await };
         for chunk in bytes.chunks(SEND_BYTES) {
             let exhausted = || self.io_error(io::Error::other("the TLS session cannot encrypt more data"));
@@ -217,7 +217,7 @@ impl Socket {
 }
 
 /// The receiving side of a connection: a buffer from which whole frames are taken.
-pub struct FrameReader {
+pub(crate) struct FrameReader {
     buffer: Vec<u8>,
     /// `start..end` is the range of received bytes that have not been returned yet.
     start: usize,
@@ -225,13 +225,13 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    pub fn new() -> FrameReader {
+    pub(crate) fn new() -> FrameReader {
         FrameReader { buffer: vec![0; RECEIVE_BYTES], start: 0, end: 0 }
     }
 
     /// Waits for the next complete frame and returns it without the length prefix. The slice is valid until
     /// the next call.
-    pub async fn next(&mut self, socket: &Socket) -> Result<&[u8], ClientError> {
+    pub(crate) async fn next(&mut self, socket: &Socket) -> Result<&[u8], ClientError> {
         self.fill(socket, 4).await?;
         let prefix = &self.buffer[self.start..self.start + 4];
         let len = i32::from_be_bytes([prefix[0], prefix[1], prefix[2], prefix[3]]);

@@ -9,12 +9,12 @@ use rustls::pki_types::ServerName;
 use rustls::{CipherSuite, ClientConfig, Error};
 
 /// Maximum ciphertext per socket read.
-pub const RECEIVE_BYTES: usize = 64 << 10;
+pub(crate) const RECEIVE_BYTES: usize = 64 << 10;
 /// Maximum plaintext per socket write.
-pub const SEND_BYTES: usize = 64 << 10;
+pub(crate) const SEND_BYTES: usize = 64 << 10;
 
 /// A TLS session and its buffers.
-pub struct Tls {
+pub(crate) struct Tls {
     session: RefCell<Session<UnbufferedClientConnection>>,
     /// Reused for ciphertext. A read in progress takes it.
     receive_buffer: RefCell<Vec<u8>>,
@@ -28,7 +28,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    pub fn new(config: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Tls, Error> {
+    pub(crate) fn new(config: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Tls, Error> {
         let session = Session::new(UnbufferedClientConnection::new(config, name)?);
         Ok(Tls {
             session: RefCell::new(session),
@@ -40,22 +40,22 @@ impl Tls {
         })
     }
 
-    pub fn is_handshaking(&self) -> bool {
+    pub(crate) fn is_handshaking(&self) -> bool {
         self.session.borrow().is_handshaking()
     }
 
     /// The negotiated cipher suite.
-    pub fn cipher(&self) -> Option<CipherSuite> {
+    pub(crate) fn cipher(&self) -> Option<CipherSuite> {
         self.session.borrow().cipher()
     }
 
     /// Takes the pending TLS control messages.
-    pub fn take_control_messages(&self) -> Vec<u8> {
+    pub(crate) fn take_control_messages(&self) -> Vec<u8> {
         self.control_messages.take()
     }
 
     /// Takes the receive buffer. Return it with [`Tls::decrypt`].
-    pub fn take_receive_buffer(&self) -> Vec<u8> {
+    pub(crate) fn take_receive_buffer(&self) -> Vec<u8> {
         let mut buffer = self.receive_buffer.take();
         buffer.resize(RECEIVE_BYTES, 0);
         buffer
@@ -63,7 +63,7 @@ impl Tls {
 
     /// Decrypts the first `received` bytes of `buffer` into `out`, and keeps the plaintext that does not fit.
     /// Returns the bytes written.
-    pub fn decrypt(
+    pub(crate) fn decrypt(
         &self,
         mut buffer: Vec<u8>,
         received: usize,
@@ -86,7 +86,7 @@ impl Tls {
     }
 
     /// Copies buffered plaintext into `out` and returns its length.
-    pub fn read_buffered(&self, out: &mut [u8]) -> usize {
+    pub(crate) fn read_buffered(&self, out: &mut [u8]) -> usize {
         let plaintext = self.plaintext.borrow();
         let rest = &plaintext[self.consumed.get()..];
         let bytes = rest.len().min(out.len());
@@ -97,7 +97,7 @@ impl Tls {
 
     /// Returns the send buffer and the length of the TLS records in it, or `None` if the session cannot
     /// encrypt more data. Recycle the buffer after sending.
-    pub fn encrypt(&self, plaintext: &[u8]) -> Option<(Vec<u8>, usize)> {
+    pub(crate) fn encrypt(&self, plaintext: &[u8]) -> Option<(Vec<u8>, usize)> {
         let mut buffer = self.send_buffer.take();
         let reply = self.control_messages.take();
         if buffer.len() < reply.len() {
@@ -111,7 +111,7 @@ impl Tls {
     }
 
     /// Keeps the send buffer for the next write.
-    pub fn recycle_send_buffer(&self, send_buffer: Vec<u8>) {
+    pub(crate) fn recycle_send_buffer(&self, send_buffer: Vec<u8>) {
         self.send_buffer.replace(send_buffer);
     }
 }

@@ -13,7 +13,7 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates the topic if it does not exist, and waits until every partition has a leader. Also returns the
 /// connection settings.
-pub async fn ensure_topic(
+pub(crate) async fn ensure_topic(
     brokers: Brokers,
     name: String,
     partitions: u32,
@@ -43,12 +43,12 @@ async fn create_topic(client: &Client, name: &str, partitions: u32) -> Result<()
 }
 
 /// The leaders' broker ids by partition index; -1 for an offline partition.
-pub fn leaders(topic: &Topic) -> BTreeMap<i32, i32> {
+pub(crate) fn leaders(topic: &Topic) -> BTreeMap<i32, i32> {
     topic.partitions.iter().map(|partition| (partition.index, partition.leader)).collect()
 }
 
 /// An offset of each of `partitions`, by partition index. Fails if one is offline.
-pub async fn list_offsets(
+pub(crate) async fn list_offsets(
     client: &Client,
     topic: &Topic,
     partitions: &[i32],

@@ -11,20 +11,20 @@ use protocol::wire::Few;
 use super::{FrameReader, Socket};
 
 /// A client of the run's cluster. It stays on the executor on which it first connects.
-pub type Client = kafka_client::Client<GlommioTransport>;
+pub(crate) type Client = kafka_client::Client<GlommioTransport>;
 /// An authenticated connection to a broker.
-pub type Connection = kafka_client::Connection<FramedSocket>;
+pub(crate) type Connection = kafka_client::Connection<FramedSocket>;
 /// The producer of one transactional id.
-pub type TransactionalProducer = kafka_client::TransactionalProducer<GlommioTransport>;
+pub(crate) type TransactionalProducer = kafka_client::TransactionalProducer<GlommioTransport>;
 
 /// Opens [`Socket`]s with a cluster's TLS settings.
-pub struct GlommioTransport {
+pub(crate) struct GlommioTransport {
     cluster: Arc<Cluster>,
     origin: Instant,
 }
 
 impl GlommioTransport {
-    pub fn new(cluster: Arc<Cluster>) -> GlommioTransport {
+    pub(crate) fn new(cluster: Arc<Cluster>) -> GlommioTransport {
         GlommioTransport { cluster, origin: Instant::now() }
     }
 }
@@ -47,7 +47,7 @@ impl Transport for GlommioTransport {
 }
 
 /// A socket and its receive buffer.
-pub struct FramedSocket {
+pub(crate) struct FramedSocket {
     pub socket: Socket,
     pub reader: FrameReader,
 }

@@ -23,7 +23,7 @@ use run::WorkerSetup;
 
 /// Options of `bench commits`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct CommitsArgs {
+pub(crate) struct CommitsArgs {
     #[command(flatten)]
     connect: ConnectArgs,
     /// Topic to commit offsets for; created with one partition per member if it does not exist
@@ -95,7 +95,7 @@ impl CommitsArgs {
     }
 }
 
-pub fn run(args: &CommitsArgs) -> Result<(), BenchError> {
+pub(crate) fn run(args: &CommitsArgs) -> Result<(), BenchError> {
     units::validate_duration(args.duration)?;
     measure_and_report(&args.output, &args.limits, false, || measure(args))
 }

@@ -23,7 +23,7 @@ const TICK: Duration = Duration::from_millis(20);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The configuration of a worker, which is sent to its thread.
-pub struct WorkerSetup {
+pub(crate) struct WorkerSetup {
     args: CommitsArgs,
     brokers: Brokers,
     /// The partitions that each of its members commits.
@@ -32,7 +32,7 @@ pub struct WorkerSetup {
 
 impl WorkerSetup {
     /// Configures worker `index` of `workers`. Members are assigned to workers round-robin.
-    pub fn new(
+    pub(crate) fn new(
         args: &CommitsArgs,
         brokers: &Brokers,
         partitions: i32,

@@ -4,7 +4,7 @@ use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
 
 /// Kafka's isolation levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Isolation {
+pub(crate) enum Isolation {
     /// Read all records, including those of aborted and open transactions
     #[value(name = "read_uncommitted", aliases = ["read-uncommitted", "uncommitted"])]
     ReadUncommitted,
@@ -15,7 +15,7 @@ pub enum Isolation {
 
 impl Isolation {
     /// The `isolation_level` of Fetch requests.
-    pub fn level(self) -> i8 {
+    pub(crate) fn level(self) -> i8 {
         match self {
             Isolation::ReadUncommitted => READ_UNCOMMITTED,
             Isolation::ReadCommitted => READ_COMMITTED,

@@ -34,13 +34,13 @@ use crate::runner::{IntervalSender, Runner, Worker};
 use crate::stats::{Collector, INTERVAL_NS};
 use crate::units;
 
-pub use isolation::Isolation;
-pub use run::{ConsumerSetup, ConsumerSummary, GroupConfig, ReadyConsumer, StopCondition};
-pub use verification::Verification;
+pub(crate) use isolation::Isolation;
+pub(crate) use run::{ConsumerSetup, ConsumerSummary, GroupConfig, ReadyConsumer, StopCondition};
+pub(crate) use verification::Verification;
 
 /// The starting position of consumers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum StartPosition {
+pub(crate) enum StartPosition {
     /// Start at the log end offset and measure end-to-end latency
     Tail,
     /// Start at the log start offset and read up to the current log end offset
@@ -49,7 +49,7 @@ pub enum StartPosition {
 
 /// Options of `bench consume`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct ConsumeArgs {
+pub(crate) struct ConsumeArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// Starting position
@@ -88,7 +88,7 @@ pub struct ConsumeArgs {
 /// Fetch and verification options.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Consumer")]
-pub struct FetchArgs {
+pub(crate) struct FetchArgs {
     /// Skip verification. By default, record checksums and sequence numbers and batch CRCs and offsets are
     /// checked, and the exit status is 1 if any record is lost, duplicated, out of order or corrupt
     #[arg(long)]
@@ -112,7 +112,7 @@ pub struct FetchArgs {
 
 impl FetchArgs {
     /// Rejects fetch sizes above 256 MiB.
-    pub fn validate(&self) -> Result<(), BenchError> {
+    pub(crate) fn validate(&self) -> Result<(), BenchError> {
         match self.fetch_max_bytes.max(self.partition_max_bytes) {
             bytes if bytes > 256 << 20 => Err(BenchError::Option(format!(
                 "--fetch-max-bytes and --partition-max-bytes must be at most 256MiB, got {bytes}"
@@ -122,7 +122,7 @@ impl FetchArgs {
     }
 
     /// Whether the isolation level is `read_committed`.
-    pub fn is_read_committed(&self) -> bool {
+    pub(crate) fn is_read_committed(&self) -> bool {
         self.isolation == Some(Isolation::ReadCommitted)
     }
 
@@ -132,7 +132,7 @@ impl FetchArgs {
     }
 
     /// The settings for the report.
-    pub fn settings(&self) -> Vec<(&'static str, String)> {
+    pub(crate) fn settings(&self) -> Vec<(&'static str, String)> {
         let mut settings = vec![
             ("verify", (!self.no_verify).to_string()),
             ("fetch-max-bytes", self.fetch_max_bytes.to_string()),
@@ -220,7 +220,7 @@ impl Worker for ConsumerSetup {
     }
 }
 
-pub fn run(args: &ConsumeArgs) -> Result<(), BenchError> {
+pub(crate) fn run(args: &ConsumeArgs) -> Result<(), BenchError> {
     args.validate()?;
     let measure = if args.queue.share { share::measure } else { measure };
     measure_and_report(&args.output, &args.limits, false, || measure(args))
@@ -297,7 +297,7 @@ fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
 }
 
 /// Builds the report of the consumers for the time between the warm-up and `end_ns`.
-pub fn consumer_report(
+pub(crate) fn consumer_report(
     collector: &Collector,
     summary: ConsumerSummary,
     started_unix_ms: u64,

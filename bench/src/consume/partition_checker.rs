@@ -15,7 +15,7 @@ const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 /// The measurements and checks to perform besides counting.
 #[derive(Debug, Clone, Copy)]
-pub struct Checks {
+pub(crate) struct Checks {
     /// Enables latency measurement. Records with an intended send time before this Unix time in nanoseconds
     /// count as warm-up.
     pub latency_from: Option<u64>,
@@ -27,7 +27,7 @@ pub struct Checks {
 
 /// The data of one partition in a fetch response.
 #[derive(Debug, Clone, Copy)]
-pub struct FetchedPartition<'a> {
+pub(crate) struct FetchedPartition<'a> {
     /// Record batches. The last one may be truncated.
     pub bytes: &'a [u8],
     /// The fetch offset.
@@ -38,7 +38,7 @@ pub struct FetchedPartition<'a> {
 
 /// The verification state of one partition.
 #[derive(Debug, Default)]
-pub struct PartitionChecker {
+pub(crate) struct PartitionChecker {
     /// The partition index, for error messages.
     pub partition: i32,
     pub sequences: SequenceTracker,
@@ -48,7 +48,7 @@ pub struct PartitionChecker {
 
 /// The result of processing the fetched data of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct FetchCounts {
+pub(crate) struct FetchCounts {
     /// The next offset to fetch.
     pub next_offset: i64,
     /// Records that carry no stamp.
@@ -57,7 +57,7 @@ pub struct FetchCounts {
 
 /// Returns the offset after the last complete batch in `bytes`, or `position` if there is none. Reads only
 /// batch headers.
-pub fn next_offset(bytes: &[u8], position: i64) -> Result<i64, BatchError> {
+pub(crate) fn next_offset(bytes: &[u8], position: i64) -> Result<i64, BatchError> {
     let mut next = position;
     for batch in iter_batches(bytes).allow_truncated_tail() {
         next = next.max(batch?.next_offset());
@@ -67,13 +67,13 @@ pub fn next_offset(bytes: &[u8], position: i64) -> Result<i64, BatchError> {
 
 impl PartitionChecker {
     /// `from_beginning` means that reading starts at offset 0.
-    pub fn new(partition: i32, from_beginning: bool) -> PartitionChecker {
+    pub(crate) fn new(partition: i32, from_beginning: bool) -> PartitionChecker {
         let sequences = || SequenceTracker::new(from_beginning);
         PartitionChecker { partition, sequences: sequences(), aborted: sequences() }
     }
 
     /// Verifies the complete batches in `fetched` and adds them to `interval`.
-    pub fn count(
+    pub(crate) fn count(
         &mut self,
         fetched: &FetchedPartition<'_>,
         checks: Checks,

@@ -36,9 +36,9 @@ use crate::timeline::Timeline;
 
 /// Kafka error codes that the consumer handles specially.
 mod code {
-    pub const OFFSET_OUT_OF_RANGE: i16 = 1;
-    pub const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
-    pub const INVALID_FETCH_SESSION_EPOCH: i16 = 71;
+    pub(crate) const OFFSET_OUT_OF_RANGE: i16 = 1;
+    pub(crate) const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
+    pub(crate) const INVALID_FETCH_SESSION_EPOCH: i16 = 71;
 }
 const TICK: Duration = Duration::from_millis(100);
 const RESTART_BACKOFF: Duration = Duration::from_millis(100);
@@ -50,7 +50,7 @@ const COMMIT_INTERVAL_NS: u64 = 5_000_000_000;
 const MAX_STAMP_AGE_NS: u64 = 3_600_000_000_000;
 
 #[derive(Debug, Clone)]
-pub enum StopCondition {
+pub(crate) enum StopCondition {
     /// Stop when the run's duration has elapsed.
     Time,
     /// Stop at the log end offsets from before the run.
@@ -70,7 +70,7 @@ pub enum StopCondition {
 
 /// The group of a run's consumers.
 #[derive(Debug, Clone)]
-pub struct GroupConfig {
+pub(crate) struct GroupConfig {
     pub group: String,
     /// The number of consumers in the run.
     pub members: usize,
@@ -78,7 +78,7 @@ pub struct GroupConfig {
 
 /// The configuration of a consumer, which is sent to its thread.
 #[derive(Debug, Clone)]
-pub struct ConsumerSetup {
+pub(crate) struct ConsumerSetup {
     pub target: TargetArgs,
     pub brokers: Brokers,
     pub fetch: FetchArgs,
@@ -94,7 +94,7 @@ pub struct ConsumerSetup {
 }
 
 #[derive(Debug, Default)]
-pub struct ConsumerSummary {
+pub(crate) struct ConsumerSummary {
     /// When the last records arrived, since the start of the run.
     pub last_arrival_ns: u64,
     /// Whether a consumer of the run's producers stopped before the log end.
@@ -109,7 +109,7 @@ pub struct ConsumerSummary {
 }
 
 impl ConsumerSummary {
-    pub fn merge(&mut self, other: ConsumerSummary) {
+    pub(crate) fn merge(&mut self, other: ConsumerSummary) {
         self.last_arrival_ns = self.last_arrival_ns.max(other.last_arrival_ns);
         self.stopped_early |= other.stopped_early;
         self.lag += other.lag;
@@ -120,7 +120,7 @@ impl ConsumerSummary {
 }
 
 /// A consumer that has resolved its offsets and waits for the start.
-pub struct ReadyConsumer {
+pub(crate) struct ReadyConsumer {
     setup: ConsumerSetup,
     topic: Topic,
     client: Client,
@@ -152,7 +152,7 @@ struct Consumer {
 
 impl ConsumerSetup {
     /// Joins the group, if any, and resolves the start offsets and, if they are known, the end offsets.
-    pub async fn prepare(mut self) -> Result<ReadyConsumer, BenchError> {
+    pub(crate) async fn prepare(mut self) -> Result<ReadyConsumer, BenchError> {
         let client = self.brokers.client();
         let member = self.join(&client).await?;
         if let Some(member) = &member {
@@ -205,7 +205,11 @@ impl ConsumerSetup {
 
 impl ReadyConsumer {
     /// Reads until the stop condition is met.
-    pub async fn run(self, clock: Clock, intervals: IntervalSender) -> Result<ConsumerSummary, BenchError> {
+    pub(crate) async fn run(
+        self,
+        clock: Clock,
+        intervals: IntervalSender,
+    ) -> Result<ConsumerSummary, BenchError> {
         let ReadyConsumer { setup, topic, client, member, positions, end_offsets } = self;
         // The run's own producers share its schedule, so their warm-up records are excluded exactly. External
         // producers may be behind theirs.

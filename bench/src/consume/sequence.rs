@@ -8,7 +8,7 @@ const MAX_GAPS: usize = 65_536;
 
 /// The order of a record relative to the earlier records of its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ArrivalOrder {
+pub(crate) enum ArrivalOrder {
     InOrder,
     /// This many records before it are missing.
     Gap(u64),
@@ -19,7 +19,7 @@ pub enum ArrivalOrder {
 
 impl ArrivalOrder {
     /// The error name in progress lines and reports; `None` for a record that is in order.
-    pub fn error_name(self) -> Option<&'static str> {
+    pub(crate) fn error_name(self) -> Option<&'static str> {
         match self {
             ArrivalOrder::InOrder => None,
             ArrivalOrder::Gap(_) => Some("GAP"),
@@ -75,7 +75,7 @@ impl Sequence {
 
 /// The sequence states of all sources in one partition.
 #[derive(Debug, Default)]
-pub struct SequenceTracker {
+pub(crate) struct SequenceTracker {
     sources: Vec<(u32, Sequence)>,
     /// The index in `sources` of the previous record's source.
     last: usize,
@@ -84,13 +84,13 @@ pub struct SequenceTracker {
 }
 
 impl SequenceTracker {
-    pub fn new(from_beginning: bool) -> SequenceTracker {
+    pub(crate) fn new(from_beginning: bool) -> SequenceTracker {
         SequenceTracker { from_beginning, ..SequenceTracker::default() }
     }
 
     /// Records the arrival of sequence number `number` from `source`.
     #[inline]
-    pub fn observe(&mut self, source: u32, number: u64) -> ArrivalOrder {
+    pub(crate) fn observe(&mut self, source: u32, number: u64) -> ArrivalOrder {
         if self.sources.get(self.last).is_none_or(|(id, _)| *id != source) {
             self.last = self.find_or_insert(source, number);
         }
@@ -106,7 +106,7 @@ impl SequenceTracker {
     }
 
     /// The number of distinct records received from each source.
-    pub fn distinct(&self) -> impl Iterator<Item = (u32, u64)> + '_ {
+    pub(crate) fn distinct(&self) -> impl Iterator<Item = (u32, u64)> + '_ {
         self.sources.iter().map(|(source, sequence)| (*source, sequence.distinct))
     }
 }

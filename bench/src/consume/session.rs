@@ -11,7 +11,7 @@ const INITIAL: (i32, i32) = (0, 0);
 
 /// The client's side of a fetch session.
 #[derive(Debug)]
-pub struct FetchSession {
+pub(crate) struct FetchSession {
     id: i32,
     epoch: i32,
     /// The next offset of each partition, and whether it has been sent to the broker.
@@ -20,19 +20,19 @@ pub struct FetchSession {
 
 impl FetchSession {
     /// Starts at these positions. The first request opens the session.
-    pub fn new(positions: impl IntoIterator<Item = (i32, i64)>) -> FetchSession {
+    pub(crate) fn new(positions: impl IntoIterator<Item = (i32, i64)>) -> FetchSession {
         let positions =
             positions.into_iter().map(|(partition, offset)| (partition, (offset, false))).collect();
         FetchSession { id: INITIAL.0, epoch: INITIAL.1, positions }
     }
 
     /// Session id and epoch of the next request.
-    pub fn id_and_epoch(&self) -> (i32, i32) {
+    pub(crate) fn id_and_epoch(&self) -> (i32, i32) {
         (self.id, self.epoch)
     }
 
     /// Returns the partitions and positions for the next request, and marks them as sent.
-    pub fn take_changed_partitions(&mut self) -> Vec<(i32, i64)> {
+    pub(crate) fn take_changed_partitions(&mut self) -> Vec<(i32, i64)> {
         let is_full_fetch = (self.id, self.epoch) == INITIAL;
         let mut partitions = Vec::new();
         for (partition, (offset, is_sent)) in &mut self.positions {
@@ -45,7 +45,7 @@ impl FetchSession {
     }
 
     /// Applies the session id of a successful response.
-    pub fn on_response(&mut self, session_id: i32) {
+    pub(crate) fn on_response(&mut self, session_id: i32) {
         if session_id == 0 {
             // The broker has not created a session, so every request is a full fetch.
             (self.id, self.epoch) = INITIAL;
@@ -58,21 +58,21 @@ impl FetchSession {
     }
 
     /// Makes the next request open a new session, after the broker has lost this one.
-    pub fn reopen(&mut self) {
+    pub(crate) fn reopen(&mut self) {
         (self.id, self.epoch) = INITIAL;
     }
 
     /// The next offset of a partition, if the session reads it.
-    pub fn position(&self, partition: i32) -> Option<i64> {
+    pub(crate) fn position(&self, partition: i32) -> Option<i64> {
         self.positions.get(&partition).map(|(offset, _)| *offset)
     }
 
     /// Sets the next offset to fetch.
-    pub fn advance(&mut self, partition: i32, offset: i64) {
+    pub(crate) fn advance(&mut self, partition: i32, offset: i64) {
         self.positions.insert(partition, (offset, false));
     }
 
-    pub fn positions(&self) -> impl Iterator<Item = (i32, i64)> + '_ {
+    pub(crate) fn positions(&self) -> impl Iterator<Item = (i32, i64)> + '_ {
         self.positions.iter().map(|(partition, (offset, _))| (*partition, *offset))
     }
 }

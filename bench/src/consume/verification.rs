@@ -6,7 +6,7 @@ use super::sequence::ArrivalOrder;
 
 /// Counts of verified records and of each kind of violation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Verification {
+pub(crate) struct Verification {
     /// Records whose checksum and sequence number were checked.
     pub checked: u64,
     /// Records that never arrived: gaps in the sequence numbers of a source.
@@ -33,7 +33,7 @@ pub struct Verification {
 impl Verification {
     /// Counts an intact record. `describe` returns its location if it is a violation.
     #[inline]
-    pub fn record_order(&mut self, record_order: ArrivalOrder, describe: impl Fn() -> String) {
+    pub(crate) fn record_order(&mut self, record_order: ArrivalOrder, describe: impl Fn() -> String) {
         self.checked += 1;
         match record_order {
             ArrivalOrder::InOrder => return,
@@ -57,12 +57,12 @@ impl Verification {
     }
 
     /// Counts a record of an aborted transaction that a `read_committed` consumer received.
-    pub fn count_aborted(&mut self, describe: impl Fn() -> String) {
+    pub(crate) fn count_aborted(&mut self, describe: impl Fn() -> String) {
         self.aborted += 1;
         self.record_first_error(|| format!("{}: record of an aborted transaction", describe()));
     }
 
-    pub fn count_corrupt(&mut self, describe: impl Fn() -> String) {
+    pub(crate) fn count_corrupt(&mut self, describe: impl Fn() -> String) {
         self.checked += 1;
         self.damaged += 1;
         self.record_first_error(|| format!("{}: record checksum mismatch", describe()));
@@ -70,14 +70,14 @@ impl Verification {
 
     /// Replaces the number of lost records with an exact one. Gaps alone are inexact: they may be
     /// unacknowledged records, and do not reveal losses after the last record.
-    pub fn set_lost(&mut self, lost: u64) {
+    pub(crate) fn set_lost(&mut self, lost: u64) {
         self.lost = lost;
         if lost > 0 {
             self.record_first_error(|| format!("{lost} acknowledged records were never consumed"));
         }
     }
 
-    pub fn count_invalid_batch(&mut self, message: String) {
+    pub(crate) fn count_invalid_batch(&mut self, message: String) {
         self.wrong_batches += 1;
         self.record_first_error(|| message);
     }
@@ -86,16 +86,16 @@ impl Verification {
         self.first.get_or_insert_with(message);
     }
 
-    pub fn is_ok(&self) -> bool {
+    pub(crate) fn is_ok(&self) -> bool {
         self.violations() == 0
     }
 
     /// The total number of violations.
-    pub fn violations(&self) -> u64 {
+    pub(crate) fn violations(&self) -> u64 {
         self.lost + self.duplicated + self.reordered + self.aborted + self.damaged + self.wrong_batches
     }
 
-    pub fn merge(&mut self, other: Verification) {
+    pub(crate) fn merge(&mut self, other: Verification) {
         self.checked += other.checked;
         self.lost += other.lost;
         self.duplicated += other.duplicated;
@@ -108,7 +108,7 @@ impl Verification {
     }
 
     /// A one-line summary.
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         if self.checked == 0 && self.is_ok() {
             return "nothing to verify".to_owned();
         }

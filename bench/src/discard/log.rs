@@ -9,7 +9,7 @@ use crate::payload::{
 };
 
 /// Record batches in one contiguous buffer.
-pub struct PreparedLog {
+pub(crate) struct PreparedLog {
     bytes: Bytes,
     /// The base offset and byte position of each batch in ascending order, followed by the end offset and the
     /// total size.
@@ -18,7 +18,7 @@ pub struct PreparedLog {
 
 impl PreparedLog {
     /// Generates as many batches as fit into `log_bytes`, but at least one.
-    pub fn new(
+    pub(crate) fn new(
         sizes: SizeDistribution,
         filler_kind: FillerKind,
         batch_bytes: usize,
@@ -57,13 +57,13 @@ impl PreparedLog {
     }
 
     /// The log end offset.
-    pub fn end_offset(&self) -> i64 {
+    pub(crate) fn end_offset(&self) -> i64 {
         self.batches.last().map_or(0, |(offset, _)| *offset)
     }
 
     /// Returns up to `max_bytes` of batches, but at least one, starting with the batch that contains
     /// `offset`. Empty at the log end.
-    pub fn read(&self, offset: i64, max_bytes: usize) -> Bytes {
+    pub(crate) fn read(&self, offset: i64, max_bytes: usize) -> Bytes {
         if offset >= self.end_offset() {
             return Bytes::new();
         }

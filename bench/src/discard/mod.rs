@@ -21,7 +21,7 @@ use server::Server;
 
 /// Options of `bench discard`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct DiscardArgs {
+pub(crate) struct DiscardArgs {
     /// Address to listen on; port 0 picks a free port
     #[arg(long, default_value = "127.0.0.1:9192")]
     listen: String,
@@ -43,7 +43,7 @@ pub struct DiscardArgs {
 }
 
 /// Runs `bench discard`, until it is killed.
-pub fn run(args: &DiscardArgs) -> Result<(), BenchError> {
+pub(crate) fn run(args: &DiscardArgs) -> Result<(), BenchError> {
     let core = match args.core {
         Some(core) => executor::choose_cores(Some(&[core]))?[0],
         None => executor::allowed_cores()?.first().copied().unwrap_or_default(),

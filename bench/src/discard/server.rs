@@ -44,7 +44,7 @@ const RECEIVE_BYTES: usize = 2 << 20;
 const MAX_REQUEST_BYTES: usize = 600 << 20;
 
 /// A server that is listening.
-pub struct Server {
+pub(crate) struct Server {
     pub address: String,
     listener: TcpListener,
     core: Option<usize>,
@@ -61,7 +61,7 @@ struct State {
 
 impl Server {
     /// Listens at `address`; connections will be served on `core`.
-    pub fn bind(
+    pub(crate) fn bind(
         address: &str,
         partitions: u32,
         core: Option<usize>,
@@ -81,7 +81,7 @@ impl Server {
     }
 
     /// Accepts connections indefinitely.
-    pub fn serve(self) -> Result<(), BenchError> {
+    pub(crate) fn serve(self) -> Result<(), BenchError> {
         for stream in self.listener.incoming() {
             let stream =
                 stream.map_err(|error| BenchError::Option(format!("cannot accept a connection: {error}")))?;

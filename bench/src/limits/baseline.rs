@@ -18,7 +18,7 @@ use super::tcp::pair;
 use crate::stats::new_histogram;
 use crate::sys::{AlignedBuffer, pin_to_core};
 
-pub const RECORD_BYTES: usize = 1024;
+pub(crate) const RECORD_BYTES: usize = 1024;
 const ACK_BYTES: usize = 16;
 /// Maximum records per write.
 const RECORDS_MAX: usize = 64;
@@ -27,7 +27,7 @@ const BLOCK_BYTES: usize = 4096;
 
 /// Sends `rate` records per second, and returns the latencies from their intended send times to their
 /// acknowledgments. `file` must be opened with `O_DSYNC`.
-pub fn measure(
+pub(crate) fn measure(
     file: &File,
     cores: (usize, usize),
     rate: u32,

@@ -14,22 +14,22 @@ use std::time::{Duration, Instant};
 use super::scratch::ScratchFile;
 use crate::sys::AlignedBuffer;
 
-pub const READ_BYTES: usize = 1 << 20;
-pub const READS_IN_FLIGHT: usize = 4;
+pub(crate) const READ_BYTES: usize = 1 << 20;
+pub(crate) const READS_IN_FLIGHT: usize = 4;
 /// The size of the reads that run concurrently with another measurement.
-pub const BACKGROUND_READ_BYTES: usize = 256 << 10;
+pub(crate) const BACKGROUND_READ_BYTES: usize = 256 << 10;
 const FILE_BYTES_MIN: u64 = 256 << 20;
 const FILE_BYTES_PER_SECOND: u64 = 1 << 30;
 
 /// A temporary file for read measurements.
-pub struct ReadFile {
+pub(crate) struct ReadFile {
     file: File,
     bytes: u64,
 }
 
 impl ReadFile {
     /// Creates and fills the file. Without direct I/O, falls back to buffered I/O and adds a remark.
-    pub fn create(dir: &Path, duration: Duration, remarks: &mut Vec<String>) -> io::Result<ReadFile> {
+    pub(crate) fn create(dir: &Path, duration: Duration, remarks: &mut Vec<String>) -> io::Result<ReadFile> {
         let scratch = ScratchFile::create(dir)?;
         let path = scratch.path();
         let target_bytes = (FILE_BYTES_PER_SECOND as f64 * duration.as_secs_f64()) as u64;
@@ -45,7 +45,7 @@ impl ReadFile {
     }
 
     /// Returns bytes per second with several large reads in flight.
-    pub fn measure(&self, duration: Duration) -> io::Result<f64> {
+    pub(crate) fn measure(&self, duration: Duration) -> io::Result<f64> {
         let next = AtomicU64::new(0);
         let start = Instant::now();
         let should_continue = || start.elapsed() < duration;
@@ -61,7 +61,10 @@ impl ReadFile {
 
     /// Runs `work` with one small read in flight. Returns its result and the read throughput in bytes per
     /// second.
-    pub fn with_background_reads<R>(&self, work: impl FnOnce() -> io::Result<R>) -> io::Result<(R, f64)> {
+    pub(crate) fn with_background_reads<R>(
+        &self,
+        work: impl FnOnce() -> io::Result<R>,
+    ) -> io::Result<(R, f64)> {
         let next = AtomicU64::new(0);
         let is_done = AtomicBool::new(false);
         let start = Instant::now();

@@ -18,7 +18,7 @@ const WRITE_BYTES: [usize; 2] = [4 << 10, 1 << 20];
 
 /// The result for one write size and sync method.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct JournalLimit {
+pub(crate) struct JournalLimit {
     pub write_bytes: usize,
     /// The sync method: `fdatasync` after the write, or `O_DSYNC` on the file.
     pub sync: String,
@@ -31,7 +31,7 @@ pub struct JournalLimit {
 
 /// Measures each write size with each sync method. Without direct I/O, falls back to buffered I/O and adds a
 /// remark.
-pub fn measure(
+pub(crate) fn measure(
     scratch: &ScratchFile,
     duration: Duration,
     remarks: &mut Vec<String>,

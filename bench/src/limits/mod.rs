@@ -24,12 +24,12 @@ use crate::error::BenchError;
 use crate::input::read_json;
 use crate::{sys, terminal, units};
 
-pub use journal::JournalLimit;
-pub use tls::TlsLimit;
+pub(crate) use journal::JournalLimit;
+pub(crate) use tls::TlsLimit;
 
 /// Options of `bench limits` and `--with-limits`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct LimitsArgs {
+pub(crate) struct LimitsArgs {
     /// Directory for temporary files, on the disk that the broker uses
     #[arg(long, visible_alias = "dir", value_name = "DIR", default_value = ".")]
     pub limits_dir: PathBuf,
@@ -73,7 +73,7 @@ fn usual_rate() -> u32 {
 
 /// The limits of this machine.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// The cores used.
     pub cores: Vec<usize>,
     /// One loopback TCP stream with 1 MiB writes and one core on each side.
@@ -120,7 +120,7 @@ pub struct Limits {
 
 impl Limits {
     /// Measures all limits. Takes about twelve times `--limits-seconds`.
-    pub fn measure(args: &LimitsArgs) -> Result<Limits, BenchError> {
+    pub(crate) fn measure(args: &LimitsArgs) -> Result<Limits, BenchError> {
         let limit_error = |name: &str| {
             let name = name.to_owned();
             move |source| BenchError::Limit { name, source }
@@ -170,27 +170,27 @@ impl Limits {
     }
 
     /// Reads the output of `bench limits --json`.
-    pub fn read(path: &Path) -> Result<Limits, BenchError> {
+    pub(crate) fn read(path: &Path) -> Result<Limits, BenchError> {
         read_json(path, "the output of 'bench limits --json'")
     }
 
     /// The highest throughput of all journal write modes.
-    pub fn journal_bytes_per_second(&self) -> f64 {
+    pub(crate) fn journal_bytes_per_second(&self) -> f64 {
         self.journal.iter().map(|journal| journal.bytes_per_second).fold(0.0, f64::max)
     }
 
     /// The lowest median latency of all journal write modes; `None` if they were not measured.
-    pub fn journal_p50_ns(&self) -> Option<u64> {
+    pub(crate) fn journal_p50_ns(&self) -> Option<u64> {
         self.journal.iter().map(|journal| journal.p50_ns).min()
     }
 
     /// The limit for a cipher suite such as `TLS13_AES_256_GCM_SHA384`.
-    pub fn tls_limit(&self, suite: &str) -> Option<&TlsLimit> {
+    pub(crate) fn tls_limit(&self, suite: &str) -> Option<&TlsLimit> {
         self.tls.iter().find(|limit| suite.contains(&limit.cipher))
     }
 
     /// The limits as a table.
-    pub fn render(&self) -> String {
+    pub(crate) fn render(&self) -> String {
         let mut out = String::new();
         let mut row = |name: &str, value: String| {
             let _ = writeln!(out, "  {name:<38} {value}");
@@ -278,7 +278,7 @@ impl Limits {
     }
 }
 
-pub fn run(args: &LimitsArgs, json: bool) -> Result<(), BenchError> {
+pub(crate) fn run(args: &LimitsArgs, json: bool) -> Result<(), BenchError> {
     let limits = Limits::measure(args)?;
     if json {
         let text = serde_json::to_string_pretty(&limits).expect("limits hold only plain values");

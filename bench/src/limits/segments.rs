@@ -14,14 +14,14 @@ use super::scratch::ScratchFile;
 use crate::sys::{self, AlignedBuffer};
 
 /// The number of files that are written concurrently, each with one write in flight.
-pub const WRITERS: usize = 4;
-pub const WRITE_BYTES: usize = 1 << 20;
+pub(crate) const WRITERS: usize = 4;
+pub(crate) const WRITE_BYTES: usize = 1 << 20;
 const PREALLOCATE_BYTES: u64 = 64 << 20;
 /// A full file is not overwritten, so the measurement may end early.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Returns bytes per second with the faster of `fdatasync` and `O_DSYNC`.
-pub fn measure(dir: &Path, duration: Duration, remarks: &mut Vec<String>) -> io::Result<f64> {
+pub(crate) fn measure(dir: &Path, duration: Duration, remarks: &mut Vec<String>) -> io::Result<f64> {
     let mut fastest: f64 = 0.0;
     for flags in [0, libc::O_DSYNC] {
         let files: Vec<File> = (0..WRITERS)

@@ -25,7 +25,7 @@ pub(super) fn pair() -> io::Result<(TcpStream, TcpStream)> {
 
 /// Returns bytes per second of one stream with 1 MiB writes, with the sender and the receiver on one core
 /// each.
-pub fn stream(cores: (usize, usize), duration: Duration) -> io::Result<f64> {
+pub(crate) fn stream(cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = pair()?;
     let send_thread = thread::spawn(move || -> io::Result<()> {
         pin_to_core(cores.1)?;
@@ -53,7 +53,7 @@ pub fn stream(cores: (usize, usize), duration: Duration) -> io::Result<f64> {
 }
 
 /// Returns the round-trip latencies of 100-byte messages, with both sides blocking in the kernel.
-pub fn ping_pong(cores: (usize, usize), duration: Duration) -> io::Result<Histogram<u64>> {
+pub(crate) fn ping_pong(cores: (usize, usize), duration: Duration) -> io::Result<Histogram<u64>> {
     let (mut client, mut server) = pair()?;
     let server_thread = thread::spawn(move || -> io::Result<()> {
         pin_to_core(cores.0)?;

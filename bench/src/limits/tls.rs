@@ -24,7 +24,7 @@ const HEADER: [u8; 5] = [0x17, 3, 3, 0x40, 0x11];
 /// TLS throughput in plaintext bytes per second of thread CPU time, so that waits and other processes do not
 /// affect it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct TlsLimit {
+pub(crate) struct TlsLimit {
     /// The cipher as it appears in suite names, such as `AES_128_GCM`.
     pub cipher: String,
     /// Encryption of data in the CPU cache.
@@ -67,7 +67,7 @@ fn nonce(number: u64) -> Nonce {
 }
 
 /// Measures each cipher. The TCP measurements run between `cores`.
-pub fn measure(cores: (usize, usize), duration: Duration) -> io::Result<Vec<TlsLimit>> {
+pub(crate) fn measure(cores: (usize, usize), duration: Duration) -> io::Result<Vec<TlsLimit>> {
     let ciphers = [("AES_128_GCM", &AES_128_GCM), ("AES_256_GCM", &AES_256_GCM)];
     ciphers.into_iter().map(|(name, algorithm)| measure_one(name, algorithm, cores, duration / 6)).collect()
 }

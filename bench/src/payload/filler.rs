@@ -4,7 +4,7 @@ use super::random::Random;
 
 /// Kinds of filler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum FillerKind {
+pub(crate) enum FillerKind {
     /// JSON application events; compresses to about a third with zstd or gzip, and to half with lz4 or snappy
     Text,
     /// Incompressible random bytes
@@ -15,7 +15,7 @@ pub enum FillerKind {
 
 impl FillerKind {
     /// The value of `--payload`.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             FillerKind::Text => "text",
             FillerKind::Random => "random",
@@ -31,7 +31,7 @@ const SYLLABLES: [&str; 32] = [
 ];
 
 /// An endless stream of filler bytes.
-pub struct Filler {
+pub(crate) struct Filler {
     kind: FillerKind,
     random: Random,
     words: Vec<String>,
@@ -42,7 +42,7 @@ pub struct Filler {
 
 impl Filler {
     /// The output is deterministic.
-    pub fn new(kind: FillerKind) -> Filler {
+    pub(crate) fn new(kind: FillerKind) -> Filler {
         let mut random = Random::new(0x0b5e_55ed);
         let mut word = || {
             let syllables = 1 + random.next() % 4;
@@ -53,7 +53,7 @@ impl Filler {
     }
 
     /// Appends the next `len` bytes to `out`.
-    pub fn fill(&mut self, len: usize, out: &mut Vec<u8>) {
+    pub(crate) fn fill(&mut self, len: usize, out: &mut Vec<u8>) {
         let end = out.len() + len;
         match self.kind {
             FillerKind::Zeros => out.resize(end, 0),

@@ -17,7 +17,7 @@
 use crc32c::{crc32c, crc32c_append};
 
 /// The size of the header, and thus the minimum value size.
-pub const VALUE_HEADER_BYTES: usize = 24;
+pub(crate) const VALUE_HEADER_BYTES: usize = 24;
 const MAGIC: [u8; 2] = [0xbe, 0x9c];
 const CRC_POSITION: usize = 20;
 /// The bit of the sequence number that encodes [`Stamp::is_aborted`].
@@ -27,7 +27,7 @@ const MAX_SEQUENCE_NUMBER: u64 = ABORTED_BIT - 1;
 
 /// The metadata that a producer embeds in each record value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stamp {
+pub(crate) struct Stamp {
     /// The intended send time, in nanoseconds since the Unix epoch.
     pub intended_unix_ns: u64,
     /// A random id of the producer, which differs in every run.
@@ -39,13 +39,13 @@ pub struct Stamp {
 }
 
 /// The part of the checksum that does not depend on the stamp.
-pub fn filler_checksum(filler: &[u8]) -> u32 {
+pub(crate) fn filler_checksum(filler: &[u8]) -> u32 {
     crc32c(filler)
 }
 
 /// Writes the header of a value. `filler_crc` is the checksum of the rest of the value.
 #[inline]
-pub fn write_header(out: &mut [u8; VALUE_HEADER_BYTES], stamp: Stamp, filler_crc: u32, key: &[u8]) {
+pub(crate) fn write_header(out: &mut [u8; VALUE_HEADER_BYTES], stamp: Stamp, filler_crc: u32, key: &[u8]) {
     out[..8].copy_from_slice(&stamp.intended_unix_ns.to_be_bytes());
     // The sequence number takes the low six bytes, and the magic overwrites the high two.
     let aborted_bit = if stamp.is_aborted { ABORTED_BIT } else { 0 };
@@ -61,7 +61,7 @@ pub fn write_header(out: &mut [u8; VALUE_HEADER_BYTES], stamp: Stamp, filler_crc
 
 /// The result of verifying a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ValueStatus {
+pub(crate) enum ValueStatus {
     Valid(Stamp),
     /// The value has the magic, but its checksum does not match.
     Corrupt,
@@ -71,7 +71,7 @@ pub enum ValueStatus {
 
 /// Reads a value's stamp without verifying the checksum.
 #[inline]
-pub fn stamp(value: &[u8]) -> Option<Stamp> {
+pub(crate) fn stamp(value: &[u8]) -> Option<Stamp> {
     let header = value.first_chunk::<VALUE_HEADER_BYTES>().filter(|header| header[8..10] == MAGIC)?;
     let word =
         |position: usize| u64::from_be_bytes(*header[position..].first_chunk().expect("inside the header"));
@@ -85,7 +85,7 @@ pub fn stamp(value: &[u8]) -> Option<Stamp> {
 
 /// Reads a value's stamp and verifies the checksum.
 #[inline]
-pub fn check(value: &[u8], key: &[u8]) -> ValueStatus {
+pub(crate) fn check(value: &[u8], key: &[u8]) -> ValueStatus {
     let Some(stamp) = stamp(value) else {
         return ValueStatus::Foreign;
     };

@@ -3,11 +3,11 @@
 use protocol::partitioner::partition_for_key;
 
 /// A key is its number as ten decimal digits.
-pub const KEY_BYTES: usize = 10;
+pub(crate) const KEY_BYTES: usize = 10;
 
 /// Writes key number `key` into `out` of [`KEY_BYTES`] bytes.
 #[inline]
-pub fn write_key(key: u64, out: &mut [u8]) {
+pub(crate) fn write_key(key: u64, out: &mut [u8]) {
     let mut rest = key;
     for digit in out.iter_mut().rev() {
         *digit = b'0' + (rest % 10) as u8;
@@ -16,7 +16,7 @@ pub fn write_key(key: u64, out: &mut [u8]) {
 }
 
 /// The partition of key number `key`.
-pub fn partition_of(key: u64, partitions: u32) -> u32 {
+pub(crate) fn partition_of(key: u64, partitions: u32) -> u32 {
     let mut text = [0; KEY_BYTES];
     write_key(key, &mut text);
     partition_for_key(&text, partitions)

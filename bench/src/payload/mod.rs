@@ -19,18 +19,18 @@ mod variable_size;
 use template::Template;
 use variable_size::VariableSizeGenerator;
 
-pub use filler::FillerKind;
-pub use header::{Stamp, ValueStatus, check, stamp};
-pub use key::partition_of;
-pub use random::scramble;
-pub use sizes::SizeDistribution;
+pub(crate) use filler::FillerKind;
+pub(crate) use header::{Stamp, ValueStatus, check, stamp};
+pub(crate) use key::partition_of;
+pub(crate) use random::scramble;
+pub(crate) use sizes::SizeDistribution;
 
 /// Bytes before the records of a batch (record batch format, magic 2).
-pub const BATCH_HEADER_BYTES: usize = protocol::records::BATCH_HEADER_BYTES;
+pub(crate) const BATCH_HEADER_BYTES: usize = protocol::records::BATCH_HEADER_BYTES;
 
 /// The shape of a run's records and batches.
 #[derive(Debug, Clone)]
-pub struct PayloadConfig {
+pub(crate) struct PayloadConfig {
     /// The distribution of value sizes.
     pub sizes: SizeDistribution,
     pub filler_kind: FillerKind,
@@ -42,7 +42,7 @@ pub struct PayloadConfig {
 
 /// The size of a batch of consecutive records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BatchSize {
+pub(crate) struct BatchSize {
     /// The uncompressed size, including all headers.
     pub batch_bytes: usize,
     /// The size of the keys and values.
@@ -50,13 +50,13 @@ pub struct BatchSize {
 }
 
 /// Generates batches. Random record sizes and contents depend only on the record's `index`.
-pub enum BatchGenerator {
+pub(crate) enum BatchGenerator {
     Fixed(Template),
     Variable(VariableSizeGenerator),
 }
 
 impl BatchGenerator {
-    pub fn new(config: &PayloadConfig) -> BatchGenerator {
+    pub(crate) fn new(config: &PayloadConfig) -> BatchGenerator {
         match config.sizes {
             SizeDistribution::Fixed(value_bytes) => BatchGenerator::Fixed(Template::new(
                 value_bytes,
@@ -70,7 +70,7 @@ impl BatchGenerator {
 
     /// The number of records starting at `index` that fit into a batch; at least one.
     #[inline]
-    pub fn batch_capacity(&self, index: u64) -> u32 {
+    pub(crate) fn batch_capacity(&self, index: u64) -> u32 {
         match self {
             BatchGenerator::Fixed(template) => template.max_records(),
             BatchGenerator::Variable(generator) => generator.batch_capacity(index),
@@ -78,7 +78,7 @@ impl BatchGenerator {
     }
 
     /// An upper bound on the uncompressed size of a batch.
-    pub fn max_batch_bytes(&self) -> usize {
+    pub(crate) fn max_batch_bytes(&self) -> usize {
         match self {
             BatchGenerator::Fixed(template) => template.batch_len(template.max_records()),
             BatchGenerator::Variable(generator) => generator.max_batch_bytes(),
@@ -86,7 +86,7 @@ impl BatchGenerator {
     }
 
     /// The size of a batch of `count` records starting at `index`.
-    pub fn batch_size(&self, index: u64, count: u32) -> BatchSize {
+    pub(crate) fn batch_size(&self, index: u64, count: u32) -> BatchSize {
         match self {
             BatchGenerator::Fixed(template) => BatchSize {
                 batch_bytes: template.batch_len(count),
@@ -99,7 +99,7 @@ impl BatchGenerator {
     /// Writes the records of a batch into `out`, which has the length of the whole batch. The header is left
     /// for [`finish`]. `stamp_and_key` returns each record's stamp and key, in order. With `patch`, `out`
     /// already holds a batch of `count` records.
-    pub fn write_records(
+    pub(crate) fn write_records(
         &self,
         out: &mut [u8],
         index: u64,
@@ -116,7 +116,7 @@ impl BatchGenerator {
 
 /// The variable fields of a batch header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BatchFields {
+pub(crate) struct BatchFields {
     /// Offset of the first record. Producers send 0, and the leader assigns it.
     pub base_offset: i64,
     /// Timestamp of all records, in milliseconds since the Unix epoch.
@@ -135,7 +135,7 @@ pub struct BatchFields {
 const CRC_START: usize = protocol::records::CRC_START;
 
 /// Writes the header of the batch whose `count` records fill the rest of `batch`, checksum included.
-pub fn finish(batch: &mut [u8], count: u32, fields: &BatchFields) {
+pub(crate) fn finish(batch: &mut [u8], count: u32, fields: &BatchFields) {
     let length = (batch.len() - 12) as i32;
     let mut header = [0; BATCH_HEADER_BYTES];
     header[..8].copy_from_slice(&fields.base_offset.to_be_bytes());

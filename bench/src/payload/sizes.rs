@@ -15,7 +15,7 @@ const ALLOWED: &str = "1KiB (fixed), 100..2KiB (uniform), lognormal:1KiB:0.5 (me
 
 /// A distribution of sizes in bytes.
 #[derive(Debug, Clone, PartialEq)]
-pub enum SizeDistribution {
+pub(crate) enum SizeDistribution {
     Fixed(usize),
     /// Uniform between two inclusive bounds.
     Uniform(usize, usize),
@@ -105,7 +105,7 @@ impl SizeDistribution {
     }
 
     /// The largest possible size.
-    pub fn max_size(&self) -> usize {
+    pub(crate) fn max_size(&self) -> usize {
         match self {
             SizeDistribution::Mix(parts) => parts.iter().map(|(size, _)| *size).max().unwrap_or_default(),
             other => other.at_quantile(1.0 - 1e-9),
@@ -113,7 +113,7 @@ impl SizeDistribution {
     }
 
     /// Precomputes evenly spaced quantiles of the distribution.
-    pub fn to_table(&self) -> SizeTable {
+    pub(crate) fn to_table(&self) -> SizeTable {
         SizeTable(
             (0..TABLE_LEN).map(|n| self.at_quantile((n as f64 + 0.5) / TABLE_LEN as f64) as u32).collect(),
         )
@@ -122,11 +122,11 @@ impl SizeDistribution {
 
 /// Maps a record's index to its size deterministically, so that a retried record keeps its size.
 #[derive(Debug)]
-pub struct SizeTable(Vec<u32>);
+pub(crate) struct SizeTable(Vec<u32>);
 
 impl SizeTable {
     #[inline]
-    pub fn get(&self, index: u64) -> usize {
+    pub(crate) fn get(&self, index: u64) -> usize {
         self.0[scramble(index) as usize % TABLE_LEN] as usize
     }
 }

@@ -20,7 +20,7 @@ struct RecordLayout {
 
 /// The largest batch of a run, encoded.
 #[derive(Debug)]
-pub struct Template {
+pub(crate) struct Template {
     bytes: Vec<u8>,
     records: Vec<RecordLayout>,
     keyed: bool,
@@ -34,7 +34,12 @@ impl Template {
     ///
     /// # Panics
     /// If a value cannot hold its header.
-    pub fn new(value_bytes: usize, keyed: bool, filler_kind: FillerKind, batch_bytes: usize) -> Template {
+    pub(crate) fn new(
+        value_bytes: usize,
+        keyed: bool,
+        filler_kind: FillerKind,
+        batch_bytes: usize,
+    ) -> Template {
         assert!(value_bytes >= VALUE_HEADER_BYTES, "a value holds at least its header");
         let value_length_bytes = varint_len(value_bytes as i64);
         let mut template = Template {
@@ -75,7 +80,7 @@ impl Template {
     }
 
     /// Records in the largest batch.
-    pub fn max_records(&self) -> u32 {
+    pub(crate) fn max_records(&self) -> u32 {
         self.records.len() as u32
     }
 
@@ -83,17 +88,17 @@ impl Template {
     ///
     /// # Panics
     /// If `count` is 0 or larger than [`Template::max_records`].
-    pub fn batch_len(&self, count: u32) -> usize {
+    pub(crate) fn batch_len(&self, count: u32) -> usize {
         self.records[count as usize - 1].end as usize
     }
 
     /// Bytes of keys and values of `count` records.
-    pub fn payload_len(&self, count: u32) -> u64 {
+    pub(crate) fn payload_len(&self, count: u32) -> u64 {
         u64::from(count) * (self.value_bytes + self.key_bytes()) as u64
     }
 
     /// See [`super::Payload::write_records`].
-    pub fn write_records(
+    pub(crate) fn write_records(
         &self,
         out: &mut [u8],
         count: u32,

@@ -11,7 +11,7 @@ use super::{BATCH_HEADER_BYTES, BatchSize, PayloadConfig, body_len, put_record_p
 const POOL_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]
-pub struct VariableSizeGenerator {
+pub(crate) struct VariableSizeGenerator {
     sizes: SizeTable,
     pool: Vec<u8>,
     keyed: bool,
@@ -20,7 +20,7 @@ pub struct VariableSizeGenerator {
 }
 
 impl VariableSizeGenerator {
-    pub fn new(config: &PayloadConfig) -> VariableSizeGenerator {
+    pub(crate) fn new(config: &PayloadConfig) -> VariableSizeGenerator {
         let max_value_bytes = config.sizes.max_size();
         let mut pool = Vec::new();
         Filler::new(config.filler_kind).fill(POOL_BYTES + max_value_bytes, &mut pool);
@@ -45,7 +45,7 @@ impl VariableSizeGenerator {
     }
 
     /// See [`super::Payload::batch_capacity`].
-    pub fn batch_capacity(&self, index: u64) -> u32 {
+    pub(crate) fn batch_capacity(&self, index: u64) -> u32 {
         let mut bytes = BATCH_HEADER_BYTES;
         let mut count = 0;
         loop {
@@ -58,13 +58,13 @@ impl VariableSizeGenerator {
     }
 
     /// See [`super::Payload::max_batch_bytes`].
-    pub fn max_batch_bytes(&self) -> usize {
+    pub(crate) fn max_batch_bytes(&self) -> usize {
         let body = body_len(0, self.key_bytes(), self.max_value_bytes);
         self.batch_bytes.max(BATCH_HEADER_BYTES + varint_len(body as i64) + body)
     }
 
     /// See [`super::Payload::batch_size`].
-    pub fn batch_size(&self, index: u64, count: u32) -> BatchSize {
+    pub(crate) fn batch_size(&self, index: u64, count: u32) -> BatchSize {
         let mut batch_size = BatchSize { batch_bytes: BATCH_HEADER_BYTES, payload_bytes: 0 };
         for delta in 0..count {
             let index = index.wrapping_add(u64::from(delta));
@@ -75,7 +75,7 @@ impl VariableSizeGenerator {
     }
 
     /// See [`super::Payload::write_records`].
-    pub fn write_records(
+    pub(crate) fn write_records(
         &self,
         out: &mut [u8],
         index: u64,

@@ -12,7 +12,7 @@ use crate::schedule::{Schedule, ScheduleSlice};
 
 /// One batch of consecutive records of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Batch {
+pub(crate) struct Batch {
     /// The index of the first record within the partition, from 0.
     pub first: u64,
     pub count: u32,
@@ -25,7 +25,7 @@ pub struct Batch {
 
 /// Whether a partition has something to send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NextBatch {
+pub(crate) enum NextBatch {
     /// A batch to send now.
     Ready(Batch),
     /// No batch is ready before this time.
@@ -38,7 +38,7 @@ pub enum NextBatch {
 
 /// Determines when records are due. All partitions of a producer share it.
 #[derive(Debug, Clone, Copy)]
-pub enum Pace {
+pub(crate) enum Pace {
     /// Open loop: records follow the schedule, and a batch waits up to `linger_ns` for more records.
     OpenLoop {
         /// The schedule of this worker.
@@ -60,7 +60,7 @@ pub enum Pace {
 
 impl Pace {
     /// Moves the end of the run to `end_ns`.
-    pub fn until(self, end_ns: u64) -> Pace {
+    pub(crate) fn until(self, end_ns: u64) -> Pace {
         match self {
             Pace::OpenLoop { schedule, linger_ns } => {
                 Pace::OpenLoop { schedule: schedule.until(end_ns), linger_ns }
@@ -72,7 +72,7 @@ impl Pace {
 
     /// The intended send time of record `number` of `batch`.
     #[inline]
-    pub fn intended_ns(&self, slice: &ScheduleSlice, batch: &Batch, number: u32) -> u64 {
+    pub(crate) fn intended_ns(&self, slice: &ScheduleSlice, batch: &Batch, number: u32) -> u64 {
         match (self, batch.closed_loop_ns) {
             (Pace::OpenLoop { schedule, .. }, None) => {
                 schedule.intended_ns(slice.index_of(batch.first + u64::from(number)))
@@ -84,7 +84,7 @@ impl Pace {
 
 /// Groups the due records of one partition into batches, and tracks them until they complete.
 #[derive(Debug)]
-pub struct Accumulator {
+pub(crate) struct Accumulator {
     /// This partition's part of the schedule.
     pub slice: ScheduleSlice,
     taken: u64,
@@ -109,7 +109,7 @@ pub struct Accumulator {
 }
 
 impl Accumulator {
-    pub fn new(slice: ScheduleSlice) -> Accumulator {
+    pub(crate) fn new(slice: ScheduleSlice) -> Accumulator {
         Accumulator {
             slice,
             taken: 0,
@@ -132,7 +132,7 @@ impl Accumulator {
     ///
     /// `eager` skips the linger, so that due records join a request that another partition has triggered, as
     /// in Kafka's `RecordAccumulator.drain`. Otherwise each partition would need its own request.
-    pub fn next(
+    pub(crate) fn next(
         &mut self,
         pace: &Pace,
         now_ns: u64,
@@ -190,7 +190,7 @@ impl Accumulator {
 
     /// The earliest time at which even an eager call yields a batch. Valid after a result of
     /// [`NextBatch::At`].
-    pub fn empty_until(&self, pace: &Pace) -> u64 {
+    pub(crate) fn empty_until(&self, pace: &Pace) -> u64 {
         match pace {
             _ if !self.retry_queue.is_empty() => self.not_before_ns,
             Pace::OpenLoop { schedule, .. } => schedule.intended_ns(self.slice.index_of(self.taken)),
@@ -199,12 +199,12 @@ impl Accumulator {
     }
 
     /// Releases `records` more records for sending.
-    pub fn grant(&mut self, records: u64) {
+    pub(crate) fn grant(&mut self, records: u64) {
         self.granted += records;
     }
 
     /// Resets the sequence number after a producer epoch bump. No batch may be in flight.
-    pub fn reset_sequence(&mut self) {
+    pub(crate) fn reset_sequence(&mut self) {
         assert!(self.in_flight == 0 && self.retry_queue.is_empty(), "a retry must keep its sequence number");
         self.sequence = 0;
     }
@@ -225,7 +225,7 @@ impl Accumulator {
     }
 
     /// Marks a batch in flight as acknowledged.
-    pub fn complete(&mut self, batch: &Batch) {
+    pub(crate) fn complete(&mut self, batch: &Batch) {
         self.written += u64::from(batch.count);
         // Search backwards, because failed batches accumulate at the front.
         let position = self.unwritten.iter().rposition(|other| other.first == batch.first);
@@ -234,7 +234,7 @@ impl Accumulator {
     }
 
     /// Marks a batch in flight as permanently failed.
-    pub fn fail(&mut self, batch: &Batch) {
+    pub(crate) fn fail(&mut self, batch: &Batch) {
         self.failed += u64::from(batch.count);
         self.remove_in_flight();
     }
@@ -244,22 +244,22 @@ impl Accumulator {
         self.consecutive_failures = 0;
     }
 
-    pub fn written(&self) -> u64 {
+    pub(crate) fn written(&self) -> u64 {
         self.written
     }
 
     /// Pauses the partition until its batches in flight complete, so that batches on the new connection
     /// cannot overtake them.
-    pub fn change_connection(&mut self) {
+    pub(crate) fn change_connection(&mut self) {
         self.is_changing_connection = true;
     }
 
-    pub fn consecutive_failures(&self) -> u32 {
+    pub(crate) fn consecutive_failures(&self) -> u32 {
         self.consecutive_failures
     }
 
     /// Queues a batch in flight for a retry at `not_before_ns` or later.
-    pub fn retry_after(&mut self, batch: Batch, not_before_ns: u64) {
+    pub(crate) fn retry_after(&mut self, batch: Batch, not_before_ns: u64) {
         self.in_flight = self.in_flight.checked_sub(1).expect("only batches in flight are retried");
         self.consecutive_failures += 1;
         let position = self.retry_queue.partition_point(|queued| queued.first < batch.first);
@@ -271,7 +271,7 @@ impl Accumulator {
     /// that await a retry.
     ///
     /// Records in flight count: a few large requests can hold several seconds of the schedule.
-    pub fn backlog(&self, pace: &Pace, now_ns: u64) -> u64 {
+    pub(crate) fn backlog(&self, pace: &Pace, now_ns: u64) -> u64 {
         match pace {
             Pace::OpenLoop { schedule, .. } => {
                 self.slice.count_in(schedule.due(now_ns)).saturating_sub(self.written + self.failed)
@@ -286,7 +286,7 @@ impl Accumulator {
     /// their number. Scheduled records that were due before `from_ns` are excluded.
     ///
     /// Otherwise a broker that stops responding would be judged only by its earlier responses.
-    pub fn record_unwritten_latency(
+    pub(crate) fn record_unwritten_latency(
         &self,
         pace: &Pace,
         from_ns: u64,
@@ -328,7 +328,7 @@ impl Accumulator {
     }
 
     /// The number of records put into batches so far, excluding retries.
-    pub fn taken(&self) -> u64 {
+    pub(crate) fn taken(&self) -> u64 {
         self.taken
     }
 }

@@ -9,11 +9,11 @@ use crate::payload::BATCH_HEADER_BYTES;
 const PRODUCE: i16 = 0;
 
 /// The versions of Produce with this layout.
-pub const VERSIONS: std::ops::RangeInclusive<i16> = 9..=12;
+pub(crate) const VERSIONS: std::ops::RangeInclusive<i16> = 9..=12;
 
 /// The fields that are the same in all requests of a producer.
 #[derive(Debug, Clone)]
-pub struct RequestFields {
+pub(crate) struct RequestFields {
     /// Version of the request, one of [`VERSIONS`].
     pub version: i16,
     pub client_id: String,
@@ -27,7 +27,7 @@ pub struct RequestFields {
 /// A request buffer that remembers the positions of its batches, so that a batch of the same length at the
 /// same position is only patched.
 #[derive(Debug, Default)]
-pub struct Frame {
+pub(crate) struct Frame {
     bytes: Vec<u8>,
     len: usize,
     /// The position and record count of each uncompressed batch in the previous request.
@@ -38,7 +38,7 @@ pub struct Frame {
 
 impl Frame {
     /// Starts a request with `batches` batches.
-    pub fn begin(&mut self, fields: &RequestFields, correlation_id: i32, batches: usize) {
+    pub(crate) fn begin(&mut self, fields: &RequestFields, correlation_id: i32, batches: usize) {
         self.len = 0;
         self.batch_count = 0;
         self.put(&[0; 4]);
@@ -65,7 +65,13 @@ impl Frame {
 
     /// Adds an uncompressed batch of `len` bytes and `count` records, which `write` fills in. Its second
     /// argument is true if the buffer already holds an earlier batch with the same record count.
-    pub fn batch(&mut self, partition: i32, len: usize, count: u32, write: impl FnOnce(&mut [u8], bool)) {
+    pub(crate) fn batch(
+        &mut self,
+        partition: i32,
+        len: usize,
+        count: u32,
+        write: impl FnOnce(&mut [u8], bool),
+    ) {
         self.put(&partition.to_be_bytes());
         self.put_uvarint(len + 1);
         let start = self.len;
@@ -84,7 +90,7 @@ impl Frame {
 
     /// Adds a batch whose records are compressed: `payload` follows a header that `write` fills in, given the
     /// whole batch.
-    pub fn compressed_batch(&mut self, partition: i32, payload: &[u8], write: impl FnOnce(&mut [u8])) {
+    pub(crate) fn compressed_batch(&mut self, partition: i32, payload: &[u8], write: impl FnOnce(&mut [u8])) {
         let len = BATCH_HEADER_BYTES + payload.len();
         self.put(&partition.to_be_bytes());
         self.put_uvarint(len + 1);
@@ -98,7 +104,7 @@ impl Frame {
     }
 
     /// Completes the request and returns it, including the length prefix.
-    pub fn finish(&mut self) -> &[u8] {
+    pub(crate) fn finish(&mut self) -> &[u8] {
         self.put(&[0, 0]); // tagged fields of the topic and of the request
         let size = (self.len - 4) as i32;
         self.bytes[..4].copy_from_slice(&size.to_be_bytes());
@@ -128,4 +134,4 @@ impl Frame {
 }
 
 /// The maximum framing per batch: partition index, length and tagged fields.
-pub const BATCH_OVERHEAD: usize = 4 + 5 + 1;
+pub(crate) const BATCH_OVERHEAD: usize = 4 + 5 + 1;

@@ -53,7 +53,7 @@ use transactions::{TransactionArgs, TransactionStats};
 
 /// Options of `bench produce`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct ProduceArgs {
+pub(crate) struct ProduceArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// Target rate in records per second, such as 1000, 50k or 1M; 'max' sends full batches as fast as
@@ -203,7 +203,7 @@ impl ProduceArgs {
     }
 }
 
-pub fn run(args: &ProduceArgs) -> Result<(), BenchError> {
+pub(crate) fn run(args: &ProduceArgs) -> Result<(), BenchError> {
     args.validate()?;
     measure_and_report(&args.output, &args.limits, args.consumers > 0, || measure(args))
 }

@@ -10,22 +10,22 @@ use crate::error::BenchError;
 use crate::runner::{IntervalSender, Worker};
 
 /// The role index of producers.
-pub const PRODUCER_ROLE: usize = 0;
+pub(crate) const PRODUCER_ROLE: usize = 0;
 /// The role index of consumers.
-pub const CONSUMER_ROLE: usize = 1;
+pub(crate) const CONSUMER_ROLE: usize = 1;
 
 /// One of a run's producers or consumers.
-pub enum Participant {
+pub(crate) enum Participant {
     /// Dropping the guard signals to consumers that the producer has finished.
     Producer(Box<ProducerSetup>, RunningGuard),
     Consumer(Box<ConsumerSetup>),
 }
 
 /// Counts a producer as running until it is dropped.
-pub struct RunningGuard(Arc<AtomicUsize>);
+pub(crate) struct RunningGuard(Arc<AtomicUsize>);
 
 impl RunningGuard {
-    pub fn new(count: &Arc<AtomicUsize>) -> RunningGuard {
+    pub(crate) fn new(count: &Arc<AtomicUsize>) -> RunningGuard {
         count.fetch_add(1, Ordering::AcqRel);
         RunningGuard(Arc::clone(count))
     }
@@ -38,12 +38,12 @@ impl Drop for RunningGuard {
 }
 
 /// A participant that waits for the start.
-pub enum ReadyParticipant {
+pub(crate) enum ReadyParticipant {
     Producer(Box<ReadyProducer>, RunningGuard),
     Consumer(Box<ReadyConsumer>),
 }
 
-pub enum ParticipantSummary {
+pub(crate) enum ParticipantSummary {
     Producer(ProducerSummary),
     Consumer(ConsumerSummary),
 }

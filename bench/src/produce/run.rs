@@ -33,7 +33,7 @@ const REQUEST_OVERHEAD: usize = 1024;
 const MAX_REQUEST_BYTES: usize = 1 << 20;
 
 /// The configuration of a producer, which is sent to its thread.
-pub struct ProducerSetup {
+pub(crate) struct ProducerSetup {
     args: ProduceArgs,
     brokers: Brokers,
     topic: Topic,
@@ -45,7 +45,7 @@ pub struct ProducerSetup {
 
 impl ProducerSetup {
     /// Configures producer `index` of the run. Every producer writes to all partitions.
-    pub fn new(
+    pub(crate) fn new(
         args: &ProduceArgs,
         brokers: &Brokers,
         topic: &Topic,
@@ -75,7 +75,7 @@ impl ProducerSetup {
     }
 
     /// Connects to all leaders.
-    pub async fn prepare(self) -> Result<ReadyProducer, BenchError> {
+    pub(crate) async fn prepare(self) -> Result<ReadyProducer, BenchError> {
         let slices = self.slices();
         let ProducerSetup { args, brokers, topic, index, source } = self;
         let client = Rc::new(brokers.client());
@@ -127,7 +127,7 @@ impl ProducerSetup {
 const LAST_EXPLICIT_ADD_VERSION: i16 = 11;
 
 /// A producer that waits for the start.
-pub struct ReadyProducer {
+pub(crate) struct ReadyProducer {
     args: ProduceArgs,
     index: usize,
     topic: Topic,
@@ -141,7 +141,7 @@ pub struct ReadyProducer {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct ProducerSummary {
+pub(crate) struct ProducerSummary {
     /// The id that identifies this producer in record stamps.
     pub source: u32,
     /// Records that were written, by partition.
@@ -186,7 +186,11 @@ impl SenderPool {
 
 impl ReadyProducer {
     /// Sends until the end of the schedule, then drains the outstanding records.
-    pub async fn run(self, clock: Clock, intervals: IntervalSender) -> Result<ProducerSummary, BenchError> {
+    pub(crate) async fn run(
+        self,
+        clock: Clock,
+        intervals: IntervalSender,
+    ) -> Result<ProducerSummary, BenchError> {
         let ReadyProducer { args, index, topic, senders, partitions, connections, transactional, config } =
             self;
         let end_ns = intervals.end_ns();

@@ -28,7 +28,7 @@ struct InFlightRequest {
 }
 
 /// A connection to one broker and its requests in flight.
-pub struct Sender {
+pub(crate) struct Sender {
     /// The index among the worker's senders.
     index: usize,
     /// The broker's id. Its address may change.
@@ -44,7 +44,7 @@ pub struct Sender {
 
 impl Sender {
     /// Does not connect yet.
-    pub fn new(index: usize, broker_id: i32, client: Rc<Client>) -> Sender {
+    pub(crate) fn new(index: usize, broker_id: i32, client: Rc<Client>) -> Sender {
         Sender {
             index,
             broker_id,
@@ -57,13 +57,13 @@ impl Sender {
         }
     }
 
-    pub async fn connect(&self) -> Result<Connection, ClientError> {
+    pub(crate) async fn connect(&self) -> Result<Connection, ClientError> {
         connect_to_broker(&self.client, self.broker_id).await
     }
 
     /// Sends and receives until the worker stops, and reconnects after failures. `first` is the initial
     /// connection.
-    pub async fn run(&self, worker: Rc<Worker>, first: Option<Connection>) {
+    pub(crate) async fn run(&self, worker: Rc<Worker>, first: Option<Connection>) {
         let mut next = first;
         while !worker.is_stopped() {
             let connection = match next.take() {
@@ -185,7 +185,7 @@ impl Sender {
     }
 
     /// Closes the connection if its oldest request has been in flight for more than `timeout_ns`.
-    pub fn check_timeout(&self, now_ns: u64, timeout_ns: u64) {
+    pub(crate) fn check_timeout(&self, now_ns: u64, timeout_ns: u64) {
         let oldest = self.in_flight.borrow().front().map(|request| request.sent_ns);
         if oldest.is_some_and(|sent_ns| now_ns.saturating_sub(sent_ns) > timeout_ns) {
             self.close_signal.notify();
@@ -193,7 +193,7 @@ impl Sender {
     }
 
     /// Closes the connection, even with requests in flight.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.close_signal.notify();
     }
 }

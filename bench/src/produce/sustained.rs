@@ -11,7 +11,7 @@ const ROUND_TRIP_FRACTION_MAX: f64 = 0.25;
 
 /// The measurements of an open-loop run that decide whether it was sustained.
 #[derive(Debug, Clone, Copy)]
-pub struct LoadStats {
+pub(crate) struct LoadStats {
     /// Records per second.
     pub target_rate: f64,
     /// The measured part of the schedule.
@@ -26,7 +26,7 @@ pub struct LoadStats {
 }
 
 impl LoadStats {
-    pub fn is_sustained(&self) -> bool {
+    pub(crate) fn is_sustained(&self) -> bool {
         // Without a warm-up, the first round trip adds to the backlog too.
         let in_flight =
             self.target_rate * self.min_latency_seconds.min(ROUND_TRIP_FRACTION_MAX * self.seconds);

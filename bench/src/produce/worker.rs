@@ -25,9 +25,9 @@ use crate::timeline::Timeline;
 
 /// Kafka error codes that the producer handles specially.
 mod code {
-    pub const NONE: i16 = 0;
-    pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
-    pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
+    pub(crate) const NONE: i16 = 0;
+    pub(crate) const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
+    pub(crate) const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 }
 
 /// The delay before a batch is retried.
@@ -36,7 +36,7 @@ const RETRY_BACKOFF_NS: u64 = 100_000_000;
 const MAX_RETRIES: u32 = 1200;
 
 #[derive(Debug, Clone)]
-pub struct WorkerConfig {
+pub(crate) struct WorkerConfig {
     pub request: RequestFields,
     /// Maximum requests in flight per connection.
     pub max_in_flight: usize,
@@ -55,7 +55,7 @@ pub struct WorkerConfig {
 }
 
 /// The producer's state for one partition.
-pub struct PartitionState {
+pub(crate) struct PartitionState {
     pub partition: i32,
     pub accumulator: Accumulator,
     /// The generator index of the partition's first record, which determines sizes and filler.
@@ -78,13 +78,13 @@ pub(super) struct DispatchState {
 }
 
 impl DispatchState {
-    pub fn new(sender: usize) -> DispatchState {
+    pub(crate) fn new(sender: usize) -> DispatchState {
         DispatchState { sender, ready_at_ns: 0, empty_until_ns: 0 }
     }
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct InFlightBatch {
+pub(crate) struct InFlightBatch {
     state_index: usize,
     batch: Batch,
     wire_bytes: usize,
@@ -96,7 +96,7 @@ fn earlier(wake: Option<u64>, at: u64) -> Option<u64> {
 }
 
 /// The state that the senders of one producer share.
-pub struct Worker {
+pub(crate) struct Worker {
     pub config: WorkerConfig,
     /// Producer id and epoch, if idempotent.
     pub producer: Cell<Option<(i64, i16)>>,
@@ -124,7 +124,7 @@ pub struct Worker {
 
 impl Worker {
     /// `partitions` pairs each partition with the index of its sender.
-    pub fn new(
+    pub(crate) fn new(
         config: WorkerConfig,
         clock: Clock,
         pace: Pace,
@@ -165,7 +165,7 @@ impl Worker {
 
     /// Appends the ready batches of `sender` to `batches`, and returns when to poll again. `cursor` is where
     /// the next scan starts, so that no partition is favored when requests are full.
-    pub fn collect(
+    pub(crate) fn collect(
         &self,
         sender: usize,
         cursor: &Cell<usize>,
@@ -238,7 +238,7 @@ impl Worker {
     }
 
     /// Encodes the request for `batches`, and updates their sizes after compression.
-    pub fn build_request<'f>(
+    pub(crate) fn build_request<'f>(
         &self,
         frame: &'f mut Frame,
         correlation_id: i32,
@@ -303,7 +303,7 @@ impl Worker {
     }
 
     /// Completes the batches of an acks=0 request that has been written to the socket.
-    pub fn on_sent_without_acks(&self, batches: &[InFlightBatch]) {
+    pub(crate) fn on_sent_without_acks(&self, batches: &[InFlightBatch]) {
         self.count_request();
         for entry in batches {
             self.complete(entry);
@@ -311,7 +311,7 @@ impl Worker {
     }
 
     /// Handles a produce response. Returns false if its partitions do not match the request.
-    pub fn on_response(&self, batches: &[InFlightBatch], response: &ProduceResponse<'_>) -> bool {
+    pub(crate) fn on_response(&self, batches: &[InFlightBatch], response: &ProduceResponse<'_>) -> bool {
         self.count_request();
         let mut pending: Vec<Option<&InFlightBatch>> = batches.iter().map(Some).collect();
         let partition_responses = response.responses.iter().flat_map(|topic| &topic.partition_responses);
@@ -340,7 +340,7 @@ impl Worker {
     }
 
     /// The number of records that a `read_committed` consumer must receive, by partition.
-    pub fn written(&self) -> Vec<(i32, u64)> {
+    pub(crate) fn written(&self) -> Vec<(i32, u64)> {
         let written = |state: &PartitionState| match self.transactions {
             Some(_) => state.numbering.committed(),
             None => state.accumulator.written(),
@@ -369,7 +369,7 @@ impl Worker {
     }
 
     /// Retries the batches that were in flight on a lost connection.
-    pub fn on_connection_lost(&self, batches: &[InFlightBatch]) {
+    pub(crate) fn on_connection_lost(&self, batches: &[InFlightBatch]) {
         for entry in batches {
             self.interval().count_error(CONNECTION_LOST, u64::from(entry.batch.count));
             self.retry(entry);
@@ -379,7 +379,7 @@ impl Worker {
 
     /// Moves each partition to the sender that `choose` returns for its position and partition index. `None`
     /// keeps the current sender.
-    pub fn assign_senders(&self, mut choose: impl FnMut(usize, i32) -> Option<usize>) {
+    pub(crate) fn assign_senders(&self, mut choose: impl FnMut(usize, i32) -> Option<usize>) {
         let (mut partitions, mut dispatch_states) =
             (self.partitions.borrow_mut(), self.dispatch_states.borrow_mut());
         for (position, (state, dispatch)) in partitions.iter_mut().zip(dispatch_states.iter_mut()).enumerate()
@@ -393,7 +393,7 @@ impl Worker {
         }
     }
 
-    pub fn count_reconnect(&self) {
+    pub(crate) fn count_reconnect(&self) {
         self.interval().reconnects += 1;
     }
 
@@ -478,13 +478,13 @@ impl Worker {
     }
 
     /// When the run ends.
-    pub fn end_ns(&self) -> u64 {
+    pub(crate) fn end_ns(&self) -> u64 {
         self.end_ns.get()
     }
 
     /// Shortens the schedule if the run was interrupted, so that batches do not linger for cancelled records.
     /// Returns true if the end has changed.
-    pub fn check_interrupt(&self) -> bool {
+    pub(crate) fn check_interrupt(&self) -> bool {
         let end_ns = self.timeline.end_ns();
         if end_ns == self.end_ns.replace(end_ns) {
             return false;
@@ -498,13 +498,13 @@ impl Worker {
     }
 
     /// Publishes the intervals that have ended by `now_ns`.
-    pub fn roll(&self, now_ns: u64) {
+    pub(crate) fn roll(&self, now_ns: u64) {
         self.timeline.roll_with_backlog(now_ns, |at_ns| self.backlog(at_ns));
     }
 
     /// Publishes the last interval, including the time that unacknowledged records have waited until
     /// `end_ns`.
-    pub fn finish(&self, end_ns: u64) {
+    pub(crate) fn finish(&self, end_ns: u64) {
         {
             let mut current = self.interval_at(end_ns);
             let Interval { latency, lower_bounds, .. } = &mut *current;
@@ -536,7 +536,7 @@ impl Worker {
     }
 
     /// Scheduled records (in a closed loop, sent records) that have neither completed nor failed permanently.
-    pub fn unfinished(&self) -> u64 {
+    pub(crate) fn unfinished(&self) -> u64 {
         if let Some(transactions) = &self.transactions {
             return transactions.unfinished(&self.pace.get());
         }
@@ -554,37 +554,37 @@ impl Worker {
     }
 
     /// Records that failed permanently.
-    pub fn failed_records(&self) -> u64 {
+    pub(crate) fn failed_records(&self) -> u64 {
         self.failed_records.get()
     }
 
     /// When the last batch completed, since the start of the run.
-    pub fn last_completion_ns(&self) -> u64 {
+    pub(crate) fn last_completion_ns(&self) -> u64 {
         self.last_completion_ns.get()
     }
 
     /// Takes the fatal error, if any.
-    pub fn take_fatal(&self) -> Option<BenchError> {
+    pub(crate) fn take_fatal(&self) -> Option<BenchError> {
         self.fatal.take()
     }
 
     /// Whether a fatal error has occurred.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.fatal.borrow().is_some()
     }
 
     /// Ends the run with `error`.
-    pub fn fail(&self, error: BenchError) {
+    pub(crate) fn fail(&self, error: BenchError) {
         self.fatal.borrow_mut().get_or_insert(error);
     }
 
     /// Whether the senders should exit.
-    pub fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.stopped.get()
     }
 
     /// Makes the senders exit instead of reconnecting.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.stopped.set(true);
     }
 }

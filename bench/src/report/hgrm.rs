@@ -10,7 +10,7 @@ const TICKS_PER_HALF_DISTANCE: u32 = 5;
 const NANOS_PER_MS: f64 = 1e6;
 
 /// Writes `histogram` (nanoseconds) in HdrHistogram's percentile text format, in milliseconds.
-pub fn write_hgrm(histogram: &Histogram<u64>, out: &mut impl Write) -> io::Result<()> {
+pub(crate) fn write_hgrm(histogram: &Histogram<u64>, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "{:>12} {:>14} {:>10} {:>14}\n", "Value", "Percentile", "TotalCount", "1/(1-Percentile)")?;
     let mut total = 0;
     for value in histogram.iter_quantiles(TICKS_PER_HALF_DISTANCE) {

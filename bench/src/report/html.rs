@@ -12,7 +12,7 @@ use crate::units;
 const STYLE: &str = include_str!("report.css");
 
 /// Renders the complete HTML document.
-pub fn page(report: &Report) -> String {
+pub(crate) fn page(report: &Report) -> String {
     let mut out = String::new();
     let title = format!("bench {}", report.command);
     let _ = write!(

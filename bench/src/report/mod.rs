@@ -20,17 +20,17 @@ use crate::limits::Limits;
 use crate::stats::{Collector, Point};
 use crate::{terminal, units};
 
-pub use hgrm::write_hgrm;
+pub(crate) use hgrm::write_hgrm;
 
 /// The start of the remark on an interrupted run. `bench compare` repeats it.
-pub const INTERRUPTED: &str = "interrupted";
+pub(crate) const INTERRUPTED: &str = "interrupted";
 /// The start of the remark on consumers that fell behind. `bench compare` repeats it.
-pub const CONSUMER_LAG: &str = "consumer lag";
+pub(crate) const CONSUMER_LAG: &str = "consumer lag";
 
 /// Options that select the output formats.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Output")]
-pub struct OutputArgs {
+pub(crate) struct OutputArgs {
     /// Print the result as JSON instead of a table
     #[arg(long)]
     pub json: bool,
@@ -48,7 +48,7 @@ pub struct OutputArgs {
 
 impl OutputArgs {
     /// The files that a run writes. `has_consumers` is true for `produce --consumers`.
-    pub fn files(&self, has_consumers: bool) -> Vec<PathBuf> {
+    pub(crate) fn files(&self, has_consumers: bool) -> Vec<PathBuf> {
         let end_to_end = self.hgrm.as_deref().filter(|_| has_consumers).map(end_to_end_path);
         self.hgrm.iter().chain(&self.html).cloned().chain(end_to_end).collect()
     }
@@ -56,7 +56,7 @@ impl OutputArgs {
 
 /// Summary statistics of a latency distribution.
 #[derive(Debug, Clone, Serialize)]
-pub struct Latency {
+pub(crate) struct Latency {
     /// The number of samples.
     pub count: u64,
     pub min_ns: u64,
@@ -92,7 +92,7 @@ impl From<&Histogram<u64>> for Latency {
 
 /// The transaction statistics of a run.
 #[derive(Debug, Clone, Serialize)]
-pub struct TransactionReport {
+pub(crate) struct TransactionReport {
     pub committed: u64,
     /// Deliberately aborted transactions.
     pub aborted: u64,
@@ -107,7 +107,7 @@ pub struct TransactionReport {
 /// The unit of a hardware limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum LimitUnit {
+pub(crate) enum LimitUnit {
     /// Throughput: higher is better, and the ideal ratio is 1.
     BytesPerSecond,
     /// Latency: lower is better, and the ideal ratio is 1.
@@ -116,7 +116,7 @@ pub enum LimitUnit {
 
 /// A result relative to a hardware limit.
 #[derive(Debug, Clone, Serialize)]
-pub struct LimitRatio {
+pub(crate) struct LimitRatio {
     /// The name of the metric.
     pub what: &'static str,
     pub kind: LimitUnit,
@@ -133,7 +133,7 @@ pub struct LimitRatio {
 
 /// The result of one run.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     /// The command, `produce`, `consume` or `commits`.
     pub command: &'static str,
     /// The unit of the record counts: `records` or `commits`.
@@ -212,7 +212,7 @@ pub struct Report {
 impl Report {
     /// Builds a report from the totals that `collector` gathered in `seconds` after the warm-up. The caller
     /// adds remarks and limits.
-    pub fn new(
+    pub(crate) fn new(
         command: &'static str,
         started_unix_ms: u64,
         collector: &Collector,
@@ -264,13 +264,13 @@ impl Report {
     }
 
     /// Sets the backlog of consumers, which is known only at the end.
-    pub fn set_final_backlog(&mut self, records: u64) {
+    pub(crate) fn set_final_backlog(&mut self, records: u64) {
         self.final_backlog = records;
         self.largest_backlog = self.largest_backlog.max(records);
     }
 
     /// Adds the hardware limits and the ratios of the results to them.
-    pub fn compare_with(&mut self, limits: Limits) {
+    pub(crate) fn compare_with(&mut self, limits: Limits) {
         use LimitUnit::{BytesPerSecond, Nanoseconds};
         let mut add_ratio = |metric, kind, measured, (limit_name, limit_label), limit: f64| {
             if limit > 0.0 && measured > 0.0 {
@@ -371,7 +371,7 @@ impl Report {
     ///
     /// A rate that was not sustained is a result, not a failure, as long as every record was written in the
     /// end.
-    pub fn verdict(&self) -> Result<(), BenchError> {
+    pub(crate) fn verdict(&self) -> Result<(), BenchError> {
         let reports = [Some(self), self.end_to_end.as_deref()];
         let mut verifications =
             reports.into_iter().flatten().filter_map(|report| report.verification.as_ref());
@@ -412,7 +412,7 @@ impl Report {
     }
 
     /// Writes all requested outputs.
-    pub fn emit(&self, output: &OutputArgs, stdout: &mut impl Write) -> Result<(), BenchError> {
+    pub(crate) fn emit(&self, output: &OutputArgs, stdout: &mut impl Write) -> Result<(), BenchError> {
         if let (Some(path), Some(histogram)) = (&output.hgrm, &self.histogram) {
             write_file(path, |file| write_hgrm(histogram, file))?;
         }
@@ -454,7 +454,7 @@ fn write_file(
 
 /// The format of the line that is printed every second during a run.
 #[derive(Debug, Clone, Copy)]
-pub struct ProgressLine {
+pub(crate) struct ProgressLine {
     /// A label that distinguishes producers from consumers, or empty.
     pub name: &'static str,
     /// The unit of the counts, such as `rec`.
@@ -466,7 +466,7 @@ pub struct ProgressLine {
 impl ProgressLine {
     /// Formats one point. A partial interval shows counts, because one late batch would give an enormous
     /// rate.
-    pub fn format(&self, point: &Point, errors: &BTreeMap<String, u64>) -> String {
+    pub(crate) fn format(&self, point: &Point, errors: &BTreeMap<String, u64>) -> String {
         let phase = match point {
             Point { warmup: true, .. } => " warm-up",
             Point { is_drain: true, .. } => " drain",

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 /// The scale of an axis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scale {
+pub(crate) enum Scale {
     /// Starts at zero.
     Linear,
     /// Base 10, rounded to whole decades.
@@ -13,14 +13,14 @@ pub enum Scale {
 
 /// One line of a chart.
 #[derive(Debug, Clone)]
-pub struct Series {
+pub(crate) struct Series {
     /// The label in the legend.
     pub name: String,
     /// Points in ascending order of x.
     pub points: Vec<(f64, f64)>,
 }
 
-pub struct Chart<'a> {
+pub(crate) struct Chart<'a> {
     pub title: &'a str,
     pub x_label: &'a str,
     pub series: Vec<Series>,
@@ -100,7 +100,7 @@ impl Axis {
 
 impl Chart<'_> {
     /// The chart as one `<svg>` element, labelled for screen readers. Colours are CSS classes `s0`, `s1`, ….
-    pub fn svg(&self) -> String {
+    pub(crate) fn svg(&self) -> String {
         let points = || self.series.iter().flat_map(|series| series.points.iter());
         let x = Axis::fit(points().map(|p| p.0), self.x_scale, LEFT, WIDTH - RIGHT);
         let y = Axis::fit(points().map(|p| p.1), self.y_scale, HEIGHT - BOTTOM, TOP);
@@ -156,7 +156,7 @@ impl Chart<'_> {
 }
 
 /// Makes text safe inside HTML and SVG, attribute values included.
-pub fn escape(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 

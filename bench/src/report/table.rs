@@ -7,7 +7,7 @@ use crate::cpu::CpuCost;
 use crate::units;
 
 /// Formats the report as text for a terminal.
-pub fn render(report: &Report) -> String {
+pub(crate) fn render(report: &Report) -> String {
     let mut out = String::new();
     rows(report, &mut out);
     if let Some(consumer_report) = &report.end_to_end {

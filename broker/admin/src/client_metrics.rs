@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the jobs in order. While the store is empty, it has no timer.
-pub async fn run(mut store: Store, mut jobs: Jobs) {
+pub(crate) async fn run(mut store: Store, mut jobs: Jobs) {
     let mut next_expiry = Instant::now();
     loop {
         let received = match store.is_empty() {

@@ -15,7 +15,7 @@ use protocol::ApiKey;
 use broker_http::state::Admin;
 
 /// The sampling interval. Timestamps are multiples of it, so that the points of different brokers align.
-pub const INTERVAL_MS: i64 = 5000;
+pub(crate) const INTERVAL_MS: i64 = 5000;
 /// A sample is skipped if a shard does not respond within this time.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -78,7 +78,7 @@ impl CounterSnapshot {
 }
 
 /// Merges the points of several brokers by timestamp.
-pub fn aggregate(brokers: impl IntoIterator<Item = Vec<Point>>) -> Vec<Point> {
+pub(crate) fn aggregate(brokers: impl IntoIterator<Item = Vec<Point>>) -> Vec<Point> {
     let mut joined: BTreeMap<i64, Point> = BTreeMap::new();
     for point in brokers.into_iter().flatten() {
         let sum = joined.entry(point.at).or_insert(Point { at: point.at, ..Point::default() });
@@ -95,7 +95,7 @@ pub fn aggregate(brokers: impl IntoIterator<Item = Vec<Point>>) -> Vec<Point> {
 }
 
 /// Records one point per interval. Never returns.
-pub async fn run_sampler(admin: &Admin) {
+pub(crate) async fn run_sampler(admin: &Admin) {
     let mut last: Option<(Instant, CounterSnapshot)> = None;
     loop {
         let pause = INTERVAL_MS - wall_clock_ms().0.rem_euclid(INTERVAL_MS);

@@ -39,7 +39,7 @@ pub(crate) const AZURE: Provider = Provider {
 
 impl Provider {
     /// The client's options from `source`, which is the value of `remote_credentials`.
-    pub fn options<K: std::str::FromStr>(&self, source: &str) -> Result<Vec<(K, String)>, String> {
+    pub(crate) fn options<K: std::str::FromStr>(&self, source: &str) -> Result<Vec<(K, String)>, String> {
         let mut variables = match source {
             "environment" | "instance" => std::env::vars_os()
                 .filter_map(|(name, value)| {

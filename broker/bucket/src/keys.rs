@@ -13,7 +13,7 @@ const KEY_CHARACTERS_MIN: usize = 32;
 pub(crate) struct Keys(Vec<RandomizedNonceKey>);
 
 impl Keys {
-    pub fn read(path: &Path) -> Result<Self, String> {
+    pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let text = std::fs::read(path)
             .map(|bytes| protocol::properties::decode(&bytes))
             .map_err(|error| error.to_string());
@@ -39,7 +39,7 @@ impl Keys {
         Ok(Keys(lines.iter().map(key).collect()))
     }
 
-    pub fn encrypt(&self, plaintext: &[u8]) -> Option<Bytes> {
+    pub(crate) fn encrypt(&self, plaintext: &[u8]) -> Option<Bytes> {
         let (key, mut bytes) = (self.0.first()?, plaintext.to_vec());
         let nonce = key
             .seal_in_place_append_tag(Aad::empty(), &mut bytes)
@@ -48,7 +48,7 @@ impl Keys {
         Some(bytes.into())
     }
 
-    pub fn decrypt(&self, stored: &[u8]) -> Option<Bytes> {
+    pub(crate) fn decrypt(&self, stored: &[u8]) -> Option<Bytes> {
         let (ciphertext, nonce) = stored.split_last_chunk::<NONCE_LEN>()?;
         self.0.iter().find_map(|key| {
             key.open_in_place(Nonce::from(nonce), Aad::empty(), &mut ciphertext.to_vec())

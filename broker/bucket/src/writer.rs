@@ -21,7 +21,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub fn new(plain: Arc<dyn ObjectStore>, checksummed: Option<Arc<dyn ObjectStore>>) -> Self {
+    pub(crate) fn new(plain: Arc<dyn ObjectStore>, checksummed: Option<Arc<dyn ObjectStore>>) -> Self {
         Writer { plain, checksummed, requires_checksums: AtomicBool::new(false) }
     }
 
@@ -29,7 +29,7 @@ impl Writer {
         &**self.checksummed.as_ref().filter(|_| self.requires_checksums.load(Relaxed)).unwrap_or(&self.plain)
     }
 
-    pub async fn put(&self, path: &Path, bytes: Bytes) -> Result<(), Error> {
+    pub(crate) async fn put(&self, path: &Path, bytes: Bytes) -> Result<(), Error> {
         let had_checksum = self.requires_checksums.load(Relaxed);
         match self.client().put(path, bytes.clone().into()).await {
             Err(error) if self.note_error(&error) && !had_checksum => {
@@ -42,12 +42,12 @@ impl Writer {
 
     /// The upload keeps the current checksum mode. Pass errors of its parts to
     /// [`note_error`](Self::note_error).
-    pub async fn begin_upload(&self, path: &Path) -> Result<Box<dyn MultipartUpload>, Error> {
+    pub(crate) async fn begin_upload(&self, path: &Path) -> Result<Box<dyn MultipartUpload>, Error> {
         self.client().put_multipart(path).await
     }
 
     /// Enables checksums if the error demands them, and returns whether it does.
-    pub fn note_error(&self, error: &Error) -> bool {
+    pub(crate) fn note_error(&self, error: &Error) -> bool {
         // AWS has no error code for this. Its message names the header, as do those of other servers.
         let is_required =
             self.checksummed.is_some() && error.to_string().to_ascii_lowercase().contains("content-md5");

@@ -11,10 +11,10 @@ use tokio::time::{Instant, timeout_at};
 use crate::limits::{LimitError, MEMORY, Share, account};
 
 /// The size limit of a body, or of one object in a streamed body.
-pub const BYTES_MAX: usize = 8 << 20;
+pub(crate) const BYTES_MAX: usize = 8 << 20;
 /// The copies that are charged: the body, its parsed strings, the Kafka request and its frame.
-pub const COPIES: usize = 4;
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const COPIES: usize = 4;
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long memory stays reserved for the part of a body that has not arrived.
 const LEASE: Duration = Duration::from_millis(250);
 /// The assumed size of a body of unknown length.
@@ -25,7 +25,7 @@ const JSON_TOKENS_MAX: usize = 100_000;
 const JSON_TOKEN_BYTES: usize = 240;
 
 /// An HTTP status and a message.
-pub type BodyError = (u16, String);
+pub(crate) type BodyError = (u16, String);
 
 pub enum Body {
     /// From a connection.
@@ -34,11 +34,11 @@ pub enum Body {
     Complete(Option<Bytes>),
 }
 
-pub fn too_large() -> BodyError {
+pub(crate) fn too_large() -> BodyError {
     (413, format!("request body exceeds the limit of {BYTES_MAX} bytes"))
 }
 
-pub fn timed_out() -> BodyError {
+pub(crate) fn timed_out() -> BodyError {
     (408, "timed out reading request body".to_owned())
 }
 
@@ -47,7 +47,7 @@ fn no_memory(shortage: LimitError) -> BodyError {
 }
 
 /// Parses a body, and charges the result to the request.
-pub fn parse_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
+pub(crate) fn parse_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     let tokens = schemas::json::structure(body).take(JSON_TOKENS_MAX + 1).count();
     if tokens > JSON_TOKENS_MAX {
         return Err((413, format!("request body exceeds the limit of {JSON_TOKENS_MAX} JSON tokens")));
@@ -103,7 +103,7 @@ pub(crate) struct BodyBuffer {
 }
 
 impl BodyBuffer {
-    pub fn new(body: &Body) -> BodyBuffer {
+    pub(crate) fn new(body: &Body) -> BodyBuffer {
         let length = Some(body.known_length()).filter(|length| (1..=BYTES_MAX).contains(length));
         BodyBuffer {
             bytes: Vec::new(),
@@ -113,12 +113,12 @@ impl BodyBuffer {
         }
     }
 
-    pub fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
     /// Appends the next chunk. Returns false at the end of the body.
-    pub async fn read_chunk(&mut self, body: &mut Body, deadline: Instant) -> Result<bool, BodyError> {
+    pub(crate) async fn read_chunk(&mut self, body: &mut Body, deadline: Instant) -> Result<bool, BodyError> {
         let chunk = loop {
             if let Ok(chunk) = timeout_at(self.lease_end.unwrap_or(deadline), body.next()).await {
                 break chunk?;
@@ -142,7 +142,7 @@ impl BodyBuffer {
     }
 
     /// Removes the first `length` bytes, and charges [`COPIES`] of them to the request.
-    pub async fn take(&mut self, length: usize) -> Result<Vec<u8>, BodyError> {
+    pub(crate) async fn take(&mut self, length: usize) -> Result<Vec<u8>, BodyError> {
         let rest = self.bytes.split_off(length);
         self.bytes.shrink_to(2 * length);
         if self.memory.amount() == 0 {

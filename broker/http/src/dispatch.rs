@@ -20,16 +20,16 @@ use crate::limits::LimitError;
 use crate::limits::account::{self, Account};
 
 /// Handles the requests of a port.
-pub type Handler = Box<dyn Fn(Request) -> LocalBoxFuture<'static, Reply>>;
+pub(crate) type Handler = Box<dyn Fn(Request) -> LocalBoxFuture<'static, Reply>>;
 
 /// An error aborts the connection, so that the client cannot mistake a truncated body for a complete one.
 type Chunk = Result<Bytes, LimitError>;
 
 /// A response, and its body if that is a stream.
-pub type Output = (Response, Option<LocalBoxStream<'static, Chunk>>);
+pub(crate) type Output = (Response, Option<LocalBoxStream<'static, Chunk>>);
 
 /// An unparsed request with the details of its connection.
-pub struct IncomingRequest {
+pub(crate) struct IncomingRequest {
     pub port: Port,
     pub request: hyper::Request<Incoming>,
     pub peer: SocketAddr,
@@ -44,7 +44,7 @@ fn head_bytes(request: &hyper::Request<Incoming>) -> usize {
 }
 
 /// Runs the handler on this thread.
-pub async fn handle(
+pub(crate) async fn handle(
     handler: &Handler,
     IncomingRequest { port, request, peer, channel }: IncomingRequest,
 ) -> Output {
@@ -88,14 +88,14 @@ fn charge_chunks(chunks: LocalBoxStream<'static, Bytes>, is_head: bool) -> Local
 }
 
 /// A request for another thread.
-pub struct Job {
+pub(crate) struct Job {
     incoming: IncomingRequest,
     account: Arc<Account>,
     result: oneshot::Sender<(Response, Option<mpsc::Receiver<Chunk>>)>,
 }
 
 /// Forwards a request to the thread that runs [`serve`]. Each connection has at most one in the queue.
-pub async fn forward(jobs: &mpsc::UnboundedSender<Job>, incoming: IncomingRequest) -> Output {
+pub(crate) async fn forward(jobs: &mpsc::UnboundedSender<Job>, incoming: IncomingRequest) -> Output {
     let (result, response) = oneshot::channel();
     // The connection is not idle while its request waits in the queue.
     let _ = account::begin(0);
@@ -108,7 +108,7 @@ pub async fn forward(jobs: &mpsc::UnboundedSender<Job>, incoming: IncomingReques
 }
 
 /// Handles forwarded requests. A handler is cancelled when its client disconnects.
-pub async fn serve(handler: Handler, mut jobs: mpsc::UnboundedReceiver<Job>) {
+pub(crate) async fn serve(handler: Handler, mut jobs: mpsc::UnboundedReceiver<Job>) {
     let handler = Rc::new(handler);
     while let Some(Job { incoming, account, mut result }) = jobs.recv().await {
         let handler = Rc::clone(&handler);

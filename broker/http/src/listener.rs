@@ -59,7 +59,7 @@ impl<F: FnMut()> Drop for OnClose<F> {
     }
 }
 
-pub struct Listener {
+pub(crate) struct Listener {
     pub admin: &'static Admin,
     pub port: Port,
     pub handler: Handler,
@@ -68,7 +68,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    pub async fn accept_all(self: Rc<Self>, socket: TcpListener) {
+    pub(crate) async fn accept_all(self: Rc<Self>, socket: TcpListener) {
         let (connections, mut rates) =
             (Connections::new(&CONNECTIONS[self.port as usize]), RecentMap::default());
         spawn(Rc::clone(&connections).close_idle(self.idle_timeout()));

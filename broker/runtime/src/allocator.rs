@@ -74,7 +74,7 @@ fn mapping_cache() -> MutexGuard<'static, MappingCache> {
 }
 
 /// Unmaps all cached blocks.
-pub fn release_cached_mappings() {
+pub(crate) fn release_cached_mappings() {
     let blocks = std::mem::replace(&mut *mapping_cache(), MappingCache::new()).blocks;
     for (address, bytes) in blocks.into_iter().filter(|block| block.1 > 0) {
         unmap(ptr::with_exposed_provenance_mut(address), bytes);

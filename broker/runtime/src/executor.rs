@@ -73,7 +73,7 @@ pub struct ExecutorOptions {
 /// With a timer of 5 µs, that happens within seconds. With 1 ms, it happens several times a minute on a
 /// contended core, whenever the thread is descheduled for longer than the timer. A shard's tasks are short
 /// and yield voluntarily, so the timer can be long enough to make this rare.
-pub const PREEMPT_TIMER: Duration = Duration::from_millis(10);
+pub(crate) const PREEMPT_TIMER: Duration = Duration::from_millis(10);
 
 /// Periodic wakeups that resume ready tasks whose work the liveness guard does not track.
 const HEARTBEATS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(7)];

@@ -12,7 +12,7 @@ const SIGNAL: libc::c_int = libc::SIGURG;
 extern "C" fn do_nothing(_signal: libc::c_int) {}
 
 /// Installs the handler, so that the signal interrupts instead of being ignored. Idempotent.
-pub fn install() -> io::Result<()> {
+pub(crate) fn install() -> io::Result<()> {
     // SAFETY: the structure is plain data, initialized as sigaction requires. The empty handler is
     // async-signal-safe.
     let outcome = unsafe {
@@ -27,20 +27,20 @@ pub fn install() -> io::Result<()> {
 
 /// Interrupts a thread that has registered itself.
 #[derive(Debug, Default)]
-pub struct ThreadInterrupter {
+pub(crate) struct ThreadInterrupter {
     /// The kernel thread id, or 0 before registration.
     id: AtomicI32,
 }
 
 impl ThreadInterrupter {
-    pub fn register_current_thread(&self) {
+    pub(crate) fn register_current_thread(&self) {
         // SAFETY: gettid has no preconditions.
         self.id.store(unsafe { libc::gettid() }, Ordering::Relaxed);
     }
 
     /// Interrupts the thread's wait. Harmless after the thread has exited: at worst, another thread of this
     /// process is interrupted.
-    pub fn interrupt(&self) {
+    pub(crate) fn interrupt(&self) {
         let id = self.id.load(Ordering::Relaxed);
         if id != 0 {
             // SAFETY: tgkill takes plain numbers and signals threads of this process only; the handler is

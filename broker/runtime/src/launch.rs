@@ -31,7 +31,7 @@ impl<T> ExecutorThread<T> {
 
 /// Starts a thread for `executor`, which calls its argument once it is running. An error before that is
 /// returned here, and not by `join`.
-pub fn spawn<T: Send + 'static>(
+pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     executor: impl FnOnce(&dyn Fn()) -> io::Result<T> + Send + 'static,
 ) -> io::Result<ExecutorThread<T>> {
@@ -48,7 +48,7 @@ pub fn spawn<T: Send + 'static>(
 }
 
 /// Runs `future` on an executor of this thread.
-pub fn run<T>(builder: LocalExecutorBuilder, future: impl Future<Output = T>) -> io::Result<T> {
+pub(crate) fn run<T>(builder: LocalExecutorBuilder, future: impl Future<Output = T>) -> io::Result<T> {
     let to_io_error = |error: GlommioError<()>| io::Error::other(error.to_string());
     let executor = builder.make().map_err(to_io_error)?;
     let watchdog = StartupWatchdog::for_current_thread()?;
@@ -61,7 +61,7 @@ pub fn run<T>(builder: LocalExecutorBuilder, future: impl Future<Output = T>) ->
 /// Wakes this thread's executor at each of the given periods, which resumes ready tasks after a lost wakeup.
 /// If the lost wakeup is a heartbeat's own, its timer is not rearmed, so a slower heartbeat is needed as a
 /// backup.
-pub fn spawn_heartbeats(periods: impl IntoIterator<Item = Duration>) {
+pub(crate) fn spawn_heartbeats(periods: impl IntoIterator<Item = Duration>) {
     for period in periods {
         glommio::spawn_local(async move {
             loop {

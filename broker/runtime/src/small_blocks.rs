@@ -36,20 +36,20 @@ pub(super) struct SizeClass(usize);
 impl SizeClass {
     /// Returns the smallest class that fits `layout`, if any does.
     #[inline]
-    pub fn for_layout(layout: &Layout) -> Option<SizeClass> {
+    pub(crate) fn for_layout(layout: &Layout) -> Option<SizeClass> {
         let steps = (layout.size() + HEADER_BYTES).div_ceil(STEP_BYTES);
         (steps < SIZE_CLASSES && layout.align() <= STEP_BYTES).then_some(SizeClass(steps.max(2)))
     }
 
     /// The layout to request from malloc.
     #[inline]
-    pub fn layout(self) -> Layout {
+    pub(crate) fn layout(self) -> Layout {
         Layout::from_size_align(self.0 * STEP_BYTES - HEADER_BYTES, STEP_BYTES).expect("it is small")
     }
 
     /// Takes a block from this thread's cache.
     #[inline]
-    pub fn take(self) -> Option<*mut u8> {
+    pub(crate) fn take(self) -> Option<*mut u8> {
         LISTS.with(|lists| {
             let list = &lists[self.0];
             let block = Some(list.head.get()).filter(|block| !block.is_null())?;
@@ -65,7 +65,7 @@ impl SizeClass {
     /// # Safety
     /// `block` must have this class's layout and must no longer be in use.
     #[inline]
-    pub unsafe fn put(self, block: *mut u8) -> bool {
+    pub(crate) unsafe fn put(self, block: *mut u8) -> bool {
         LISTS.with(|lists| {
             let list = &lists[self.0];
             let Some(remaining) = list.remaining.get().checked_sub(1) else { return false };

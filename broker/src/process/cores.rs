@@ -3,7 +3,7 @@
 use broker_config::Cores;
 
 /// Returns the cores to run on, or an error message that names the unusable ones.
-pub fn select_cores(
+pub(crate) fn select_cores(
     requested: &Cores,
     allowed: &[usize],
     machine_cores: usize,

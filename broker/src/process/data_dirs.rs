@@ -23,7 +23,7 @@ pub(super) struct Locks(Vec<DataDir>);
 
 impl Locks {
     /// When a broker last wrote to any of them.
-    pub fn last_written(&self) -> Option<SystemTime> {
+    pub(crate) fn last_written(&self) -> Option<SystemTime> {
         self.0.iter().filter_map(DataDir::last_written).max()
     }
 }

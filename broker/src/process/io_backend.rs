@@ -20,7 +20,7 @@ pub(crate) struct IoPlan {
 
 impl IoPlan {
     /// Probes the kernel. Writes nothing.
-    pub fn new(config: &Config) -> Result<IoPlan, Error> {
+    pub(crate) fn new(config: &Config) -> Result<IoPlan, Error> {
         let (event_loop, fallback_reasons) = match config.io_backend {
             IoBackend::Epoll => (EventLoopKind::Epoll, Vec::new()),
             backend => match uring::check() {
@@ -36,7 +36,7 @@ impl IoPlan {
 
     /// Probes the locked data directories. Shards write to each other's directories, so one without direct
     /// I/O disables it for all.
-    pub fn probe<'d>(
+    pub(crate) fn probe<'d>(
         &mut self,
         config: &Config,
         mut dirs: impl Iterator<Item = &'d Path>,
@@ -55,7 +55,7 @@ impl IoPlan {
         Ok(())
     }
 
-    pub fn log(&self) {
+    pub(crate) fn log(&self) {
         let (event_loop, file_io, reason) =
             (self.event_loop.name(), self.files.name(), self.fallback_reasons.join("; "));
         if reason.is_empty() {

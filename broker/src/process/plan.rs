@@ -37,7 +37,7 @@ pub(crate) struct ShardPlacement {
 
 impl ResourcePlan {
     /// Computes and validates the plan. Raises the soft resource limits of the process.
-    pub fn new(config: &Config) -> Result<ResourcePlan, Error> {
+    pub(crate) fn new(config: &Config) -> Result<ResourcePlan, Error> {
         let cgroup = CgroupLimits::for_current_process();
         let shard_bytes_min = u64::from(config.socket_request_max_bytes) + SHARD_CACHE_BYTES_MIN;
         let total = config.memory.map_or_else(

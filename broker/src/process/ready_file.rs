@@ -8,7 +8,7 @@ use std::path::Path;
 use broker_engine::node::BrokerInfo;
 
 /// Writes the file atomically.
-pub fn write(path: &Path, info: &BrokerInfo) -> io::Result<()> {
+pub(crate) fn write(path: &Path, info: &BrokerInfo) -> io::Result<()> {
     let content = serde_json::json!({
         "pid": std::process::id(),
         "kafka": info.main_listener().address.to_string(),

@@ -8,7 +8,7 @@ const LOGGER: &str = "broker::process::systemd";
 
 /// The socket to systemd, if the process was started by a unit of Type=notify.
 #[derive(Debug)]
-pub struct Notifier {
+pub(crate) struct Notifier {
     target: Option<(UnixDatagram, SocketAddr)>,
     /// How often to ping the watchdog, if it is enabled.
     pub watchdog_interval: Option<Duration>,
@@ -16,7 +16,7 @@ pub struct Notifier {
 
 impl Notifier {
     /// Reads NOTIFY_SOCKET and WATCHDOG_USEC.
-    pub fn from_environment() -> Self {
+    pub(crate) fn from_environment() -> Self {
         Self::new(
             std::env::var("NOTIFY_SOCKET").ok().as_deref(),
             std::env::var("WATCHDOG_USEC").ok().as_deref(),
@@ -40,17 +40,17 @@ impl Notifier {
     }
 
     /// Reports that the logs are recovered and the listeners accept connections.
-    pub fn ready(&self, status: &str) {
+    pub(crate) fn ready(&self, status: &str) {
         self.send(&format!("READY=1\nSTATUS={status}"));
     }
 
     /// Reports that a graceful shutdown has started.
-    pub fn stopping(&self) {
+    pub(crate) fn stopping(&self) {
         self.send("STOPPING=1\nSTATUS=completing requests and flushing logs");
     }
 
     /// Reports that all shards are alive.
-    pub fn watchdog(&self) {
+    pub(crate) fn watchdog(&self) {
         self.send("WATCHDOG=1");
     }
 

@@ -13,7 +13,7 @@ use crate::harness::{RunningBroker, metric_sum, wait_until};
 
 /// Encodes an OpenTelemetry `MetricsData` with one gauge. `name` must be short, because lengths are encoded
 /// in one byte.
-pub fn gauge(name: &str, value: f64) -> Vec<u8> {
+pub(crate) fn gauge(name: &str, value: f64) -> Vec<u8> {
     metric(name, value, 5, &[])
 }
 
@@ -30,7 +30,7 @@ fn metric(name: &str, value: f64, kind: u8, flags: &[u8]) -> Vec<u8> {
 }
 
 /// Builds a push for a new client instance, with its current subscription id.
-pub fn new_push<'a>(broker: &RunningBroker, payload: &'a [u8]) -> PushTelemetryRequest<'a> {
+pub(crate) fn new_push<'a>(broker: &RunningBroker, payload: &'a [u8]) -> PushTelemetryRequest<'a> {
     Client::new(broker).call(&GetTelemetrySubscriptionsRequest::default(), 0, |response| {
         PushTelemetryRequest {
             client_instance_id: response.client_instance_id,
@@ -42,7 +42,7 @@ pub fn new_push<'a>(broker: &RunningBroker, payload: &'a [u8]) -> PushTelemetryR
 }
 
 /// Sends the push on a new connection, so it may reach any shard.
-pub fn send(broker: &RunningBroker, push: &PushTelemetryRequest<'_>) -> ErrorCode {
+pub(crate) fn send(broker: &RunningBroker, push: &PushTelemetryRequest<'_>) -> ErrorCode {
     Client::new(broker).call(push, 0, |response| ErrorCode(response.error_code))
 }
 

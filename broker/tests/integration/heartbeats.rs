@@ -15,8 +15,8 @@ use crate::harness::{RunningBroker, wait_until};
 const SESSION_TIMEOUT: &str = "broker_session_timeout_ms=2000";
 /// The length of a link's hello message, and the offset of its purpose byte
 /// (broker/transport/src/cluster/handshake.rs).
-pub const HELLO_BYTES: usize = 64;
-pub const PURPOSE_OFFSET: usize = 6;
+pub(crate) const HELLO_BYTES: usize = 64;
+pub(crate) const PURPOSE_OFFSET: usize = 6;
 const PURPOSE_CONTROL: u8 = 2;
 
 /// A TCP proxy in front of a controller that can hold back the responses on control links.
@@ -81,7 +81,7 @@ fn relay(mut broker: TcpStream, mut controller: TcpStream, shared: &Arc<Shared>)
     response_thread.join().expect("the thread exits when the link closes");
 }
 
-pub fn forward(mut from: TcpStream, mut to: TcpStream, mut before_each: impl FnMut()) {
+pub(crate) fn forward(mut from: TcpStream, mut to: TcpStream, mut before_each: impl FnMut()) {
     let mut buffer = [0; 64 << 10];
     while let Ok(length) = from.read(&mut buffer)
         && length > 0

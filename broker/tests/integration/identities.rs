@@ -1,7 +1,7 @@
 //! Tests that certificates, tokens and SCRAM credentials identify the right principal.
 
 mod oauth;
-pub mod resumption;
+pub(crate) mod resumption;
 mod scram;
 mod subjects;
 mod truststore;

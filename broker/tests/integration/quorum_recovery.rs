@@ -7,14 +7,14 @@ use crate::harness::brokerctl::{brokerctl, json, numbers, quorum, replica_counts
 use crate::harness::cluster::{RunningCluster, SECRET, free_ports, node_flags};
 use crate::harness::{RunningBroker, wait_until};
 
-pub const SETTINGS: [&str; 4] = [
+pub(crate) const SETTINGS: [&str; 4] = [
     "controller_quorum_election_timeout_ms=1000",
     "offsets_topic_num_partitions=3",
     "journal_file_bytes=4MiB",
     "low_space_bytes=1MiB",
 ];
 
-pub fn recover(data_dir: &Path, flags: &[&str]) -> Result<String, String> {
+pub(crate) fn recover(data_dir: &Path, flags: &[&str]) -> Result<String, String> {
     let words = [&["brokerctl", "quorum", "recover", data_dir.to_str().unwrap()], flags].concat();
     let (cli, mut out) = (clap::Parser::try_parse_from(words).unwrap(), Vec::new());
     brokerctl::ctl::run(&cli, &mut &b""[..], &mut out).map_err(|error| error.to_string())?;

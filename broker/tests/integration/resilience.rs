@@ -52,7 +52,12 @@ fn produce_request<'a>(topic: &'a str, partitions: i32, batch: &'a [u8]) -> Prod
 }
 
 /// Sends the batch to the first `partitions` partitions, and returns the error and base offset of each.
-pub fn produce(client: &mut Client, topic: &str, partitions: i32, batch: &[u8]) -> Vec<(ErrorCode, i64)> {
+pub(crate) fn produce(
+    client: &mut Client,
+    topic: &str,
+    partitions: i32,
+    batch: &[u8],
+) -> Vec<(ErrorCode, i64)> {
     client.call(&produce_request(topic, partitions, batch), 9, |response| {
         let rows = response.responses[0].partition_responses.iter();
         rows.map(|row| (ErrorCode(row.error_code), row.base_offset)).collect()

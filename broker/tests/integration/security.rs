@@ -35,7 +35,7 @@ fn start() -> (RunningBroker, Operator) {
 }
 
 /// Like `start`, with extra flags.
-pub fn start_with(flags: &[&str]) -> (RunningBroker, Operator) {
+pub(crate) fn start_with(flags: &[&str]) -> (RunningBroker, Operator) {
     start_using(|dir, settings| RunningBroker::start_in(dir, &[settings, flags].concat()))
 }
 
@@ -78,7 +78,7 @@ fn log_in(broker: &RunningBroker, mechanism: &'static str, password: &str) -> Op
     connect(broker, Credentials { mechanism, user, password, is_token: false, ..Credentials::default() })
 }
 
-pub fn sasl_address(broker: &RunningBroker) -> SocketAddr {
+pub(crate) fn sasl_address(broker: &RunningBroker) -> SocketAddr {
     let ready = std::fs::read_to_string(&broker.ready_file).expect("readable");
     let ready: serde_json::Value = serde_json::from_str(&ready).expect("JSON");
     ready["listeners"][1]["address"].as_str().expect("text").parse().expect("an address")
@@ -92,7 +92,7 @@ fn connect(broker: &RunningBroker, credentials: Credentials) -> Operator {
 }
 
 /// An ACL that grants the permission to `User:ANONYMOUS`.
-pub fn anonymous_acl((resource_type, operation, name): &NamedPermission) -> AclBinding {
+pub(crate) fn anonymous_acl((resource_type, operation, name): &NamedPermission) -> AclBinding {
     AclBinding {
         resource_type: *resource_type,
         resource_name: (*name).to_owned(),
@@ -105,7 +105,7 @@ pub fn anonymous_acl((resource_type, operation, name): &NamedPermission) -> AclB
 }
 
 /// Creates the topic `t` as the anonymous user, under a temporary ACL.
-pub fn create_topic(broker: &RunningBroker, operator: &mut Operator) {
+pub(crate) fn create_topic(broker: &RunningBroker, operator: &mut Operator) {
     let acls = [anonymous_acl(&(ResourceType::Cluster, Operation::Create, "kafka-cluster"))];
     operator.add_acls(&acls).expect("added");
     let topic = create_topics::CreatableTopic {

@@ -27,7 +27,7 @@ fn flags() -> Vec<&'static str> {
 
 /// A heartbeat that joins group `g` with its own process id. The topology reads `t` and has the given
 /// changelogs.
-pub fn join_request(
+pub(crate) fn join_request(
     member: &'static str,
     changelogs: &[&'static str],
 ) -> StreamsGroupHeartbeatRequest<'static> {
@@ -75,7 +75,7 @@ fn describe_error(client: &mut Client) -> ErrorCode {
 }
 
 /// Waits until the group has a coordinator, and returns its id.
-pub fn find_coordinator(client: &mut Client) -> usize {
+pub(crate) fn find_coordinator(client: &mut Client) -> usize {
     let request = FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
     let mut id = -1;
     wait_until(|| {

@@ -24,9 +24,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{CipherSuite, ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
 
-pub type Authority = CertifiedIssuer<'static, KeyPair>;
+pub(crate) type Authority = CertifiedIssuer<'static, KeyPair>;
 
-pub fn authority(name: &str) -> Authority {
+pub(crate) fn authority(name: &str) -> Authority {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -34,7 +34,7 @@ pub fn authority(name: &str) -> Authority {
 }
 
 /// Writes a PEM file with a certificate for `name` and its key, and returns its path.
-pub fn certificate(dir: &Path, name: &str, authority: &Authority, expiry_year: i32) -> PathBuf {
+pub(crate) fn certificate(dir: &Path, name: &str, authority: &Authority, expiry_year: i32) -> PathBuf {
     let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).expect("names");
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_after = date_time_ymd(expiry_year, 12, 31);
@@ -44,14 +44,14 @@ pub fn certificate(dir: &Path, name: &str, authority: &Authority, expiry_year: i
 }
 
 /// Creates a file with mode 0600, since it may hold a private key.
-pub fn write_private(dir: &Path, name: &str, text: &str) -> PathBuf {
+pub(crate) fn write_private(dir: &Path, name: &str, text: &str) -> PathBuf {
     let path = dir.join(name);
     let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
     file.and_then(|mut file| file.write_all(text.as_bytes())).expect("written");
     path
 }
 
-pub fn temp_dir() -> tempfile::TempDir {
+pub(crate) fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk")
 }
 

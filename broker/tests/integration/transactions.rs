@@ -2,7 +2,7 @@
 //! recovery after kill -9.
 
 mod lagging_coordinator;
-pub mod producer;
+pub(crate) mod producer;
 
 use protocol::ErrorCode;
 use protocol::messages::list_transactions::ListTransactionsRequest;

@@ -24,7 +24,7 @@ use crate::transactions::producer::{
 };
 
 /// Extracts the archive `name` into a temporary directory.
-pub fn unpack(name: &str) -> tempfile::TempDir {
+pub(crate) fn unpack(name: &str) -> tempfile::TempDir {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name);
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(dir.path()).status();

@@ -27,7 +27,7 @@ pub(super) struct CommitClaim<'a> {
 }
 
 impl CommitClaim<'_> {
-    pub fn new(is_transactional: bool) -> Self {
+    pub(crate) fn new(is_transactional: bool) -> Self {
         CommitClaim { is_transactional, ..CommitClaim::default() }
     }
 }

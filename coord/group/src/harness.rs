@@ -27,11 +27,11 @@ use super::group::Group;
 use super::record::GroupRecord;
 
 /// The default group id in tests.
-pub const GROUP: &str = "group";
+pub(crate) const GROUP: &str = "group";
 
 /// An entry of the coordinator's log.
 #[derive(Clone)]
-pub enum LogEntry {
+pub(crate) enum LogEntry {
     /// A record, with its producer id if it is transactional.
     Record { key: Bytes, value: Option<Bytes>, producer_id: Option<i64> },
     /// A transaction marker.
@@ -56,7 +56,7 @@ impl LogEntry {
 }
 
 /// A coordinator with its log, its clock and all of its replies.
-pub struct Harness {
+pub(crate) struct Harness {
     pub coordinator: GroupCoordinator,
     pub log: Vec<LogEntry>,
     pub now_ms: i64,
@@ -73,11 +73,11 @@ pub struct Harness {
 }
 
 impl Harness {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::with_config(|_| {})
     }
 
-    pub fn with_config(configure: impl FnOnce(&mut GroupConfig)) -> Self {
+    pub(crate) fn with_config(configure: impl FnOnce(&mut GroupConfig)) -> Self {
         let mut config = GroupConfig::default();
         configure(&mut config);
         let mut harness = Harness {
@@ -96,7 +96,7 @@ impl Harness {
         harness
     }
 
-    pub fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> Now {
         Now {
             monotonic: MonotonicMs(self.now_ms),
             wall: WallClockMs(self.now_ms + self.wall_ahead_ms),
@@ -105,7 +105,7 @@ impl Harness {
     }
 
     /// Runs a request and applies its output.
-    pub fn call(
+    pub(crate) fn call(
         &mut self,
         api_version: i16,
         request: impl FnOnce(&mut GroupCoordinator, &RequestContext<'_>) -> Output,
@@ -132,7 +132,7 @@ impl Harness {
         token
     }
 
-    pub fn apply_output(&mut self, mut output: Output) {
+    pub(crate) fn apply_output(&mut self, mut output: Output) {
         if let Some(code) = self.append_error
             && !output.records.is_empty()
         {
@@ -157,12 +157,12 @@ impl Harness {
     }
 
     /// Appends a transaction marker.
-    pub fn end_transaction(&mut self, producer_id: i64, is_commit: bool) {
+    pub(crate) fn end_transaction(&mut self, producer_id: i64, is_commit: bool) {
         self.append(LogEntry::Marker { producer_id, is_commit });
     }
 
     /// Advances the clock, firing each timer at its deadline.
-    pub fn advance(&mut self, ms: i64) {
+    pub(crate) fn advance(&mut self, ms: i64) {
         let end_ms = self.now_ms + ms;
         let mut rounds = 0;
         while let Some(deadline_ms) = self.coordinator.next_deadline_ms().filter(|due_ms| due_ms.0 <= end_ms)
@@ -177,7 +177,7 @@ impl Harness {
     }
 
     /// Returns a new harness whose coordinator has loaded the current log.
-    pub fn reloaded(&self) -> Harness {
+    pub(crate) fn reloaded(&self) -> Harness {
         let mut harness = Harness::with_config(|config| *config = (*self.coordinator.config).clone());
         harness.coordinator = GroupCoordinator::new(self.coordinator.config.clone(), 8);
         harness.now_ms = self.now_ms;
@@ -188,22 +188,22 @@ impl Harness {
         harness
     }
 
-    pub fn classic(&self, group_id: &str) -> &ClassicGroup {
+    pub(crate) fn classic(&self, group_id: &str) -> &ClassicGroup {
         match self.coordinator.group(group_id) {
             Some(Group::Classic(group)) => group,
             other => panic!("{group_id} is not a classic group: {other:?}"),
         }
     }
 
-    pub fn state(&self) -> ClassicGroupState {
+    pub(crate) fn state(&self) -> ClassicGroupState {
         self.classic(GROUP).state()
     }
 
-    pub fn is_waiting(&self, token: ReplyToken) -> bool {
+    pub(crate) fn is_waiting(&self, token: ReplyToken) -> bool {
         !self.replies.contains_key(&token)
     }
 
-    pub fn join(&mut self, join: &Join<'_>) -> ReplyToken {
+    pub(crate) fn join(&mut self, join: &Join<'_>) -> ReplyToken {
         let protocols = join.protocols.iter().map(|(name, metadata)| JoinGroupRequestProtocol {
             name: (*name).into(),
             metadata: metadata.clone().into(),
@@ -222,7 +222,7 @@ impl Harness {
         self.call(join.version, |coordinator, context| coordinator.join_group(context, &request))
     }
 
-    pub fn join_response(&self, token: ReplyToken) -> &JoinGroupResponse<'static> {
+    pub(crate) fn join_response(&self, token: ReplyToken) -> &JoinGroupResponse<'static> {
         match self.replies.get(&token) {
             Some(GroupReply::JoinGroup(reply)) => reply,
             other => panic!("{token:?} has not joined: {other:?}"),
@@ -230,12 +230,12 @@ impl Harness {
     }
 
     /// Sends a JoinGroup and returns its response, which must be immediate.
-    pub fn join_now(&mut self, join: &Join<'_>) -> JoinGroupResponse<'static> {
+    pub(crate) fn join_now(&mut self, join: &Join<'_>) -> JoinGroupResponse<'static> {
         let token = self.join(join);
         self.join_response(token).clone()
     }
 
-    pub fn sync_as(
+    pub(crate) fn sync_as(
         &mut self,
         member_id: &str,
         generation_id: i32,
@@ -259,19 +259,24 @@ impl Harness {
     }
 
     /// Sends a SyncGroup for the current generation.
-    pub fn sync(&mut self, member_id: &str, assignments: &[(&str, &str)]) -> ReplyToken {
+    pub(crate) fn sync(&mut self, member_id: &str, assignments: &[(&str, &str)]) -> ReplyToken {
         let generation_id = self.classic(GROUP).generation_id();
         self.sync_as(member_id, generation_id, None, assignments)
     }
 
-    pub fn sync_response(&self, token: ReplyToken) -> &SyncGroupResponse<'static> {
+    pub(crate) fn sync_response(&self, token: ReplyToken) -> &SyncGroupResponse<'static> {
         match self.replies.get(&token) {
             Some(GroupReply::SyncGroup(reply)) => reply,
             other => panic!("{token:?} has no SyncGroup response: {other:?}"),
         }
     }
 
-    pub fn heartbeat_as(&mut self, member_id: &str, generation_id: i32, instance: Option<&str>) -> ErrorCode {
+    pub(crate) fn heartbeat_as(
+        &mut self,
+        member_id: &str,
+        generation_id: i32,
+        instance: Option<&str>,
+    ) -> ErrorCode {
         let request = HeartbeatRequest {
             group_id: GROUP.into(),
             generation_id,
@@ -286,12 +291,12 @@ impl Harness {
         }
     }
 
-    pub fn heartbeat(&mut self, member_id: &str) -> ErrorCode {
+    pub(crate) fn heartbeat(&mut self, member_id: &str) -> ErrorCode {
         let generation_id = self.classic(GROUP).generation_id();
         self.heartbeat_as(member_id, generation_id, None)
     }
 
-    pub fn leave(&mut self, members: &[(&str, Option<&str>)]) -> LeaveGroupResponse<'static> {
+    pub(crate) fn leave(&mut self, members: &[(&str, Option<&str>)]) -> LeaveGroupResponse<'static> {
         let members = members.iter().map(|(member_id, instance)| MemberIdentity {
             member_id: (*member_id).into(),
             group_instance_id: instance.map(Into::into),
@@ -309,7 +314,7 @@ impl Harness {
         }
     }
 
-    pub fn commit(&mut self, commit: &Commit<'_>) -> ErrorCode {
+    pub(crate) fn commit(&mut self, commit: &Commit<'_>) -> ErrorCode {
         let request = OffsetCommitRequest {
             group_id: commit.group_id.into(),
             generation_id_or_member_epoch: commit.generation_id,
@@ -339,7 +344,7 @@ impl Harness {
     }
 
     /// Like `commit`, but sends a TxnOffsetCommit.
-    pub fn commit_in_transaction(&mut self, producer_id: i64, commit: &Commit<'_>) -> ErrorCode {
+    pub(crate) fn commit_in_transaction(&mut self, producer_id: i64, commit: &Commit<'_>) -> ErrorCode {
         let request = TxnOffsetCommitRequest {
             transactional_id: "application".into(),
             group_id: commit.group_id.into(),
@@ -370,7 +375,7 @@ impl Harness {
     }
 
     /// Fetches offsets of [`GROUP`] with `require_stable`. `None` selects all partitions.
-    pub fn fetch_stable(&self, partition: Option<i32>) -> Vec<(i32, i64, ErrorCode)> {
+    pub(crate) fn fetch_stable(&self, partition: Option<i32>) -> Vec<(i32, i64, ErrorCode)> {
         let topics = partition.map(|partition| {
             let partition_indexes = vec![partition];
             vec![OffsetFetchRequestTopics { name: "topic".into(), partition_indexes, ..Default::default() }]
@@ -382,11 +387,11 @@ impl Harness {
     }
 
     /// The committed offset of a partition of [`GROUP`], -1 for none.
-    pub fn fetch(&self, topic: &str, partition: i32) -> i64 {
+    pub(crate) fn fetch(&self, topic: &str, partition: i32) -> i64 {
         self.fetch_with_topic_id(topic, uuid::Uuid::nil(), partition)
     }
 
-    pub fn fetch_with_topic_id(&self, topic: &str, topic_id: uuid::Uuid, partition: i32) -> i64 {
+    pub(crate) fn fetch_with_topic_id(&self, topic: &str, topic_id: uuid::Uuid, partition: i32) -> i64 {
         let request = OffsetFetchRequestGroup {
             group_id: GROUP.into(),
             topics: Some(vec![OffsetFetchRequestTopics {
@@ -402,7 +407,7 @@ impl Harness {
 
     /// Creates a stable group of dynamic members with the assignments `assignment-0`, `assignment-1`, …
     /// Returns their ids, the leader first.
-    pub fn stable_group(&mut self, members: usize) -> Vec<String> {
+    pub(crate) fn stable_group(&mut self, members: usize) -> Vec<String> {
         let ids: Vec<String> =
             (0..members).map(|_| self.join_now(&Join::default()).member_id.into_owned()).collect();
         let joins: Vec<ReplyToken> =
@@ -423,7 +428,7 @@ impl Harness {
 
 /// The parameters of a JoinGroup, with defaults that suit most tests.
 #[derive(Clone)]
-pub struct Join<'a> {
+pub(crate) struct Join<'a> {
     pub version: i16,
     pub group_id: &'a str,
     pub member_id: &'a str,
@@ -451,7 +456,7 @@ impl Default for Join<'_> {
 
 /// The parameters of a single-partition OffsetCommit, with defaults that suit most tests.
 #[derive(Clone)]
-pub struct Commit<'a> {
+pub(crate) struct Commit<'a> {
     pub version: i16,
     pub group_id: &'a str,
     pub member_id: &'a str,
@@ -484,7 +489,7 @@ impl Default for Commit<'_> {
 }
 
 /// Encodes a consumer's subscription to `topics`.
-pub fn subscription(topics: &[&str]) -> Vec<u8> {
+pub(crate) fn subscription(topics: &[&str]) -> Vec<u8> {
     let mut bytes = vec![0, 1];
     bytes.extend(i32::try_from(topics.len()).unwrap().to_be_bytes());
     for topic in topics {

@@ -204,12 +204,12 @@ pub(super) struct MemoryShare {
 }
 
 impl MemoryShare {
-    pub fn new(shard: Rc<GroupMemory>) -> Self {
+    pub(crate) fn new(shard: Rc<GroupMemory>) -> Self {
         MemoryShare { shard, bytes: [0; 3] }
     }
 
     /// Sets how much of a pool this coordinator uses.
-    pub fn set(&mut self, pool: Pool, bytes: usize) {
+    pub(crate) fn set(&mut self, pool: Pool, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes[pool as usize], bytes);
         let total = &self.shard.pools[pool as usize].bytes;
         total.set(total.get() - before + bytes);

@@ -24,23 +24,23 @@ impl Deref for GroupTable {
 
 impl GroupTable {
     /// The size of the groups without their members.
-    pub fn group_bytes(&self) -> usize {
+    pub(crate) fn group_bytes(&self) -> usize {
         self.group_bytes
     }
 
     /// The size of all members.
-    pub fn member_bytes(&self) -> usize {
+    pub(crate) fn member_bytes(&self) -> usize {
         self.member_bytes
     }
 
-    pub fn insert(&mut self, group_id: Rc<str>, group: Group) {
+    pub(crate) fn insert(&mut self, group_id: Rc<str>, group: Group) {
         self.remove(&group_id);
         self.group_bytes += group.base_bytes(&group_id);
         self.member_bytes += group.member_bytes(&group_id);
         self.groups.insert(group_id, group);
     }
 
-    pub fn remove(&mut self, group_id: &str) -> Option<(Rc<str>, Group)> {
+    pub(crate) fn remove(&mut self, group_id: &str) -> Option<(Rc<str>, Group)> {
         let (group_id, group) = self.groups.remove_entry(group_id)?;
         self.group_bytes -= group.base_bytes(&group_id);
         self.member_bytes -= group.member_bytes(&group_id);
@@ -48,7 +48,7 @@ impl GroupTable {
     }
 
     /// Changes a group, if it exists.
-    pub fn update<R>(&mut self, group_id: &str, change: impl FnOnce(&mut Group) -> R) -> Option<R> {
+    pub(crate) fn update<R>(&mut self, group_id: &str, change: impl FnOnce(&mut Group) -> R) -> Option<R> {
         let group = self.groups.get_mut(group_id)?;
         self.member_bytes -= group.member_bytes(group_id);
         self.group_bytes -= group.base_bytes(group_id);

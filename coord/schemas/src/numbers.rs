@@ -5,7 +5,7 @@ use crate::json::Json;
 
 /// Puts all numbers into scientific notation. Integers keep their digits; the others are rounded to doubles,
 /// as clients do.
-pub fn canonicalize(json: &mut Json) {
+pub(crate) fn canonicalize(json: &mut Json) {
     match json {
         Json::Number(number) => *number = canonical(number),
         Json::Array(elements) => elements.iter_mut().for_each(canonicalize),

@@ -87,12 +87,12 @@ impl NameBudget {
     const BASE_BYTES: usize = 256 << 10;
     const BYTES_PER_BYTE: usize = 32;
 
-    pub fn for_source(source: &Source) -> NameBudget {
+    pub(crate) fn for_source(source: &Source) -> NameBudget {
         let bytes = source.text.len() + source.references.iter().map(|(_, text)| text.len()).sum::<usize>();
         NameBudget(Self::BASE_BYTES + Self::BYTES_PER_BYTE * bytes)
     }
 
-    pub fn take(&mut self, bytes: usize) -> Result<(), SchemaError> {
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), SchemaError> {
         self.0 = self.0.checked_sub(bytes).ok_or_else(|| {
             invalid!(
                 "the qualified names exceed the limit of {} times the size of the schema",
@@ -108,7 +108,7 @@ impl NameBudget {
 pub(crate) struct StepBudget(usize);
 
 impl StepBudget {
-    pub fn take(&mut self, depth: usize) -> Result<(), SchemaError> {
+    pub(crate) fn take(&mut self, depth: usize) -> Result<(), SchemaError> {
         self.0 += 1;
         if self.0 > CHECK_STEPS_MAX || depth > CHECK_DEPTH_MAX {
             return Err(invalid!(

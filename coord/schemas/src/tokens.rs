@@ -3,14 +3,14 @@
 
 /// A word or number with its dots and hyphens, a string with its quotes, or one other character.
 #[derive(Debug, Clone, Copy)]
-pub struct Token<'a> {
+pub(crate) struct Token<'a> {
     /// The offset in bytes.
     pub start: usize,
     pub text: &'a str,
 }
 
 /// Whitespace and comments are skipped.
-pub fn tokens(text: &str) -> impl Iterator<Item = Token<'_>> {
+pub(crate) fn tokens(text: &str) -> impl Iterator<Item = Token<'_>> {
     let mut end = 0;
     std::iter::from_fn(move || {
         loop {
@@ -32,7 +32,7 @@ pub fn tokens(text: &str) -> impl Iterator<Item = Token<'_>> {
 }
 
 /// Whether a byte can be part of a word.
-pub fn is_in_word(byte: &u8) -> bool {
+pub(crate) fn is_in_word(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.')
 }
 

@@ -86,7 +86,7 @@ pub(super) struct MemoryShare {
 
 impl MemoryShare {
     /// Accounts for an entry whose size changed from `before` to `after`.
-    pub fn replace(&mut self, before: Memory, after: Memory) {
+    pub(crate) fn replace(&mut self, before: Memory, after: Memory) {
         self.own = self.own.replaced(before, after);
         self.total.used.set(self.total.get().replaced(before, after));
     }

@@ -24,7 +24,7 @@ pub(super) struct PackedNode {
 impl PackedNode {
     /// Encodes the header in `scratch`, so that the block is allocated at its exact size. Shrinking it would
     /// fragment the heap.
-    pub fn new(name: &str, state: &NodeState, scratch: &mut Vec<u8>) -> Self {
+    pub(crate) fn new(name: &str, state: &NodeState, scratch: &mut Vec<u8>) -> Self {
         let (kind, lifetime_value) = match state.lifetime {
             Lifetime::Persistent => (0, 0),
             Lifetime::Session(id) => (1, id),
@@ -50,11 +50,11 @@ impl PackedNode {
         PackedNode { block: block.into(), acl: Rc::clone(&state.acl) }
     }
 
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         str::from_utf8(self.split().0).expect(VALID_ENCODING)
     }
 
-    pub fn state(&self) -> NodeState<&[u8]> {
+    pub(crate) fn state(&self) -> NodeState<&[u8]> {
         let mut rest = Decoder::new(self.split().1);
         let [
             has_data,
@@ -86,7 +86,7 @@ impl PackedNode {
     }
 
     /// The estimated memory usage.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         OVERHEAD_BYTES + self.block.len() + per_node_bytes(&self.acl)
     }
 

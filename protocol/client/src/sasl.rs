@@ -54,7 +54,7 @@ pub(crate) struct Renewal {
 }
 
 impl Renewal {
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         now() >= self.time
     }
 }

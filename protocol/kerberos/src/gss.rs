@@ -168,7 +168,7 @@ unsafe impl Send for Credential {}
 impl Credential {
     /// For Kerberos only, so that no other installed mechanism can authenticate. `store` has the keys of
     /// MIT's credential store extension.
-    pub fn acquire(
+    pub(crate) fn acquire(
         usage: Usage,
         principal: Option<&str>,
         store: &[(&CStr, &[u8])],
@@ -207,7 +207,7 @@ unsafe impl Send for Context {}
 impl Context {
     /// Verifies a ticket. Returns the token for mutual authentication, which is empty unless the client
     /// requested it.
-    pub fn accept(&mut self, credential: &Credential, token: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn accept(&mut self, credential: &Credential, token: &[u8]) -> Result<Vec<u8>, String> {
         let (mut reply, mut flags) = (Output::default(), 0);
         // SAFETY: see the module.
         let is_complete = call(|gss, minor| unsafe {
@@ -232,7 +232,7 @@ impl Context {
     }
 
     /// Returns the next token, and whether the context is established.
-    pub fn initiate(
+    pub(crate) fn initiate(
         &mut self,
         credential: &Credential,
         target: &str,
@@ -261,7 +261,7 @@ impl Context {
     }
 
     /// The principals of the client and of the service.
-    pub fn principals(&self) -> Result<(String, String), String> {
+    pub(crate) fn principals(&self) -> Result<(String, String), String> {
         let (mut client, mut service) = (Name::default(), Name::default());
         // SAFETY: see the module.
         call(|gss, minor| unsafe {
@@ -280,14 +280,14 @@ impl Context {
         Ok((client.text()?, service.text()?))
     }
 
-    pub fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {
         let mut token = Output::default();
         // SAFETY: see the module.
         call(|gss, minor| unsafe { (gss.gss_wrap)(minor, self.0, 0, 0, &input(message), NONE, &mut token) })?;
         Ok(token.bytes().to_vec())
     }
 
-    pub fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, String> {
         // Some versions of the library rotate the token in place.
         let (mut token, mut message) = (token.to_vec(), Output::default());
         let token = Input(token.len(), token.as_mut_ptr(), PhantomData);

@@ -39,7 +39,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
 
 /// Runs `work`, and returns its result and the peak increase of this thread's heap usage in bytes.
 /// Allocations by C libraries are not counted.
-pub fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
+pub(crate) fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = HELD.get();
     PEAK.set(before);
     let result = work();

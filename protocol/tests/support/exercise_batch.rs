@@ -10,7 +10,7 @@ const MAX_BYTES: usize = 1 << 20;
 
 /// Parses and validates `bytes` in every way that the broker does, and checks the invariants of accepted
 /// batches. Also tries them with a corrected CRC, because random input would hardly ever pass that check.
-pub fn exercise_batch(bytes: &[u8]) {
+pub(crate) fn exercise_batch(bytes: &[u8]) {
     for batch in iter_batches(bytes).allow_truncated_tail().flatten() {
         read_records(&batch);
     }

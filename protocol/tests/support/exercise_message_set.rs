@@ -10,7 +10,7 @@ const MAX_BYTES: usize = 1 << 20;
 
 /// Up-converts `bytes` unchanged and with the first CRC corrected, because random input would hardly ever
 /// pass that check. Accepted input must yield a valid batch that round-trips through both message formats.
-pub fn exercise_message_set(bytes: &[u8]) {
+pub(crate) fn exercise_message_set(bytes: &[u8]) {
     check(bytes);
     let mut with_valid_crc = bytes.to_vec();
     update_message_crc(&mut with_valid_crc);

@@ -7,7 +7,7 @@ use protocol::sasl::{bearer, plain};
 use protocol::{Decoder, Message};
 
 /// Parses the bytes as SASL requests, and as a message of each mechanism.
-pub fn exercise_sasl(bytes: &[u8]) {
+pub(crate) fn exercise_sasl(bytes: &[u8]) {
     for version in 0..=1 {
         let _ = SaslHandshakeRequest::decode(&mut Decoder::new(bytes), version);
     }

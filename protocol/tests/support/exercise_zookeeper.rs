@@ -5,7 +5,7 @@ use protocol::zookeeper::{
 };
 
 /// Decodes the bytes as every kind of message. Decoded requests and responses must round-trip.
-pub fn exercise_zookeeper(bytes: &[u8]) {
+pub(crate) fn exercise_zookeeper(bytes: &[u8]) {
     let _ = ConnectRequest::read(&mut Reader::new(bytes));
     let _ = ConnectResponse::read(&mut Reader::new(bytes));
     let mut reader = Reader::new(bytes);

@@ -7,13 +7,13 @@ use uuid::Uuid;
 
 /// Generates a value that is valid in a version: fields of other versions have their defaults, and null
 /// occurs only where allowed.
-pub trait Generate {
+pub(crate) trait Generate {
     /// The next random value.
     fn generate(g: &mut Gen, version: i16) -> Self;
 }
 
 /// A source of random values (splitmix64).
-pub struct Gen {
+pub(crate) struct Gen {
     state: u64,
     depth: u32,
     unknown_tags: bool,
@@ -21,18 +21,18 @@ pub struct Gen {
 
 impl Gen {
     /// The same seed gives the same values.
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Gen { state: seed, depth: 0, unknown_tags: true }
     }
 
     /// Like `new`, but generates no unknown tagged fields, which cannot be encoded in a version without tags.
     #[allow(dead_code, reason = "only the oracle uses it")]
-    pub fn without_unknown_tags(seed: u64) -> Self {
+    pub(crate) fn without_unknown_tags(seed: u64) -> Self {
         Gen { unknown_tags: false, ..Gen::new(seed) }
     }
 
     /// 64 random bits.
-    pub fn bits(&mut self) -> u64 {
+    pub(crate) fn bits(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.state;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -41,15 +41,15 @@ impl Gen {
     }
 
     /// A number below `limit`.
-    pub fn below(&mut self, limit: u64) -> u64 {
+    pub(crate) fn below(&mut self, limit: u64) -> u64 {
         self.bits() % limit
     }
 
-    pub fn bool(&mut self) -> bool {
+    pub(crate) fn bool(&mut self) -> bool {
         self.below(2) == 1
     }
 
-    pub fn int(&mut self) -> i64 {
+    pub(crate) fn int(&mut self) -> i64 {
         match self.below(4) {
             0 => [0, -1, 1, i64::MIN, i64::MAX][self.below(5) as usize],
             1 => self.below(200) as i64 - 100,
@@ -57,15 +57,15 @@ impl Gen {
         }
     }
 
-    pub fn float(&mut self) -> f64 {
+    pub(crate) fn float(&mut self) -> f64 {
         self.int() as f64 / 1024.0
     }
 
-    pub fn uuid(&mut self) -> Uuid {
+    pub(crate) fn uuid(&mut self) -> Uuid {
         if self.below(5) == 0 { Uuid::nil() } else { Uuid::from_u64_pair(self.bits(), self.bits()) }
     }
 
-    pub fn string(&mut self) -> Cow<'static, str> {
+    pub(crate) fn string(&mut self) -> Cow<'static, str> {
         let len = match self.below(16) {
             0 => 0,
             1 => 126 + self.below(4),
@@ -77,12 +77,12 @@ impl Gen {
             .into()
     }
 
-    pub fn bytes(&mut self) -> Cow<'static, [u8]> {
+    pub(crate) fn bytes(&mut self) -> Cow<'static, [u8]> {
         let len = self.below(20);
         (0..len).map(|_| self.bits() as u8).collect::<Vec<u8>>().into()
     }
 
-    pub fn records(&mut self) -> Records<'static> {
+    pub(crate) fn records(&mut self) -> Records<'static> {
         let slices = self.below(3);
         let len = |g: &mut Gen| if g.bool() { g.below(9) } else { SHARE_FROM_BYTES as u64 + g.below(9) };
         Records::Shared(
@@ -90,7 +90,7 @@ impl Gen {
         )
     }
 
-    pub fn array<T>(&mut self, mut element: impl FnMut(&mut Gen) -> T) -> Vec<T> {
+    pub(crate) fn array<T>(&mut self, mut element: impl FnMut(&mut Gen) -> T) -> Vec<T> {
         // Top-level arrays are sometimes long, to cover two-byte varint lengths. Nested arrays stay short.
         let len = match (self.depth, self.below(16)) {
             (0, 0) => 127 + self.below(3),
@@ -103,13 +103,13 @@ impl Gen {
         elements
     }
 
-    pub fn option<T>(&mut self, value: impl FnOnce(&mut Gen) -> T) -> Option<T> {
+    pub(crate) fn option<T>(&mut self, value: impl FnOnce(&mut Gen) -> T) -> Option<T> {
         if self.below(3) == 0 { None } else { Some(value(self)) }
     }
 
     /// Tagged fields after the `known` ones. They start at the next tag, which a field missing from the
     /// schema would have.
-    pub fn tagged_fields(&mut self, known: u32) -> TaggedFields<'static> {
+    pub(crate) fn tagged_fields(&mut self, known: u32) -> TaggedFields<'static> {
         let mut fields = TaggedFields::default();
         if self.unknown_tags && self.below(3) == 0 {
             let mut tag = known;
@@ -124,7 +124,7 @@ impl Gen {
 
 /// Runs one message's checks in a separate function, because compile time grows superlinearly with function
 /// size.
-pub fn apart(check: impl FnOnce()) {
+pub(crate) fn apart(check: impl FnOnce()) {
     check();
 }
 

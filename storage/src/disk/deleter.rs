@@ -33,7 +33,7 @@ const DELAY: Duration = Duration::from_secs(10);
 pub(super) struct BackgroundDeleter(mpsc::Sender<(Instant, PathBuf)>);
 
 impl BackgroundDeleter {
-    pub fn start() -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<Self> {
         let (sender, queue) = mpsc::channel::<(Instant, PathBuf)>();
         thread::Builder::new().name("space-return".to_owned()).spawn(move || {
             for (queued_at, path) in queue {
@@ -49,7 +49,7 @@ impl BackgroundDeleter {
         Ok(Self(sender))
     }
 
-    pub fn enqueue(&self, path: &Path) {
+    pub(crate) fn enqueue(&self, path: &Path) {
         // Cannot fail, because the thread outlives the sender.
         let _ = self.0.send((Instant::now(), path.to_owned()));
     }

@@ -63,7 +63,7 @@ pub(super) struct ObserverHandle(Option<Rc<dyn DiskObserver>>);
 pub(super) struct OperationGuard(ObserverHandle);
 
 impl ObserverHandle {
-    pub fn begin(&self) -> OperationGuard {
+    pub(crate) fn begin(&self) -> OperationGuard {
         if let Some(observer) = &self.0 {
             observer.on_start();
         }
@@ -171,7 +171,7 @@ impl DirectDisk {
 }
 
 /// Opens a write-only `DmaFile` on the file system of `dir`, so that glommio does not use polled I/O there.
-pub async fn disable_polled_io(dir: &Path) -> DiskResult<()> {
+pub(crate) async fn disable_polled_io(dir: &Path) -> DiskResult<()> {
     let path = dir.join(format!(".probe-{}", std::process::id()));
     // The name must also be unique per executor, because they probe concurrently.
     let path = path.with_extension(format!("{:?}", std::thread::current().id()).replace(['(', ')'], ""));

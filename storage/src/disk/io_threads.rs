@@ -38,14 +38,14 @@ struct State {
 
 impl IoThreads {
     /// Starts the first thread.
-    pub fn start(threads_max: usize) -> io::Result<Self> {
+    pub(crate) fn start(threads_max: usize) -> io::Result<Self> {
         let pool = Self { shared: Arc::default(), threads_max };
         pool.add_thread(&mut pool.shared.lock())?;
         Ok(pool)
     }
 
     /// Runs `work` to completion, even if the future is dropped after its first poll.
-    pub async fn run<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
+    pub(crate) async fn run<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
         let (sender, result) = oneshot::channel();
         self.submit(Box::new(move || drop(sender.send(work()))));
         result.await.expect("file operations do not panic")

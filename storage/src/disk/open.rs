@@ -35,7 +35,7 @@ pub(super) struct Opener {
 }
 
 impl Opener {
-    pub fn new() -> Rc<Self> {
+    pub(crate) fn new() -> Rc<Self> {
         let has_procfs = Path::new(PROC_SELF_FD).is_dir();
         if !has_procfs {
             tracing::warn!(
@@ -48,7 +48,7 @@ impl Opener {
 
     /// Opens a file, waiting for descriptors if there are none. `guard` is dropped when glommio is done, even
     /// if this future is dropped earlier.
-    pub async fn open(
+    pub(crate) async fn open(
         self: &Rc<Self>,
         path: &Path,
         mode: OpenMode,

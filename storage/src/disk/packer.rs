@@ -13,13 +13,18 @@ pub(crate) struct Packer {
 
 impl Packer {
     /// A single retained item can pin up to `buffer_bytes` of memory.
-    pub fn new(buffer_bytes: usize) -> Self {
+    pub(crate) fn new(buffer_bytes: usize) -> Self {
         Packer { buffer_bytes, rest: None }
     }
 
     /// Copies `item` and applies `patch` to the copy. Also returns the bytes wasted at the end of the
     /// previous buffer, if the item did not fit.
-    pub fn copy(&mut self, disk: &impl Disk, item: &[u8], patch: impl FnOnce(&mut [u8])) -> (Bytes, usize) {
+    pub(crate) fn copy(
+        &mut self,
+        disk: &impl Disk,
+        item: &[u8],
+        patch: impl FnOnce(&mut [u8]),
+    ) -> (Bytes, usize) {
         let full = self.rest.take_if(|rest| rest.len() < item.len());
         let rest = self.rest.get_or_insert_with(|| disk.alloc(self.buffer_bytes.max(item.len())));
         let mut copy = rest.split_to(item.len());

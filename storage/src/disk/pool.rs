@@ -141,7 +141,7 @@ impl fmt::Debug for BufferPool {
 /// The capacity of a new buffer for `len` bytes: powers of two up to 64 KiB, then four steps per power of
 /// two. A large buffer that cached batches pin thus exceeds its content by at most 25%, although a reused one
 /// may be larger.
-pub fn size_class(len: usize) -> usize {
+pub(crate) fn size_class(len: usize) -> usize {
     let len = block_align(len.max(1));
     if len <= SMALL_BYTES {
         return len.next_power_of_two();

@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, SyncSender};
 pub(super) struct IdleThread(SyncSender<Box<dyn FnOnce() + Send>>);
 
 impl IdleThread {
-    pub fn start() -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<Self> {
         let (sender, jobs) = mpsc::sync_channel::<Box<dyn FnOnce() + Send>>(1);
         std::thread::Builder::new().name("prefault".to_owned()).spawn(move || {
             // SAFETY: the call only reads the parameters. If it fails, the thread keeps its priority.
@@ -19,7 +19,7 @@ impl IdleThread {
     }
 
     /// Drops `job` if another is still waiting.
-    pub fn offer(&self, job: impl FnOnce() + Send + 'static) {
+    pub(crate) fn offer(&self, job: impl FnOnce() + Send + 'static) {
         drop(self.0.try_send(Box::new(job)));
     }
 }

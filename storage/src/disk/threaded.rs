@@ -74,12 +74,12 @@ pub(super) struct Threads {
 }
 
 impl Threads {
-    pub fn start(access: FileAccess) -> io::Result<Self> {
+    pub(crate) fn start(access: FileAccess) -> io::Result<Self> {
         let [ordered, commits, background] = [1, THREADS_MAX, THREADS_MAX].map(IoThreads::start);
         Ok(Self { ordered: ordered?, commits: commits?, background: background?, access })
     }
 
-    pub async fn open(self: &Rc<Self>, path: &Path, mode: OpenMode) -> io::Result<ThreadedFile> {
+    pub(crate) async fn open(self: &Rc<Self>, path: &Path, mode: OpenMode) -> io::Result<ThreadedFile> {
         let (path, access) = (path.to_owned(), self.access);
         let file = self.background.run(move || open_with_retry(|| open(&path, mode, access))).await?;
         Ok(ThreadedFile { file: Arc::new(file), is_dsync: mode.dsync, threads: Rc::clone(self) })
@@ -110,7 +110,7 @@ impl ThreadedFile {
     }
 
     /// Returns the number of bytes written.
-    pub async fn write_at(&self, pos: u64, bytes: Bytes) -> io::Result<usize> {
+    pub(crate) async fn write_at(&self, pos: u64, bytes: Bytes) -> io::Result<usize> {
         let (is_buffered, is_dsync) = (self.threads.access == FileAccess::Buffered, self.is_dsync);
         self.run(move |file| {
             let written =
@@ -127,7 +127,7 @@ impl ThreadedFile {
     }
 
     /// Reads whole blocks into `buffer`, and returns the part that was filled.
-    pub async fn read_at(&self, pos: u64, mut buffer: IoBuf) -> io::Result<IoBuf> {
+    pub(crate) async fn read_at(&self, pos: u64, mut buffer: IoBuf) -> io::Result<IoBuf> {
         let len = buffer.len();
         self.run(move |file| {
             let mut filled = 0;
@@ -145,21 +145,21 @@ impl ThreadedFile {
         .await
     }
 
-    pub async fn sync_data(&self) -> io::Result<()> {
+    pub(crate) async fn sync_data(&self) -> io::Result<()> {
         self.run(|file| file.sync_data().inspect_err(|_| sys::drop_cache(file))).await
     }
 
-    pub async fn preallocate(&self, len: u64) -> io::Result<()> {
+    pub(crate) async fn preallocate(&self, len: u64) -> io::Result<()> {
         self.run(move |file| retry_on_interrupt(|| sys::allocate(file, len))).await
     }
 
-    pub async fn truncate(&self, len: u64) -> io::Result<()> {
+    pub(crate) async fn truncate(&self, len: u64) -> io::Result<()> {
         let file = Arc::clone(&self.file);
         self.threads.ordered.run(move || file.set_len(len)).await
     }
 
     /// Closing a deleted file frees its blocks, which can take long.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         let Self { file, threads, .. } = self;
         threads.background.run(move || drop(file)).await;
     }

@@ -65,7 +65,7 @@ pub(super) struct CommitBuffers {
 }
 
 impl CommitBuffers {
-    pub fn new(uses_chunks: bool) -> Self {
+    pub(crate) fn new(uses_chunks: bool) -> Self {
         Self { uses_chunks, remainder: None, packer: Packer::new(PACK_BYTES), sizes: RecentSizes::default() }
     }
 
@@ -96,7 +96,7 @@ impl Default for RecentSizes {
 }
 
 impl RecentSizes {
-    pub fn record(&mut self, bytes: usize) {
+    pub(crate) fn record(&mut self, bytes: usize) {
         self.newest_first.rotate_right(1);
         self.newest_first[0] = bytes;
     }
@@ -104,14 +104,14 @@ impl RecentSizes {
     /// Predicts the next size as the larger of the second and fourth most recent ones. The most recent size
     /// is a poor predictor: entries that arrive during a write go into the next commit, so large and small
     /// commits alternate under load. Using the maximum of the last four or eight usually copies more bytes.
-    pub fn expected(&self) -> usize {
+    pub(crate) fn expected(&self) -> usize {
         self.newest_first[1].max(self.newest_first[3])
     }
 }
 
 impl<F> OpenCommit<F> {
     /// An empty commit that can hold at least `bytes.start()` and at most `bytes.end()`.
-    pub fn new<D: Disk<File = F>>(
+    pub(crate) fn new<D: Disk<File = F>>(
         disk: &D,
         seq: CommitSeq,
         file: Rc<RingFile<F>>,
@@ -139,17 +139,17 @@ impl<F> OpenCommit<F> {
         }
     }
 
-    pub fn used(&self) -> usize {
+    pub(crate) fn used(&self) -> usize {
         self.used
     }
 
     /// Whether an entry of `entry_bytes`, including its header, still fits.
-    pub fn has_capacity(&self, entry_bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, entry_bytes: usize) -> bool {
         self.used + entry_bytes <= self.limit
     }
 
     /// Copies an entry into the buffer. The caller must have checked [`OpenCommit::has_capacity`].
-    pub fn add_entry<D: Disk<File = F>>(
+    pub(crate) fn add_entry<D: Disk<File = F>>(
         &mut self,
         disk: &D,
         header: &EntryHeader,
@@ -196,7 +196,11 @@ impl<F> OpenCommit<F> {
 
     /// Closes the commit to new entries. A buffer that is at most half full is replaced by a smaller one,
     /// because cached batches will pin it.
-    pub fn seal<D: Disk<File = F>>(mut self, disk: &D, buffers: &mut CommitBuffers) -> SealedCommit<F> {
+    pub(crate) fn seal<D: Disk<File = F>>(
+        mut self,
+        disk: &D,
+        buffers: &mut CommitBuffers,
+    ) -> SealedCommit<F> {
         let bytes = block_align(self.used);
         buffers.sizes.record(bytes);
         let mut packed = None;
@@ -228,7 +232,7 @@ impl<F> OpenCommit<F> {
 
 impl<F> SealedCommit<F> {
     /// Writes the commit header, after which the buffer is final.
-    pub fn finish(&mut self, identity: Identity, released: CommitSeq, synced: CommitSeq) {
+    pub(crate) fn finish(&mut self, identity: Identity, released: CommitSeq, synced: CommitSeq) {
         let header = CommitHeader {
             identity,
             file_seq: self.file.seq,

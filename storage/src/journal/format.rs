@@ -180,7 +180,7 @@ fn checksum_before_last_field(bytes: &[u8]) -> u32 {
 
 impl FileHeader {
     /// Writes the header into a block.
-    pub fn encode(&self, block: &mut [u8]) {
+    pub(crate) fn encode(&self, block: &mut [u8]) {
         let mut raw = RawFileHeader {
             magic: FILE_MAGIC,
             version: FORMAT_VERSION.into(),
@@ -200,7 +200,7 @@ impl FileHeader {
         block[..size_of::<RawFileHeader>()].copy_from_slice(raw.as_bytes());
     }
 
-    pub fn parse(block: &[u8]) -> Parsed<Self> {
+    pub(crate) fn parse(block: &[u8]) -> Parsed<Self> {
         let Ok((raw, _)) = RawFileHeader::read_from_prefix(block) else { return Parsed::Invalid };
         if raw.magic != FILE_MAGIC || raw.checksum.get() != checksum_before_last_field(raw.as_bytes()) {
             return Parsed::Invalid;
@@ -224,7 +224,7 @@ impl FileHeader {
 
 impl CommitHeader {
     /// Writes the header at the start of the commit.
-    pub fn encode(&self, commit: &mut [u8]) {
+    pub(crate) fn encode(&self, commit: &mut [u8]) {
         let mut raw = RawCommitHeader {
             magic: COMMIT_MAGIC,
             version: FORMAT_VERSION.into(),
@@ -246,7 +246,7 @@ impl CommitHeader {
         commit[..COMMIT_HEADER_BYTES].copy_from_slice(raw.as_bytes());
     }
 
-    pub fn parse(bytes: &[u8]) -> Parsed<Self> {
+    pub(crate) fn parse(bytes: &[u8]) -> Parsed<Self> {
         let Ok((raw, _)) = RawCommitHeader::read_from_prefix(bytes) else { return Parsed::Invalid };
         if raw.magic != COMMIT_MAGIC || raw.checksum.get() != checksum_before_last_field(raw.as_bytes()) {
             return Parsed::Invalid;
@@ -273,7 +273,7 @@ impl CommitHeader {
     }
 
     /// The commit's size on disk.
-    pub fn commit_bytes(&self) -> u64 {
+    pub(crate) fn commit_bytes(&self) -> u64 {
         block_align(COMMIT_HEADER_BYTES + self.entries_bytes as usize) as u64
     }
 }

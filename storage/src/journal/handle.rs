@@ -392,7 +392,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Closes the open commit and queues it.
-    pub fn seal(&self, state: &mut State<D::File>) {
+    pub(crate) fn seal(&self, state: &mut State<D::File>) {
         let Some(open) = state.open.take() else { return };
         let sealed = open.seal(&self.disk, &mut state.buffers);
         state.ring.on_sealed(sealed.seq, sealed.file.seq, sealed.bytes);
@@ -400,7 +400,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Calls the observer. The state must not be borrowed, because the observer may call the journal.
-    pub fn notify(&self, event: JournalEvent) {
+    pub(crate) fn notify(&self, event: JournalEvent) {
         let observer = self.observer.borrow_mut().take();
         if let Some(mut observer) = observer {
             observer(event);
@@ -409,7 +409,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Stops the journal permanently.
-    pub fn fail(&self, error: DiskError) -> JournalError {
+    pub(crate) fn fail(&self, error: DiskError) -> JournalError {
         if self.progress.close_reason().is_none() {
             tracing::error!(target: LOGGER, %error, dir = %self.dir.display(), "journal failed; pending writes will not be acknowledged");
             self.notify(JournalEvent::Failed(error.clone()));

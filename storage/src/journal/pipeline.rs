@@ -34,7 +34,7 @@ pub(super) enum Pipeline {
 }
 
 impl Pipeline {
-    pub fn new(pipelining: &Pipelining) -> Self {
+    pub(crate) fn new(pipelining: &Pipelining) -> Self {
         match pipelining {
             Pipelining::Off => Pipeline::Off,
             Pipelining::Adaptive(window) => Pipeline::Adaptive(Box::new(Sampler::new(Arc::clone(window)))),
@@ -44,7 +44,7 @@ impl Pipeline {
 
     /// The delay between the start of a commit of `bytes` and that of the next. `None` if they must not
     /// overlap.
-    pub fn stagger(&self, bytes: usize) -> Option<Duration> {
+    pub(crate) fn stagger(&self, bytes: usize) -> Option<Duration> {
         match self {
             Pipeline::Off => None,
             // Less than half, because there is no timer: the first append after the delay starts the commit.
@@ -56,7 +56,7 @@ impl Pipeline {
     }
 
     /// Records a completed commit. `has_successor` is true if entries were added while it was in flight.
-    pub fn record_commit(&mut self, bytes: usize, latency: Duration, has_successor: bool) {
+    pub(crate) fn record_commit(&mut self, bytes: usize, latency: Duration, has_successor: bool) {
         if let Pipeline::Adaptive(sampler) = self {
             sampler.record_commit(latency, has_successor && is_latency_bound(sampler, bytes));
         }

@@ -58,12 +58,12 @@ pub(super) struct RetiredFile<F> {
 }
 
 impl<F> RetiredFile<F> {
-    pub fn new(file: Rc<RingFile<F>>, is_damaged: bool) -> Self {
+    pub(crate) fn new(file: Rc<RingFile<F>>, is_damaged: bool) -> Self {
         Self { file, is_damaged, replacement: None, ran_out_of_space: false }
     }
 
     /// Whether the file can be recycled in place.
-    pub fn is_reusable(&self, config: &JournalConfig) -> bool {
+    pub(crate) fn is_reusable(&self, config: &JournalConfig) -> bool {
         !self.is_damaged && self.file.bytes == config.file_bytes
     }
 }
@@ -97,7 +97,7 @@ pub(super) enum MaintenanceTask<F> {
 }
 
 impl<F> Ring<F> {
-    pub fn new(used: Vec<UsedFile<F>>, retired: Vec<RetiredFile<F>>, next_file_seq: FileSeq) -> Self {
+    pub(crate) fn new(used: Vec<UsedFile<F>>, retired: Vec<RetiredFile<F>>, next_file_seq: FileSeq) -> Self {
         Self {
             used: used.into(),
             has_current: false,
@@ -114,7 +114,7 @@ impl<F> Ring<F> {
 
     /// Finds space for a commit of `min_bytes`, including its header. Returns the file, the position and the
     /// available bytes, or `None` if the ring is full.
-    pub fn allocate(&mut self, min_bytes: usize) -> Option<(Rc<RingFile<F>>, u64, usize)> {
+    pub(crate) fn allocate(&mut self, min_bytes: usize) -> Option<(Rc<RingFile<F>>, u64, usize)> {
         let fits = |file: &UsedFile<F>| file.file.bytes - file.tail >= block_align(min_bytes) as u64;
         if !self.has_current || !self.used.back().is_some_and(fits) {
             let Some(skipped) = self.find_ready_file(block_align(min_bytes) as u64) else {
@@ -141,19 +141,19 @@ impl<F> Ring<F> {
     }
 
     /// Requests a file large enough for a commit of `bytes`.
-    pub fn request_oversized(&mut self, bytes: usize) {
+    pub(crate) fn request_oversized(&mut self, bytes: usize) {
         self.oversized_commit_bytes = self.oversized_commit_bytes.max(Some(block_align(bytes) as u64));
     }
 
     /// Handles a lack of space for an oversized file. The original file stays ready, so that other entries
     /// are not blocked.
-    pub fn on_oversize_failed(&mut self, original: RetiredFile<F>) {
+    pub(crate) fn on_oversize_failed(&mut self, original: RetiredFile<F>) {
         self.preparing -= 1;
         self.ready.push_back(original.file);
     }
 
     /// Advances the tail of the current file past a sealed commit.
-    pub fn on_sealed(&mut self, seq: CommitSeq, file_seq: FileSeq, bytes: usize) {
+    pub(crate) fn on_sealed(&mut self, seq: CommitSeq, file_seq: FileSeq, bytes: usize) {
         let current = self.used.back_mut().expect("a commit was placed in it");
         assert_eq!(current.file.seq, file_seq, "commits are sealed in the order of their placement");
         current.tail += bytes as u64;
@@ -162,7 +162,7 @@ impl<F> Ring<F> {
     }
 
     /// Retires the files whose commits are all released.
-    pub fn release(&mut self, released: CommitSeq) {
+    pub(crate) fn release(&mut self, released: CommitSeq) {
         let full_files = |ring: &Self| ring.used.len() - usize::from(ring.has_current);
         while full_files(self) > 0 && self.used[0].last <= released {
             let used = self.used.pop_front().expect("there is a complete file");
@@ -171,20 +171,20 @@ impl<F> Ring<F> {
     }
 
     /// The first full file with commits after `released`, unless it is damaged.
-    pub fn oldest_full_file(&self, released: CommitSeq) -> Option<FullFile> {
+    pub(crate) fn oldest_full_file(&self, released: CommitSeq) -> Option<FullFile> {
         let mut full = self.used.iter().take(self.used.len() - usize::from(self.has_current));
         let UsedFile { file, last, .. } =
             full.find(|used| used.last > released).filter(|used| !used.is_damaged)?;
         Some(FullFile { seq: file.seq, path: file.path.clone(), bytes: file.bytes, last_commit: *last })
     }
 
-    pub fn file_count(&self) -> usize {
+    pub(crate) fn file_count(&self) -> usize {
         self.used.len() + self.ready.len() + self.retired.len() + self.preparing
     }
 
     /// Returns the next maintenance task. Recycling has priority. The ring grows when no file is ready and
     /// the current one is half full.
-    pub fn next_task(&mut self, config: &JournalConfig) -> Option<MaintenanceTask<F>> {
+    pub(crate) fn next_task(&mut self, config: &JournalConfig) -> Option<MaintenanceTask<F>> {
         if let Some(recycle) = self.next_recycle_task(config) {
             return Some(recycle);
         }
@@ -206,13 +206,13 @@ impl<F> Ring<F> {
     }
 
     /// Whether appends will soon be throttled unless a file becomes ready.
-    pub fn is_running_out(&self) -> bool {
+    pub(crate) fn is_running_out(&self) -> bool {
         let is_mostly_full = |used: &UsedFile<F>| used.tail > used.file.bytes / 8 * 5;
         self.ready.is_empty() && self.has_current && self.used.back().is_some_and(is_mostly_full)
     }
 
     /// Returns a task for the next retired file that can be recycled.
-    pub fn next_recycle_task(&mut self, config: &JournalConfig) -> Option<MaintenanceTask<F>> {
+    pub(crate) fn next_recycle_task(&mut self, config: &JournalConfig) -> Option<MaintenanceTask<F>> {
         let needs_space = |retired: &RetiredFile<F>| retired.ran_out_of_space || !retired.is_reusable(config);
         let index = self.retired.iter().position(|retired| !self.is_out_of_space || !needs_space(retired))?;
         let retired = self.retired.remove(index).expect("found above");
@@ -221,7 +221,7 @@ impl<F> Ring<F> {
     }
 
     /// Whether growth is paused for lack of disk space.
-    pub fn is_out_of_space(&self) -> bool {
+    pub(crate) fn is_out_of_space(&self) -> bool {
         self.is_out_of_space
     }
 
@@ -233,13 +233,13 @@ impl<F> Ring<F> {
 
     /// Starts a file creation regardless of `max_files`. [`super::Journal::open`] needs this to make progress
     /// if the ring was full at a crash.
-    pub fn start_creating(&mut self) -> FileSeq {
+    pub(crate) fn start_creating(&mut self) -> FileSeq {
         self.preparing += 1;
         self.take_file_seq()
     }
 
     /// Adds the file that a maintenance task has prepared.
-    pub fn on_prepared(&mut self, file: RingFile<F>, was_recycled: bool) {
+    pub(crate) fn on_prepared(&mut self, file: RingFile<F>, was_recycled: bool) {
         self.preparing -= 1;
         self.is_starved = false;
         self.is_out_of_space &= !was_recycled;
@@ -249,7 +249,7 @@ impl<F> Ring<F> {
 
     /// Handles a task that ran out of space, and requeues its retired file. Returns whether the error should
     /// be logged.
-    pub fn on_out_of_space(&mut self, retired: Option<RetiredFile<F>>) -> bool {
+    pub(crate) fn on_out_of_space(&mut self, retired: Option<RetiredFile<F>>) -> bool {
         self.preparing -= 1;
         self.is_out_of_space = true;
         self.retired.extend(retired.map(|file| RetiredFile { ran_out_of_space: true, ..file }));
@@ -257,15 +257,20 @@ impl<F> Ring<F> {
     }
 
     /// Resumes the tasks that need disk space. Returns whether they were paused.
-    pub fn retry(&mut self) -> bool {
+    pub(crate) fn retry(&mut self) -> bool {
         std::mem::take(&mut self.is_out_of_space)
     }
 
-    pub fn ready_files(&self) -> usize {
+    pub(crate) fn ready_files(&self) -> usize {
         self.ready.len()
     }
 
-    pub fn pressure(&self, config: &JournalConfig, released: CommitSeq, waiting_bytes: u64) -> Pressure {
+    pub(crate) fn pressure(
+        &self,
+        config: &JournalConfig,
+        released: CommitSeq,
+        waiting_bytes: u64,
+    ) -> Pressure {
         let full_files = self.used.len() - usize::from(self.has_current);
         let current = self.used.back().filter(|_| self.has_current);
         // No flush can release the current file, so an oversized one must not count as a full ring.

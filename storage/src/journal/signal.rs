@@ -19,7 +19,7 @@ pub(super) struct Signal {
 }
 
 impl Signal {
-    pub fn set(&self) {
+    pub(crate) fn set(&self) {
         if !self.is_set.replace(true)
             && let Some(waker) = self.waker.borrow_mut().take()
         {
@@ -28,7 +28,7 @@ impl Signal {
     }
 
     /// Returns once the flag is set, and clears it.
-    pub fn wait(&self) -> impl Future<Output = ()> + '_ {
+    pub(crate) fn wait(&self) -> impl Future<Output = ()> + '_ {
         poll_fn(|cx| {
             if self.is_set.replace(false) {
                 return Poll::Ready(());
@@ -59,18 +59,18 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub fn starting_at(durable: CommitSeq) -> Self {
+    pub(crate) fn starting_at(durable: CommitSeq) -> Self {
         let progress = Self::default();
         progress.durable.set(durable);
         progress
     }
 
-    pub fn durable(&self) -> CommitSeq {
+    pub(crate) fn durable(&self) -> CommitSeq {
         self.durable.get()
     }
 
     /// Marks all commits through `seq` as durable and wakes their waiters.
-    pub fn advance(&self, seq: CommitSeq) {
+    pub(crate) fn advance(&self, seq: CommitSeq) {
         assert!(seq > self.durable.get(), "commit {seq} is confirmed after {}", self.durable.get());
         assert!(
             self.close_reason.borrow().is_none(),
@@ -81,7 +81,7 @@ impl Progress {
     }
 
     /// Fails all waits for commits that are not durable yet. Only the first reason is kept.
-    pub fn close(&self, reason: JournalError) {
+    pub(crate) fn close(&self, reason: JournalError) {
         self.close_reason.borrow_mut().get_or_insert(reason);
         self.wake_through(CommitSeq(u64::MAX));
     }
@@ -98,11 +98,11 @@ impl Progress {
         }
     }
 
-    pub fn close_reason(&self) -> Option<JournalError> {
+    pub(crate) fn close_reason(&self) -> Option<JournalError> {
         self.close_reason.borrow().clone()
     }
 
-    pub fn wait_for(self: &Rc<Self>, seq: CommitSeq) -> Durable {
+    pub(crate) fn wait_for(self: &Rc<Self>, seq: CommitSeq) -> Durable {
         Durable { progress: self.clone(), seq, slot: None }
     }
 

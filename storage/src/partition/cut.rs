@@ -26,7 +26,7 @@ impl Cut {
 
 impl LogFields {
     /// Set while the log has a [`Cut`].
-    pub fn upload_limit(&self) -> Option<Offset> {
+    pub(crate) fn upload_limit(&self) -> Option<Offset> {
         Some(self.tier.as_ref()?.upload_limit.upgrade()?.get())
     }
 }

@@ -62,7 +62,7 @@ impl<D: Disk> fmt::Debug for PartitionLog<D> {
 
 impl<D: Disk> LogInner<D> {
     /// Creates an empty log with this index in the shard's table.
-    pub fn new(shared: &Rc<Shared<D>>, spec: &PartitionSpec, index: LogIndex) -> Self {
+    pub(crate) fn new(shared: &Rc<Shared<D>>, spec: &PartitionSpec, index: LogIndex) -> Self {
         let mut state = LogState::new(spec.config.clone(), spec.high_watermark);
         state.set_records_integrity(shared.format_version.get() >= FormatVersion::V2);
         Self {
@@ -78,22 +78,22 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// `topics/<topic>-<partition>`.
-    pub fn directory(&self) -> PathBuf {
+    pub(crate) fn directory(&self) -> PathBuf {
         self.shared.topics_dir().join(directory_name(&self.topic, self.id.partition))
     }
 
     /// A file of the segment with this base offset.
-    pub fn segment_file(&self, base_offset: Offset, suffix: &str) -> PathBuf {
+    pub(crate) fn segment_file(&self, base_offset: Offset, suffix: &str) -> PathBuf {
         self.directory().join(segment::file_name(base_offset, suffix))
     }
 
     /// The cache key of a segment's file.
-    pub fn segment_key(&self, segment: &SegmentMeta) -> SegmentKey {
+    pub(crate) fn segment_key(&self, segment: &SegmentMeta) -> SegmentKey {
         (self.index, segment.base_offset, segment.revision)
     }
 
     /// Takes the log offline, and logs the reason.
-    pub fn take_offline(&self, reason: impl Into<Rc<str>>) {
+    pub(crate) fn take_offline(&self, reason: impl Into<Rc<str>>) {
         let reason = reason.into();
         tracing::error!(target: LOGGER, partition = %format_args!("{}-{}", self.topic, self.id.partition), "taking partition offline: {reason}");
         self.state.borrow_mut().take_offline(reason);

@@ -375,12 +375,12 @@ pub(crate) struct ProducerSnapshot {
 
 impl ProducerSnapshot {
     /// Saves a producer's entry before its first change.
-    pub fn save(&mut self, id: ProducerId, current: &ProducerStates) {
+    pub(crate) fn save(&mut self, id: ProducerId, current: &ProducerStates) {
         self.changed.entry(id).or_insert_with(|| current.get(id).cloned());
     }
 
     /// Advances the snapshot past this batch.
-    pub fn apply(&mut self, batch: &ProducerBatch) {
+    pub(crate) fn apply(&mut self, batch: &ProducerBatch) {
         match self.changed.get_mut(&batch.producer_id) {
             Some(Some(entry)) => entry.apply(batch),
             Some(unknown) => *unknown = Some(ProducerEntry::new(batch)),
@@ -389,13 +389,13 @@ impl ProducerSnapshot {
     }
 
     /// Whether no producer has appended since the snapshot.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.changed.is_empty()
     }
 
     /// Returns all entries of the snapshot, sorted by id. Producers that have expired from `current` are
     /// omitted.
-    pub fn entries(&self, current: &ProducerStates) -> Vec<ProducerEntry> {
+    pub(crate) fn entries(&self, current: &ProducerStates) -> Vec<ProducerEntry> {
         let snapshot_entry = |entry: &ProducerEntry| match self.changed.get(&entry.producer_id) {
             Some(changed) => changed.clone(),
             None => Some(entry.clone()),
@@ -404,7 +404,7 @@ impl ProducerSnapshot {
     }
 
     /// The memory used, excluding the entries' own allocations.
-    pub fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         self.changed.capacity() * size_of::<(ProducerId, Option<ProducerEntry>)>()
     }
 }

@@ -188,13 +188,13 @@ impl Deref for LogState {
 
 /// Queries and internal helpers.
 impl LogFields {
-    pub fn is_online(&self) -> bool {
+    pub(crate) fn is_online(&self) -> bool {
         matches!(self.availability, Availability::Online)
     }
 
     /// The first offset of the oldest transaction that has no marker below the high watermark, or else the
     /// high watermark.
-    pub fn last_stable_offset(&self) -> Offset {
+    pub(crate) fn last_stable_offset(&self) -> Offset {
         let first_unstable =
             self.transactions.as_ref().and_then(|transactions| transactions.first_unstable());
         match first_unstable {
@@ -204,7 +204,7 @@ impl LogFields {
         }
     }
 
-    pub fn offsets(&self) -> LogOffsets {
+    pub(crate) fn offsets(&self) -> LogOffsets {
         LogOffsets {
             log_start_offset: self.visible_start(),
             log_end_offset: self.log_end,
@@ -215,33 +215,33 @@ impl LogFields {
     }
 
     /// Whether the producer has an open transaction here.
-    pub fn has_open_transaction(&self, id: ProducerId) -> bool {
+    pub(crate) fn has_open_transaction(&self, id: ProducerId) -> bool {
         let has_open = || self.producers.get(id).is_some_and(|entry| entry.transaction_start.is_some());
         self.transactions.is_some() && has_open()
     }
 
     /// Producers as of `written_end`.
-    pub fn producers_as_written(&self) -> Vec<ProducerEntry> {
+    pub(crate) fn producers_as_written(&self) -> Vec<ProducerEntry> {
         self.written_producers.entries(&self.producers)
     }
 
     /// The size of all batches, including those not yet in segments.
-    pub fn size_bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         self.segments.iter().map(|s| s.size).sum::<u64>() + self.unwritten_bytes
     }
 
     /// The aborted transactions that are not in the index of a closed segment.
-    pub fn aborted(&self) -> &[AbortedTxnEntry] {
+    pub(crate) fn aborted(&self) -> &[AbortedTxnEntry] {
         self.transactions.as_ref().map_or(&[], |transactions| transactions.aborted())
     }
 
     /// The entries of `aborted` whose markers are below `end`.
-    pub fn aborted_below(&self, end: Offset) -> Vec<AbortedTxnEntry> {
+    pub(crate) fn aborted_below(&self, end: Offset) -> Vec<AbortedTxnEntry> {
         self.aborted().iter().take_while(|aborted| aborted.marker_offset < end).copied().collect()
     }
 
     /// The first closed segment with aborted transactions that ends after `offset`, and its end offset.
-    pub fn next_with_aborted(&self, offset: Offset) -> Option<(SegmentMeta, Offset)> {
+    pub(crate) fn next_with_aborted(&self, offset: Offset) -> Option<(SegmentMeta, Offset)> {
         let first = self.segments.partition_point(|s| s.base_offset <= offset).saturating_sub(1);
         let pairs = self.segments[first.min(self.segments.len())..].windows(2);
         let ends = pairs.map(|pair| (pair[0], pair[1].base_offset));
@@ -249,7 +249,7 @@ impl LogFields {
     }
 
     /// The segment that may contain `offset`, and its end offset.
-    pub fn segment_for(&self, offset: Offset) -> Option<(SegmentMeta, Offset)> {
+    pub(crate) fn segment_for(&self, offset: Offset) -> Option<(SegmentMeta, Offset)> {
         let next = self.segments.partition_point(|s| s.base_offset <= offset);
         // An offset below the first segment belongs to it: the log may start in a gap.
         let index = next.saturating_sub(1);
@@ -258,11 +258,11 @@ impl LogFields {
     }
 
     /// Whether the segment with this base offset is the active one.
-    pub fn is_active(&self, base_offset: Offset) -> bool {
+    pub(crate) fn is_active(&self, base_offset: Offset) -> bool {
         self.segments.last().is_some_and(|active| active.base_offset == base_offset)
     }
 
-    pub fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         self.tail.heap_bytes()
             + self.segments.capacity() * size_of::<SegmentMeta>()
             + self.active_index.heap_bytes()
@@ -343,13 +343,13 @@ impl LogFields {
 /// Appends, durability and the high watermark.
 impl LogState {
     /// The state of an empty log.
-    pub fn new(config: Rc<LogConfig>, high_watermark_mode: HighWatermarkMode) -> Self {
+    pub(crate) fn new(config: Rc<LogConfig>, high_watermark_mode: HighWatermarkMode) -> Self {
         Self { log: LogFields { config, high_watermark_mode, ..LogFields::default() } }
     }
 
     /// Counts records that are about to be appended, and returns their required durability; see
     /// [`UnsyncedRecords::durability`].
-    pub fn prepare_append(
+    pub(crate) fn prepare_append(
         &mut self,
         records: i64,
         min_durability: Durability,
@@ -360,7 +360,7 @@ impl LogState {
     }
 
     /// Adds a batch at the log end, for an append or during journal replay.
-    pub fn on_appended(&mut self, batch: &AppendedBatch) {
+    pub(crate) fn on_appended(&mut self, batch: &AppendedBatch) {
         let log = &mut self.log;
         assert!(batch.tail.base_offset >= log.log_end, "batches are appended in order");
         if batch.tail.base_offset > log.log_end {
@@ -380,7 +380,7 @@ impl LogState {
     }
 
     /// Records that an entry of `commit` changed the log.
-    pub fn mark_changed(&mut self, commit: u64) -> ChangeFlags {
+    pub(crate) fn mark_changed(&mut self, commit: u64) -> ChangeFlags {
         ChangeFlags {
             is_first_in_commit: std::mem::replace(&mut self.log.last_commit, commit) != commit,
             is_first_since_flush: !std::mem::replace(&mut self.log.is_dirty, true),
@@ -388,7 +388,7 @@ impl LogState {
     }
 
     /// Advances the durable end to `end`, and the high watermark as far as that allows.
-    pub fn advance_durable_end(&mut self, end: Offset) {
+    pub(crate) fn advance_durable_end(&mut self, end: Offset) {
         let log = &mut self.log;
         log.durable_end = log.durable_end.max(end);
         assert!(log.durable_end <= log.log_end, "nothing is durable that was not appended");
@@ -405,7 +405,7 @@ impl LogState {
 
     /// Records that all offsets below `end` are committed. The high watermark never moves back or beyond the
     /// durable end; it catches up when the rest is durable. Returns whether it advanced.
-    pub fn advance_high_watermark(&mut self, end: Offset) -> bool {
+    pub(crate) fn advance_high_watermark(&mut self, end: Offset) -> bool {
         let log = &mut self.log;
         log.committed_end = log.committed_end.max(end);
         let high_watermark = end.min(log.durable_end);
@@ -418,7 +418,7 @@ impl LogState {
         has_moved
     }
 
-    pub fn set_high_watermark_mode(&mut self, mode: HighWatermarkMode) {
+    pub(crate) fn set_high_watermark_mode(&mut self, mode: HighWatermarkMode) {
         self.log.high_watermark_mode = mode;
         if mode == HighWatermarkMode::FollowsDurableEnd {
             self.advance_high_watermark(self.log.durable_end);
@@ -426,7 +426,7 @@ impl LogState {
     }
 
     /// Advances the log start to `to`, which must be within the log.
-    pub fn advance_log_start(&mut self, to: Offset) {
+    pub(crate) fn advance_log_start(&mut self, to: Offset) {
         let log = &mut self.log;
         let stable_before = log.last_stable_offset();
         log.log_start = log.log_start.max(to);
@@ -438,45 +438,45 @@ impl LogState {
 
     /// Raises the high watermark to a log start offset adopted from the leader, which deletes only committed
     /// records.
-    pub fn raise_high_watermark_to_log_start(&mut self) {
+    pub(crate) fn raise_high_watermark_to_log_start(&mut self) {
         let log = &mut self.log;
         log.set_high_watermark(log.high_watermark.max(log.log_start.min(log.durable_end)));
         log.check_invariants();
     }
 
     /// Removes the producers that have been idle for `expiration_ms`.
-    pub fn expire_producers(&mut self, now_ms: MonotonicMs, expiration_ms: i64) {
+    pub(crate) fn expire_producers(&mut self, now_ms: MonotonicMs, expiration_ms: i64) {
         self.log.producers.expire(now_ms, expiration_ms);
         self.log.check_invariants();
     }
 
     /// Evicts up to `count` of the least recently active producers, and returns their number.
-    pub fn evict_producers(&mut self, count: usize) -> usize {
+    pub(crate) fn evict_producers(&mut self, count: usize) -> usize {
         let evicted = self.log.producers.evict_oldest(count);
         self.log.check_invariants();
         evicted
     }
 
     /// Returns the tiering state, creating it if necessary.
-    pub fn tier_mut(&mut self) -> &mut super::tier::Tier {
+    pub(crate) fn tier_mut(&mut self) -> &mut super::tier::Tier {
         self.log.tier.get_or_insert_default()
     }
 
     /// Records that compaction or a repair uses or changes the records below `end`.
-    pub fn mark_rewritten(&mut self, end: Offset) {
+    pub(crate) fn mark_rewritten(&mut self, end: Offset) {
         self.log.tier.iter_mut().for_each(|tier| tier.rewritten_below = tier.rewritten_below.max(end));
     }
 
     /// Returns whether the leadership changed. If so, discards the tiering state, because another leader may
     /// have changed the remote log.
-    pub fn set_leadership(&mut self, leadership_epoch: Option<LeaderEpoch>) -> bool {
+    pub(crate) fn set_leadership(&mut self, leadership_epoch: Option<LeaderEpoch>) -> bool {
         let has_changed =
             std::mem::replace(&mut self.log.leadership_epoch, leadership_epoch) != leadership_epoch;
         self.log.tier.take_if(|_| has_changed);
         has_changed
     }
 
-    pub fn set_config(&mut self, config: Rc<LogConfig>) {
+    pub(crate) fn set_config(&mut self, config: Rc<LogConfig>) {
         if let Some(tier) = self.log.tier.as_mut().filter(|_| config.tiering.is_none()) {
             tier.manifest = None;
         }
@@ -484,19 +484,19 @@ impl LogState {
     }
 
     /// Registers a signal that fires when the high watermark advances, or the log is deleted or goes offline.
-    pub fn subscribe(&mut self, signal: &Rc<WakeSignal>) {
+    pub(crate) fn subscribe(&mut self, signal: &Rc<WakeSignal>) {
         match self.log.is_online() {
             true => self.log.waiters.subscribe(signal),
             false => signal.wake(),
         }
     }
 
-    pub fn wake_waiters(&mut self) {
+    pub(crate) fn wake_waiters(&mut self) {
         self.log.waiters.wake_all();
     }
 
     /// Drops the tail entries of the commits that were evicted from the cache.
-    pub fn evict_through(&mut self, up_to_commit: u64) {
+    pub(crate) fn evict_through(&mut self, up_to_commit: u64) {
         self.log.tail.evict_through(up_to_commit);
         self.log.check_invariants();
     }
@@ -505,17 +505,22 @@ impl LogState {
 /// The journal bypass.
 impl LogState {
     /// Returns the bypass state, creating it if necessary.
-    pub fn large_batches_mut(&mut self) -> &mut LargeBatches {
+    pub(crate) fn large_batches_mut(&mut self) -> &mut LargeBatches {
         self.log.large_batches.get_or_insert_default()
     }
 
     /// Samples the backlog before a batch is appended. Returns whether the log is busy.
-    pub fn sample_backlog(&mut self, batch_bytes: usize, threshold: u64) -> bool {
+    pub(crate) fn sample_backlog(&mut self, batch_bytes: usize, threshold: u64) -> bool {
         self.log.backlog.sample(batch_bytes as u64, threshold)
     }
 
     /// Records that the last appended batch bypasses the journal. `end` is its end in the segment, if known.
-    pub fn on_large_batch_appended(&mut self, batch: &TailBatch, bypass: Bypass, end: Option<LargeBatchEnd>) {
+    pub(crate) fn on_large_batch_appended(
+        &mut self,
+        batch: &TailBatch,
+        bypass: Bypass,
+        end: Option<LargeBatchEnd>,
+    ) {
         assert_eq!(batch.end_offset(), self.log.log_end, "the batch is the last in the log");
         self.large_batches_mut().on_appended(batch, bypass, end);
     }
@@ -524,12 +529,12 @@ impl LogState {
 /// Segments.
 impl LogState {
     /// Records that the directory and its metadata file exist.
-    pub fn on_directory_created(&mut self) {
+    pub(crate) fn on_directory_created(&mut self) {
         self.log.has_directory = true;
     }
 
     /// Adds an empty active segment at `written_end`.
-    pub fn on_segment_opened(&mut self) {
+    pub(crate) fn on_segment_opened(&mut self) {
         let log = &mut self.log;
         let is_indexed = log.segments.last().is_some_and(|closed| closed.has_aborted);
         if let Some(transactions) = log.transactions.as_mut().filter(|_| is_indexed) {
@@ -543,23 +548,23 @@ impl LogState {
 
     /// Records the checksum of the active segment's transaction index before a roll. `None` if it has no
     /// index.
-    pub fn on_txn_index_written(&mut self, crc: Option<u32>) {
+    pub(crate) fn on_txn_index_written(&mut self, crc: Option<u32>) {
         let active = self.log.segments.last_mut().expect("there is an active segment");
         (active.has_aborted, active.aborted_crc) = (crc.is_some(), crc);
     }
 
     /// Records that the active segment's file is at least `to` bytes long.
-    pub fn on_file_extended(&mut self, to: u64) {
+    pub(crate) fn on_file_extended(&mut self, to: u64) {
         self.log.preallocated = self.log.preallocated.max(to);
     }
 
     /// Records that the active segment's file is about to be truncated to `to` bytes.
-    pub fn on_reservation_released(&mut self, to: u64) {
+    pub(crate) fn on_reservation_released(&mut self, to: u64) {
         self.log.preallocated = self.log.preallocated.min(to);
     }
 
     /// Records that the oldest unwritten batch was written to the active segment.
-    pub fn on_batch_written(&mut self, batch: &TailBatch, producer: Option<&ProducerBatch>) {
+    pub(crate) fn on_batch_written(&mut self, batch: &TailBatch, producer: Option<&ProducerBatch>) {
         let log = &mut self.log;
         assert!(batch.base_offset >= log.written_end, "batches are written in order");
         let active = log.segments.last_mut().expect("a segment was opened before the write");
@@ -583,20 +588,20 @@ impl LogState {
     }
 
     /// Records that all changes are in synced segments and in the checkpoint.
-    pub fn on_flushed(&mut self) {
+    pub(crate) fn on_flushed(&mut self) {
         self.log.is_dirty = false;
         self.log.large_batches.take_if(|large| large.is_idle());
     }
 
     /// Records that the active segment's file is no longer shared with a backup.
-    pub fn on_active_unshared(&mut self) {
+    pub(crate) fn on_active_unshared(&mut self) {
         let active = self.log.segments.last_mut().expect("there is an active segment");
         active.is_shared = false;
         self.log.preallocated = active.size;
     }
 
     /// Lets `update` store lazily loaded timestamps, unless the segment was deleted or replaced.
-    pub fn update_segment_timestamps(
+    pub(crate) fn update_segment_timestamps(
         &mut self,
         segment: &SegmentMeta,
         update: impl FnOnce(&mut SegmentMeta),
@@ -615,18 +620,18 @@ impl LogState {
     }
 
     /// Prepends the part of the active segment's index that was not in memory.
-    pub fn prepend_active_index(&mut self, front: SegmentIndex) {
+    pub(crate) fn prepend_active_index(&mut self, front: SegmentIndex) {
         self.log.active_index.prepend(front);
     }
 
     /// Takes the active segment's index. The new one covers only later batches.
-    pub fn take_active_index(&mut self) -> SegmentIndex {
+    pub(crate) fn take_active_index(&mut self) -> SegmentIndex {
         let size = self.log.segments.last().map_or(0, |active| active.size);
         std::mem::replace(&mut self.log.active_index, SegmentIndex::starting_at(size))
     }
 
     /// Removes the oldest segment, which must be entirely below the log start.
-    pub fn remove_first_segment(&mut self) -> SegmentMeta {
+    pub(crate) fn remove_first_segment(&mut self) -> SegmentMeta {
         let segment = self.log.segments.remove(0);
         self.log.deleted_segments += 1;
         self.on_segments_changed();
@@ -637,18 +642,18 @@ impl LogState {
     }
 
     /// Blocks segment reads while files are swapped.
-    pub fn begin_swap(&mut self) {
+    pub(crate) fn begin_swap(&mut self) {
         self.log.is_swapping = true;
     }
 
     /// Unblocks segment reads after a failed swap.
-    pub fn abort_swap(&mut self) {
+    pub(crate) fn abort_swap(&mut self) {
         self.log.is_swapping = false;
     }
 
     /// Replaces the closed segments `old`, which ended at `end`, with `new`, or just removes them unless
     /// `is_kept`. Returns `new` with its revision.
-    pub fn complete_swap(
+    pub(crate) fn complete_swap(
         &mut self,
         old: Range<usize>,
         new: SegmentMeta,
@@ -669,13 +674,13 @@ impl LogState {
     }
 
     /// Records that the log is clean below `end`, capped at `written_end`.
-    pub fn set_clean_end(&mut self, end: Offset) {
+    pub(crate) fn set_clean_end(&mut self, end: Offset) {
         self.log.clean_end = end.min(self.log.written_end);
         self.log.check_invariants();
     }
 
     /// Excludes the log from compaction.
-    pub fn mark_uncleanable(&mut self, reason: Rc<str>) {
+    pub(crate) fn mark_uncleanable(&mut self, reason: Rc<str>) {
         self.log.uncleanable = Some(reason);
     }
 }

@@ -66,29 +66,29 @@ impl TailBatch {
 
 /// Batches in memory, in order of offset, from the oldest that is cached to the log end.
 #[derive(Debug, Default)]
-pub struct Tail {
+pub(crate) struct Tail {
     batches: VecDeque<TailBatch>,
 }
 
 impl Tail {
     /// Adds the newest batch.
-    pub fn push(&mut self, batch: TailBatch) {
+    pub(crate) fn push(&mut self, batch: TailBatch) {
         debug_assert!(self.batches.back().is_none_or(|b| b.end_offset() <= batch.base_offset));
         self.batches.push_back(batch);
     }
 
     /// Offset of the first record in memory.
-    pub fn first_offset(&self) -> Option<Offset> {
+    pub(crate) fn first_offset(&self) -> Option<Offset> {
         self.batches.front().map(|b| b.base_offset)
     }
 
     /// The batches whose last offset is at or after `offset`, oldest first.
-    pub fn iter_from(&self, offset: Offset) -> impl ExactSizeIterator<Item = &TailBatch> + '_ {
+    pub(crate) fn iter_from(&self, offset: Offset) -> impl ExactSizeIterator<Item = &TailBatch> + '_ {
         self.batches.range(self.count_earlier(|batch| batch.last_offset() < offset)..)
     }
 
     /// The batches entirely below `offset`, newest first.
-    pub fn iter_before(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> + '_ {
+    pub(crate) fn iter_before(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> + '_ {
         self.batches.range(..self.count_earlier(|batch| batch.last_offset() < offset)).rev()
     }
 
@@ -104,23 +104,23 @@ impl Tail {
     }
 
     /// The newest batch in memory.
-    pub fn last(&self) -> Option<&TailBatch> {
+    pub(crate) fn last(&self) -> Option<&TailBatch> {
         self.batches.back()
     }
 
     /// The number of batches whose last offset is at or after `offset`.
-    pub fn len_from(&self, offset: Offset) -> usize {
+    pub(crate) fn len_from(&self, offset: Offset) -> usize {
         self.iter_from(offset).len()
     }
 
     /// Offset after the last batch that `commit` or an older one holds.
-    pub fn end_of_commit(&self, commit: u64) -> Option<Offset> {
+    pub(crate) fn end_of_commit(&self, commit: u64) -> Option<Offset> {
         let next = self.count_earlier(|batch| batch.commit <= commit);
         Some(self.batches.get(next.checked_sub(1)?)?.end_offset())
     }
 
     /// Drops the batches of commits up to `commit`, and frees excess capacity.
-    pub fn evict_through(&mut self, commit: u64) {
+    pub(crate) fn evict_through(&mut self, commit: u64) {
         while self.batches.front().is_some_and(|b| b.commit <= commit) {
             self.batches.pop_front();
         }
@@ -132,14 +132,14 @@ impl Tail {
     }
 
     /// Drops the batches entirely below `offset`, which must be in segments.
-    pub fn evict_below(&mut self, offset: Offset) {
+    pub(crate) fn evict_below(&mut self, offset: Offset) {
         while self.batches.front().is_some_and(|b| b.last_offset() < offset) {
             self.batches.pop_front();
         }
     }
 
     /// Bytes of memory held by the entries.
-    pub fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         self.batches.capacity() * size_of::<TailBatch>()
     }
 }

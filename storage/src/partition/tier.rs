@@ -44,20 +44,20 @@ pub(crate) struct Tier {
 }
 
 impl LogFields {
-    pub fn manifest(&self) -> Option<&Rc<Manifest>> {
+    pub(crate) fn manifest(&self) -> Option<&Rc<Manifest>> {
         let manifest = self.config.tiering.as_ref().and(self.tier.as_ref()?.manifest.as_ref());
         manifest.filter(|manifest| manifest.tiering_epoch == self.config.tiering_epoch)
     }
 
     /// The log start offset for consumers. While it is unknown it is 0, so that none of them skips records.
-    pub fn visible_start(&self) -> Offset {
+    pub(crate) fn visible_start(&self) -> Offset {
         match self.config.tiering.is_some() && !self.config.planted.has(PlantedBug::EvictionMovesLogStart) {
             true => self.manifest().map_or(Offset::ZERO, |manifest| manifest.log_start.min(self.log_start)),
             false => self.log_start,
         }
     }
 
-    pub fn is_unverified(&self) -> bool {
+    pub(crate) fn is_unverified(&self) -> bool {
         self.tier.as_ref().is_some_and(|tier| tier.is_unverified || tier.is_restoring)
     }
 }

@@ -105,7 +105,7 @@ enum UnstableTransaction {
 
 impl Transactions {
     /// Rebuilds the state from the producers and the saved entries. Returns `None` if it would be empty.
-    pub fn restore(
+    pub(crate) fn restore(
         producers: &ProducerStates,
         undo: VecDeque<UndoEntry>,
         aborted: Vec<AbortedTxnEntry>,
@@ -121,13 +121,13 @@ impl Transactions {
         (!transactions.is_empty()).then(|| Box::new(transactions))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.unstable.is_empty() && self.undo.is_empty() && self.aborted.is_empty()
     }
 
     /// Records a transactional batch or marker that was appended at `now_ms`. `before` is the producer's
     /// previous state.
-    pub fn on_appended(
+    pub(crate) fn on_appended(
         &mut self,
         batch: &ProducerBatch,
         before: Option<ProducerEntry>,
@@ -172,7 +172,7 @@ impl Transactions {
     }
 
     /// Drops the undo entries below `high_watermark`. The transactions that ended there become stable.
-    pub fn on_high_watermark(&mut self, high_watermark: Offset) {
+    pub(crate) fn on_high_watermark(&mut self, high_watermark: Offset) {
         while let Some(undo) = self.undo.pop_front_if(|undo| undo.offset < high_watermark) {
             if let Some(start) = undo.ended_transaction_start() {
                 self.unstable.remove(&start);
@@ -182,12 +182,12 @@ impl Transactions {
 
     /// Implements [`PlantedBug::UnreplicatedMarkerCounts`](crate::planted::PlantedBug): treats every marker
     /// as replicated.
-    pub fn forget_ended(&mut self) {
+    pub(crate) fn forget_ended(&mut self) {
         self.unstable.retain(|_, unstable| matches!(unstable, UnstableTransaction::Open { .. }));
     }
 
     /// First offset of the oldest transaction that has no marker at all.
-    pub fn first_open(&self) -> Option<Offset> {
+    pub(crate) fn first_open(&self) -> Option<Offset> {
         let is_open = |(_, unstable): &(&Offset, &UnstableTransaction)| {
             matches!(unstable, UnstableTransaction::Open { .. })
         };
@@ -195,7 +195,7 @@ impl Transactions {
     }
 
     /// The start time of the oldest transaction without a marker, in milliseconds since the epoch.
-    pub fn open_since_ms(&self) -> Option<i64> {
+    pub(crate) fn open_since_ms(&self) -> Option<i64> {
         let since = self.unstable.values().find_map(|unstable| match unstable {
             UnstableTransaction::Open { since_ms, .. } => Some(*since_ms),
             UnstableTransaction::Ended => None,
@@ -205,29 +205,29 @@ impl Transactions {
     }
 
     /// The aborted transactions that are not in the index of a closed segment.
-    pub fn aborted(&self) -> &[AbortedTxnEntry] {
+    pub(crate) fn aborted(&self) -> &[AbortedTxnEntry] {
         &self.aborted
     }
 
     /// Drops the aborted transactions below `end`, which are now in the indexes of closed segments.
-    pub fn on_txn_index_written(&mut self, end: Offset) {
+    pub(crate) fn on_txn_index_written(&mut self, end: Offset) {
         self.aborted.drain(..self.aborted.partition_point(|aborted| aborted.marker_offset < end));
     }
 
     /// First offset of the oldest transaction whose end is not below the high watermark.
-    pub fn first_unstable(&self) -> Option<Offset> {
+    pub(crate) fn first_unstable(&self) -> Option<Offset> {
         self.unstable.first_key_value().map(|(start, _)| *start)
     }
 
     /// Returns the undo entries below `end`.
-    pub fn undo_below(transactions: &Option<Box<Self>>, end: Offset) -> Vec<UndoEntry> {
+    pub(crate) fn undo_below(transactions: &Option<Box<Self>>, end: Offset) -> Vec<UndoEntry> {
         let undo = transactions.iter().flat_map(|transactions| &transactions.undo);
         undo.take_while(|undo| undo.offset < end).cloned().collect()
     }
 
     /// Restores the producers to their state before any transaction began or ended at or after `end`. Only
     /// changes at or above the high watermark can be undone.
-    pub fn roll_back(&mut self, end: Offset, producers: &mut ProducerStates) {
+    pub(crate) fn roll_back(&mut self, end: Offset, producers: &mut ProducerStates) {
         while let Some(undo) = self.undo.pop_back_if(|undo| undo.offset >= end) {
             match undo.before {
                 Some(entry) => producers.put(entry),
@@ -236,12 +236,12 @@ impl Transactions {
         }
     }
 
-    pub fn into_undo(self) -> VecDeque<UndoEntry> {
+    pub(crate) fn into_undo(self) -> VecDeque<UndoEntry> {
         self.undo
     }
 
     /// The approximate heap usage.
-    pub fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         size_of::<Self>()
             + self.undo.capacity() * size_of::<UndoEntry>()
             + self.aborted.capacity() * size_of::<AbortedTxnEntry>()
@@ -249,7 +249,7 @@ impl Transactions {
     }
 
     /// Asserts the invariants that hold after each change.
-    pub fn check_invariants(&self, producers: &ProducerStates, high_watermark: Offset) {
+    pub(crate) fn check_invariants(&self, producers: &ProducerStates, high_watermark: Offset) {
         let started =
             producers.entries().filter_map(|entry| Some((entry.transaction_start?, entry.producer_id)));
         let mut started: Vec<_> = started.collect();

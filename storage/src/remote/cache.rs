@@ -37,7 +37,7 @@ pub(super) struct Cache<K, V> {
 }
 
 impl<K: Ord + Copy, V: Clone> Cache<K, V> {
-    pub fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Cache {
             slots: BTreeMap::new(),
             unpinned: BTreeMap::new(),
@@ -49,7 +49,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         }
     }
 
-    pub fn get(&self, key: &K) -> Option<Loaded<V>> {
+    pub(crate) fn get(&self, key: &K) -> Option<Loaded<V>> {
         let slot = self.slots.get(key)?;
         Some(
             self.retryable
@@ -58,13 +58,13 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         )
     }
 
-    pub fn contains(&self, key: &K) -> bool {
+    pub(crate) fn contains(&self, key: &K) -> bool {
         self.slots.contains_key(key)
     }
 
     /// Reserves memory for a value that is about to be requested, evicting unpinned values as needed. A value
     /// larger than the limit is admitted if nothing else is pinned.
-    pub fn reserve(&mut self, key: K, bytes: usize) -> bool {
+    pub(crate) fn reserve(&mut self, key: K, bytes: usize) -> bool {
         if self.pinned > 0 && self.pinned + bytes > self.limit {
             return false;
         }
@@ -78,13 +78,13 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         true
     }
 
-    pub fn complete(&mut self, key: &K, value: Result<V, RemoteError>) {
+    pub(crate) fn complete(&mut self, key: &K, value: Result<V, RemoteError>) {
         self.retryable.remove(key);
         self.slots.get_mut(key).expect("a pending slot is pinned").value = Poll::Ready(value);
     }
 
     /// Marks a downloaded value as read, which makes it evictable and the most recently used.
-    pub fn unpin(&mut self, key: &K) {
+    pub(crate) fn unpin(&mut self, key: &K) {
         let Some(slot) = self.slots.get_mut(key) else { return };
         self.uses += 1;
         match slot.last_use.replace(self.uses) {
@@ -102,7 +102,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
 
     /// Expires failures and unpins abandoned values. If `is_starved` (readers are waiting for memory), unpins
     /// all downloaded values.
-    pub fn tick(&mut self, is_starved: bool) {
+    pub(crate) fn tick(&mut self, is_starved: bool) {
         self.retryable.values_mut().for_each(|(_, ticks)| *ticks += 1);
         self.retryable.retain(|key, (_, ticks)| *ticks < PINNED_TICKS || self.slots.contains_key(key));
         let (mut failed, mut abandoned) = (Vec::new(), Vec::new());

@@ -43,7 +43,7 @@ impl Document for Footer {
 
 impl Footer {
     /// Returns the block that contains `offset` and all later blocks.
-    pub fn blocks_from(&self, offset: Offset) -> &[Block] {
+    pub(crate) fn blocks_from(&self, offset: Offset) -> &[Block] {
         &self.blocks[self.blocks.partition_point(|block| block.end <= offset)..]
     }
 }

@@ -211,7 +211,7 @@ impl Cursors {
     }
 
     /// The read-ahead window of the reader at `offset`; 0 after a seek.
-    pub fn window(&mut self, offset: Offset, has_to_wait: bool) -> usize {
+    pub(crate) fn window(&mut self, offset: Offset, has_to_wait: bool) -> usize {
         let Some(cursor) = self.find(offset).map(|at| &mut self.0[at]) else { return 0 };
         if has_to_wait && !std::mem::replace(&mut cursor.has_waited, true) {
             cursor.window = WINDOW_BYTES_MAX.min(4 * cursor.window);
@@ -219,7 +219,7 @@ impl Cursors {
         cursor.window
     }
 
-    pub fn advance(&mut self, last_read: Range<Offset>) {
+    pub(crate) fn advance(&mut self, last_read: Range<Offset>) {
         let window = self.find(last_read.start).map_or(2 * REQUEST_BYTES_MIN, |at| self.0.remove(at).window);
         if self.0.len() == CURSORS_MAX {
             self.0.remove(0);
@@ -304,7 +304,7 @@ impl Reader {
     }
 
     /// Returns `Ready` once the batch at `offset` has been downloaded, and starts the download if necessary.
-    pub fn demand(&self, offset: Offset) -> Loaded<()> {
+    pub(crate) fn demand(&self, offset: Offset) -> Loaded<()> {
         let footer = ready!(self.footer(offset))?;
         let blocks = footer.blocks_from(offset);
         let cached = || self.downloads.blocks.borrow().get(&(footer.object, blocks[0].position));
@@ -316,7 +316,7 @@ impl Reader {
 
     /// Requests the first `window` bytes of `offsets`. A quarter of the memory is left to readers that are
     /// waiting.
-    pub fn read_ahead(&self, mut offsets: Range<Offset>, window: usize) {
+    pub(crate) fn read_ahead(&self, mut offsets: Range<Offset>, window: usize) {
         let limit = self.downloads.blocks.borrow().limit / 4 * 3;
         let mut remaining = window.min(limit);
         let request_bytes = REQUEST_BYTES_MIN.max(remaining / WINDOW_REQUESTS).min(limit / 2);
@@ -349,7 +349,7 @@ impl Reader {
 
     /// Returns the downloaded batches within `offsets`, from one chunk. The limits are those of
     /// [`PartitionLog::read`](crate::PartitionLog::read).
-    pub fn peek(&self, offsets: Range<Offset>, max_bytes: usize, at_least_one: bool) -> ReadOutcome {
+    pub(crate) fn peek(&self, offsets: Range<Offset>, max_bytes: usize, at_least_one: bool) -> ReadOutcome {
         let mut outcome = ReadOutcome { next_offset: offsets.start, ..ReadOutcome::default() };
         let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return outcome };
         for block in footer.blocks_from(offsets.start) {
@@ -381,7 +381,7 @@ impl Reader {
     }
 
     /// Marks the batches returned by [`peek`](Self::peek) as delivered, so that their blocks can be evicted.
-    pub fn consume(&self, offsets: Range<Offset>) {
+    pub(crate) fn consume(&self, offsets: Range<Offset>) {
         let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return };
         for block in footer.blocks_from(offsets.start).iter().take_while(|block| block.end <= offsets.end) {
             self.downloads.blocks.borrow_mut().unpin(&(footer.object, block.position));
@@ -391,7 +391,7 @@ impl Reader {
 
     /// The aborted transactions in the `offsets` that were just read. `None` if no cached footer covers the
     /// range.
-    pub fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTxnEntry>> {
+    pub(crate) fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTxnEntry>> {
         let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return None };
         let mut found = Vec::new();
         crate::aborted::collect_overlapping(&footer.aborted, offsets.start, offsets.end, &mut found);

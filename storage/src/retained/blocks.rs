@@ -37,7 +37,7 @@ pub(super) struct BlockCache {
 }
 
 impl BlockCache {
-    pub fn new(capacity_bytes: usize) -> Self {
+    pub(crate) fn new(capacity_bytes: usize) -> Self {
         let (blocks, order, used_ms, readers) = Default::default();
         BlockCache { capacity_bytes: capacity_bytes as u64, blocks, order, used_ms, readers }
     }
@@ -46,23 +46,23 @@ impl BlockCache {
         self.blocks.len() * BLOCK_BYTES as usize
     }
 
-    pub fn has_readers(&self) -> bool {
+    pub(crate) fn has_readers(&self) -> bool {
         !self.readers.is_empty()
     }
 
     /// Whether the whole file stays cached while its spans are copied.
-    pub fn can_hold(&self, file: &FileUsage) -> bool {
+    pub(crate) fn can_hold(&self, file: &FileUsage) -> bool {
         self.capacity_bytes >= BLOCK_BYTES.max(2 * file.initial_bytes)
     }
 
     /// The largest read of `span`'s partition whose blocks stay in memory until the other partitions have
     /// been read too.
-    pub fn read_bytes_max(&self, span: &Span, file: &FileUsage) -> u64 {
+    pub(crate) fn read_bytes_max(&self, span: &Span, file: &FileUsage) -> u64 {
         self.capacity_bytes / 2 * u64::from(span.bytes) / file.initial_bytes
     }
 
     /// Records a read of `bytes` from a partition. Returns whether it should use blocks.
-    pub fn record_read(
+    pub(crate) fn record_read(
         &mut self,
         id: TopicIdPartition,
         span: &Span,
@@ -79,13 +79,13 @@ impl BlockCache {
             && nearby.nth(needed - 1).is_some()
     }
 
-    pub fn get(&mut self, key: BlockKey, now_ms: MonotonicMs) -> Option<BlockRead> {
+    pub(crate) fn get(&mut self, key: BlockKey, now_ms: MonotonicMs) -> Option<BlockRead> {
         self.used_ms = now_ms;
         self.blocks.get(&key).cloned()
     }
 
     /// Adds a block that is not in the cache.
-    pub fn insert(&mut self, key: BlockKey, read: BlockRead) {
+    pub(crate) fn insert(&mut self, key: BlockKey, read: BlockRead) {
         while self.bytes() as u64 + BLOCK_BYTES > self.capacity_bytes
             && let Some(oldest) = self.order.pop_front()
         {
@@ -95,19 +95,19 @@ impl BlockCache {
         self.order.push_back(key);
     }
 
-    pub fn remove_file(&mut self, file: FileNumber) {
+    pub(crate) fn remove_file(&mut self, file: FileNumber) {
         self.blocks.retain(|((other, _), _), _| *other != file);
         self.order.retain(|((other, _), _)| *other != file);
     }
 
-    pub fn expire(&mut self, now_ms: MonotonicMs) {
+    pub(crate) fn expire(&mut self, now_ms: MonotonicMs) {
         self.readers.retain(|_, (_, read_ms)| now_ms - *read_ms < IDLE_MS);
         if now_ms - self.used_ms >= IDLE_MS {
             self.clear();
         }
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         (self.blocks, self.order) = Default::default();
     }
 }

@@ -68,7 +68,7 @@ pub(crate) struct Retained<D: Disk> {
 
 impl<D: Disk> Retained<D> {
     /// Loads the spans of the shard in `shard_dir` without modifying anything on disk.
-    pub async fn load(
+    pub(crate) async fn load(
         disk: D,
         shard_dir: &Path,
         gates: Rc<DiskGates>,
@@ -139,7 +139,7 @@ impl<D: Disk> Retained<D> {
     }
 
     /// The indexes without a usable data file, which was either lost or never added.
-    pub async fn orphaned_indexes(&self) -> DiskResult<Vec<FileNumber>> {
+    pub(crate) async fn orphaned_indexes(&self) -> DiskResult<Vec<FileNumber>> {
         let (names, indexes) = (self.names(FileKind::Data).await?, self.names(FileKind::Index).await?);
         let has_data = |file| {
             ["", DELETED_FILE_SUFFIX]
@@ -151,7 +151,7 @@ impl<D: Disk> Retained<D> {
     }
 
     /// The start of each segment's first span that may be lost.
-    pub async fn suspects(&self) -> DiskResult<Vec<(TopicIdPartition, SegmentPosition)>> {
+    pub(crate) async fn suspects(&self) -> DiskResult<Vec<(TopicIdPartition, SegmentPosition)>> {
         let mut suspects = self.failed_copies.borrow().clone();
         for file in self.orphaned_indexes().await? {
             suspects
@@ -163,7 +163,7 @@ impl<D: Disk> Retained<D> {
     }
 
     /// Call this once a checkpoint records the damage found among the [suspects](Self::suspects).
-    pub async fn remove_orphaned_indexes(&self) -> DiskResult<()> {
+    pub(crate) async fn remove_orphaned_indexes(&self) -> DiskResult<()> {
         for file in self.orphaned_indexes().await? {
             self.remove_index(file).await?;
         }
@@ -172,23 +172,23 @@ impl<D: Disk> Retained<D> {
 
     /// Durably marks a file as lost, so that it is ignored if it reappears. A repair moves batches within
     /// their segments, so the file's spans would then cover other batches.
-    pub async fn mark_lost(&self, file: FileNumber) -> Result<(), StorageError> {
+    pub(crate) async fn mark_lost(&self, file: FileNumber) -> Result<(), StorageError> {
         self.write_marker(&(FileKind::Index.name(file) + LOST_SUFFIX)).await
     }
 
     /// Whether segments may have holes that no index describes.
-    pub fn is_unverified(&self) -> bool {
+    pub(crate) fn is_unverified(&self) -> bool {
         self.is_unverified.get()
     }
 
-    pub async fn mark_unverified(&self) -> Result<(), StorageError> {
+    pub(crate) async fn mark_unverified(&self) -> Result<(), StorageError> {
         if !self.is_unverified.replace(true) {
             self.write_marker(UNVERIFIED_FILE).await?;
         }
         Ok(())
     }
 
-    pub async fn mark_verified(&self) -> DiskResult<()> {
+    pub(crate) async fn mark_verified(&self) -> DiskResult<()> {
         self.is_unverified.set(false);
         ignore_not_found(
             self.disk.remove(&FileKind::Index.directory(&self.shard_dir).join(UNVERIFIED_FILE)).await,
@@ -227,7 +227,7 @@ impl<D: Disk> Retained<D> {
     }
 
     /// The files whose index or tombstones were lost.
-    pub fn damaged_files(&self) -> Vec<FileNumber> {
+    pub(crate) fn damaged_files(&self) -> Vec<FileNumber> {
         self.damaged.borrow().clone()
     }
 
@@ -248,7 +248,7 @@ impl<D: Disk> Retained<D> {
 
     /// Marks damaged files as lost, and removes the remains of files whose creation or deletion a crash
     /// interrupted. The directory entries that were loaded are durable afterward.
-    pub async fn clean_up(&self) -> Result<(), StorageError> {
+    pub(crate) async fn clean_up(&self) -> Result<(), StorageError> {
         // This must precede any new tombstone. It also keeps a restored index from reviving spans that have
         // ended since.
         for file in self.damaged_files() {
@@ -285,31 +285,31 @@ impl<D: Disk> Retained<D> {
         kind.path(&self.shard_dir, file)
     }
 
-    pub fn table(&self) -> Ref<'_, SpanTable> {
+    pub(crate) fn table(&self) -> Ref<'_, SpanTable> {
         self.table.borrow()
     }
 
     /// Advances the clock and expires cached blocks. Call it about once per second.
-    pub fn tick(&self, now_ms: MonotonicMs) {
+    pub(crate) fn tick(&self, now_ms: MonotonicMs) {
         self.now_ms.set(now_ms);
         self.blocks.borrow_mut().expire(now_ms);
         self.changed.notify_all();
     }
 
     /// Drops the cached blocks and closes the cached files.
-    pub fn release_caches(&self) {
+    pub(crate) fn release_caches(&self) {
         self.blocks.borrow_mut().clear();
         self.open_files.borrow_mut().clear();
     }
 
     /// Whether consumers or replicas have read spans recently.
-    pub fn has_readers(&self) -> bool {
+    pub(crate) fn has_readers(&self) -> bool {
         self.blocks.borrow().has_readers()
     }
 
     /// Writes the index of a new file and links the journal file. [`commit`](Self::commit) must follow; after
     /// an error nothing has changed.
-    pub async fn prepare(
+    pub(crate) async fn prepare(
         &self,
         journal_file: &FullFile,
         spans: &[NewSpan],
@@ -337,14 +337,14 @@ impl<D: Disk> Retained<D> {
     }
 
     /// Makes the file durable, and adds its spans. An error is fatal: the next start may find them.
-    pub async fn commit(&self, PreparedFile { file, spans }: PreparedFile) -> DiskResult<()> {
+    pub(crate) async fn commit(&self, PreparedFile { file, spans }: PreparedFile) -> DiskResult<()> {
         self.disk.sync_dir(&self.directory).await?;
         self.table.borrow_mut().add(file, spans, self.now_ms.get());
         Ok(())
     }
 
     /// Ends the spans of a log within `positions`, whose bytes are no longer part of the log.
-    pub fn discard(&self, id: TopicIdPartition, positions: Range<SegmentPosition>) {
+    pub(crate) fn discard(&self, id: TopicIdPartition, positions: Range<SegmentPosition>) {
         let last = self.table().spans(id, positions.clone()).next_back();
         if let Some(last) = last {
             self.add_tombstone(Tombstone { files: 0..=last.file, partition: Some(id), positions });
@@ -352,7 +352,7 @@ impl<D: Disk> Retained<D> {
     }
 
     /// Ends spans of a log that have been copied and synced.
-    pub fn mark_spans_drained(&self, id: TopicIdPartition, spans: &[Span]) {
+    pub(crate) fn mark_spans_drained(&self, id: TopicIdPartition, spans: &[Span]) {
         // No tombstone may cover a file between two runs: that file may be lost, and be restored later.
         for run in spans.chunk_by(|a, b| a.file + 1 == b.file) {
             let files = run[0].file..=run[run.len() - 1].file;
@@ -365,7 +365,7 @@ impl<D: Disk> Retained<D> {
     }
 
     /// Ends all spans of a file, which have been copied and synced.
-    pub fn mark_file_drained(&self, file: FileNumber) {
+    pub(crate) fn mark_file_drained(&self, file: FileNumber) {
         self.add_tombstone(Tombstone {
             files: file..=file,
             partition: None,
@@ -383,12 +383,12 @@ impl<D: Disk> Retained<D> {
 
     /// Makes the pending tombstones durable. This must precede the creation of a segment file, and any write
     /// that changes a segment's former contents. Deletions do not need it, so they work on a full disk.
-    pub async fn sync_tombstones(&self) -> Result<(), StorageError> {
+    pub(crate) async fn sync_tombstones(&self) -> Result<(), StorageError> {
         if self.unsynced.get() > 0 { Box::pin(self.write_tombstones()).await } else { Ok(()) }
     }
 
     /// Like `sync_tombstones`, but ignores a full disk.
-    pub async fn try_sync_tombstones(&self) -> Result<(), StorageError> {
+    pub(crate) async fn try_sync_tombstones(&self) -> Result<(), StorageError> {
         match self.sync_tombstones().await {
             Err(error) if error.is_out_of_space() => Ok(()),
             synced => synced,
@@ -426,12 +426,12 @@ impl<D: Disk> Retained<D> {
     }
 
     /// A file whose spans have all ended.
-    pub fn unused_file(&self) -> Option<FileNumber> {
+    pub(crate) fn unused_file(&self) -> Option<FileNumber> {
         self.table().files().iter().find(|(_, file)| file.spans == 0).map(|(file, _)| *file)
     }
 
     /// Deletes an [unused](Self::unused_file) file. Unless `is_urgent`, its space is freed gradually.
-    pub async fn delete(&self, file: FileNumber, is_urgent: bool) -> DiskResult<()> {
+    pub(crate) async fn delete(&self, file: FileNumber, is_urgent: bool) -> DiskResult<()> {
         // The journal may still have a link to the file, and reuses the file once that is the only link. So
         // rename it durably before unlinking it.
         let deleted = self.directory.join(FileKind::Data.name(file) + DELETED_FILE_SUFFIX);
@@ -464,7 +464,7 @@ impl<D: Disk> Retained<D> {
     }
 
     /// Durably hard-links a file and its index into `directory`, so that they outlive their spans.
-    pub async fn link_into(&self, file: FileNumber, directory: &Path) -> DiskResult<()> {
+    pub(crate) async fn link_into(&self, file: FileNumber, directory: &Path) -> DiskResult<()> {
         self.disk.create_dir_all(directory).await?;
         for kind in [FileKind::Index, FileKind::Data] {
             match self.disk.hard_link(&self.path(file, kind), &directory.join(kind.name(file))).await {
@@ -477,7 +477,11 @@ impl<D: Disk> Retained<D> {
 
     /// Lists a partition's spans in its directory, so that tools find them in the
     /// [preserved](Self::link_into) files.
-    pub async fn list_kept_spans(&self, id: TopicIdPartition, directory: &Path) -> Result<(), StorageError> {
+    pub(crate) async fn list_kept_spans(
+        &self,
+        id: TopicIdPartition,
+        directory: &Path,
+    ) -> Result<(), StorageError> {
         let line = |span| format!("{}{}\n", format::kept_span_prefix(&self.name(), &span), span.bytes);
         let lines: String =
             self.table().spans(id, SegmentPosition::MIN..SegmentPosition::MAX).map(line).collect();
@@ -491,7 +495,7 @@ impl<D: Disk> Retained<D> {
     }
 
     /// Identifies the shard and its generation among the [preserved](Self::link_into) files.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format::owner_name(&self.shard_dir)
     }
 

@@ -71,20 +71,20 @@ pub(super) enum FileKind {
 }
 
 impl FileKind {
-    pub fn directory(self, shard_dir: &Path) -> PathBuf {
+    pub(crate) fn directory(self, shard_dir: &Path) -> PathBuf {
         shard_dir.join(if self == FileKind::Data { DIRECTORY } else { "spans" })
     }
 
-    pub fn path(self, shard_dir: &Path, file: FileNumber) -> PathBuf {
+    pub(crate) fn path(self, shard_dir: &Path, file: FileNumber) -> PathBuf {
         self.directory(shard_dir).join(self.name(file))
     }
 
-    pub fn name(self, file: FileNumber) -> String {
+    pub(crate) fn name(self, file: FileNumber) -> String {
         format!("{file:020}.{}", if self == FileKind::Data { "data" } else { "index" })
     }
 
     /// Parses the file number from a name of this kind.
-    pub fn parse(self, name: &str) -> Option<FileNumber> {
+    pub(crate) fn parse(self, name: &str) -> Option<FileNumber> {
         name.split_once('.')?.0.parse().ok().filter(|file| self.name(*file) == name)
     }
 }
@@ -166,11 +166,11 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    pub fn new(position: u32, bytes: u32) -> Self {
+    pub(crate) fn new(position: u32, bytes: u32) -> Self {
         Extent { position: position.into(), bytes: bytes.into() }
     }
 
-    pub fn range(self) -> Range<u64> {
+    pub(crate) fn range(self) -> Range<u64> {
         self.position.get().into()..u64::from(self.position.get()) + u64::from(self.bytes.get())
     }
 }
@@ -184,13 +184,13 @@ pub(super) struct ExtentList {
 }
 
 impl ExtentList {
-    pub fn range(self) -> Range<u64> {
+    pub(crate) fn range(self) -> Range<u64> {
         let start = u64::from(self.position);
         start..start + u64::from(self.count) * size_of::<Extent>() as u64
     }
 
     /// `None` if `bytes`, read from [`range`](Self::range), are damaged.
-    pub fn parse(self, bytes: &[u8]) -> Option<&[Extent]> {
+    pub(crate) fn parse(self, bytes: &[u8]) -> Option<&[Extent]> {
         <[Extent]>::ref_from_bytes(bytes).ok().filter(|_| crc32c::crc32c(bytes) == self.checksum)
     }
 }
@@ -289,7 +289,7 @@ struct RawTombstone {
 }
 
 impl Tombstone {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let all = TopicIdPartition::new(Uuid::nil(), PartitionId(0));
         let raw = RawTombstone {
             files: [*self.files.start(), *self.files.end()].map(U64::new),
@@ -299,7 +299,7 @@ impl Tombstone {
         raw.as_bytes().to_vec()
     }
 
-    pub fn parse(record: &[u8]) -> Option<Tombstone> {
+    pub(crate) fn parse(record: &[u8]) -> Option<Tombstone> {
         let RawTombstone { files, partition, positions } = RawTombstone::ref_from_bytes(record).ok()?;
         Some(Tombstone {
             files: files[0].get()..=files[1].get(),

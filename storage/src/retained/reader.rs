@@ -49,28 +49,33 @@ impl<D: Disk> Clone for SegmentReader<D> {
 }
 
 impl<D: Disk> SegmentReader<D> {
-    pub fn new(file: Rc<D::File>, retained: Rc<Retained<D>>, id: TopicIdPartition, segment: Offset) -> Self {
+    pub(crate) fn new(
+        file: Rc<D::File>,
+        retained: Rc<Retained<D>>,
+        id: TopicIdPartition,
+        segment: Offset,
+    ) -> Self {
         Self { file, retained, id, segment, is_background: false }
     }
 
     /// Marks the reader as a background reader, such as the scrub, which must not postpone the drain.
-    pub fn in_background(self) -> Self {
+    pub(crate) fn in_background(self) -> Self {
         Self { is_background: true, ..self }
     }
 
     /// The shard's I/O limits, which the caller must apply.
-    pub fn gates(&self) -> &DiskGates {
+    pub(crate) fn gates(&self) -> &DiskGates {
         &self.retained.gates
     }
 
     /// The length of the file, or the end of the last span if that is further.
-    pub async fn len(&self) -> DiskResult<u64> {
+    pub(crate) async fn len(&self) -> DiskResult<u64> {
         let spans_end = self.retained.table().segment_end(self.id, self.segment);
         Ok(self.file.len().await?.max(spans_end))
     }
 
     /// The largest read that lets partitions share blocks, if the segment has spans.
-    pub fn read_bytes_max(&self) -> Option<u64> {
+    pub(crate) fn read_bytes_max(&self) -> Option<u64> {
         let table = self.retained.table();
         let span = table
             .spans(self.id, SegmentPosition::segment(self.segment))
@@ -80,7 +85,7 @@ impl<D: Disk> SegmentReader<D> {
     }
 
     /// Reads up to `len` bytes at `position`; fewer only at the end of the segment.
-    pub async fn read_at(&self, position: u64, len: usize) -> DiskResult<Bytes> {
+    pub(crate) async fn read_at(&self, position: u64, len: usize) -> DiskResult<Bytes> {
         let range = position..position.saturating_add(len as u64);
         if !self.retained.table().has_spans(self.id, self.positions(&range)) {
             return self.file.read_at(position, len).await;
@@ -148,7 +153,7 @@ pub(super) fn parts_of(extents: &[Extent], wanted: Range<u64>) -> Vec<Part> {
 
 impl<D: Disk> Retained<D> {
     /// Chooses the access mode for a file whose spans will all be copied.
-    pub fn access_for_copying(&self, file: FileNumber) -> Access {
+    pub(crate) fn access_for_copying(&self, file: FileNumber) -> Access {
         let table = self.table();
         let is_shared = table.files().get(&file).is_some_and(|file| {
             file.spans > 1 && file.live_bytes >= file.initial_bytes / 4 && self.blocks.borrow().can_hold(file)
@@ -158,7 +163,7 @@ impl<D: Disk> Retained<D> {
 
     /// Fills `target` with a span's bytes from `position` of `segment` on. Returns whether the retained file
     /// had them all, or `None` if it has been deleted.
-    pub async fn read_span(
+    pub(crate) async fn read_span(
         &self,
         span: &Span,
         segment: &D::File,

@@ -28,23 +28,23 @@ pub(crate) struct SegmentPosition {
 }
 
 impl SegmentPosition {
-    pub const MIN: SegmentPosition = SegmentPosition { segment: Offset(i64::MIN), position: 0 };
-    pub const MAX: SegmentPosition = SegmentPosition { segment: Offset(i64::MAX), position: u32::MAX };
+    pub(crate) const MIN: SegmentPosition = SegmentPosition { segment: Offset(i64::MIN), position: 0 };
+    pub(crate) const MAX: SegmentPosition = SegmentPosition { segment: Offset(i64::MAX), position: u32::MAX };
 
     /// Saturates `position` at `u32::MAX`, which no span reaches.
-    pub fn new(segment: Offset, position: u64) -> SegmentPosition {
+    pub(crate) fn new(segment: Offset, position: u64) -> SegmentPosition {
         SegmentPosition { segment, position: position.try_into().unwrap_or(u32::MAX) }
     }
 
     /// The end position of a log with these segments.
-    pub fn end_of(segments: &[SegmentMeta]) -> SegmentPosition {
+    pub(crate) fn end_of(segments: &[SegmentMeta]) -> SegmentPosition {
         segments
             .last()
             .map_or(SegmentPosition::MIN, |active| SegmentPosition::new(active.base_offset, active.size))
     }
 
     /// The range of all positions in a segment.
-    pub fn segment(segment: Offset) -> Range<SegmentPosition> {
+    pub(crate) fn segment(segment: Offset) -> Range<SegmentPosition> {
         SegmentPosition::new(segment, 0)..SegmentPosition::new(segment, u64::MAX)
     }
 }
@@ -60,12 +60,12 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    pub fn end(&self) -> SegmentPosition {
+    pub(crate) fn end(&self) -> SegmentPosition {
         SegmentPosition { position: self.start.position + self.bytes, ..self.start }
     }
 
     /// The byte range in the segment.
-    pub fn range(&self) -> Range<u64> {
+    pub(crate) fn range(&self) -> Range<u64> {
         self.start.position.into()..self.end().position.into()
     }
 }
@@ -81,12 +81,12 @@ pub(crate) struct FileUsage {
 }
 
 impl FileUsage {
-    pub fn is_mostly_dead(&self) -> bool {
+    pub(crate) fn is_mostly_dead(&self) -> bool {
         self.live_bytes < self.initial_bytes / 2
     }
 
     /// Whether the file must be drained even if the disk is busy.
-    pub fn is_overdue(&self, now_ms: MonotonicMs) -> bool {
+    pub(crate) fn is_overdue(&self, now_ms: MonotonicMs) -> bool {
         now_ms >= self.drain_by_ms
     }
 }
@@ -164,7 +164,7 @@ impl SpanTable {
     }
 
     /// The spans of a log that overlap `positions`, in order.
-    pub fn spans(
+    pub(crate) fn spans(
         &self,
         id: TopicIdPartition,
         positions: Range<SegmentPosition>,
@@ -176,32 +176,32 @@ impl SpanTable {
     }
 
     /// Whether a log has spans that overlap `positions`.
-    pub fn has_spans(&self, id: TopicIdPartition, positions: Range<SegmentPosition>) -> bool {
+    pub(crate) fn has_spans(&self, id: TopicIdPartition, positions: Range<SegmentPosition>) -> bool {
         self.spans(id, positions).next().is_some()
     }
 
     /// The end of the last span of a segment, or 0.
-    pub fn segment_end(&self, id: TopicIdPartition, segment: Offset) -> u64 {
+    pub(crate) fn segment_end(&self, id: TopicIdPartition, segment: Offset) -> u64 {
         self.spans(id, SegmentPosition::segment(segment)).next_back().map_or(0, |span| span.range().end)
     }
 
-    pub fn spans_in(&self, file: FileNumber) -> Vec<(TopicIdPartition, Span)> {
+    pub(crate) fn spans_in(&self, file: FileNumber) -> Vec<(TopicIdPartition, Span)> {
         let find =
             |spans: &VecDeque<Span>| Some(spans[spans.binary_search_by_key(&file, |span| span.file).ok()?]);
         self.logs.iter().filter_map(|(id, spans)| Some((*id, find(spans)?))).collect()
     }
 
     /// The partitions that have spans.
-    pub fn partitions(&self) -> Vec<TopicIdPartition> {
+    pub(crate) fn partitions(&self) -> Vec<TopicIdPartition> {
         self.logs.keys().copied().collect()
     }
 
     /// The size of all spans.
-    pub fn live_bytes(&self) -> u64 {
+    pub(crate) fn live_bytes(&self) -> u64 {
         self.files.values().map(|file| file.live_bytes).sum()
     }
 
-    pub fn files(&self) -> &BTreeMap<FileNumber, FileUsage> {
+    pub(crate) fn files(&self) -> &BTreeMap<FileNumber, FileUsage> {
         &self.files
     }
 }

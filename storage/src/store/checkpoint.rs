@@ -83,7 +83,7 @@ pub(crate) struct PartitionCheckpoint {
 
 impl PartitionCheckpoint {
     /// Captures the current contents of the log's segments, which the caller must have synced.
-    pub fn from_state(state: &LogFields) -> Self {
+    pub(crate) fn from_state(state: &LogFields) -> Self {
         let epochs = state.leader_epochs.entries().iter();
         let mut producers: Vec<ProducerEntry> = state.producers_as_written();
         if state.config.planted.has(PlantedBug::CheckpointForgetsTransactions) {
@@ -136,19 +136,19 @@ pub(crate) struct RecordBuilder {
 }
 
 impl RecordBuilder {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { bytes: vec![KIND_ENTRIES, 0, 0, 0, 0], count: 0 }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    pub fn put(&mut self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) {
+    pub(crate) fn put(&mut self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) {
         // Recovery relies on these invariants: see `LogState::restore_checkpoint`.
         assert!(
             checkpoint.log_start <= checkpoint.flushed_end
@@ -202,13 +202,13 @@ impl RecordBuilder {
         }
     }
 
-    pub fn put_deleted(&mut self, id: &TopicIdPartition) {
+    pub(crate) fn put_deleted(&mut self, id: &TopicIdPartition) {
         self.begin(id, FLAG_DELETED);
     }
 
     /// Adds an entry that release 0.1.0 rejects: the deletion of a partition that cannot exist, with a flag
     /// unknown to that release.
-    pub fn put_guard(&mut self) {
+    pub(crate) fn put_guard(&mut self) {
         self.begin(&TopicIdPartition::new(Uuid::nil(), PartitionId(0)), FLAG_DELETED | FLAG_TRANSACTIONS);
     }
 
@@ -219,7 +219,7 @@ impl RecordBuilder {
         self.bytes.push(flags);
     }
 
-    pub fn finish(mut self) -> Vec<u8> {
+    pub(crate) fn finish(mut self) -> Vec<u8> {
         self.bytes[1..5].copy_from_slice(&self.count.to_le_bytes());
         self.bytes
     }
@@ -256,7 +256,7 @@ pub(crate) fn covers_record(commit: u64) -> Vec<u8> {
 
 impl Checkpoints {
     /// Applies one record. Records must be applied in the order in which they were written.
-    pub fn apply(&mut self, record: &[u8]) -> Result<(), MalformedRecord> {
+    pub(crate) fn apply(&mut self, record: &[u8]) -> Result<(), MalformedRecord> {
         let mut r = Reader(record);
         match r.u8()? {
             KIND_CLEAN => self.is_clean = true,

@@ -42,7 +42,7 @@ pub(crate) struct CheckpointLog<D: Disk> {
 impl<D: Disk> CheckpointLog<D> {
     /// Opens the checkpoints in `dir`, which must exist, and reads them. From format version 2 on, a corrupt
     /// file is set aside and counts as missing.
-    pub async fn open(
+    pub(crate) async fn open(
         disk: &D,
         dir: &Path,
         format: FormatVersion,
@@ -70,14 +70,14 @@ impl<D: Disk> CheckpointLog<D> {
     }
 
     /// Makes the next rewrite record that the journal may be released up to `commit`.
-    pub fn set_covered(&self, commit: u64) {
+    pub(crate) fn set_covered(&self, commit: u64) {
         self.covered.set(commit);
     }
 
     /// Durably appends a record, with the commit up to which it `covers` the journal, and rewrites the log if
     /// it has grown large. Fails if the store has failed, because data that counts as written may then be
     /// unsynced.
-    pub async fn write(
+    pub(crate) async fn write(
         &self,
         shared: &Shared<D>,
         record: RecordBuilder,
@@ -102,12 +102,12 @@ impl<D: Disk> CheckpointLog<D> {
 
     /// Durably appends a record without ever rewriting the log, which is left to the next
     /// [`write`](Self::write).
-    pub async fn append(&self, record: RecordBuilder) -> Result<(), StorageError> {
+    pub(crate) async fn append(&self, record: RecordBuilder) -> Result<(), StorageError> {
         self.log.lock().await.append(&[record.finish()]).await
     }
 
     /// Durably appends the guard against release 0.1.0, unless it is already present.
-    pub async fn write_guard(&self) -> Result<(), StorageError> {
+    pub(crate) async fn write_guard(&self) -> Result<(), StorageError> {
         let mut log = self.log.lock().await;
         if !self.has_guard.get() {
             let mut record = RecordBuilder::new();
@@ -119,7 +119,7 @@ impl<D: Disk> CheckpointLog<D> {
     }
 
     /// Durably records the deletion of a partition.
-    pub async fn write_deleted(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
+    pub(crate) async fn write_deleted(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
         let mut record = RecordBuilder::new();
         record.put_deleted(id);
         self.log.lock().await.append(&[record.finish()]).await
@@ -127,7 +127,7 @@ impl<D: Disk> CheckpointLog<D> {
 
     /// Replaces the log with a snapshot of all partitions, and marks the store as in use or cleanly closed.
     /// The caller must have synced all written segment data.
-    pub async fn rewrite(&self, shared: &Shared<D>, is_clean: bool) -> Result<(), StorageError> {
+    pub(crate) async fn rewrite(&self, shared: &Shared<D>, is_clean: bool) -> Result<(), StorageError> {
         let mut log = self.log.lock().await;
         shared.check_healthy()?;
         let last = if is_clean { clean_record() } else { in_use_record() };

@@ -59,7 +59,7 @@ impl<'a> From<ByteGateGuard<'a>> for IoPermit<'a> {
 }
 
 impl DiskGates {
-    pub fn new(device: Option<Arc<Device>>) -> Self {
+    pub(crate) fn new(device: Option<Arc<Device>>) -> Self {
         let device = device.unwrap_or_else(|| Arc::new(Device::new(1, None)));
         Self {
             reads: ByteGate::new(WINDOW_BYTES_MAX),
@@ -84,7 +84,7 @@ impl DiskGates {
     }
 
     /// Waits until `bytes` may be read from a segment.
-    pub async fn read(&self, bytes: usize) -> IoPermit<'_> {
+    pub(crate) async fn read(&self, bytes: usize) -> IoPermit<'_> {
         // Equal queues give the shards equal shares of the device.
         if self.busy_device().is_some() {
             self.reads.set_limit(self.window_bytes());
@@ -95,7 +95,7 @@ impl DiskGates {
     }
 
     /// Waits until the flusher, compaction or repair may write `bytes` to a segment.
-    pub async fn write(&self, bytes: usize) -> IoPermit<'_> {
+    pub(crate) async fn write(&self, bytes: usize) -> IoPermit<'_> {
         // Under pressure, writes ignore the window, and would make a high latency its baseline.
         let _waiting = (!self.is_under_pressure.get()).then(|| Arc::clone(&self.device.waiters));
         let shard = self.writes.acquire(bytes).await;
@@ -105,7 +105,7 @@ impl DiskGates {
     }
 
     /// Waits for the device's permit to flush many logs, or until `urgent` completes.
-    pub async fn round(&self, urgent: impl Future<Output = ()>) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn round(&self, urgent: impl Future<Output = ()>) -> Option<SemaphorePermit<'_>> {
         acquire_unless(&self.busy_device()?.rounds, 1, urgent).await
     }
 
@@ -129,7 +129,7 @@ impl DiskGates {
 
     /// Stops all waiting for other shards. Called when the store closes or fails, after which there may be no
     /// more ticks.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.is_closed.set(true);
         self.report_commits();
         self.changed.notify_all();
@@ -143,21 +143,21 @@ impl DiskGates {
     }
 
     /// Records the start of a commit, and narrows the read limit.
-    pub fn on_commit_started(&self) {
+    pub(crate) fn on_commit_started(&self) {
         self.commit_rate.record();
         self.report_commits();
         self.reads.set_limit(self.window_bytes());
     }
 
     /// Records the latency of a completed commit.
-    pub fn on_commit_completed(&self, latency: Duration) {
+    pub(crate) fn on_commit_completed(&self, latency: Duration) {
         let has_queue = !self.is_under_pressure.get() && Arc::strong_count(&self.device.waiters) > 1;
         self.window.borrow_mut().record_commit(latency, has_queue);
         self.widen_reads();
     }
 
     /// Whether any shard on the disk commits frequently.
-    pub fn expects_commit(&self) -> bool {
+    pub(crate) fn expects_commit(&self) -> bool {
         self.commit_rate.is_high() || self.busy_device().is_some()
     }
 
@@ -169,7 +169,7 @@ impl DiskGates {
     }
 
     /// Updates the commit rate, the timeouts and the limits. Call it about once per second.
-    pub fn tick(&self, is_under_pressure: bool) {
+    pub(crate) fn tick(&self, is_under_pressure: bool) {
         self.commit_rate.tick();
         self.report_commits();
         self.ticks.update(|ticks| ticks + 1);
@@ -180,7 +180,7 @@ impl DiskGates {
 
     /// Updates and returns the limit on segment write bytes in flight. `is_under_pressure` means that appends
     /// will soon have to wait for the flusher.
-    pub fn limit_writes(&self, is_under_pressure: bool) -> usize {
+    pub(crate) fn limit_writes(&self, is_under_pressure: bool) -> usize {
         self.is_under_pressure.set(is_under_pressure);
         let is_throttled = self.expects_commit() && !is_under_pressure;
         let limit = if is_throttled { self.window_bytes().min(WRITE_BYTES_MAX) } else { WRITE_BYTES_MAX };

@@ -117,7 +117,7 @@ impl Drop for Reservations {
 }
 
 impl Reservations {
-    pub fn new(config: &StoreConfig) -> Self {
+    pub(crate) fn new(config: &StoreConfig) -> Self {
         Self {
             volume: config.device.as_ref().map_or_else(Arc::default, |device| device.reservations.clone()),
             shards: config.shards.into(),
@@ -131,12 +131,12 @@ impl Reservations {
         }
     }
 
-    pub fn own_bytes(&self) -> u64 {
+    pub(crate) fn own_bytes(&self) -> u64 {
         self.own_bytes.get()
     }
 
     /// The sum over all shards of the volume.
-    pub fn total_bytes(&self) -> u64 {
+    pub(crate) fn total_bytes(&self) -> u64 {
         self.volume.total_bytes.load(SeqCst)
     }
 
@@ -145,13 +145,13 @@ impl Reservations {
     }
 
     /// The largest step that leaves a share for the other logs. A power of two.
-    pub fn step_bytes_max(&self) -> u64 {
+    pub(crate) fn step_bytes_max(&self) -> u64 {
         let logs = self.by_log.borrow().len().max(1) as u64;
         1 << (self.fraction(STEPS_FRACTION) / self.shards / logs).max(STEP_BYTES_MIN).ilog2()
     }
 
     /// Claims space for a preallocation, unless that exceeds the limit.
-    pub fn claim(&self, bytes: u64, purpose: Purpose) -> Option<InFlight<'_>> {
+    pub(crate) fn claim(&self, bytes: u64, purpose: Purpose) -> Option<InFlight<'_>> {
         match purpose {
             Purpose::Speed => self.claim_up_to(bytes, self.fraction(LIMIT_FRACTION)),
             Purpose::OversizedBatch => self.claim_up_to(bytes, u64::MAX),
@@ -159,12 +159,12 @@ impl Reservations {
     }
 
     /// Whether [`claim_spare`](Self::claim_spare) would succeed now.
-    pub fn admits_spare(&self, bytes: u64) -> bool {
+    pub(crate) fn admits_spare(&self, bytes: u64) -> bool {
         self.total_bytes() + bytes <= self.fraction(SPARE_FRACTION)
     }
 
     /// Claims the space of a deleted segment's file, unless that exceeds the limit.
-    pub fn claim_spare(&self, bytes: u64) -> Option<InFlight<'_>> {
+    pub(crate) fn claim_spare(&self, bytes: u64) -> Option<InFlight<'_>> {
         self.claim_up_to(bytes, self.fraction(SPARE_FRACTION))
     }
 
@@ -177,13 +177,13 @@ impl Reservations {
 
     /// Keeps `bytes` that no longer belong to a segment or a spare file in the sum until the guard is
     /// dropped.
-    pub fn keep_counting(&self, bytes: u64) -> InFlight<'_> {
+    pub(crate) fn keep_counting(&self, bytes: u64) -> InFlight<'_> {
         self.in_flight_bytes.update(|in_flight| in_flight + bytes);
         InFlight { reservations: self, bytes }
     }
 
     /// Records that a log's active segment was extended or recycled, and has `bytes` reserved.
-    pub fn renew(&self, log: LogIndex, bytes: u64, purpose: Purpose, now_ms: MonotonicMs) {
+    pub(crate) fn renew(&self, log: LogIndex, bytes: u64, purpose: Purpose, now_ms: MonotonicMs) {
         self.by_log.borrow_mut().insert(log, Reservation::new(bytes, purpose, now_ms));
     }
 

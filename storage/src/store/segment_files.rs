@@ -117,7 +117,7 @@ impl<F> Lru<F> {
 }
 
 impl<F> FileCache<F> {
-    pub fn new(max_files: usize, max_index_bytes: usize) -> Self {
+    pub(crate) fn new(max_files: usize, max_index_bytes: usize) -> Self {
         let lru = Lru {
             entries: AHashMap::new(),
             by_use: BTreeMap::new(),
@@ -131,7 +131,7 @@ impl<F> FileCache<F> {
 
     /// Returns the file of a segment, opening it if necessary. The handle stays usable after the file is
     /// evicted or unlinked.
-    pub async fn open<D: Disk<File = F>>(
+    pub(crate) async fn open<D: Disk<File = F>>(
         &self,
         disk: &D,
         key: SegmentKey,
@@ -149,7 +149,7 @@ impl<F> FileCache<F> {
     }
 
     /// Like `open`, with O_DSYNC.
-    pub async fn open_dsync<D: Disk<File = F>>(
+    pub(crate) async fn open_dsync<D: Disk<File = F>>(
         &self,
         disk: &D,
         key: SegmentKey,
@@ -170,7 +170,7 @@ impl<F> FileCache<F> {
     }
 
     /// Caches a file that was just opened or created.
-    pub fn put_file(&self, key: SegmentKey, file: Rc<F>) {
+    pub(crate) fn put_file(&self, key: SegmentKey, file: Rc<F>) {
         let mut lru = self.lru.borrow_mut();
         let old = lru.entry(key).file.replace(file);
         lru.open_files += usize::from(old.is_none());
@@ -178,22 +178,22 @@ impl<F> FileCache<F> {
     }
 
     /// The index of a closed segment, if it is loaded.
-    pub fn index(&self, key: SegmentKey) -> Option<Rc<SegmentIndex>> {
+    pub(crate) fn index(&self, key: SegmentKey) -> Option<Rc<SegmentIndex>> {
         self.lru.borrow_mut().touch(key)?.index.clone()
     }
 
     /// Caches the index of a closed segment.
-    pub fn put_index(&self, key: SegmentKey, index: Rc<SegmentIndex>) {
+    pub(crate) fn put_index(&self, key: SegmentKey, index: Rc<SegmentIndex>) {
         self.put(key, |entry| entry.index = Some(index));
     }
 
     /// The aborted transactions of a closed segment, if they are loaded.
-    pub fn aborted(&self, key: SegmentKey) -> Option<Rc<[AbortedTxnEntry]>> {
+    pub(crate) fn aborted(&self, key: SegmentKey) -> Option<Rc<[AbortedTxnEntry]>> {
         self.lru.borrow_mut().touch(key)?.aborted.clone()
     }
 
     /// Caches the aborted transactions of a closed segment.
-    pub fn put_aborted(&self, key: SegmentKey, aborted: Rc<[AbortedTxnEntry]>) {
+    pub(crate) fn put_aborted(&self, key: SegmentKey, aborted: Rc<[AbortedTxnEntry]>) {
         self.put(key, |entry| entry.aborted = Some(aborted));
     }
 
@@ -209,7 +209,7 @@ impl<F> FileCache<F> {
 
     /// Evicts a segment and invalidates its opens in progress. Call it after the file is unlinked, or the
     /// stale handle would hide a new file of the same name.
-    pub fn remove(&self, key: SegmentKey) {
+    pub(crate) fn remove(&self, key: SegmentKey) {
         let lru = &mut *self.lru.borrow_mut();
         lru.pending_opens.retain(|(_, opening)| *opening != key);
         lru.remove(key);
@@ -217,7 +217,7 @@ impl<F> FileCache<F> {
 
     /// Evicts all segments of a log, as [`remove`](Self::remove) does.
     #[expect(clippy::disallowed_methods, reason = "the order does not matter")]
-    pub fn remove_log(&self, log: LogIndex) {
+    pub(crate) fn remove_log(&self, log: LogIndex) {
         let mut lru = self.lru.borrow_mut();
         lru.pending_opens.retain(|(_, key)| key.0 != log);
         let keys: Vec<_> = lru.entries.keys().filter(|key| key.0 == log).copied().collect();
@@ -225,14 +225,14 @@ impl<F> FileCache<F> {
     }
 
     #[expect(clippy::disallowed_methods, reason = "the order does not matter")]
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let mut lru = self.lru.borrow_mut();
         lru.pending_opens.clear();
         let keys: Vec<_> = lru.entries.keys().copied().collect();
         keys.into_iter().for_each(|key| lru.remove(key));
     }
 
-    pub fn open_files(&self) -> usize {
+    pub(crate) fn open_files(&self) -> usize {
         self.lru.borrow().open_files
     }
 }

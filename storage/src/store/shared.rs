@@ -177,7 +177,7 @@ pub(crate) struct Shared<D: Disk> {
 }
 
 impl<D: Disk> Shared<D> {
-    pub fn new(
+    pub(crate) fn new(
         disk: D,
         config: StoreConfig,
         journal: Journal<D>,
@@ -239,35 +239,35 @@ impl<D: Disk> Shared<D> {
         })
     }
 
-    pub fn log(&self, index: LogIndex) -> Option<Rc<LogInner<D>>> {
+    pub(crate) fn log(&self, index: LogIndex) -> Option<Rc<LogInner<D>>> {
         self.logs.borrow().get(index as usize)?.clone()
     }
 
-    pub fn log_by_id(&self, id: &TopicIdPartition) -> Option<Rc<LogInner<D>>> {
+    pub(crate) fn log_by_id(&self, id: &TopicIdPartition) -> Option<Rc<LogInner<D>>> {
         let index = *self.by_id.borrow().get(id)?;
         self.log(index)
     }
 
     /// Reserves a slot in the table for a new log.
-    pub fn reserve_log_index(&self) -> LogIndex {
+    pub(crate) fn reserve_log_index(&self) -> LogIndex {
         let mut logs = self.logs.borrow_mut();
         logs.push(None);
         u32::try_from(logs.len() - 1).expect("fewer than 2^32 partitions in the life of a process")
     }
 
     /// Stores a log in its reserved slot.
-    pub fn publish_log(&self, log: &Rc<LogInner<D>>) {
+    pub(crate) fn publish_log(&self, log: &Rc<LogInner<D>>) {
         self.logs.borrow_mut()[log.index as usize] = Some(log.clone());
         self.by_id.borrow_mut().insert(log.id, log.index);
     }
 
-    pub fn topics_dir(&self) -> PathBuf {
+    pub(crate) fn topics_dir(&self) -> PathBuf {
         self.config.data_dir.join("topics")
     }
 
     /// Checks that appends are currently accepted. With `uses_reserve`, they may use the `low_space_bytes`
     /// reserve.
-    pub fn check_writable(&self, uses_reserve: bool) -> Result<(), StorageError> {
+    pub(crate) fn check_writable(&self, uses_reserve: bool) -> Result<(), StorageError> {
         self.check_healthy()?;
         if let Some(free_bytes) = self.flags.low_space.get()
             && (!uses_reserve || self.flags.is_reserve_needed.get())
@@ -284,7 +284,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Checks that a copy of a segment fits on the disk, and would not itself cause the low-space state.
-    pub fn check_space_for_copy(&self, bytes: u64) -> Result<(), StorageError> {
+    pub(crate) fn check_space_for_copy(&self, bytes: u64) -> Result<(), StorageError> {
         let (free_bytes, low_space_bytes) = (self.free_bytes.get(), self.config.low_space_bytes);
         let is_low = self.flags.low_space.get().is_some();
         let needed = if is_low { bytes } else { bytes + low_space_bytes };
@@ -295,32 +295,32 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Signals that the damage of a log may have changed.
-    pub fn damage_changed(&self) {
+    pub(crate) fn damage_changed(&self) {
         add(&self.damage_changes, 1);
         self.damage_notify.notify_all();
     }
 
     /// Returns the store's fatal error, if it has failed.
-    pub fn check_healthy(&self) -> Result<(), StorageError> {
+    pub(crate) fn check_healthy(&self) -> Result<(), StorageError> {
         self.flags.failed.borrow().clone().map_or(Ok(()), Err)
     }
 
     /// Whether the store is closing or has failed, so that its loops must exit.
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.flags.closing.get() || self.flags.failed.borrow().is_some()
     }
 
     /// Fails the store after an error in writing or syncing segments, unless the disk is merely full. Data
     /// that counts as written may be unsynced, and no later sync would report that, so no more commits may be
     /// released or checkpoints written. Call it before releasing the maintenance lock.
-    pub fn on_flush_error(&self, error: &StorageError) {
+    pub(crate) fn on_flush_error(&self, error: &StorageError) {
         if !error.is_out_of_space() {
             self.fail(error);
         }
     }
 
     /// Records a fatal error, after which nothing may be acknowledged, and wakes the waiting tasks.
-    pub fn fail(&self, error: &StorageError) {
+    pub(crate) fn fail(&self, error: &StorageError) {
         self.flags.failed.borrow_mut().get_or_insert_with(|| error.clone());
         self.gates.close();
         self.flusher_wakeup.notify_all();
@@ -334,7 +334,7 @@ impl<D: Disk> Shared<D> {
 
     /// Wakes tiered storage if `config` concerns it. Called when a log is created, or its config or leader
     /// changes.
-    pub fn notify_tiering(&self, config: &crate::LogConfig) {
+    pub(crate) fn notify_tiering(&self, config: &crate::LogConfig) {
         if config.was_ever_tiered() {
             self.tiering_changed.wake();
         }
@@ -342,7 +342,7 @@ impl<D: Disk> Shared<D> {
 
     /// Handles a segment write that failed on a full file system. The condition is transient, so the write is
     /// retried at the next tick.
-    pub fn on_out_of_space(&self, error: &StorageError) {
+    pub(crate) fn on_out_of_space(&self, error: &StorageError) {
         tracing::error!(target: LOGGER, %error, "no space left for segments; produce requests are rejected until space is freed");
         self.flags.low_space.set(Some(0));
         self.flags.is_reserve_needed.set(true);
@@ -353,13 +353,13 @@ impl<D: Disk> Shared<D> {
 
     /// The free space needed to flush acknowledged data from the journals to segments. Assumes that the other
     /// shards' journals are as full as this one.
-    pub fn needed_reserve_bytes(&self) -> u64 {
+    pub(crate) fn needed_reserve_bytes(&self) -> u64 {
         let waiting = self.journal.pressure().used_bytes.saturating_mul(u64::from(self.config.shards));
         waiting.saturating_add(RESERVE_MARGIN_BYTES).min(self.config.low_space_bytes / 2)
     }
 
     /// Whether the cache and the journal have capacity for more appends than those in flight.
-    pub fn has_capacity(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         let pressure = self.journal.pressure();
         let waiting = pressure.waiting_bytes as usize;
         let used = self.utilization_at(&pressure);
@@ -372,7 +372,7 @@ impl<D: Disk> Shared<D> {
     /// The utilization of the append capacity, where 1 or more means full. It is the highest of three ratios:
     /// of the pinnable part of the cache, of the whole ring, and of the prepared ring files once they are
     /// nearly used up.
-    pub fn utilization(&self) -> f64 {
+    pub(crate) fn utilization(&self) -> f64 {
         self.utilization_at(&self.journal.pressure())
     }
 
@@ -390,7 +390,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Accounts for a segment write, and credits it to the throttle.
-    pub fn on_segment_write(&self, bytes: usize, written_bytes: usize) {
+    pub(crate) fn on_segment_write(&self, bytes: usize, written_bytes: usize) {
         add(&self.counters.flushed_bytes, bytes as u64);
         add(&self.counters.segment_written_bytes, written_bytes as u64);
         self.throttle.on_flush(bytes, self.utilization());
@@ -398,18 +398,18 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Whether the small batches of busy logs are currently written directly to segments.
-    pub fn is_bypassing_journal(&self) -> bool {
+    pub(crate) fn is_bypassing_journal(&self) -> bool {
         // The recovery of older releases can overlook a batch that is smaller than a block.
         self.format_version.get() >= FormatVersion::V2 && self.config.journal_bypass == JournalBypass::Always
     }
 
     /// Whether appends will soon have to wait for the flusher.
-    pub fn is_under_pressure(&self) -> bool {
+    pub(crate) fn is_under_pressure(&self) -> bool {
         self.utilization() >= PRESSURE_THRESHOLD
     }
 
     /// Schedules a sync of written data no later than `due_ms`, if given.
-    pub fn schedule_sync(&self, due_ms: Option<MonotonicMs>) {
+    pub(crate) fn schedule_sync(&self, due_ms: Option<MonotonicMs>) {
         if let Some(due_ms) = due_ms {
             self.sync_due_ms.set(Some(self.sync_due_ms.get().map_or(due_ms, |current| current.min(due_ms))));
         }
@@ -417,7 +417,7 @@ impl<D: Disk> Shared<D> {
 
     /// Enforces the memory limits after an append. Appends behind one slow commit can fill most of the cache,
     /// so eviction cannot wait for it.
-    pub fn evict_after_append(&self) {
+    pub(crate) fn evict_after_append(&self) {
         const EVICTIONS_PER_CACHE: u64 = 64;
         self.evict_excess_producers();
         let appended = self.counters.appended_bytes.get() - self.evicted_at_bytes.get();
@@ -428,7 +428,7 @@ impl<D: Disk> Shared<D> {
 
     /// Evicts released commits beyond the cache limit. Pending journal writes, other disk buffers, producer
     /// state and external memory count against that limit.
-    pub fn evict(&self) {
+    pub(crate) fn evict(&self) {
         self.evicted_at_bytes.set(self.counters.appended_bytes.get());
         let waiting = self.journal.pressure().waiting_bytes as usize;
         let state = self.producers.bytes() + self.external_bytes.get();
@@ -449,7 +449,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Records that an entry of `commit` has changed the log.
-    pub fn mark_dirty(&self, index: LogIndex, state: &mut LogState, commit: CommitSeq) {
+    pub(crate) fn mark_dirty(&self, index: LogIndex, state: &mut LogState, commit: CommitSeq) {
         let changed = state.mark_changed(commit.0);
         if changed.is_first_in_commit {
             self.cache.borrow_mut().touch(commit.0, index);

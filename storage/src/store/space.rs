@@ -49,12 +49,12 @@ impl SpaceUsage {
     }
 
     /// Whether appends must wait for the next measurement, or for the release of reservations.
-    pub fn blocks_appends(&self) -> bool {
+    pub(crate) fn blocks_appends(&self) -> bool {
         self.unmeasured_bytes() > 2 * self.interval_bytes.get()
             || self.awaits_release_since_ms.get().is_some()
     }
 
-    pub fn record_used(&self, bytes: u64) {
+    pub(crate) fn record_used(&self, bytes: u64) {
         self.used_bytes.update(|used| used + bytes);
         if self.is_due() {
             self.wakeup.notify_all();
@@ -62,7 +62,7 @@ impl SpaceUsage {
     }
 
     /// Whether this much can be preallocated without touching the reserve.
-    pub fn has_headroom(&self, bytes: u64) -> bool {
+    pub(crate) fn has_headroom(&self, bytes: u64) -> bool {
         self.unmeasured_bytes() + bytes <= self.headroom_bytes.get()
     }
 }

@@ -12,14 +12,14 @@ use storage::{
 };
 use uuid::Uuid;
 
-pub const DATA: &str = "/data";
-pub const NOW: i64 = 1_700_000_000_000;
+pub(crate) const DATA: &str = "/data";
+pub(crate) const NOW: i64 = 1_700_000_000_000;
 
 /// SplitMix64.
-pub struct Random(pub u64);
+pub(crate) struct Random(pub u64);
 
 impl Random {
-    pub fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -27,12 +27,12 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    pub fn below(&mut self, n: u64) -> u64 {
+    pub(crate) fn below(&mut self, n: u64) -> u64 {
         self.next() % n
     }
 }
 
-pub fn small_log_config() -> LogConfig {
+pub(crate) fn small_log_config() -> LogConfig {
     LogConfig {
         segment_bytes: 16 << 10,
         index_interval_bytes: 1024,
@@ -41,7 +41,7 @@ pub fn small_log_config() -> LogConfig {
     }
 }
 
-pub fn small_store_config(shard: u32, shards: u32) -> StoreConfig {
+pub(crate) fn small_store_config(shard: u32, shards: u32) -> StoreConfig {
     let mut config = StoreConfig::new(DATA, shard, shards, Uuid::from_u128(0x1000 + shard as u128));
     config.journal.file_bytes = 64 << 10;
     config.journal.max_files = 4;
@@ -55,14 +55,14 @@ pub fn small_store_config(shard: u32, shards: u32) -> StoreConfig {
 }
 
 /// Every journal file is retained, and drained only on request or when it is overdue. Commits are pipelined.
-pub fn retaining_config() -> StoreConfig {
+pub(crate) fn retaining_config() -> StoreConfig {
     let mut config = StoreConfig { retains_eagerly: true, ..small_store_config(0, 1) };
     (config.journal.file_bytes, config.journal.max_files) = (32 << 10, 8);
     config.journal.pipelining = storage::journal::Pipelining::Always;
     config
 }
 
-pub fn spec(partition: i32, config: &Rc<LogConfig>) -> PartitionSpec {
+pub(crate) fn spec(partition: i32, config: &Rc<LogConfig>) -> PartitionSpec {
     PartitionSpec {
         topic_id: Uuid::from_u128(7),
         topic: "orders".into(),
@@ -73,7 +73,7 @@ pub fn spec(partition: i32, config: &Rc<LogConfig>) -> PartitionSpec {
     }
 }
 
-pub fn batch(
+pub(crate) fn batch(
     options: BatchOptions,
     first_value: u64,
     records: usize,
@@ -89,28 +89,28 @@ pub fn batch(
     builder.build().unwrap().to_vec()
 }
 
-pub fn validated(batch: &[u8]) -> ValidatedBatch {
+pub(crate) fn validated(batch: &[u8]) -> ValidatedBatch {
     let limits = ValidationLimits { max_message_bytes: 1 << 30, ..ValidationLimits::default() };
     validate(batch, &limits, NOW).unwrap()
 }
 
-pub fn context(origin: Origin, transaction_version: i16) -> AppendContext {
+pub(crate) fn context(origin: Origin, transaction_version: i16) -> AppendContext {
     AppendContext { leader_epoch: LeaderEpoch(0), now_ms: WallClockMs(NOW), origin, transaction_version }
 }
 
-pub fn append<D: Disk>(log: &PartitionLog<D>, batch: &[u8]) -> Result<AppendOutcome, AppendError> {
+pub(crate) fn append<D: Disk>(log: &PartitionLog<D>, batch: &[u8]) -> Result<AppendOutcome, AppendError> {
     log.append(batch, &validated(batch), context(Origin::Client, 0))
 }
 
 /// The bytes that a log must hold for a batch that was appended at `base_offset` under epoch 0.
-pub fn stored(batch: &[u8], base_offset: Offset) -> Vec<u8> {
+pub(crate) fn stored(batch: &[u8], base_offset: Offset) -> Vec<u8> {
     let mut copy = batch.to_vec();
     validated(batch).assign(&mut copy, base_offset.0, 0, None);
     copy
 }
 
 /// One run of a broker's shard on a disk: from open to close or crash.
-pub struct Run {
+pub(crate) struct Run {
     pub pool: LocalPool,
     pub store: ShardStore<SimDisk>,
     pub report: RecoveryReport,
@@ -119,7 +119,7 @@ pub struct Run {
 }
 
 impl Run {
-    pub fn open(
+    pub(crate) fn open(
         disk: &SimDisk,
         config: StoreConfig,
         specs: Vec<PartitionSpec>,
@@ -143,7 +143,7 @@ impl Run {
     }
 
     /// Opens a store whose first log has `batches` batches of 2,000 bytes in segments, and nothing cached.
-    pub fn open_cold(
+    pub(crate) fn open_cold(
         disk: &SimDisk,
         config: &StoreConfig,
         specs: &[PartitionSpec],
@@ -161,17 +161,17 @@ impl Run {
         (run, log)
     }
 
-    pub fn log(&self, spec: &PartitionSpec) -> PartitionLog<SimDisk> {
+    pub(crate) fn log(&self, spec: &PartitionSpec) -> PartitionLog<SimDisk> {
         self.store.partition(&spec.id()).unwrap()
     }
 
     /// Runs all tasks until none can make progress.
-    pub fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         self.pool.run_until_stalled();
     }
 
     /// Lets several retained files accumulate, and then drains them.
-    pub fn settle_and_drain(&mut self) {
+    pub(crate) fn settle_and_drain(&mut self) {
         self.settle();
         if self.store.stats().retained_files > 1 {
             let _ = self.pool.run_until(self.store.drain());
@@ -179,7 +179,7 @@ impl Run {
     }
 
     /// Waits for capacity as a broker does, appends, and waits for the acknowledgement.
-    pub fn append_durably(&mut self, log: &PartitionLog<SimDisk>, batch: &[u8]) -> AppendOutcome {
+    pub(crate) fn append_durably(&mut self, log: &PartitionLog<SimDisk>, batch: &[u8]) -> AppendOutcome {
         self.pool.run_until(self.store.wait_for_capacity());
         let outcome = append(log, batch).unwrap();
         let durable = self.store.durable(outcome.commit);
@@ -188,11 +188,16 @@ impl Run {
     }
 
     /// Reads the log from `from` to the high watermark, in reads of `max_bytes`.
-    pub fn read_all(&mut self, log: &PartitionLog<SimDisk>, from: Offset, max_bytes: usize) -> Vec<u8> {
+    pub(crate) fn read_all(
+        &mut self,
+        log: &PartitionLog<SimDisk>,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Vec<u8> {
         self.try_read_all(log, from, max_bytes).unwrap()
     }
 
-    pub fn try_read_all(
+    pub(crate) fn try_read_all(
         &mut self,
         log: &PartitionLog<SimDisk>,
         from: Offset,
@@ -212,7 +217,7 @@ impl Run {
         Ok(bytes)
     }
 
-    pub fn shutdown(mut self) {
+    pub(crate) fn shutdown(mut self) {
         self.pool.run_until(self.store.shutdown()).unwrap();
         self.settle();
         let loop_results = self.loop_results.borrow();
@@ -222,7 +227,7 @@ impl Run {
 }
 
 /// Creates a file, or replaces its content.
-pub fn write(disk: &SimDisk, path: &Path, content: &[u8]) {
+pub(crate) fn write(disk: &SimDisk, path: &Path, content: &[u8]) {
     futures::executor::block_on(async {
         let file = disk.open(path, OpenMode::CREATE).await.unwrap();
         let mut buffer = disk.alloc(content.len().max(1));

@@ -7,7 +7,7 @@ use protocol::{
 };
 use std::{collections::BTreeMap, rc::Rc};
 use storage::clock::ProvenWallClockMs;
-pub use storage::wake::yield_now;
+pub(crate) use storage::wake::yield_now;
 use storage::{
     AppendError, AppendOutcome, LogConfig, Offset, PartitionLog, StorageError,
     cleaner::{CleanReport, CleanerConfig, CleanerHost},
@@ -16,7 +16,7 @@ use storage::{
 
 /// One record as a reader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Row {
+pub(crate) struct Row {
     pub offset: i64,
     pub key: Option<u64>,
     pub value: Option<Vec<u8>>,
@@ -24,7 +24,7 @@ pub struct Row {
 }
 
 /// A cleaner host that yields once and then runs the work inline.
-pub struct InlineHost;
+pub(crate) struct InlineHost;
 
 impl CleanerHost for InlineHost {
     async fn compute<R, F>(&self, work: F) -> R
@@ -50,7 +50,7 @@ impl CleanerHost for InlineHost {
 }
 
 /// A compacted topic that is due as soon as anything is dirty.
-pub fn compacted() -> LogConfig {
+pub(crate) fn compacted() -> LogConfig {
     LogConfig {
         segment_bytes: 4 << 10,
         index_interval_bytes: 512,
@@ -63,17 +63,17 @@ pub fn compacted() -> LogConfig {
     }
 }
 
-pub fn cleaner_config() -> CleanerConfig {
+pub(crate) fn cleaner_config() -> CleanerConfig {
     CleanerConfig { dedupe_buffer_bytes: 1 << 20, io_buffer_bytes: 2 << 10 }
 }
 
 impl Run {
     /// Flushes all logs and compacts one.
-    pub fn clean(&mut self, now_ms: i64) -> Result<Option<CleanReport>, StorageError> {
+    pub(crate) fn clean(&mut self, now_ms: i64) -> Result<Option<CleanReport>, StorageError> {
         self.clean_with(&cleaner_config(), now_ms)
     }
 
-    pub fn clean_with(
+    pub(crate) fn clean_with(
         &mut self,
         config: &CleanerConfig,
         now_ms: i64,
@@ -83,13 +83,13 @@ impl Run {
     }
 
     /// All records of a log from its start.
-    pub fn rows(&mut self, log: &PartitionLog<SimDisk>) -> Vec<Row> {
+    pub(crate) fn rows(&mut self, log: &PartitionLog<SimDisk>) -> Vec<Row> {
         rows(&self.read_all(log, log.offsets().log_start_offset, 3000))
     }
 }
 
 /// Decodes the records of `bytes`, and checks that batches and records are intact and in order.
-pub fn rows(bytes: &[u8]) -> Vec<Row> {
+pub(crate) fn rows(bytes: &[u8]) -> Vec<Row> {
     let (mut records, mut end) = (Vec::<Row>::new(), i64::MIN);
     for batch in iter_batches(bytes) {
         let batch = batch.unwrap();
@@ -113,7 +113,7 @@ pub fn rows(bytes: &[u8]) -> Vec<Row> {
 }
 
 /// The state that a reader builds: the latest value of each key.
-pub fn fold<'a>(rows: impl IntoIterator<Item = &'a Row>) -> BTreeMap<u64, (i64, Vec<u8>)> {
+pub(crate) fn fold<'a>(rows: impl IntoIterator<Item = &'a Row>) -> BTreeMap<u64, (i64, Vec<u8>)> {
     let mut state = BTreeMap::new();
     for row in rows {
         let Some(key) = row.key else { continue };
@@ -127,20 +127,20 @@ pub fn fold<'a>(rows: impl IntoIterator<Item = &'a Row>) -> BTreeMap<u64, (i64, 
 
 /// A model of one log: every record ever appended, and the next sequence number of each producer.
 #[derive(Default, Clone)]
-pub struct KeyedModel {
+pub(crate) struct KeyedModel {
     pub rows: Vec<Row>,
     pub sequences: BTreeMap<i64, i32>,
     clock: i64,
 }
 
 impl KeyedModel {
-    pub fn end(&self) -> i64 {
+    pub(crate) fn end(&self) -> i64 {
         self.rows.last().map_or(0, |row| row.offset + 1)
     }
 
     /// Appends a random batch over `keys` keys: several records, some tombstones, any codec, perhaps of an
     /// idempotent producer.
-    pub fn append(
+    pub(crate) fn append(
         &mut self,
         log: &PartitionLog<SimDisk>,
         random: &mut Random,
@@ -185,14 +185,14 @@ impl KeyedModel {
     }
 
     /// Drops the records that were lost in a crash, and takes the sequence numbers from the log.
-    pub fn truncate(&mut self, end: Offset, log: &PartitionLog<SimDisk>) {
+    pub(crate) fn truncate(&mut self, end: Offset, log: &PartitionLog<SimDisk>) {
         self.rows.retain(|row| row.offset < end.0);
         self.sequences = log.producers().iter().map(|p| (p.producer_id.0, p.last_sequence + 1)).collect();
     }
 
     /// Checks the invariants that always hold: every record found was appended unchanged, and the latest
     /// value of each key matches the model.
-    pub fn check(&self, found: &[Row], context: &str) {
+    pub(crate) fn check(&self, found: &[Row], context: &str) {
         let appended: BTreeMap<i64, &Row> = self.rows.iter().map(|row| (row.offset, row)).collect();
         for row in found {
             assert_eq!(appended.get(&row.offset), Some(&row), "{context}: not what was appended");
@@ -202,7 +202,7 @@ impl KeyedModel {
 
     /// Checks the result of a completed pass: each key occurs at most once below `clean_end`, and no record
     /// is missing from there on.
-    pub fn check_clean(&self, found: &[Row], clean_end: Offset, context: &str) {
+    pub(crate) fn check_clean(&self, found: &[Row], clean_end: Offset, context: &str) {
         self.check(found, context);
         let mut seen = std::collections::BTreeSet::new();
         for row in found.iter().filter(|row| row.offset < clean_end.0) {
@@ -215,12 +215,12 @@ impl KeyedModel {
 }
 
 /// A store with one compacted partition.
-pub fn open_compacted(disk: &SimDisk, config: LogConfig) -> Run {
+pub(crate) fn open_compacted(disk: &SimDisk, config: LogConfig) -> Run {
     let spec = spec(0, &Rc::new(config));
     Run::open(disk, small_store_config(0, 1), vec![spec]).unwrap()
 }
 
 /// The only partition of the store.
-pub fn only_log(run: &Run) -> PartitionLog<SimDisk> {
+pub(crate) fn only_log(run: &Run) -> PartitionLog<SimDisk> {
     run.store.partition(&run.store.partitions()[0]).unwrap()
 }

@@ -7,7 +7,7 @@ use storage::{
     disk::{SimDisk, sim::Survival},
 };
 
-pub fn assigned(partitions: &[i32]) -> Vec<PartitionSpec> {
+pub(crate) fn assigned(partitions: &[i32]) -> Vec<PartitionSpec> {
     partitions.iter().map(|partition| spec(*partition, &Rc::new(small_log_config()))).collect()
 }
 
@@ -18,7 +18,7 @@ fn is_assigned(partitions: &[i32]) -> impl Fn(&str) -> bool {
 
 /// The disk of a crashed store with batches of partitions 0 and 1. If `is_flushed`, they are in segments, and
 /// the journal has one more of partition 0.
-pub fn with_two_partitions(is_flushed: bool) -> SimDisk {
+pub(crate) fn with_two_partitions(is_flushed: bool) -> SimDisk {
     let disk = SimDisk::new(1);
     let mut run = Run::open(&disk, small_store_config(0, 1), assigned(&[0, 1])).unwrap();
     for partition in assigned(&[0, 1]) {

@@ -18,7 +18,7 @@ use storage::{
 const BATCHES: i64 = 40;
 
 /// A mock replica that serves the batches in `content`, except the offsets in `missing`.
-pub struct Peer {
+pub(crate) struct Peer {
     pub content: Vec<u8>,
     pub missing: Range<i64>,
 }
@@ -63,18 +63,18 @@ fn stopped_store() -> (SimDisk, Peer) {
     (disk, Peer { content, missing: 0..0 })
 }
 
-pub fn segments(disk: &SimDisk) -> Vec<PathBuf> {
+pub(crate) fn segments(disk: &SimDisk) -> Vec<PathBuf> {
     disk.files()
         .into_iter()
         .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
         .collect()
 }
 
-pub fn remove(disk: &SimDisk, path: &std::path::Path) {
+pub(crate) fn remove(disk: &SimDisk, path: &std::path::Path) {
     futures::executor::block_on(disk.remove(path)).unwrap();
 }
 
-pub fn scrub(run: &mut Run, log: &PartitionLog<SimDisk>) {
+pub(crate) fn scrub(run: &mut Run, log: &PartitionLog<SimDisk>) {
     let mut from = Some(Offset::ZERO);
     while let Some(at) = from {
         from = run.pool.run_until(log.verify_segment(at, async |_| ())).unwrap();

@@ -35,7 +35,7 @@ impl Properties {
     }
 
     /// The value of the first of these settings that is present, unless it is empty.
-    pub fn get(&self, names: &[&str]) -> Option<&str> {
+    pub(crate) fn get(&self, names: &[&str]) -> Option<&str> {
         names
             .iter()
             .find_map(|name| self.values.get(*name))

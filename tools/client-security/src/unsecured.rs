@@ -23,7 +23,7 @@ pub(crate) struct UnsecuredLogin {
 
 impl UnsecuredLogin {
     /// None if the module has no such option.
-    pub fn from_module(module: &LoginModule) -> Result<Option<UnsecuredLogin>, SettingsError> {
+    pub(crate) fn from_module(module: &LoginModule) -> Result<Option<UnsecuredLogin>, SettingsError> {
         if !module.options.keys().any(|name| name.starts_with(PREFIX)) {
             return Ok(None);
         }
@@ -71,7 +71,7 @@ impl UnsecuredLogin {
     }
 
     /// The first SASL message, with a token that is issued at `now`.
-    pub fn message(&self, now: SystemTime) -> Vec<u8> {
+    pub(crate) fn message(&self, now: SystemTime) -> Vec<u8> {
         let issued = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let expires = issued + Duration::from_secs(self.lifetime_seconds.into());
         let mut claims = self.claims.clone();

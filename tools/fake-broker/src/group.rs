@@ -7,7 +7,7 @@ use protocol::messages::join_group::JoinGroupResponseMember;
 use protocol::messages::{DescribeGroupsResponse, JoinGroupResponse, SyncGroupRequest, SyncGroupResponse};
 
 /// The APIs of the coordinator, with their lowest and highest versions.
-pub const SUPPORTED_APIS: [(ApiKey, i16, i16); 6] = [
+pub(crate) const SUPPORTED_APIS: [(ApiKey, i16, i16); 6] = [
     (ApiKey::JoinGroup, 2, 7),
     (ApiKey::SyncGroup, 0, 5),
     (ApiKey::Heartbeat, 0, 4),
@@ -17,7 +17,7 @@ pub const SUPPORTED_APIS: [(ApiKey, i16, i16); 6] = [
 ];
 const MEMBER_ID: &str = "member";
 
-pub fn join() -> JoinGroupResponse<'static> {
+pub(crate) fn join() -> JoinGroupResponse<'static> {
     let member = JoinGroupResponseMember { member_id: MEMBER_ID.into(), ..Default::default() };
     JoinGroupResponse {
         generation_id: 1,
@@ -28,11 +28,11 @@ pub fn join() -> JoinGroupResponse<'static> {
     }
 }
 
-pub fn sync<'a>(request: &SyncGroupRequest<'a>) -> SyncGroupResponse<'a> {
+pub(crate) fn sync<'a>(request: &SyncGroupRequest<'a>) -> SyncGroupResponse<'a> {
     SyncGroupResponse { assignment: request.assignments[0].assignment.clone(), ..Default::default() }
 }
 
-pub fn describe() -> DescribeGroupsResponse<'static> {
+pub(crate) fn describe() -> DescribeGroupsResponse<'static> {
     let member = DescribedGroupMember { member_id: MEMBER_ID.into(), ..Default::default() };
     let group = DescribedGroup { group_state: "Stable".into(), members: vec![member], ..Default::default() };
     DescribeGroupsResponse { groups: vec![group], ..Default::default() }

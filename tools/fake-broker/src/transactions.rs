@@ -21,12 +21,12 @@ pub(super) struct Transactions {
 
 impl Transactions {
     /// Records a transactional batch.
-    pub fn on_append(&mut self, producer_id: i64, partition: Partition, offset: i64) {
+    pub(crate) fn on_append(&mut self, producer_id: i64, partition: Partition, offset: i64) {
         self.open.entry(producer_id).or_default().entry(partition).or_insert(offset);
     }
 
     /// Ends a transaction in all its partitions. From version 5 on, this bumps the producer epoch.
-    pub fn end(
+    pub(crate) fn end(
         &mut self,
         topics: &mut BTreeMap<String, Vec<Log>>,
         request: &EndTxnRequest<'_>,
@@ -50,12 +50,16 @@ impl Transactions {
     }
 
     /// The last stable offset of a partition whose log end offset is `end`.
-    pub fn last_stable_offset(&self, partition: &Partition, end: i64) -> i64 {
+    pub(crate) fn last_stable_offset(&self, partition: &Partition, end: i64) -> i64 {
         self.open.values().filter_map(|starts| starts.get(partition)).copied().min().unwrap_or(end)
     }
 
     /// The aborted transactions whose markers are at or after `offset`.
-    pub fn aborted_from(&self, partition: &Partition, offset: i64) -> Vec<AbortedTransaction<'static>> {
+    pub(crate) fn aborted_from(
+        &self,
+        partition: &Partition,
+        offset: i64,
+    ) -> Vec<AbortedTransaction<'static>> {
         let aborted = self.aborted.get(partition).into_iter().flatten();
         aborted.filter(|(_, marker)| *marker >= offset).map(|(aborted, _)| aborted.clone()).collect()
     }

@@ -10,7 +10,7 @@ use super::shard::StoredBatch;
 
 /// Tracks which records of one partition compaction may remove.
 #[derive(Debug, Default)]
-pub struct CompactionModel {
+pub(crate) struct CompactionModel {
     /// The offset of each key's latest record, excluding open and aborted transactions.
     latest: HashMap<Vec<u8>, Offset>,
     /// Batches of open transactions, by producer id.
@@ -21,7 +21,7 @@ pub struct CompactionModel {
 
 impl CompactionModel {
     /// Records the next committed batch.
-    pub fn on_committed(&mut self, batch: &StoredBatch) {
+    pub(crate) fn on_committed(&mut self, batch: &StoredBatch) {
         let view = batch.view();
         if let Some(marker) = EndTxnMarker::read(&view) {
             for batch in self.open.remove(&view.producer_id()).unwrap_or_default() {
@@ -47,7 +47,7 @@ impl CompactionModel {
 
     /// Returns the first expected batch with a record that compaction must retain but `found` lacks. Both
     /// slices are sorted by offset.
-    pub fn first_missing<'a>(
+    pub(crate) fn first_missing<'a>(
         &self,
         expected: &'a [StoredBatch],
         found: &[StoredBatch],
@@ -61,7 +61,7 @@ impl CompactionModel {
     }
 
     /// Whether compaction may reduce `batch` to `retained`.
-    pub fn is_valid_compaction(&self, batch: &StoredBatch, retained: Option<&StoredBatch>) -> bool {
+    pub(crate) fn is_valid_compaction(&self, batch: &StoredBatch, retained: Option<&StoredBatch>) -> bool {
         let view = batch.view();
         if retained == Some(batch) || view.is_control() || self.aborted.contains(&batch.span.base_offset) {
             return true;
@@ -98,7 +98,7 @@ fn open_transactions(batches: &[StoredBatch]) -> BTreeMap<i64, &StoredBatch> {
 }
 
 /// Returns the first batch of a transaction that has a marker in `expected` but none in `retained`.
-pub fn find_lost_marker<'a>(
+pub(crate) fn find_lost_marker<'a>(
     expected: &[StoredBatch],
     retained: &'a [StoredBatch],
 ) -> Option<&'a StoredBatch> {

@@ -11,7 +11,7 @@ use super::world::{Event, World};
 
 /// A modification of the disks of a stopped node.
 #[derive(Debug, Clone, Copy)]
-pub enum Tampering {
+pub(crate) enum Tampering {
     /// A file or directory is changed, truncated or removed.
     DamageFiles,
     /// The last backup is restored. The fields are the term and last index that the node had reached in the

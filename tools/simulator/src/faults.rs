@@ -15,7 +15,7 @@ use super::world::{Event, World};
 
 /// The parameters of a run that are derived from its seed.
 #[derive(Debug, Clone, Copy)]
-pub struct Profile {
+pub(crate) struct Profile {
     /// The approximate mean interval between faults.
     pub(super) fault_interval_us: u64,
     /// See [`super::network::Network`].
@@ -74,7 +74,7 @@ impl Profile {
 
 /// The start or the end of a fault. A `usize` field is a node index.
 #[derive(Debug, Clone, Copy)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// A process crashes and restarts after a random delay.
     Crash(usize),
     /// A process crashes and restarts before its session expires.

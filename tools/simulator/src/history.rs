@@ -12,14 +12,14 @@ use super::shard::{LogContent, StoredBatch};
 
 /// An acknowledged batch, with the times of its creation and its acknowledgement.
 #[derive(Debug, Clone, Copy)]
-pub struct AcknowledgedBatch {
+pub(crate) struct AcknowledgedBatch {
     pub(super) invoked_us: u64,
     pub(super) returned_us: u64,
     pub(super) base_offset: Offset,
 }
 
 #[derive(Debug, Default)]
-pub struct History {
+pub(crate) struct History {
     /// Every batch that has ever been below a replica's high watermark.
     pub(super) committed: Vec<StoredBatch>,
     /// The leader epoch in which each batch of `committed` was first exposed.
@@ -42,17 +42,17 @@ pub struct History {
 
 impl History {
     /// The end offset of the committed batches.
-    pub fn end(&self) -> Offset {
+    pub(crate) fn end(&self) -> Offset {
         self.committed.last().map_or(Offset::ZERO, |batch| batch.span.end_offset)
     }
 
     /// The committed batches that end after `offset`.
-    pub fn batches_from(&self, offset: Offset) -> &[StoredBatch] {
+    pub(crate) fn batches_from(&self, offset: Offset) -> &[StoredBatch] {
         &self.committed[self.committed.partition_point(|batch| batch.span.end_offset <= offset)..]
     }
 
     /// Whether `batch` equals the committed batch at its offset, or is a valid compaction of it.
-    pub fn contains(&self, batch: &StoredBatch) -> bool {
+    pub(crate) fn contains(&self, batch: &StoredBatch) -> bool {
         let expected = self.batches_from(batch.span.base_offset).first();
         let is_valid_compaction = |expected| {
             self.compaction.as_ref().is_some_and(|model| model.is_valid_compaction(expected, Some(batch)))
@@ -61,7 +61,11 @@ impl History {
     }
 
     /// The first committed batch from `offset` on that is missing or different in `content`.
-    pub fn first_missing<'a>(&'a self, content: &LogContent, offset: Offset) -> Option<&'a StoredBatch> {
+    pub(crate) fn first_missing<'a>(
+        &'a self,
+        content: &LogContent,
+        offset: Offset,
+    ) -> Option<&'a StoredBatch> {
         let from = offset.max(content.start());
         let (expected, found) = (self.batches_from(from), content.batches_from(from));
         if let Some(compaction) = &self.compaction {

@@ -16,14 +16,14 @@ use crate::queues;
 
 /// The sender or recipient of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Address {
+pub(crate) enum Address {
     Broker(BrokerId),
     /// A client, by its index.
     Client(usize),
 }
 
 #[derive(Debug, Clone)]
-pub enum Message {
+pub(crate) enum Message {
     /// A connection to the sender was established.
     Opened {
         connection: u64,
@@ -56,7 +56,7 @@ pub enum Message {
 
 /// Traffic on a link. One connection carries all links between two brokers.
 #[derive(Debug, Clone)]
-pub struct LinkMessage {
+pub(crate) struct LinkMessage {
     /// The broker that opened the link.
     pub dialer: BrokerId,
     /// Identifies the link among those of the dialer.
@@ -67,7 +67,7 @@ pub struct LinkMessage {
 }
 
 #[derive(Debug, Clone)]
-pub enum LinkPayload {
+pub(crate) enum LinkPayload {
     /// The sender opened the link.
     Opened {
         purpose: Purpose,
@@ -82,7 +82,7 @@ pub enum LinkPayload {
 
 /// A command of the admin client.
 #[derive(Debug, Clone)]
-pub enum AdminCommand {
+pub(crate) enum AdminCommand {
     CreateTopics(Vec<NewTopic>),
     /// Sets `min.insync.replicas` of a topic.
     SetMinInsync(String, usize),
@@ -100,7 +100,7 @@ pub enum AdminCommand {
 
 /// A client request.
 #[derive(Debug, Clone)]
-pub enum Request {
+pub(crate) enum Request {
     /// Reads the schema registry's log, or appends to it.
     SchemaLog(protocol::messages::SchemaLogRequest<'static>),
     Metadata,
@@ -139,7 +139,7 @@ pub enum Request {
 
 /// Traffic on the connection of a ZooKeeper client.
 #[derive(Debug, Clone)]
-pub enum ZnodeTraffic {
+pub(crate) enum ZnodeTraffic {
     /// The first frames of a new connection.
     First(Bytes),
     /// Further frames.
@@ -150,7 +150,7 @@ pub enum ZnodeTraffic {
 
 impl Request {
     /// Whether this is an EndTxn.
-    pub fn ends_transaction(&self) -> bool {
+    pub(crate) fn ends_transaction(&self) -> bool {
         let Request::Transaction(TransactionRequest::Coordinator { request, .. }) = self else {
             return false;
         };
@@ -160,7 +160,7 @@ impl Request {
 
 /// A request of a transactional producer.
 #[derive(Debug, Clone)]
-pub enum TransactionRequest {
+pub(crate) enum TransactionRequest {
     /// A request to the transaction coordinator: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn or
     /// EndTxn.
     Coordinator { transactional_id: String, request: coord::transaction::Request },
@@ -186,7 +186,7 @@ pub enum TransactionRequest {
 
 /// The offset that a ListOffsets request looks up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OffsetSpec {
+pub(crate) enum OffsetSpec {
     /// The log start offset.
     Earliest,
     /// The high watermark.
@@ -195,7 +195,7 @@ pub enum OffsetSpec {
 
 /// The group, topic and partition of a committed offset.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct OffsetKey {
+pub(crate) struct OffsetKey {
     /// The group's partition of `__consumer_offsets`.
     pub coordinator_partition: TopicIdPartition,
     pub group: String,
@@ -205,7 +205,7 @@ pub struct OffsetKey {
 
 /// A ConsumerGroupHeartbeat request.
 #[derive(Debug, Clone)]
-pub struct GroupHeartbeat {
+pub(crate) struct GroupHeartbeat {
     /// The group's partition of `__consumer_offsets`.
     pub coordinator_partition: TopicIdPartition,
     pub group: String,
@@ -220,7 +220,7 @@ pub struct GroupHeartbeat {
 
 /// A request of a classic group member to its coordinator.
 #[derive(Debug, Clone)]
-pub struct ClassicRequest {
+pub(crate) struct ClassicRequest {
     /// The group's partition of `__consumer_offsets`.
     pub coordinator_partition: TopicIdPartition,
     pub group: String,
@@ -232,7 +232,7 @@ pub struct ClassicRequest {
 }
 
 #[derive(Debug, Clone)]
-pub enum ClassicOperation {
+pub(crate) enum ClassicOperation {
     Join,
     /// From the group leader, carries the assignment of each member.
     Sync(Vec<(String, Bytes)>),
@@ -242,7 +242,7 @@ pub enum ClassicOperation {
 
 /// A successful response to a `ClassicRequest`.
 #[derive(Debug, Clone)]
-pub enum ClassicResponse {
+pub(crate) enum ClassicResponse {
     /// The member must rejoin with this id.
     MemberIdRequired(String),
     /// The response to JoinGroup.
@@ -255,7 +255,7 @@ pub enum ClassicResponse {
 
 /// A generation of a classic group as a member sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Generation {
+pub(crate) struct Generation {
     pub id: i32,
     pub member_id: String,
     /// The member id of the group leader.
@@ -266,7 +266,7 @@ pub struct Generation {
 
 /// A response to a client.
 #[derive(Debug, Clone)]
-pub enum Response {
+pub(crate) enum Response {
     SchemaLog(protocol::messages::SchemaLogResponse<'static>),
     /// The offsets that a share fetch has acquired.
     Acquired(Vec<i64>),
@@ -310,7 +310,7 @@ pub enum Response {
 
 /// A client's view of the cluster.
 #[derive(Debug, Clone, Default)]
-pub struct ClusterMetadata {
+pub(crate) struct ClusterMetadata {
     /// The active controller.
     pub controller: BrokerId,
     /// All partitions, ordered by topic.
@@ -319,7 +319,7 @@ pub struct ClusterMetadata {
 
 /// A client's view of a partition.
 #[derive(Debug, Clone)]
-pub struct PartitionMetadata {
+pub(crate) struct PartitionMetadata {
     pub topic: String,
     pub id: TopicIdPartition,
     pub leader: BrokerId,
@@ -327,13 +327,13 @@ pub struct PartitionMetadata {
     pub replicas: Vec<BrokerId>,
 }
 
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-pub const CLEANUP_POLICY: &str = "cleanup.policy";
-pub const COMPACT: &str = "compact";
+pub(crate) const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(crate) const COMPACT: &str = "compact";
 
-pub fn is_internal(topic: &str) -> bool {
+pub(crate) fn is_internal(topic: &str) -> bool {
     [
         OFFSETS_TOPIC,
         TRANSACTIONS_TOPIC,
@@ -345,20 +345,20 @@ pub fn is_internal(topic: &str) -> bool {
 }
 
 impl ClusterMetadata {
-    pub fn partition(&self, id: TopicIdPartition) -> Option<&PartitionMetadata> {
+    pub(crate) fn partition(&self, id: TopicIdPartition) -> Option<&PartitionMetadata> {
         self.partitions.iter().find(|partition| partition.id == id)
     }
 
     /// Whether a topic that clients need is missing, because the broker had not applied its creation. Clients
     /// then request metadata again.
-    pub fn lacks_topics(&self) -> bool {
+    pub(crate) fn lacks_topics(&self) -> bool {
         let has = |topic: &str| self.partitions.iter().any(|partition| partition.topic == topic);
         ![OFFSETS_TOPIC, "t0", "t1"].into_iter().all(has)
     }
 
     /// Merges a metadata response, ignoring partitions with an older leader epoch than the cached one
     /// (KIP-320).
-    pub fn update(&mut self, newer: &ClusterMetadata) {
+    pub(crate) fn update(&mut self, newer: &ClusterMetadata) {
         // These partitions are never deleted, so such a response is stale. Applying it would lose their
         // epochs.
         if self.partitions.iter().any(|cached| newer.partition(cached.id).is_none()) {
@@ -376,7 +376,7 @@ impl ClusterMetadata {
     }
 
     /// All partitions except those of internal topics and of the dead-letter topic.
-    pub fn data_partitions(&self) -> impl Iterator<Item = &PartitionMetadata> {
+    pub(crate) fn data_partitions(&self) -> impl Iterator<Item = &PartitionMetadata> {
         self.partitions.iter().filter(|partition| {
             !is_internal(&partition.topic) && partition.topic != queues::DEAD_LETTER_TOPIC
         })

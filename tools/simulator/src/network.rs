@@ -10,7 +10,7 @@ use super::random::Random;
 
 /// Identifies a message between two brokers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MessageId {
+pub(crate) struct MessageId {
     /// The id of the connection.
     pub connection: u64,
     /// The message's position within its direction of the connection.
@@ -42,7 +42,7 @@ struct Link {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SendOutcome {
+pub(crate) enum SendOutcome {
     /// The message arrives at this time in µs, unless the connection breaks.
     Arrives(u64, MessageId),
     /// There is no connection.
@@ -52,7 +52,7 @@ pub enum SendOutcome {
 }
 
 #[derive(Debug, Default)]
-pub struct Network {
+pub(crate) struct Network {
     links: BTreeMap<(BrokerId, BrokerId), Link>,
     /// The blocked directions, as sender and receiver.
     blocked: BTreeSet<(BrokerId, BrokerId)>,
@@ -72,12 +72,12 @@ fn direction(from: BrokerId, to: BrokerId) -> usize {
 }
 
 impl Network {
-    pub fn new(jitter_us: u64) -> Self {
+    pub(crate) fn new(jitter_us: u64) -> Self {
         Network { jitter_us, ..Network::default() }
     }
 
     /// A random delay for one message, ignoring the messages ahead of it.
-    pub fn delay_us(&self, random: &mut Random) -> u64 {
+    pub(crate) fn delay_us(&self, random: &mut Random) -> u64 {
         let max_us = if random.one_in(8) { self.jitter_us * 8 } else { self.jitter_us };
         LATENCY_US + random.below(max_us + 1)
     }
@@ -87,29 +87,35 @@ impl Network {
     }
 
     /// Blocks traffic in one direction.
-    pub fn block(&mut self, from: BrokerId, to: BrokerId) {
+    pub(crate) fn block(&mut self, from: BrokerId, to: BrokerId) {
         self.blocked.insert((from, to));
     }
 
-    pub fn unblock(&mut self, from: BrokerId, to: BrokerId) {
+    pub(crate) fn unblock(&mut self, from: BrokerId, to: BrokerId) {
         self.blocked.remove(&(from, to));
     }
 
-    pub fn unblock_all(&mut self) {
+    pub(crate) fn unblock_all(&mut self) {
         self.blocked.clear();
     }
 
     /// Whether neither direction is blocked.
-    pub fn is_reachable(&self, a: BrokerId, b: BrokerId) -> bool {
+    pub(crate) fn is_reachable(&self, a: BrokerId, b: BrokerId) -> bool {
         !self.is_blocked(a, b) && !self.is_blocked(b, a)
     }
 
     /// The id of the current connection between two brokers, if any.
-    pub fn connection(&self, a: BrokerId, b: BrokerId) -> Option<u64> {
+    pub(crate) fn connection(&self, a: BrokerId, b: BrokerId) -> Option<u64> {
         self.links.get(&pair(a, b)).filter(|link| link.is_up).map(|link| link.connection)
     }
 
-    pub fn send(&mut self, from: BrokerId, to: BrokerId, now_us: u64, random: &mut Random) -> SendOutcome {
+    pub(crate) fn send(
+        &mut self,
+        from: BrokerId,
+        to: BrokerId,
+        now_us: u64,
+        random: &mut Random,
+    ) -> SendOutcome {
         let delay_us = self.delay_us(random);
         let is_blocked = self.is_blocked(from, to);
         let Some(link) = self.links.get_mut(&pair(from, to)).filter(|link| link.is_up) else {
@@ -128,7 +134,7 @@ impl Network {
     }
 
     /// Records the arrival of a message that is due. Returns false if it was lost with its connection.
-    pub fn deliver(&mut self, from: BrokerId, to: BrokerId, id: MessageId) -> bool {
+    pub(crate) fn deliver(&mut self, from: BrokerId, to: BrokerId, id: MessageId) -> bool {
         let Some(link) = self.links.get_mut(&pair(from, to)) else { return false };
         let direction = direction(from, to);
         if id.connection == link.connection && link.is_up {
@@ -140,7 +146,7 @@ impl Network {
     }
 
     /// Breaks the connection and returns its id, if there was one. In-flight messages to `dead` are lost.
-    pub fn disconnect(
+    pub(crate) fn disconnect(
         &mut self,
         a: BrokerId,
         b: BrokerId,
@@ -176,7 +182,7 @@ impl Network {
     }
 
     /// Establishes a connection and returns its id. Returns `None` if one exists or traffic is blocked.
-    pub fn connect(&mut self, a: BrokerId, b: BrokerId) -> Option<u64> {
+    pub(crate) fn connect(&mut self, a: BrokerId, b: BrokerId) -> Option<u64> {
         if !self.is_reachable(a, b) {
             return None;
         }

@@ -30,7 +30,7 @@ pub struct Violation {
 }
 
 #[derive(Debug)]
-pub struct Oracle {
+pub(crate) struct Oracle {
     histories: BTreeMap<TopicIdPartition, History>,
     /// The metadata after the latest entry that any node has reported as committed.
     pub committed_image: MetadataImage,
@@ -67,7 +67,7 @@ pub struct Oracle {
 
 impl Oracle {
     /// The metadata log starts with an empty image at index 1.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Oracle {
             histories: BTreeMap::new(),
             committed_image: MetadataImage::new(),
@@ -92,40 +92,40 @@ impl Oracle {
     }
 
     /// Records a violation, unless one is already recorded or only the bucket is being checked.
-    pub fn fail(&mut self, partition: Option<TopicIdPartition>, text: impl Into<String>) {
+    pub(crate) fn fail(&mut self, partition: Option<TopicIdPartition>, text: impl Into<String>) {
         if !self.checks_only_bucket {
             self.violation.get_or_insert(Violation { partition, text: text.into() });
         }
     }
 
     /// Like `fail`, for invariants that must hold even after an accident.
-    pub fn fail_unconditionally(&mut self, text: String) {
+    pub(crate) fn fail_unconditionally(&mut self, text: String) {
         self.violation.get_or_insert(Violation { partition: None, text });
     }
 
     /// Counts an event.
-    pub fn count(&mut self, name: &'static str, by: u64) {
+    pub(crate) fn count(&mut self, name: &'static str, by: u64) {
         *self.counts.entry(name).or_default() += by;
     }
 
-    pub fn history(&self, id: TopicIdPartition) -> Option<&History> {
+    pub(crate) fn history(&self, id: TopicIdPartition) -> Option<&History> {
         self.histories.get(&id)
     }
 
     /// Whether a replica may lack committed records because they are in the bucket.
-    pub fn is_tiered(&self, id: TopicIdPartition) -> bool {
+    pub(crate) fn is_tiered(&self, id: TopicIdPartition) -> bool {
         self.tiering.is_some() && !is_internal(&self.committed_image, id)
     }
 
     /// The partition that stores the znode tree.
-    pub fn znodes_partition(&self) -> Option<TopicIdPartition> {
+    pub(crate) fn znodes_partition(&self) -> Option<TopicIdPartition> {
         Some(TopicIdPartition::new(self.committed_image.topic(ZNODES_TOPIC)?.id, PartitionId(0)))
     }
 
     // ---- the quorum
 
     /// Checks an entry of the metadata log that a node reports as committed, and applies it if it is new.
-    pub fn on_entry_committed(&mut self, node: BrokerId, entry: &CommittedEntry) {
+    pub(crate) fn on_entry_committed(&mut self, node: BrokerId, entry: &CommittedEntry) {
         let LogPosition { term, index } = entry.position;
         if let Some(recorded) = self.entries.get(&index) {
             if *recorded != (term, entry.data.clone()) {
@@ -168,14 +168,14 @@ impl Oracle {
     }
 
     /// Checks the image of a node that has replayed the metadata log up to `index`.
-    pub fn check_image(&mut self, node: BrokerId, index: u64, image: &MetadataImage) {
+    pub(crate) fn check_image(&mut self, node: BrokerId, index: u64, image: &MetadataImage) {
         if index == self.committed_index && *image != self.committed_image {
             self.fail(None, format!("broker {node} has a different image at index {index} than others"));
         }
     }
 
     /// Checks that a quorum term has only one leader.
-    pub fn on_quorum_leader(&mut self, term: u64, leader: BrokerId) {
+    pub(crate) fn on_quorum_leader(&mut self, term: u64, leader: BrokerId) {
         let recorded = *self.quorum_leaders.entry(term).or_insert(leader);
         if recorded != leader {
             self.fail(None, format!("term {term} of the quorum has two leaders: {recorded} and {leader}"));
@@ -183,7 +183,7 @@ impl Oracle {
     }
 
     /// The index of the latest entry that any node has reported as committed.
-    pub fn committed_index(&self) -> u64 {
+    pub(crate) fn committed_index(&self) -> u64 {
         self.committed_index
     }
 
@@ -191,7 +191,7 @@ impl Oracle {
 
     /// Checks that a new leader is the only one of its epoch, and has all records committed in earlier
     /// epochs.
-    pub fn on_partition_leader(
+    pub(crate) fn on_partition_leader(
         &mut self,
         id: TopicIdPartition,
         epoch: LeaderEpoch,
@@ -212,7 +212,7 @@ impl Oracle {
 
     /// Checks and records the batches that a replica exposes below `high_watermark`. Those below `from` were
     /// checked earlier.
-    pub fn on_high_watermark(
+    pub(crate) fn on_high_watermark(
         &mut self,
         id: TopicIdPartition,
         (node, epoch): (BrokerId, LeaderEpoch),
@@ -296,7 +296,7 @@ impl Oracle {
     }
 
     /// Checks the batches that a replica has retained after compacting a prefix of its log.
-    pub fn on_compacted(&mut self, id: TopicIdPartition, node: BrokerId, retained: &LogContent) {
+    pub(crate) fn on_compacted(&mut self, id: TopicIdPartition, node: BrokerId, retained: &LogContent) {
         self.count("compactions", 1);
         self.pending_checks.insert(id, Offset::ZERO);
         let Some(history) = self.histories.get(&id) else { return };
@@ -317,7 +317,7 @@ impl Oracle {
     }
 
     /// Checks the content of a repaired or moved replica below its high watermark.
-    pub fn check_repaired(&mut self, id: TopicIdPartition, node: BrokerId, content: &LogContent) {
+    pub(crate) fn check_repaired(&mut self, id: TopicIdPartition, node: BrokerId, content: &LogContent) {
         let Some(history) = self.histories.get(&id) else { return };
         let missing = history.first_missing(content, Offset::ZERO).map(|batch| batch.span);
         if let Some(span) = missing.filter(|span| span.end_offset <= content.end()) {
@@ -326,7 +326,7 @@ impl Oracle {
     }
 
     /// Checks the batches that a consumer fetched from `position`.
-    pub fn check_fetch(&mut self, id: TopicIdPartition, position: Offset, batches: &[StoredBatch]) {
+    pub(crate) fn check_fetch(&mut self, id: TopicIdPartition, position: Offset, batches: &[StoredBatch]) {
         let history = self.histories.entry(id).or_default();
         let expected = history.batches_from(position);
         let is_valid = match history.compaction.as_ref().zip(batches.last()) {
@@ -349,7 +349,7 @@ impl Oracle {
     }
 
     /// Checks the batches and aborted transactions that a `check_committed_fetch` consumer fetched.
-    pub fn check_committed_fetch(
+    pub(crate) fn check_committed_fetch(
         &mut self,
         id: TopicIdPartition,
         position: Offset,
@@ -365,7 +365,7 @@ impl Oracle {
 
     /// Checks that a replica's last stable offset is the start of the first open transaction, or else its
     /// high watermark.
-    pub fn check_last_stable_offset(
+    pub(crate) fn check_last_stable_offset(
         &mut self,
         id: TopicIdPartition,
         node: BrokerId,
@@ -396,20 +396,20 @@ impl Oracle {
 
     /// The highest offset for DeleteRecords. Each producer's last acknowledged batch must remain, so that its
     /// next sequence number can be validated.
-    pub fn max_deletable_offset(&self, id: TopicIdPartition) -> Offset {
+    pub(crate) fn max_deletable_offset(&self, id: TopicIdPartition) -> Offset {
         let oldest = self.histories.get(&id).and_then(|history| history.last_acknowledged.values().min());
         oldest.copied().unwrap_or(Offset::ZERO)
     }
 
     /// Records a request to delete the records below `before`.
-    pub fn on_delete_requested(&mut self, id: TopicIdPartition, before: Offset) {
+    pub(crate) fn on_delete_requested(&mut self, id: TopicIdPartition, before: Offset) {
         let deleted_below = &mut self.histories.entry(id).or_default().deleted_below;
         *deleted_below = before.max(*deleted_below);
         self.count("deletions of records", 1);
     }
 
     /// Records the acknowledged deletion of the records below `before`.
-    pub fn on_delete_acknowledged(&mut self, id: TopicIdPartition, before: Offset) {
+    pub(crate) fn on_delete_acknowledged(&mut self, id: TopicIdPartition, before: Offset) {
         let start = &mut self.histories.entry(id).or_default().acknowledged_start;
         *start = before.max(*start);
         self.pending_checks.insert(id, Offset::ZERO);
@@ -417,7 +417,7 @@ impl Oracle {
     }
 
     /// Checks that a replica's log start offset has not passed the requested deletions.
-    pub fn check_log_start(&mut self, id: TopicIdPartition, node: BrokerId, start: Offset) {
+    pub(crate) fn check_log_start(&mut self, id: TopicIdPartition, node: BrokerId, start: Offset) {
         let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);
         if start > deleted_below && !self.is_tiered(id) {
             let text = format!(
@@ -429,7 +429,7 @@ impl Oracle {
 
     /// Checks an OffsetForLeaderEpoch response. An unknown epoch, or an end offset below the position, would
     /// make the consumer detect a truncation.
-    pub fn check_epoch_end(
+    pub(crate) fn check_epoch_end(
         &mut self,
         id: TopicIdPartition,
         (position, epoch): (Offset, LeaderEpoch),
@@ -446,7 +446,7 @@ impl Oracle {
     }
 
     /// Checks that an out-of-range error is explained by a deletion of records.
-    pub fn check_out_of_range(&mut self, id: TopicIdPartition, position: Offset, start: Offset) {
+    pub(crate) fn check_out_of_range(&mut self, id: TopicIdPartition, position: Offset, start: Offset) {
         let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);
         self.count("positions out of range", 1);
         if position >= start || start > deleted_below {
@@ -458,7 +458,7 @@ impl Oracle {
     }
 
     /// Checks that an acknowledged batch is committed at the offset that its producer received.
-    pub fn on_acknowledged(
+    pub(crate) fn on_acknowledged(
         &mut self,
         id: TopicIdPartition,
         base_offset: Offset,
@@ -492,44 +492,49 @@ impl Oracle {
     }
 
     /// Replaces a member's partitions, and checks that no other member owns them.
-    pub fn set_owned(&mut self, group: &'static str, member: usize, partitions: &BTreeSet<TopicIdPartition>) {
+    pub(crate) fn set_owned(
+        &mut self,
+        group: &'static str,
+        member: usize,
+        partitions: &BTreeSet<TopicIdPartition>,
+    ) {
         if let Err((id, text)) = self.group(group).set_owned(member, partitions) {
             self.fail(Some(id), format!("{group}: {text}"));
         }
     }
 
     /// How many partitions have an owner in a group.
-    pub fn owned_partitions(&self, group: &str) -> usize {
+    pub(crate) fn owned_partitions(&self, group: &str) -> usize {
         self.groups.get(group).map_or(0, GroupModel::owned_partitions)
     }
 
     /// Allocates the next offset for the partition's owner to commit.
-    pub fn offset_to_commit(&mut self, group: &'static str, id: TopicIdPartition) -> i64 {
+    pub(crate) fn offset_to_commit(&mut self, group: &'static str, id: TopicIdPartition) -> i64 {
         self.group(group).offset_to_commit(id)
     }
 
     /// Records an acknowledged offset commit of the partition's owner.
-    pub fn on_offset_committed(&mut self, group: &'static str, id: TopicIdPartition, offset: i64) {
+    pub(crate) fn on_offset_committed(&mut self, group: &'static str, id: TopicIdPartition, offset: i64) {
         self.group(group).on_offset_committed(id, offset);
         self.count("offsets committed by owners", 1);
     }
 
     /// Checks the offset that the partition's owner fetched.
-    pub fn check_fetched_offset(&mut self, group: &'static str, id: TopicIdPartition, found: i64) {
+    pub(crate) fn check_fetched_offset(&mut self, group: &'static str, id: TopicIdPartition, found: i64) {
         if let Err(text) = self.group(group).check_fetched_offset(id, found) {
             self.fail(Some(id), format!("{group}: {text}"));
         }
     }
 
     /// Checks the input position that a transactor fetched.
-    pub fn check_position(&mut self, transactor: u32, history_len: usize, found: i64) {
+    pub(crate) fn check_position(&mut self, transactor: u32, history_len: usize, found: i64) {
         if let Err(text) = self.transactions.check_position(transactor, history_len, found) {
             self.fail(None, text);
         }
     }
 
     /// Checks and records an acknowledged transactional batch.
-    pub fn on_transactional_write(
+    pub(crate) fn on_transactional_write(
         &mut self,
         transaction: TransactionId,
         id: TopicIdPartition,
@@ -544,7 +549,7 @@ impl Oracle {
     }
 
     /// Checks the outcome of a transaction that was reported to its producer.
-    pub fn on_transaction_ended(&mut self, transaction: TransactionId, is_committed: bool) {
+    pub(crate) fn on_transaction_ended(&mut self, transaction: TransactionId, is_committed: bool) {
         self.count(if is_committed { "transactions committed" } else { "transactions aborted" }, 1);
         if let Err(text) = self.transactions.on_outcome_reported(transaction, is_committed) {
             self.fail(None, text);
@@ -552,7 +557,7 @@ impl Oracle {
     }
 
     /// Checks at the end of a run that all batches of each acknowledged commit are committed.
-    pub fn check_transactions(&mut self) {
+    pub(crate) fn check_transactions(&mut self) {
         if let Err((id, text)) = self.transactions.check() {
             self.fail(Some(id), text);
         }
@@ -560,7 +565,7 @@ impl Oracle {
 
     /// Checks at the end of a run that each partition is linearizable: a batch sent after another was
     /// acknowledged has a higher offset.
-    pub fn check_linearizable(&mut self) {
+    pub(crate) fn check_linearizable(&mut self) {
         let mut problem = None;
         for (id, history) in &self.histories {
             let mut by_begin: Vec<&AcknowledgedBatch> = history.acknowledged.iter().collect();

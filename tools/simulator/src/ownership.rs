@@ -17,14 +17,14 @@ struct OffsetCommits {
 
 /// The partition owners and committed offsets of one group.
 #[derive(Debug, Default)]
-pub struct GroupModel {
+pub(crate) struct GroupModel {
     owners: BTreeMap<TopicIdPartition, usize>,
     offsets: BTreeMap<TopicIdPartition, OffsetCommits>,
 }
 
 impl GroupModel {
     /// Replaces a member's partitions. Fails if another member owns one of them.
-    pub fn set_owned(
+    pub(crate) fn set_owned(
         &mut self,
         member: usize,
         partitions: &BTreeSet<TopicIdPartition>,
@@ -40,12 +40,12 @@ impl GroupModel {
     }
 
     /// How many partitions have an owner.
-    pub fn owned_partitions(&self) -> usize {
+    pub(crate) fn owned_partitions(&self) -> usize {
         self.owners.len()
     }
 
     /// Allocates the next offset for the partition's owner to commit.
-    pub fn offset_to_commit(&mut self, id: TopicIdPartition) -> i64 {
+    pub(crate) fn offset_to_commit(&mut self, id: TopicIdPartition) -> i64 {
         let commits = self.offsets.entry(id).or_default();
         commits.last += 1;
         commits.indeterminate.insert(commits.last);
@@ -53,14 +53,14 @@ impl GroupModel {
     }
 
     /// Records an acknowledged commit.
-    pub fn on_offset_committed(&mut self, id: TopicIdPartition, offset: i64) {
+    pub(crate) fn on_offset_committed(&mut self, id: TopicIdPartition, offset: i64) {
         let commits = self.offsets.entry(id).or_default();
         commits.indeterminate.remove(&offset);
         commits.acknowledged = Some(offset);
     }
 
     /// Checks that a fetched offset is the last acknowledged one, or one with an unknown outcome.
-    pub fn check_fetched_offset(&mut self, id: TopicIdPartition, found: i64) -> Result<(), String> {
+    pub(crate) fn check_fetched_offset(&mut self, id: TopicIdPartition, found: i64) -> Result<(), String> {
         let commits = self.offsets.entry(id).or_default();
         if commits.indeterminate.remove(&found) {
             // An offset that has been fetched must not be lost.

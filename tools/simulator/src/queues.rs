@@ -9,16 +9,16 @@ use storage::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 use super::history::History;
 use super::oracle::Oracle;
 
-pub const GROUP: &str = "queue";
-pub const DEAD_LETTER_TOPIC: &str = "dlq.queue";
+pub(crate) const GROUP: &str = "queue";
+pub(crate) const DEAD_LETTER_TOPIC: &str = "dlq.queue";
 /// `share.record.lock.duration.ms`
-pub const LOCK_MS: u64 = 700;
+pub(crate) const LOCK_MS: u64 = 700;
 /// `share.retry.backoff.ms`
-pub const BACKOFF_MS: u64 = 100;
+pub(crate) const BACKOFF_MS: u64 = 100;
 
 /// A request of a share group member.
 #[derive(Debug, Clone)]
-pub enum Request {
+pub(crate) enum Request {
     Heartbeat,
     Fetch { id: TopicIdPartition, records: i32, is_strict: bool },
     Acknowledge(TopicIdPartition, BTreeMap<i64, AckType>),
@@ -27,7 +27,7 @@ pub enum Request {
 
 /// An action of a share partition's leader, for the oracle to check.
 #[derive(Debug)]
-pub enum ShareEvent {
+pub(crate) enum ShareEvent {
     /// The records were locked between `began_us` and now.
     Delivered {
         id: TopicIdPartition,
@@ -71,7 +71,7 @@ struct Record {
 
 /// The delivery history of each record.
 #[derive(Debug, Default)]
-pub struct Deliveries {
+pub(crate) struct Deliveries {
     records: BTreeMap<(TopicIdPartition, i64), Record>,
     disconnects: BTreeSet<(usize, u64)>,
 }
@@ -119,7 +119,7 @@ fn is_deliverable(history: &History, offset: i64) -> bool {
 
 impl Oracle {
     /// Checks and records an action of a leader.
-    pub fn on_share_event(&mut self, event: ShareEvent) {
+    pub(crate) fn on_share_event(&mut self, event: ShareEvent) {
         match event {
             ShareEvent::Delivered { id, epoch, token, member, acquired, began_us } => {
                 for (offset, count) in acquired
@@ -164,7 +164,7 @@ impl Oracle {
     }
 
     /// At the end of a run, every record is accepted, dead-lettered or deleted.
-    pub fn check_queues(&mut self) {
+    pub(crate) fn check_queues(&mut self) {
         let partition = |name: &str, index| {
             Some(TopicIdPartition::new(self.committed_image.topic(name)?.id, PartitionId(index)))
         };

@@ -7,7 +7,7 @@ use schemas::registry::{Record, State};
 
 /// The schema ids that any copy of the registry has observed.
 #[derive(Debug, Default)]
-pub struct SchemaHistory {
+pub(crate) struct SchemaHistory {
     /// The text of each id, and when it was first seen in µs.
     seen: BTreeMap<i32, (String, u64)>,
     /// The ids for which a hard delete was requested.
@@ -16,7 +16,7 @@ pub struct SchemaHistory {
 
 impl SchemaHistory {
     /// Records the hard deletes in a request that was decided on `state`.
-    pub fn on_request(&mut self, state: &State, records: &[Record]) {
+    pub(crate) fn on_request(&mut self, state: &State, records: &[Record]) {
         for record in records {
             if let Record::Remove(subject, number) = record {
                 self.removable.extend(
@@ -31,7 +31,12 @@ impl SchemaHistory {
 
     /// Checks a copy that has reached the log end. It must have every id that was seen before
     /// `current_as_of_us`.
-    pub fn observe(&mut self, state: &State, current_as_of_us: u64, now_us: u64) -> Result<(), String> {
+    pub(crate) fn observe(
+        &mut self,
+        state: &State,
+        current_as_of_us: u64,
+        now_us: u64,
+    ) -> Result<(), String> {
         for version in state.with_prefix("") {
             let (text, _) =
                 self.seen.entry(version.id).or_insert_with(|| (version.schema.text.clone(), now_us));

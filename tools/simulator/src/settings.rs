@@ -90,50 +90,50 @@ impl Settings {
 }
 
 /// The maximum number of brokers that are also controllers.
-pub const CONTROLLERS: i32 = 3;
+pub(crate) const CONTROLLERS: i32 = 3;
 /// How often a broker checks its wall clock and whether log maintenance is due. Virtual microseconds, like
 /// everything that ends with `_us`.
-pub const TICK_US: u64 = 100_000;
+pub(crate) const TICK_US: u64 = 100_000;
 /// `controller.quorum.election.timeout.ms`
-pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(240);
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(240);
 /// `broker.heartbeat.interval.ms`
-pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
 /// `broker.session.timeout.ms`
-pub const SESSION_TIMEOUT: Duration = Duration::from_millis(900);
+pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_millis(900);
 /// `leader.imbalance.check.interval.seconds`
-pub const LEADER_REBALANCE_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const LEADER_REBALANCE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long one attempt to open a link waits for a connection.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// `replica.lag.time.max.ms`
-pub const REPLICA_LAG_MAX_MS: i64 = 1_000;
+pub(crate) const REPLICA_LAG_MAX_MS: i64 = 1_000;
 /// See [`coord::replica::ReplicaConfig`].
-pub const SLOW_REPLICA_MS: i64 = 200;
+pub(crate) const SLOW_REPLICA_MS: i64 = 200;
 /// See [`coord::replica::ReplicaConfig`].
-pub const REJOIN_AFTER_MS: i64 = 300;
+pub(crate) const REJOIN_AFTER_MS: i64 = 300;
 /// See [`coord::replica::ReplicaConfig`].
-pub const ALTER_RETRY_MS: i64 = 150;
+pub(crate) const ALTER_RETRY_MS: i64 = 150;
 /// The interval of log maintenance.
-pub const MAINTENANCE_MS: i64 = 500;
+pub(crate) const MAINTENANCE_MS: i64 = 500;
 /// The size of `metadata.log` from which a node takes snapshots.
-pub const SNAPSHOT_BYTES: u64 = 6 << 10;
+pub(crate) const SNAPSHOT_BYTES: u64 = 6 << 10;
 /// The cluster must converge within this time after the faults have ended.
-pub const CONVERGENCE_TIMEOUT_US: u64 = 60_000_000;
+pub(crate) const CONVERGENCE_TIMEOUT_US: u64 = 60_000_000;
 /// `group.consumer.session.timeout.ms`, and the session timeout of the other group types.
-pub const GROUP_SESSION_MS: i32 = 1_500;
+pub(crate) const GROUP_SESSION_MS: i32 = 1_500;
 /// The minimum time between two assignments of a group.
-pub const ASSIGNMENT_INTERVAL_MS: i32 = 100;
+pub(crate) const ASSIGNMENT_INTERVAL_MS: i32 = 100;
 /// `group.initial.rebalance.delay.ms`
-pub const INITIAL_REBALANCE_DELAY_MS: i32 = 200;
+pub(crate) const INITIAL_REBALANCE_DELAY_MS: i32 = 200;
 /// The time that classic members have to rejoin. Longer than a session, so that no member is removed while it
 /// may still own partitions.
-pub const REBALANCE_TIMEOUT_MS: i32 = 3_000;
+pub(crate) const REBALANCE_TIMEOUT_MS: i32 = 3_000;
 /// An upper bound on the number of brokers.
-pub const BROKERS_MAX: i64 = 8;
+pub(crate) const BROKERS_MAX: i64 = 8;
 /// `transaction.max.timeout.ms`
-pub const TRANSACTION_MAX_TIMEOUT_MS: i32 = 10_000;
+pub(crate) const TRANSACTION_MAX_TIMEOUT_MS: i32 = 10_000;
 /// `transaction.remove.expired.transaction.cleanup.interval.ms`
-pub const EXPIRATION_CHECK_MS: i64 = 3_000;
+pub(crate) const EXPIRATION_CHECK_MS: i64 = 3_000;
 /// How long a client waits for a response.
-pub const REQUEST_TIMEOUT_US: u64 = 600_000;
+pub(crate) const REQUEST_TIMEOUT_US: u64 = 600_000;
 /// `zookeeper_tick_ms`
-pub const ZOOKEEPER_TICK_MS: i32 = 200;
+pub(crate) const ZOOKEEPER_TICK_MS: i32 = 200;

@@ -18,11 +18,11 @@ use storage::{AbortedTransaction, Offset, TopicIdPartition};
 use super::shard::StoredBatch;
 
 /// The group id of a transactor is this prefix followed by its index.
-pub const GROUP_PREFIX: &str = "copiers-";
+pub(crate) const GROUP_PREFIX: &str = "copiers-";
 
 /// Identifies one transaction within a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TransactionId {
+pub(crate) struct TransactionId {
     /// The client's index.
     pub transactor: u32,
     /// The client's instance.
@@ -34,7 +34,7 @@ pub struct TransactionId {
 /// The unit of work of a transaction: a range of input offsets. Its output records and its offset commit all
 /// carry this value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Work {
+pub(crate) struct Work {
     pub transaction: TransactionId,
     /// The first input offset.
     pub from: i64,
@@ -44,12 +44,12 @@ pub struct Work {
 
 impl Work {
     /// Encodes the work as a record value or as offset metadata.
-    pub fn encode(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         let TransactionId { transactor, instance, number } = self.transaction;
         format!("{transactor}/{instance}/{number} {}..{}", self.from, self.to)
     }
 
-    pub fn decode(text: &str) -> Option<Self> {
+    pub(crate) fn decode(text: &str) -> Option<Self> {
         let (id, input) = text.split_once(' ')?;
         let mut numbers = id.split('/').map(|number| number.parse().ok());
         let mut next = || numbers.next().flatten();
@@ -59,7 +59,7 @@ impl Work {
     }
 
     /// Decodes the work from a batch's first record. The flag is true if that record is an offset commit.
-    pub fn from_batch(batch: &StoredBatch) -> Option<(Self, bool)> {
+    pub(crate) fn from_batch(batch: &StoredBatch) -> Option<(Self, bool)> {
         let view = batch.view();
         let record = RecordIter::new(&view, view.payload()).next()?.ok()?;
         let value = record.value?;
@@ -137,7 +137,7 @@ impl TransactorState {
 
 /// The oracle's model of all transactions.
 #[derive(Debug, Default)]
-pub struct Transactions {
+pub(crate) struct Transactions {
     partitions: BTreeMap<TopicIdPartition, PartitionTransactions>,
     statuses: BTreeMap<TransactionId, TransactionStatus>,
     transactors: BTreeMap<u32, TransactorState>,
@@ -147,7 +147,7 @@ pub struct Transactions {
 
 impl Transactions {
     /// Checks and records the next committed batch of a partition.
-    pub fn on_committed(&mut self, id: TopicIdPartition, batch: &StoredBatch) -> Result<(), String> {
+    pub(crate) fn on_committed(&mut self, id: TopicIdPartition, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
         let partition = self.partitions.entry(id).or_default();
         let producer = Producer { id: view.producer_id(), epoch: view.producer_epoch() };
@@ -187,7 +187,7 @@ impl Transactions {
     }
 
     /// Checks a committed batch of `__transaction_state`.
-    pub fn on_states_committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
+    pub(crate) fn on_states_committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
             let record = TransactionRecord::decode(record.key.unwrap_or_default(), record.value);
@@ -276,7 +276,7 @@ impl Transactions {
     }
 
     /// Whether the batch is non-transactional or belongs to a committed transaction.
-    pub fn is_visible(&self, id: TopicIdPartition, batch: &StoredBatch) -> bool {
+    pub(crate) fn is_visible(&self, id: TopicIdPartition, batch: &StoredBatch) -> bool {
         !batch.view().is_transactional()
             || self
                 .partitions
@@ -285,7 +285,7 @@ impl Transactions {
     }
 
     /// Copies the input start offsets from the model of the lost cluster to that of the restored one.
-    pub fn inherit_inputs(&mut self, old: &Transactions) {
+    pub(crate) fn inherit_inputs(&mut self, old: &Transactions) {
         for (number, transactor) in &old.transactors {
             self.transactors.entry(*number).or_default().input_starts = transactor.input_starts.clone();
         }
@@ -293,12 +293,12 @@ impl Transactions {
 
     /// Drops the open transactions whose records are all deleted, because a restore writes no markers for
     /// them.
-    pub fn forget_deleted(&mut self, id: TopicIdPartition, start: Offset) {
+    pub(crate) fn forget_deleted(&mut self, id: TopicIdPartition, start: Offset) {
         self.partitions.entry(id).or_default().open.retain(|_, open| open.end > start);
     }
 
     /// The expected last stable offset at this high watermark, or `None` if that is not a batch boundary.
-    pub fn last_stable_offset(&self, id: TopicIdPartition, high_watermark: Offset) -> Option<Offset> {
+    pub(crate) fn last_stable_offset(&self, id: TopicIdPartition, high_watermark: Offset) -> Option<Offset> {
         let stable_offsets = &self.partitions.get(&id)?.stable_offsets;
         let index = stable_offsets.binary_search_by_key(&high_watermark, |(end, _)| *end).ok()?;
         Some(stable_offsets[index].1)
@@ -306,7 +306,7 @@ impl Transactions {
 
     /// Checks that a `read_committed` client, given `aborted`, filters exactly the aborted batches and gets
     /// none of an open transaction.
-    pub fn check_delivery(
+    pub(crate) fn check_delivery(
         &self,
         id: TopicIdPartition,
         batches: &[StoredBatch],
@@ -339,18 +339,23 @@ impl Transactions {
     }
 
     /// Records the producer id and epoch that InitProducerId returned to a transactor.
-    pub fn on_initialized(&mut self, transactor: u32, producer: Producer) {
+    pub(crate) fn on_initialized(&mut self, transactor: u32, producer: Producer) {
         let latest_producer = &mut self.transactors.entry(transactor).or_default().latest_producer;
         *latest_producer = (*latest_producer).max(Some(producer));
     }
 
     /// The current length of a transactor's position history, for [`Transactions::check_position`].
-    pub fn position_history_len(&mut self, transactor: u32) -> usize {
+    pub(crate) fn position_history_len(&mut self, transactor: u32) -> usize {
         self.transactors.entry(transactor).or_default().positions.len()
     }
 
     /// Checks that a fetched input position was current at some time since the request was sent.
-    pub fn check_position(&mut self, transactor: u32, history_len: usize, found: i64) -> Result<(), String> {
+    pub(crate) fn check_position(
+        &mut self,
+        transactor: u32,
+        history_len: usize,
+        found: i64,
+    ) -> Result<(), String> {
         let positions = &self.transactors.entry(transactor).or_default().positions;
         match positions[history_len - 1..].contains(&found) {
             true => Ok(()),
@@ -362,17 +367,17 @@ impl Transactions {
     }
 
     /// Records the log start offset that a transactor has seen for its input.
-    pub fn on_input_start(&mut self, transactor: u32, offset: i64) {
+    pub(crate) fn on_input_start(&mut self, transactor: u32, offset: i64) {
         self.transactors.entry(transactor).or_default().input_starts.insert(offset);
     }
 
     /// Records an acknowledged batch of a transaction.
-    pub fn on_written(&mut self, transaction: TransactionId, id: TopicIdPartition, offset: Offset) {
+    pub(crate) fn on_written(&mut self, transaction: TransactionId, id: TopicIdPartition, offset: Offset) {
         self.statuses.entry(transaction).or_default().written.push((id, offset));
     }
 
     /// Records the outcome that was reported to a producer, and checks it against the markers.
-    pub fn on_outcome_reported(
+    pub(crate) fn on_outcome_reported(
         &mut self,
         transaction: TransactionId,
         is_committed: bool,
@@ -388,7 +393,7 @@ impl Transactions {
     }
 
     /// Checks at the end of a run that all batches of each acknowledged commit are committed.
-    pub fn check(&self) -> Result<(), (TopicIdPartition, String)> {
+    pub(crate) fn check(&self) -> Result<(), (TopicIdPartition, String)> {
         for (transaction, status) in self.statuses.iter().filter(|(_, status)| status.reported == Some(true))
         {
             for (id, offset) in &status.written {

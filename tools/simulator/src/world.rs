@@ -73,7 +73,7 @@ pub(super) struct Node {
 }
 
 /// A simulated cluster with its clients.
-pub struct World {
+pub(crate) struct World {
     pub(super) settings: Settings,
     pub(super) random: Random,
     /// A separate generator for clock jumps, so that they do not affect other random choices.
@@ -102,7 +102,7 @@ pub struct World {
 
 impl World {
     /// Creates a cluster at virtual time 0.
-    pub fn new(seed: u64, settings: Settings) -> Self {
+    pub(crate) fn new(seed: u64, settings: Settings) -> Self {
         let tiering =
             || (SimBucket::default(), TieringProfile::generate(&mut Random::new(seed.rotate_left(32) ^ 1)));
         World::starting_at(0, seed, settings, (settings.workload == Some(Workload::Tiering)).then(tiering))
@@ -254,7 +254,7 @@ impl World {
     }
 
     /// Advances time to the next event, and processes it.
-    pub fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         let Some(((at_us, _), event)) = self.events.pop_first() else { return };
         self.now_us = at_us;
         self.trace.now_us = at_us;

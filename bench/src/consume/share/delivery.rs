@@ -10,7 +10,7 @@ use crate::payload::{self, Stamp, ValueStatus};
 use crate::stats::Interval;
 
 #[derive(Default)]
-pub struct Delivery {
+pub(crate) struct Delivery {
     /// The arrival time since the start of the run; `None` without records.
     pub arrived_ns: Option<u64>,
     /// The sequence numbers of the verified records.
@@ -27,7 +27,11 @@ pub struct Delivery {
 impl Delivery {
     /// Checks a record's checksum and records its sequence number.
     #[inline]
-    pub fn verify(&mut self, acquired: &ShareRecord<'_>, summary: &mut ConsumerSummary) -> Option<Stamp> {
+    pub(crate) fn verify(
+        &mut self,
+        acquired: &ShareRecord<'_>,
+        summary: &mut ConsumerSummary,
+    ) -> Option<Stamp> {
         let (partition, record) = (acquired.partition.partition, acquired.record);
         match payload::check(record.value.unwrap_or_default(), record.key.unwrap_or_default()) {
             ValueStatus::Valid(stamp) => {
@@ -50,7 +54,10 @@ impl Delivery {
     }
 
     #[inline]
-    pub fn count(&mut self, ShareRecord { partition, batch, record, delivery_count }: &ShareRecord<'_>) {
+    pub(crate) fn count(
+        &mut self,
+        ShareRecord { partition, batch, record, delivery_count }: &ShareRecord<'_>,
+    ) {
         self.records += 1;
         self.redelivered += u64::from(*delivery_count > 1);
         self.payload_bytes +=
@@ -62,7 +69,7 @@ impl Delivery {
         }
     }
 
-    pub fn add_to(&self, interval: &mut Interval) {
+    pub(crate) fn add_to(&self, interval: &mut Interval) {
         // The fetch and its acknowledgement.
         interval.requests += 2;
         interval.records += self.records;

@@ -18,7 +18,7 @@ use crate::{executor, terminal};
 /// The options for share groups.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Share group")]
-pub struct ShareArgs {
+pub(crate) struct ShareArgs {
     /// Consume as members of a new share group, which --group may name and which is deleted at the end. Each
     /// fetch is accepted with a ShareAcknowledge request, and only confirmed records count. --from beginning
     /// always stops at the log end
@@ -32,7 +32,7 @@ pub struct ShareArgs {
     record_limit: bool,
 }
 
-pub fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
+pub(crate) fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
     let (brokers, cores) = (Brokers::from_args(&args.target.connect)?, args.target.cores()?);
     let (topic, connection_settings) = executor::run(describe_topic(args.clone(), brokers.clone()))??;
     let started_unix_ms = unix_ms();

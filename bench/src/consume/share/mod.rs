@@ -8,4 +8,4 @@ mod measure;
 mod tracker;
 mod worker;
 
-pub use measure::{ShareArgs, measure};
+pub(crate) use measure::{ShareArgs, measure};

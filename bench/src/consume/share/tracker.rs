@@ -8,7 +8,7 @@ use crate::consume::Verification;
 
 /// Identifies a series of consecutively numbered records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SequenceKey {
+pub(crate) struct SequenceKey {
     pub partition: i32,
     pub source: u32,
     pub is_aborted: bool,
@@ -39,13 +39,13 @@ impl RangeSet {
 }
 
 #[derive(Default)]
-pub struct DeliveryTracker {
+pub(crate) struct DeliveryTracker {
     delivered: BTreeMap<SequenceKey, RangeSet>,
     accepted: BTreeMap<SequenceKey, RangeSet>,
 }
 
 impl DeliveryTracker {
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         sequence: SequenceKey,
         numbers: &Range<u64>,
@@ -64,7 +64,7 @@ impl DeliveryTracker {
     }
 
     /// The undelivered records between delivered ones.
-    pub fn missing(&self) -> u64 {
+    pub(crate) fn missing(&self) -> u64 {
         self.delivered.values().map(RangeSet::missing).sum()
     }
 }

@@ -32,7 +32,7 @@ const TICK_NS: u64 = INTERVAL_NS / 10;
 type Consumer = ShareConsumer<FramedSocket>;
 
 /// The configuration and state that all cores share.
-pub struct Plan {
+pub(crate) struct Plan {
     pub args: ConsumeArgs,
     pub brokers: Brokers,
     pub group: String,
@@ -42,12 +42,12 @@ pub struct Plan {
     pub tracker: Mutex<DeliveryTracker>,
 }
 
-pub struct ShareWorker {
+pub(crate) struct ShareWorker {
     pub plan: Arc<Plan>,
     pub consumers: usize,
 }
 
-pub struct ShareSummary {
+pub(crate) struct ShareSummary {
     pub consumed: ConsumerSummary,
     pub acknowledgement: Histogram<u64>,
     /// Excludes joining and leaving the group.

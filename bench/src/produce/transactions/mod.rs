@@ -14,17 +14,17 @@ use std::time::Duration;
 
 use crate::units;
 
-pub use numbering::Numbering;
-pub use tracker::{TransactionStats, TransactionTracker};
-pub use writer::run_transactions;
+pub(crate) use numbering::Numbering;
+pub(crate) use tracker::{TransactionStats, TransactionTracker};
+pub(crate) use writer::run_transactions;
 
 /// The attribute of batches that belong to a transaction.
-pub const TRANSACTIONAL: i16 = 1 << 4;
+pub(crate) const TRANSACTIONAL: i16 = 1 << 4;
 
 /// Options of transactions.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Transactions")]
-pub struct TransactionArgs {
+pub(crate) struct TransactionArgs {
     /// Produce in transactions, one at a time per producer. Latency is measured from the scheduled start of a
     /// transaction to its commit
     #[arg(long)]
@@ -46,7 +46,7 @@ pub struct TransactionArgs {
 
 impl TransactionArgs {
     /// The settings for the report; empty without transactions.
-    pub fn settings(&self) -> Vec<(&'static str, String)> {
+    pub(crate) fn settings(&self) -> Vec<(&'static str, String)> {
         if !self.transactional {
             return Vec::new();
         }

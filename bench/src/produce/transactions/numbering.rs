@@ -3,7 +3,7 @@
 
 /// The number of committed and aborted records of one producer in a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Numbering {
+pub(crate) struct Numbering {
     /// Whether the open transaction will be aborted.
     pub is_aborted: bool,
     committed: u64,
@@ -13,17 +13,17 @@ pub struct Numbering {
 impl Numbering {
     /// The sequence number of the partition's `nth` record, which must belong to the open transaction.
     #[inline]
-    pub fn number(&self, nth: u64) -> u64 {
+    pub(crate) fn number(&self, nth: u64) -> u64 {
         nth - if self.is_aborted { self.committed } else { self.aborted }
     }
 
     /// Completes the open transaction, which wrote `records` records to this partition.
-    pub fn complete(&mut self, records: u64) {
+    pub(crate) fn complete(&mut self, records: u64) {
         *if self.is_aborted { &mut self.aborted } else { &mut self.committed } += records;
     }
 
     /// The number of records that a `read_committed` consumer must receive.
-    pub fn committed(&self) -> u64 {
+    pub(crate) fn committed(&self) -> u64 {
         self.committed
     }
 }

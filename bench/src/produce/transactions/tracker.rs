@@ -11,7 +11,7 @@ use crate::stats::{Interval, new_histogram};
 
 /// Transaction statistics, excluding the warm-up.
 #[derive(Debug, Clone)]
-pub struct TransactionStats {
+pub(crate) struct TransactionStats {
     pub committed: u64,
     pub aborted: u64,
     /// Time from the start of a transaction until all its records are acknowledged.
@@ -32,7 +32,7 @@ impl Default for TransactionStats {
 }
 
 impl TransactionStats {
-    pub fn merge(&mut self, other: &TransactionStats) {
+    pub(crate) fn merge(&mut self, other: &TransactionStats) {
         self.committed += other.committed;
         self.aborted += other.aborted;
         self.produce_latency.add(&other.produce_latency).expect("all histograms have the same bounds");
@@ -42,7 +42,7 @@ impl TransactionStats {
 
 /// The progress of the open transaction.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// Records that have not been acknowledged.
     unacknowledged: u64,
     batches: u64,
@@ -51,7 +51,7 @@ pub struct Progress {
 }
 
 /// The transaction state of one producer, which has at most one open transaction.
-pub struct TransactionTracker {
+pub(crate) struct TransactionTracker {
     /// Schedules the transactions, treating each as one record.
     accumulator: RefCell<Accumulator>,
     /// Records per transaction.
@@ -66,7 +66,7 @@ pub struct TransactionTracker {
 
 impl TransactionTracker {
     /// `records` is the number of records per transaction.
-    pub fn new(records: u32) -> TransactionTracker {
+    pub(crate) fn new(records: u32) -> TransactionTracker {
         TransactionTracker {
             accumulator: RefCell::new(Accumulator::new(ScheduleSlice::new(1, vec![0]))),
             records: records.into(),
@@ -78,7 +78,7 @@ impl TransactionTracker {
     }
 
     /// Starts the next transaction if it is due at `now_ns`.
-    pub fn next(&self, pace: &Pace, now_ns: u64) -> NextBatch {
+    pub(crate) fn next(&self, pace: &Pace, now_ns: u64) -> NextBatch {
         let mut accumulator = self.accumulator.borrow_mut();
         let next = accumulator.next(pace, now_ns, |_| 1, false);
         if let NextBatch::Ready(transaction) = &next {
@@ -89,17 +89,17 @@ impl TransactionTracker {
     }
 
     /// The indexes of a transaction's records among all records of the producer.
-    pub fn records_of(&self, transaction: &Batch) -> std::ops::Range<u64> {
+    pub(crate) fn records_of(&self, transaction: &Batch) -> std::ops::Range<u64> {
         transaction.first * self.records..(transaction.first + 1) * self.records
     }
 
     /// The intended start time of the open transaction, since the start of the run.
-    pub fn start_ns(&self) -> u64 {
+    pub(crate) fn start_ns(&self) -> u64 {
         self.start_ns.get()
     }
 
     /// Counts an acknowledged batch of the open transaction.
-    pub fn on_acknowledged(&self, records: u32, payload_bytes: u64, wire_bytes: usize) {
+    pub(crate) fn on_acknowledged(&self, records: u32, payload_bytes: u64, wire_bytes: usize) {
         let mut progress = self.progress.borrow_mut();
         progress.unacknowledged -= u64::from(records);
         progress.batches += 1;
@@ -111,7 +111,7 @@ impl TransactionTracker {
     }
 
     /// Completes the open transaction and adds its counts to `interval`.
-    pub fn complete(&self, transaction: &Batch, interval: &mut Interval) {
+    pub(crate) fn complete(&self, transaction: &Batch, interval: &mut Interval) {
         self.accumulator.borrow_mut().complete(transaction);
         let Progress { batches, payload_bytes, wire_bytes, .. } = self.progress.take();
         interval.records += self.records;
@@ -121,12 +121,12 @@ impl TransactionTracker {
     }
 
     /// Records of transactions that are due at `now_ns` and have not ended.
-    pub fn backlog(&self, pace: &Pace, now_ns: u64) -> u64 {
+    pub(crate) fn backlog(&self, pace: &Pace, now_ns: u64) -> u64 {
         self.records * self.accumulator.borrow().backlog(pace, now_ns)
     }
 
     /// Records of scheduled or started transactions that have not ended.
-    pub fn unfinished(&self, pace: &Pace) -> u64 {
+    pub(crate) fn unfinished(&self, pace: &Pace) -> u64 {
         let accumulator = self.accumulator.borrow();
         let total = match pace {
             Pace::OpenLoop { schedule, .. } => schedule.total(),
@@ -137,7 +137,7 @@ impl TransactionTracker {
     }
 
     /// See [`Accumulator::record_unwritten_latency`].
-    pub fn record_unfinished_latency(
+    pub(crate) fn record_unfinished_latency(
         &self,
         pace: &Pace,
         from_ns: u64,

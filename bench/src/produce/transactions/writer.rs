@@ -30,7 +30,7 @@ struct Timings {
 }
 
 /// Runs transactions until the schedule ends. `wake` notifies the worker's senders of new records.
-pub async fn run_transactions(
+pub(crate) async fn run_transactions(
     worker: Rc<Worker>,
     mut producer: TransactionalProducer,
     args: TransactionArgs,

@@ -65,7 +65,7 @@ struct AclList {
 }
 
 /// `GET /v1/acls`: `search` (in principals and resource names), `from`, `limit`
-pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let window = PageRequest::from_query(&request.query)?;
     let (is_enforced, mut acls) = match operator.client().acls(&AclFilter::default()).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => (false, Vec::new()),
@@ -77,7 +77,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
 }
 
 /// `POST /v1/acls`: the body is an ACL in the format of the list
-pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let acl: Acl = request.json().await?;
     request.set_audit_object(&acl);
     operator.client().add_acls(&[acl.binding()?]).await?;
@@ -85,7 +85,7 @@ pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Res
 }
 
 /// `POST /v1/acls/delete`: the body is an ACL in the format of the list
-pub async fn delete(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn delete(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let acl: Acl = request.json().await?;
     request.set_audit_object(&acl);
     match operator.client().remove_acls(&[acl.binding()?]).await? {

@@ -29,7 +29,7 @@ struct Subscription {
 }
 
 /// `GET /v1/client-metrics/subscriptions`
-pub async fn list_subscriptions(operator: Operator<'_>) -> Result<Response, Response> {
+pub(crate) async fn list_subscriptions(operator: Operator<'_>) -> Result<Response, Response> {
     let listed = operator.admin.shards.call(CONTROLLER_SHARD, |shard| {
         let image = shard.image();
         let all = image.subscriptions().map(|(name, configs)| json!({ "name": name, "configs": configs }));
@@ -42,7 +42,10 @@ pub async fn list_subscriptions(operator: Operator<'_>) -> Result<Response, Resp
 
 /// `POST /v1/client-metrics/subscriptions`: creates or replaces a subscription; the body has the format of a
 /// list entry
-pub async fn set_subscription(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn set_subscription(
+    operator: Operator<'_>,
+    request: &mut Request,
+) -> Result<Response, Response> {
     let subscription: Subscription = request.json().await?;
     request.set_audit_object(&subscription.name);
     if subscription.configs.is_empty()
@@ -54,7 +57,10 @@ pub async fn set_subscription(operator: Operator<'_>, request: &mut Request) -> 
 }
 
 /// `DELETE /v1/client-metrics/subscription?name=NAME`
-pub async fn delete_subscription(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn delete_subscription(
+    operator: Operator<'_>,
+    request: &Request,
+) -> Result<Response, Response> {
     replace(
         operator,
         Subscription { name: request.query.required("name")?.to_owned(), configs: BTreeMap::new() },
@@ -78,7 +84,7 @@ async fn replace(operator: Operator<'_>, subscription: Subscription) -> Result<R
 }
 
 /// `GET /v1/client-metrics/instances`: `search` (in client ids, instance ids and principals), `from`, `limit`
-pub async fn list_instances(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn list_instances(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let (window, search) = (PageRequest::from_query(&request.query)?, request.query.get("search"));
     let (mut instances, unresponsive) = gather(operator, "").await?;
     instances.retain(|InstanceReport { info, .. }| {
@@ -89,7 +95,7 @@ pub async fn list_instances(operator: Operator<'_>, request: &Request) -> Result
 }
 
 /// `GET /v1/client-metrics/instances/ID`
-pub async fn describe_instance(operator: Operator<'_>, id: &str) -> Result<Response, Response> {
+pub(crate) async fn describe_instance(operator: Operator<'_>, id: &str) -> Result<Response, Response> {
     let (instances, unresponsive) = gather(operator, id).await?;
     match instances.iter().find(|instance| instance.info.id == id) {
         Some(instance) => Ok(Response::json(instance)),

@@ -26,7 +26,7 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(4);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `GET /v1/cluster`
-pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
+pub(crate) async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
     // Health also covers topics that the caller cannot see.
     let (caller, operator) = (operator.caller, Operator::node(operator.admin));
     let view = operator.view().await?;
@@ -126,7 +126,7 @@ async fn observe(operator: Operator<'_>, view: &MetadataView) -> Observation {
 }
 
 /// `GET /v1/brokers/ID/disks`
-pub async fn disks(operator: Operator<'_>, id: &str) -> Result<Response, Response> {
+pub(crate) async fn disks(operator: Operator<'_>, id: &str) -> Result<Response, Response> {
     let id =
         id.parse().map_err(|_| Response::error(404, format!("broker id must be an integer, got {id:?}")))?;
     let disks = operator.client().log_dirs(id, None).await?.into_iter().map(|dir| {
@@ -144,7 +144,7 @@ pub async fn disks(operator: Operator<'_>, id: &str) -> Result<Response, Respons
 }
 
 /// `GET /v1/history`: recent samples, aggregated over all brokers or only from `broker`
-pub async fn history(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn history(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let brokers = match request.query.number("broker")? {
         Some(broker) => vec![BrokerId(broker)],
         None => operator.view().await?.active(),

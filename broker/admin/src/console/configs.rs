@@ -10,12 +10,12 @@ use broker_http::kafka::Operator;
 use broker_http::kafka::topic_error;
 
 /// `GET /v1/topics/TOPIC/configs`
-pub async fn describe_topic(operator: Operator<'_>, topic: &str) -> Result<Response, Response> {
+pub(crate) async fn describe_topic(operator: Operator<'_>, topic: &str) -> Result<Response, Response> {
     describe(operator, &ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() }).await
 }
 
 /// `GET /v1/brokers/ID/configs`
-pub async fn describe_broker(operator: Operator<'_>, id: &str) -> Result<Response, Response> {
+pub(crate) async fn describe_broker(operator: Operator<'_>, id: &str) -> Result<Response, Response> {
     if id.parse::<i32>().is_err() {
         return Err(Response::error(404, format!("broker id must be an integer, got {id:?}")));
     }
@@ -24,7 +24,7 @@ pub async fn describe_broker(operator: Operator<'_>, id: &str) -> Result<Respons
 
 /// `POST /v1/topics/TOPIC/configs`: `{"retention.ms": "1000", "cleanup.policy": null}`, where null removes
 /// the override
-pub async fn alter_topic(
+pub(crate) async fn alter_topic(
     operator: Operator<'_>,
     request: &mut Request,
     topic: &str,
@@ -33,12 +33,12 @@ pub async fn alter_topic(
 }
 
 /// `GET /v1/group/configs?id=…`
-pub async fn describe_group(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn describe_group(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     describe(operator, &group_resource(request)?).await
 }
 
 /// `POST /v1/group/configs?id=…`, with a body as for a topic
-pub async fn alter_group(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn alter_group(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let resource = group_resource(request)?;
     alter(operator, request, resource).await
 }
@@ -64,7 +64,7 @@ async fn alter(
 }
 
 /// A config value as a string. Requests may also give it as a JSON number or boolean.
-pub fn config_value(value: &Value) -> String {
+pub(crate) fn config_value(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

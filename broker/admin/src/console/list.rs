@@ -11,20 +11,20 @@ const MAX_LIMIT: usize = 500;
 
 /// The requested part of a list: the query parameters `from` and `limit`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PageRequest {
+pub(crate) struct PageRequest {
     from: usize,
     limit: usize,
 }
 
 impl PageRequest {
     /// Parses the query. `limit` is clamped to the allowed range.
-    pub fn from_query(query: &Query) -> Result<PageRequest, Response> {
+    pub(crate) fn from_query(query: &Query) -> Result<PageRequest, Response> {
         let limit = query.number("limit")?.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
         Ok(PageRequest { from: query.number("from")?.unwrap_or(0), limit })
     }
 
     /// Keeps the items within the window and counts all of them.
-    pub fn page<T>(self, all: impl IntoIterator<Item = T>) -> Page<T> {
+    pub(crate) fn page<T>(self, all: impl IntoIterator<Item = T>) -> Page<T> {
         let mut page = Page { total: 0, from: self.from, items: Vec::new(), silent_brokers: Vec::new() };
         for item in all {
             if page.total >= self.from && page.items.len() < self.limit {
@@ -38,7 +38,7 @@ impl PageRequest {
 
 /// One page of a list, as it appears in responses.
 #[derive(Debug, Serialize)]
-pub struct Page<T> {
+pub(crate) struct Page<T> {
     /// The length of the whole list.
     pub total: usize,
     /// The index of the first item.
@@ -49,29 +49,29 @@ pub struct Page<T> {
 
 impl<T> Page<T> {
     /// Records that data is missing because these brokers did not respond.
-    pub fn with_failed_brokers(self, brokers: impl IntoIterator<Item = i32>) -> Page<T> {
+    pub(crate) fn with_failed_brokers(self, brokers: impl IntoIterator<Item = i32>) -> Page<T> {
         Page { silent_brokers: brokers.into_iter().collect(), ..self }
     }
 
-    pub fn map<U>(self, convert: impl FnMut(T) -> U) -> Page<U> {
+    pub(crate) fn map<U>(self, convert: impl FnMut(T) -> U) -> Page<U> {
         let Page { total, from, items, silent_brokers } = self;
         Page { total, from, items: items.into_iter().map(convert).collect(), silent_brokers }
     }
 }
 
 /// Whether `name` contains `search`, ignoring case.
-pub fn matches(name: &str, search: Option<&str>) -> bool {
+pub(crate) fn matches(name: &str, search: Option<&str>) -> bool {
     search.is_none_or(|search| name.to_lowercase().contains(&search.to_lowercase()))
 }
 
 /// Whether a group or transactional id matches the query parameters `search` and `state`.
-pub fn matches_id_and_state(query: &Query, id: &str, state: &str) -> bool {
+pub(crate) fn matches_id_and_state(query: &Query, id: &str, state: &str) -> bool {
     matches(id, query.get("search"))
         && query.get("state").is_none_or(|expected| state.eq_ignore_ascii_case(expected))
 }
 
 /// Groups ids by coordinator, so that a page needs one request per broker.
-pub fn by_coordinator<'a>(ids: impl Iterator<Item = (i32, &'a str)>) -> BTreeMap<i32, Vec<&'a str>> {
+pub(crate) fn by_coordinator<'a>(ids: impl Iterator<Item = (i32, &'a str)>) -> BTreeMap<i32, Vec<&'a str>> {
     let mut grouped: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
     ids.for_each(|(coordinator, id)| grouped.entry(coordinator).or_default().push(id));
     grouped

@@ -32,7 +32,7 @@ use broker_http::{guard, registry};
 type Handler<'a> = LocalBoxFuture<'a, Result<Response, Response>>;
 
 /// Handles a request under `/v1/`.
-pub async fn handle(admin: &Admin, request: &mut Request) -> Reply {
+pub(crate) async fn handle(admin: &Admin, request: &mut Request) -> Reply {
     let path = request.path.clone();
     let path: Vec<&str> = path.iter().skip(1).map(String::as_str).collect();
     if request.method == Method::GET && path == ["login"] {

@@ -8,7 +8,7 @@ use broker_http::http::{Request, Response};
 
 /// Authorizes routes that have a body, and routes that are not backed by Kafka requests. Kafka handlers do
 /// their own authorization.
-pub fn check(caller: &Caller, request: &Request, path: &[&str]) -> Result<(), Response> {
+pub(crate) fn check(caller: &Caller, request: &Request, path: &[&str]) -> Result<(), Response> {
     match (request.method.as_str(), path) {
         (_, ["cluster" | "history"]) => caller.require_on_cluster(Operation::Describe),
         ("GET", ["client-metrics", ..]) => caller.require_on_cluster(Operation::DescribeConfigs),

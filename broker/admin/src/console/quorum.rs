@@ -6,7 +6,7 @@ use broker_http::http::Response;
 use broker_http::kafka::Operator;
 
 /// `GET /v1/quorum`
-pub async fn describe(operator: Operator<'_>) -> Result<Response, Response> {
+pub(crate) async fn describe(operator: Operator<'_>) -> Result<Response, Response> {
     let quorum = operator.client().quorum().await?;
     let quorum =
         quorum.ok_or_else(|| Response::error(500, "the active controller did not describe the quorum"))?;

@@ -19,7 +19,7 @@ struct EntityQuotas {
 }
 
 /// `GET /v1/quotas`: `search` (in entity names), `from`, `limit`
-pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let window = PageRequest::from_query(&request.query)?;
     let search = request.query.get("search");
     let mut entries = operator.client().quotas().await?;
@@ -34,7 +34,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
 }
 
 /// `POST /v1/quotas`: the body has the format of a list entry; omitted quotas are unchanged
-pub async fn alter(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn alter(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let change: EntityQuotas = request.json().await?;
     request.set_audit_object(&change);
     if change.quotas.is_empty() {

@@ -10,7 +10,7 @@ use broker_http::kafka::Operator;
 use broker_http::state::Admin;
 
 /// `GET /v1/login`: the available login methods; needs no credentials
-pub async fn methods(admin: &Admin, request: &Request) -> Response {
+pub(crate) async fn methods(admin: &Admin, request: &Request) -> Response {
     let policy = admin.logins.policy().await;
     let is_private = Logins::accepts_credentials(&policy, request);
     Response::json(&json!({
@@ -21,7 +21,7 @@ pub async fn methods(admin: &Admin, request: &Request) -> Response {
 }
 
 /// `GET /v1/session`
-pub fn describe(Operator { admin, caller }: Operator<'_>) -> Response {
+pub(crate) fn describe(Operator { admin, caller }: Operator<'_>) -> Response {
     Response::json(&json!({
         "principal": caller.policy.as_ref().map(|_| caller.session.principal.as_str()),
         "is_super_user": caller.is_super_user(),
@@ -35,7 +35,10 @@ pub fn describe(Operator { admin, caller }: Operator<'_>) -> Response {
 }
 
 /// `POST /v1/session`: exchanges a password for a token
-pub fn open(Operator { admin, caller }: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) fn open(
+    Operator { admin, caller }: Operator<'_>,
+    request: &Request,
+) -> Result<Response, Response> {
     let token = admin
         .logins
         .open_session(caller, request)
@@ -45,13 +48,13 @@ pub fn open(Operator { admin, caller }: Operator<'_>, request: &Request) -> Resu
 }
 
 /// `DELETE /v1/session`
-pub fn close(operator: Operator<'_>, request: &Request) -> Response {
+pub(crate) fn close(operator: Operator<'_>, request: &Request) -> Response {
     operator.admin.logins.close_session(request.token().unwrap_or_default());
     Response::json(&json!({}))
 }
 
 /// `GET /v1/permissions`: the operations that the caller may perform on `topic`, `subject` or `group`
-pub fn permissions(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) fn permissions(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     use coord::security::ResourceType::{Group, Topic};
     let (kind, name) = match (request.query.get_raw("group"), request.query.get_raw("subject")) {
         (Some(group), _) => (Group, group),

@@ -10,7 +10,10 @@ use broker_http::kafka::Operator;
 use broker_http::schema_store::Freshness;
 
 /// `GET /v1/subjects`: `search`, `from`, `limit`
-pub async fn list(Operator { admin, caller }: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn list(
+    Operator { admin, caller }: Operator<'_>,
+    request: &Request,
+) -> Result<Response, Response> {
     let (window, search) = (PageRequest::from_query(&request.query)?, request.query.get("search"));
     admin.schemas.sync(Freshness::Current).await?;
     Ok(admin.schemas.read(|state| {

@@ -16,7 +16,7 @@ use broker_http::kafka::Operator;
 
 /// `GET /v1/topics`: `search`, `internal`, `problems` (only unhealthy topics), `sort` (`name` or
 /// `partitions`), `from`, `limit`
-pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let query = &request.query;
     let window = PageRequest::from_query(query)?;
     let view = operator.view().await?;
@@ -59,7 +59,11 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
 }
 
 /// `GET /v1/topics/TOPIC`: `from` and `limit` select the partitions; `bytes` covers the whole topic
-pub async fn describe(operator: Operator<'_>, request: &Request, name: &str) -> Result<Response, Response> {
+pub(crate) async fn describe(
+    operator: Operator<'_>,
+    request: &Request,
+    name: &str,
+) -> Result<Response, Response> {
     let window = PageRequest::from_query(&request.query)?;
     let topic = operator.topic(name).await?;
     let page = window.page(topic.indexed_partitions());
@@ -119,7 +123,7 @@ struct CreateTopic {
 }
 
 /// `POST /v1/topics`: `{"name": …, "partitions": …, "replicas": …, "configs": {…}}`
-pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let CreateTopic { name, partitions, replicas, configs } = request.json().await?;
     request.set_audit_object(&name);
     // The operator has the permissions of a node, and nodes may create these topics.
@@ -134,7 +138,7 @@ pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Res
 }
 
 /// `DELETE /v1/topics/TOPIC`
-pub async fn delete(operator: Operator<'_>, name: &str) -> Result<Response, Response> {
+pub(crate) async fn delete(operator: Operator<'_>, name: &str) -> Result<Response, Response> {
     for (_, result) in operator.client().delete_topics(&[name]).await? {
         result.map_err(|error| kafka::topic_error(name, error))?;
     }
@@ -148,7 +152,7 @@ struct AddPartitions {
 }
 
 /// `POST /v1/topics/TOPIC/partitions`: `{"count": …}`, the new total
-pub async fn add_partitions(
+pub(crate) async fn add_partitions(
     operator: Operator<'_>,
     request: &mut Request,
     name: &str,

@@ -14,7 +14,7 @@ use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 
 /// `GET /v1/transactions`: `search`, `state`, `from`, `limit`
-pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let window = PageRequest::from_query(&request.query)?;
     let client = operator.client();
     let listings = client.list_transactions_on(&operator.view().await?.active_ids(), &[], &[]).await;
@@ -57,7 +57,7 @@ fn transaction_json(transaction: &TransactionDescription) -> Value {
 }
 
 /// `POST /v1/transaction/abort?id=…`: aborts the open transaction and fences its producer
-pub async fn abort(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn abort(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let id = request.query.required("id")?;
     operator.client().terminate_transaction(id).await?;
     Ok(Response::json(&json!({ "id": id })))

@@ -10,7 +10,7 @@ use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 
 /// `GET /v1/users`: `search`, `from`, `limit`
-pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let window = PageRequest::from_query(&request.query)?;
     let mut users = operator.client().scram_users().await?;
     users.retain(|user| matches(&user.name, request.query.get("search")));
@@ -29,7 +29,7 @@ struct SetPassword {
 }
 
 /// `POST /v1/users`: `{"name": …, "password": …}`; creates the user or changes the password
-pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let SetPassword { name, password } = request.json().await?;
     request.set_audit_object(&name);
     if password.is_empty() {
@@ -44,7 +44,7 @@ pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Respon
 }
 
 /// `DELETE /v1/user?name=…`
-pub async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let name = request.query.required("name")?;
     if !operator.client().delete_user(name).await? {
         return Err(Response::error(404, format!("user '{name}' does not exist")));

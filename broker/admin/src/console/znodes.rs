@@ -79,7 +79,7 @@ fn error_response(path: &str, code: ErrorCode) -> Response {
 }
 
 /// `GET /v1/znodes`: the znode at `path`; `search`, `from` and `limit` select its children
-pub async fn show(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn show(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let path = request.query.get("path").unwrap_or("/");
     let window = PageRequest::from_query(&request.query)?;
     let requests = [
@@ -144,7 +144,7 @@ struct Written {
 }
 
 /// `POST /v1/znodes`: `{"path": …, "data": …}`; creates the node, or changes its data
-pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let Written { path, data } = request.json().await?;
     request.set_audit_object(&path);
     let (path, data) = (path.as_str(), Some(data.as_bytes()));
@@ -165,7 +165,7 @@ pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Respon
 }
 
 /// `DELETE /v1/znodes`: deletes the znode at `path`, which must have no children
-pub async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let path = request.query.required("path")?;
     let removal = ZnodeRequest::Op(Op::Delete { path, version: -1 });
     let replies = execute(operator, &[removal], false).await?.unwrap_or_default();

@@ -117,7 +117,7 @@ pub(crate) fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
 }
 
 /// The name of the listener that `listen` sets up.
-pub const MAIN_LISTENER: &str = "PLAINTEXT";
+pub(crate) const MAIN_LISTENER: &str = "PLAINTEXT";
 /// The name of the internal listener in a broker registration.
 pub const CLUSTER_LISTENER: &str = "CLUSTER";
 

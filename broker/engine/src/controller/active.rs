@@ -49,7 +49,7 @@ struct ActiveState {
 }
 
 /// A command's result, and the index of the entry that committed it.
-pub type Committed<R> = (R, u64);
+pub(crate) type Committed<R> = (R, u64);
 
 impl<H: ControllerHost> Controller<H> {
     /// Creates a standby controller.

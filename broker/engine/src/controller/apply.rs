@@ -80,7 +80,10 @@ impl ApplyProgress {
 }
 
 /// Applies committed entries and follows leadership changes. Returns only on failure.
-pub async fn run<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) -> Result<(), ControllerError> {
+pub(crate) async fn run<H: ControllerHost>(
+    shard: Rc<H>,
+    quorum: Rc<Quorum<H>>,
+) -> Result<(), ControllerError> {
     let applied = &shard.metadata().applied;
     loop {
         if let Some(term) = quorum.active_term() {

@@ -23,7 +23,7 @@ use super::ControllerError;
 const LOGGER: &str = "broker::controller::journal";
 
 /// The file's name in the data directory.
-pub const FILE: &str = "metadata.log";
+pub(crate) const FILE: &str = "metadata.log";
 
 /// The maximum number of `Persist` requests per write.
 const BATCH_MAX: usize = 1000;
@@ -44,14 +44,14 @@ impl JournalSize {
 }
 
 /// The journal on disk.
-pub struct Journal<D: Disk> {
+pub(crate) struct Journal<D: Disk> {
     log: RecordLog<D>,
     size: Rc<JournalSize>,
 }
 
 /// Why the journal cannot be opened.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub(crate) enum OpenError {
     /// A checksum does not match.
     #[error("{0}")]
     Corrupt(String),
@@ -61,7 +61,7 @@ pub enum OpenError {
 }
 
 /// An open journal and the state recovered from it.
-pub struct OpenedJournal<D: Disk> {
+pub(crate) struct OpenedJournal<D: Disk> {
     pub journal: Journal<D>,
     pub recovered: RecoveredState,
     /// Whether the journal was empty or missing, because the node or its disk is new.
@@ -71,7 +71,7 @@ pub struct OpenedJournal<D: Disk> {
 impl<D: Disk> OpenedJournal<D> {
     /// Bootstraps a quorum of `voters` in a new journal. Without voters the journal stays empty, and the log
     /// is replicated from the leader.
-    pub async fn bootstrap(&mut self, voters: &[BrokerId]) -> Result<(), ControllerError> {
+    pub(crate) async fn bootstrap(&mut self, voters: &[BrokerId]) -> Result<(), ControllerError> {
         if !self.is_new || voters.is_empty() {
             return Ok(());
         }
@@ -84,7 +84,7 @@ impl<D: Disk> OpenedJournal<D> {
 
 impl<D: Disk> Journal<D> {
     /// Opens the journal, or creates an empty one; see [`OpenedJournal::bootstrap`].
-    pub async fn open(disk: D, data_dir: &Path, me: BrokerId) -> Result<OpenedJournal<D>, OpenError> {
+    pub(crate) async fn open(disk: D, data_dir: &Path, me: BrokerId) -> Result<OpenedJournal<D>, OpenError> {
         let path = data_dir.join(FILE);
         let (log, stored) = RecordLog::open(disk, &path).await.map_err(|error| match error {
             StorageError::Corrupt { .. } => OpenError::Corrupt(error.to_string()),
@@ -110,7 +110,7 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Renames a corrupt journal to `metadata.log.damaged`, and creates an empty one.
-    pub async fn recreate(
+    pub(crate) async fn recreate(
         disk: D,
         data_dir: &Path,
         me: BrokerId,
@@ -125,7 +125,7 @@ impl<D: Disk> Journal<D> {
     }
 
     /// A handle to the sizes, which stays current while `run` owns the journal.
-    pub fn size(&self) -> Rc<JournalSize> {
+    pub(crate) fn size(&self) -> Rc<JournalSize> {
         Rc::clone(&self.size)
     }
 
@@ -152,7 +152,7 @@ impl<D: Disk> Journal<D> {
 
     /// Persists requests in order. All queued requests share one write and fsync, after which `on_durable`
     /// gets the number of the last one. Returns when the channel closes, or with the first error.
-    pub async fn run(
+    pub(crate) async fn run(
         mut self,
         mut persists: mpsc::UnboundedReceiver<Persist>,
         on_durable: impl Fn(u64),
@@ -195,12 +195,12 @@ fn replay_legacy_format(stored: &[Bytes]) -> Result<MetadataImage, String> {
 }
 
 /// Encodes an image as the data of a quorum snapshot.
-pub fn encode_image(image: &MetadataImage) -> Bytes {
+pub(crate) fn encode_image(image: &MetadataImage) -> Bytes {
     encode_entry(&image.snapshot()).into()
 }
 
 /// Decodes the data of a snapshot. Empty data is the empty image.
-pub fn decode_image(data: &[u8]) -> Result<MetadataImage, ControllerError> {
+pub(crate) fn decode_image(data: &[u8]) -> Result<MetadataImage, ControllerError> {
     let mut image = MetadataImage::new();
     if !data.is_empty() {
         let unreadable = |error: &dyn std::fmt::Display| {

@@ -33,7 +33,7 @@ const QUEUE_MAX: usize = 512;
 
 /// The send queues of all other members.
 #[derive(Default)]
-pub struct Peers {
+pub(crate) struct Peers {
     queues: RefCell<BTreeMap<BrokerId, Rc<Queue>>>,
 }
 
@@ -50,7 +50,12 @@ struct Queue {
 
 impl Peers {
     /// Queues a message for best-effort delivery.
-    pub fn send<H: ControllerHost>(&self, shard: &Rc<H>, quorum: &Rc<Quorum<H>>, message: QuorumMessage) {
+    pub(crate) fn send<H: ControllerHost>(
+        &self,
+        shard: &Rc<H>,
+        quorum: &Rc<Quorum<H>>,
+        message: QuorumMessage,
+    ) {
         let to = message.to();
         let queue = Rc::clone(self.queues.borrow_mut().entry(to).or_insert_with(|| {
             let queue = Rc::new(Queue::default());
@@ -67,20 +72,20 @@ impl Peers {
 
     /// Dials a member immediately if the last attempt has failed: it has just sent a request that cannot
     /// wait.
-    pub fn redial(&self, member: BrokerId) {
+    pub(crate) fn redial(&self, member: BrokerId) {
         if let Some(queue) = self.queues.borrow().get(&member) {
             queue.redial.notify_waiters();
         }
     }
 
     /// The members with an open outbound link.
-    pub fn connected_members(&self) -> Vec<BrokerId> {
+    pub(crate) fn connected_members(&self) -> Vec<BrokerId> {
         let queues = self.queues.borrow();
         queues.iter().filter(|(_, queue)| queue.is_connected.get()).map(|(id, _)| *id).collect()
     }
 
     /// The members that refuse connections, and since when.
-    pub fn down_members(&self) -> Vec<(BrokerId, MonotonicMs)> {
+    pub(crate) fn down_members(&self) -> Vec<(BrokerId, MonotonicMs)> {
         let queues = self.queues.borrow();
         queues.iter().filter_map(|(id, queue)| queue.down_since_ms.get().map(|since| (*id, since))).collect()
     }

@@ -10,7 +10,7 @@ use super::host::ControllerHost;
 use super::quorum::Quorum;
 
 /// Applies the records on every shard, and waits for all of them.
-pub async fn records_to_all_shards<H: ControllerHost>(
+pub(crate) async fn records_to_all_shards<H: ControllerHost>(
     shard: &Rc<H>,
     records: Arc<[MetadataRecord]>,
 ) -> Result<(), ControllerError> {
@@ -23,7 +23,7 @@ pub async fn records_to_all_shards<H: ControllerHost>(
 
 /// Replaces every shard's image with a snapshot, after this node has fallen behind the start of the quorum's
 /// log.
-pub async fn image_to_all_shards<H: ControllerHost>(
+pub(crate) async fn image_to_all_shards<H: ControllerHost>(
     shard: &Rc<H>,
     image: MetadataImage,
 ) -> Result<(), ControllerError> {
@@ -39,7 +39,7 @@ pub async fn image_to_all_shards<H: ControllerHost>(
 }
 
 /// Broadcasts every change of the quorum leader to all shards.
-pub async fn broadcast_leadership<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) {
+pub(crate) async fn broadcast_leadership<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) {
     loop {
         let current = quorum.leadership();
         let update = move |shard: &Rc<H>| {

@@ -30,7 +30,7 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 ///
 /// Errors are mapped as in Kafka's `CoordinatorOperationExceptionHelper`, except that a storage failure is
 /// COORDINATOR_NOT_AVAILABLE instead of NOT_COORDINATOR.
-pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
+pub(crate) fn append<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: &Partition<H, C>,
     records: &[C::Record<'static>],

@@ -16,12 +16,12 @@ use crate::data::leader_log::Appended;
 const APPEND_ATTEMPTS_MAX: usize = 3;
 
 /// A reply, and the append that must be committed before it is sent.
-pub type PendingReply<H, C> =
+pub(crate) type PendingReply<H, C> =
     (<C as Coordinator>::Reply, Option<Appended<<H as crate::replication::Host>::Disk>>);
 
 /// Updates the coordinator's view of the metadata, then runs `decision` and executes its output. Returns the
 /// reply for `caller_token`, if the output has one.
-pub fn decide<H: CoordinatorHost<C>, C: Coordinator>(
+pub(crate) fn decide<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: &Partition<H, C>,
     coordinator: &mut C,
@@ -38,7 +38,7 @@ pub fn decide<H: CoordinatorHost<C>, C: Coordinator>(
 }
 
 /// Delivers an event to a partition's coordinator, once it is loaded and the store has capacity.
-pub fn enqueue_event<H: CoordinatorHost<C>, C: Coordinator>(
+pub(crate) fn enqueue_event<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: Rc<Partition<H, C>>,
     event: CoordinatorEvent<C>,

@@ -64,7 +64,10 @@ pub struct LoadReport {
 
 /// Spawns a task that loads the partitions sequentially. A failure is logged, and leaves its partition
 /// without a coordinator.
-pub fn spawn<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, partitions: Vec<Rc<Partition<H, C>>>) {
+pub(crate) fn spawn<H: CoordinatorHost<C>, C: Coordinator>(
+    host: &Rc<H>,
+    partitions: Vec<Rc<Partition<H, C>>>,
+) {
     if !partitions.is_empty() {
         host.spawn(load_all(Rc::clone(host), partitions).boxed_local());
     }

@@ -42,7 +42,7 @@ impl CoordinatorTimer {
 }
 
 /// Ticks coordinators at their deadlines, until the shard closes.
-pub async fn run<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>) {
+pub(crate) async fn run<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>) {
     let timer = &host.coordinators().timer;
     while !host.is_closing() {
         // Deadlines that are scheduled during this pass trigger another one.

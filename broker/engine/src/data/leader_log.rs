@@ -131,7 +131,7 @@ pub enum AckError {
 }
 
 /// The appends of one request that await acknowledgement.
-pub struct PendingAcks<D: Disk> {
+pub(crate) struct PendingAcks<D: Disk> {
     /// The latest journal commit that must be durable locally.
     commit: Option<CommitSeq>,
     replicated: Few<ReplicatedAppend<D>>,
@@ -146,12 +146,12 @@ struct ReplicatedAppend<D: Disk> {
 }
 
 impl<D: Disk> PendingAcks<D> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         PendingAcks { commit: None, replicated: Few::new() }
     }
 
     /// Adds an append with its `index` in the request. Without `acks_all`, it only has to be durable locally.
-    pub fn add(&mut self, index: usize, appended: Appended<D>, acks_all: bool) {
+    pub(crate) fn add(&mut self, index: usize, appended: Appended<D>, acks_all: bool) {
         match appended.replica.filter(|_| acks_all) {
             None => self.commit = self.commit.max(Some(appended.outcome.commit)),
             Some(replica) => {
@@ -167,7 +167,7 @@ impl<D: Disk> PendingAcks<D> {
     ///
     /// # Errors
     /// The journal has failed, so the outcome of all appends is unknown.
-    pub fn acknowledged<H: Host<Disk = D>>(
+    pub(crate) fn acknowledged<H: Host<Disk = D>>(
         mut self,
         host: &Rc<H>,
         timeout: Duration,

@@ -29,7 +29,7 @@ pub(super) struct Followers {
 
 impl Followers {
     /// Starts the work that is due for the tiered logs that the shard does not lead.
-    pub fn tick<'a, H: RemoteHost>(
+    pub(crate) fn tick<'a, H: RemoteHost>(
         &mut self,
         host: &Rc<H>,
         logs: impl Iterator<Item = &'a PartitionLog<H::Disk>>,

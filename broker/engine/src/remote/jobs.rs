@@ -28,7 +28,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub fn is_abandoned(&self, now_ms: MonotonicMs) -> bool {
+    pub(crate) fn is_abandoned(&self, now_ms: MonotonicMs) -> bool {
         now_ms - self.polled_ms.get() > IDLE_TIMEOUT_MS
     }
 }
@@ -47,7 +47,7 @@ impl<T> Default for Jobs<T> {
 impl<T: Clone + 'static> Jobs<T> {
     /// Starts the job if `token` is new. Returns its result if it finishes within `POLL_TIMEOUT`, and the
     /// bytes read so far.
-    pub async fn poll(
+    pub(crate) async fn poll(
         &self,
         host: &impl RemoteHost,
         token: u64,

@@ -27,13 +27,13 @@ pub(super) struct ObjectWriter<'a, H> {
 }
 
 impl<'a, H: RemoteHost> ObjectWriter<'a, H> {
-    pub fn new(host: &'a H, name: String) -> Self {
+    pub(crate) fn new(host: &'a H, name: String) -> Self {
         Self::with_expected_size(host, name, 0)
     }
 
     /// Creates a writer for an object that may need more than [`PARTS_MAX`] parts of the default size. A part
     /// larger than the memory budget reserves the whole budget.
-    pub fn with_expected_size(host: &'a H, name: String, expected_bytes: u64) -> Self {
+    pub(crate) fn with_expected_size(host: &'a H, name: String, expected_bytes: u64) -> Self {
         let part_bytes = part_size(host.remote().settings.part_bytes, expected_bytes);
         ObjectWriter {
             host,
@@ -49,7 +49,7 @@ impl<'a, H: RemoteHost> ObjectWriter<'a, H> {
 
     /// Creates a writer outside the shard's budget. Compaction may take hours to fill a part, and must not
     /// block uploads.
-    pub fn with_own_budget(host: &'a H, name: String) -> Self {
+    pub(crate) fn with_own_budget(host: &'a H, name: String) -> Self {
         ObjectWriter {
             own_budget: Some(Budget::new(host.remote().settings.part_bytes as u64)),
             ..Self::new(host, name)
@@ -57,11 +57,11 @@ impl<'a, H: RemoteHost> ObjectWriter<'a, H> {
     }
 
     /// Returns the number of bytes written.
-    pub fn position(&self) -> u64 {
+    pub(crate) fn position(&self) -> u64 {
         self.position
     }
 
-    pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), RemoteError> {
+    pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), RemoteError> {
         let (remote, part_bytes) = (self.host.remote(), self.part_bytes);
         self.position += bytes.len() as u64;
         if self.position > PARTS_MAX * part_bytes as u64 {
@@ -112,7 +112,7 @@ impl<'a, H: RemoteHost> ObjectWriter<'a, H> {
         Ok(())
     }
 
-    pub async fn finish(mut self) -> Result<(), RemoteError> {
+    pub(crate) async fn finish(mut self) -> Result<(), RemoteError> {
         let last = self.take_part();
         let Some(mut upload) = self.upload else {
             return self.host.remote().bucket()?.put(&self.name, last).await;

@@ -29,7 +29,7 @@ pub(super) struct Pacer {
 
 impl Pacer {
     /// Accounts for copied bytes, and pauses if they complete a step.
-    pub async fn throttle(&self, host: &impl RemoteHost, bytes: usize) {
+    pub(crate) async fn throttle(&self, host: &impl RemoteHost, bytes: usize) {
         if self.completes_step(bytes, host.now_ms()) {
             let _gate = self.gate.lock().await;
             host.sleep(PAUSE).await;

@@ -46,7 +46,7 @@ pub(super) struct ManifestWriter<D: Disk> {
 
 impl<D: Disk> ManifestWriter<D> {
     /// Returns the log's writer, creating it if necessary. `None` unless this broker is the leader.
-    pub fn for_log(host: &impl RemoteHost<Disk = D>, log: &PartitionLog<D>) -> Option<Rc<Self>> {
+    pub(crate) fn for_log(host: &impl RemoteHost<Disk = D>, log: &PartitionLog<D>) -> Option<Rc<Self>> {
         let (epoch, mut writers) = (log.leadership_epoch()?, host.remote().writers.borrow_mut());
         if let Some(existing) =
             writers.get(&log.id()).filter(|existing| existing.epoch == epoch && existing.log.is_same(log))
@@ -73,23 +73,23 @@ impl<D: Disk> ManifestWriter<D> {
         Some(writer)
     }
 
-    pub fn check_leadership(&self) -> Result<(), TieringError> {
+    pub(crate) fn check_leadership(&self) -> Result<(), TieringError> {
         (self.log.leadership_epoch() == Some(self.epoch)).then_some(()).ok_or(TieringError::Outdated)
     }
 
     /// Returns whether the log may have lost its tail and has no other replica.
-    pub fn has_lost_end(&self) -> bool {
+    pub(crate) fn has_lost_end(&self) -> bool {
         self.log.damage().is_incomplete && !self.log.is_replicated()
     }
 
     /// Estimates the bytes that have not been uploaded.
-    pub fn untiered_bytes(&self) -> u64 {
+    pub(crate) fn untiered_bytes(&self) -> u64 {
         let Some(manifest) = self.log.manifest() else { return 0 };
         let from = manifest.end.max(self.log.local_start_offset());
         self.log.available_bytes(from, self.log.offsets().log_end_offset, usize::MAX).unwrap_or(0) as u64
     }
 
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
         command: Command,
@@ -108,14 +108,14 @@ impl<D: Disk> ManifestWriter<D> {
     }
 
     /// Creates an empty manifest that starts at `log_start`.
-    pub fn new_manifest(&self, host: &impl RemoteHost, log_start: Offset) -> Manifest {
+    pub(crate) fn new_manifest(&self, host: &impl RemoteHost, log_start: Offset) -> Manifest {
         let tiering_epoch = self.log.config().tiering_epoch;
         let generation = Manifest::new_generation(tiering_epoch, host.random_bits());
         Manifest { tiering_epoch, ..Manifest::new(generation, self.epoch, log_start) }
     }
 
     /// Opens the manifest, which fences earlier writers. Stores `initial` if the catalog has no manifest.
-    pub async fn fence_others(
+    pub(crate) async fn fence_others(
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
         initial: Manifest,
@@ -178,7 +178,7 @@ impl<D: Disk> ManifestWriter<D> {
 
     /// Commits a change to the manifest. `change` returns the objects that it dropped, or `None` if it no
     /// longer applies.
-    pub async fn commit(
+    pub(crate) async fn commit(
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
         change: impl FnOnce(&mut Manifest) -> Option<Vec<ObjectId>>,
@@ -195,7 +195,7 @@ impl<D: Disk> ManifestWriter<D> {
     }
 
     /// Returns the open manifest, which matches the catalog's unless a later leader has opened it.
-    pub async fn current(&self) -> Result<Rc<Manifest>, TieringError> {
+    pub(crate) async fn current(&self) -> Result<Rc<Manifest>, TieringError> {
         if self.failures.get() > 0 && !self.is_open.get() {
             return Err(TieringError::Outdated);
         }
@@ -206,14 +206,14 @@ impl<D: Disk> ManifestWriter<D> {
 
     /// Forces the next command to reopen the manifest with a new writer number, which orphans uploaded
     /// objects that were not added.
-    pub async fn invalidate(&self) {
+    pub(crate) async fn invalidate(&self) {
         let _lock = self.command_lock.lock().await;
         self.is_open.set(false);
     }
 
     /// Deletes the remote part of a log whose tiering was disabled. Keeps the chunks unless the tiering epoch
     /// has increased, because the metadata may only be missing the record that enabled tiering.
-    pub async fn remove(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<(), TieringError> {
+    pub(crate) async fn remove(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<(), TieringError> {
         let _lock = self.command_lock.lock().await;
         self.log.set_manifest(None);
         if host.remote().catalogs.topic().is_some()

@@ -38,12 +38,16 @@ pub(super) struct Peers<'a, H: ControllerHost> {
 }
 
 impl<'a, H: ControllerHost> Peers<'a, H> {
-    pub fn new(shard: &'a Rc<H>, links: &'a RpcClient<H::PeerLink>, log: &'a PartitionLog<H::Disk>) -> Self {
+    pub(crate) fn new(
+        shard: &'a Rc<H>,
+        links: &'a RpcClient<H::PeerLink>,
+        log: &'a PartitionLog<H::Disk>,
+    ) -> Self {
         Peers { shard, links, log, unresponsive: RefCell::default(), failed: RefCell::default() }
     }
 
     /// Returns the replicas that could not be read, and so may have the missing records.
-    pub fn uncertain(&self) -> Vec<BrokerId> {
+    pub(crate) fn uncertain(&self) -> Vec<BrokerId> {
         self.unresponsive.borrow().union(&self.failed.borrow()).copied().collect()
     }
 

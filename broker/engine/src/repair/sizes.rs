@@ -26,7 +26,7 @@ pub(super) struct PartitionSizes(BTreeMap<String, BTreeMap<i32, u64>>);
 
 impl PartitionSizes {
     /// Returns the partition's size in bytes, or 0 if it is unknown.
-    pub fn get(&self, topic: &str, partition: i32) -> u64 {
+    pub(crate) fn get(&self, topic: &str, partition: i32) -> u64 {
         self.0.get(topic).and_then(|topic| topic.get(&partition)).copied().unwrap_or_default()
     }
 }

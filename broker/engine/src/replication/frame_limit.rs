@@ -25,12 +25,12 @@ pub(super) struct FrameLimit {
 
 impl FrameLimit {
     /// Returns the largest frame size that the follower is expected to accept.
-    pub fn max_bytes(&self) -> usize {
+    pub(crate) fn max_bytes(&self) -> usize {
         let peer_limit = self.limits.map_or(usize::MAX, |limits| limits.peer);
         self.suspect.map_or(peer_limit, |(bytes, _)| peer_limit.min(bytes - 1))
     }
 
-    pub fn on_link_opened(&mut self, limits: FrameLimits) {
+    pub(crate) fn on_link_opened(&mut self, limits: FrameLimits) {
         self.limits = Some(limits);
         self.largest_in_flight = 0;
         if limits.is_advertised {
@@ -38,7 +38,7 @@ impl FrameLimit {
         }
     }
 
-    pub fn on_link_closed(&mut self, now_ms: MonotonicMs) {
+    pub(crate) fn on_link_closed(&mut self, now_ms: MonotonicMs) {
         let is_advertised = self.limits.is_some_and(|limits| limits.is_advertised);
         if !is_advertised && self.largest_in_flight > NORMAL_FRAME_BYTES {
             self.suspect = Some((self.largest_in_flight, now_ms));
@@ -46,17 +46,17 @@ impl FrameLimit {
         self.largest_in_flight = 0;
     }
 
-    pub fn on_sent(&mut self, bytes: usize) {
+    pub(crate) fn on_sent(&mut self, bytes: usize) {
         self.largest_in_flight = self.largest_in_flight.max(bytes);
     }
 
     /// Records that the follower has acknowledged all frames sent.
-    pub fn on_all_acked(&mut self) {
+    pub(crate) fn on_all_acked(&mut self) {
         self.largest_in_flight = 0;
     }
 
     /// Expires the suspect frame size.
-    pub fn tick(&mut self, now_ms: MonotonicMs) {
+    pub(crate) fn tick(&mut self, now_ms: MonotonicMs) {
         self.suspect = self.suspect.filter(|(_, since_ms)| now_ms - *since_ms < SUSPECT_EXPIRY_MS);
     }
 }

@@ -30,9 +30,9 @@ const KIND_REPLIES: u8 = 2;
 /// The kind and the partition count.
 const APPENDS_HEADER_BYTES: usize = 5;
 /// The per-partition overhead of an appends frame.
-pub const PARTITION_HEADER_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 4 + 8 * 4 + 4;
+pub(crate) const PARTITION_HEADER_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 4 + 8 * 4 + 4;
 /// The partition index and length before each seed.
-pub const SEED_HEADER_BYTES: usize = 8;
+pub(crate) const SEED_HEADER_BYTES: usize = 8;
 /// The kind, the stored bytes and the partition count.
 const REPLIES_HEADER_BYTES: usize = 13;
 const REPLY_BYTES_MIN: usize = 16 + 4 + 8 + 4 + 1;
@@ -46,7 +46,7 @@ const BODY_LOG_START: u8 = 4;
 /// The error for a frame that cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed replication frame: {0}")]
-pub struct MalformedFrame(pub &'static str);
+pub(crate) struct MalformedFrame(pub &'static str);
 
 /// One partition's part of a decoded appends frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub struct PartitionReply {
 
 /// A frame of replies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Replies {
+pub(crate) struct Replies {
     /// Flow control credit: the bytes of appends frames processed since the last replies frame.
     pub stored_bytes: u64,
     /// The replies, in the order in which they were produced.
@@ -79,7 +79,7 @@ pub struct Replies {
 
 /// Builds an appends frame without copying the batches.
 #[derive(Debug, Default)]
-pub struct AppendsBuilder {
+pub(crate) struct AppendsBuilder {
     partition_headers: BytesMut,
     partitions: u32,
     batches: Vec<Bytes>,
@@ -89,7 +89,7 @@ pub struct AppendsBuilder {
 
 impl AppendsBuilder {
     /// Adds a partition.
-    pub fn put(
+    pub(crate) fn put(
         &mut self,
         id: TopicIdPartition,
         append: &Append,
@@ -114,24 +114,24 @@ impl AppendsBuilder {
     }
 
     /// Adds an encoded [`Seed`] to the last partition.
-    pub fn put_seed(&mut self, seed: &[u8]) {
+    pub(crate) fn put_seed(&mut self, seed: &[u8]) {
         self.seeds.put_u32(self.partitions - 1);
         self.seeds.put_u32(seed.len() as u32);
         self.seeds.extend_from_slice(seed);
         self.bytes += SEED_HEADER_BYTES + seed.len();
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.partitions == 0
     }
 
     /// Returns the size of the encoded frame.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         APPENDS_HEADER_BYTES + self.partition_headers.len() + self.bytes
     }
 
     /// Returns the frame as slices: the headers, the batches and any seeds.
-    pub fn finish(self) -> Vec<Bytes> {
+    pub(crate) fn finish(self) -> Vec<Bytes> {
         let mut header = BytesMut::with_capacity(APPENDS_HEADER_BYTES + self.partition_headers.len());
         header.put_u8(KIND_APPENDS);
         header.put_u32(self.partitions);
@@ -144,7 +144,7 @@ impl AppendsBuilder {
 }
 
 /// Decodes an appends frame. The batches are slices of `frame`.
-pub fn decode_appends(mut frame: Bytes) -> Result<Vec<PartitionAppends>, MalformedFrame> {
+pub(crate) fn decode_appends(mut frame: Bytes) -> Result<Vec<PartitionAppends>, MalformedFrame> {
     let truncated = MalformedFrame("truncated");
     if frame.try_get_u8().map_err(|_| truncated)? != KIND_APPENDS {
         return Err(MalformedFrame("expected appends"));
@@ -194,11 +194,11 @@ pub fn decode_appends(mut frame: Bytes) -> Result<Vec<PartitionAppends>, Malform
 }
 
 /// Returns how many replies are guaranteed to fit in a frame of this size, but at least 1.
-pub fn max_replies(frame_bytes: usize) -> usize {
+pub(crate) fn max_replies(frame_bytes: usize) -> usize {
     (frame_bytes.saturating_sub(REPLIES_HEADER_BYTES) / REPLY_BYTES_MAX).max(1)
 }
 
-pub fn encode_replies(replies: &Replies) -> Bytes {
+pub(crate) fn encode_replies(replies: &Replies) -> Bytes {
     let mut out = BytesMut::with_capacity(REPLIES_HEADER_BYTES + replies.replies.len() * REPLY_BYTES_MAX);
     out.put_u8(KIND_REPLIES);
     out.put_u64(replies.stored_bytes);
@@ -229,7 +229,7 @@ pub fn encode_replies(replies: &Replies) -> Bytes {
     out.freeze()
 }
 
-pub fn decode_replies(mut frame: Bytes) -> Result<Replies, MalformedFrame> {
+pub(crate) fn decode_replies(mut frame: Bytes) -> Result<Replies, MalformedFrame> {
     let truncated = |_| MalformedFrame("truncated");
     if frame.try_get_u8().map_err(truncated)? != KIND_REPLIES {
         return Err(MalformedFrame("expected replies"));

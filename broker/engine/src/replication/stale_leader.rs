@@ -25,7 +25,7 @@ use super::hosted_replica::HostedReplica;
 use super::replicas::notify_role_changed;
 
 /// Sets the brokers that are unreachable. The set must be empty while an active controller is reachable.
-pub fn set_unreachable<H: Host>(host: &Rc<H>, brokers: BTreeSet<BrokerId>) {
+pub(crate) fn set_unreachable<H: Host>(host: &Rc<H>, brokers: BTreeSet<BrokerId>) {
     let replicas = host.replicas();
     if *replicas.unreachable.borrow() == brokers {
         return;

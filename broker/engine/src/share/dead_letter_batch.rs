@@ -46,7 +46,7 @@ pub(super) struct DeadLetters {
 
 impl DeadLetters {
     /// Returns the batch, and the offset below which it covers all due records.
-    pub fn build(&self, max_bytes: usize) -> Result<(BatchBuilder, i64), BatchError> {
+    pub(crate) fn build(&self, max_bytes: usize) -> Result<(BatchBuilder, i64), BatchError> {
         let (mut builder, end) = (BatchBuilder::new(BatchOptions::default()), self.read.next_offset.0);
         let due = self
             .due

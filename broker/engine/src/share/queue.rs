@@ -64,7 +64,7 @@ pub(super) struct Queue<D: Disk> {
 }
 
 impl<D: Disk> Queue<D> {
-    pub fn new(group: Arc<str>, log: PartitionLog<D>, leader_epoch: LeaderEpoch) -> Self {
+    pub(crate) fn new(group: Arc<str>, log: PartitionLog<D>, leader_epoch: LeaderEpoch) -> Self {
         Queue {
             group,
             log,
@@ -89,13 +89,13 @@ impl<D: Disk> Queue<D> {
         }
     }
 
-    pub fn inspect<R>(&self, inspect: impl FnOnce(&SharePartition) -> R) -> Option<R> {
+    pub(crate) fn inspect<R>(&self, inspect: impl FnOnce(&SharePartition) -> R) -> Option<R> {
         self.core.borrow().as_ref().map(inspect)
     }
 
     /// Updates the state, and wakes the tasks and fetches that can then proceed. Returns `None` if no state
     /// is loaded.
-    pub fn update<R>(
+    pub(crate) fn update<R>(
         &self,
         host: &impl ShareHost,
         update: impl FnOnce(&mut SharePartition) -> R,
@@ -155,11 +155,11 @@ impl<D: Disk> Queue<D> {
         self.handoff_until.get().filter(|_| !waiters.is_empty()).unwrap_or(MonotonicMs::NEVER)
     }
 
-    pub fn wake_all(&self) {
+    pub(crate) fn wake_all(&self) {
         self.waiters.take().iter().filter_map(Weak::upgrade).for_each(|waiter| waiter.wake());
     }
 
-    pub fn add_waiter(&self, signal: &Rc<WakeSignal>) {
+    pub(crate) fn add_waiter(&self, signal: &Rc<WakeSignal>) {
         let mut waiters = self.waiters.borrow_mut();
         if waiters.len() > 2 * self.holders.borrow().len() {
             waiters.retain(|waiter| waiter.strong_count() > 0);
@@ -168,24 +168,24 @@ impl<D: Disk> Queue<D> {
     }
 
     /// Returns the end offset that the group's isolation level allows it to read.
-    pub fn readable_end(&self, config: &ShareConfig) -> i64 {
+    pub(crate) fn readable_end(&self, config: &ShareConfig) -> i64 {
         let offsets = self.log.offsets();
         if config.is_read_committed { offsets.last_stable_offset.0 } else { offsets.high_watermark.0 }
     }
 
     /// Returns the first range at or above `from` that can be acquired now.
-    pub fn next_acquirable(&self, from: i64) -> Option<Range<i64>> {
+    pub(crate) fn next_acquirable(&self, from: i64) -> Option<Range<i64>> {
         let run = self.inspect(|core| core.next_acquirable(from..self.readable_end(core.config())))?;
         run.filter(|_| !self.is_write_failing.get() && !self.last_read_was_empty.get())
     }
 
     /// Whether the session may acquire records.
-    pub fn admits(&self, holder: &Holder) -> bool {
+    pub(crate) fn admits(&self, holder: &Holder) -> bool {
         let write = self.holders.borrow().get(&holder.id).copied();
         !holder.is_closed() && write.is_some_and(|(_, write)| write <= self.confirmed_write.get())
     }
 
-    pub fn add_holder(&self, host: &impl ShareHost, holder: &Holder) {
+    pub(crate) fn add_holder(&self, host: &impl ShareHost, holder: &Holder) {
         let assignment = holder.assignment_version();
         if !holder.is_closed()
             && self.holders.borrow().get(&holder.id).is_none_or(|entry| entry.0 != assignment)
@@ -195,17 +195,17 @@ impl<D: Disk> Queue<D> {
         }
     }
 
-    pub fn remove_holder(&self, host: &impl ShareHost, holder: &Holder) {
+    pub(crate) fn remove_holder(&self, host: &impl ShareHost, holder: &Holder) {
         if self.holders.borrow_mut().remove(&holder.id).is_some() {
             self.update(host, |core| core.release_all(holder.id, host.now_ms()));
         }
     }
 
-    pub fn has_holders(&self) -> bool {
+    pub(crate) fn has_holders(&self) -> bool {
         !self.holders.borrow().is_empty()
     }
 
-    pub fn config(&self, host: &impl ShareHost) -> ShareConfig {
+    pub(crate) fn config(&self, host: &impl ShareHost) -> ShareConfig {
         let mut config =
             ShareConfig::from_configs(host.image().group_configs(&self.group), host.groups().config());
         if host.queues().is_full() {
@@ -215,7 +215,7 @@ impl<D: Disk> Queue<D> {
     }
 
     /// Applies changes of leadership and configs. Returns whether the queue is still open.
-    pub fn refresh(&self, host: &impl ShareHost<Disk = D>) -> bool {
+    pub(crate) fn refresh(&self, host: &impl ShareHost<Disk = D>) -> bool {
         let (image, id) = (host.image(), self.log.id());
         let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
         let is_leader = state
@@ -237,7 +237,7 @@ impl<D: Disk> Queue<D> {
     }
 
     /// Unloads the queue. The next fetch reloads the stored state.
-    pub fn close(&self, host: &impl ShareHost) {
+    pub(crate) fn close(&self, host: &impl ShareHost) {
         if self.is_closed.replace(true) {
             return;
         }

@@ -21,7 +21,7 @@ type Key = (TopicIdPartition, Producer);
 /// The lowest sequence numbers of one shard. Entries are kept in two generations, and the older generation
 /// expires as a whole.
 #[derive(Debug, Default)]
-pub struct LowestSequences {
+pub(crate) struct LowestSequences {
     current: HashMap<Key, i32>,
     previous: HashMap<Key, i32>,
     current_since_ms: MonotonicMs,
@@ -29,7 +29,7 @@ pub struct LowestSequences {
 
 impl LowestSequences {
     /// Records a batch's sequence number, and returns the sequence number that must be appended first.
-    pub fn observe(&mut self, key: Key, sequence: i32, now_ms: MonotonicMs) -> i32 {
+    pub(crate) fn observe(&mut self, key: Key, sequence: i32, now_ms: MonotonicMs) -> i32 {
         let age_ms = now_ms - self.current_since_ms;
         if age_ms >= GENERATION_MS || self.current.len() >= GENERATION_ENTRIES_MAX {
             self.previous = std::mem::take(&mut self.current);
@@ -47,7 +47,7 @@ impl LowestSequences {
     }
 
     /// Removes a producer once the log checks its sequence numbers.
-    pub fn remove(&mut self, key: Key) {
+    pub(crate) fn remove(&mut self, key: Key) {
         self.current.remove(&key);
         self.previous.remove(&key);
     }

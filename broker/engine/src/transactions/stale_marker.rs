@@ -30,7 +30,11 @@ pub(super) struct ProducerView {
 }
 
 impl ProducerView {
-    pub fn load<H: TransactionHost>(host: &H, partition: TopicIdPartition, producer_id: i64) -> Option<Self> {
+    pub(crate) fn load<H: TransactionHost>(
+        host: &H,
+        partition: TopicIdPartition,
+        producer_id: i64,
+    ) -> Option<Self> {
         let (log, id) = (host.store().partition(&partition)?, ProducerId(producer_id));
         Some(ProducerView { epoch: log.producer_epoch(id)?, open: log.open_transaction(id) })
     }

@@ -39,7 +39,7 @@ pub(crate) enum TrafficClass {
 }
 
 impl TrafficClass {
-    pub fn from_request(request: &Request) -> TrafficClass {
+    pub(crate) fn from_request(request: &Request) -> TrafficClass {
         match (request.method.as_str(), &Request::segments(&request.path)[..]) {
             ("GET", ["v1", "topics", _, "records", ..] | ["kafka", .., "records"]) => TrafficClass::Consume,
             ("POST", [.., "records"] | ["topics", ..] | ["kafka", "topics", ..]) => TrafficClass::Produce,

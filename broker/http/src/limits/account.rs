@@ -59,7 +59,7 @@ impl State {
 pub(crate) struct Account(Mutex<State>);
 
 impl Account {
-    pub fn new(tenant: Tenant) -> Arc<Account> {
+    pub(crate) fn new(tenant: Tenant) -> Arc<Account> {
         let (memory, last_used) = (MEMORY.empty(tenant), Instant::now());
         Arc::new(Account(Mutex::new(State {
             memory,
@@ -76,18 +76,18 @@ impl Account {
     }
 
     /// Runs `task` with this as its current account.
-    pub fn run<F: Future>(self: Arc<Account>, task: F) -> impl Future<Output = F::Output> {
+    pub(crate) fn run<F: Future>(self: Arc<Account>, task: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self, task)
     }
 
     /// The time of last use; `None` while the connection has an admitted request or an unsent large response.
-    pub fn idle_since(&self) -> Option<Instant> {
+    pub(crate) fn idle_since(&self) -> Option<Instant> {
         let state = self.lock();
         (!state.has_ticket()).then_some(state.last_used)
     }
 
     /// How long the connection has been unused. A request in progress counts as use.
-    pub fn idle_time(&self, now: Instant) -> Duration {
+    pub(crate) fn idle_time(&self, now: Instant) -> Duration {
         let mut state = self.lock();
         if state.is_handling || state.has_ticket() {
             state.last_used = now;

@@ -20,33 +20,33 @@ struct Connection {
     task: AbortHandle,
 }
 
-pub struct Connections {
+pub(crate) struct Connections {
     pool: &'static FairPool,
     open: RefCell<BTreeMap<u64, Connection>>,
     next_id: Cell<u64>,
 }
 
 impl Connections {
-    pub fn new(pool: &'static FairPool) -> Rc<Connections> {
+    pub(crate) fn new(pool: &'static FairPool) -> Rc<Connections> {
         Rc::new(Connections { pool, open: RefCell::default(), next_id: Cell::new(0) })
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.open.borrow().len()
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.count() >= self.pool.capacity()
     }
 
     /// Counts a connection that is closed at a limit.
-    pub fn count_rejection(&self) {
+    pub(crate) fn count_rejection(&self) {
         self.pool.reject(LimitError::Exhausted(self.pool.name));
     }
 
     /// Closes the longest idle connection of the address that has the most idle ones. Returns false if none
     /// is idle.
-    pub fn evict(&self) -> bool {
+    pub(crate) fn evict(&self) -> bool {
         self.count_rejection();
         let (mut open, mut by_address) = (self.open.borrow_mut(), BTreeMap::new());
         for (id, connection) in open.iter() {
@@ -61,7 +61,7 @@ impl Connections {
 
     /// Closes the connections that stay idle for `timeout`. One sweep costs less than a timer for each
     /// request.
-    pub async fn close_idle(self: Rc<Self>, timeout: Duration) {
+    pub(crate) async fn close_idle(self: Rc<Self>, timeout: Duration) {
         loop {
             tokio::time::sleep(timeout / 3).await;
             let (mut open, now) = (self.open.borrow_mut(), Instant::now());
@@ -71,7 +71,7 @@ impl Connections {
     }
 
     /// Spawns `serve` with an account of its own. It runs until it ends or is evicted.
-    pub fn spawn(self: &Rc<Self>, address: Tenant, serve: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn(self: &Rc<Self>, address: Tenant, serve: impl Future<Output = ()> + 'static) {
         let (id, account) = (self.next_id.replace(self.next_id.get() + 1), Account::new(address));
         let (connections, serve) = (Rc::clone(self), Arc::clone(&account).run(serve));
         let task = tokio::task::spawn_local(

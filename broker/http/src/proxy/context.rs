@@ -23,24 +23,24 @@ use crate::schema_store::{self, Freshness};
 use crate::state::Admin;
 
 /// The maximum number of records in a request or a response.
-pub const RECORDS_MAX: usize = 10_000;
+pub(crate) const RECORDS_MAX: usize = 10_000;
 const QUOTA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of the proxy's thread.
-pub struct Proxy {
+pub(crate) struct Proxy {
     pub(super) admin: &'static Admin,
     producer: Rc<Producer>,
 }
 
 impl Proxy {
-    pub fn new(admin: &'static Admin) -> Proxy {
+    pub(crate) fn new(admin: &'static Admin) -> Proxy {
         Proxy { admin, producer: Rc::default() }
     }
 }
 
 /// How a request names a schema.
-pub enum SchemaChoice<'a> {
+pub(crate) enum SchemaChoice<'a> {
     Id(i32),
     Version(Selector),
     /// A schema type and a schema text to register.
@@ -48,12 +48,12 @@ pub enum SchemaChoice<'a> {
 }
 
 #[derive(Clone)]
-pub struct Context {
+pub(crate) struct Context {
     pub proxy: Rc<Proxy>,
     pub caller: Caller,
 }
 
-pub fn check_count(records: usize) -> Result<(), Response> {
+pub(crate) fn check_count(records: usize) -> Result<(), Response> {
     match records {
         0 => Err(Response::error(422, "the request has no records")),
         1..=RECORDS_MAX => Ok(()),
@@ -62,37 +62,37 @@ pub fn check_count(records: usize) -> Result<(), Response> {
 }
 
 /// Parses a body as JSON, and returns it with its memory charge.
-pub async fn parse_json(body: &[u8]) -> Result<(Json, Option<Share>), Response> {
+pub(crate) async fn parse_json(body: &[u8]) -> Result<(Json, Option<Share>), Response> {
     let bytes = limits::parsed_bytes(body);
     let memory = if bytes > account::FREE_BYTES { Some(account::wait_for(bytes).await?) } else { None };
     Ok((Json::parse(body).map_err(|error| Response::error(400, error.to_string()))?, memory))
 }
 
 /// An optional integer member.
-pub fn integer<T: std::str::FromStr>(json: &Json, key: &str) -> Result<Option<T>, Response> {
+pub(crate) fn integer<T: std::str::FromStr>(json: &Json, key: &str) -> Result<Option<T>, Response> {
     let read = |value: &Json| value.number().or_else(|| value.as_str()?.parse().ok());
     json.get_non_null(key)
         .map(|value| read(value).ok_or_else(|| Response::error(400, format!("{key} must be an integer"))))
         .transpose()
 }
 
-pub fn base64(json: &Json) -> Result<Vec<u8>, Response> {
+pub(crate) fn base64(json: &Json) -> Result<Vec<u8>, Response> {
     json.as_str()
         .and_then(protocol::sasl::bearer::from_base64url)
         .ok_or_else(|| Response::error(400, "expected a string in base64"))
 }
 
 impl Context {
-    pub fn operator(&self) -> Operator<'_> {
+    pub(crate) fn operator(&self) -> Operator<'_> {
         Operator { admin: self.proxy.admin, caller: &self.caller }
     }
 
-    pub fn client(&self) -> Client<'_> {
+    pub(crate) fn client(&self) -> Client<'_> {
         self.operator().retrying_client(RETRY_TIMEOUT)
     }
 
     /// A stream calls this before each step, so that quotas and revoked credentials apply to it.
-    pub async fn readmit(&mut self, request: &Request) -> Result<(), Response> {
+    pub(crate) async fn readmit(&mut self, request: &Request) -> Result<(), Response> {
         loop {
             self.authenticate(request).await?;
             let Some(wait) = self.proxy.admin.throttles.remaining(&self.caller) else { return Ok(()) };
@@ -101,12 +101,12 @@ impl Context {
     }
 
     /// Checks the credentials again, after a wait.
-    pub async fn authenticate(&mut self, request: &Request) -> Result<(), Response> {
+    pub(crate) async fn authenticate(&mut self, request: &Request) -> Result<(), Response> {
         self.caller = guard::admit(self.proxy.admin, request, Port::Proxy).await?;
         Ok(())
     }
 
-    pub async fn topic(&self, operation: Operation, name: &str) -> Result<Arc<TopicImage>, Response> {
+    pub(crate) async fn topic(&self, operation: Operation, name: &str) -> Result<Arc<TopicImage>, Response> {
         self.caller.require(operation, ResourceType::Topic, name)?;
         self.proxy
             .admin
@@ -116,7 +116,7 @@ impl Context {
     }
 
     /// A missing topic is created as it would be for a Kafka producer.
-    pub async fn writable_topic(&self, name: &str) -> Result<Arc<TopicImage>, Response> {
+    pub(crate) async fn writable_topic(&self, name: &str) -> Result<Arc<TopicImage>, Response> {
         self.caller.require(Operation::Write, ResourceType::Topic, name)?;
         coord::names::validate(name).map_err(|error| Response::error(400, error.to_string()))?;
         if coord::names::is_internal(name) {
@@ -134,11 +134,19 @@ impl Context {
         self.topic(Operation::Write, name).await
     }
 
-    pub async fn send(&self, topic: &TopicImage, records: Vec<NewRecord>) -> Result<Vec<Delivery>, Response> {
+    pub(crate) async fn send(
+        &self,
+        topic: &TopicImage,
+        records: Vec<NewRecord>,
+    ) -> Result<Vec<Delivery>, Response> {
         self.proxy.producer.send(self.proxy.admin, &self.caller, topic, records).await
     }
 
-    pub async fn schema(&self, subject: &str, choice: SchemaChoice<'_>) -> Result<Arc<Version>, Response> {
+    pub(crate) async fn schema(
+        &self,
+        subject: &str,
+        choice: SchemaChoice<'_>,
+    ) -> Result<Arc<Version>, Response> {
         let (admin, caller) = (self.proxy.admin, &self.caller);
         let call = Call { admin, caller, query: &Query::default(), context: "" };
         if !matches!(choice, SchemaChoice::Id(_)) {
@@ -155,7 +163,7 @@ impl Context {
     }
 
     /// Replaces one part of each record, which is JSON text, with its encoding.
-    pub async fn encode(
+    pub(crate) async fn encode(
         &self,
         version: &Version,
         operation: schema_store::Operation,

@@ -10,17 +10,17 @@ use crate::http::Response;
 use crate::kafka::Positions;
 
 /// The next offset of each partition.
-pub type Offsets = BTreeMap<i32, i64>;
+pub(crate) type Offsets = BTreeMap<i32, i64>;
 
 fn tag(topic: &TopicImage) -> String {
     format!("{:08x}", crc32c::crc32c(topic.id.as_bytes()))
 }
 
-pub fn recreated(topic: &TopicImage) -> Response {
+pub(crate) fn recreated(topic: &TopicImage) -> Response {
     Response::error(409, format!("the cursor belongs to another topic, or '{}' was recreated", topic.name))
 }
 
-pub fn encode(topic: &TopicImage, offsets: &Offsets) -> String {
+pub(crate) fn encode(topic: &TopicImage, offsets: &Offsets) -> String {
     format!(
         "{}.{}",
         tag(topic),
@@ -28,7 +28,7 @@ pub fn encode(topic: &TopicImage, offsets: &Offsets) -> String {
     )
 }
 
-pub fn parse(topic: &TopicImage, text: &str) -> Result<Offsets, Response> {
+pub(crate) fn parse(topic: &TopicImage, text: &str) -> Result<Offsets, Response> {
     let (cursor_tag, positions) = text.split_once('.').unzip();
     let positions = if positions == Some("") {
         Positions::default()

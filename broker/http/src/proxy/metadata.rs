@@ -9,16 +9,16 @@ use super::producer::check_partition;
 use crate::http::Response;
 use crate::kafka;
 
-pub fn not_found() -> Response {
+pub(crate) fn not_found() -> Response {
     Response::error(404, "no route for this method and path; see docs/http-records.md")
 }
 
-pub fn partition_number(text: &str) -> Result<i32, Response> {
+pub(crate) fn partition_number(text: &str) -> Result<i32, Response> {
     text.parse().map_err(|_| Response::confluent_error(40402, "a partition must be an integer"))
 }
 
 /// Handles a GET request. The cluster id in `path` has already been checked.
-pub async fn describe(context: &Context, path: &[&str]) -> Result<Value, Response> {
+pub(crate) async fn describe(context: &Context, path: &[&str]) -> Result<Value, Response> {
     let cluster = |id: &str| json!({ "kind": "KafkaCluster", "cluster_id": id });
     let topics = async || {
         Ok::<Vec<_>, Response>(

@@ -18,5 +18,5 @@ mod v2;
 mod v2_body;
 mod v3;
 
-pub use context::Proxy;
-pub use routes::handle;
+pub(crate) use context::Proxy;
+pub(crate) use routes::handle;

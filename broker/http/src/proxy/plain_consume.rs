@@ -26,7 +26,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const PARTITIONS_PER_ID_MAX: usize = 64;
 
 /// `GET /v1/topics/TOPIC/records`
-pub async fn read(context: &Context, request: Request, name: &str) -> Result<Reply, Response> {
+pub(crate) async fn read(context: &Context, request: Request, name: &str) -> Result<Reply, Response> {
     request.query.check_known(&PARAMETERS)?;
     let seconds = request.query.get("wait").unwrap_or("0").trim_end_matches('s').parse().ok();
     let seconds = seconds.filter(|seconds| (0.0..=WAIT_SECONDS_MAX).contains(seconds));
@@ -47,7 +47,7 @@ pub async fn read(context: &Context, request: Request, name: &str) -> Result<Rep
     Ok(Response::new(200, "application/json", body).into())
 }
 
-pub fn wants_events(request: &Request) -> bool {
+pub(crate) fn wants_events(request: &Request) -> bool {
     request.method == hyper::Method::GET
         && request.header(header::ACCEPT).is_some_and(|types| types.contains(EVENT_STREAM))
 }
@@ -55,13 +55,13 @@ pub fn wants_events(request: &Request) -> bool {
 /// A transient error as a stream. `EventSource` reconnects when a stream ends, but gives up after any status
 /// other than 200. Each stream starts with an empty event id, so the client would lose its cursor unless
 /// `last_event_id` is repeated.
-pub fn failed_stream(error: &Response, last_event_id: Option<&str>) -> Response {
+pub(crate) fn failed_stream(error: &Response, last_event_id: Option<&str>) -> Response {
     let id = last_event_id.map_or(String::new(), |id| format!("id: {id}\n"));
     Response::new(200, EVENT_STREAM, id + &error_event(error))
 }
 
 /// The cursor of a client that reconnects.
-pub fn last_event_id(request: &Request) -> Option<&str> {
+pub(crate) fn last_event_id(request: &Request) -> Option<&str> {
     request.header("last-event-id").filter(|id| !id.is_empty())
 }
 
@@ -115,7 +115,11 @@ async fn next_events(reader: &mut Reader, request: &Request) -> Result<String, R
 }
 
 /// `POST /v1/groups/GROUP/offsets`: `{"topic": …, "cursor": …}`
-pub async fn commit(context: &Context, request: &mut Request, group: &str) -> Result<Response, Response> {
+pub(crate) async fn commit(
+    context: &Context,
+    request: &mut Request,
+    group: &str,
+) -> Result<Response, Response> {
     kafka::require(&context.caller, Operation::Read, ResourceType::Group, group)?;
     let (body, _memory) = parse_json(&request.body.read_all().await?).await?;
     let text = |key: &str| {

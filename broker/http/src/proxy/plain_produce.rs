@@ -14,7 +14,11 @@ use crate::schema_store::Operation;
 const PARAMETERS: [&str; 8] =
     ["key", "partition", "timestamp", "header", "tombstone", "schema", "key_schema", "message"];
 
-pub async fn produce(context: &Context, request: &mut Request, name: &str) -> Result<Response, Response> {
+pub(crate) async fn produce(
+    context: &Context,
+    request: &mut Request,
+    name: &str,
+) -> Result<Response, Response> {
     request.query.check_known(&PARAMETERS)?;
     let (template, topic) = (template(&request.query)?, context.writable_topic(name).await?);
     let (body, query) = (request.body.read_all().await?, &request.query);

@@ -35,7 +35,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Default)]
-pub struct NewRecord {
+pub(crate) struct NewRecord {
     pub partition: Option<i32>,
     pub timestamp: Option<i64>,
     pub key: Option<Vec<u8>>,
@@ -44,15 +44,15 @@ pub struct NewRecord {
 }
 
 impl NewRecord {
-    pub const OVERHEAD_BYTES: usize = 256;
+    pub(crate) const OVERHEAD_BYTES: usize = 256;
 
     /// Reserves memory for `count` records and their results, waiting if necessary. `bytes` is the size of
     /// each, excluding the request body.
-    pub async fn reserve(count: usize, bytes: usize) -> Result<(), Response> {
+    pub(crate) async fn reserve(count: usize, bytes: usize) -> Result<(), Response> {
         Ok(account::reserve(count * ((1 + COPIES) * bytes + RESULT_BYTES)).await?)
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
         NewRecord::OVERHEAD_BYTES
             + length(&self.key)
@@ -62,7 +62,7 @@ impl NewRecord {
 }
 
 /// The partition and offset of a produced record.
-pub type Delivery = Result<(i32, AppendInfo), Response>;
+pub(crate) type Delivery = Result<(i32, AppendInfo), Response>;
 
 struct PendingRecord {
     record: NewRecord,
@@ -82,13 +82,13 @@ struct PartitionQueue {
 }
 
 #[derive(Default)]
-pub struct Producer {
+pub(crate) struct Producer {
     queues: RefCell<HashMap<QueueKey, Rc<PartitionQueue>>>,
     requests: Cell<usize>,
 }
 
 /// Fails if a topic lacks a partition.
-pub fn check_partition(topic: &TopicImage, partition: i32) -> Result<i32, Response> {
+pub(crate) fn check_partition(topic: &TopicImage, partition: i32) -> Result<i32, Response> {
     match kafka::partition_indexes(topic).contains(&partition) {
         true => Ok(partition),
         false => Err(Response::confluent_error(
@@ -101,7 +101,7 @@ pub fn check_partition(topic: &TopicImage, partition: i32) -> Result<i32, Respon
 impl Producer {
     /// Produces with `acks=all`. All records without a key or partition go to one partition. The outer error
     /// means that no record was produced.
-    pub async fn send(
+    pub(crate) async fn send(
         self: &Rc<Self>,
         admin: &'static Admin,
         caller: &Caller,

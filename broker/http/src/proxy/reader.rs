@@ -34,12 +34,12 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether the reader is throttled, or a partition is unavailable.
-pub fn is_transient(error: &Response) -> bool {
+pub(crate) fn is_transient(error: &Response) -> bool {
     matches!(error.status, 429 | 503)
 }
 
 #[derive(Default)]
-pub struct Page {
+pub(crate) struct Page {
     /// The partition, offset and JSON of each record.
     pub records: Vec<(i32, i64, String)>,
     /// Offsets that retention has deleted before they were read.
@@ -81,7 +81,7 @@ struct LeaderFetch {
     is_queued: Cell<bool>,
 }
 
-pub struct Reader {
+pub(crate) struct Reader {
     pub context: Context,
     pub topic: Arc<TopicImage>,
     pub offsets: Offsets,
@@ -92,7 +92,7 @@ pub struct Reader {
 
 impl Reader {
     /// `resume_cursor` overrides the start position in the query.
-    pub async fn open(
+    pub(crate) async fn open(
         context: &Context,
         name: &str,
         query: &Query,
@@ -170,12 +170,12 @@ impl Reader {
         }
     }
 
-    pub fn cursor(&self) -> String {
+    pub(crate) fn cursor(&self) -> String {
         cursor::encode(&self.topic, &self.offsets)
     }
 
     /// The next records. An unavailable partition is reported only if no partition has any.
-    pub async fn next(&mut self, wait: Duration) -> Result<Page, Response> {
+    pub(crate) async fn next(&mut self, wait: Duration) -> Result<Page, Response> {
         let (started, mut page, mut fetch_wait) = (Instant::now(), Page::default(), Duration::ZERO);
         loop {
             let before = self.offsets.clone();

@@ -12,7 +12,7 @@ use crate::guard;
 use crate::http::{Reply, Request, Response};
 
 /// Handles a request to the proxy's port.
-pub async fn handle(proxy: Rc<Proxy>, request: Request) -> Reply {
+pub(crate) async fn handle(proxy: Rc<Proxy>, request: Request) -> Reply {
     let (admin, path) = (proxy.admin, request.path.clone());
     let (path, wants_events) = (Request::segments(&path), plain_consume::wants_events(&request));
     let last_event_id =

@@ -13,7 +13,7 @@ use crate::schema_store::Operation;
 const SCHEMA_FIELDS: [&str; 4] = ["key_schema", "key_schema_id", "value_schema", "value_schema_id"];
 
 /// `POST /topics/TOPIC[/partitions/PARTITION]`
-pub async fn produce(
+pub(crate) async fn produce(
     context: &Context,
     request: &mut Request,
     name: &str,

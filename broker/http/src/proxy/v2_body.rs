@@ -7,7 +7,7 @@ use super::context::RECORDS_MAX;
 
 /// Returns the body with an emptied `records` array, and the text of that array's elements, up to one more
 /// than the limit.
-pub fn split(body: &[u8]) -> (Vec<u8>, Vec<&[u8]>) {
+pub(crate) fn split(body: &[u8]) -> (Vec<u8>, Vec<&[u8]>) {
     let (mut envelope, mut records, mut scanner) = (Vec::new(), Vec::new(), Scanner::default());
     // `start` is the first byte that is in neither result yet. `member_start` follows the last bracket or
     // comma of the outer object.

@@ -69,7 +69,7 @@ struct Upload {
 }
 
 /// `POST /v3/clusters/CLUSTER/topics/TOPIC/records`
-pub async fn produce(
+pub(crate) async fn produce(
     context: &Context,
     request: Request,
     cluster_id: &str,

@@ -10,7 +10,7 @@ use crate::access::Caller;
 use crate::http::{Query, Response};
 use crate::state::Admin;
 
-pub type HandlerResult = Result<Value, Response>;
+pub(crate) type HandlerResult = Result<Value, Response>;
 
 impl From<Error> for Response {
     fn from(error: Error) -> Response {
@@ -19,7 +19,7 @@ impl From<Error> for Response {
 }
 
 #[derive(Clone, Copy)]
-pub struct Call<'a> {
+pub(crate) struct Call<'a> {
     pub admin: &'a Admin,
     pub caller: &'a Caller,
     pub query: &'a Query,
@@ -28,13 +28,13 @@ pub struct Call<'a> {
 }
 
 impl Call<'_> {
-    pub fn qualify(&self, name: &str) -> String {
+    pub(crate) fn qualify(&self, name: &str) -> String {
         subject::qualify(name, self.context)
     }
 
     /// Resolves a name to its subject. An alias grants no access, and is followed only for a caller that may
     /// describe it.
-    pub fn subject(&self, name: &str) -> String {
+    pub(crate) fn subject(&self, name: &str) -> String {
         let subject = self.qualify(name);
         if self.caller.may_describe_subject(&subject) {
             self.admin.schemas.read(|state| state.resolve_alias(&subject))
@@ -44,11 +44,11 @@ impl Call<'_> {
     }
 
     /// Requires a permission on the subject's topic.
-    pub fn require(&self, operation: Operation, subject: &str) -> Result<(), Response> {
+    pub(crate) fn require(&self, operation: Operation, subject: &str) -> Result<(), Response> {
         self.caller.require(operation, ResourceType::Topic, subject::topic_of(subject))
     }
 
-    pub fn deleted(&self) -> DeletedFilter {
+    pub(crate) fn deleted(&self) -> DeletedFilter {
         match (self.query.flag("deletedOnly"), self.query.flag("deleted")) {
             (true, _) => DeletedFilter::Only,
             (_, true) => DeletedFilter::Included,
@@ -57,7 +57,7 @@ impl Call<'_> {
     }
 
     /// A version that the caller may read, directly or as a reference.
-    pub fn version(
+    pub(crate) fn version(
         &self,
         subject: &str,
         selector: Selector,
@@ -71,13 +71,13 @@ impl Call<'_> {
     }
 
     /// The parameters `offset` and `limit`. A negative limit means unlimited.
-    pub fn window(&self) -> Result<(usize, usize), Response> {
+    pub(crate) fn window(&self) -> Result<(usize, usize), Response> {
         let limit = self.query.number::<i64>("limit")?.and_then(|limit| usize::try_from(limit).ok());
         Ok((self.query.number("offset")?.unwrap_or(0), limit.unwrap_or(usize::MAX)))
     }
 
     /// Deduplicates a sorted list and returns the requested page.
-    pub fn page(&self, mut items: Vec<Value>) -> HandlerResult {
+    pub(crate) fn page(&self, mut items: Vec<Value>) -> HandlerResult {
         let (offset, limit) = self.window()?;
         items.dedup();
         Ok(items.into_iter().skip(offset).take(limit).collect())

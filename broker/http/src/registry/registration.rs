@@ -314,7 +314,7 @@ impl Call<'_> {
     }
 
     /// Registers the schema of a request body, unless the subject has it. The store must be current.
-    pub fn register<'a>(
+    pub(crate) fn register<'a>(
         &'a self,
         subject: &'a str,
         body: &'a Value,

@@ -41,7 +41,7 @@ pub fn boxed_route<'a>(
 }
 
 /// Handles a request whose path within the registry is `path`.
-pub async fn route(
+pub(crate) async fn route(
     admin: &Admin,
     caller: &Caller,
     request: &mut Request,

@@ -22,7 +22,7 @@ const READY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Handles a request to the registry's port.
-pub async fn handle(admin: &Admin, mut request: Request) -> Reply {
+pub(crate) async fn handle(admin: &Admin, mut request: Request) -> Reply {
     let mut reply = match guard::admit(admin, &request, Port::Registry).await {
         Ok(caller) => handle_as(admin, &caller, &mut request).await,
         Err(rejection) => rejection.into_confluent().into(),
@@ -69,7 +69,7 @@ async fn handle_call(admin: &Admin, call: RegistryCall) -> Result<Response, Resp
 }
 
 /// Runs the shards' jobs, if this thread owns their queue.
-pub async fn serve_shards(admin: &'static Admin, jobs: Option<RegistryJobs>) {
+pub(crate) async fn serve_shards(admin: &'static Admin, jobs: Option<RegistryJobs>) {
     let Some(mut jobs) = jobs else { return };
     while let Some(job) = jobs.recv().await {
         match job {
@@ -94,7 +94,7 @@ pub async fn serve_shards(admin: &'static Admin, jobs: Option<RegistryJobs>) {
 }
 
 /// Follows the log, so that this node can serve every id while the log has no leader.
-pub async fn keep_current(admin: &Admin) {
+pub(crate) async fn keep_current(admin: &Admin) {
     while !admin.is_ready() {
         tokio::time::sleep(READY_CHECK_INTERVAL).await;
     }

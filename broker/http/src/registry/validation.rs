@@ -25,7 +25,7 @@ struct Validator<'a> {
     syncs: std::array::IntoIter<Freshness, 2>,
 }
 
-pub fn overloaded(shortage: LimitError) -> AppendFailure {
+pub(crate) fn overloaded(shortage: LimitError) -> AppendFailure {
     let code = match shortage {
         LimitError::Exhausted(_) => ErrorCode::NOT_ENOUGH_REPLICAS,
         LimitError::TooLarge { .. } => ErrorCode::MESSAGE_TOO_LARGE,
@@ -33,7 +33,7 @@ pub fn overloaded(shortage: LimitError) -> AppendFailure {
     AppendFailure::with_message(code, format!("Cannot validate the batch: {shortage}."))
 }
 
-pub async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), AppendFailure> {
+pub(crate) async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), AppendFailure> {
     // The only error that every client simply retries.
     let retriable = |error: Error| AppendFailure::with_message(ErrorCode::NOT_ENOUGH_REPLICAS, error);
     admin.schemas.sync(Freshness::Recent).await.map_err(retriable)?;

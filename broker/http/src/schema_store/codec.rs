@@ -28,13 +28,13 @@ pub struct Decoded {
 }
 
 /// A key or value with its schema id in front.
-pub type Encoded = Output;
+pub(crate) type Encoded = Output;
 
 /// The indexes of records, and their payloads.
 type Payloads = (Vec<usize>, Vec<Vec<u8>>);
 
 /// Groups one part of `records` by its schema id. Nulls are omitted.
-pub fn group_by_id(records: &[Record<'_>], part: Part) -> BTreeMap<Option<SchemaId>, Payloads> {
+pub(crate) fn group_by_id(records: &[Record<'_>], part: Part) -> BTreeMap<Option<SchemaId>, Payloads> {
     let mut groups: BTreeMap<_, Payloads> = BTreeMap::new();
     for (index, record) in records.iter().enumerate().filter(|(_, record)| part.get(record).is_some()) {
         let (id, payload) = SchemaId::from_record(record, part).unzip();

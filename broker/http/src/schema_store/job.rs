@@ -14,9 +14,9 @@ use schemas::registry::Fingerprint;
 use serde::{Deserialize, Serialize};
 
 /// The CPU time per job after which a worker is killed. Unoptimized code needs longer.
-pub const CPU_TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 6 } else { 3 });
+pub(crate) const CPU_TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 6 } else { 3 });
 /// A worker's limit for its heap.
-pub const MEMORY_BYTES_MAX: u64 = 256 << 20;
+pub(crate) const MEMORY_BYTES_MAX: u64 = 256 << 20;
 
 /// The operation that a worker applies to a schema and each input.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -47,24 +47,24 @@ pub(crate) struct Inspection {
     pub defect: Option<String>,
 }
 
-pub type Output = Result<Vec<u8>, SchemaError>;
+pub(crate) type Output = Result<Vec<u8>, SchemaError>;
 
-pub fn to_json(value: &impl Serialize) -> Vec<u8> {
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("it has no maps")
 }
 
-pub fn pack(output: Output) -> Vec<u8> {
+pub(crate) fn pack(output: Output) -> Vec<u8> {
     let is_error = output.is_err();
     let mut part = output.unwrap_or_else(|error| error.to_string().into_bytes());
     part.push(is_error.into());
     part
 }
 
-pub fn unpack(mut part: Vec<u8>) -> Output {
+pub(crate) fn unpack(mut part: Vec<u8>) -> Output {
     if part.pop() == Some(0) { Ok(part) } else { Err(SchemaError::new(String::from_utf8_lossy(&part))) }
 }
 
-pub fn send(writer: &mut dyn Write, parts: &[Vec<u8>]) -> io::Result<()> {
+pub(crate) fn send(writer: &mut dyn Write, parts: &[Vec<u8>]) -> io::Result<()> {
     let mut writer = io::BufWriter::with_capacity(64 << 10, writer);
     writer.write_all(&(parts.len() as u32).to_be_bytes())?;
     for part in parts {
@@ -74,7 +74,7 @@ pub fn send(writer: &mut dyn Write, parts: &[Vec<u8>]) -> io::Result<()> {
     writer.flush()
 }
 
-pub fn receive(reader: &mut dyn Read) -> io::Result<Vec<Vec<u8>>> {
+pub(crate) fn receive(reader: &mut dyn Read) -> io::Result<Vec<Vec<u8>>> {
     let read_length = |reader: &mut dyn Read| {
         let mut bytes = [0; 4];
         reader.read_exact(&mut bytes).map(|()| u32::from_be_bytes(bytes) as usize)

@@ -47,7 +47,7 @@ impl Drop for Worker {
 }
 
 #[derive(Clone)]
-pub struct Pool {
+pub(crate) struct Pool {
     idle: Arc<Mutex<Vec<Worker>>>,
     running: &'static FairPool,
 }
@@ -65,7 +65,7 @@ impl From<LimitError> for Error {
 }
 
 impl Pool {
-    pub fn new(running: &'static FairPool) -> Pool {
+    pub(crate) fn new(running: &'static FairPool) -> Pool {
         Pool { idle: Arc::default(), running }
     }
 
@@ -74,13 +74,13 @@ impl Pool {
     }
 
     /// Terminates the workers that have not been used recently.
-    pub fn expire(&self) {
+    pub(crate) fn expire(&self) {
         self.idle().retain(|worker| worker.last_used.elapsed() < IDLE_TIMEOUT);
     }
 
     /// Returns one output for each input. The outer error is transient, or means that the inputs are too
     /// large for one job.
-    pub async fn run(
+    pub(crate) async fn run(
         &self,
         operation: &Operation,
         source: &Source,

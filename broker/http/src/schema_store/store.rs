@@ -53,7 +53,7 @@ enum ExchangeOutcome {
     Failed,
 }
 
-pub type Decision<'a> = dyn FnMut(&State) -> Result<Vec<Record>, Error> + 'a;
+pub(crate) type Decision<'a> = dyn FnMut(&State) -> Result<Vec<Record>, Error> + 'a;
 
 /// This node's copy of the registry's state.
 pub struct SchemaStore {

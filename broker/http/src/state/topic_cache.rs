@@ -52,15 +52,15 @@ type ByName = BTreeMap<Arc<str>, Arc<TopicImage>>;
 
 /// The topics that were looked up by name at one version of the metadata.
 #[derive(Debug, Default)]
-pub struct RecentTopics(Mutex<(u64, ByName)>);
+pub(crate) struct RecentTopics(Mutex<(u64, ByName)>);
 
 impl RecentTopics {
-    pub fn get(&self, version: u64, name: &str) -> Option<Arc<TopicImage>> {
+    pub(crate) fn get(&self, version: u64, name: &str) -> Option<Arc<TopicImage>> {
         let (cached_version, topics) = &*self.0.lock().unwrap_or_else(PoisonError::into_inner);
         topics.get(name).filter(|_| *cached_version == version).cloned()
     }
 
-    pub fn insert(&self, version: u64, topic: &Arc<TopicImage>) {
+    pub(crate) fn insert(&self, version: u64, topic: &Arc<TopicImage>) {
         let (cached_version, topics) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(cached_version, version) != version {
             topics.clear();

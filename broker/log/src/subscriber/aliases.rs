@@ -16,7 +16,7 @@ const MOVED: [(&str, &str); 11] = [
 ];
 
 /// Returns the filter with each directive for an old name followed by one for the current name.
-pub fn resolved(filter: &str) -> String {
+pub(crate) fn resolved(filter: &str) -> String {
     let mut resolved = String::with_capacity(filter.len());
     for directive in filter.split(',') {
         if !resolved.is_empty() {

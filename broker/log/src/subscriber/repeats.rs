@@ -26,7 +26,7 @@ const DISTINCT_LINES_MAX: usize = 100;
 
 /// Recent lines by call site. The map is `None` while suppression is disabled.
 #[derive(Debug, Default)]
-pub struct RepeatFilter {
+pub(crate) struct RepeatFilter {
     callsites: Mutex<Option<HashMap<Identifier, CallsiteWindow>>>,
 }
 
@@ -41,7 +41,7 @@ struct CallsiteWindow {
 
 /// A summary of the suppressed lines of one call site.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SuppressedLines {
+pub(crate) struct SuppressedLines {
     pub level: Level,
     pub logger: &'static str,
     /// The message of the window's first line, without its fields.
@@ -52,12 +52,12 @@ pub struct SuppressedLines {
 
 impl RepeatFilter {
     /// Enables suppression. Until then, as during startup, every line is written.
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.lock().get_or_insert_default();
     }
 
     /// Disables suppression and returns the pending summaries.
-    pub fn end(&self) -> Vec<SuppressedLines> {
+    pub(crate) fn end(&self) -> Vec<SuppressedLines> {
         let callsites = self.lock().take().unwrap_or_default();
         callsites
             .into_values()
@@ -67,7 +67,7 @@ impl RepeatFilter {
     }
 
     /// Removes the expired windows and returns their summaries.
-    pub fn take_expired(&self, now: Instant) -> Vec<SuppressedLines> {
+    pub(crate) fn take_expired(&self, now: Instant) -> Vec<SuppressedLines> {
         let mut summaries = Vec::new();
         if let Some(callsites) = &mut *self.lock() {
             callsites.retain(|_, window| {
@@ -117,7 +117,7 @@ impl RepeatFilter {
 }
 
 /// Logs one line for each summary.
-pub fn report(suppressed: Vec<SuppressedLines>) {
+pub(crate) fn report(suppressed: Vec<SuppressedLines>) {
     for SuppressedLines { level, logger, message, lines } in suppressed {
         let text = "suppressed repeated log lines";
         match level {
@@ -128,7 +128,7 @@ pub fn report(suppressed: Vec<SuppressedLines>) {
 }
 
 /// The subscriber layer that drops repeated events.
-pub struct SuppressionLayer(pub Arc<RepeatFilter>);
+pub(crate) struct SuppressionLayer(pub Arc<RepeatFilter>);
 
 impl<S: Subscriber> Layer<S> for SuppressionLayer {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {

@@ -27,7 +27,7 @@ struct Interest {
 }
 
 impl Epoll {
-    pub fn new() -> io::Result<Epoll> {
+    pub(crate) fn new() -> io::Result<Epoll> {
         // SAFETY: the call takes no pointers.
         let descriptor = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
         if descriptor < 0 {
@@ -38,14 +38,14 @@ impl Epoll {
     }
 
     /// Makes `slot` wait for `events`. The error is an errno.
-    pub fn add(&mut self, socket: RawFd, slot: usize, events: u32) -> Result<(), i32> {
+    pub(crate) fn add(&mut self, socket: RawFd, slot: usize, events: u32) -> Result<(), i32> {
         let interest = self.interests.entry(socket).or_default();
         interest.waiters.push((slot, events));
         interest.arm(&self.descriptor, socket).inspect_err(|_| self.remove(socket, slot))
     }
 
     /// Cancels a wait. The registration stays armed, and its event is ignored.
-    pub fn remove(&mut self, socket: RawFd, slot: usize) {
+    pub(crate) fn remove(&mut self, socket: RawFd, slot: usize) {
         if let Some(interest) = self.interests.get_mut(&socket) {
             interest.waiters.retain(|(waiter, _)| *waiter != slot);
         }
@@ -53,7 +53,7 @@ impl Epoll {
 
     /// Waits for at most `timeout`, and calls `complete` with each slot that is ready and its events or
     /// negated errno.
-    pub fn wait(&mut self, timeout: Duration, mut complete: impl FnMut(usize, i32)) {
+    pub(crate) fn wait(&mut self, timeout: Duration, mut complete: impl FnMut(usize, i32)) {
         let mut timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         if timeout_ms == 0 && !timeout.is_zero() && !self.is_ready_within(timeout) {
             return;

@@ -69,7 +69,7 @@ pub(crate) fn current() -> Rc<EventLoop> {
 
 /// Awaits an operation of glommio's rings or blocking thread. Without this wrapper, such a future makes
 /// progress only once a second.
-pub async fn with_glommio<F: Future>(future: F) -> F::Output {
+pub(crate) async fn with_glommio<F: Future>(future: F) -> F::Output {
     struct InProgress(Rc<EventLoop>);
     impl Drop for InProgress {
         fn drop(&mut self) {
@@ -118,7 +118,7 @@ impl RemoteQueue {
 
 impl EventLoop {
     /// Creates the event loop for a thread that runs a glommio executor.
-    pub fn new(defer_taskrun: bool) -> io::Result<Rc<EventLoop>> {
+    pub(crate) fn new(defer_taskrun: bool) -> io::Result<Rc<EventLoop>> {
         let signal = eventfd(0)?;
         // SAFETY: the descriptor is new, and has no other owner.
         let signal_reader = unsafe { BufferedFile::from_raw_fd(signal.try_clone()?.into_raw_fd()) };
@@ -137,7 +137,7 @@ impl EventLoop {
     }
 
     /// Creates the event loop for a thread without glommio. [`EventLoop::run`] then completes in one poll.
-    pub fn on_epoll() -> io::Result<Rc<EventLoop>> {
+    pub(crate) fn on_epoll() -> io::Result<Rc<EventLoop>> {
         EventLoop::with_ring(Ring::on_epoll()?, eventfd(0)?)
     }
 
@@ -158,24 +158,24 @@ impl EventLoop {
     }
 
     /// Spawns a task and polls it once immediately.
-    pub fn spawn<F: Future + 'static>(&self, future: F) -> Task<F::Output> {
+    pub(crate) fn spawn<F: Future + 'static>(&self, future: F) -> Task<F::Output> {
         let remote = Arc::clone(&self.remote);
         let (runnable, task) = async_task::spawn_local(future, move |task| remote.schedule(task));
         runnable.run();
         task
     }
 
-    pub fn glommio_operation_started(&self) {
+    pub(crate) fn glommio_operation_started(&self) {
         self.glommio_operations.update(|count| count + 1);
     }
 
     /// Called when a glommio operation completes or is dropped.
-    pub fn glommio_operation_finished(&self) {
+    pub(crate) fn glommio_operation_finished(&self) {
         self.glommio_operations.update(|count| count - 1);
     }
 
     /// Runs the loop until `main` completes. An idle shard busy-polls for `spin` before it sleeps.
-    pub async fn run<F: Future + 'static>(self: Rc<Self>, spin: Duration, main: F) -> F::Output {
+    pub(crate) async fn run<F: Future + 'static>(self: Rc<Self>, spin: Duration, main: F) -> F::Output {
         CURRENT.set(Some(Rc::clone(&self)));
         self.spawn(Rc::clone(&self).drain_remote_queue()).detach();
         let main = self.spawn(main);

@@ -73,7 +73,7 @@ pub(crate) struct Operation {
 impl Ring {
     /// Creates a ring for this thread. It signals completions on the eventfd `signal` while enabled by
     /// [`Ring::set_eventfd_enabled`].
-    pub fn new(signal: RawFd, defer_taskrun: bool) -> io::Result<Rc<Ring>> {
+    pub(crate) fn new(signal: RawFd, defer_taskrun: bool) -> io::Result<Rc<Ring>> {
         let mut builder = IoUring::builder();
         if defer_taskrun {
             // Since Linux 6.1, completion work can be deferred until the shard enters the ring, instead of
@@ -88,7 +88,7 @@ impl Ring {
     }
 
     /// Creates an epoll-backed ring, which supports only [`Ring::ready`].
-    pub fn on_epoll() -> io::Result<Rc<Ring>> {
+    pub(crate) fn on_epoll() -> io::Result<Rc<Ring>> {
         Ok(Ring::with_driver(Driver::Epoll(RefCell::new(Epoll::new()?))))
     }
 
@@ -96,19 +96,19 @@ impl Ring {
         Rc::new(Ring { driver, queued: RefCell::default(), slots: RefCell::default() })
     }
 
-    pub fn is_io_uring(&self) -> bool {
+    pub(crate) fn is_io_uring(&self) -> bool {
         matches!(self.driver, Driver::Uring(_))
     }
 
     /// Sets whether completions signal the eventfd.
-    pub fn set_eventfd_enabled(&self, enabled: bool) {
+    pub(crate) fn set_eventfd_enabled(&self, enabled: bool) {
         let Driver::Uring(uring) = &self.driver else { return };
         let mut uring = uring.borrow_mut();
         if enabled { uring.completion().enable_eventfd() } else { uring.completion().disable_eventfd() }
     }
 
     /// Completes when the descriptor is ready for the poll(2) `events`, or has an error.
-    pub fn ready(self: &Rc<Self>, descriptor: RawFd, events: libc::c_short) -> Operation {
+    pub(crate) fn ready(self: &Rc<Self>, descriptor: RawFd, events: libc::c_short) -> Operation {
         let Driver::Epoll(epoll) = &self.driver else {
             return self.enqueue(
                 descriptor,
@@ -124,7 +124,7 @@ impl Ring {
     }
 
     /// Reads at a position, and returns the part of `buffer` that was filled.
-    pub async fn read(
+    pub(crate) async fn read(
         self: &Rc<Self>,
         file: Rc<impl AsRawFd + 'static>,
         position: u64,
@@ -141,7 +141,7 @@ impl Ring {
     }
 
     /// Writes at a position. Completes with the number of bytes written.
-    pub fn write(
+    pub(crate) fn write(
         self: &Rc<Self>,
         file: Rc<impl AsRawFd + 'static>,
         position: u64,
@@ -153,7 +153,7 @@ impl Ring {
     }
 
     /// The equivalent of fdatasync(2).
-    pub fn sync_data(self: &Rc<Self>, file: Rc<impl AsRawFd + 'static>) -> Operation {
+    pub(crate) fn sync_data(self: &Rc<Self>, file: Rc<impl AsRawFd + 'static>) -> Operation {
         let sync = opcode::Fsync::new(Fd(file.as_raw_fd())).flags(FsyncFlags::DATASYNC);
         self.enqueue(file.as_raw_fd(), sync.build(), Some((file, Buffer::None)))
     }
@@ -171,7 +171,7 @@ impl Ring {
     }
 
     /// Submits queued entries, waits up to `timeout` for a completion, and wakes the completed operations.
-    pub fn enter(&self, mut timeout: Duration) {
+    pub(crate) fn enter(&self, mut timeout: Duration) {
         let mut uring = match &self.driver {
             Driver::Uring(uring) => uring.borrow_mut(),
             Driver::Epoll(epoll) => {
@@ -234,7 +234,7 @@ impl Ring {
     }
 
     /// Wakes the tasks of all pending operations.
-    pub fn wake_all(&self) {
+    pub(crate) fn wake_all(&self) {
         for (_, slot) in self.slots.borrow_mut().iter_mut() {
             if let State::Pending(waker) = &mut slot.state {
                 waker.take().into_iter().for_each(Waker::wake);
@@ -242,7 +242,7 @@ impl Ring {
         }
     }
 
-    pub fn has_file_io_in_flight(&self) -> bool {
+    pub(crate) fn has_file_io_in_flight(&self) -> bool {
         let is_in_flight =
             |slot: &Slot| slot.resources.is_some() && !matches!(slot.state, State::Completed(_));
         self.slots.borrow().iter().any(|(_, slot)| is_in_flight(slot))

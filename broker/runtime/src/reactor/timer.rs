@@ -23,18 +23,18 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
-    pub fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.pending.borrow().first_key_value().map(|((deadline, _), _)| *deadline)
     }
 
-    pub fn wake_expired(&self, now: Instant) {
+    pub(crate) fn wake_expired(&self, now: Instant) {
         let mut pending = self.pending.borrow_mut();
         while let Some(first) = pending.first_entry().filter(|first| first.key().0 <= now) {
             first.remove().wake();
         }
     }
 
-    pub fn wake_all(&self) {
+    pub(crate) fn wake_all(&self) {
         self.pending.take().into_values().for_each(Waker::wake);
     }
 }

@@ -10,17 +10,17 @@ use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism, to_base64};
 const ROLE: &str = "delegation token";
 
 /// Derives a token's secret (Kafka's HMAC). Its base64 form is the SCRAM password.
-pub fn derive_secret(key: &Secret, id: &str) -> Vec<u8> {
+pub(crate) fn derive_secret(key: &Secret, id: &str) -> Vec<u8> {
     key.proof(ROLE, &[id.as_bytes()]).to_vec()
 }
 
 /// The token with this secret.
-pub fn find<'i>(image: &'i SecurityImage, key: &Secret, secret: &[u8]) -> Option<&'i DelegationToken> {
+pub(crate) fn find<'i>(image: &'i SecurityImage, key: &Secret, secret: &[u8]) -> Option<&'i DelegationToken> {
     image.tokens.iter().find(|token| key.verify_proof(ROLE, &[token.id.as_bytes()], secret))
 }
 
 /// Derives the SCRAM credential of a token. Takes milliseconds of CPU time.
-pub fn credential(key: &Secret, id: &str, mechanism: Mechanism) -> ScramCredential {
+pub(crate) fn credential(key: &Secret, id: &str, mechanism: Mechanism) -> ScramCredential {
     let salt = [random_bits(), random_bits()].map(u64::to_be_bytes).concat();
     let salted = mechanism.salt_password(&to_base64(&derive_secret(key, id)), &salt, ITERATIONS_MIN);
     ScramCredential { salt, iterations: ITERATIONS_MIN, keys: mechanism.keys(&salted) }

@@ -137,7 +137,11 @@ fn session(shard: &Shard, connection: &Connection, api: &ApiSpec) -> Result<Arc<
 
 /// Handles a request that a broker, possibly this one, has forwarded to this node as the active controller.
 /// Returns `None` if the request is invalid, is not for the controller, or produces no response.
-pub async fn handle_forwarded(shard: &Rc<Shard>, received_by: BrokerId, frame: Bytes) -> Option<Few<Bytes>> {
+pub(crate) async fn handle_forwarded(
+    shard: &Rc<Shard>,
+    received_by: BrokerId,
+    frame: Bytes,
+) -> Option<Few<Bytes>> {
     let (session, frame) = match Session::split_off(&frame) {
         Some(parts) => parts,
         // A malformed client session must not be mistaken for a node's own request.

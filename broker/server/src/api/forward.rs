@@ -25,7 +25,7 @@ use crate::net::DispatchOutcome;
 const LOGGER: &str = "broker::api::forward";
 
 /// Whether the active controller handles this request.
-pub fn is_for_controller(api: &ApiSpec, call: &Call) -> bool {
+pub(crate) fn is_for_controller(api: &ApiSpec, call: &Call) -> bool {
     // Each broker manages its own log levels.
     api.handled_by == HandledBy::ActiveController
         && !(api.key == ApiKey::IncrementalAlterConfigs && targets_only_loggers(call))
@@ -41,7 +41,7 @@ fn targets_only_loggers(call: &Call) -> bool {
 
 /// Forwards the request to the active controller. If the request is denied as a whole, or no controller is
 /// reachable, the local handler builds the error response.
-pub async fn handle(call: Call) -> DispatchOutcome {
+pub(crate) async fn handle(call: Call) -> DispatchOutcome {
     match authorize_and_forward(&call).await {
         Ok(Some(outcome)) => outcome,
         Ok(None) => (call.spec.handler)(call).await,

@@ -20,7 +20,7 @@ use crate::shard::Shard;
 ///
 /// # Errors
 /// Any failure that would close a client's connection.
-pub fn handle<'a>(
+pub(crate) fn handle<'a>(
     shard: &'a Rc<Shard>,
     session: Session,
     frame: Bytes,

@@ -76,7 +76,7 @@ impl Client {
 
 impl Router {
     /// Returns `None` if no other cluster is running.
-    pub fn new(
+    pub(crate) fn new(
         directory: &Path,
         own_chroot: &str,
         connect_request: &[u8],
@@ -100,14 +100,14 @@ impl Router {
     }
 
     /// The sink for the responses of this cluster's own tree.
-    pub fn sink(&self) -> Rc<dyn Fn(Delivery)> {
+    pub(crate) fn sink(&self) -> Rc<dyn Fn(Delivery)> {
         let client = Rc::clone(&self.client);
         Rc::new(move |delivery| client.deliver(delivery))
     }
 
     /// Forwards a request for another cluster, or rejects one that spans several. Returns false if it is for
     /// this cluster.
-    pub async fn forward(&mut self, frame: &Bytes) -> io::Result<bool> {
+    pub(crate) async fn forward(&mut self, frame: &Bytes) -> io::Result<bool> {
         let mut reader = Reader::new(&frame[LENGTH_BYTES..]);
         let Ok(RequestHeader { xid, kind }) = RequestHeader::read(&mut reader) else { return Ok(false) };
         let request = Request::read(kind, &mut reader).unwrap_or(Request::Ping);

@@ -30,7 +30,7 @@ pub(super) struct ClientSocket {
 }
 
 impl ClientSocket {
-    pub fn new(
+    pub(crate) fn new(
         stream: Rc<RefCell<TcpStream>>,
         front: Rc<ZnodeConnection>,
         tls: Option<Box<Tls>>,
@@ -39,13 +39,13 @@ impl ClientSocket {
     }
 
     /// The client's verified certificate.
-    pub fn certificate(&self) -> Option<Vec<u8>> {
+    pub(crate) fn certificate(&self) -> Option<Vec<u8>> {
         self.tls.as_ref()?.borrow().certificate().map(<[u8]>::to_vec)
     }
 
     /// Appends the next plaintext to `buffer`, which is nothing during a TLS handshake. Returns false if the
     /// connection is closed. TLS errors have the kind `InvalidData`.
-    pub async fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
+    pub(crate) async fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
         let reserve_bytes = buffer.len().clamp(RECEIVE_BYTES_MIN, RECEIVE_BYTES);
         let Some(tls) = &self.tls else { return receive(&self.stream, buffer, reserve_bytes).await };
         let mut records = Vec::new();
@@ -71,16 +71,16 @@ impl ClientSocket {
     }
 
     /// Queues TLS's close_notify.
-    pub fn close_session(&self) {
+    pub(crate) fn close_session(&self) {
         self.queue(self.tls.as_ref().and_then(|tls| tls.borrow_mut().close_notify()).unwrap_or_default());
     }
 
-    pub fn has_unsent(&self) -> bool {
+    pub(crate) fn has_unsent(&self) -> bool {
         self.front.outgoing.borrow().bytes() + self.encrypted.borrow().bytes() > 0
     }
 
     /// Writes some of the queued data.
-    pub fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let (mut plain, mut stream) = (self.front.outgoing.borrow_mut(), self.stream.borrow_mut());
         let Some(tls) = &self.tls else { return plain.poll_send_copied(&mut stream, usize::MAX, cx) };
         let mut encrypted = self.encrypted.borrow_mut();

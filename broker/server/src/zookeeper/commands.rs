@@ -30,7 +30,7 @@ const LOGGER: &str = "broker::znodes::commands";
 const TIMEOUT_MS: i32 = 10_000;
 
 /// Executes a command. ZooKeeper errors carry no message, so the reason for a rejection is logged.
-pub async fn execute(shard: &Rc<Shard>, command: &AdminRequest) -> Result<(), ErrorCode> {
+pub(crate) async fn execute(shard: &Rc<Shard>, command: &AdminRequest) -> Result<(), ErrorCode> {
     let (code, reason) = match send_request(shard, command).await {
         Ok(results) => match results.into_iter().find(|(code, _)| *code != 0) {
             None => return Ok(()),

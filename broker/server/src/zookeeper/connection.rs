@@ -59,7 +59,7 @@ enum CloseReason {
 }
 
 /// The route from a connection to the tree.
-pub enum Upstream {
+pub(crate) enum Upstream {
     /// A shard of this node.
     Shard(ShardId),
     /// Another node.
@@ -69,7 +69,7 @@ pub enum Upstream {
 impl Upstream {
     /// Connects to the tree. The metadata names a failed leader until that is fenced, so a failed dial is
     /// retried.
-    pub async fn connect(shard: &Rc<Shard>, timeout: Duration) -> Option<Self> {
+    pub(crate) async fn connect(shard: &Rc<Shard>, timeout: Duration) -> Option<Self> {
         let started = Instant::now();
         let remaining = || timeout.checked_sub(started.elapsed()).filter(|_| !*shard.is_draining.borrow());
         loop {
@@ -86,7 +86,7 @@ impl Upstream {
     }
 
     /// Forwards a connection's event to the tree.
-    pub fn send(&self, shard: &Rc<Shard>, connection: ConnectionId, incoming: ConnectionEvent) {
+    pub(crate) fn send(&self, shard: &Rc<Shard>, connection: ConnectionId, incoming: ConnectionEvent) {
         match self {
             Upstream::Shard(owner) => shard.send_to_znode_tree(*owner, connection, incoming),
             Upstream::Node(relay_link) => relay_link.send(connection, incoming),
@@ -96,7 +96,7 @@ impl Upstream {
 
 /// Serves a client until it disconnects. `is_private` is set on the port for [other local
 /// clusters](super::chroots).
-pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr, is_private: bool) {
+pub(crate) async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr, is_private: bool) {
     let listener = ListenerId(shard.broker.listeners.len() as u16);
     let tls = shard.net.get().and_then(|net| server_session(net.tls(listener)?).ok());
     if tls.is_none() && shard.config().zookeeper_security_protocol.has_tls() {

@@ -32,7 +32,7 @@ pub(super) struct RequestFilter {
 }
 
 impl RequestFilter {
-    pub fn new(
+    pub(crate) fn new(
         shard: &Rc<Shard>,
         id: ConnectionId,
         peer: SocketAddr,
@@ -53,7 +53,7 @@ impl RequestFilter {
     }
 
     /// Handles the connect request. `is_private` means that another local cluster forwarded it.
-    pub fn connect(&mut self, frame: Bytes, certificate: Option<&[u8]>, is_private: bool) {
+    pub(crate) fn connect(&mut self, frame: Bytes, certificate: Option<&[u8]>, is_private: bool) {
         match certificate.map(login::certificate_identity) {
             Some(Some(identity)) => self.identify(identity),
             Some(None) => return self.reject("the client certificate has expired"),
@@ -79,13 +79,13 @@ impl RequestFilter {
     }
 
     /// Whether the port requires SASL, and the client has not authenticated yet.
-    pub fn awaits_login(&self) -> bool {
+    pub(crate) fn awaits_login(&self) -> bool {
         self.shard.config().zookeeper_security_protocol.has_sasl()
             && !matches!(self.sasl, Some(Sasl::Authenticated))
     }
 
     /// Handles `count` complete request frames.
-    pub async fn handle_frames(&mut self, mut frames: Bytes, mut count: usize) {
+    pub(crate) async fn handle_frames(&mut self, mut frames: Bytes, mut count: usize) {
         while count > 0 && !self.front.is_closing.get() {
             if !self.awaits_login()
                 && self.router.is_none()
@@ -178,7 +178,7 @@ impl RequestFilter {
     }
 
     /// Notifies the tree that the connection has closed.
-    pub fn close(self) {
+    pub(crate) fn close(self) {
         self.upstream.send(&self.shard, self.id, ConnectionEvent::Disconnected);
     }
 }

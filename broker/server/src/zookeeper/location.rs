@@ -20,7 +20,7 @@ const LOGGER: &str = "broker::znodes::locate";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TreeLocation {
+pub(crate) enum TreeLocation {
     /// A shard of this node.
     Local(ShardId),
     /// Another node.
@@ -28,7 +28,7 @@ pub enum TreeLocation {
 }
 
 /// The tree's location according to this shard's image. `None` if the topic does not exist or has no leader.
-pub fn current(shard: &Shard) -> Option<TreeLocation> {
+pub(crate) fn current(shard: &Shard) -> Option<TreeLocation> {
     let topic = shard.znodes.coordinators.topic()?;
     let id = TopicIdPartition::new(topic.id, PartitionId(PARTITION));
     let leader = shard.image().topic_by_id(topic.id)?.partition(id.partition)?.leader;
@@ -39,7 +39,7 @@ pub fn current(shard: &Shard) -> Option<TreeLocation> {
 }
 
 /// Waits until the tree has a leader, creating its topic if necessary. Returns `None` on timeout or shutdown.
-pub async fn find(shard: &Rc<Shard>, timeout: Duration) -> Option<TreeLocation> {
+pub(crate) async fn find(shard: &Rc<Shard>, timeout: Duration) -> Option<TreeLocation> {
     let started = Instant::now();
     loop {
         match current(shard) {

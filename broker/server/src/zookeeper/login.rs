@@ -34,7 +34,7 @@ type Progress = (Option<Vec<u8>>, Option<Identity>);
 
 impl Sasl {
     /// Processes a client's token. If authentication fails, returns `None` after the configured delay.
-    pub async fn step(&mut self, shard: &Shard, peer: SocketAddr, token: &[u8]) -> Option<Progress> {
+    pub(crate) async fn step(&mut self, shard: &Shard, peer: SocketAddr, token: &[u8]) -> Option<Progress> {
         let client_address = peer.ip().to_canonical();
         match self.advance(shard, &shard.live_config().zookeeper, token).await {
             Ok((token, Some(user))) => {

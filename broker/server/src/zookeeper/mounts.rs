@@ -23,7 +23,7 @@ impl Mounts {
     ///
     /// `exists` is not patched: a client that sees an ancestor as existing would not create it before
     /// creating a child.
-    pub fn for_request(
+    pub(crate) fn for_request(
         xid: i32,
         request: &Request<'_>,
         mounts_below: impl Fn(&str) -> Vec<String>,
@@ -40,7 +40,7 @@ impl Mounts {
     }
 
     /// Patches the response if it is among the frames of `delivery`, and returns whether it was found.
-    pub fn patch(&self, delivery: &mut Delivery) -> bool {
+    pub(crate) fn patch(&self, delivery: &mut Delivery) -> bool {
         let mut start = 0;
         while let Some((length, rest)) = delivery.bytes[start..].split_first_chunk::<LENGTH_BYTES>() {
             let Some(frame) = rest.get(..u32::from_be_bytes(*length) as usize) else { break };

@@ -37,7 +37,7 @@ fn version() -> String {
 }
 
 /// Collects the server information that four-letter words report.
-pub fn server_info(shard: &Shard, addressee: TargetServer) -> ServerInfo {
+pub(crate) fn server_info(shard: &Shard, addressee: TargetServer) -> ServerInfo {
     let config = shard.config();
     let settings = znode_settings(config);
     let port = shard.broker.zookeeper_address.get().map_or(0, |address| address.port());
@@ -98,7 +98,7 @@ async fn is_serving(shard: &Rc<Shard>) -> bool {
 }
 
 /// Responds to a four-letter word, and closes the connection.
-pub async fn handle(shard: &Rc<Shard>, id: ConnectionId, front: &ZnodeConnection, word: Word) {
+pub(crate) async fn handle(shard: &Rc<Shard>, id: ConnectionId, front: &ZnodeConnection, word: Word) {
     if !shard.config().zookeeper_words.0.contains(&word) {
         let text = format!("{} is not executed because it is not in the whitelist.\n", word.text());
         return front.enqueue(Delivery { bytes: text.into_bytes(), responses: 0, should_close: true });

@@ -24,7 +24,7 @@ pub(super) struct SeriesKey {
 
 impl SeriesKey {
     /// Returns `None` if the point exceeds `TEXT_BYTES_MAX`.
-    pub fn from_point(point: &Point<'_>) -> Option<SeriesKey> {
+    pub(crate) fn from_point(point: &Point<'_>) -> Option<SeriesKey> {
         let attributes = point.resource.iter().chain(point.attributes);
         if point.name.len() + attributes.clone().map(|(key, value)| key.len() + value.len()).sum::<usize>()
             > TEXT_BYTES_MAX

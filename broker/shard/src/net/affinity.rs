@@ -20,7 +20,7 @@ const COOLDOWN_DOUBLINGS_MAX: u32 = 8;
 
 /// The traffic of one connection by shard.
 #[derive(Debug, Default)]
-pub struct Affinity {
+pub(crate) struct Affinity {
     /// Calls to each shard in the current window. Empty before the first call.
     calls: Vec<u32>,
     total: u32,
@@ -32,7 +32,7 @@ pub struct Affinity {
 
 /// The result of evaluating a connection's traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AffinityDecision {
+pub(crate) enum AffinityDecision {
     /// The window is not full yet.
     Undecided,
     /// No other shard dominates, or the cooldown has not expired.
@@ -43,7 +43,7 @@ pub enum AffinityDecision {
 
 impl Affinity {
     /// Records a call to `shard`. `shards` is the number of shards.
-    pub fn record(&mut self, shard: ShardId, shards: usize) {
+    pub(crate) fn record(&mut self, shard: ShardId, shards: usize) {
         if self.calls.is_empty() {
             self.calls = vec![0; shards];
         }
@@ -53,7 +53,7 @@ impl Affinity {
 
     /// Evaluates the window if it is full. `current` is the shard that serves the connection, and `now_ms` is
     /// that shard's clock.
-    pub fn evaluate(&mut self, current: ShardId, now_ms: impl FnOnce() -> u64) -> AffinityDecision {
+    pub(crate) fn evaluate(&mut self, current: ShardId, now_ms: impl FnOnce() -> u64) -> AffinityDecision {
         if self.total < WINDOW_CALLS {
             return AffinityDecision::Undecided;
         }
@@ -72,7 +72,7 @@ impl Affinity {
     }
 
     /// Starts a new window and the cooldown after a move. `now_ms` is the new shard's clock.
-    pub fn on_moved(&mut self, now_ms: u64) {
+    pub(crate) fn on_moved(&mut self, now_ms: u64) {
         self.calls.fill(0);
         self.total = 0;
         self.candidate = None;

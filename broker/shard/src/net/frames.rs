@@ -25,7 +25,7 @@ use protocol::ApiKey;
 use super::shared_buffers::SharedBuffer;
 
 /// The smallest request: key, version and correlation id.
-pub const FRAME_BYTES_MIN: usize = 8;
+pub(crate) const FRAME_BYTES_MIN: usize = 8;
 /// The memory charged per frame in addition to its length.
 const FRAME_OVERHEAD_BYTES: usize = 256;
 /// A frame larger than this is charged in steps.
@@ -33,7 +33,7 @@ const CHARGE_STEP_BYTES: usize = 256 * 1024;
 
 /// The inclusive range of valid frame lengths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FrameLengths {
+pub(crate) struct FrameLengths {
     pub min: usize,
     pub max: usize,
 }
@@ -78,7 +78,7 @@ impl fmt::Display for FramingError {
 }
 
 /// The result of `FrameReader::step`.
-pub enum Step {
+pub(crate) enum Step {
     /// A complete frame, without its length prefix.
     Frame(Bytes),
     /// All input has been consumed.
@@ -89,7 +89,7 @@ pub enum Step {
 
 /// Received bytes that have not been parsed yet.
 #[derive(Default)]
-pub struct Input<'a> {
+pub(crate) struct Input<'a> {
     bytes: &'a [u8],
     /// The buffer that contains `bytes`, if frames may borrow from it.
     buffer: Option<&'a SharedBuffer>,
@@ -98,16 +98,16 @@ pub struct Input<'a> {
 
 impl<'a> Input<'a> {
     /// Bytes that frames have to be copied from.
-    pub fn new(bytes: &'a [u8]) -> Input<'a> {
+    pub(crate) fn new(bytes: &'a [u8]) -> Input<'a> {
         Input { bytes, ..Input::default() }
     }
 
     /// The first `filled` bytes of `buffer`, which frames may borrow.
-    pub fn lent(buffer: &'a SharedBuffer, filled: usize) -> Input<'a> {
+    pub(crate) fn lent(buffer: &'a SharedBuffer, filled: usize) -> Input<'a> {
         Input { buffer: Some(buffer), ..Input::new(&buffer.as_ref()[..filled]) }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
@@ -142,7 +142,7 @@ struct PartialFrame {
 
 /// One connection's input between receiving and dispatching.
 #[derive(Default)]
-pub struct FrameReader {
+pub(crate) struct FrameReader {
     /// Unparsed input, or an incomplete length prefix.
     carry: Vec<u8>,
     partial: Option<Box<PartialFrame>>,
@@ -154,47 +154,47 @@ pub struct FrameReader {
 
 impl FrameReader {
     /// Whether a frame is partially received.
-    pub fn is_inside_frame(&self) -> bool {
+    pub(crate) fn is_inside_frame(&self) -> bool {
         self.partial.is_some() || !self.carry.is_empty()
     }
 
     /// Whether [`FrameReader::step`] can make progress without new input.
-    pub fn has_carry(&self) -> bool {
+    pub(crate) fn has_carry(&self) -> bool {
         self.has_frame()
             || self.carry.len() >= LENGTH_BYTES
             || (self.partial.is_some() && !self.carry.is_empty())
     }
 
     /// Whether a complete frame is buffered.
-    pub fn has_frame(&self) -> bool {
+    pub(crate) fn has_frame(&self) -> bool {
         !self.complete.is_empty()
     }
 
     /// Takes the saved input, which must precede any new input.
-    pub fn take_carry(&mut self) -> Vec<u8> {
+    pub(crate) fn take_carry(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.carry)
     }
 
     /// Saves the rest of `input` for later.
-    pub fn save_carry(&mut self, input: &mut Input<'_>) {
+    pub(crate) fn save_carry(&mut self, input: &mut Input<'_>) {
         assert!(self.carry.is_empty(), "kept input is taken before more is kept");
         self.carry = input.take(input.bytes.len()).to_vec();
         self.copied_bytes += self.carry.len() as u64;
     }
 
     /// Returns and resets the count of copied bytes.
-    pub fn take_copied_bytes(&mut self) -> u64 {
+    pub(crate) fn take_copied_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.copied_bytes)
     }
 
     /// Supplies the permit from `Step::NeedBudget`.
-    pub fn grant(&mut self, permit: Permit) {
+    pub(crate) fn grant(&mut self, permit: Permit) {
         self.granted = Some(permit);
     }
 
     /// Returns the partial frame's buffer for a direct receive, and the number of already charged bytes that
     /// may be received. `None` if there is no partial frame or its charge is used up.
-    pub fn partial_buffer(&mut self) -> Option<(&mut Vec<u8>, usize)> {
+    pub(crate) fn partial_buffer(&mut self) -> Option<(&mut Vec<u8>, usize)> {
         let partial = self.partial.as_deref_mut()?;
         assert!(self.carry.is_empty(), "kept input comes first");
         let available = partial.charged - partial.buffer.len();
@@ -202,7 +202,7 @@ impl FrameReader {
     }
 
     /// Parses the next frame, consuming bytes from `input`.
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         input: &mut Input<'_>,
         lengths: FrameLengths,

@@ -19,7 +19,13 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// Keeps the socket and its buffers until all sends complete. `should_abort` aborts the connection without
 /// waiting for the client.
-pub fn linger(net: Rc<Net>, stream: TcpStream, zero_copy: ZeroCopySends, charge: Charge, should_abort: bool) {
+pub(crate) fn linger(
+    net: Rc<Net>,
+    stream: TcpStream,
+    zero_copy: ZeroCopySends,
+    charge: Charge,
+    should_abort: bool,
+) {
     net.lingering.set(net.lingering.get() + 1);
     broker_runtime::spawn(async move {
         wait_for_kernel(&net, &stream, zero_copy, should_abort).await;

@@ -13,13 +13,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub const RECEIVE_BUFFER_BYTES: usize = 64 * 1024;
+pub(crate) const RECEIVE_BUFFER_BYTES: usize = 64 * 1024;
 /// The maximum number of lent buffers. These and the buffer in use are not charged to the memory budget.
 const LENT_MAX: usize = 4;
 
 /// A reference-counted buffer from a pool.
 #[derive(Clone)]
-pub struct SharedBuffer {
+pub(crate) struct SharedBuffer {
     memory: Arc<Vec<u8>>,
 }
 
@@ -29,7 +29,7 @@ impl SharedBuffer {
     }
 
     /// Returns the memory for writing, or `None` while it is lent.
-    pub fn writable(&mut self) -> Option<&mut Vec<u8>> {
+    pub(crate) fn writable(&mut self) -> Option<&mut Vec<u8>> {
         Arc::get_mut(&mut self.memory)
     }
 
@@ -38,7 +38,7 @@ impl SharedBuffer {
     }
 
     /// Shares the memory as `Bytes`. The buffer is lent until all slices are dropped.
-    pub fn lend(&self) -> Bytes {
+    pub(crate) fn lend(&self) -> Bytes {
         Bytes::from_owner(self.clone())
     }
 }
@@ -50,7 +50,7 @@ impl AsRef<[u8]> for SharedBuffer {
 }
 
 /// A shard's pool of equally sized buffers.
-pub struct SharedBuffers {
+pub(crate) struct SharedBuffers {
     /// The size of each buffer.
     bytes: usize,
     /// Free and lent buffers, most recently used first.
@@ -59,24 +59,24 @@ pub struct SharedBuffers {
 
 impl SharedBuffers {
     /// Creates an empty pool. Buffers are allocated on demand.
-    pub fn new(bytes: usize) -> SharedBuffers {
+    pub(crate) fn new(bytes: usize) -> SharedBuffers {
         SharedBuffers { bytes, pool: RefCell::default() }
     }
 
     /// Takes a free buffer, or allocates one.
-    pub fn take(&self) -> SharedBuffer {
+    pub(crate) fn take(&self) -> SharedBuffer {
         let mut pool = self.pool.borrow_mut();
         let free = pool.iter_mut().position(|buffer| buffer.writable().is_some());
         free.map_or_else(|| SharedBuffer::new(self.bytes), |index| pool.remove(index))
     }
 
     /// Whether another buffer may be lent.
-    pub fn may_lend(&self) -> bool {
+    pub(crate) fn may_lend(&self) -> bool {
         self.pool.borrow().iter().filter(|buffer| buffer.is_lent()).count() < LENT_MAX
     }
 
     /// Returns a buffer to the pool, even if it is lent.
-    pub fn put_back(&self, buffer: SharedBuffer) {
+    pub(crate) fn put_back(&self, buffer: SharedBuffer) {
         self.pool.borrow_mut().insert(0, buffer);
     }
 }

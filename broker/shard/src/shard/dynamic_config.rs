@@ -9,7 +9,7 @@ use broker_engine::metadata::assignment;
 use crate::shard::Shard;
 
 /// Applies the dynamic configs of the shard's current image.
-pub fn refresh(shard: &Rc<Shard>) {
+pub(crate) fn refresh(shard: &Rc<Shard>) {
     let live = Rc::new(LiveConfig::resolve(shard.config(), &shard.image()));
     shard.live_config.replace(Rc::clone(&live));
     shard.http.policy_changed();

@@ -25,7 +25,7 @@ const SUSPICION_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct LostLeaders(RefCell<Vec<BrokerId>>);
 
 impl LostLeaders {
-    pub fn contains(&self, broker: BrokerId) -> bool {
+    pub(crate) fn contains(&self, broker: BrokerId) -> bool {
         self.0.borrow().contains(&broker)
     }
 

@@ -10,20 +10,20 @@ use protocol::{ErrorCode, Request};
 use crate::harness::{DEADLINE, RunningBroker};
 
 /// A connection to one broker.
-pub struct Client {
+pub(crate) struct Client {
     stream: TcpStream,
     correlation_id: i32,
 }
 
 impl Client {
-    pub fn new(broker: &RunningBroker) -> Client {
+    pub(crate) fn new(broker: &RunningBroker) -> Client {
         let stream = TcpStream::connect(broker.kafka).expect("the broker listens");
         stream.set_read_timeout(Some(DEADLINE)).expect("a valid timeout");
         Client { stream, correlation_id: 0 }
     }
 
     /// Sends a request and passes the decoded response to `read`.
-    pub fn call<'a, M: Request<'a>, R>(
+    pub(crate) fn call<'a, M: Request<'a>, R>(
         &mut self,
         request: &M,
         version: i16,
@@ -39,7 +39,13 @@ impl Client {
     }
 
     /// Creates a topic with replication factor 1, using the given version of CreateTopics.
-    pub fn create_topic(&mut self, version: i16, name: &str, partitions: i32, configs: &[(&str, &str)]) {
+    pub(crate) fn create_topic(
+        &mut self,
+        version: i16,
+        name: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) {
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
             name: (*name).into(),
             value: Some((*value).into()),
@@ -58,23 +64,23 @@ impl Client {
     }
 
     /// Sends `frame` and returns the next response frame, or `None` if the connection is closed.
-    pub fn call_raw(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn call_raw(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         self.send_raw(frame);
         self.receive_raw()
     }
 
     /// Sends `frame`. Returns false if the connection is closed.
-    pub fn try_send_raw(&mut self, frame: &[u8]) -> bool {
+    pub(crate) fn try_send_raw(&mut self, frame: &[u8]) -> bool {
         self.stream.write_all(frame).is_ok()
     }
 
-    pub fn send_raw(&mut self, frame: &[u8]) {
+    pub(crate) fn send_raw(&mut self, frame: &[u8]) {
         self.stream.write_all(frame).expect("the broker accepts requests");
     }
 
     /// Returns the next frame without its length prefix, or `None` if the connection is closed or the read
     /// times out.
-    pub fn receive_raw(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn receive_raw(&mut self) -> Option<Vec<u8>> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).ok()?;
         let mut response_frame = vec![0; u32::from_be_bytes(length) as usize];

@@ -17,7 +17,7 @@ const SUBSCRIPTIONS: &str = "/v1/client-metrics/subscriptions";
 const RETENTION_MS: &str = "987654321";
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     Allowed,
     /// An authentication or authorization error, or a closed connection.
     Denied,
@@ -30,7 +30,7 @@ type HttpRequest = (&'static str, String, Value);
 
 type ZookeeperAction = fn(&mut Zookeeper, &str) -> Result<(), zookeeper::ErrorCode>;
 
-pub struct Action {
+pub(crate) struct Action {
     pub name: &'static str,
     /// Whether a topic with the resource's name has to exist.
     pub needs_topic: bool,
@@ -46,15 +46,15 @@ pub struct Action {
 }
 
 impl Action {
-    pub fn is_served_by(&self, node: Node) -> bool {
+    pub(crate) fn is_served_by(&self, node: Node) -> bool {
         !self.needs_broker || node != Node::ControllerOnly
     }
 
-    pub fn is_supported_by(&self, client: &Client<'_>) -> bool {
+    pub(crate) fn is_supported_by(&self, client: &Client<'_>) -> bool {
         self.zookeeper.is_some() || !matches!(client, Client::Zookeeper(_))
     }
 
-    pub fn attempt(&self, client: &mut Client<'_>, resource: &str) -> Outcome {
+    pub(crate) fn attempt(&self, client: &mut Client<'_>, resource: &str) -> Outcome {
         match client {
             Client::Kafka(kafka) => match (self.kafka)(kafka, resource).map(ErrorCode) {
                 Some(ErrorCode::NONE) => Outcome::Allowed,
@@ -86,7 +86,7 @@ impl Action {
     }
 }
 
-pub static ACTIONS: &[Action] = &[
+pub(crate) static ACTIONS: &[Action] = &[
     Action {
         name: "set a password",
         needs_topic: false,
@@ -212,7 +212,7 @@ fn topic_exists(broker: &RunningBroker, name: &str) -> bool {
     response_contains(broker, &format!("/v1/topics?search={name}"), name)
 }
 
-pub fn creatable_topic(name: &str) -> create_topics::CreatableTopic<'_> {
+pub(crate) fn creatable_topic(name: &str) -> create_topics::CreatableTopic<'_> {
     create_topics::CreatableTopic {
         name: name.into(),
         num_partitions: 1,
@@ -221,7 +221,7 @@ pub fn creatable_topic(name: &str) -> create_topics::CreatableTopic<'_> {
     }
 }
 
-pub fn second_partition(name: &str) -> create_partitions::CreatePartitionsTopic<'_> {
+pub(crate) fn second_partition(name: &str) -> create_partitions::CreatePartitionsTopic<'_> {
     create_partitions::CreatePartitionsTopic {
         name: name.into(),
         count: 2,
@@ -230,7 +230,7 @@ pub fn second_partition(name: &str) -> create_partitions::CreatePartitionsTopic<
     }
 }
 
-pub fn retention_change(topic: &str) -> incremental_alter_configs::AlterConfigsResource<'_> {
+pub(crate) fn retention_change(topic: &str) -> incremental_alter_configs::AlterConfigsResource<'_> {
     let config = incremental_alter_configs::AlterableConfig {
         name: "retention.ms".into(),
         value: Some(RETENTION_MS.into()),

@@ -18,7 +18,7 @@ use crate::identities::resumption::{self, handshake};
 use crate::tls::Authority;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Identity {
+pub(crate) enum Identity {
     /// Presents no credentials.
     Anonymous,
     /// Claims to be the super user, with a wrong password or token, or a certificate of another listener's
@@ -30,7 +30,7 @@ pub enum Identity {
     SuperUser,
 }
 
-pub enum Client<'d> {
+pub(crate) enum Client<'d> {
     Kafka(Kafka),
     Zookeeper(Box<Zookeeper>),
     Http { node: &'d RunningBroker, token: &'static str },
@@ -41,11 +41,11 @@ impl<S: Read + Write> Stream for S {}
 
 /// A Kafka connection that keeps sending after a failed handshake or login, so that the broker must reject
 /// its requests.
-pub struct Kafka(Box<dyn Stream>);
+pub(crate) struct Kafka(Box<dyn Stream>);
 
 impl Kafka {
     /// Sends a request. Returns `None` if the broker has closed the connection.
-    pub fn call<'a, M: Request<'a>, R>(
+    pub(crate) fn call<'a, M: Request<'a>, R>(
         &mut self,
         request: &M,
         version: i16,
@@ -104,26 +104,26 @@ fn certificate_of(deployment: &Deployment, identity: Identity) -> Option<(&Autho
     }
 }
 
-pub fn plaintext(deployment: &Deployment, node: Node, _: Identity) -> Client<'_> {
+pub(crate) fn plaintext(deployment: &Deployment, node: Node, _: Identity) -> Client<'_> {
     Client::Kafka(Kafka(Box::new(tcp(deployment.listener(node, "PLAINTEXT")))))
 }
 
-pub fn sasl_plaintext(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+pub(crate) fn sasl_plaintext(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
     Client::Kafka(Kafka(Box::new(tcp(deployment.listener(node, "SASL_PLAINTEXT")))).log_in(identity))
 }
 
-pub fn sasl_ssl(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+pub(crate) fn sasl_ssl(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
     let stream = tls(deployment.listener(node, "SASL_SSL"), &tls_config(deployment, None));
     Client::Kafka(Kafka(Box::new(stream)).log_in(identity))
 }
 
-pub fn ssl(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+pub(crate) fn ssl(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
     let config = tls_config(deployment, certificate_of(deployment, identity));
     Client::Kafka(Kafka(Box::new(tls(deployment.listener(node, "SSL"), &config))))
 }
 
 /// Connects twice and returns the second connection, which resumes the TLS session of the first.
-pub fn ssl_resumed(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+pub(crate) fn ssl_resumed(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
     let config = tls_config(deployment, certificate_of(deployment, identity));
     let address = deployment.listener(node, "SSL");
     assert_eq!(handshake(&config, address), Some(HandshakeKind::Full));
@@ -134,14 +134,14 @@ pub fn ssl_resumed(deployment: &Deployment, node: Node, identity: Identity) -> C
 }
 
 /// Offers the SSL listener a session ticket of the listener that accepts the identity's handshake.
-pub fn ssl_foreign_ticket(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+pub(crate) fn ssl_foreign_ticket(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
     let config = tls_config(deployment, certificate_of(deployment, identity));
     let issuer = if identity == Identity::Anonymous { "SASL_SSL" } else { "PARTNER" };
     assert_eq!(handshake(&config, deployment.listener(node, issuer)), Some(HandshakeKind::Full));
     Client::Kafka(Kafka(Box::new(tls(deployment.listener(node, "SSL"), &config))))
 }
 
-pub fn zookeeper(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+pub(crate) fn zookeeper(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
     let mut session = crate::znodes::connect(deployment.node(node));
     let credentials: &[u8] = match identity {
         Identity::Anonymous => return Client::Zookeeper(Box::new(session)),
@@ -153,7 +153,7 @@ pub fn zookeeper(deployment: &Deployment, node: Node, identity: Identity) -> Cli
     Client::Zookeeper(Box::new(session))
 }
 
-pub fn http(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
+pub(crate) fn http(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
     let token = match identity {
         Identity::Anonymous => "",
         Identity::WrongSecret | Identity::User => "a guess at the token",
@@ -163,7 +163,7 @@ pub fn http(deployment: &Deployment, node: Node, identity: Identity) -> Client<'
 }
 
 /// Connects from 127.0.0.2, which the node treats as a remote host.
-pub fn from_another_host(address: SocketAddr) -> Kafka {
+pub(crate) fn from_another_host(address: SocketAddr) -> Kafka {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
     socket.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).expect("a loopback address");
     socket.connect(&address.into()).expect("the node listens");
@@ -171,6 +171,6 @@ pub fn from_another_host(address: SocketAddr) -> Kafka {
     Kafka(Box::new(TcpStream::from(socket)))
 }
 
-pub fn from_this_host(address: SocketAddr) -> Kafka {
+pub(crate) fn from_this_host(address: SocketAddr) -> Kafka {
     Kafka(Box::new(tcp(address)))
 }

@@ -18,16 +18,16 @@ use crate::harness::http::{TOKEN, get};
 use crate::tls::{Authority, authority};
 
 /// The password of every user.
-pub const PASSWORD: &str = "a password";
-pub const SECURED_BROKER_ID: i32 = 2;
+pub(crate) const PASSWORD: &str = "a password";
+pub(crate) const SECURED_BROKER_ID: i32 = 2;
 const ZOOKEEPER_LISTEN: &str = "zookeeper_listen=127.0.0.1:0";
 /// For the credentials `super:admin`. Every broker needs it, because the one that leads the tree checks it.
 const ZOOKEEPER_SUPER_DIGEST: &str = "zookeeper_super_digest=super:xQJmxLMiHGwaqBvst5y6rkB6HQs=";
-pub const SMALL_DISK_SETTINGS: [&str; 2] = ["journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
+pub(crate) const SMALL_DISK_SETTINGS: [&str; 2] = ["journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
 
 /// A node of the deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Node {
+pub(crate) enum Node {
     /// A secured broker that is its own controller.
     Standalone,
     /// A broker of the cluster with the same settings.
@@ -38,7 +38,7 @@ pub enum Node {
     UnconfiguredBroker,
 }
 
-pub struct Deployment {
+pub(crate) struct Deployment {
     /// Trusted by the SSL listener, and by clients.
     pub ca: Authority,
     /// Trusted by the PARTNER listener only.
@@ -52,7 +52,7 @@ pub struct Deployment {
 
 impl Deployment {
     /// Starts all nodes.
-    pub fn start() -> Deployment {
+    pub(crate) fn start() -> Deployment {
         let mut deployment = Deployment::start_cluster();
         let mut settings = deployment.security_settings();
         settings.extend(SMALL_DISK_SETTINGS.map(str::to_owned));
@@ -65,13 +65,13 @@ impl Deployment {
     }
 
     /// Starts the controller-only node and the secured broker.
-    pub fn start_cluster() -> Deployment {
+    pub(crate) fn start_cluster() -> Deployment {
         Deployment::start_cluster_with(&[])
     }
 
     /// Like `start_cluster`, with overrides for the broker's settings. Overriding `listeners` also drops the
     /// per-listener settings.
-    pub fn start_cluster_with(overrides: &[&str]) -> Deployment {
+    pub(crate) fn start_cluster_with(overrides: &[&str]) -> Deployment {
         let mut deployment = Deployment {
             ca: authority("cluster"),
             partner_ca: authority("partner"),
@@ -91,12 +91,12 @@ impl Deployment {
     }
 
     /// Starts an additional controller-only node, which forwards requests to the first.
-    pub fn add_controller(&self, id: i32, settings: &[&str]) -> RunningBroker {
+    pub(crate) fn add_controller(&self, id: i32, settings: &[&str]) -> RunningBroker {
         self.cluster.join_as_controller_with(id, settings)
     }
 
     /// Kills all nodes of the cluster, and starts only the controller again.
-    pub fn restart_controller_alone(&mut self) {
+    pub(crate) fn restart_controller_alone(&mut self) {
         (self.secured, self.unconfigured) = (None, None);
         self.cluster.kill(1);
         self.cluster.restart(1);
@@ -131,7 +131,7 @@ impl Deployment {
         ]
     }
 
-    pub fn node(&self, node: Node) -> &RunningBroker {
+    pub(crate) fn node(&self, node: Node) -> &RunningBroker {
         let running = match node {
             Node::Standalone => self.standalone.as_ref(),
             Node::SecuredBroker => self.secured.as_ref(),
@@ -143,7 +143,7 @@ impl Deployment {
 
     /// The secured broker of the node's cluster, once it has all metadata committed so far. Its console shows
     /// what an action has changed.
-    pub fn observer(&self, node: Node) -> &RunningBroker {
+    pub(crate) fn observer(&self, node: Node) -> &RunningBroker {
         let broker = self.node(secured_broker_of(node));
         // The broker returns the active controller's response only after it has caught up with the
         // controller.
@@ -152,7 +152,7 @@ impl Deployment {
     }
 
     /// The address of a Kafka listener.
-    pub fn listener(&self, node: Node, name: &str) -> SocketAddr {
+    pub(crate) fn listener(&self, node: Node, name: &str) -> SocketAddr {
         let ready = self.ready_file(node);
         let listeners = ready["listeners"].as_array().expect("a list");
         let listener =
@@ -166,7 +166,7 @@ impl Deployment {
     }
 
     /// Creates a topic on the secured broker of the node's cluster.
-    pub fn create_topic(&self, node: Node, name: &str) {
+    pub(crate) fn create_topic(&self, node: Node, name: &str) {
         let assignment =
             CreatableReplicaAssignment { broker_ids: vec![SECURED_BROKER_ID], ..Default::default() };
         let topic = CreatableTopic {
@@ -187,7 +187,7 @@ fn secured_broker_of(node: Node) -> Node {
 }
 
 /// A certificate for `CN=name` at localhost, and its key, in PEM.
-pub fn issue(ca: &Authority, name: &str) -> String {
+pub(crate) fn issue(ca: &Authority, name: &str) -> String {
     let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a valid name");
     params.distinguished_name.push(DnType::CommonName, name);
     let key = KeyPair::generate().expect("a key");

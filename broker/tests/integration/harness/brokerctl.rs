@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::RunningBroker;
 
 /// Runs a command line with `input` as stdin. Returns its output, or the exit code and the error message.
-pub fn try_brokerctl(broker: &RunningBroker, line: &str, input: &str) -> Result<String, (u8, String)> {
+pub(crate) fn try_brokerctl(broker: &RunningBroker, line: &str, input: &str) -> Result<String, (u8, String)> {
     let bootstrap = broker.kafka.to_string();
     let words = ["brokerctl", "--bootstrap", &bootstrap].into_iter().chain(line.split(' '));
     let cli = Cli::try_parse_from(words).map_err(|error| (2, error.to_string()))?;
@@ -17,17 +17,17 @@ pub fn try_brokerctl(broker: &RunningBroker, line: &str, input: &str) -> Result<
 }
 
 /// Like `try_brokerctl`, but panics on failure.
-pub fn brokerctl(broker: &RunningBroker, line: &str, input: &str) -> String {
+pub(crate) fn brokerctl(broker: &RunningBroker, line: &str, input: &str) -> String {
     try_brokerctl(broker, line, input).unwrap_or_else(|error| panic!("{line}: {error:?}"))
 }
 
 /// Runs a command line with `--json` and parses its output.
-pub fn json(broker: &RunningBroker, line: &str) -> Value {
+pub(crate) fn json(broker: &RunningBroker, line: &str) -> Value {
     serde_json::from_str(&brokerctl(broker, &format!("--json {line}"), "")).expect("JSON")
 }
 
 /// Node ids of the quorum's members: voters and observers.
-pub fn quorum(broker: &RunningBroker) -> (Vec<i64>, Vec<i64>) {
+pub(crate) fn quorum(broker: &RunningBroker) -> (Vec<i64>, Vec<i64>) {
     let description = json(broker, "cluster");
     let members = description["quorum"]["members"].as_array().cloned().unwrap_or_default();
     let (voters, observers): (Vec<Value>, Vec<Value>) =
@@ -37,7 +37,7 @@ pub fn quorum(broker: &RunningBroker) -> (Vec<i64>, Vec<i64>) {
 }
 
 /// The replicas of each partition, and whether all of them are in sync.
-pub fn replicas(broker: &RunningBroker, topic: &str) -> (Vec<Vec<i64>>, bool) {
+pub(crate) fn replicas(broker: &RunningBroker, topic: &str) -> (Vec<Vec<i64>>, bool) {
     let described = json(broker, &format!("topic describe {topic}"));
     let ids = |list: &Value| -> Vec<i64> {
         list.as_array().expect("a list").iter().filter_map(Value::as_i64).collect()
@@ -50,11 +50,11 @@ pub fn replicas(broker: &RunningBroker, topic: &str) -> (Vec<Vec<i64>>, bool) {
 }
 
 /// The number of replicas of each partition of a topic.
-pub fn replica_counts(broker: &RunningBroker, topic: &str) -> Vec<usize> {
+pub(crate) fn replica_counts(broker: &RunningBroker, topic: &str) -> Vec<usize> {
     replicas(broker, topic).0.iter().map(Vec::len).collect()
 }
 
 /// Returns the numbers in `range`, one per line.
-pub fn numbers(range: std::ops::RangeInclusive<u32>) -> String {
+pub(crate) fn numbers(range: std::ops::RangeInclusive<u32>) -> String {
     range.map(|number| format!("{number}\n")).collect()
 }

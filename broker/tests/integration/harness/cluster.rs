@@ -14,10 +14,10 @@ const LOG_FILE: &str = "log";
 const LOG_LINES_SHOWN: usize = 40;
 
 /// The cluster secret shared by all nodes.
-pub const SECRET: &str = "the secret of a cluster in a test";
+pub(crate) const SECRET: &str = "the secret of a cluster in a test";
 
 /// A cluster of nodes 1 to n, which are killed on drop. Each is a voter and, by default, also a broker.
-pub struct RunningCluster {
+pub(crate) struct RunningCluster {
     dir: tempfile::TempDir,
     voters: String,
     nodes: Vec<Option<RunningBroker>>,
@@ -28,7 +28,7 @@ pub struct RunningCluster {
 
 /// Allocates free ports that are unique within this process. They are below the ephemeral range, which the
 /// kernel uses for port 0 and for outgoing connections.
-pub fn free_ports(count: usize) -> Vec<u16> {
+pub(crate) fn free_ports(count: usize) -> Vec<u16> {
     const FIRST: u32 = 10_000;
     const COUNT: u32 = 5_000;
     static ALLOCATED: AtomicU32 = AtomicU32::new(0);
@@ -42,7 +42,7 @@ pub fn free_ports(count: usize) -> Vec<u16> {
 }
 
 /// The flags that every cluster node requires.
-pub fn node_flags(id: impl Display, voters: &str, secret_file: &Path) -> Vec<String> {
+pub(crate) fn node_flags(id: impl Display, voters: &str, secret_file: &Path) -> Vec<String> {
     vec![
         format!("--node-id={id}"),
         format!("--set=controller_quorum_voters={voters}"),
@@ -52,12 +52,12 @@ pub fn node_flags(id: impl Display, voters: &str, secret_file: &Path) -> Vec<Str
 
 impl RunningCluster {
     /// Starts `count` nodes with extra settings, and waits until all are ready.
-    pub fn start(count: usize, settings: &[&str]) -> RunningCluster {
+    pub(crate) fn start(count: usize, settings: &[&str]) -> RunningCluster {
         Self::start_each(settings, vec![Vec::new(); count])
     }
 
     /// Starts one node per rack with extra settings, and waits until all are ready.
-    pub fn start_in_racks(racks: &[&str], settings: &[&str]) -> RunningCluster {
+    pub(crate) fn start_in_racks(racks: &[&str], settings: &[&str]) -> RunningCluster {
         Self::start_each(
             settings,
             racks.iter().map(|rack| vec![format!("--set=broker_rack={rack}")]).collect(),
@@ -66,7 +66,7 @@ impl RunningCluster {
 
     /// Starts `count` controller-only nodes and waits until they are ready. `settings` also apply to nodes
     /// that join later.
-    pub fn start_controllers(count: usize, settings: &[&str]) -> RunningCluster {
+    pub(crate) fn start_controllers(count: usize, settings: &[&str]) -> RunningCluster {
         Self::start_each(settings, vec![vec!["--set=process_roles=controller".to_owned()]; count])
     }
 
@@ -93,25 +93,25 @@ impl RunningCluster {
     }
 
     /// Starts a broker-only node and waits until it is ready. The caller owns the process.
-    pub fn join(&self, id: i32, settings: &[&str]) -> RunningBroker {
+    pub(crate) fn join(&self, id: i32, settings: &[&str]) -> RunningBroker {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
         self.join_in(dir, id, settings)
     }
 
     /// Like `join`, but in an existing directory.
-    pub fn join_in(&self, dir: tempfile::TempDir, id: i32, settings: &[&str]) -> RunningBroker {
+    pub(crate) fn join_in(&self, dir: tempfile::TempDir, id: i32, settings: &[&str]) -> RunningBroker {
         let settings = [&["process_roles=broker", "cluster_listen=127.0.0.1:0"], settings].concat();
         self.join_with(dir, id, &self.voters, &settings)
     }
 
     /// Starts a controller-only node and waits until it is ready. The node lists itself in
     /// `controller_quorum_voters`, but is not a voter yet.
-    pub fn join_as_controller(&self, id: i32) -> RunningBroker {
+    pub(crate) fn join_as_controller(&self, id: i32) -> RunningBroker {
         self.join_as_controller_with(id, &[])
     }
 
     /// Like `join_as_controller`, with extra settings.
-    pub fn join_as_controller_with(&self, id: i32, settings: &[&str]) -> RunningBroker {
+    pub(crate) fn join_as_controller_with(&self, id: i32, settings: &[&str]) -> RunningBroker {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
         let voters = format!("{},{id}@127.0.0.1:{}", self.voters, free_ports(1)[0]);
         self.join_with(dir, id, &voters, &[&["process_roles=controller"], settings].concat())
@@ -126,11 +126,11 @@ impl RunningCluster {
     }
 
     /// The value of `controller_quorum_voters`.
-    pub fn voters(&self) -> &str {
+    pub(crate) fn voters(&self) -> &str {
         &self.voters
     }
 
-    pub fn secret_file(&self) -> PathBuf {
+    pub(crate) fn secret_file(&self) -> PathBuf {
         self.dir.path().join("secret")
     }
 
@@ -139,7 +139,7 @@ impl RunningCluster {
     }
 
     /// Starts a stopped node without waiting until it is ready.
-    pub fn launch(&mut self, id: usize) {
+    pub(crate) fn launch(&mut self, id: usize) {
         let node_dir = self.node_dir(id);
         std::fs::create_dir_all(&node_dir).expect("made");
         let mut flags = node_flags(id, &self.voters, &self.secret_file());
@@ -149,47 +149,47 @@ impl RunningCluster {
     }
 
     /// Starts a stopped node and waits until it is ready.
-    pub fn restart(&mut self, id: usize) {
+    pub(crate) fn restart(&mut self, id: usize) {
         self.launch(id);
         self.node_mut(id).wait_until_ready();
     }
 
     /// Waits until a launched node is ready.
-    pub fn wait_until_ready(&mut self, id: usize) {
+    pub(crate) fn wait_until_ready(&mut self, id: usize) {
         self.node_mut(id).wait_until_ready();
     }
 
     /// Whether a running node is ready to serve clients.
-    pub fn is_ready(&self, id: usize) -> bool {
+    pub(crate) fn is_ready(&self, id: usize) -> bool {
         self.node(id).ready_file.exists()
     }
 
-    pub fn data_dir(&self, id: usize) -> PathBuf {
+    pub(crate) fn data_dir(&self, id: usize) -> PathBuf {
         self.node_dir(id).join("data")
     }
 
     /// Deletes the data directory of a stopped node.
-    pub fn wipe(&self, id: usize) {
+    pub(crate) fn wipe(&self, id: usize) {
         std::fs::remove_dir_all(self.data_dir(id)).expect("the directory exists");
     }
 
     /// Returns a node's log, including that of earlier runs.
-    pub fn log(&self, id: usize) -> String {
+    pub(crate) fn log(&self, id: usize) -> String {
         std::fs::read_to_string(self.node_dir(id).join(LOG_FILE)).unwrap_or_default()
     }
 
     /// Kills a node with SIGKILL.
-    pub fn kill(&mut self, id: usize) {
+    pub(crate) fn kill(&mut self, id: usize) {
         drop(self.nodes[id - 1].take().expect("the node is running"));
     }
 
     /// Stops a node with SIGTERM and returns its exit code.
-    pub fn terminate(&mut self, id: usize) -> Option<i32> {
+    pub(crate) fn terminate(&mut self, id: usize) -> Option<i32> {
         self.nodes[id - 1].take().expect("the node is running").terminate()
     }
 
     /// Panics if the node is not running.
-    pub fn node(&self, id: usize) -> &RunningBroker {
+    pub(crate) fn node(&self, id: usize) -> &RunningBroker {
         self.nodes[id - 1].as_ref().expect("the node is running")
     }
 
@@ -198,12 +198,12 @@ impl RunningCluster {
     }
 
     /// The ids of the running nodes.
-    pub fn running(&self) -> Vec<usize> {
+    pub(crate) fn running(&self) -> Vec<usize> {
         (1..=self.nodes.len()).filter(|id| self.nodes[id - 1].is_some()).collect()
     }
 
     /// Waits until `condition` has held on each running node in turn.
-    pub fn wait_on_all_nodes(&self, mut condition: impl FnMut(&RunningBroker) -> bool) {
+    pub(crate) fn wait_on_all_nodes(&self, mut condition: impl FnMut(&RunningBroker) -> bool) {
         for id in self.running() {
             wait_until(|| condition(self.node(id)));
         }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{DEADLINE, RunningBroker};
 
-pub struct HttpResponse {
+pub(crate) struct HttpResponse {
     pub status: u16,
     /// The status line and the headers, in lower case.
     pub head: String,
@@ -15,14 +15,20 @@ pub struct HttpResponse {
 }
 
 impl HttpResponse {
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let text = String::from_utf8_lossy(&self.body);
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {text}"))
     }
 }
 
 /// Sends one request. Adds `Host` and `Authorization` unless `headers` has them.
-pub fn http(broker: &RunningBroker, method: &str, path: &str, headers: &[&str], body: &str) -> HttpResponse {
+pub(crate) fn http(
+    broker: &RunningBroker,
+    method: &str,
+    path: &str,
+    headers: &[&str],
+    body: &str,
+) -> HttpResponse {
     let mut stream = TcpStream::connect(broker.admin).expect("connected");
     stream.set_read_timeout(Some(DEADLINE)).expect("set");
     let mut head =
@@ -44,24 +50,24 @@ pub fn http(broker: &RunningBroker, method: &str, path: &str, headers: &[&str], 
 }
 
 /// The admin token, which is sent unless a request has its own `Authorization` header.
-pub const TOKEN: &str = "the token of tests";
+pub(crate) const TOKEN: &str = "the token of tests";
 /// The header for requests with a JSON body.
-pub const JSON: &str = "Content-Type: application/json";
+pub(crate) const JSON: &str = "Content-Type: application/json";
 
 /// Sends a GET request, asserts status 200 and returns the JSON body.
-pub fn get(broker: &RunningBroker, path: &str) -> Value {
+pub(crate) fn get(broker: &RunningBroker, path: &str) -> Value {
     let response = http(broker, "GET", path, &[], "");
     assert_eq!(response.status, 200, "{path}: {}", String::from_utf8_lossy(&response.body));
     response.json()
 }
 
 /// Sends a POST request, and returns the status and the JSON body.
-pub fn post(broker: &RunningBroker, path: &str, body: &Value) -> (u16, Value) {
+pub(crate) fn post(broker: &RunningBroker, path: &str, body: &Value) -> (u16, Value) {
     let response = http(broker, "POST", path, &[JSON], &body.to_string());
     (response.status, response.json())
 }
 
 /// Sends a DELETE request and returns the status.
-pub fn delete(broker: &RunningBroker, path: &str) -> u16 {
+pub(crate) fn delete(broker: &RunningBroker, path: &str) -> u16 {
     http(broker, "DELETE", path, &[], "").status
 }

@@ -1,9 +1,9 @@
 //! The test harness: runs the broker binary on free ports in a temporary directory.
 
-pub mod brokerctl;
-pub mod cluster;
-pub mod http;
-pub mod service;
+pub(crate) mod brokerctl;
+pub(crate) mod cluster;
+pub(crate) mod http;
+pub(crate) mod service;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The timeout of every wait in the tests. Reaching it means a failure.
-pub const DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The maximum number of shards of a test broker. Without it, the memory setting would have to grow with the
 /// machine's cores.
@@ -20,7 +20,7 @@ const SHARDS_MAX: usize = 2;
 
 /// A command that runs the broker on free ports and on up to two of the allowed cores. All files go in `dir`,
 /// which must be on a disk.
-pub fn broker_command(dir: &Path) -> Command {
+pub(crate) fn broker_command(dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_broker"));
     command.args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--memory", "512M"]);
     command.arg("--data-dir").arg(dir.join("data")).arg("--ready-file").arg(dir.join("ready.json"));
@@ -35,7 +35,7 @@ pub fn broker_command(dir: &Path) -> Command {
 }
 
 /// Wraps `command` in a shell that first runs `ulimit` with `limit`, such as `-n 512`.
-pub fn with_limit(command: &Command, limit: &str) -> Command {
+pub(crate) fn with_limit(command: &Command, limit: &str) -> Command {
     let mut limited = Command::new("sh");
     limited.args(["-c", &format!("ulimit {limit} && exec \"$0\" \"$@\"")]);
     limited.arg(command.get_program()).args(command.get_args()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -44,7 +44,7 @@ pub fn with_limit(command: &Command, limit: &str) -> Command {
 }
 
 /// A broker process, which is killed on drop.
-pub struct RunningBroker {
+pub(crate) struct RunningBroker {
     child: Child,
     /// The address of the Kafka listener.
     pub kafka: SocketAddr,
@@ -57,32 +57,32 @@ pub struct RunningBroker {
 
 impl RunningBroker {
     /// Starts a broker with extra flags in a new temporary directory, and waits until it is ready.
-    pub fn start(flags: &[&str]) -> RunningBroker {
+    pub(crate) fn start(flags: &[&str]) -> RunningBroker {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
         Self::start_in(dir, flags)
     }
 
     /// Starts a broker in an existing directory, and waits until it is ready.
-    pub fn start_in(dir: tempfile::TempDir, flags: &[&str]) -> RunningBroker {
+    pub(crate) fn start_in(dir: tempfile::TempDir, flags: &[&str]) -> RunningBroker {
         let mut broker = Self::launch_in(dir, flags);
         broker.wait_until_ready();
         broker
     }
 
     /// Like [`RunningBroker::start_in`], but does not wait until it is ready.
-    pub fn launch_in(dir: tempfile::TempDir, flags: &[&str]) -> RunningBroker {
+    pub(crate) fn launch_in(dir: tempfile::TempDir, flags: &[&str]) -> RunningBroker {
         let mut broker = Self::launch_at(dir.path(), flags);
         broker.dir = Some(dir);
         broker
     }
 
     /// Starts a broker in a directory that the caller owns, without waiting until it is ready.
-    pub fn launch_at(dir: &Path, flags: &[&str]) -> RunningBroker {
+    pub(crate) fn launch_at(dir: &Path, flags: &[&str]) -> RunningBroker {
         Self::launch(broker_command(dir).args(flags), dir)
     }
 
     /// Runs a command made from [`broker_command`] for `dir`, and does not wait until it is ready.
-    pub fn launch(command: &mut Command, dir: &Path) -> RunningBroker {
+    pub(crate) fn launch(command: &mut Command, dir: &Path) -> RunningBroker {
         let ready_file = dir.join("ready.json");
         let _ = std::fs::remove_file(&ready_file);
         let mut child = command.spawn().expect("the broker starts");
@@ -98,13 +98,13 @@ impl RunningBroker {
     }
 
     /// Like `launch_at`, but appends the log to a file. Paths in `flags` are relative to `dir`.
-    pub fn launch_logging(dir: &Path, flags: &[&str], log: &Path) -> RunningBroker {
+    pub(crate) fn launch_logging(dir: &Path, flags: &[&str], log: &Path) -> RunningBroker {
         let log = std::fs::File::options().create(true).append(true).open(log).expect("a file for the log");
         Self::launch(broker_command(dir).args(flags).current_dir(dir).stderr(log), dir)
     }
 
     /// Waits for the ready file and reads the broker's addresses from it.
-    pub fn wait_until_ready(&mut self) {
+    pub(crate) fn wait_until_ready(&mut self) {
         wait_until(|| {
             if let Some(status) = self.child.try_wait().expect("the process status") {
                 panic!("the broker has exited: {status}");
@@ -117,17 +117,17 @@ impl RunningBroker {
         (self.kafka, self.admin) = (address("kafka"), address("admin"));
     }
 
-    pub fn has_exited(&mut self) -> bool {
+    pub(crate) fn has_exited(&mut self) -> bool {
         self.child.try_wait().expect("the process status").is_some()
     }
 
     /// Sends SIGTERM, waits for the process to exit and returns its exit code.
-    pub fn terminate(mut self) -> Option<i32> {
+    pub(crate) fn terminate(mut self) -> Option<i32> {
         self.stop()
     }
 
     /// Like [`RunningBroker::terminate`], but also returns the directory for a restart.
-    pub fn terminate_keeping_data(mut self) -> (Option<i32>, tempfile::TempDir) {
+    pub(crate) fn terminate_keeping_data(mut self) -> (Option<i32>, tempfile::TempDir) {
         (self.stop(), self.dir.take().expect("the broker owns its directory"))
     }
 
@@ -150,7 +150,7 @@ impl RunningBroker {
 
     /// Suspends the process with SIGSTOP. Its ports stay open, so the controller does not fence it
     /// immediately.
-    pub fn suspend(&self) {
+    pub(crate) fn suspend(&self) {
         self.signal("-STOP");
         // The signal reaches one thread first, and the others keep serving until that one is scheduled.
         wait_until(|| {
@@ -163,24 +163,24 @@ impl RunningBroker {
     }
 
     /// Resumes the process after [`Self::suspend`].
-    pub fn resume(&self) {
+    pub(crate) fn resume(&self) {
         self.signal("-CONT");
     }
 
     /// Sends SIGKILL and returns the directory for a restart.
-    pub fn kill(mut self) -> tempfile::TempDir {
+    pub(crate) fn kill(mut self) -> tempfile::TempDir {
         self.child.kill().expect("killed");
         self.child.wait().expect("gone");
         self.dir.take().expect("the broker owns its directory")
     }
 
     /// Scrapes the broker and returns the sum of a metric over all labels.
-    pub fn metric(&self, name: &str) -> f64 {
+    pub(crate) fn metric(&self, name: &str) -> f64 {
         metric_sum(&self.http_get("/metrics").1, name)
     }
 
     /// Sends a GET request to the admin port, and returns the status and the body.
-    pub fn http_get(&self, path: &str) -> (u16, String) {
+    pub(crate) fn http_get(&self, path: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(self.admin).expect("connected");
         stream.set_read_timeout(Some(DEADLINE)).expect("set");
         write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").expect("sent");
@@ -192,13 +192,13 @@ impl RunningBroker {
     }
 
     /// The peak resident set size of the process (`VmHWM`).
-    pub fn peak_resident_bytes(&self) -> u64 {
+    pub(crate) fn peak_resident_bytes(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux reports it");
         line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
     }
 
-    pub fn resident_bytes(&self) -> u64 {
+    pub(crate) fn resident_bytes(&self) -> u64 {
         let statm = std::fs::read_to_string(format!("/proc/{}/statm", self.child.id())).expect("it runs");
         statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok()).expect("a number")
             * broker_runtime::memory::page_bytes()
@@ -214,7 +214,7 @@ impl Drop for RunningBroker {
 
 /// Waits for a condition, and fails after [`DEADLINE`].
 #[track_caller]
-pub fn wait_until(mut condition: impl FnMut() -> bool) {
+pub(crate) fn wait_until(mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     // Many conditions run brokerctl, which would take the brokers' CPU time at a fixed short interval.
     let mut interval = Duration::from_millis(5);
@@ -227,22 +227,22 @@ pub fn wait_until(mut condition: impl FnMut() -> bool) {
 
 /// Metrics that only brokers of a cluster export, some of them only while they lead a partition with
 /// followers.
-pub const CLUSTER_METRICS: [&str; 3] = [
+pub(crate) const CLUSTER_METRICS: [&str; 3] = [
     "broker_replication_follower_max_behind_ms",
     "broker_replication_follower_max_lag",
     "kafka_server_replicafetchermanager_max_lag",
 ];
 
 /// A metric that only brokers with certificates export. The walkthrough of docs/security.md checks it.
-pub const TLS_METRIC: &str = "broker_certificate_expiry_seconds";
+pub(crate) const TLS_METRIC: &str = "broker_certificate_expiry_seconds";
 
 /// Whether the metrics page declares the metric `name`.
-pub fn has_metric(metrics: &str, name: &str) -> bool {
+pub(crate) fn has_metric(metrics: &str, name: &str) -> bool {
     metrics.lines().any(|line| line.starts_with(&format!("# TYPE {name} ")))
 }
 
 /// The sum of a metric over all labels.
-pub fn metric_sum(metrics: &str, name: &str) -> f64 {
+pub(crate) fn metric_sum(metrics: &str, name: &str) -> f64 {
     let values = metrics
         .lines()
         .filter(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])));

@@ -9,18 +9,19 @@ use serde_json::Value;
 use super::{DEADLINE, RunningBroker};
 
 /// Settings that enable the schema registry and the HTTP proxy.
-pub const HTTP_PORTS: [&str; 2] = ["schema_registry_listen=127.0.0.1:0", "http_proxy_listen=127.0.0.1:0"];
+pub(crate) const HTTP_PORTS: [&str; 2] =
+    ["schema_registry_listen=127.0.0.1:0", "http_proxy_listen=127.0.0.1:0"];
 
 /// A client for one HTTP port, with headers that it adds to every request.
 #[derive(Clone)]
-pub struct Service {
+pub(crate) struct Service {
     pub address: SocketAddr,
     headers: String,
 }
 
 impl Service {
     /// `port` is a key of the ready file.
-    pub fn new(broker: &RunningBroker, port: &str) -> Service {
+    pub(crate) fn new(broker: &RunningBroker, port: &str) -> Service {
         let ready: Value =
             std::fs::read_to_string(&broker.ready_file).expect("readable").parse().expect("JSON");
         let address = ready[port].as_str().expect("the port is open").parse().expect("an address");
@@ -28,28 +29,28 @@ impl Service {
     }
 
     /// Returns a copy with an extra header, which takes precedence over earlier ones.
-    pub fn with(&self, header: &str) -> Service {
+    pub(crate) fn with(&self, header: &str) -> Service {
         Service { address: self.address, headers: format!("{header}\r\n{}", self.headers) }
     }
 
-    pub fn as_user(&self, user: &str, password: &str) -> Service {
+    pub(crate) fn as_user(&self, user: &str, password: &str) -> Service {
         self.with(&format!("Authorization: Basic {}", to_base64(format!("{user}:{password}").as_bytes())))
     }
 
     /// Sends `METHOD PATH [BODY]`, and returns the status and the unread body. HTTP/1.0 avoids chunks.
-    pub fn open(&self, request: &str) -> (u16, BufReader<TcpStream>) {
+    pub(crate) fn open(&self, request: &str) -> (u16, BufReader<TcpStream>) {
         let (head, stream) = self.open_with_head(request);
         (head[0][9..12].parse().expect("a status"), stream)
     }
 
     /// A header of the response. `name` is in lower case.
-    pub fn header(&self, request: &str, name: &str) -> Option<String> {
+    pub(crate) fn header(&self, request: &str, name: &str) -> Option<String> {
         let head = self.open_with_head(request).0;
         head.iter().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
     }
 
     /// Sends a request without waiting for the response.
-    pub fn write(&self, request: &str) -> BufReader<TcpStream> {
+    pub(crate) fn write(&self, request: &str) -> BufReader<TcpStream> {
         let mut parts = request.trim_start().splitn(3, ' ');
         let [method, path, body] = std::array::from_fn(|_| parts.next().unwrap_or_default());
         let mut stream = TcpStream::connect(self.address).expect("connected");
@@ -71,14 +72,14 @@ impl Service {
     }
 
     /// Sends a request and returns the status and the body. A body that is not JSON is returned as a string.
-    pub fn send(&self, request: &str) -> (u16, Value) {
+    pub(crate) fn send(&self, request: &str) -> (u16, Value) {
         let ((status, mut stream), mut body) = (self.open(request), String::new());
         stream.read_to_string(&mut body).expect("text");
         (status, body.parse().unwrap_or(body.into()))
     }
 
     #[track_caller]
-    pub fn ok(&self, request: &str) -> Value {
+    pub(crate) fn ok(&self, request: &str) -> Value {
         let (status, body) = self.send(request);
         assert!(status < 300, "{request}: {status} {body}");
         body
@@ -87,7 +88,7 @@ impl Service {
     /// Each line is `REQUEST => JSON`, whose objects may omit fields, or `REQUEST => !CODE [TEXT]` for an
     /// error.
     #[track_caller]
-    pub fn expect(&self, table: &str) {
+    pub(crate) fn expect(&self, table: &str) {
         let mut mismatches = Vec::new();
         for line in table.trim().lines() {
             let (request, expected) = line.rsplit_once(" => ").expect("an arrow");

@@ -24,7 +24,7 @@ use crate::harness::{DEADLINE, RunningBroker, wait_until};
 use crate::tls::{Authority, authority, certificate, temp_dir, write_private};
 
 /// A client with its own session cache. `identity` is its certificate and key in PEM.
-pub fn client(
+pub(crate) fn client(
     version: &'static SupportedProtocolVersion,
     ca: &Authority,
     identity: Option<&str>,
@@ -56,7 +56,7 @@ fn console_login(client: &Arc<ClientConfig>, broker: &RunningBroker) -> (String,
 }
 
 /// The kind of handshake, if the broker responds to a request after it.
-pub fn handshake(client: &Arc<ClientConfig>, address: SocketAddr) -> Option<HandshakeKind> {
+pub(crate) fn handshake(client: &Arc<ClientConfig>, address: SocketAddr) -> Option<HandshakeKind> {
     let mut stream = connect(client, address);
     let request = encode_request(1, Some("test"), &ApiVersionsRequest::default(), 0).expect("encodable");
     stream.write_all(&request.concat()).ok()?;
@@ -65,14 +65,14 @@ pub fn handshake(client: &Arc<ClientConfig>, address: SocketAddr) -> Option<Hand
 }
 
 /// A client certificate and its key in PEM.
-pub fn issue(ca: &Authority, serial: u64, not_after: OffsetDateTime) -> String {
+pub(crate) fn issue(ca: &Authority, serial: u64, not_after: OffsetDateTime) -> String {
     let mut params = CertificateParams::default();
     (params.serial_number, params.not_after) = (Some(serial.into()), not_after);
     let key = KeyPair::generate().expect("a key");
     params.signed_by(&key, ca).expect("signed").pem() + &key.serialize_pem()
 }
 
-pub fn crl(ca: &Authority, number: u64, serials: &[u64]) -> String {
+pub(crate) fn crl(ca: &Authority, number: u64, serials: &[u64]) -> String {
     let revoked = |serial: &u64| RevokedCertParams {
         serial_number: (*serial).into(),
         revocation_time: date_time_ymd(2020, 1, 1),
@@ -90,7 +90,7 @@ pub fn crl(ca: &Authority, number: u64, serials: &[u64]) -> String {
     params.signed_by(ca).expect("signed").pem().expect("encodable")
 }
 
-pub fn far_future() -> OffsetDateTime {
+pub(crate) fn far_future() -> OffsetDateTime {
     date_time_ymd(4000, 1, 1)
 }
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-pub const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
-pub const DATE: &str = "org.apache.kafka.connect.data.Date";
-pub const TIME: &str = "org.apache.kafka.connect.data.Time";
-pub const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
+pub(crate) const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
+pub(crate) const DATE: &str = "org.apache.kafka.connect.data.Date";
+pub(crate) const TIME: &str = "org.apache.kafka.connect.data.Time";
+pub(crate) const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
 
 #[derive(Clone)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// A primitive type, by its name in Connect, such as `int8`.
     Primitive(&'static str),
     Array(Box<Schema>),
@@ -19,7 +19,7 @@ pub enum Kind {
 }
 
 #[derive(Clone)]
-pub struct Schema {
+pub(crate) struct Schema {
     pub kind: Kind,
     /// Empty for an unnamed schema.
     pub name: &'static str,
@@ -29,7 +29,7 @@ pub struct Schema {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Converter {
+pub(crate) enum Converter {
     Avro,
     /// JSON Schema with `object.additional.properties=false`, without which no column can be added.
     Json,
@@ -38,7 +38,7 @@ pub enum Converter {
 
 /// How Protobuf represents an optional value.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Nullables {
+pub(crate) enum Nullables {
     Plain,
     /// `wrapper.for.nullables=true`
     Wrapped,
@@ -47,7 +47,7 @@ pub enum Nullables {
 }
 
 impl Converter {
-    pub fn schema_type(self) -> &'static str {
+    pub(crate) fn schema_type(self) -> &'static str {
         match self {
             Converter::Avro => "AVRO",
             Converter::Json => "JSON",
@@ -55,7 +55,7 @@ impl Converter {
         }
     }
 
-    pub fn text(self, schema: &Schema) -> String {
+    pub(crate) fn text(self, schema: &Schema) -> String {
         match self {
             Converter::Avro => avro(schema, &mut BTreeSet::new()).to_string(),
             Converter::Json => json_schema(schema).to_string(),
@@ -71,7 +71,7 @@ impl Converter {
     }
 
     /// A value of the schema in the JSON form of this format.
-    pub fn sample(self, schema: &Schema) -> Value {
+    pub(crate) fn sample(self, schema: &Schema) -> Value {
         let is_protobuf = matches!(self, Converter::Protobuf(_));
         match (&schema.kind, schema.name) {
             (_, DECIMAL) if is_protobuf => json!({ "value": "BNI=", "precision": 10, "scale": 2 }),
@@ -103,11 +103,11 @@ impl Converter {
 }
 
 impl Schema {
-    pub fn new(kind: Kind, name: &'static str) -> Schema {
+    pub(crate) fn new(kind: Kind, name: &'static str) -> Schema {
         Schema { kind, name, is_optional: false, parameters: &[], default: None }
     }
 
-    pub fn optional(self) -> Schema {
+    pub(crate) fn optional(self) -> Schema {
         Schema { is_optional: true, ..self }
     }
 

@@ -39,7 +39,7 @@ fn files_and_urls_keep_ids_and_deleted_versions() {
 
 /// Writes the topic of another registry: one live version with id 41, a deleted one with id 42, a write that
 /// lost a race, and an invalid version that was deleted.
-pub fn write_foreign_topic(broker: &RunningBroker) {
+pub(crate) fn write_foreign_topic(broker: &RunningBroker) {
     brokerctl(broker, "topic create _schemas --partitions 1 --config cleanup.policy=compact", "");
     let version = |number: i32| {
         json!({ "subject": "a", "version": number, "id": 40 + number, "schema": format!("{{ \"type\":\"int\", \"n\":{number} }}") }).to_string()
@@ -57,7 +57,7 @@ pub fn write_foreign_topic(broker: &RunningBroker) {
     }
 }
 
-pub const IMPORTED: &str = r#"
+pub(crate) const IMPORTED: &str = r#"
     GET /schemas?deleted=true => [{"id":41,"schema":"{ \"type\":\"int\", \"n\":1 }"}]
     POST /subjects/a/versions {"schema":"\"long\""} => {"id":43}
 "#;

@@ -25,30 +25,30 @@ use protocol::messages::txn_offset_commit::{
 use protocol::records::{self, BatchBuilder, BatchOptions, RecordIter};
 use protocol::wire::{Few, Records};
 
-pub const TOPIC: &str = "t";
-pub const TRANSACTIONAL_ID: &str = "application";
-pub const GROUP: &str = "g";
-pub const TRANSACTION_KEY_TYPE: i8 = 1;
+pub(crate) const TOPIC: &str = "t";
+pub(crate) const TRANSACTIONAL_ID: &str = "application";
+pub(crate) const GROUP: &str = "g";
+pub(crate) const TRANSACTION_KEY_TYPE: i8 = 1;
 const READ_COMMITTED: i8 = 1;
 const LATEST: i64 = -1;
 
 /// The transaction protocol: `New` bumps the epoch after every transaction (KIP-890), and `Old` predates
 /// that.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     Old,
     New,
 }
 
 impl Protocol {
     /// Selects the request version for this protocol.
-    pub fn version(self, old: i16, new: i16) -> i16 {
+    pub(crate) fn version(self, old: i16, new: i16) -> i16 {
         if self == Protocol::New { new } else { old }
     }
 }
 
 #[derive(Clone)]
-pub struct Producer {
+pub(crate) struct Producer {
     pub transactional_id: String,
     pub protocol: Protocol,
     pub id: i64,
@@ -58,7 +58,7 @@ pub struct Producer {
 
 /// Waits until the key has a coordinator, and returns its node id. The first request creates the
 /// coordinators' internal topic.
-pub fn find_coordinator(client: &mut Client, key_type: i8, key: &str) -> i32 {
+pub(crate) fn find_coordinator(client: &mut Client, key_type: i8, key: &str) -> i32 {
     let request =
         FindCoordinatorRequest { key_type, coordinator_keys: vec![key.into()], ..Default::default() };
     let mut node_id = -1;
@@ -72,7 +72,7 @@ pub fn find_coordinator(client: &mut Client, key_type: i8, key: &str) -> i32 {
 }
 
 /// Builds an InitProducerId request with the current producer id and epoch, which are -1 for a new producer.
-pub fn init_request(
+pub(crate) fn init_request(
     id: &str,
     timeout_ms: i32,
     (producer_id, producer_epoch): (i64, i16),
@@ -87,7 +87,7 @@ pub fn init_request(
 }
 
 /// Sends the request, and retries on retriable errors.
-pub fn init(
+pub(crate) fn init(
     client: &mut Client,
     request: &InitProducerIdRequest<'_>,
     version: i16,
@@ -105,18 +105,18 @@ pub fn init(
 
 /// Sends Produce requests in one write, so that all are in flight together. Each is a producer's batch for
 /// partition 0, with its sequence number and value.
-pub fn write_pipelined(client: &mut Client, batches: &[(&Producer, i32, &str)]) -> Vec<ErrorCode> {
+pub(crate) fn write_pipelined(client: &mut Client, batches: &[(&Producer, i32, &str)]) -> Vec<ErrorCode> {
     let frames = batches.iter().map(|(producer, sequence, value)| producer.frame(0, *sequence, value, true));
     client.send_raw(&frames.collect::<Vec<_>>().concat());
     batches.iter().map(|(producer, ..)| producer.produce_result(client)).collect()
 }
 
 impl Producer {
-    pub fn init(client: &mut Client, protocol: Protocol) -> Producer {
+    pub(crate) fn init(client: &mut Client, protocol: Protocol) -> Producer {
         Producer::init_with_id(client, protocol, TRANSACTIONAL_ID, 60_000)
     }
 
-    pub fn init_with_id(
+    pub(crate) fn init_with_id(
         client: &mut Client,
         protocol: Protocol,
         transactional_id: &str,
@@ -136,11 +136,11 @@ impl Producer {
     }
 
     /// Sends AddPartitionsToTxn for a partition of `TOPIC`, as clients before KIP-890 must.
-    pub fn add_partition(&self, client: &mut Client, partition: i32) -> ErrorCode {
+    pub(crate) fn add_partition(&self, client: &mut Client, partition: i32) -> ErrorCode {
         self.add_topic_partition(client, TOPIC, partition)
     }
 
-    pub fn add_topic_partition(&self, client: &mut Client, topic: &str, partition: i32) -> ErrorCode {
+    pub(crate) fn add_topic_partition(&self, client: &mut Client, topic: &str, partition: i32) -> ErrorCode {
         let topic =
             AddPartitionsToTxnTopic { name: topic.into(), partitions: vec![partition], ..Default::default() };
         let request = AddPartitionsToTxnRequest {
@@ -157,7 +157,7 @@ impl Producer {
     }
 
     /// Produces one record. With the old protocol, first adds the partition to the transaction.
-    pub fn write(&mut self, client: &mut Client, partition: i32, value: &str) -> ErrorCode {
+    pub(crate) fn write(&mut self, client: &mut Client, partition: i32, value: &str) -> ErrorCode {
         if self.protocol == Protocol::Old {
             let added = self.add_partition(client, partition);
             if !added.is_none() {
@@ -167,7 +167,12 @@ impl Producer {
         self.write_without_adding(client, partition, value)
     }
 
-    pub fn write_without_adding(&mut self, client: &mut Client, partition: i32, value: &str) -> ErrorCode {
+    pub(crate) fn write_without_adding(
+        &mut self,
+        client: &mut Client,
+        partition: i32,
+        value: &str,
+    ) -> ErrorCode {
         let sequence = self.sequences.get(&partition).copied().unwrap_or(0);
         client.send_raw(&self.frame(partition, sequence, value, true));
         let error = self.produce_result(client);
@@ -178,7 +183,13 @@ impl Producer {
     }
 
     /// A Produce request with one record.
-    pub fn frame(&self, partition: i32, sequence: i32, value: &str, is_transactional: bool) -> Vec<u8> {
+    pub(crate) fn frame(
+        &self,
+        partition: i32,
+        sequence: i32,
+        value: &str,
+        is_transactional: bool,
+    ) -> Vec<u8> {
         let mut batch = BatchBuilder::new(BatchOptions {
             producer_id: self.id,
             producer_epoch: self.epoch,
@@ -206,7 +217,7 @@ impl Producer {
     }
 
     /// Reads the response to a [`Producer::frame`].
-    pub fn produce_result(&self, client: &mut Client) -> ErrorCode {
+    pub(crate) fn produce_result(&self, client: &mut Client) -> ErrorCode {
         let frame = client.receive_raw().expect("a response");
         let (_, response) =
             decode_response::<ProduceResponse<'_>>(&frame, self.protocol.version(9, 12)).expect("decodable");
@@ -215,7 +226,7 @@ impl Producer {
 
     /// Commits or aborts the transaction. With the new protocol, adopts the producer id and epoch of the
     /// response.
-    pub fn end(&mut self, client: &mut Client, committed: bool) -> ErrorCode {
+    pub(crate) fn end(&mut self, client: &mut Client, committed: bool) -> ErrorCode {
         let request = EndTxnRequest {
             transactional_id: self.transactional_id.as_str().into(),
             producer_id: self.id,
@@ -239,7 +250,7 @@ impl Producer {
     }
 
     /// Commits an offset of the group with the transaction.
-    pub fn commit_offset(&self, client: &mut Client, offset: i64) -> ErrorCode {
+    pub(crate) fn commit_offset(&self, client: &mut Client, offset: i64) -> ErrorCode {
         if self.protocol == Protocol::Old {
             let request = AddOffsetsToTxnRequest {
                 transactional_id: self.transactional_id.as_str().into(),
@@ -271,7 +282,7 @@ impl Producer {
     }
 }
 
-pub fn create_topic(client: &mut Client, partitions: i32, replication_factor: i16) {
+pub(crate) fn create_topic(client: &mut Client, partitions: i32, replication_factor: i16) {
     let topic = CreatableTopic {
         name: TOPIC.into(),
         num_partitions: partitions,
@@ -284,7 +295,7 @@ pub fn create_topic(client: &mut Client, partitions: i32, replication_factor: i1
 }
 
 /// Returns the last stable offset and the high watermark.
-pub fn end_offsets(client: &mut Client, partition: i32) -> (i64, i64) {
+pub(crate) fn end_offsets(client: &mut Client, partition: i32) -> (i64, i64) {
     let mut end = |isolation_level| {
         let row =
             ListOffsetsPartition { partition_index: partition, timestamp: LATEST, ..Default::default() };
@@ -302,7 +313,7 @@ pub fn end_offsets(client: &mut Client, partition: i32) -> (i64, i64) {
 
 /// Returns the values that a `read_committed` consumer delivers. Aborted batches are filtered on the client
 /// side.
-pub fn committed_values(client: &mut Client, partition: i32) -> Vec<String> {
+pub(crate) fn committed_values(client: &mut Client, partition: i32) -> Vec<String> {
     let (mut delivered, mut next) = (Vec::new(), 0);
     // A response never spans segments.
     while next < end_offsets(client, partition).0 {
@@ -356,7 +367,7 @@ fn fetch_committed(
 }
 
 /// Fetches the group's committed offset with `require_stable`.
-pub fn stable_offset(client: &mut Client) -> (ErrorCode, i64) {
+pub(crate) fn stable_offset(client: &mut Client) -> (ErrorCode, i64) {
     let topic =
         OffsetFetchRequestTopics { name: TOPIC.into(), partition_indexes: vec![0], ..Default::default() };
     let group =
@@ -369,11 +380,11 @@ pub fn stable_offset(client: &mut Client) -> (ErrorCode, i64) {
 }
 
 /// Returns the transaction state of `TRANSACTIONAL_ID`, or the error as text.
-pub fn state(client: &mut Client) -> String {
+pub(crate) fn state(client: &mut Client) -> String {
     state_of(client, TRANSACTIONAL_ID)
 }
 
-pub fn state_of(client: &mut Client, id: &str) -> String {
+pub(crate) fn state_of(client: &mut Client, id: &str) -> String {
     let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()], ..Default::default() };
     client.call(&request, 0, |response| {
         let row = &response.transaction_states[0];

@@ -28,7 +28,7 @@ use crate::net::send::SendQueue;
 use crate::net::tls::{self, DecryptOutcome, Session, Side};
 
 /// The content type of a TLS handshake record, which is the first byte of an encrypted link.
-pub const TLS_FIRST_BYTE: u8 = 0x16;
+pub(crate) const TLS_FIRST_BYTE: u8 = 0x16;
 /// The maximum size of one socket read.
 const RECEIVE_BYTES: usize = 32 << 10;
 
@@ -134,7 +134,7 @@ impl ServerCertVerifier for AnyKeyVerifier {
 }
 
 /// An object-safe interface to a client or server TLS session.
-pub trait Cipher: Send {
+pub(crate) trait Cipher: Send {
     /// Appends the decrypted data to `plaintext`; see [`Session::decrypt`].
     fn decrypt(&mut self, received: &mut [u8], plaintext: &mut Vec<u8>) -> Result<DecryptOutcome, LinkError>;
     /// See [`tls::encrypt`].
@@ -166,7 +166,7 @@ impl<S: Side> Cipher for Session<S> {
 }
 
 /// The TLS session of a link, with its buffers.
-pub struct LinkTls {
+pub(crate) struct LinkTls {
     cipher: Box<dyn Cipher>,
     plaintext: Vec<u8>,
     ciphertext: Vec<u8>,
@@ -180,14 +180,14 @@ impl LinkTls {
     }
 
     /// Returns the buffer for ciphertext and the maximum number of bytes to receive into it.
-    pub fn receive_buffer(&mut self) -> (&mut Vec<u8>, usize) {
+    pub(crate) fn receive_buffer(&mut self) -> (&mut Vec<u8>, usize) {
         let limit = self.cipher.receive_limit(RECEIVE_BYTES).max(1);
         self.ciphertext.reserve_exact(limit);
         (&mut self.ciphertext, limit)
     }
 
     /// Decrypts the received ciphertext.
-    pub fn decrypt(&mut self) -> Result<(), LinkError> {
+    pub(crate) fn decrypt(&mut self) -> Result<(), LinkError> {
         let result = self.cipher.decrypt(&mut self.ciphertext, &mut self.plaintext);
         self.ciphertext.clear();
         self.reply.extend(result?.reply);
@@ -195,17 +195,17 @@ impl LinkTls {
     }
 
     /// The decrypted data that has not been consumed yet.
-    pub fn plaintext(&self) -> &[u8] {
+    pub(crate) fn plaintext(&self) -> &[u8] {
         &self.plaintext
     }
 
     /// Discards the first `bytes` of the plaintext.
-    pub fn consume(&mut self, bytes: usize) {
+    pub(crate) fn consume(&mut self, bytes: usize) {
         self.plaintext.drain(..bytes);
     }
 
     /// Encrypts and removes a prefix of `plaintext`.
-    pub fn encrypt(&mut self, plaintext: &mut SendQueue) -> io::Result<Bytes> {
+    pub(crate) fn encrypt(&mut self, plaintext: &mut SendQueue) -> io::Result<Bytes> {
         let ciphertext = self
             .cipher
             .encrypt(plaintext)
@@ -220,7 +220,7 @@ impl LinkTls {
 }
 
 /// A connection during the link handshake, with or without TLS.
-pub struct HandshakeStream {
+pub(crate) struct HandshakeStream {
     pub stream: TcpStream,
     /// `None` without encryption.
     pub tls: Option<LinkTls>,
@@ -229,12 +229,15 @@ pub struct HandshakeStream {
 }
 
 impl HandshakeStream {
-    pub fn plain(stream: TcpStream) -> HandshakeStream {
+    pub(crate) fn plain(stream: TcpStream) -> HandshakeStream {
         HandshakeStream { stream, tls: None, acceptor_key: Vec::new() }
     }
 
     /// Performs the TLS handshake as the client.
-    pub async fn connect_tls(stream: TcpStream, keys: &LinkKeys) -> Result<HandshakeStream, LinkError> {
+    pub(crate) async fn connect_tls(
+        stream: TcpStream,
+        keys: &LinkKeys,
+    ) -> Result<HandshakeStream, LinkError> {
         // rustls requires a server name, but it is not verified.
         let name = ServerName::try_from("node.cluster").expect("a name");
         let session = UnbufferedClientConnection::new(Arc::clone(&keys.client), name);
@@ -251,7 +254,7 @@ impl HandshakeStream {
     }
 
     /// Performs the TLS handshake as the server. The caller has already consumed the first byte.
-    pub async fn accept_tls(stream: TcpStream, keys: &LinkKeys) -> Result<HandshakeStream, LinkError> {
+    pub(crate) async fn accept_tls(stream: TcpStream, keys: &LinkKeys) -> Result<HandshakeStream, LinkError> {
         let session = UnbufferedServerConnection::new(Arc::clone(&keys.server));
         let session = session.map_err(|error| LinkError::ProtocolViolation(error.to_string()))?;
         let key = keys.public.to_vec();
@@ -274,7 +277,7 @@ impl HandshakeStream {
         }
     }
 
-    pub async fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), LinkError> {
+    pub(crate) async fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), LinkError> {
         let Some(tls) = &mut self.tls else { return Ok(self.stream.read_exact(buffer).await?) };
         while tls.plaintext.len() < buffer.len() {
             receive(&mut self.stream, tls).await?;
@@ -285,7 +288,7 @@ impl HandshakeStream {
         Ok(())
     }
 
-    pub async fn write_all(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
+    pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
         let Some(tls) = &mut self.tls else { return Ok(self.stream.write_all(bytes).await?) };
         let mut plaintext = SendQueue::default();
         plaintext.push([Bytes::copy_from_slice(bytes)]);

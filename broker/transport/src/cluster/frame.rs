@@ -16,10 +16,10 @@ use super::error::LinkError;
 use super::purpose::Purpose;
 
 /// The size of the length and checksum fields.
-pub const HEADER_BYTES: usize = 8;
+pub(crate) const HEADER_BYTES: usize = 8;
 
 /// The largest payload that this node accepts: the largest batch that a log can hold, plus overhead.
-pub const PAYLOAD_BYTES_MAX: usize = (1 << 30) + (4 << 20);
+pub(crate) const PAYLOAD_BYTES_MAX: usize = (1 << 30) + (4 << 20);
 
 /// The overhead around a request that a peer without an advertised limit accepts.
 const CONTROL_EXTRA_BYTES: usize = 1 << 10;
@@ -59,7 +59,7 @@ impl FrameLimits {
 }
 
 /// Encodes the header for the payload `segments`.
-pub fn header(segments: &[Bytes]) -> [u8; HEADER_BYTES] {
+pub(crate) fn header(segments: &[Bytes]) -> [u8; HEADER_BYTES] {
     let length: usize = segments.iter().map(Bytes::len).sum();
     let length = u32::try_from(length).expect("a payload is far below 4 GiB");
     let checksum = segments.iter().fold(0, |checksum, segment| crc32c::crc32c_append(checksum, segment));
@@ -70,14 +70,14 @@ pub fn header(segments: &[Bytes]) -> [u8; HEADER_BYTES] {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FrameHeader {
+pub(crate) struct FrameHeader {
     pub length: usize,
     checksum: u32,
 }
 
 impl FrameHeader {
     /// Decodes a header, and rejects payloads larger than `limit`.
-    pub fn decode(header: &[u8; HEADER_BYTES], limit: usize) -> Result<FrameHeader, LinkError> {
+    pub(crate) fn decode(header: &[u8; HEADER_BYTES], limit: usize) -> Result<FrameHeader, LinkError> {
         let read_u32 =
             |offset: usize| u32::from_be_bytes(header[offset..offset + 4].try_into().expect("four bytes"));
         let length = read_u32(0) as usize;
@@ -89,7 +89,7 @@ impl FrameHeader {
         Ok(FrameHeader { length, checksum: read_u32(4) })
     }
 
-    pub fn verify_checksum(&self, payload: &[u8]) -> Result<(), LinkError> {
+    pub(crate) fn verify_checksum(&self, payload: &[u8]) -> Result<(), LinkError> {
         match crc32c::crc32c(payload) == self.checksum {
             true => Ok(()),
             false => Err(LinkError::ProtocolViolation("frame checksum mismatch".to_owned())),

@@ -25,11 +25,11 @@ use super::secret::{PROOF_BYTES, Secret};
 const MAGIC: [u8; 4] = *b"KLNK";
 const VERSION: u16 = 1;
 /// The size of the hello and challenge messages.
-pub const OPENING_BYTES: usize = 64;
-pub const WELCOME_BYTES: usize = 1 + PROOF_BYTES;
+pub(crate) const OPENING_BYTES: usize = 64;
+pub(crate) const WELCOME_BYTES: usize = 1 + PROOF_BYTES;
 /// The target id of a dialer that only wants to learn the acceptor's id. The verdict rejects the link, but
 /// authenticates the id.
-pub const ANY_NODE: BrokerId = BrokerId(-1);
+pub(crate) const ANY_NODE: BrokerId = BrokerId(-1);
 const NONCE_BYTES: usize = 32;
 const DIALER: &str = "link dialer";
 const ACCEPTOR: &str = "link acceptor";
@@ -41,7 +41,7 @@ const VERDICTS: [HandshakeVerdict; 4] = [
     HandshakeVerdict::NotServed,
 ];
 
-pub fn nonce() -> [u8; NONCE_BYTES] {
+pub(crate) fn nonce() -> [u8; NONCE_BYTES] {
     let mut nonce = [0; NONCE_BYTES];
     // Each UUID has 122 bits from the system's random number generator.
     for part in nonce.chunks_exact_mut(16) {
@@ -52,7 +52,7 @@ pub fn nonce() -> [u8; NONCE_BYTES] {
 
 /// The dialer's first message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Hello {
+pub(crate) struct Hello {
     pub purpose: Purpose,
     pub from: BrokerId,
     pub to: BrokerId,
@@ -64,7 +64,7 @@ pub struct Hello {
 }
 
 impl Hello {
-    pub fn encode(&self) -> [u8; OPENING_BYTES] {
+    pub(crate) fn encode(&self) -> [u8; OPENING_BYTES] {
         encode_opening(
             [self.purpose.to_wire(), self.shard],
             self.from,
@@ -74,7 +74,7 @@ impl Hello {
         )
     }
 
-    pub fn decode(bytes: &[u8; OPENING_BYTES]) -> Result<Hello, LinkError> {
+    pub(crate) fn decode(bytes: &[u8; OPENING_BYTES]) -> Result<Hello, LinkError> {
         let ([purpose, shard], from, to, cluster_id, nonce) = parse_opening(bytes)?;
         let purpose = Purpose::from_wire(purpose)
             .ok_or_else(|| LinkError::ProtocolViolation(format!("unknown link purpose {purpose}")))?;
@@ -84,7 +84,7 @@ impl Hello {
 
 /// Whether the acceptor supports encrypted links.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TlsSupport {
+pub(crate) enum TlsSupport {
     /// The acceptor runs a release that predates this field.
     Unknown = 0,
     Enabled = 1,
@@ -105,7 +105,7 @@ impl TlsSupport {
 
 /// The acceptor's first message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Challenge {
+pub(crate) struct Challenge {
     pub from: BrokerId,
     pub tls: TlsSupport,
     /// The newest format version that the acceptor supports; 0 from releases that only support version 1.
@@ -118,7 +118,7 @@ pub struct Challenge {
 }
 
 impl Challenge {
-    pub fn encode(&self) -> [u8; OPENING_BYTES] {
+    pub(crate) fn encode(&self) -> [u8; OPENING_BYTES] {
         encode_opening(
             [self.tls as u8, self.format_version],
             self.from,
@@ -128,7 +128,7 @@ impl Challenge {
         )
     }
 
-    pub fn decode(bytes: &[u8; OPENING_BYTES]) -> Result<Challenge, LinkError> {
+    pub(crate) fn decode(bytes: &[u8; OPENING_BYTES]) -> Result<Challenge, LinkError> {
         let ([tls, format_version], from, payload_bytes_max, cluster_id, nonce) = parse_opening(bytes)?;
         let tls = TlsSupport::from_wire(tls);
         Ok(Challenge {
@@ -190,7 +190,7 @@ fn parse_opening(bytes: &[u8; OPENING_BYTES]) -> Result<Opening, LinkError> {
 
 /// The handshake data that the proofs cover, exactly as it was sent.
 #[derive(Debug, Clone)]
-pub struct Transcript {
+pub(crate) struct Transcript {
     pub hello: [u8; OPENING_BYTES],
     pub challenge: [u8; OPENING_BYTES],
     /// The acceptor's public key. Empty without encryption.
@@ -199,18 +199,18 @@ pub struct Transcript {
 
 impl Transcript {
     /// Computes the dialer's proof.
-    pub fn proof(&self, secret: &Secret) -> [u8; PROOF_BYTES] {
+    pub(crate) fn proof(&self, secret: &Secret) -> [u8; PROOF_BYTES] {
         secret.proof(DIALER, &[&self.hello, &self.challenge, &self.key])
     }
 
     /// Verifies the dialer's proof.
-    pub fn check_proof(&self, secret: &Secret, proof: &[u8; PROOF_BYTES]) -> Result<(), LinkError> {
+    pub(crate) fn check_proof(&self, secret: &Secret, proof: &[u8; PROOF_BYTES]) -> Result<(), LinkError> {
         let is_valid = secret.verify_proof(DIALER, &[&self.hello, &self.challenge, &self.key], proof);
         if is_valid { Ok(()) } else { Err(LinkError::AuthenticationFailed) }
     }
 
     /// Encodes the welcome message: the verdict and the acceptor's proof.
-    pub fn welcome(&self, secret: &Secret, verdict: HandshakeVerdict) -> [u8; WELCOME_BYTES] {
+    pub(crate) fn welcome(&self, secret: &Secret, verdict: HandshakeVerdict) -> [u8; WELCOME_BYTES] {
         let code = VERDICTS.iter().position(|known| *known == verdict).expect("all are listed") as u8;
         let mut welcome = [code; WELCOME_BYTES];
         welcome[1..]
@@ -219,7 +219,7 @@ impl Transcript {
     }
 
     /// Verifies the acceptor's proof, and returns its verdict.
-    pub fn check_welcome(
+    pub(crate) fn check_welcome(
         &self,
         secret: &Secret,
         welcome: &[u8; WELCOME_BYTES],
@@ -234,7 +234,7 @@ impl Transcript {
 }
 
 /// Whether two cluster ids are compatible. A nil id matches any cluster.
-pub fn same_cluster(left: Uuid, right: Uuid) -> bool {
+pub(crate) fn same_cluster(left: Uuid, right: Uuid) -> bool {
     left.is_nil() || right.is_nil() || left == right
 }
 

@@ -8,7 +8,7 @@ use protocol::crypto::{constant_time_eq, hmac_sha256};
 /// A shorter secret could be guessed.
 const SECRET_BYTES_MIN: usize = 16;
 
-pub const PROOF_BYTES: usize = 32;
+pub(crate) const PROOF_BYTES: usize = 32;
 
 /// A shared secret, such as the one that authenticates the nodes of a cluster.
 #[derive(Clone, PartialEq, Eq)]

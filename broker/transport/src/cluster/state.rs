@@ -22,7 +22,7 @@ use super::purpose::Purpose;
 pub(super) const LIMIT_NOT_ADVERTISED: u32 = 0;
 
 /// The callback for an accepted link.
-pub type Handler = dyn Fn(Rc<Link>);
+pub(crate) type Handler = dyn Fn(Rc<Link>);
 
 /// An accepted link in transit to the shard that will serve it.
 pub struct MovedLink {
@@ -33,7 +33,7 @@ pub struct MovedLink {
 }
 
 /// Gives a link to another shard, which calls [`Cluster::adopt`].
-pub type HandOver = dyn Fn(ShardId, MovedLink);
+pub(crate) type HandOver = dyn Fn(ShardId, MovedLink);
 
 /// Moves accepted links to other shards of this node.
 pub(super) struct LinkRouter {

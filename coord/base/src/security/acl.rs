@@ -134,7 +134,7 @@ pub(crate) mod tests {
 
     /// Parses an entry for `User:p` and any host from `PERMISSION OPERATION TYPE PATTERN NAME`, such as
     /// `ALLOW READ TOPIC LITERAL t`.
-    pub fn entry(text: &str) -> AclBinding {
+    pub(crate) fn entry(text: &str) -> AclBinding {
         let words: Vec<&str> = text.split(' ').collect();
         AclBinding {
             permission: Permission::from_name(words[0]).unwrap(),

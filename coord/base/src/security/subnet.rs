@@ -12,7 +12,7 @@ pub(super) struct Subnet {
 impl Subnet {
     /// Parses `10.0.0.0/8`, `2001:db8::/32`, or a single address. An IPv4 subnet must be written as one, not
     /// mapped to IPv6.
-    pub fn parse(text: &str) -> Option<Subnet> {
+    pub(crate) fn parse(text: &str) -> Option<Subnet> {
         let bits = |address: IpAddr| if address.is_ipv4() { 32 } else { 128 };
         let Some((address, prefix)) = text.split_once('/') else {
             let address = text.parse::<IpAddr>().ok()?.to_canonical();
@@ -25,7 +25,7 @@ impl Subnet {
     }
 
     /// An IPv4 client of an IPv6 socket counts as an IPv4 address.
-    pub fn contains(self, client: IpAddr) -> bool {
+    pub(crate) fn contains(self, client: IpAddr) -> bool {
         let common_bits = match (self.address, client.to_canonical()) {
             (IpAddr::V4(network), IpAddr::V4(client)) => {
                 (network.to_bits() ^ client.to_bits()).leading_zeros()

@@ -50,12 +50,12 @@ impl Environment<'_> {
     }
 
     /// The assignors that members may choose, the default first.
-    pub fn assignors(&self) -> impl Iterator<Item = Assignor> + '_ {
+    pub(crate) fn assignors(&self) -> impl Iterator<Item = Assignor> + '_ {
         self.config.group_consumer_assignors.iter().filter_map(|name| Assignor::from_name(name))
     }
 
     /// The assignor to use if no member has a preference.
-    pub fn default_assignor(&self) -> Assignor {
+    pub(crate) fn default_assignor(&self) -> Assignor {
         self.assignors().next().unwrap_or(Assignor::Uniform)
     }
 }
@@ -77,24 +77,24 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub fn new(env: &'a Environment<'a>, group_id: &'a str, group: Cow<'a, ConsumerGroup>) -> Self {
+    pub(crate) fn new(env: &'a Environment<'a>, group_id: &'a str, group: Cow<'a, ConsumerGroup>) -> Self {
         Draft { env, group_id, builder: GroupRecordBuilder { group_id }, group, records: Vec::new() }
     }
 
     /// The group with all records so far applied.
-    pub fn group(&self) -> &ConsumerGroup {
+    pub(crate) fn group(&self) -> &ConsumerGroup {
         &self.group
     }
 
     /// Adds a record and applies it.
-    pub fn push(&mut self, record: GroupRecord<'static>) {
+    pub(crate) fn push(&mut self, record: GroupRecord<'static>) {
         self.group.to_mut().replay(&record);
         self.records.push(record);
     }
 
     /// The group's size if the decision adds or changes a member. Other decisions are never rejected for lack
     /// of memory.
-    pub fn size_after_member_change(&self) -> Option<GroupSize> {
+    pub(crate) fn size_after_member_change(&self) -> Option<GroupSize> {
         let changes_member =
             |record: &GroupRecord<'_>| matches!(record, GroupRecord::ConsumerGroupMemberMetadata(_, Some(_)));
         self.records.iter().any(changes_member).then(|| GroupSize {
@@ -103,13 +103,13 @@ impl<'a> Draft<'a> {
         })
     }
 
-    pub fn into_records(self) -> Vec<GroupRecord<'static>> {
+    pub(crate) fn into_records(self) -> Vec<GroupRecord<'static>> {
         self.records
     }
 
     /// Records the member's metadata if it is new or has changed. Returns whether its subscribed topic names
     /// have changed.
-    pub fn update_member(&mut self, member_id: &str, before: &Member, after: &Member) -> bool {
+    pub(crate) fn update_member(&mut self, member_id: &str, before: &Member, after: &Member) -> bool {
         if before.has_same_metadata(after) && self.group.members.contains_key(member_id) {
             return false;
         }
@@ -118,7 +118,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Replaces the static member `old_id` with `member`, under the id `new_id`.
-    pub fn replace_member(&mut self, old_id: &str, new_id: &str, member: &Member) {
+    pub(crate) fn replace_member(&mut self, old_id: &str, new_id: &str, member: &Member) {
         let target = self.group.target(old_id);
         for record in self.builder.member_tombstones(old_id) {
             self.push(record);
@@ -129,7 +129,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Removes members and the regular expressions that only they used, and bumps the group epoch.
-    pub fn remove_members(&mut self, member_ids: &[Rc<str>]) {
+    pub(crate) fn remove_members(&mut self, member_ids: &[Rc<str>]) {
         for member_id in member_ids {
             for record in self.builder.member_tombstones(member_id) {
                 self.push(record);
@@ -145,7 +145,7 @@ impl<'a> Draft<'a> {
 
     /// Marks a static member as temporarily departed. It keeps its partitions for the next member with its
     /// instance id.
-    pub fn leave_temporarily(&mut self, member_id: &str) {
+    pub(crate) fn leave_temporarily(&mut self, member_id: &str) {
         let Some(member) = self.group.members.get(member_id) else { return };
         let current = CurrentAssignment {
             member_epoch: LEAVE_GROUP_STATIC_MEMBER_EPOCH,
@@ -175,7 +175,7 @@ impl<'a> Draft<'a> {
     ///
     /// As in Kafka's `TopicRegexResolver`, topics that the requesting client may not describe are excluded
     /// for all members.
-    pub fn update_regexes(&mut self, before: &Member, after: &Member) -> Result<bool, GroupError> {
+    pub(crate) fn update_regexes(&mut self, before: &Member, after: &Member) -> Result<bool, GroupError> {
         let mut changed = before.subscribed_topic_regex != after.subscribed_topic_regex;
         if changed {
             self.drop_unused_regexes();
@@ -225,7 +225,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Bumps the group epoch if the subscriptions or the metadata of the subscribed topics have changed.
-    pub fn update_epoch(&mut self, subscriptions_changed: bool) {
+    pub(crate) fn update_epoch(&mut self, subscriptions_changed: bool) {
         let metadata_hash = self.metadata_hash();
         if subscriptions_changed || metadata_hash != self.group.metadata_hash {
             self.push(self.builder.epoch(self.group.group_epoch + 1, metadata_hash));
@@ -236,7 +236,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Computes a new target assignment if the group epoch is ahead of the assignment epoch.
-    pub fn update_targets(&mut self) {
+    pub(crate) fn update_targets(&mut self) {
         if self.group.group_epoch <= self.group.assignment_epoch {
             return;
         }
@@ -303,12 +303,12 @@ impl<'a> Draft<'a> {
     }
 
     /// The assignor that most members prefer.
-    pub fn preferred_assignor(&self) -> Assignor {
+    pub(crate) fn preferred_assignor(&self) -> Assignor {
         preferred_assignor(self.env, &self.group)
     }
 
     /// Advances a member towards its target assignment, and returns its new current assignment.
-    pub fn reconcile(
+    pub(crate) fn reconcile(
         &mut self,
         member_id: &str,
         owned: Option<&Partitions>,

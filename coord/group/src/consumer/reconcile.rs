@@ -32,7 +32,7 @@ pub(super) struct UnknownState;
 
 impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
     /// Returns the member's next assignment, which is unchanged if it cannot make progress.
-    pub fn next(&self) -> Result<CurrentAssignment, UnknownState> {
+    pub(crate) fn next(&self) -> Result<CurrentAssignment, UnknownState> {
         let current = self.current;
         match current.state {
             MemberState::Stable if current.member_epoch == self.target_epoch => Ok(current.clone()),

@@ -25,7 +25,7 @@ impl GroupRecordBuilder<'_> {
     }
 
     /// The group's epoch and the hash of its topics.
-    pub fn epoch(&self, epoch: i32, metadata_hash: i64) -> GroupRecord<'static> {
+    pub(crate) fn epoch(&self, epoch: i32, metadata_hash: i64) -> GroupRecord<'static> {
         let key = ConsumerGroupMetadataKey { group_id: self.id() };
         GroupRecord::ConsumerGroupMetadata(
             key,
@@ -33,19 +33,19 @@ impl GroupRecordBuilder<'_> {
         )
     }
 
-    pub fn group_tombstone(&self) -> GroupRecord<'static> {
+    pub(crate) fn group_tombstone(&self) -> GroupRecord<'static> {
         let key = ConsumerGroupMetadataKey { group_id: self.id() };
         GroupRecord::ConsumerGroupMetadata(key, None)
     }
 
     /// The tombstone of a record that only Kafka before 4.1 writes.
-    pub fn partition_metadata_tombstone(&self) -> GroupRecord<'static> {
+    pub(crate) fn partition_metadata_tombstone(&self) -> GroupRecord<'static> {
         let key = ConsumerGroupPartitionMetadataKey { group_id: self.id() };
         GroupRecord::ConsumerGroupPartitionMetadata(key, None)
     }
 
     /// A member's metadata and subscription.
-    pub fn member(&self, member_id: &str, member: &Member) -> GroupRecord<'static> {
+    pub(crate) fn member(&self, member_id: &str, member: &Member) -> GroupRecord<'static> {
         GroupRecord::ConsumerGroupMemberMetadata(self.member_key(member_id), Some(member.to_value()))
     }
 
@@ -54,7 +54,7 @@ impl GroupRecordBuilder<'_> {
     }
 
     /// A member's current assignment.
-    pub fn current(&self, member_id: &str, current: &CurrentAssignment) -> GroupRecord<'static> {
+    pub(crate) fn current(&self, member_id: &str, current: &CurrentAssignment) -> GroupRecord<'static> {
         GroupRecord::ConsumerGroupCurrentMemberAssignment(
             self.current_key(member_id),
             Some(current.to_value()),
@@ -67,7 +67,7 @@ impl GroupRecordBuilder<'_> {
     }
 
     /// A member's target assignment.
-    pub fn target(&self, member_id: &str, target: &Partitions) -> GroupRecord<'static> {
+    pub(crate) fn target(&self, member_id: &str, target: &Partitions) -> GroupRecord<'static> {
         let topics = target.by_topic().into_iter();
         let topic_partitions = topics
             .map(|(topic_id, partitions)| TopicPartition { topic_id, partitions, ..Default::default() })
@@ -82,14 +82,14 @@ impl GroupRecordBuilder<'_> {
     }
 
     /// The epoch of the target assignment.
-    pub fn assignment_epoch(&self, assignment_epoch: i32) -> GroupRecord<'static> {
+    pub(crate) fn assignment_epoch(&self, assignment_epoch: i32) -> GroupRecord<'static> {
         let key = ConsumerGroupTargetAssignmentMetadataKey { group_id: self.id() };
         let value = ConsumerGroupTargetAssignmentMetadataValue { assignment_epoch, ..Default::default() };
         GroupRecord::ConsumerGroupTargetAssignmentMetadata(key, Some(value))
     }
 
     /// The topics that a regular expression matches.
-    pub fn regex(&self, regex: &str, resolved: &ResolvedRegularExpression) -> GroupRecord<'static> {
+    pub(crate) fn regex(&self, regex: &str, resolved: &ResolvedRegularExpression) -> GroupRecord<'static> {
         let value = ConsumerGroupRegularExpressionValue {
             topics: resolved.topics.iter().map(|topic| topic.clone().into()).collect(),
             version: resolved.version,
@@ -100,7 +100,7 @@ impl GroupRecordBuilder<'_> {
     }
 
     /// The tombstone of a regular expression that has no subscribers left.
-    pub fn regex_tombstone(&self, regex: &str) -> GroupRecord<'static> {
+    pub(crate) fn regex_tombstone(&self, regex: &str) -> GroupRecord<'static> {
         GroupRecord::ConsumerGroupRegularExpression(self.regex_key(regex), None)
     }
 
@@ -111,7 +111,7 @@ impl GroupRecordBuilder<'_> {
 
     /// A member's tombstones, in the order that Kafka's coordinator requires: current assignment, target
     /// assignment, metadata.
-    pub fn member_tombstones(&self, member_id: &str) -> [GroupRecord<'static>; 3] {
+    pub(crate) fn member_tombstones(&self, member_id: &str) -> [GroupRecord<'static>; 3] {
         [
             GroupRecord::ConsumerGroupCurrentMemberAssignment(self.current_key(member_id), None),
             GroupRecord::ConsumerGroupTargetAssignmentMember(self.target_key(member_id), None),
@@ -120,7 +120,7 @@ impl GroupRecordBuilder<'_> {
     }
 
     /// The tombstones of all of the group's records.
-    pub fn all_tombstones(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
+    pub(crate) fn all_tombstones(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
         let members = || group.members.keys();
         let mut records: Vec<_> = members()
             .map(|id| GroupRecord::ConsumerGroupCurrentMemberAssignment(self.current_key(id), None))
@@ -142,7 +142,7 @@ impl GroupRecordBuilder<'_> {
     }
 
     /// The records that create the group from scratch.
-    pub fn snapshot(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
+    pub(crate) fn snapshot(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
         let mut records: Vec<_> = group.members.iter().map(|(id, member)| self.member(id, member)).collect();
         records.push(self.epoch(group.group_epoch, group.metadata_hash));
         records.extend(group.members.keys().map(|id| self.target(id, &group.target(id))));

@@ -100,7 +100,7 @@ impl GroupCoordinator {
 }
 
 /// Builds a group-level error response.
-pub fn fetch_error(group_id: &str, code: ErrorCode) -> OffsetFetchResponseGroup<'static> {
+pub(crate) fn fetch_error(group_id: &str, code: ErrorCode) -> OffsetFetchResponseGroup<'static> {
     OffsetFetchResponseGroup {
         group_id: group_id.to_owned().into(),
         error_code: code.code(),

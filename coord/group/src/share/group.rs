@@ -33,7 +33,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub fn bytes(&self, group_id: &str, member_id: &str) -> usize {
+    pub(crate) fn bytes(&self, group_id: &str, member_id: &str) -> usize {
         let Subscription { rack_id, client_id, client_host, topics } = &self.subscription;
         memory::member_bytes([
             group_id,

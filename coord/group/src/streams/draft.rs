@@ -29,7 +29,7 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub fn new(group_id: &'a str, group: Cow<'a, StreamsGroup>) -> Self {
+    pub(crate) fn new(group_id: &'a str, group: Cow<'a, StreamsGroup>) -> Self {
         Draft { group_id, group, records: Vec::new() }
     }
 
@@ -38,12 +38,12 @@ impl<'a> Draft<'a> {
         self.records.push(record);
     }
 
-    pub fn set_current(&mut self, member_id: &str, current: &CurrentAssignment) {
+    pub(crate) fn set_current(&mut self, member_id: &str, current: &CurrentAssignment) {
         self.push(records::current(self.group_id, member_id, Some(current)));
     }
 
     /// Looks up the member that sent the heartbeat, and validates its instance id.
-    pub fn sender(&self, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<&Member, GroupError> {
+    pub(crate) fn sender(&self, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<&Member, GroupError> {
         let member_id = &*request.member_id;
         match (self.group.members.get(member_id), request.instance_id.as_deref()) {
             (Some(member), instance_id)
@@ -61,7 +61,7 @@ impl<'a> Draft<'a> {
 
     /// Validates a joining member's topology. An empty group adopts it. Otherwise it must equal the group's
     /// or have an older epoch.
-    pub fn accept_topology(
+    pub(crate) fn accept_topology(
         &mut self,
         topology: &streams_group_heartbeat::Topology<'_>,
     ) -> Result<(), GroupError> {
@@ -82,7 +82,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Checks that a member may join. A returning static member takes over the tasks of its predecessor.
-    pub fn admit(
+    pub(crate) fn admit(
         &mut self,
         request: &StreamsGroupHeartbeatRequest<'_>,
         max_size: i32,
@@ -124,7 +124,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds the sender or updates its metadata. Returns whether a new assignment is required.
-    pub fn update_member(
+    pub(crate) fn update_member(
         &mut self,
         context: &RequestContext<'_>,
         request: &StreamsGroupHeartbeatRequest<'_>,
@@ -144,7 +144,7 @@ impl<'a> Draft<'a> {
         process_changed
     }
 
-    pub fn remove_member(&mut self, member_id: &str, now: WallClockMs) {
+    pub(crate) fn remove_member(&mut self, member_id: &str, now: WallClockMs) {
         records::member_tombstones(self.group_id, member_id).into_iter().for_each(|record| self.push(record));
         self.bump_epoch(GroupMetadata {
             empty_since: self.group.is_empty().then_some(now),
@@ -157,7 +157,7 @@ impl<'a> Draft<'a> {
 
     /// Marks a static member as temporarily departed. It keeps its tasks until it rejoins or its session
     /// expires.
-    pub fn leave_temporarily(&mut self, member_id: &str) {
+    pub(crate) fn leave_temporarily(&mut self, member_id: &str) {
         let assigned = self.group.members[member_id].current.assigned.clone();
         let current = CurrentAssignment {
             member_epoch: LEAVE_GROUP_STATIC_MEMBER_EPOCH,
@@ -171,7 +171,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Bumps the group epoch if members, topics or configs have changed.
-    pub fn update_epoch(&mut self, members_changed: bool, layout: &Layout, standby_replicas: usize) {
+    pub(crate) fn update_epoch(&mut self, members_changed: bool, layout: &Layout, standby_replicas: usize) {
         let metadata = GroupMetadata {
             epoch: self.group.metadata.epoch,
             metadata_hash: layout.metadata_hash,
@@ -196,7 +196,11 @@ impl<'a> Draft<'a> {
     }
 
     /// Computes the target assignment, which is empty until all topics are ready.
-    pub fn assign<'o>(&mut self, layout: &Layout, offsets_of: impl Fn(&str) -> Option<&'o TaskOffsets>) {
+    pub(crate) fn assign<'o>(
+        &mut self,
+        layout: &Layout,
+        offsets_of: impl Fn(&str) -> Option<&'o TaskOffsets>,
+    ) {
         let group = &*self.group;
         let mut tasks = BTreeMap::new();
         for (id, count) in layout.task_counts.iter().filter(|_| layout.is_ready()) {

@@ -38,7 +38,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    pub fn new(topology: &Topology, topics: &TopicsView) -> Self {
+    pub(crate) fn new(topology: &Topology, topics: &TopicsView) -> Self {
         let layout = compute_layout(topology, topics)
             .unwrap_or_else(|error| Layout { error: Some(error), ..Layout::default() });
         Layout {
@@ -48,11 +48,11 @@ impl Layout {
         }
     }
 
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.error.is_none()
     }
 
-    pub fn has_task(&self, task: &TaskId) -> bool {
+    pub(crate) fn has_task(&self, task: &TaskId) -> bool {
         self.task_counts
             .get(&task.subtopology)
             .is_some_and(|count| (0..*count as i32).contains(&task.partition))

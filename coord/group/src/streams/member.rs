@@ -60,7 +60,7 @@ pub(super) struct CurrentAssignment {
 }
 
 impl Member {
-    pub fn bytes(&self, member_id: &str) -> usize {
+    pub(crate) fn bytes(&self, member_id: &str) -> usize {
         let Member { metadata, current } = self;
         let names = [&metadata.client_id, &metadata.client_host, &metadata.process_id]
             .into_iter()
@@ -74,7 +74,7 @@ impl Member {
     }
 
     /// A hash of the member's endpoint and assigned tasks; 0 without an endpoint.
-    pub fn endpoint_hash(&self) -> u64 {
+    pub(crate) fn endpoint_hash(&self) -> u64 {
         let Some(endpoint) = &self.metadata.endpoint else { return 0 };
         let mut hasher = DefaultHasher::new();
         (endpoint, &self.current.assigned).hash(&mut hasher);
@@ -83,7 +83,7 @@ impl Member {
 }
 
 impl MemberMetadata {
-    pub fn from_value(value: &StreamsGroupMemberMetadataValue<'_>) -> Self {
+    pub(crate) fn from_value(value: &StreamsGroupMemberMetadataValue<'_>) -> Self {
         MemberMetadata {
             instance_id: value.instance_id.as_deref().map(str::to_owned),
             rack_id: value.rack_id.as_deref().map(str::to_owned),
@@ -102,7 +102,11 @@ impl MemberMetadata {
     }
 
     /// Returns the metadata updated from a heartbeat. Omitted fields keep their values.
-    pub fn updated(&self, context: &RequestContext<'_>, request: &StreamsGroupHeartbeatRequest<'_>) -> Self {
+    pub(crate) fn updated(
+        &self,
+        context: &RequestContext<'_>,
+        request: &StreamsGroupHeartbeatRequest<'_>,
+    ) -> Self {
         let endpoint =
             request.user_endpoint.as_ref().map(|endpoint| (endpoint.host.to_string(), endpoint.port));
         MemberMetadata {
@@ -127,7 +131,7 @@ impl MemberMetadata {
 }
 
 impl CurrentAssignment {
-    pub fn from_value(value: &StreamsGroupCurrentMemberAssignmentValue<'_>) -> Self {
+    pub(crate) fn from_value(value: &StreamsGroupCurrentMemberAssignmentValue<'_>) -> Self {
         let set = |entries: &[TaskIds<'_>]| {
             entries.iter().flat_map(|entry| tasks_of(&entry.subtopology_id, &entry.partitions)).collect()
         };
@@ -159,7 +163,7 @@ impl CurrentAssignment {
         }
     }
 
-    pub fn is_reconciled_to(&self, assignment_epoch: i32) -> bool {
+    pub(crate) fn is_reconciled_to(&self, assignment_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.member_epoch == assignment_epoch
     }
 }

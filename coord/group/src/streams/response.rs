@@ -49,7 +49,7 @@ pub(super) struct HeartbeatOutcome<'a> {
 }
 
 impl HeartbeatOutcome<'_> {
-    pub fn response(
+    pub(crate) fn response(
         &self,
         version: i16,
         request: &StreamsGroupHeartbeatRequest<'_>,

@@ -26,21 +26,21 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    pub fn iter(&self) -> impl Iterator<Item = &TaskId> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &TaskId> {
         self.active.iter().chain(&self.standby)
     }
 
     /// Whether the task is present in either role.
-    pub fn contains(&self, task: &TaskId) -> bool {
+    pub(crate) fn contains(&self, task: &TaskId) -> bool {
         self.active.contains(task) || self.standby.contains(task)
     }
 
     /// Whether `other` has each of these tasks in the same role, or as an active one.
-    pub fn is_covered_by(&self, other: &Tasks) -> bool {
+    pub(crate) fn is_covered_by(&self, other: &Tasks) -> bool {
         self.active.is_subset(&other.active) && self.standby.iter().all(|task| other.contains(task))
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.iter().map(|task| TASK_BYTES + task.subtopology.len()).sum()
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct Topology {
 }
 
 impl Topology {
-    pub fn from_value(value: &StreamsGroupTopologyValue<'_>) -> Self {
+    pub(crate) fn from_value(value: &StreamsGroupTopologyValue<'_>) -> Self {
         let mut topology = Topology { epoch: value.epoch, ..Topology::default() };
         for entry in &value.subtopologies {
             let (id, subtopology) = (Rc::<str>::from(&*entry.subtopology_id), Subtopology::from_value(entry));
@@ -52,7 +52,7 @@ impl Topology {
     }
 
     /// All topics of the topology, possibly with duplicates.
-    pub fn topics(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &str> {
         self.subtopologies.values().flat_map(Subtopology::topics).map(|name| &**name)
     }
 }
@@ -79,11 +79,11 @@ impl Subtopology {
     }
 
     /// The topics that its tasks consume.
-    pub fn inputs(&self) -> impl Iterator<Item = &Rc<str>> {
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = &Rc<str>> {
         self.sources.iter().chain(self.repartition_sources.keys())
     }
 
-    pub fn internal_topics(&self) -> impl Iterator<Item = (&Rc<str>, &InternalTopic)> {
+    pub(crate) fn internal_topics(&self) -> impl Iterator<Item = (&Rc<str>, &InternalTopic)> {
         self.repartition_sources.iter().chain(&self.changelogs)
     }
 

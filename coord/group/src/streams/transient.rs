@@ -36,7 +36,7 @@ pub(super) struct TaskOffsets {
 
 impl TaskOffsets {
     /// The offsets after a heartbeat. State that another topology left behind is ignored.
-    pub fn updated(&self, request: &StreamsGroupHeartbeatRequest<'_>, topology: &Topology) -> Self {
+    pub(crate) fn updated(&self, request: &StreamsGroupHeartbeatRequest<'_>, topology: &Topology) -> Self {
         let entry = |entry: &TaskOffset<'_>| {
             let (subtopology, _) = topology.subtopologies.get_key_value(&*entry.subtopology_id)?;
             Some((TaskId { subtopology: subtopology.clone(), partition: entry.partition }, entry.offset))
@@ -51,7 +51,7 @@ impl TaskOffsets {
         }
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         TASK_BYTES * (self.offsets.len() + self.end_offsets.len())
     }
 }
@@ -72,11 +72,11 @@ pub(crate) struct TransientTable {
 
 impl TransientTable {
     /// The estimated size of all task offsets. The rest is included in the size of groups and topologies.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.offset_bytes
     }
 
-    pub fn remove(&mut self, group_id: &str) {
+    pub(crate) fn remove(&mut self, group_id: &str) {
         self.offset_bytes -= self.groups.remove(group_id).map_or(0, |entry| entry.offset_bytes);
     }
 

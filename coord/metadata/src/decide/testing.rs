@@ -3,7 +3,7 @@
 use crate::{MetadataImage, MetadataRecord, decode_entry, encode_entry};
 
 /// Replays the records after an encoding round trip, and checks that the resulting image survives a snapshot.
-pub fn replay(image: &mut MetadataImage, records: &[MetadataRecord]) {
+pub(crate) fn replay(image: &mut MetadataImage, records: &[MetadataRecord]) {
     image.replay_all(&decode_entry(&encode_entry(records)).unwrap()).unwrap();
     let mut copy = MetadataImage::new();
     copy.replay_all(&decode_entry(&encode_entry(&image.snapshot())).unwrap()).unwrap();

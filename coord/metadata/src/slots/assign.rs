@@ -116,13 +116,13 @@ pub(crate) struct SlotAssigner<'a> {
 }
 
 impl<'a> SlotAssigner<'a> {
-    pub fn new(image: &'a MetadataImage) -> Self {
+    pub(crate) fn new(image: &'a MetadataImage) -> Self {
         SlotAssigner { image, brokers: BTreeMap::new(), next_slot: image.partition_count() as u32 }
     }
 
     /// Assigns slots to the new `partitions` of a topic, whose replicas must be on registered brokers.
     /// `topic` is its current state, or `None` for a new topic.
-    pub fn assign(&mut self, topic: Option<&TopicImage>, partitions: &mut [Arc<PartitionImage>]) {
+    pub(crate) fn assign(&mut self, topic: Option<&TopicImage>, partitions: &mut [Arc<PartitionImage>]) {
         if self.image.format_version() < FormatVersion::V2 {
             return;
         }

@@ -16,7 +16,7 @@ struct Checker<'a> {
     problems: Vec<String>,
 }
 
-pub fn problems(reader: &Avro, writer: &Avro) -> Result<Vec<String>, SchemaError> {
+pub(crate) fn problems(reader: &Avro, writer: &Avro) -> Result<Vec<String>, SchemaError> {
     let (steps, records, path, problems) = Default::default();
     let mut checker = Checker { reader, writer, steps, records, path, problems };
     checker.can_read(reader.root, writer.root, 0)?;

@@ -6,7 +6,7 @@ use num_bigint::{BigInt, Sign};
 const BYTES_MAX: usize = 512;
 
 /// The shortest encoding of a JSON number; `None` if that would lose digits.
-pub fn to_bytes((precision, scale): (usize, usize), number: &str) -> Option<Vec<u8>> {
+pub(crate) fn to_bytes((precision, scale): (usize, usize), number: &str) -> Option<Vec<u8>> {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let all = [whole.trim_start_matches('-'), fraction].concat();
@@ -23,7 +23,7 @@ pub fn to_bytes((precision, scale): (usize, usize), number: &str) -> Option<Vec<
 }
 
 /// The JSON number of an encoding.
-pub fn to_number(scale: usize, bytes: &[u8]) -> Option<String> {
+pub(crate) fn to_number(scale: usize, bytes: &[u8]) -> Option<String> {
     let (sign, digits) = digits_of(bytes)?;
     let mut digits = "0".repeat((scale + 1).saturating_sub(digits.len())) + &digits;
     if scale > 0 {
@@ -34,7 +34,7 @@ pub fn to_number(scale: usize, bytes: &[u8]) -> Option<String> {
 
 /// Whether a JSON string is treated as Avro's JSON encoding of a decimal. Read as bytes, `"12.50"` would
 /// become a different amount.
-pub fn is_encoding(precision: usize, text: &str, bytes: &[u8]) -> bool {
+pub(crate) fn is_encoding(precision: usize, text: &str, bytes: &[u8]) -> bool {
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let parts = text.strip_prefix('-').unwrap_or(text).split_once(['.', ',']);
     let is_amount = parts.is_some_and(|(whole, fraction)| is_digits(whole) && is_digits(fraction));

@@ -14,7 +14,7 @@ struct Decoder<'a> {
     json: String,
 }
 
-pub fn decode(schema: &Avro, payload: &[u8]) -> Result<String, SchemaError> {
+pub(crate) fn decode(schema: &Avro, payload: &[u8]) -> Result<String, SchemaError> {
     // Confluent's serializers omit the length of top-level bytes.
     if let root @ Type { kind: Kind::Bytes, .. } = &schema.types[schema.root] {
         return Ok(binary(root, payload));
@@ -32,7 +32,7 @@ fn truncated() -> SchemaError {
 }
 
 /// Reads a zigzag varint.
-pub fn read_long(input: &mut &[u8]) -> Result<i64, SchemaError> {
+pub(crate) fn read_long(input: &mut &[u8]) -> Result<i64, SchemaError> {
     let mut bits = 0_u64;
     for shift in (0..64).step_by(7) {
         let byte = *input.split_off_first().ok_or_else(truncated)?;

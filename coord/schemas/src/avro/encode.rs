@@ -23,7 +23,7 @@ struct Encoder<'a> {
     is_standard: bool,
 }
 
-pub fn encode(schema: &Avro, json: &Json, is_standard: bool) -> Result<Vec<u8>, SchemaError> {
+pub(crate) fn encode(schema: &Avro, json: &Json, is_standard: bool) -> Result<Vec<u8>, SchemaError> {
     let mut encoder = Encoder { schema, output: Vec::new(), steps: 0, is_default: false, is_standard };
     encoder.value(schema.root, json, 0)?;
     // Confluent's serializers omit the length of top-level bytes.
@@ -35,7 +35,7 @@ pub fn encode(schema: &Avro, json: &Json, is_standard: bool) -> Result<Vec<u8>, 
 }
 
 /// Checks that each default has its field's type.
-pub fn check_defaults(schema: &Avro) -> Result<(), SchemaError> {
+pub(crate) fn check_defaults(schema: &Avro) -> Result<(), SchemaError> {
     let mut encoder = Encoder { schema, output: Vec::new(), steps: 0, is_default: true, is_standard: true };
     for ty in &schema.types[schema.first_own..] {
         let Kind::Record { fields, .. } = &ty.kind else { continue };
@@ -49,7 +49,7 @@ pub fn check_defaults(schema: &Avro) -> Result<(), SchemaError> {
 }
 
 /// Appends a zigzag varint.
-pub fn write_long(output: &mut Vec<u8>, value: i64) {
+pub(crate) fn write_long(output: &mut Vec<u8>, value: i64) {
     let mut bits = (value << 1 ^ value >> 63) as u64;
     while bits >= 0x80 {
         output.push(bits as u8 | 0x80);

@@ -11,9 +11,9 @@ mod model;
 mod parse;
 mod print;
 
-pub use compatibility::problems;
-pub use decode::{decode, read_long};
-pub use encode::{check_defaults, encode, write_long};
-pub use model::Avro;
-pub use parse::parse;
-pub use print::print;
+pub(crate) use compatibility::problems;
+pub(crate) use decode::{decode, read_long};
+pub(crate) use encode::{check_defaults, encode, write_long};
+pub(crate) use model::Avro;
+pub(crate) use parse::parse;
+pub(crate) use print::print;

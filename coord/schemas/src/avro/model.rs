@@ -4,9 +4,9 @@ use crate::error::SchemaError;
 use crate::json::Json;
 
 /// An index into [`Avro::types`].
-pub type TypeId = usize;
+pub(crate) type TypeId = usize;
 
-pub struct Avro {
+pub(crate) struct Avro {
     pub types: Vec<Type>,
     pub root: TypeId,
     /// Types below this one come from references.
@@ -16,7 +16,7 @@ pub struct Avro {
 }
 
 #[derive(Default)]
-pub struct Type {
+pub(crate) struct Type {
     pub kind: Kind,
     /// The name of a record, enum or fixed type, with its namespace.
     pub name: Option<String>,
@@ -24,7 +24,7 @@ pub struct Type {
 }
 
 #[derive(Default)]
-pub struct Annotations {
+pub(crate) struct Annotations {
     pub doc: Option<String>,
     pub aliases: Vec<String>,
     /// Attributes that the specification does not define, and logical types.
@@ -32,7 +32,7 @@ pub struct Annotations {
 }
 
 #[derive(Default)]
-pub enum Kind {
+pub(crate) enum Kind {
     #[default]
     Null,
     Boolean,
@@ -56,7 +56,7 @@ pub enum Kind {
     },
 }
 
-pub struct Field {
+pub(crate) struct Field {
     pub name: String,
     pub type_id: TypeId,
     pub default: Option<Json>,
@@ -65,7 +65,7 @@ pub struct Field {
 }
 
 impl Kind {
-    pub fn primitive(name: &str) -> Option<Kind> {
+    pub(crate) fn primitive(name: &str) -> Option<Kind> {
         [
             Kind::Null,
             Kind::Boolean,
@@ -80,7 +80,7 @@ impl Kind {
         .find(|kind| kind.name() == name)
     }
 
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Kind::Null => "null",
             Kind::Boolean => "boolean",
@@ -103,7 +103,7 @@ impl Kind {
 
 impl Type {
     /// The precision and scale of a valid decimal.
-    pub fn decimal(&self) -> Option<(usize, usize)> {
+    pub(crate) fn decimal(&self) -> Option<(usize, usize)> {
         let custom =
             |key: &str| self.annotations.custom.iter().find(|(name, _)| name == key).map(|(_, value)| value);
         custom("logicalType")?.as_str().filter(|name| *name == "decimal")?;
@@ -115,12 +115,12 @@ impl Type {
 
 impl Avro {
     /// The name that identifies a type within a union.
-    pub fn type_name(&self, id: TypeId) -> &str {
+    pub(crate) fn type_name(&self, id: TypeId) -> &str {
         self.types[id].name.as_deref().unwrap_or(self.types[id].kind.name())
     }
 }
 
 /// The namespace, which may be empty, and the simple name.
-pub fn split_name(name: &str) -> (&str, &str) {
+pub(crate) fn split_name(name: &str) -> (&str, &str) {
     name.rsplit_once('.').unwrap_or(("", name))
 }

@@ -17,7 +17,7 @@ struct Parser {
     budget: NameBudget,
 }
 
-pub fn parse(source: &Source) -> Result<Avro, SchemaError> {
+pub(crate) fn parse(source: &Source) -> Result<Avro, SchemaError> {
     let schema = Avro { types: Vec::new(), root: 0, first_own: 0, defect: None };
     let mut parser = Parser { schema, names: BTreeMap::new(), budget: NameBudget::for_source(source) };
     for (name, text) in &source.references {

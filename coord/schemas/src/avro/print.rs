@@ -17,7 +17,7 @@ struct Printer<'a> {
     printed: BTreeSet<&'a str>,
 }
 
-pub fn print(schema: &Avro, form: Form, resolve: bool) -> Result<String, SchemaError> {
+pub(crate) fn print(schema: &Avro, form: Form, resolve: bool) -> Result<String, SchemaError> {
     let mut json =
         Printer { schema, form, resolve, printed: BTreeSet::new() }.print_type(schema.root, "", 0)?;
     if form == Form::Identity {

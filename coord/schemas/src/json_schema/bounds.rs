@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use serde_json::Value;
 
-pub const TYPES: [&str; 6] = ["object", "array", "string", "number", "boolean", "null"];
+pub(crate) const TYPES: [&str; 6] = ["object", "array", "string", "number", "boolean", "null"];
 
 /// The values that `enum` or `const` allows.
 fn values(schema: &Value) -> Option<&[Value]> {
@@ -24,7 +24,7 @@ fn type_of(value: &Value) -> &'static str {
 }
 
 /// The types that a schema allows.
-pub fn types(schema: &Value) -> Vec<&'static str> {
+pub(crate) fn types(schema: &Value) -> Vec<&'static str> {
     let is_allowed = |name: &&str| match (&schema["type"], values(schema)) {
         (Value::String(only), _) => only == name,
         (Value::Array(all), _) => all.iter().any(|entry| entry == name),
@@ -40,7 +40,7 @@ fn compare(a: &Value, b: &Value) -> Option<Ordering> {
 }
 
 /// The first rule by which `reader` is stricter than `writer` for values of type `kind`, and an explanation.
-pub fn narrowing(reader: &Value, writer: &Value, kind: &str) -> Option<(&'static str, String)> {
+pub(crate) fn narrowing(reader: &Value, writer: &Value, kind: &str) -> Option<(&'static str, String)> {
     let allowed = types(reader);
     if !(allowed.contains(&kind) || kind == "integer" && allowed.contains(&"number")) {
         return Some(("TYPE_NARROWED", format!("the reader does not accept type {kind}")));

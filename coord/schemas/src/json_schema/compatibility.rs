@@ -50,7 +50,7 @@ struct Checker<'a> {
     patterns: BTreeMap<&'a str, Option<Regex>>,
 }
 
-pub fn problems(reader: &JsonSchema, writer: &JsonSchema) -> Result<Vec<String>, SchemaError> {
+pub(crate) fn problems(reader: &JsonSchema, writer: &JsonSchema) -> Result<Vec<String>, SchemaError> {
     // The check of a large schema could exceed its limits.
     if reader.documents == writer.documents {
         return Ok(Vec::new());

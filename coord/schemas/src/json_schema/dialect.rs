@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 /// These formats replace a fractional `multipleOf`. The validator uses floating-point division, by which
 /// 19.99 is not a multiple of 0.01.
-pub const DECIMAL_PLACES: [Format; 6] = [
+pub(crate) const DECIMAL_PLACES: [Format; 6] = [
     places::<1>("as tenths"),
     places::<2>("as hundredths"),
     places::<3>("as thousandths"),
@@ -30,7 +30,7 @@ fn places_of(value: &Value) -> usize {
 
 /// Returns false if the schema may now accept more values than it should. Ids and anchors are resolved
 /// already.
-pub fn adapt(schema: &mut Map<String, Value>) -> bool {
+pub(crate) fn adapt(schema: &mut Map<String, Value>) -> bool {
     let mut is_exact = !schema.get("format").is_some_and(Value::is_string);
     schema.retain(|key, value| match (key.as_str(), value) {
         ("$id" | "id" | "$anchor" | "format", Value::String(_))
@@ -66,7 +66,7 @@ pub fn adapt(schema: &mut Map<String, Value>) -> bool {
 
 /// An ECMA-262 pattern for the regex crate; `None` if it needs backtracking. A malformed one is left for the
 /// validator to report.
-pub fn translated(pattern: &str) -> Option<String> {
+pub(crate) fn translated(pattern: &str) -> Option<String> {
     const MALFORMED: [&str; 3] = ["unclosed group", "unopened group", "repetition operator missing"];
     let (mut text, mut rest, mut is_in_class) = (String::new(), pattern.chars().peekable(), false);
     while let Some(character) = rest.next() {

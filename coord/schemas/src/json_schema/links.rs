@@ -10,31 +10,31 @@ use crate::error::{SchemaError, invalid};
 use crate::source::NameBudget;
 
 /// Keywords whose values are data.
-pub const LITERALS: [&str; 4] = ["const", "default", "enum", "examples"];
+pub(crate) const LITERALS: [&str; 4] = ["const", "default", "enum", "examples"];
 /// Keywords whose members have arbitrary names.
 const SCHEMA_MAPS: [&str; 6] =
     ["$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties"];
 const ESCAPED_IN_POINTERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'~');
 
 /// A document's index and a JSON pointer.
-pub type Location = (usize, String);
+pub(crate) type Location = (usize, String);
 
 /// The synthetic URL of a document. The schema itself is document 0.
-pub fn document_url(index: usize) -> String {
+pub(crate) fn document_url(index: usize) -> String {
     format!("schema:///{index}")
 }
 
 /// The `$ref` for a location.
-pub fn url_of((index, pointer): &Location) -> String {
+pub(crate) fn url_of((index, pointer): &Location) -> String {
     format!("{}#{}", document_url(*index), utf8_percent_encode(pointer, ESCAPED_IN_POINTERS))
 }
 
 /// A key as a segment of a JSON pointer.
-pub fn escaped(key: &str) -> String {
+pub(crate) fn escaped(key: &str) -> String {
     key.replace('~', "~0").replace('/', "~1")
 }
 
-pub fn object_at<'a>(
+pub(crate) fn object_at<'a>(
     documents: &'a mut [Value],
     (index, pointer): &Location,
 ) -> Option<&'a mut Map<String, Value>> {
@@ -43,7 +43,7 @@ pub fn object_at<'a>(
 
 /// The schema objects, ids and `$ref`s in a set of documents.
 #[derive(Default)]
-pub struct Links {
+pub(crate) struct Links {
     /// All schema objects, each after those that it contains.
     pub objects: Vec<Location>,
     identified: BTreeMap<String, Location>,
@@ -54,7 +54,7 @@ pub struct Links {
 
 impl Links {
     /// Scans `documents`, each of which is paired with its reference name.
-    pub fn new(documents: &[(String, Value)], budget: NameBudget) -> Result<Links, SchemaError> {
+    pub(crate) fn new(documents: &[(String, Value)], budget: NameBudget) -> Result<Links, SchemaError> {
         let mut links = Links { budget, ..Links::default() };
         let root = Url::parse("reference:///").expect("a valid URL");
         for (index, (name, document)) in documents.iter().enumerate() {
@@ -98,7 +98,7 @@ impl Links {
     }
 
     /// Each object with a `$ref`, and its target. References to metaschemas are omitted.
-    pub fn targets(
+    pub(crate) fn targets(
         &mut self,
         documents: &[(String, Value)],
     ) -> Result<Vec<(Location, Location)>, SchemaError> {

@@ -7,5 +7,5 @@ mod links;
 mod parse;
 mod relax;
 
-pub use compatibility::problems;
-pub use parse::JsonSchema;
+pub(crate) use compatibility::problems;
+pub(crate) use parse::JsonSchema;

@@ -14,7 +14,7 @@ use crate::json::Json;
 use crate::numbers;
 use crate::source::{NameBudget, Source};
 
-pub struct JsonSchema {
+pub(crate) struct JsonSchema {
     pub text: Json,
     /// The schema, then its references. Each `$ref` is rewritten to a [`document_url`] and a pointer.
     pub documents: Vec<Value>,
@@ -25,7 +25,7 @@ pub struct JsonSchema {
 }
 
 impl JsonSchema {
-    pub fn parse(source: &Source) -> Result<JsonSchema, SchemaError> {
+    pub(crate) fn parse(source: &Source) -> Result<JsonSchema, SchemaError> {
         let text = Json::parse(source.text.as_bytes())?;
         if !matches!(text, Json::Object(_) | Json::Bool(_)) {
             return Err(invalid!("a JSON Schema must be an object or a boolean"));
@@ -48,7 +48,7 @@ impl JsonSchema {
     }
 
     /// A canonical text that is equal for all equivalent spellings of the schema.
-    pub fn identity(&self) -> String {
+    pub(crate) fn identity(&self) -> String {
         let mut json = self.text.sorted();
         numbers::canonicalize(&mut json);
         sort_required(&mut json);
@@ -56,25 +56,25 @@ impl JsonSchema {
     }
 
     /// The target of a schema's `$ref`.
-    pub fn target(&self, schema: &Value) -> Option<&Value> {
+    pub(crate) fn target(&self, schema: &Value) -> Option<&Value> {
         let (url, pointer) = schema.get("$ref")?.as_str()?.split_once('#')?;
         let index: usize = url.rsplit('/').next()?.parse().ok()?;
         self.documents.get(index)?.pointer(&percent_decode_str(pointer).decode_utf8_lossy())
     }
 
     /// Whether keywords beside a `$ref` apply, as they do from draft 2019-09 on.
-    pub fn has_ref_siblings(&self) -> bool {
+    pub(crate) fn has_ref_siblings(&self) -> bool {
         matches!(
             self.documents[0]["$schema"].as_str().and_then(Draft::from_url),
             Some(Draft::V2019_09 | Draft::V2020_12)
         )
     }
 
-    pub fn defect(&self) -> Option<SchemaError> {
+    pub(crate) fn defect(&self) -> Option<SchemaError> {
         self.validator().err()
     }
 
-    pub fn validate(&self, payload: &[u8]) -> Result<(), SchemaError> {
+    pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), SchemaError> {
         let (schemas, root) = self.validator()?;
         let text = std::str::from_utf8(payload).map_err(SchemaError::new)?;
         let value: Value = serde_json::from_str(text).map_err(|error| invalid!("invalid JSON: {error}"))?;

@@ -27,7 +27,7 @@ const PATTERNS: &str = "patternProperties";
 
 /// `objects` lists children before their parents. `refs` has each object with a `$ref`, and its target. The
 /// objects in `inexact` have lost a keyword.
-pub fn relax(
+pub(crate) fn relax(
     documents: &mut [Value],
     objects: &[Location],
     refs: &[(Location, Location)],

@@ -4,16 +4,16 @@
 //! Apache-2.0, and of Google's protobuf, under BSD-3-Clause.
 
 /// The import that defines Confluent's options.
-pub const META: &str = "confluent/meta.proto";
+pub(crate) const META: &str = "confluent/meta.proto";
 /// The number of each of those options.
-pub const META_NUMBER: u32 = 1088;
+pub(crate) const META_NUMBER: u32 = 1088;
 
 /// Whether serializers assume that the registry knows this import.
-pub fn is_built_in(name: &str) -> bool {
+pub(crate) fn is_built_in(name: &str) -> bool {
     name.starts_with("google/protobuf/") || source(name).is_some()
 }
 
-pub fn source(name: &str) -> Option<String> {
+pub(crate) fn source(name: &str) -> Option<String> {
     let (directory, file) = name.strip_suffix(".proto")?.rsplit_once('/')?;
     let body = match (directory, file) {
         ("google/protobuf", _) => return language_features(file),

@@ -16,7 +16,7 @@ struct Checker<'a> {
     problems: Vec<String>,
 }
 
-pub fn problems(reader: &Protobuf, writer: &Protobuf) -> Vec<String> {
+pub(crate) fn problems(reader: &Protobuf, writer: &Protobuf) -> Vec<String> {
     let (reader_package, writer_package) = (reader.file.package_name(), writer.file.package_name());
     if reader_package != writer_package {
         return vec![format!(

@@ -34,7 +34,7 @@ const META_OPTIONS: [&str; 5] = [
 
 /// Information from the text that the descriptor does not hold.
 #[derive(Default)]
-pub struct Notes {
+pub(crate) struct Notes {
     pub edition: Option<Edition>,
     /// Whether it has an option of `confluent/meta.proto`.
     pub uses_meta: bool,
@@ -42,7 +42,7 @@ pub struct Notes {
     pub visibilities: BTreeMap<String, String>,
 }
 
-pub fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, Notes), SchemaError> {
+pub(crate) fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, Notes), SchemaError> {
     let mut rewriter = Rewriter { original: text, ..Rewriter::default() };
     rewriter.file()?;
     let Rewriter { text, notes, has_escapes, defaults, .. } = rewriter;

@@ -17,10 +17,10 @@ use super::parse::has_similar_names;
 use crate::error::{SchemaError, invalid};
 
 /// The `syntax` of a descriptor that has an edition.
-pub const SYNTAX: &str = "editions";
+pub(crate) const SYNTAX: &str = "editions";
 
 #[derive(Debug, Clone, Copy)]
-pub struct Edition {
+pub(crate) struct Edition {
     pub name: &'static str,
     /// Its value in a descriptor.
     number: i32,
@@ -30,13 +30,13 @@ const EDITIONS: [Edition; 2] =
     [Edition { name: "2023", number: 1000 }, Edition { name: "2024", number: 1001 }];
 
 impl Edition {
-    pub fn named(name: &str) -> Result<Edition, SchemaError> {
+    pub(crate) fn named(name: &str) -> Result<Edition, SchemaError> {
         let found = EDITIONS.into_iter().find(|edition| edition.name == name);
         found.ok_or_else(|| invalid!("edition {name:?} is not supported; use 2023 or 2024"))
     }
 
     /// The edition of an encoded file descriptor.
-    pub fn decode(encoded: &[u8]) -> Result<Edition, SchemaError> {
+    pub(crate) fn decode(encoded: &[u8]) -> Result<Edition, SchemaError> {
         let file = DynamicMessage::decode(FileDescriptorProto::default().descriptor(), encoded);
         let number = enum_number(&file.map_err(SchemaError::new)?, "edition");
         let found = EDITIONS.into_iter().find(|edition| edition.number == number);
@@ -44,7 +44,7 @@ impl Edition {
     }
 
     /// The fields that give an encoded file descriptor this edition when they are appended to it.
-    pub fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         let mut file = DynamicMessage::new(FileDescriptorProto::default().descriptor());
         file.set_field_by_name("syntax", Value::String(SYNTAX.to_owned()));
         file.set_field_by_name("edition", Value::EnumNumber(self.number));
@@ -147,7 +147,7 @@ fn has_enum_with_nonzero_default(message: &DescriptorProto) -> bool {
 
 /// A copy of a pool that encodes records according to their features. `editions` has the names of the files
 /// with features.
-pub fn with_features_applied(
+pub(crate) fn with_features_applied(
     declared: &DescriptorPool,
     editions: &BTreeMap<String, Edition>,
 ) -> Result<DescriptorPool, SchemaError> {
@@ -163,7 +163,7 @@ pub fn with_features_applied(
 }
 
 /// Adds the features that the library's copy of `descriptor.proto` lacks. Other files stay as they are.
-pub fn add_recent_features(file: &mut FileDescriptorProto) {
+pub(crate) fn add_recent_features(file: &mut FileDescriptorProto) {
     const RECENT: &str = "message FeatureSet {
         optional NamingStyle enforce_naming_style = 7;
         optional Visibility default_symbol_visibility = 8;

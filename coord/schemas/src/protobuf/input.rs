@@ -7,7 +7,7 @@ use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
 
 use crate::json::Json;
 
-pub struct Input<'a>(pub &'a Json);
+pub(crate) struct Input<'a>(pub &'a Json);
 
 impl<'de> Deserializer<'de> for Input<'de> {
     type Error = Error;

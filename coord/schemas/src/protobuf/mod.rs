@@ -10,8 +10,8 @@ mod print;
 mod proto3_default;
 mod records;
 
-pub use built_in::is_built_in;
-pub use compatibility::problems;
-pub use parse::Protobuf;
-pub use print::print;
-pub use records::{decode, encode, read};
+pub(crate) use built_in::is_built_in;
+pub(crate) use compatibility::problems;
+pub(crate) use parse::Protobuf;
+pub(crate) use print::print;
+pub(crate) use records::{decode, encode, read};

@@ -20,7 +20,7 @@ const MESSAGE_NESTING_MAX: usize = 32;
 /// The encoded tag of an option with [`META_NUMBER`] in a descriptor.
 const META_TAG: [u8; 2] = [0x82, 0x44];
 
-pub struct Protobuf {
+pub(crate) struct Protobuf {
     /// For records and compatibility.
     pub file: FileDescriptor,
     /// For printing. It differs from `file` only if there are [`editions`].
@@ -37,7 +37,7 @@ pub struct Protobuf {
 }
 
 impl Protobuf {
-    pub fn parse(source: &Source) -> Result<Protobuf, SchemaError> {
+    pub(crate) fn parse(source: &Source) -> Result<Protobuf, SchemaError> {
         let (pool, written_types, written_messages, proto3_files, editions) = Default::default();
         let mut linker = Linker {
             source,
@@ -58,7 +58,7 @@ impl Protobuf {
         Ok(Protobuf { file, declared, visibilities, written_types, written_messages, proto3_files, editions })
     }
 
-    pub fn defect(&self) -> Option<SchemaError> {
+    pub(crate) fn defect(&self) -> Option<SchemaError> {
         let file = self.declared.file_descriptor_proto();
         let is_empty = file.message_type.is_empty()
             && file.enum_type.is_empty()
@@ -69,22 +69,22 @@ impl Protobuf {
         is_empty.then(|| invalid!("the .proto file is empty"))
     }
 
-    pub fn edition(&self, file: &FileDescriptor) -> Option<Edition> {
+    pub(crate) fn edition(&self, file: &FileDescriptor) -> Option<Edition> {
         self.editions.get(file.name()).copied()
     }
 
-    pub fn is_proto3(&self, file: &FileDescriptor) -> bool {
+    pub(crate) fn is_proto3(&self, file: &FileDescriptor) -> bool {
         self.proto3_files.contains(file.name())
     }
 
     /// Whether Java's serializers count a message when they number its siblings. The other languages count
     /// all.
-    pub fn is_written(&self, message: &MessageDescriptor) -> bool {
+    pub(crate) fn is_written(&self, message: &MessageDescriptor) -> bool {
         self.written_messages.contains(message.full_name())
     }
 
     /// The map entry types that must be printed explicitly, because they shift the index of a later message.
-    pub fn pinned_entries(&self) -> BTreeSet<String> {
+    pub(crate) fn pinned_entries(&self) -> BTreeSet<String> {
         let leading_children = |parent: MessageDescriptor| {
             let children: Vec<_> = parent.child_messages().collect();
             children.into_iter().rev().skip_while(MessageDescriptor::is_map_entry)
@@ -99,7 +99,7 @@ impl Protobuf {
 
     /// The index of each nested message among its siblings. `counts` selects the map entries that take an
     /// index.
-    pub fn positions(&self, counts: &dyn Fn(&MessageDescriptor) -> bool) -> String {
+    pub(crate) fn positions(&self, counts: &dyn Fn(&MessageDescriptor) -> bool) -> String {
         let mut positions = Vec::new();
         for parent in self.messages() {
             let children = parent.child_messages().filter(|child| !child.is_map_entry() || counts(child));
@@ -111,7 +111,7 @@ impl Protobuf {
     }
 
     /// The number of the first value of each enum.
-    pub fn enum_defaults(&self) -> String {
+    pub(crate) fn enum_defaults(&self) -> String {
         let own = self.file.parent_pool().all_enums().filter(|it| it.parent_file() == self.file);
         let defaults = own.map(|it| {
             (it.full_name().to_owned(), it.enum_descriptor_proto().value.first().map(|value| value.number()))
@@ -119,7 +119,7 @@ impl Protobuf {
         format!("{:?}", BTreeMap::from_iter(defaults))
     }
 
-    pub fn serialized(&self) -> String {
+    pub(crate) fn serialized(&self) -> String {
         let file = &self.declared;
         let syntax = (self.is_proto3(file) && file.syntax() == Syntax::Proto2).then(|| "proto3".to_owned());
         let correction = match self.edition(file) {
@@ -130,7 +130,7 @@ impl Protobuf {
     }
 
     /// The file's messages, including nested ones.
-    pub fn messages(&self) -> Vec<MessageDescriptor> {
+    pub(crate) fn messages(&self) -> Vec<MessageDescriptor> {
         let all = self.file.parent_pool().all_messages();
         all.filter(|message| message.parent_file() == self.file && !message.is_map_entry()).collect()
     }
@@ -278,7 +278,7 @@ fn enum_names(enums: &[EnumDescriptorProto]) -> usize {
 
 /// The pool rejects proto3 fields such as `id` and `_id`, which protoc accepts. As proto2, they have a
 /// compatible encoding.
-pub fn has_similar_names(message: &DescriptorProto) -> bool {
+pub(crate) fn has_similar_names(message: &DescriptorProto) -> bool {
     let names: BTreeSet<String> =
         message.field.iter().map(|field| field.name().replace('_', "").to_lowercase()).collect();
     names.len() < message.field.len() || message.nested_type.iter().any(has_similar_names)

@@ -27,7 +27,7 @@ struct Printer<'a> {
     depth: usize,
 }
 
-pub fn print(schema: &Protobuf, form: Form) -> String {
+pub(crate) fn print(schema: &Protobuf, form: Form) -> String {
     let (file, proto) = (&schema.declared, schema.declared.file_descriptor_proto());
     let pinned_entries = if form == Form::Written { schema.pinned_entries() } else { BTreeSet::new() };
     let mut printer = Printer { schema, form, pinned_entries, text: String::new(), depth: 0 };
@@ -56,7 +56,7 @@ pub fn print(schema: &Protobuf, form: Form) -> String {
 }
 
 /// The oneof of a field, unless it only marks the field as optional.
-pub fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
+pub(crate) fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
 }
 
@@ -341,7 +341,7 @@ fn range_line(keyword: &str, first: i64, last: i64, max: i64) -> String {
 }
 
 /// A full name without its package.
-pub fn local_name<'a>(full_name: &'a str, package: &str) -> &'a str {
+pub(crate) fn local_name<'a>(full_name: &'a str, package: &str) -> &'a str {
     full_name.strip_prefix(package).unwrap_or(full_name).trim_start_matches('.')
 }
 
@@ -349,7 +349,7 @@ fn bracketed(settings: &[String]) -> String {
     if settings.is_empty() { String::new() } else { format!(" [{}]", settings.join(", ")) }
 }
 
-pub fn camel_case(name: &str) -> String {
+pub(crate) fn camel_case(name: &str) -> String {
     let previous = std::iter::once(' ').chain(name.chars());
     let letters = name.chars().zip(previous).filter(|(letter, _)| *letter != '_');
     letters

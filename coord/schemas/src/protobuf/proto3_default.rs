@@ -8,7 +8,7 @@ use prost_reflect::prost_types::FileDescriptorProto;
 use crate::error::{SchemaError, invalid};
 
 /// A default that was removed from the text.
-pub struct Proto3Default<'a> {
+pub(crate) struct Proto3Default<'a> {
     /// The enclosing messages, from the outermost.
     messages: Vec<&'a str>,
     field_type: &'a str,
@@ -19,7 +19,7 @@ pub struct Proto3Default<'a> {
 impl<'a> Proto3Default<'a> {
     /// Removes `default = …` from a statement, with a comma next to it, or with the brackets if it is the
     /// only option.
-    pub fn take(
+    pub(crate) fn take(
         words: &[&'a str],
         new: &mut [Cow<'_, str>],
         messages: impl Iterator<Item = &'a str>,
@@ -45,7 +45,7 @@ impl<'a> Proto3Default<'a> {
     }
 
     /// Gives the default to its field in the parsed file.
-    pub fn apply(self, file: &mut FileDescriptorProto) -> Result<(), SchemaError> {
+    pub(crate) fn apply(self, file: &mut FileDescriptorProto) -> Result<(), SchemaError> {
         let Proto3Default { messages, field_type, field, literal } = self;
         let invalid = || invalid!("field {field} has an invalid default");
         let text = format!("message M {{ optional {field_type} f = 1 [default = {literal}]; }}");

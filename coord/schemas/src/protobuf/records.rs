@@ -12,7 +12,7 @@ use crate::json::Json;
 
 /// The possible decodings of a payload. There may be two for a message that is nested after a map: see
 /// [`Protobuf::is_written`].
-pub fn read(schema: &Protobuf, mut payload: &[u8]) -> Result<Vec<DynamicMessage>, SchemaError> {
+pub(crate) fn read(schema: &Protobuf, mut payload: &[u8]) -> Result<Vec<DynamicMessage>, SchemaError> {
     let missing = || invalid!("the schema has no message at the record's message index");
     let count = read_long(&mut payload)?;
     let mut index = || usize::try_from(read_long(&mut payload)?).map_err(|_| missing());
@@ -37,7 +37,7 @@ pub fn read(schema: &Protobuf, mut payload: &[u8]) -> Result<Vec<DynamicMessage>
     if messages.is_empty() { Err(error.unwrap_or_else(missing)) } else { Ok(messages) }
 }
 
-pub fn decode(schema: &Protobuf, payload: &[u8]) -> Result<String, SchemaError> {
+pub(crate) fn decode(schema: &Protobuf, payload: &[u8]) -> Result<String, SchemaError> {
     let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
     let mut serializer = serde_json::Serializer::new(Vec::new());
     let messages = read(schema, payload)?;
@@ -52,7 +52,7 @@ pub fn decode(schema: &Protobuf, payload: &[u8]) -> Result<String, SchemaError> 
     String::from_utf8(serializer.into_inner()).map_err(SchemaError::new)
 }
 
-pub fn encode(schema: &Protobuf, json: &Json, name: Option<&str>) -> Result<Vec<u8>, SchemaError> {
+pub(crate) fn encode(schema: &Protobuf, json: &Json, name: Option<&str>) -> Result<Vec<u8>, SchemaError> {
     let descriptor = select(schema, name)?;
     // A descriptor's path alternates between field numbers and indexes.
     let indexes: Vec<i32> = descriptor.path().iter().skip(1).step_by(2).copied().collect();

@@ -22,7 +22,7 @@ fn key(version: &Version) -> (i32, Key) {
 
 impl Ids {
     /// In order of subject and version number.
-    pub fn get(&self, id: i32) -> impl Iterator<Item = &Arc<Version>> {
+    pub(crate) fn get(&self, id: i32) -> impl Iterator<Item = &Arc<Version>> {
         self.first.get(&id).into_iter().chain(std::iter::once(id).flat_map(|id| self.others(id)))
     }
 
@@ -32,7 +32,7 @@ impl Ids {
     }
 
     /// Adds a version whose subject and number are not in the index.
-    pub fn insert(&mut self, mut version: Arc<Version>) {
+    pub(crate) fn insert(&mut self, mut version: Arc<Version>) {
         match self.first.entry(version.id) {
             Entry::Vacant(entry) => drop(entry.insert(version)),
             Entry::Occupied(mut entry) => {
@@ -45,7 +45,7 @@ impl Ids {
     }
 
     /// Removes a version that is in the index.
-    pub fn remove(&mut self, version: &Version) {
+    pub(crate) fn remove(&mut self, version: &Version) {
         if self.others.remove(&key(version)).is_some() {
             return;
         }

@@ -63,12 +63,12 @@ pub enum WriteOutcome {
 
 /// A session's configs for topics that do not exist yet. Kafka's tools write a topic's configs before the
 /// topic.
-pub type StagedConfigs = BTreeMap<String, BTreeMap<String, String>>;
+pub(crate) type StagedConfigs = BTreeMap<String, BTreeMap<String, String>>;
 /// The maximum number of topics with staged configs per session.
 const STAGED_MAX: usize = 1_000;
 
 /// The estimated memory of staged configs.
-pub fn staged_bytes(staged: &StagedConfigs) -> usize {
+pub(crate) fn staged_bytes(staged: &StagedConfigs) -> usize {
     const TOPIC_BYTES: usize = 640;
     const CONFIG_BYTES: usize = 96;
     let topic_bytes = |(topic, configs): (&String, &BTreeMap<String, String>)| {

@@ -23,14 +23,14 @@ use uuid::Uuid;
 
 use crate::{Client, ClientError, Config, Route, Stream, Target, Transport};
 
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 const PORT: i32 = 9092;
 /// Every API key below this is advertised.
 const API_KEYS: i16 = 100;
 
 /// A request that a broker has received.
 #[derive(Clone)]
-pub struct Call {
+pub(crate) struct Call {
     pub broker: i32,
     pub key: ApiKey,
     pub version: i16,
@@ -39,16 +39,16 @@ pub struct Call {
 }
 
 impl Call {
-    pub fn request<'a, M: Message<'a>>(&'a self) -> M {
+    pub(crate) fn request<'a, M: Message<'a>>(&'a self) -> M {
         let (_, mut body) = frame::decode_request_header(&self.frame).expect("a valid header");
         M::decode(&mut body, self.version).expect("a valid request")
     }
 
-    pub fn reply<'a>(&self, response: &impl Message<'a>) -> Reply {
+    pub(crate) fn reply<'a>(&self, response: &impl Message<'a>) -> Reply {
         self.reply_in(response, self.version)
     }
 
-    pub fn reply_in<'a>(&self, response: &impl Message<'a>, version: i16) -> Reply {
+    pub(crate) fn reply_in<'a>(&self, response: &impl Message<'a>, version: i16) -> Reply {
         let segments = frame::encode_response(self.correlation_id, response, version).expect("encodable");
         Reply::Frame(without_length(&segments))
     }
@@ -58,7 +58,7 @@ fn without_length(segments: &[Bytes]) -> Bytes {
     Bytes::from(segments.concat()).slice(4..)
 }
 
-pub enum Reply {
+pub(crate) enum Reply {
     Frame(Bytes),
     /// The request times out.
     NoResponse,
@@ -68,7 +68,7 @@ pub enum Reply {
 type Handler = Rc<dyn Fn(&Call) -> Reply>;
 
 #[derive(Default)]
-pub struct State {
+pub(crate) struct State {
     pub now: Cell<Duration>,
     pub down: RefCell<BTreeSet<i32>>,
     /// The leader of each partition, by topic.
@@ -88,7 +88,7 @@ pub struct State {
 
 /// Brokers 1 to 3, at the addresses `b1:9092` to `b3:9092`.
 #[derive(Clone, Default)]
-pub struct Cluster(Rc<State>);
+pub(crate) struct Cluster(Rc<State>);
 
 impl std::ops::Deref for Cluster {
     type Target = State;
@@ -100,36 +100,36 @@ impl std::ops::Deref for Cluster {
 
 impl Cluster {
     /// Broker 1 is the coordinator, and topic `t` has a partition with each of `leaders`.
-    pub fn new(leaders: &[i32]) -> Cluster {
+    pub(crate) fn new(leaders: &[i32]) -> Cluster {
         let cluster = Cluster::default();
         cluster.coordinator.set(1);
         cluster.leaders.borrow_mut().insert("t", leaders.to_vec());
         cluster
     }
 
-    pub fn client(&self) -> Client<Cluster> {
+    pub(crate) fn client(&self) -> Client<Cluster> {
         self.client_with(|_| {})
     }
 
-    pub fn client_with(&self, configure: impl FnOnce(&mut Config)) -> Client<Cluster> {
+    pub(crate) fn client_with(&self, configure: impl FnOnce(&mut Config)) -> Client<Cluster> {
         let mut config = Config::new("test", vec!["b1:9092".to_owned(), String::new()], TIMEOUT);
         configure(&mut config);
         Client::new(self.clone(), config)
     }
 
-    pub fn on(&self, key: ApiKey, handler: impl Fn(&Cluster, &Call) -> Reply + 'static) {
+    pub(crate) fn on(&self, key: ApiKey, handler: impl Fn(&Cluster, &Call) -> Reply + 'static) {
         let state = Rc::downgrade(&self.0);
         let handler = move |call: &Call| handler(&Cluster(state.upgrade().expect("in use")), call);
         self.handlers.borrow_mut().insert(key as i16, Rc::new(handler));
     }
 
     /// The requests of one API so far, including the one being handled.
-    pub fn calls(&self, key: ApiKey) -> Vec<Call> {
+    pub(crate) fn calls(&self, key: ApiKey) -> Vec<Call> {
         self.calls.borrow().iter().filter(|call| call.key == key).cloned().collect()
     }
 
     /// The brokers that received those requests.
-    pub fn receivers(&self, key: ApiKey) -> Vec<i32> {
+    pub(crate) fn receivers(&self, key: ApiKey) -> Vec<i32> {
         self.calls(key).iter().map(|call| call.broker).collect()
     }
 
@@ -144,7 +144,7 @@ impl Cluster {
             .collect()
     }
 
-    pub fn api_versions(&self) -> ApiVersionsResponse<'static> {
+    pub(crate) fn api_versions(&self) -> ApiVersionsResponse<'static> {
         let api_keys = self.advertised().into_iter().map(|(api_key, versions)| ApiVersion {
             api_key,
             min_version: *versions.start(),
@@ -166,7 +166,7 @@ impl Cluster {
         }
     }
 
-    pub fn metadata(&self, request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
+    pub(crate) fn metadata(&self, request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
         let brokers =
             (1..=3).filter(|id| !self.down.borrow().contains(id)).map(|node_id| MetadataResponseBroker {
                 node_id,
@@ -248,7 +248,7 @@ impl Transport for Cluster {
     }
 }
 
-pub struct MockStream {
+pub(crate) struct MockStream {
     cluster: Cluster,
     broker: i32,
     reply: Option<Reply>,
@@ -290,7 +290,7 @@ impl Stream for MockStream {
     }
 }
 
-pub fn run<F: Future>(future: F) -> F::Output {
+pub(crate) fn run<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

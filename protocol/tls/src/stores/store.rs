@@ -47,7 +47,11 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub fn read(source: Source<'_>, password: Option<&str>, purpose: Purpose<'_>) -> Result<Store, String> {
+    pub(crate) fn read(
+        source: Source<'_>,
+        password: Option<&str>,
+        purpose: Purpose<'_>,
+    ) -> Result<Store, String> {
         let store = match source {
             Source::Inline(_, text) => pem::parse(text.as_bytes(), purpose),
             Source::File(_, path) => {

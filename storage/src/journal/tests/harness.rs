@@ -1,6 +1,6 @@
 //! A random journal workload, and a model that checks the journal's guarantees after each restart.
 
-pub use crate::wake::yield_now;
+pub(crate) use crate::wake::yield_now;
 use crate::{
     DiskError, JournalError, LeaderEpoch, Offset, PartitionId, StorageError, TopicIdPartition,
     disk::{Disk, sim::SimDisk},
@@ -18,13 +18,13 @@ use std::{
 };
 use uuid::Uuid;
 
-pub const DIR: &str = "/data/journal/0";
+pub(crate) const DIR: &str = "/data/journal/0";
 
-pub fn dir() -> &'static Path {
+pub(crate) fn dir() -> &'static Path {
     Path::new(DIR)
 }
 
-pub fn config() -> JournalConfig {
+pub(crate) fn config() -> JournalConfig {
     JournalConfig {
         file_bytes: 64 << 10,
         initial_files: 2,
@@ -34,11 +34,11 @@ pub fn config() -> JournalConfig {
     }
 }
 
-pub fn partition(i: u64) -> TopicIdPartition {
+pub(crate) fn partition(i: u64) -> TopicIdPartition {
     TopicIdPartition::new(Uuid::from_u128(u128::from(i / 2 + 1)), PartitionId((i % 2) as i32))
 }
 
-pub fn batch_header(partition: TopicIdPartition, base_offset: i64) -> EntryHeader {
+pub(crate) fn batch_header(partition: TopicIdPartition, base_offset: i64) -> EntryHeader {
     EntryHeader {
         kind: EntryKind::Batch,
         partition,
@@ -50,7 +50,7 @@ pub fn batch_header(partition: TopicIdPartition, base_offset: i64) -> EntryHeade
 
 /// An entry in the model.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ModelEntry {
+pub(crate) struct ModelEntry {
     pub commit: CommitSeq,
     pub header: EntryHeader,
     pub payload: Vec<u8>,
@@ -58,7 +58,7 @@ pub struct ModelEntry {
 
 /// The expected state of a journal across restarts.
 #[derive(Default)]
-pub struct Model {
+pub(crate) struct Model {
     /// Everything appended, in order.
     pub appended: Vec<ModelEntry>,
     /// All commits up to this one must survive a crash.
@@ -72,7 +72,7 @@ pub struct Model {
     pub last_commit: Option<Commit>,
 }
 
-pub type SharedModel = Rc<RefCell<Model>>;
+pub(crate) type SharedModel = Rc<RefCell<Model>>;
 
 impl Model {
     fn event(&mut self, event: JournalEvent) {
@@ -96,7 +96,7 @@ impl Model {
     }
 
     /// Compares a scan with the model, and drops the entries that were legitimately lost from the model.
-    pub fn check(&mut self, scanned: &[ModelEntry], scan: &Scan<SimDisk>) -> Result<(), String> {
+    pub(crate) fn check(&mut self, scanned: &[ModelEntry], scan: &Scan<SimDisk>) -> Result<(), String> {
         if !scan.damage().is_empty() {
             return Err(format!("a crash was reported as damage: {:?}", scan.damage()));
         }
@@ -125,7 +125,7 @@ impl Model {
     }
 }
 
-pub async fn read_all<D: Disk>(scan: &mut Scan<D>) -> Result<Vec<ModelEntry>, StorageError> {
+pub(crate) async fn read_all<D: Disk>(scan: &mut Scan<D>) -> Result<Vec<ModelEntry>, StorageError> {
     let mut entries = Vec::new();
     let mut previous = CommitSeq::NONE;
     while let Some(commit) = scan.next().await? {
@@ -143,7 +143,7 @@ pub async fn read_all<D: Disk>(scan: &mut Scan<D>) -> Result<Vec<ModelEntry>, St
 }
 
 /// Opens and checks the journal, then runs `work` concurrently with its loops.
-pub fn with_journal<R: 'static, F: Future<Output = R> + 'static>(
+pub(crate) fn with_journal<R: 'static, F: Future<Output = R> + 'static>(
     disk: &SimDisk,
     config: JournalConfig,
     model: &SharedModel,
@@ -170,10 +170,10 @@ pub fn with_journal<R: 'static, F: Future<Output = R> + 'static>(
 }
 
 /// SplitMix64.
-pub struct Random(pub u64);
+pub(crate) struct Random(pub u64);
 
 impl Random {
-    pub fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -181,14 +181,14 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    pub fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
 }
 
 /// Appends an entry and records it in the model. Sets the base offset through `patch`, as the broker does,
 /// and also the batch CRC.
-pub fn append(
+pub(crate) fn append(
     journal: &Journal<SimDisk>,
     model: &SharedModel,
     header: EntryHeader,
@@ -212,7 +212,7 @@ pub fn append(
 }
 
 /// Like [`append`], but releases the durable commits when the ring is full.
-pub async fn append_or_flush(
+pub(crate) async fn append_or_flush(
     journal: &Journal<SimDisk>,
     model: &SharedModel,
     header: EntryHeader,
@@ -230,14 +230,14 @@ pub async fn append_or_flush(
     }
 }
 
-pub fn release(journal: &Journal<SimDisk>, model: &SharedModel, up_to: CommitSeq) {
+pub(crate) fn release(journal: &Journal<SimDisk>, model: &SharedModel, up_to: CommitSeq) {
     let mut model = model.borrow_mut();
     model.released = model.released.max(up_to);
     journal.release(up_to);
 }
 
 #[derive(Clone, Copy)]
-pub struct Workload {
+pub(crate) struct Workload {
     pub seed: u64,
     pub rounds: u64,
     pub max_payload_bytes: u64,
@@ -247,7 +247,7 @@ pub struct Workload {
 }
 
 /// Appends, waits, releases and syncs at random, until the last round or a failure.
-pub async fn run_workload(
+pub(crate) async fn run_workload(
     journal: Journal<SimDisk>,
     model: SharedModel,
     load: Workload,
@@ -291,7 +291,7 @@ pub async fn run_workload(
 
 /// Opens the journal and runs a workload, pipelined for half of the seeds. The outer error is a violated
 /// guarantee or a failure to open; the inner one is a journal failure.
-pub fn open_and_run(
+pub(crate) fn open_and_run(
     disk: &SimDisk,
     model: &SharedModel,
     load: Workload,
@@ -304,7 +304,7 @@ pub fn open_and_run(
 }
 
 /// Checks the journal against the model without opening it for writing.
-pub fn verify(disk: &SimDisk, model: &SharedModel) -> Result<Vec<ModelEntry>, String> {
+pub(crate) fn verify(disk: &SimDisk, model: &SharedModel) -> Result<Vec<ModelEntry>, String> {
     LocalPool::new().run_until(async {
         let mut scan = Scan::open(disk.clone(), dir()).await.map_err(|error| error.to_string())?;
         let scanned = read_all(&mut scan).await.map_err(|error| error.to_string())?;
@@ -313,7 +313,7 @@ pub fn verify(disk: &SimDisk, model: &SharedModel) -> Result<Vec<ModelEntry>, St
     })
 }
 
-pub fn journal_files(disk: &SimDisk) -> Vec<PathBuf> {
+pub(crate) fn journal_files(disk: &SimDisk) -> Vec<PathBuf> {
     disk.files()
         .into_iter()
         .filter(|path| path.extension().is_some_and(|suffix| suffix == "journal"))

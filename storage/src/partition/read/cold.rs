@@ -52,7 +52,7 @@ pub(crate) struct ReadBuffer {
 
 impl ReadBuffer {
     /// The bytes from segment position `position` on.
-    pub fn bytes_from(&self, position: u64) -> &[u8] {
+    pub(crate) fn bytes_from(&self, position: u64) -> &[u8] {
         self.bytes.get(self.index_of(position)..).unwrap_or_default()
     }
 

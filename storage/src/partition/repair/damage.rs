@@ -40,7 +40,7 @@ pub(crate) struct Damage {
 
 impl Damage {
     /// Adds offsets to the missing ones.
-    pub fn add(&mut self, range: Range<Offset>) {
+    pub(crate) fn add(&mut self, range: Range<Offset>) {
         let first = self.missing.partition_point(|existing| existing.end < range.start);
         let last = self.missing.partition_point(|existing| existing.start <= range.end);
         let merged = self.missing[first..last].iter();
@@ -51,7 +51,7 @@ impl Damage {
     }
 
     /// Removes offsets from the missing ones.
-    pub fn remove(&mut self, range: Range<Offset>) {
+    pub(crate) fn remove(&mut self, range: Range<Offset>) {
         let remainder = |existing: &Range<Offset>| {
             [existing.start..existing.end.min(range.start), existing.start.max(range.end)..existing.end]
         };
@@ -62,7 +62,7 @@ impl Damage {
     }
 
     /// The missing offsets within `range`.
-    pub fn missing_within(&self, range: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
+    pub(crate) fn missing_within(&self, range: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
         let overlaps = self
             .missing
             .iter()
@@ -71,7 +71,7 @@ impl Damage {
     }
 
     /// Returns the damage that remains if the log keeps only the offsets in `range`.
-    pub fn restricted_to(&self, range: Range<Offset>) -> Damage {
+    pub(crate) fn restricted_to(&self, range: Range<Offset>) -> Damage {
         let mixed_below = if range.is_empty() { Offset::ZERO } else { self.mixed_below.min(range.end) };
         Damage { missing: self.missing_within(range).collect(), mixed_below, ..*self }
     }
@@ -91,7 +91,7 @@ pub struct LogDamage {
 }
 
 impl LogFields {
-    pub fn is_damaged(&self) -> bool {
+    pub(crate) fn is_damaged(&self) -> bool {
         let Damage { missing, mixed_below, is_incomplete } = &self.damage;
         *is_incomplete
             || !missing.is_empty()
@@ -100,23 +100,23 @@ impl LogFields {
     }
 
     /// Whether a restart might forget a corrupt segment, or that one was repaired.
-    pub fn needs_checkpoint_for_repair(&self) -> bool {
+    pub(crate) fn needs_checkpoint_for_repair(&self) -> bool {
         self.corrupt_segments > 0 || self.has_unrecorded_repair
     }
 
     /// Whether a log that cannot be opened may be quarantined and replicated again.
-    pub fn can_reset(&self) -> bool {
+    pub(crate) fn can_reset(&self) -> bool {
         self.records_integrity && self.high_watermark_mode == HighWatermarkMode::Replicated
     }
 
     /// Iterates over the segments and their offset ranges.
-    pub fn segment_ranges(&self) -> impl Iterator<Item = (SegmentMeta, Range<Offset>)> {
+    pub(crate) fn segment_ranges(&self) -> impl Iterator<Item = (SegmentMeta, Range<Offset>)> {
         let ends = self.segments.iter().skip(1).map(|next| next.base_offset).chain([self.written_end]);
         self.segments.iter().zip(ends).map(|(segment, end)| (*segment, segment.base_offset..end))
     }
 
     /// Fails if records within `range` are missing.
-    pub fn check_not_missing(&self, range: Range<Offset>) -> Result<(), ReadError> {
+    pub(crate) fn check_not_missing(&self, range: Range<Offset>) -> Result<(), ReadError> {
         match self
             .damage
             .missing
@@ -131,7 +131,7 @@ impl LogFields {
     }
 
     /// The reason to reject client reads and appends, if the log is incomplete.
-    pub fn incomplete_reason(&self) -> Option<Rc<str>> {
+    pub(crate) fn incomplete_reason(&self) -> Option<Rc<str>> {
         if self.is_unverified() {
             return Some("it is being loaded from tiered storage".into());
         }
@@ -142,7 +142,7 @@ impl LogFields {
     }
 
     /// Whether the absence of batches in `gap` is expected.
-    pub fn allows_gap(&self, gap: Range<Offset>) -> bool {
+    pub(crate) fn allows_gap(&self, gap: Range<Offset>) -> bool {
         gap.is_empty()
             || gap.end <= self.gaps_below
             || self.damage.missing_within(gap.start.max(self.gaps_below)..gap.end).next()
@@ -152,7 +152,7 @@ impl LogFields {
     /// Validates a stored batch, including the header fields that its checksum does not cover. `previous_end`
     /// is the end offset of the previous batch, if known. `following` holds the subsequent bytes that have
     /// been read.
-    pub fn check_batch(
+    pub(crate) fn check_batch(
         &self,
         batch: &BatchView<'_>,
         previous_end: Option<Offset>,
@@ -164,7 +164,7 @@ impl LogFields {
     }
 
     /// The part of [`check_batch`](Self::check_batch) that reads only the header.
-    pub fn check_header(
+    pub(crate) fn check_header(
         &self,
         batch: &BatchView<'_>,
         previous_end: Option<Offset>,
@@ -200,7 +200,7 @@ impl LogFields {
     }
 
     /// The part of `check_batch` that verifies the CRC.
-    pub fn check_checksum(&self, batch: &BatchView<'_>) -> Result<(), &'static str> {
+    pub(crate) fn check_checksum(&self, batch: &BatchView<'_>) -> Result<(), &'static str> {
         if self.config.planted.has(PlantedBug::ChecksumNotVerified) {
             return Ok(());
         }

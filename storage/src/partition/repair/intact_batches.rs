@@ -46,7 +46,7 @@ pub(crate) struct IntactBatches<'a, D: Disk> {
 
 impl<'a, D: Disk> IntactBatches<'a, D> {
     /// Opens a segment that covers `offsets`.
-    pub async fn open(
+    pub(crate) async fn open(
         log: &'a LogInner<D>,
         segment: &SegmentMeta,
         offsets: Range<Offset>,
@@ -70,7 +70,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
     }
 
     /// Disables the leader epoch check, for a recovery that has not loaded the segment's epochs yet.
-    pub fn with_any_epoch(self) -> Self {
+    pub(crate) fn with_any_epoch(self) -> Self {
         Self { checks_epochs: false, ..self }
     }
 
@@ -88,17 +88,20 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
     }
 
     /// Whether the segment has a file that is not empty.
-    pub async fn has_content(&self) -> Result<bool, StorageError> {
+    pub(crate) async fn has_content(&self) -> Result<bool, StorageError> {
         let Some(file) = &self.file else { return Ok(false) };
         Ok(file.len().await? > 0)
     }
 
-    pub async fn next(&mut self) -> Result<ScanItem, StorageError> {
+    pub(crate) async fn next(&mut self) -> Result<ScanItem, StorageError> {
         self.next_throttled(&async |_| ()).await
     }
 
     /// Like `next`, but awaits `throttle` with the size of each read.
-    pub async fn next_throttled(&mut self, throttle: &impl AsyncFn(usize)) -> Result<ScanItem, StorageError> {
+    pub(crate) async fn next_throttled(
+        &mut self,
+        throttle: &impl AsyncFn(usize),
+    ) -> Result<ScanItem, StorageError> {
         if std::mem::take(&mut self.is_at_damage) {
             self.position = self.find_next_batch().await?;
             self.follows_damage = true;

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 impl LogState {
     /// Sets whether checkpoints list the log's segments and damage.
-    pub fn set_records_integrity(&mut self, records_integrity: bool) {
+    pub(crate) fn set_records_integrity(&mut self, records_integrity: bool) {
         let log = &mut self.log;
         log.records_integrity = records_integrity;
         // With repair available, a gap that compaction does not explain counts as damage.
@@ -22,7 +22,7 @@ impl LogState {
     }
 
     /// Updates a segment's integrity metadata, if the segment still exists.
-    pub fn update_segment(&mut self, base_offset: Offset, update: impl FnOnce(&mut SegmentMeta)) {
+    pub(crate) fn update_segment(&mut self, base_offset: Offset, update: impl FnOnce(&mut SegmentMeta)) {
         if let Ok(index) = self.log.segments.binary_search_by_key(&base_offset, |segment| segment.base_offset)
         {
             update(&mut self.log.segments[index]);
@@ -39,22 +39,22 @@ impl LogState {
         }
     }
 
-    pub fn update_damage(&mut self, change: impl FnOnce(&mut Damage)) {
+    pub(crate) fn update_damage(&mut self, change: impl FnOnce(&mut Damage)) {
         change(&mut self.log.damage);
     }
 
-    pub fn set_has_damaged_files(&mut self, value: bool) {
+    pub(crate) fn set_has_damaged_files(&mut self, value: bool) {
         self.log.has_damaged_files = value;
     }
 
     /// Permits gaps in the offsets below `below`.
-    pub fn allow_gaps_below(&mut self, below: Offset) {
+    pub(crate) fn allow_gaps_below(&mut self, below: Offset) {
         self.log.gaps_below = self.log.gaps_below.max(below);
     }
 
     /// Prepares the replacement of a damaged segment that ends at `end`. The resulting state is valid for
     /// both the old and the new file.
-    pub fn prepare_repair(&mut self, outcome: &RepairOutcome, end: Offset) {
+    pub(crate) fn prepare_repair(&mut self, outcome: &RepairOutcome, end: Offset) {
         self.allow_gaps_below(outcome.gaps_below);
         let log = &mut self.log;
         outcome.previously_missing.iter().for_each(|range| log.damage.add(range.clone()));
@@ -67,7 +67,7 @@ impl LogState {
     }
 
     /// Records that the repaired segment with these offsets has replaced the damaged one.
-    pub fn complete_repair(&mut self, outcome: &RepairOutcome, offsets: Range<Offset>) {
+    pub(crate) fn complete_repair(&mut self, outcome: &RepairOutcome, offsets: Range<Offset>) {
         // The other replica may have compacted them with any committed record.
         self.mark_rewritten(self.log.high_watermark);
         let log = &mut self.log;
@@ -80,17 +80,17 @@ impl LogState {
         log.waiters.wake_all();
     }
 
-    pub fn set_has_unrecorded_repair(&mut self, value: bool) {
+    pub(crate) fn set_has_unrecorded_repair(&mut self, value: bool) {
         self.log.has_unrecorded_repair = value;
     }
 
     /// Marks these offsets as missing.
-    pub fn mark_missing(&mut self, offsets: Range<Offset>) {
+    pub(crate) fn mark_missing(&mut self, offsets: Range<Offset>) {
         self.log.damage.add(offsets);
     }
 
     /// Turns the missing offsets within `lost` into an accepted gap.
-    pub fn accept_loss(&mut self, lost: Range<Offset>) {
+    pub(crate) fn accept_loss(&mut self, lost: Range<Offset>) {
         let end = self.log.damage.missing_within(lost.clone()).last().map(|last| last.end);
         self.allow_gaps_below(end.unwrap_or_default());
         self.log.damage.remove(lost);

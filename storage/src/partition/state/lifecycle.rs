@@ -9,27 +9,27 @@ use std::rc::Rc;
 
 impl LogState {
     /// Records that a deleted segment's file is about to be overwritten, which invalidates reads in progress.
-    pub fn on_file_recycled(&mut self) {
+    pub(crate) fn on_file_recycled(&mut self) {
         self.log.swaps += 1;
         self.log.recycled_files += 1;
     }
 
-    pub fn set_stash(&mut self, stash: Option<Stash>) {
+    pub(crate) fn set_stash(&mut self, stash: Option<Stash>) {
         self.log.stash = stash;
     }
 
-    pub fn set_sealed(&mut self, is_sealed: bool) {
+    pub(crate) fn set_sealed(&mut self, is_sealed: bool) {
         self.log.is_sealed = is_sealed;
     }
 
     /// Rejects appends until the truncation ends.
-    pub fn begin_truncation(&mut self) {
+    pub(crate) fn begin_truncation(&mut self) {
         self.log.is_truncating = true;
     }
 
     /// Blocks segment reads before the truncation checkpoint is written. If the truncation fails,
     /// `checkpoint` remains the log's checkpoint.
-    pub fn prepare_truncation(&mut self, checkpoint: PartitionCheckpoint) {
+    pub(crate) fn prepare_truncation(&mut self, checkpoint: PartitionCheckpoint) {
         let log = &mut self.log;
         assert_eq!(log.written_end, log.log_end, "everything is in segments");
         log.is_swapping = true;
@@ -38,7 +38,7 @@ impl LogState {
     }
 
     /// Applies a truncation in memory, after the files have been truncated.
-    pub fn apply_truncation(&mut self, truncation: Truncation) {
+    pub(crate) fn apply_truncation(&mut self, truncation: Truncation) {
         let log = &mut self.log;
         let Truncation { end, log_start, segments, epochs, producers, transactions, .. } = truncation;
         assert!(log.is_truncating && log.is_swapping, "appends and reads are blocked");
@@ -79,17 +79,17 @@ impl LogState {
     }
 
     /// Unblocks appends and reads, whether or not the truncation succeeded.
-    pub fn end_truncation(&mut self) {
+    pub(crate) fn end_truncation(&mut self) {
         (self.log.is_truncating, self.log.is_swapping) = (false, false);
     }
 
     /// Sets the checkpoint to preserve while the log is offline, or clears it for a healthy log.
-    pub fn set_last_checkpoint(&mut self, checkpoint: Option<PartitionCheckpoint>) {
+    pub(crate) fn set_last_checkpoint(&mut self, checkpoint: Option<PartitionCheckpoint>) {
         self.log.last_checkpoint = checkpoint.map(Box::new);
     }
 
     /// Takes the log offline, preserves its checkpoint and wakes its waiters.
-    pub fn take_offline(&mut self, reason: Rc<str>) {
+    pub(crate) fn take_offline(&mut self, reason: Rc<str>) {
         if self.log.last_checkpoint.is_none() {
             self.log.last_checkpoint = Some(Box::new(PartitionCheckpoint::from_state(&self.log)));
         }
@@ -98,14 +98,14 @@ impl LogState {
     }
 
     /// Marks the log as deleted and wakes its waiters.
-    pub fn mark_deleted(&mut self) {
+    pub(crate) fn mark_deleted(&mut self) {
         self.log.availability = Availability::Deleted;
         self.log.waiters.wake_all();
     }
 
     /// Resets the state once the files are deleted. Invalidates reads in progress, because another partition
     /// may reuse the directory name.
-    pub fn on_files_deleted(&mut self) {
+    pub(crate) fn on_files_deleted(&mut self) {
         let swaps = self.log.swaps + 1;
         self.log = LogFields { availability: Availability::Deleted, swaps, ..LogFields::default() };
     }

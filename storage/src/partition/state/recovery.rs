@@ -15,7 +15,7 @@ use protocol::records::BatchView;
 
 impl LogState {
     /// Initializes the state from a checkpoint.
-    pub fn restore_checkpoint(&mut self, checkpoint: &PartitionCheckpoint) {
+    pub(crate) fn restore_checkpoint(&mut self, checkpoint: &PartitionCheckpoint) {
         let log = &mut self.log;
         log.log_start = checkpoint.log_start;
         let end = checkpoint.flushed_end;
@@ -40,7 +40,12 @@ impl LogState {
 
     /// Installs the segments that the checkpoint covers. The active one takes its size from the checkpoint,
     /// and its file attributes from `file`.
-    pub fn restore_segments(&mut self, closed: Vec<SegmentMeta>, active: SegmentMeta, file: &SegmentMeta) {
+    pub(crate) fn restore_segments(
+        &mut self,
+        closed: Vec<SegmentMeta>,
+        active: SegmentMeta,
+        file: &SegmentMeta,
+    ) {
         let SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, .. } = *file;
         let active = SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, ..active };
         let log = &mut self.log;
@@ -53,7 +58,7 @@ impl LogState {
     }
 
     /// Adds a segment that is newer than the checkpoint. It counts as empty until it is scanned.
-    pub fn add_recovered_segment(&mut self, segment: SegmentMeta) {
+    pub(crate) fn add_recovered_segment(&mut self, segment: SegmentMeta) {
         let log = &mut self.log;
         if log.segments.is_empty() {
             log.log_start = log.log_start.max(segment.base_offset);
@@ -68,7 +73,7 @@ impl LogState {
     }
 
     /// Adds a valid batch that was found after the known end of the active segment.
-    pub fn add_recovered_batch(&mut self, batch: &BatchView<'_>) {
+    pub(crate) fn add_recovered_batch(&mut self, batch: &BatchView<'_>) {
         let log = &mut self.log;
         let base_offset = Offset(batch.base_offset());
         assert!(base_offset >= log.written_end, "batches are found in order");
@@ -94,7 +99,7 @@ impl LogState {
     }
 
     /// Marks everything recovered from the segments as durable.
-    pub fn on_segments_recovered(&mut self) {
+    pub(crate) fn on_segments_recovered(&mut self) {
         let log = &mut self.log;
         assert!(log.log_start <= log.log_end, "a checkpoint's log start is not beyond its end");
         log.durable_end = log.log_end;
@@ -102,26 +107,26 @@ impl LogState {
     }
 
     /// Applies a high watermark entry from the journal.
-    pub fn replay_high_watermark(&mut self, high_watermark: Offset) {
+    pub(crate) fn replay_high_watermark(&mut self, high_watermark: Offset) {
         let log = &mut self.log;
         log.set_high_watermark(log.high_watermark.max(high_watermark.min(log.log_end)));
         log.check_invariants();
     }
 
     /// Skips the journal entries up to `commit`, in which an earlier log of this partition was deleted.
-    pub fn skip_journal_through(&mut self, commit: u64) {
+    pub(crate) fn skip_journal_through(&mut self, commit: u64) {
         self.log.journal_from = commit;
     }
 
     /// Resets the journal-related state, after all replayed entries have been flushed to segments.
-    pub fn on_replay_flushed(&mut self) {
+    pub(crate) fn on_replay_flushed(&mut self) {
         self.evict_through(u64::MAX);
         (self.log.last_commit, self.log.is_dirty) = (0, false);
     }
 
     /// Completes recovery, once all recovered data is durable. The journal continues after `last_commit`, and
     /// reuses higher numbers if a power failure dropped unsynced commits or the number of shards has changed.
-    pub fn finish_recovery(&mut self, last_commit: u64) {
+    pub(crate) fn finish_recovery(&mut self, last_commit: u64) {
         let log = &mut self.log;
         log.durable_end = log.log_end;
         log.set_high_watermark(match log.high_watermark_mode {
@@ -137,7 +142,7 @@ impl LogState {
     }
 
     /// Initializes the high watermark of a new partition that has adopted an existing directory.
-    pub fn on_directory_adopted(&mut self) {
+    pub(crate) fn on_directory_adopted(&mut self) {
         if self.log.high_watermark_mode == HighWatermarkMode::FollowsDurableEnd {
             self.advance_high_watermark(self.log.durable_end);
         }

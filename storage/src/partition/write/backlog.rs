@@ -17,7 +17,7 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     /// Takes a sample before a batch is appended. Returns whether the mean backlog has reached `threshold`.
-    pub fn sample(&mut self, batch_bytes: u64, threshold: u64) -> bool {
+    pub(crate) fn sample(&mut self, batch_bytes: u64, threshold: u64) -> bool {
         // Capped, so that a single stall of the disk does not dominate the average.
         let smooth = |mean: u64, sample: u64| {
             (mean * (SMOOTHING - 1) + sample.min(threshold.saturating_mul(4))) / SMOOTHING

@@ -26,7 +26,7 @@ impl UnsyncedRecords {
     ///
     /// The age is measured on the wall clock, because appends are too frequent to read a second clock. If
     /// that clock has moved back, the age is unknown and a sync is due.
-    pub fn durability(
+    pub(crate) fn durability(
         &mut self,
         config: &LogConfig,
         min_durability: Durability,
@@ -50,12 +50,12 @@ impl UnsyncedRecords {
     }
 
     /// Records the commit of the latest append.
-    pub fn record_commit(&mut self, commit: u64) {
+    pub(crate) fn record_commit(&mut self, commit: u64) {
         self.last_commit = commit;
     }
 
     /// The deadline for a sync if nothing more is appended.
-    pub fn due_ms(&self, config: &LogConfig) -> Option<MonotonicMs> {
+    pub(crate) fn due_ms(&self, config: &LogConfig) -> Option<MonotonicMs> {
         (self.records > 0 && config.flush_ms < i64::MAX).then(|| self.since_tick_ms + config.flush_ms)
     }
 }

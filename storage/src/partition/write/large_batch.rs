@@ -59,7 +59,7 @@ pub(crate) struct LargeBatchEnd {
 
 impl LargeBatches {
     /// Records an appended large batch. `end` is set if the contents of its last block are known.
-    pub fn on_appended(&mut self, batch: &TailBatch, bypass: Bypass, end: Option<LargeBatchEnd>) {
+    pub(crate) fn on_appended(&mut self, batch: &TailBatch, bypass: Bypass, end: Option<LargeBatchEnd>) {
         assert!(
             self.pending.back().is_none_or(|last| last.last_offset < batch.base_offset),
             "batches are in order"
@@ -73,18 +73,18 @@ impl LargeBatches {
     }
 
     /// Marks the log as queued for direct writes. Returns false if it already was.
-    pub fn mark_queued(&mut self) -> bool {
+    pub(crate) fn mark_queued(&mut self) -> bool {
         !std::mem::replace(&mut self.is_queued, true)
     }
 
     /// Records a batch that was rejected because the segment is not ready.
-    pub fn on_rejected(&mut self, batch: NextBatch) {
+    pub(crate) fn on_rejected(&mut self, batch: NextBatch) {
         self.rejected = Some(batch);
     }
 
     /// Removes the batches below `written_end`, which are now durable. Returns the commits whose holds can be
     /// released, one per batch.
-    pub fn on_written(&mut self, written_end: Offset) -> Vec<u64> {
+    pub(crate) fn on_written(&mut self, written_end: Offset) -> Vec<u64> {
         let mut commits = Vec::new();
         while let Some(batch) = self.pending.pop_front_if(|batch| batch.last_offset < written_end) {
             commits.push(batch.commit);
@@ -93,22 +93,22 @@ impl LargeBatches {
     }
 
     /// Records that all batches are written, and the segment is ready for the next one.
-    pub fn on_segment_prepared(&mut self) {
+    pub(crate) fn on_segment_prepared(&mut self) {
         (self.is_queued, self.rejected) = (false, None);
     }
 
     /// Records that the segment could not be prepared. No commit may be waiting for it.
-    pub fn on_preparation_failed(&mut self) {
+    pub(crate) fn on_preparation_failed(&mut self) {
         self.is_queued = false;
     }
 
     /// Whether no write or retry is pending.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         !self.is_queued && self.pending.is_empty() && self.rejected.is_none()
     }
 
     /// Invalidates the cached end after a truncation.
-    pub fn on_truncated(&mut self) {
+    pub(crate) fn on_truncated(&mut self) {
         assert!(self.pending.is_empty(), "large batches are written before their commits");
         self.end = None;
     }
@@ -122,7 +122,7 @@ pub(crate) struct PlannedPosition {
 
 impl PlannedPosition {
     /// The offset of the position within its block.
-    pub fn block_offset(self) -> usize {
+    pub(crate) fn block_offset(self) -> usize {
         (self.position % BLOCK as u64) as usize
     }
 }
@@ -130,7 +130,7 @@ impl PlannedPosition {
 impl LogState {
     /// Plans the position of a direct write, after all batches already in the log. Returns `None` if the
     /// active segment does not exist, must be rolled first, or lacks preallocated space.
-    pub fn plan_large_batch(&self, next: NextBatch, jitter_seed: u64) -> Option<PlannedPosition> {
+    pub(crate) fn plan_large_batch(&self, next: NextBatch, jitter_seed: u64) -> Option<PlannedPosition> {
         if self.has_gaps {
             // Recovery accepts data from segments only if it continues the log without a gap.
             return None;
@@ -146,7 +146,7 @@ impl LogState {
 
     /// Whether the batch to be retried needs a new segment, and the log is fully written so that it can be
     /// rolled.
-    pub fn needs_roll_for_retry(&self, jitter_seed: u64) -> bool {
+    pub(crate) fn needs_roll_for_retry(&self, jitter_seed: u64) -> bool {
         let Some(next) = self.rejected_large_batch() else { return false };
         let is_due = |active: &SegmentMeta| {
             segment::should_roll(active, self.active_index.len(), next, &self.config, jitter_seed)
@@ -156,7 +156,7 @@ impl LogState {
 
     /// The segment's bytes between the preceding block boundary and `planned`. Known only if a large batch
     /// ends there.
-    pub fn block_before(&self, planned: PlannedPosition) -> Option<&[u8]> {
+    pub(crate) fn block_before(&self, planned: PlannedPosition) -> Option<&[u8]> {
         if planned.block_offset() == 0 {
             return Some(&[]);
         }
@@ -169,29 +169,29 @@ impl LogState {
     }
 
     /// Caches the active segment's last, partial block after a write.
-    pub fn cache_last_block(&mut self, block: Bytes) {
+    pub(crate) fn cache_last_block(&mut self, block: Bytes) {
         self.large_batches_mut().last_block = self.segment_end().map(|end| (end, block));
     }
 
     /// The cached last block, if the segment still ends with it.
-    pub fn last_block(&self) -> Option<Bytes> {
+    pub(crate) fn last_block(&self) -> Option<Bytes> {
         let (end, block) = self.large_batches.as_ref()?.last_block.as_ref()?;
         (Some(*end) == self.segment_end()).then(|| block.clone())
     }
 
     /// The commit of the oldest pending batch, if that batch waits for others to share a write with.
-    pub fn grouping_commit(&self) -> Option<u64> {
+    pub(crate) fn grouping_commit(&self) -> Option<u64> {
         let oldest = self.large_batches.as_ref()?.pending.front()?;
         (oldest.bypass == Bypass::Grouped).then_some(oldest.commit)
     }
 
     /// Whether any direct write is pending.
-    pub fn has_pending_large_batch(&self) -> bool {
+    pub(crate) fn has_pending_large_batch(&self) -> bool {
         self.large_batches.as_ref().is_some_and(|large| !large.pending.is_empty())
     }
 
     /// The batch that was rejected because the segment was not ready, and will be retried.
-    pub fn rejected_large_batch(&self) -> Option<NextBatch> {
+    pub(crate) fn rejected_large_batch(&self) -> Option<NextBatch> {
         self.large_batches.as_ref()?.rejected
     }
 }

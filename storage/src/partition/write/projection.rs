@@ -12,7 +12,7 @@ use crate::partition::{
 impl LogState {
     /// Returns the projected segments, or `None` if no durable batch awaits a flush. See [`should_roll`] for
     /// `jitter_seed`.
-    pub fn projected_segments(&self, jitter_seed: u64) -> Option<Vec<SegmentMeta>> {
+    pub(crate) fn projected_segments(&self, jitter_seed: u64) -> Option<Vec<SegmentMeta>> {
         let mut unflushed = self.tail.iter_from(self.written_end).peekable();
         unflushed.peek().filter(|batch| batch.end_offset() <= self.durable_end)?;
         let mut segments = self.segments.clone();

@@ -34,7 +34,7 @@ pub(crate) struct Integrity {
 
 impl Integrity {
     /// The last of `segments` is the active segment.
-    pub fn new(segments: &[SegmentMeta], gaps_below: Offset, damage: Damage) -> Self {
+    pub(crate) fn new(segments: &[SegmentMeta], gaps_below: Offset, damage: Damage) -> Self {
         let (active, closed) = segments.split_last().unzip();
         let is_active_corrupt = active.is_some_and(|active| active.is_corrupt);
         Integrity { gaps_below, damage, is_active_corrupt, closed: closed.unwrap_or_default().to_vec() }

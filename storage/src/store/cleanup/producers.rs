@@ -53,7 +53,7 @@ pub(crate) struct ProducerLimit {
 }
 
 impl ProducerLimit {
-    pub fn new(now_ms: MonotonicMs) -> Self {
+    pub(crate) fn new(now_ms: MonotonicMs) -> Self {
         Self {
             count: Cell::new(0),
             count_after_eviction: Cell::new(0),
@@ -66,12 +66,12 @@ impl ProducerLimit {
         }
     }
 
-    pub fn record_added(&self, entries: usize) {
+    pub(crate) fn record_added(&self, entries: usize) {
         self.count.set(self.count.get() + entries);
     }
 
     /// The memory budgeted for the current entries.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.count.get() * PRODUCER_STATE_BYTES
     }
 }

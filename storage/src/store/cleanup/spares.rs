@@ -32,35 +32,35 @@ struct LogSpares {
 
 impl Spares {
     /// Records that a log has filled a segment. Returns a spare file for its next segment, if it has one.
-    pub fn on_segment_filled(&mut self, log: LogIndex, now_ms: MonotonicMs) -> Option<Spare> {
+    pub(crate) fn on_segment_filled(&mut self, log: LogIndex, now_ms: MonotonicMs) -> Option<Spare> {
         let spares = self.by_log.entry(log).or_default();
         spares.filled_ms.push_back(now_ms);
         spares.files.pop_front()
     }
 
     /// Whether the log should keep another spare file.
-    pub fn needs_spare(&self, log: LogIndex) -> bool {
+    pub(crate) fn needs_spare(&self, log: LogIndex) -> bool {
         self.by_log.get(&log).is_some_and(|spares| spares.files.len() < spares.filled_ms.len())
     }
 
-    pub fn insert(&mut self, log: LogIndex, file: Spare) {
+    pub(crate) fn insert(&mut self, log: LogIndex, file: Spare) {
         self.by_log.entry(log).or_default().files.push_back(file);
     }
 
     /// The size of all files.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.by_log.values().flat_map(|spares| &spares.files).map(|file| file.bytes).sum()
     }
 
     /// Takes a file of the log that has the most.
-    pub fn take_any(&mut self) -> Option<(LogIndex, Spare)> {
+    pub(crate) fn take_any(&mut self) -> Option<(LogIndex, Spare)> {
         let (log, spares) = self.by_log.iter_mut().max_by_key(|(_, spares)| spares.files.len())?;
         Some((*log, spares.files.pop_front()?))
     }
 
     /// Expires the segments that were filled at least `window_ms` ago. Removes and returns the files that
     /// become surplus.
-    pub fn expire(&mut self, now_ms: MonotonicMs, window_ms: i64) -> Vec<(LogIndex, Spare)> {
+    pub(crate) fn expire(&mut self, now_ms: MonotonicMs, window_ms: i64) -> Vec<(LogIndex, Spare)> {
         let mut surplus = Vec::new();
         self.by_log.retain(|log, LogSpares { filled_ms, files }| {
             while filled_ms.pop_front_if(|at_ms| now_ms - *at_ms >= window_ms).is_some() {}

@@ -19,18 +19,18 @@ pub(crate) struct CacheDemand {
 
 impl CacheDemand {
     /// Records a read of a batch after which the shard has appended `lag_bytes`.
-    pub fn record_read(&mut self, lag_bytes: usize) {
+    pub(crate) fn record_read(&mut self, lag_bytes: usize) {
         self.lag_bytes[0] = self.lag_bytes[0].max(lag_bytes);
     }
 
     /// Starts a new period when one is due. Call it about once per second.
-    pub fn tick(&mut self, now_ms: MonotonicMs) {
+    pub(crate) fn tick(&mut self, now_ms: MonotonicMs) {
         if now_ms >= self.period_end_ms {
             (self.lag_bytes, self.period_end_ms) = ([0, self.lag_bytes[0]], now_ms + PERIOD_MS);
         }
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         BYTES_MIN.max(2 * self.lag_bytes[0].max(self.lag_bytes[1]))
     }
 }

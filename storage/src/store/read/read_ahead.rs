@@ -47,7 +47,7 @@ pub(crate) struct PieceContent {
 
 impl PieceContent {
     /// Verifies the checksums once for all readers, and usually before the first one waits for them.
-    pub fn verify(bytes: Bytes) -> Self {
+    pub(crate) fn verify(bytes: Bytes) -> Self {
         let intact =
             iter_batches(&bytes).map_while(|batch| batch.ok().filter(|batch| batch.check_crc().is_ok()));
         let verified = intact.map(|batch| batch.size()).sum();
@@ -121,18 +121,18 @@ impl Piece {
 }
 
 impl ReadAhead {
-    pub fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize) -> Self {
         Self { readers: VecDeque::new(), pieces: BTreeMap::new(), bytes: 0, bytes_max, wasted_bytes: 0 }
     }
 
     /// Removes and returns the reader whose next offset is `offset`, if any.
-    pub fn take_reader(&mut self, log: LogIndex, offset: Offset) -> Option<Reader> {
+    pub(crate) fn take_reader(&mut self, log: LogIndex, offset: Offset) -> Option<Reader> {
         let at = self.readers.iter().rposition(|(r, _)| r.segment.0 == log && r.next_offset == offset)?;
         self.readers.remove(at).map(|(reader, _)| reader)
     }
 
     /// Remembers where a reader left off.
-    pub fn put_reader(&mut self, reader: Reader, now_ms: MonotonicMs) {
+    pub(crate) fn put_reader(&mut self, reader: Reader, now_ms: MonotonicMs) {
         self.readers.push_back((reader, now_ms));
         if self.readers.len() > READERS_MAX {
             self.readers.pop_front();
@@ -140,13 +140,18 @@ impl ReadAhead {
     }
 
     /// The current window limit per reader. The caller's reader, which has been taken out, also counts.
-    pub fn window_bytes_max(&self, now_ms: MonotonicMs) -> usize {
+    pub(crate) fn window_bytes_max(&self, now_ms: MonotonicMs) -> usize {
         let active = self.readers.iter().rev().take_while(|(_, used_ms)| now_ms - *used_ms < IDLE_MS);
         (self.bytes_max / (active.count() + 1)).min(WINDOW_BYTES_MAX)
     }
 
     /// Returns the piece that contains `position` of a segment, and marks it as used.
-    pub fn find(&mut self, segment: SegmentKey, position: u64, now_ms: MonotonicMs) -> Option<FoundPiece> {
+    pub(crate) fn find(
+        &mut self,
+        segment: SegmentKey,
+        position: u64,
+        now_ms: MonotonicMs,
+    ) -> Option<FoundPiece> {
         let (&(found, start), piece) = self.pieces.range_mut(..=(segment, position)).next_back()?;
         let is_hit = found == segment && position < piece.end;
         is_hit.then(|| {
@@ -156,7 +161,7 @@ impl ReadAhead {
     }
 
     /// Evicts pieces until `bytes` more fit. Returns false if the remaining pieces are still needed.
-    pub fn evict_to_fit(&mut self, bytes: usize, now_ms: MonotonicMs) -> bool {
+    pub(crate) fn evict_to_fit(&mut self, bytes: usize, now_ms: MonotonicMs) -> bool {
         while self.bytes + bytes > self.bytes_max {
             let evictable = self.pieces.iter().filter(|(_, piece)| piece.is_evictable(now_ms));
             let Some((&key, _)) = evictable.min_by_key(|(_, piece)| piece.used_ms) else { return false };
@@ -166,7 +171,7 @@ impl ReadAhead {
     }
 
     /// Caches the piece `start..end` of a segment. The caller must have called `evict_to_fit`.
-    pub fn insert(
+    pub(crate) fn insert(
         &mut self,
         segment: SegmentKey,
         (start, end): (u64, u64),
@@ -183,7 +188,13 @@ impl ReadAhead {
     }
 
     /// Records that the piece at `start` has been consumed up to `position`.
-    pub fn record_read(&mut self, segment: SegmentKey, start: u64, position: u64, now_ms: MonotonicMs) {
+    pub(crate) fn record_read(
+        &mut self,
+        segment: SegmentKey,
+        start: u64,
+        position: u64,
+        now_ms: MonotonicMs,
+    ) {
         if let Some(piece) = self.pieces.get_mut(&(segment, start)) {
             piece.consumed_to = piece.consumed_to.max(position);
             piece.used_ms = now_ms;
@@ -191,7 +202,7 @@ impl ReadAhead {
     }
 
     /// Drops the piece at `start`, whose content turned out to be invalid.
-    pub fn discard(&mut self, segment: SegmentKey, start: u64) {
+    pub(crate) fn discard(&mut self, segment: SegmentKey, start: u64) {
         self.remove((segment, start));
     }
 
@@ -205,7 +216,7 @@ impl ReadAhead {
     }
 
     /// Drops idle pieces.
-    pub fn expire(&mut self, now_ms: MonotonicMs) {
+    pub(crate) fn expire(&mut self, now_ms: MonotonicMs) {
         let old = self.pieces.iter().filter(|(_, piece)| now_ms - piece.used_ms >= IDLE_MS);
         for key in old.map(|(&key, _)| key).collect::<Vec<_>>() {
             self.remove(key);
@@ -213,7 +224,7 @@ impl ReadAhead {
     }
 
     /// Drops all readers and pieces of a log.
-    pub fn remove_log(&mut self, log: LogIndex) {
+    pub(crate) fn remove_log(&mut self, log: LogIndex) {
         self.readers.retain(|(reader, _)| reader.segment.0 != log);
         let log_range = ((log, Offset(i64::MIN), 0), 0)..=((log, Offset(i64::MAX), u64::MAX), u64::MAX);
         for key in self.pieces.range(log_range).map(|(&key, _)| key).collect::<Vec<_>>() {
@@ -222,11 +233,11 @@ impl ReadAhead {
     }
 
     /// Drops all readers and pieces.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self { wasted_bytes: self.wasted_bytes, ..Self::new(self.bytes_max) };
     }
 
-    pub fn stats(&self) -> ReadAheadStats {
+    pub(crate) fn stats(&self) -> ReadAheadStats {
         ReadAheadStats { bytes: self.bytes, wasted_bytes: self.wasted_bytes }
     }
 }

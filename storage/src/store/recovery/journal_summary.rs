@@ -31,7 +31,7 @@ pub(crate) struct Deletion {
 }
 
 impl JournalSummary {
-    pub fn from_scans<'a, D: Disk>(scans: impl Iterator<Item = &'a Scan<D>>) -> Self {
+    pub(crate) fn from_scans<'a, D: Disk>(scans: impl Iterator<Item = &'a Scan<D>>) -> Self {
         let mut summary = Self::default();
         for scan in scans {
             summary
@@ -49,27 +49,31 @@ impl JournalSummary {
 
     /// The offset up to which a log is known to be in its segments; the journal holds the rest. `None` if
     /// commits are lost.
-    pub fn proven_end(&self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) -> Option<Offset> {
+    pub(crate) fn proven_end(
+        &self,
+        id: &TopicIdPartition,
+        checkpoint: &PartitionCheckpoint,
+    ) -> Option<Offset> {
         let reference = self.large_batches.get(id).filter(|(commit, _)| commit.0 > checkpoint.journal_from);
         (!self.is_damaged).then(|| reference.map_or(checkpoint.flushed_end, |(_, end)| *end))
     }
 
     /// An upper bound of the offset that the replay can extend a log to.
-    pub fn end_offset(&self, id: &TopicIdPartition) -> Offset {
+    pub(crate) fn end_offset(&self, id: &TopicIdPartition) -> Offset {
         self.end_offsets.get(id).copied().unwrap_or(Offset::ZERO)
     }
 
     /// Whether the journal holds or references every batch of a log, from offset 0 on.
-    pub fn has_whole_log(&self, id: &TopicIdPartition) -> bool {
+    pub(crate) fn has_whole_log(&self, id: &TopicIdPartition) -> bool {
         !self.is_damaged && self.beginnings.contains(id)
     }
 
-    pub fn has_deletions(&self) -> bool {
+    pub(crate) fn has_deletions(&self) -> bool {
         !self.deletions.is_empty()
     }
 
     /// The partition's last deletion, unless `checkpoint` already excludes that commit from replay.
-    pub fn deletion(
+    pub(crate) fn deletion(
         &self,
         id: &TopicIdPartition,
         checkpoint: Option<&PartitionCheckpoint>,

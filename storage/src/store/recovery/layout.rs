@@ -32,7 +32,7 @@ pub(crate) struct Layout {
 
 impl Layout {
     /// Reads the current layout. `None` in a new data directory.
-    pub async fn read<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<Self>, StorageError> {
+    pub(crate) async fn read<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<Self>, StorageError> {
         let path = data_dir.join(FILE_NAME);
         let file = match disk.open(&path, OpenMode::READ).await {
             Err(error) if error.is_not_found() => return Ok(None),
@@ -52,7 +52,7 @@ impl Layout {
     }
 
     /// Durably makes this the current layout.
-    pub async fn write<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
+    pub(crate) async fn write<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
         write_file(disk, &data_dir.join(FILE_NAME), self.text().as_bytes()).await
     }
 
@@ -61,7 +61,7 @@ impl Layout {
     }
 
     /// The directory with the journal and checkpoints of a shard of this generation.
-    pub fn shard_dir(&self, data_dir: &Path, shard: u32) -> PathBuf {
+    pub(crate) fn shard_dir(&self, data_dir: &Path, shard: u32) -> PathBuf {
         self.generation_dir(data_dir).join(shard.to_string())
     }
 
@@ -71,7 +71,11 @@ impl Layout {
 
     /// Removes the generation that this one has just replaced. It is renamed first, so that a restart can
     /// finish the removal.
-    pub async fn remove_previous<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
+    pub(crate) async fn remove_previous<D: Disk>(
+        &self,
+        disk: &D,
+        data_dir: &Path,
+    ) -> Result<(), StorageError> {
         assert_eq!(Self::read(disk, data_dir).await?, Some(*self), "another generation is still in use");
         let (shards, previous) = (data_dir.join("shards"), self.generation - 1);
         let renamed = shards.join(format!("{previous}{DELETED_FILE_SUFFIX}"));
@@ -81,7 +85,7 @@ impl Layout {
     }
 
     /// Deletes the generations that [`remove_previous`](Self::remove_previous) has renamed.
-    pub async fn finish_removal<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StorageError> {
+    pub(crate) async fn finish_removal<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StorageError> {
         let shards = data_dir.join("shards");
         for entry in disk.list(&shards).await? {
             if entry.is_dir && entry.name.ends_with(DELETED_FILE_SUFFIX) {
@@ -93,7 +97,11 @@ impl Layout {
 
     /// Removes the journals that a failed migration from this generation has created. If any of them has a
     /// commit, all are kept, because the layout file cannot be trusted then.
-    pub async fn remove_abandoned<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
+    pub(crate) async fn remove_abandoned<D: Disk>(
+        &self,
+        disk: &D,
+        data_dir: &Path,
+    ) -> Result<(), StorageError> {
         let directory = Layout { generation: self.generation + 1, ..*self }.generation_dir(data_dir);
         let shards = match disk.list(&directory).await {
             Err(error) if error.is_not_found() => return Ok(()),
@@ -110,7 +118,11 @@ impl Layout {
     }
 
     /// Removes what an interrupted migration to more shards has left in this generation.
-    pub async fn remove_surplus<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
+    pub(crate) async fn remove_surplus<D: Disk>(
+        &self,
+        disk: &D,
+        data_dir: &Path,
+    ) -> Result<(), StorageError> {
         let directory = self.generation_dir(data_dir);
         for entry in disk.list(&directory).await? {
             if entry.is_dir && entry.name.parse::<u32>().is_ok_and(|shard| shard >= self.shards) {

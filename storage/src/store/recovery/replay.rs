@@ -293,7 +293,7 @@ pub(crate) struct Replay<'a, D: Disk> {
 }
 
 impl<'a, D: Disk> Replay<'a, D> {
-    pub fn new(shared: &'a Rc<Shared<D>>, report: &'a mut RecoveryReport) -> Self {
+    pub(crate) fn new(shared: &'a Rc<Shared<D>>, report: &'a mut RecoveryReport) -> Self {
         let (faults, salvage) = Default::default();
         Self {
             shared,
@@ -311,7 +311,7 @@ impl<'a, D: Disk> Replay<'a, D> {
     }
 
     /// Applies all commits of one journal.
-    pub async fn apply(&mut self, scan: &mut Scan<D>) -> Result<(), StorageError> {
+    pub(crate) async fn apply(&mut self, scan: &mut Scan<D>) -> Result<(), StorageError> {
         while let Some(commit) = scan.next().await? {
             self.commit = commit.seq.0;
             self.sequence = if self.report.is_migrating { self.sequence + 1 } else { commit.seq.0 };
@@ -356,7 +356,7 @@ impl<'a, D: Disk> Replay<'a, D> {
     /// Marks faulty logs as incomplete (offline in format version 1), and flushes the replayed batches unless
     /// that can be deferred. Returns the last flushed commit, or `None` if all are flushed. `last` is the
     /// last commit of the shard's own journal.
-    pub async fn finish(mut self, last: CommitSeq) -> Result<Option<CommitSeq>, StorageError> {
+    pub(crate) async fn finish(mut self, last: CommitSeq) -> Result<Option<CommitSeq>, StorageError> {
         let defers_flush = self.can_defer_flush();
         for (id, batches) in &self.strays {
             let (disk, config) = (&self.shared.disk, &self.shared.config);

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 impl<D: Disk> Shared<D> {
     /// The journal's observer.
-    pub fn on_journal_event(&self, event: JournalEvent) {
+    pub(crate) fn on_journal_event(&self, event: JournalEvent) {
         match event {
             JournalEvent::Started(commit) => self.on_commit_started(&commit),
             JournalEvent::Done(commit) => {

@@ -22,47 +22,47 @@ pub(crate) struct DirtyLogs(VecDeque<DirtyLog>);
 
 impl DirtyLogs {
     /// Adds a log that is not in the list.
-    pub fn insert(&mut self, log: DirtyLog) {
+    pub(crate) fn insert(&mut self, log: DirtyLog) {
         let position = self.0.partition_point(|other| other.from_commit <= log.from_commit);
         self.0.insert(position, log);
     }
 
     /// Adds logs that are not in the list.
-    pub fn insert_all(&mut self, logs: impl IntoIterator<Item = DirtyLog>) {
+    pub(crate) fn insert_all(&mut self, logs: impl IntoIterator<Item = DirtyLog>) {
         self.0.extend(logs);
         self.0.make_contiguous().sort_by_key(|log| log.from_commit);
     }
 
     /// Removes and returns up to `count` logs with the oldest changes.
-    pub fn take_oldest(&mut self, count: usize) -> Vec<DirtyLog> {
+    pub(crate) fn take_oldest(&mut self, count: usize) -> Vec<DirtyLog> {
         self.0.drain(..count.min(self.0.len())).collect()
     }
 
     /// The log with the oldest change.
-    pub fn oldest(&self) -> Option<DirtyLog> {
+    pub(crate) fn oldest(&self) -> Option<DirtyLog> {
         self.0.front().copied()
     }
 
     /// The logs that are [new](DirtyLog::is_new), oldest first.
-    pub fn new_logs(&self) -> Vec<LogIndex> {
+    pub(crate) fn new_logs(&self) -> Vec<LogIndex> {
         self.0.iter().filter(|log| log.is_new).map(|log| log.index).collect()
     }
 
-    pub fn mark_files_created(&mut self, mut logs: Vec<LogIndex>) {
+    pub(crate) fn mark_files_created(&mut self, mut logs: Vec<LogIndex>) {
         logs.sort_unstable();
         self.0.iter_mut().for_each(|log| log.is_new &= logs.binary_search(&log.index).is_err());
     }
 
     /// The newest commit, at most `up_to`, that no dirty log needs.
-    pub fn releasable_up_to(&self, up_to: u64) -> u64 {
+    pub(crate) fn releasable_up_to(&self, up_to: u64) -> u64 {
         self.oldest().map_or(up_to, |log| up_to.min(log.from_commit.saturating_sub(1)))
     }
 
-    pub fn remove(&mut self, index: LogIndex) {
+    pub(crate) fn remove(&mut self, index: LogIndex) {
         self.0.retain(|log| log.index != index);
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 }

@@ -84,7 +84,7 @@ pub(crate) async fn run<D: Disk>(
 
 impl<D: Disk> Shared<D> {
     /// Whether a flush round is due, which it normally is before any append has to wait.
-    pub fn needs_flush(&self) -> bool {
+    pub(crate) fn needs_flush(&self) -> bool {
         if self.durable.get() <= self.released.get() || self.flags.flush_blocked.get() {
             return false;
         }
@@ -133,7 +133,7 @@ pub(crate) enum Round {
 }
 
 impl Round {
-    pub const COPY_ALL: Round = Round::Copy { up_to: u64::MAX, logs_max: usize::MAX };
+    pub(crate) const COPY_ALL: Round = Round::Copy { up_to: u64::MAX, logs_max: usize::MAX };
 }
 
 /// Makes commits durable in segments, and releases those that no other log needs.

@@ -73,7 +73,7 @@ pub(crate) struct LargeBatchQueue {
 }
 
 impl LargeBatchQueue {
-    pub fn new(config: &StoreConfig) -> Self {
+    pub(crate) fn new(config: &StoreConfig) -> Self {
         Self {
             logs: RefCell::default(),
             wakeup: Notify::default(),
@@ -85,24 +85,29 @@ impl LargeBatchQueue {
     }
 
     /// Copies a small batch into the shared buffer, after the previous one. `patch` edits the copy.
-    pub fn pack(&self, disk: &impl Disk, batch: &[u8], patch: impl FnOnce(&mut [u8])) -> BypassedBatch {
+    pub(crate) fn pack(
+        &self,
+        disk: &impl Disk,
+        batch: &[u8],
+        patch: impl FnOnce(&mut [u8]),
+    ) -> BypassedBatch {
         let (batch, skipped_bytes) = self.packer.borrow_mut().copy(disk, batch, patch);
         BypassedBatch::Packed { batch, skipped_bytes }
     }
 
     /// Schedules the write of a log's large batches.
-    pub fn push(&self, log: LogIndex) {
+    pub(crate) fn push(&self, log: LogIndex) {
         self.logs.borrow_mut().push(log);
         self.wake();
     }
 
     /// Wakes [`run`] to check for work or shutdown.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.wakeup.notify_all();
     }
 
     /// Whether commits wait for space on the disk.
-    pub fn awaits_space(&self) -> bool {
+    pub(crate) fn awaits_space(&self) -> bool {
         self.awaiting_space.get() > 0
     }
 }

@@ -25,32 +25,32 @@ pub(crate) struct Throttle {
 impl Throttle {
     /// Allows bursts of `burst_bytes`. Up to `saved_bytes` of unused credit bridge the time in which the
     /// flusher creates or syncs files.
-    pub fn new(burst_bytes: usize, saved_bytes: usize) -> Self {
+    pub(crate) fn new(burst_bytes: usize, saved_bytes: usize) -> Self {
         let (burst_credit, max_credit) = (burst_bytes as i64, burst_bytes.max(saved_bytes) as i64);
         Self { credit: Cell::new(burst_credit), burst_credit, max_credit }
     }
 
     /// Whether an append may proceed at this utilization.
-    pub fn admits(&self, utilization: f64) -> bool {
+    pub(crate) fn admits(&self, utilization: f64) -> bool {
         utilization < THROTTLE_THRESHOLD || self.credit.get() > 0
     }
 
     /// Charges an admitted append.
-    pub fn on_append(&self, bytes: usize, utilization: f64) {
+    pub(crate) fn on_append(&self, bytes: usize, utilization: f64) {
         if utilization >= THROTTLE_THRESHOLD {
             self.credit.set(self.credit.get() - bytes as i64);
         }
     }
 
     /// Adds the credit for a segment write.
-    pub fn on_flush(&self, bytes: usize, utilization: f64) {
+    pub(crate) fn on_flush(&self, bytes: usize, utilization: f64) {
         let headroom = ((1.0 - utilization) / (1.0 - THROTTLE_THRESHOLD)).clamp(0.0, 1.0);
         let earned = (bytes as f64 * INITIAL_GAIN * headroom) as i64;
         self.credit.set((self.credit.get() + earned).min(self.max_credit));
     }
 
     /// Tops up the credit to one burst after a flush round, because an idle flusher earns none.
-    pub fn refill(&self) {
+    pub(crate) fn refill(&self) {
         self.credit.set(self.credit.get().max(self.burst_credit));
     }
 }

@@ -31,7 +31,7 @@ const BATCHES_PER_YIELD: usize = 1024;
 
 impl<D: Disk> Shared<D> {
     /// Whether full journal files are retained at present.
-    pub fn is_retaining(&self) -> bool {
+    pub(crate) fn is_retaining(&self) -> bool {
         (self.config.retains_eagerly || self.saturation.borrow().is_saturated()) && self.may_retain()
     }
 

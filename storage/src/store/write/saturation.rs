@@ -32,17 +32,22 @@ struct Period {
 }
 
 impl Saturation {
-    pub fn is_saturated(&self) -> bool {
+    pub(crate) fn is_saturated(&self) -> bool {
         self.period.is_some()
     }
 
-    pub fn on_flusher_idle(&mut self) {
+    pub(crate) fn on_flusher_idle(&mut self) {
         self.fewest_files = None;
     }
 
     /// Records the start of a flush round. `is_under_pressure` means that appends will soon have to wait for
     /// the flusher.
-    pub fn on_round_started(&mut self, used_files: usize, is_under_pressure: bool, now_ms: MonotonicMs) {
+    pub(crate) fn on_round_started(
+        &mut self,
+        used_files: usize,
+        is_under_pressure: bool,
+        now_ms: MonotonicMs,
+    ) {
         let fewest = self.fewest_files.map_or(used_files, |fewest| fewest.min(used_files));
         self.fewest_files = Some(fewest);
         if self.period.is_none() && (is_under_pressure || used_files >= fewest + FILES_BEHIND) {
@@ -55,7 +60,7 @@ impl Saturation {
 
     /// Ends the saturation period when it is due. Call it about once per second, with the total bytes
     /// appended so far.
-    pub fn tick(&mut self, now_ms: MonotonicMs, appended_bytes: u64) {
+    pub(crate) fn tick(&mut self, now_ms: MonotonicMs, appended_bytes: u64) {
         let (last_ms, last_bytes) = std::mem::replace(&mut self.last_tick, (now_ms, appended_bytes));
         let Some(period) = &mut self.period else { return };
         let rate = (appended_bytes - last_bytes) / (now_ms - last_ms).max(1).unsigned_abs();

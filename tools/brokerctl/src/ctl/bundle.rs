@@ -30,7 +30,7 @@ const HIDDEN: &str = "(hidden)";
 
 /// Options of `bundle`.
 #[derive(Debug, Args)]
-pub struct BundleArgs {
+pub(crate) struct BundleArgs {
     /// Output file [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -49,7 +49,7 @@ pub struct BundleArgs {
 }
 
 /// Runs `bundle`. A failure to collect a section is recorded in that section.
-pub fn run(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let Some(path) = &args.output else { return write(args, global, out).map_err(CtlError::stdout) };
     let io_error = |source| CtlError::Io { context: path.display().to_string(), source };
     let mut file =

@@ -29,7 +29,7 @@ const ALL_BROKERS: &str = "all";
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES)]
-pub enum ConfigCommand {
+pub(crate) enum ConfigCommand {
     /// Show configs
     #[command(after_help = EXAMPLES)]
     Get(GetArgs),
@@ -68,7 +68,7 @@ impl ResourceArgs {
 
 /// Options of `config get`.
 #[derive(Debug, Args)]
-pub struct GetArgs {
+pub(crate) struct GetArgs {
     #[command(flatten)]
     whose: ResourceArgs,
     /// Configs to show [default: those that are set explicitly]
@@ -84,7 +84,7 @@ pub struct GetArgs {
 
 /// Options of `config set`.
 #[derive(Debug, Args)]
-pub struct SetArgs {
+pub(crate) struct SetArgs {
     #[command(flatten)]
     whose: ResourceArgs,
     /// Configs to set; NAME+=ITEM appends to a list and NAME-=ITEM removes from it
@@ -97,7 +97,7 @@ pub struct SetArgs {
 
 /// Options of `config unset`.
 #[derive(Debug, Args)]
-pub struct UnsetArgs {
+pub(crate) struct UnsetArgs {
     #[command(flatten)]
     whose: ResourceArgs,
     /// Configs to remove
@@ -121,7 +121,7 @@ fn parse_change(text: &str) -> Result<ConfigChange, String> {
     Ok(ConfigChange { name: name.to_owned(), operation, value: value.to_owned() })
 }
 
-pub fn run(command: &ConfigCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(command: &ConfigCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     match command {
         ConfigCommand::Get(args) => get(args, global, out),
         ConfigCommand::Set(args) => alter(&args.whose, args.changes.clone(), args.check, global, out),

@@ -31,7 +31,7 @@ const ADMIN_PORT_OFFSET: u16 = 552;
 const LOG_TAIL_LINES: usize = 5;
 
 #[derive(Debug, Subcommand)]
-pub enum DevCommand {
+pub(crate) enum DevCommand {
     /// Start all stopped nodes and wait until they are ready
     Start(StartArgs),
     /// Stop all nodes gracefully and keep their data
@@ -50,7 +50,7 @@ pub enum DevCommand {
 
 /// The location of the cluster's directory.
 #[derive(Debug, Args)]
-pub struct DirArgs {
+pub(crate) struct DirArgs {
     /// Directory for the cluster's data and logs [default: ~/.local/share/brokerctl/dev]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -58,7 +58,7 @@ pub struct DirArgs {
 
 /// Options of `dev start`.
 #[derive(Debug, Args)]
-pub struct StartArgs {
+pub(crate) struct StartArgs {
     #[command(flatten)]
     folder: DirArgs,
     /// Number of brokers [default: 1]
@@ -97,7 +97,7 @@ fn io_error(path: &Path) -> impl Fn(io::Error) -> CtlError + '_ {
     move |source| CtlError::Io { context: path.display().to_string(), source }
 }
 
-pub fn run(
+pub(crate) fn run(
     command: &DevCommand,
     global: &GlobalArgs,
     input: &mut dyn BufRead,

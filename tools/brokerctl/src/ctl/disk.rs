@@ -14,7 +14,7 @@ use crate::ctl::{CtlError, GlobalArgs};
 
 /// Subcommands of `disk`.
 #[derive(Debug, Subcommand)]
-pub enum DiskCommand {
+pub(crate) enum DiskCommand {
     /// Show the additional directories, and why some are offline
     List {
         /// The broker's data_dir: the first entry of log.dirs
@@ -35,14 +35,14 @@ pub enum DiskCommand {
 
 /// One directory of a broker.
 #[derive(Debug, Args)]
-pub struct Target {
+pub(crate) struct Target {
     /// The broker's data_dir: the first entry of log.dirs
     data_dir: PathBuf,
     /// The directory, as `disk list` shows it
     directory: PathBuf,
 }
 
-pub fn run(command: &DiskCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(command: &DiskCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let (target, state, text) = match command {
         DiskCommand::List { data_dir } => return show(&read(data_dir)?, global, out),
         DiskCommand::Retry(target) => {

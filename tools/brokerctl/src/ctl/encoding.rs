@@ -9,7 +9,7 @@ use super::raw_json::RawJson;
 
 /// The interpretation of the bytes of a key or value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
-pub enum Encoding {
+pub(crate) enum Encoding {
     /// Text, unchanged
     #[default]
     String,
@@ -27,7 +27,7 @@ pub enum Encoding {
 
 impl Encoding {
     /// Converts a key or value to text.
-    pub fn to_text<'a>(self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
+    pub(crate) fn to_text<'a>(self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
         match self {
             Encoding::String => Ok(bytes.into()),
             Encoding::Hex => Ok(HEXLOWER.encode(bytes).into_bytes().into()),
@@ -39,7 +39,7 @@ impl Encoding {
 
     /// A record's bytes as JSON text on one line. Numbers keep their digits and objects the order of their
     /// keys.
-    pub fn to_json_text(self, bytes: Option<&[u8]>) -> Result<String, String> {
+    pub(crate) fn to_json_text(self, bytes: Option<&[u8]>) -> Result<String, String> {
         match (self, bytes) {
             (Encoding::Json | Encoding::Schema, Some(bytes)) => Ok(parse_json(bytes)?.compact()),
             _ => Ok(self.to_json(bytes)?.to_string()),
@@ -48,7 +48,7 @@ impl Encoding {
 
     /// Bytes as a JSON scalar, or as `{"hex": …}` if they should be text and are not. Embedded JSON becomes a
     /// string; see [`Encoding::to_json_text`].
-    pub fn to_json(self, bytes: Option<&[u8]>) -> Result<Value, String> {
+    pub(crate) fn to_json(self, bytes: Option<&[u8]>) -> Result<Value, String> {
         let Some(bytes) = bytes else {
             return Ok(Value::Null);
         };
@@ -64,7 +64,7 @@ impl Encoding {
     }
 
     /// Parses `text` into the bytes of a key or value.
-    pub fn read(self, text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
+    pub(crate) fn read(self, text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
         match self {
             Encoding::String => Ok(text.into()),
             Encoding::Hex => Ok(unhex(text)?.into()),
@@ -78,7 +78,7 @@ impl Encoding {
     }
 
     /// Converts a JSON value to bytes: the inverse of [`Encoding::to_json_text`].
-    pub fn read_json(self, value: RawJson<'_>) -> Result<Option<Vec<u8>>, String> {
+    pub(crate) fn read_json(self, value: RawJson<'_>) -> Result<Option<Vec<u8>>, String> {
         if value.is_null() {
             return Ok(None);
         }

@@ -9,7 +9,7 @@ use protocol::records::Record;
 use super::time::utc_text;
 
 /// The `--help` text for the specifiers.
-pub const FORMAT_HELP: &str = "\
+pub(crate) const FORMAT_HELP: &str = "\
 Format specifiers:
   %t topic      %p partition   %o offset    %T timestamp (ms)    %D timestamp (date and time in UTC)
   %k key        %K key length in bytes (-1 for null)
@@ -39,11 +39,11 @@ enum Token {
 
 /// A parsed format.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Format(Vec<Token>);
+pub(crate) struct Format(Vec<Token>);
 
 /// A record prepared for formatting, with its key and value converted to text.
 #[derive(Debug, Clone)]
-pub struct DisplayRecord<'a> {
+pub(crate) struct DisplayRecord<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub record: &'a Record<'a>,
@@ -89,7 +89,7 @@ fn escape_for_terminal(bytes: &[u8]) -> Cow<'_, [u8]> {
 
 impl Format {
     /// Parses a format. The error names the invalid specifier or escape.
-    pub fn parse(text: &str) -> Result<Format, String> {
+    pub(crate) fn parse(text: &str) -> Result<Format, String> {
         let mut tokens = Vec::new();
         let mut literal: Vec<u8> = Vec::new();
         let mut chars = text.chars();
@@ -126,7 +126,7 @@ impl Format {
     }
 
     /// Writes one record.
-    pub fn write(&self, view: &DisplayRecord<'_>, out: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn write(&self, view: &DisplayRecord<'_>, out: &mut dyn Write) -> io::Result<()> {
         let record = view.record;
         for token in &self.0 {
             match token {
@@ -210,7 +210,7 @@ fn parse_escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
 }
 
 /// Parses a single-byte option, such as a delimiter.
-pub fn parse_byte(text: &str) -> Result<u8, String> {
+pub(crate) fn parse_byte(text: &str) -> Result<u8, String> {
     match unescape(text)?[..] {
         [byte] => Ok(byte),
         _ => Err(format!("expected a single byte, got '{text}'")),
@@ -218,7 +218,7 @@ pub fn parse_byte(text: &str) -> Result<u8, String> {
 }
 
 /// Expands the escape sequences in an option, such as a key separator.
-pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
+pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let mut chars = text.chars();
     while let Some(char) = chars.next() {

@@ -19,7 +19,7 @@ const SALVAGE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Options of `log verify`.
 #[derive(Debug, Args)]
-pub struct VerifyArgs {
+pub(crate) struct VerifyArgs {
     /// Topics, each optionally with partitions, such as orders:0,3 [default: all]
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicSelector>,
@@ -27,7 +27,7 @@ pub struct VerifyArgs {
 
 /// Options of `log repair`.
 #[derive(Debug, Args)]
-pub struct RepairArgs {
+pub(crate) struct RepairArgs {
     /// Topics, each optionally with partitions, such as orders:0,3 [default: all]
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicSelector>,
@@ -40,7 +40,7 @@ pub struct RepairArgs {
 }
 
 /// Describes a replica's damage for display.
-pub fn damage_text(replica: &DamagedReplica) -> String {
+pub(crate) fn damage_text(replica: &DamagedReplica) -> String {
     let ranges: Vec<String> = replica.ranges.iter().map(DamagedRange::to_string).collect();
     match &replica.offline_reason {
         Some(reason) => format!("offline: {reason}"),
@@ -49,7 +49,7 @@ pub fn damage_text(replica: &DamagedReplica) -> String {
     }
 }
 
-pub fn damage_json(replica: &DamagedReplica) -> Value {
+pub(crate) fn damage_json(replica: &DamagedReplica) -> Value {
     json!({
         "topic": replica.partition.topic, "partition": replica.partition.partition, "broker": replica.broker,
         "is_leader": replica.is_leader, "offline_reason": replica.offline_reason,
@@ -134,7 +134,7 @@ fn is_salvaging(replica: &DamagedReplica) -> bool {
         && replica.ranges.iter().any(|range| range.kind == DamageKind::Corrupt)
 }
 
-pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let (replicas, live_brokers) = (replicas(&mut client, &args.topics)?, client.brokers()?);
     let (mut repaired, mut failed) = (Vec::new(), Vec::new());
@@ -208,7 +208,7 @@ pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
     }
 }
 
-pub fn repair(args: &RepairArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn repair(args: &RepairArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let replicas = replicas(&mut client, &args.topics)?;
     let damaged = damaged_after_salvage(&mut client, &replicas, Duration::from_secs(global.timeout))?;

@@ -11,7 +11,7 @@ use super::CtlError;
 
 /// Options of `man`.
 #[derive(Debug, Args)]
-pub struct ManArgs {
+pub(crate) struct ManArgs {
     /// Write the pages of brokerctl and all subcommands to this directory, such as /usr/local/share/man/man1
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -20,7 +20,7 @@ pub struct ManArgs {
     subcommand: Vec<String>,
 }
 
-pub fn run(args: &ManArgs, mut root: Command, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(args: &ManArgs, mut root: Command, out: &mut dyn Write) -> Result<(), CtlError> {
     if let Some(dir) = &args.dir {
         let io_error =
             |source| CtlError::Io { context: format!("cannot write to {}", dir.display()), source };

@@ -14,6 +14,6 @@ macro_rules! notice {
 }
 
 /// The text on one line, without control characters, private keys or the credentials of URLs.
-pub fn safe_line(text: &str) -> String {
+pub(crate) fn safe_line(text: &str) -> String {
     printable(&redact::message(text)).into_owned()
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use coord::pattern::NamePattern;
 
 #[derive(Debug, Clone)]
-pub struct Pattern {
+pub(crate) struct Pattern {
     text: String,
     /// `None` for a literal name.
     matcher: Option<NamePattern>,
@@ -17,7 +17,7 @@ impl Pattern {
     ///
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub fn parse(text: &str) -> Result<Pattern, String> {
+    pub(crate) fn parse(text: &str) -> Result<Pattern, String> {
         let regex = text.strip_prefix('/').and_then(|rest| rest.strip_suffix('/'));
         let matcher = match regex {
             Some(regex) => Some(
@@ -31,11 +31,11 @@ impl Pattern {
     }
 
     /// Returns the name if the pattern is a literal.
-    pub fn name(&self) -> Option<&str> {
+    pub(crate) fn name(&self) -> Option<&str> {
         self.matcher.is_none().then_some(self.text.as_str())
     }
 
-    pub fn matches(&self, name: &str) -> bool {
+    pub(crate) fn matches(&self, name: &str) -> bool {
         match &self.matcher {
             Some(matcher) => matcher.is_match(name),
             None => self.text == name,
@@ -44,7 +44,7 @@ impl Pattern {
 
     /// Whether the pattern's text starts with `prefix`, which shows that names with that prefix are selected
     /// deliberately.
-    pub fn starts_with(&self, prefix: &str) -> bool {
+    pub(crate) fn starts_with(&self, prefix: &str) -> bool {
         self.text.trim_start_matches('/').starts_with(prefix)
     }
 }

@@ -22,7 +22,7 @@ Profiles are stored in ~/.config/broker/profiles.toml, or in the file named by B
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = NOTES)]
-pub enum ProfileCommand {
+pub(crate) enum ProfileCommand {
     /// List profiles and mark the current one
     List,
     /// Create or update a profile from --bootstrap and --command-config: 'profile set staging --bootstrap
@@ -36,14 +36,14 @@ pub enum ProfileCommand {
 
 /// Arguments that name a profile.
 #[derive(Debug, Args)]
-pub struct NameArgs {
+pub(crate) struct NameArgs {
     /// Profile name
     name: String,
 }
 
 /// Options of `profile use`.
 #[derive(Debug, Args)]
-pub struct UseArgs {
+pub(crate) struct UseArgs {
     /// Profile name
     #[arg(required_unless_present = "none")]
     name: Option<String>,
@@ -52,7 +52,11 @@ pub struct UseArgs {
     none: bool,
 }
 
-pub fn run(command: &ProfileCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(
+    command: &ProfileCommand,
+    global: &GlobalArgs,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     run_with(Profiles::load()?, command, global, out)
 }
 

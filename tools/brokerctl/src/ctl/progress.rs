@@ -11,7 +11,7 @@ const INITIAL_DELAY: Duration = Duration::from_millis(500);
 
 /// A progress line on standard error, drawn only if that is a terminal.
 #[derive(Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     shown: bool,
     started: Instant,
     next_draw: Instant,
@@ -31,7 +31,7 @@ struct State {
 
 impl Progress {
     /// Starts the clock. `enabled` should be false if the command's output goes to the same terminal.
-    pub fn new(enabled: bool) -> Progress {
+    pub(crate) fn new(enabled: bool) -> Progress {
         let now = Instant::now();
         Progress {
             shown: enabled && std::io::stderr().is_terminal(),
@@ -44,26 +44,26 @@ impl Progress {
     }
 
     /// Sets the noun for the counted items. The default is "records".
-    pub fn with_unit(self, unit: &'static str) -> Progress {
+    pub(crate) fn with_unit(self, unit: &'static str) -> Progress {
         Progress { unit, ..self }
     }
 
-    pub fn is_shown(&self) -> bool {
+    pub(crate) fn is_shown(&self) -> bool {
         self.shown
     }
 
     /// Adds completed items and their bytes.
-    pub fn add(&mut self, records: u64, bytes: u64) {
+    pub(crate) fn add(&mut self, records: u64, bytes: u64) {
         self.state.records += records;
         self.state.bytes += bytes;
     }
 
-    pub fn set_fraction(&mut self, done: u64, total: u64) {
+    pub(crate) fn set_fraction(&mut self, done: u64, total: u64) {
         self.state.fraction = Some((done, total));
     }
 
     /// Redraws the line if a redraw is due.
-    pub fn draw(&mut self) {
+    pub(crate) fn draw(&mut self) {
         if !self.shown || Instant::now() < self.next_draw {
             return;
         }

@@ -8,7 +8,7 @@ use super::CtlError;
 
 /// Prints `question` and returns whether the user confirms. Anything but `y` or `yes`, including end of
 /// input, declines.
-pub fn confirm(input: &mut dyn BufRead, question: &str) -> Result<bool, CtlError> {
+pub(crate) fn confirm(input: &mut dyn BufRead, question: &str) -> Result<bool, CtlError> {
     let io_error = |source| CtlError::Io { context: "the terminal".to_owned(), source };
     write!(stderr(), "{} [y/N] ", printable(question)).and_then(|()| stderr().flush()).map_err(io_error)?;
     let mut answer = String::new();

@@ -7,43 +7,43 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 /// The text of one valid JSON value, without surrounding whitespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RawJson<'a>(&'a str);
+pub(crate) struct RawJson<'a>(&'a str);
 
 impl<'a> RawJson<'a> {
     /// Checks the syntax of `bytes`.
-    pub fn parse(bytes: &'a [u8]) -> Result<RawJson<'a>, serde_json::Error> {
+    pub(crate) fn parse(bytes: &'a [u8]) -> Result<RawJson<'a>, serde_json::Error> {
         serde_json::from_slice::<IgnoredAny>(bytes)?;
         let text = std::str::from_utf8(bytes).map_err(serde::de::Error::custom)?;
         Ok(RawJson(text.trim_ascii()))
     }
 
-    pub fn is_null(self) -> bool {
+    pub(crate) fn is_null(self) -> bool {
         self.0 == "null"
     }
 
     /// The digits of a number.
-    pub fn number(self) -> Option<&'a str> {
+    pub(crate) fn number(self) -> Option<&'a str> {
         self.0.starts_with(|first: char| first == '-' || first.is_ascii_digit()).then_some(self.0)
     }
 
     /// The value as a `T`, if it is one.
-    pub fn get<T: DeserializeOwned>(self) -> Option<T> {
+    pub(crate) fn get<T: DeserializeOwned>(self) -> Option<T> {
         serde_json::from_str(self.0).ok()
     }
 
     /// The elements of an array.
-    pub fn elements(self) -> Option<Vec<RawJson<'a>>> {
+    pub(crate) fn elements(self) -> Option<Vec<RawJson<'a>>> {
         children(self.0.strip_prefix('[')?.strip_suffix(']')?)
     }
 
     /// The members of an object in their order, including repeated names.
-    pub fn members(self) -> Option<Vec<(String, RawJson<'a>)>> {
+    pub(crate) fn members(self) -> Option<Vec<(String, RawJson<'a>)>> {
         let children = children(self.0.strip_prefix('{')?.strip_suffix('}')?)?;
         children.chunks(2).map(|pair| Some((pair[0].get()?, *pair.get(1)?))).collect()
     }
 
     /// The text without whitespace between tokens.
-    pub fn compact(self) -> String {
+    pub(crate) fn compact(self) -> String {
         let (mut is_string, mut is_escaped) = (false, false);
         let is_kept = |char: &char| {
             is_string ^= *char == '"' && !is_escaped;

@@ -21,7 +21,7 @@ records. On a compacted topic, older chunks may bring back keys that were delete
 /// Options of `log rebuild`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct RebuildArgs {
+pub(crate) struct RebuildArgs {
     /// Tiered topics, each optionally with partitions, such as orders:0,3
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicSelector>,
@@ -33,7 +33,7 @@ pub struct RebuildArgs {
     execute: bool,
 }
 
-pub fn run(args: &RebuildArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(args: &RebuildArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let (topics, partitions) = TopicSelector::resolve(&mut client, &args.topics)?;
     let mut ranges: Vec<(TopicPartition, RebuiltRange)> = Vec::new();

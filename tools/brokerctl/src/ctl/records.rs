@@ -12,14 +12,14 @@ use super::{CtlError, GlobalArgs};
 use crate::client::{LogPosition, OffsetSpec, TopicPartition, select_partitions};
 
 #[derive(Debug, Subcommand)]
-pub enum RecordsCommand {
+pub(crate) enum RecordsCommand {
     /// Delete a topic's records before an offset or timestamp
     Delete(DeleteArgs),
 }
 
 /// Options of `records delete`.
 #[derive(Debug, Args)]
-pub struct DeleteArgs {
+pub(crate) struct DeleteArgs {
     /// Topic name
     topic: String,
     /// Comma-separated partitions [default: all]
@@ -34,7 +34,11 @@ pub struct DeleteArgs {
     execute: bool,
 }
 
-pub fn run(command: &RecordsCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(
+    command: &RecordsCommand,
+    global: &GlobalArgs,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let RecordsCommand::Delete(args) = command;
     let mut client = global.client()?;
     let topic = client.topic(&args.topic, false)?;

@@ -8,7 +8,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::CtlError;
 
 /// Returns a flag that SIGINT or SIGTERM sets. A second signal terminates the process immediately.
-pub fn stop_on_signals() -> Result<Arc<AtomicBool>, CtlError> {
+pub(crate) fn stop_on_signals() -> Result<Arc<AtomicBool>, CtlError> {
     let stop = Arc::new(AtomicBool::new(false));
     let io_error = |source| CtlError::Io { context: "cannot install a signal handler".to_owned(), source };
     for signal in [SIGINT, SIGTERM] {

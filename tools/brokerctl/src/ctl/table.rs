@@ -22,7 +22,7 @@ const PROBLEM_CELLS: [(&str, &str); 6] = [
 ];
 
 /// Writes a table. Numeric columns are right-aligned, and control characters in cells are escaped.
-pub fn write_table(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
+pub(crate) fn write_table(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     write_styled_table(out, header, rows, style())
 }
 
@@ -114,22 +114,22 @@ fn wrap_cell(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Formats an optional value, with `-` for `None`.
-pub fn cell<T: ToString>(value: Option<T>) -> String {
+pub(crate) fn cell<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 /// Formats a comma-separated list.
-pub fn list_text(numbers: &[i32]) -> String {
+pub(crate) fn list_text(numbers: &[i32]) -> String {
     numbers.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
 
 /// `1 member`, `2 members`.
-pub fn count_text(count: usize, noun: &str) -> String {
+pub(crate) fn count_text(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Wraps `text` at whitespace into lines of at most `width` characters. Longer words are not split.
-pub fn wrapped(text: &str, width: usize) -> Vec<String> {
+pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
@@ -144,7 +144,7 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Formats a size with decimal units (powers of 1000).
-pub fn bytes_text(bytes: u64) -> String {
+pub(crate) fn bytes_text(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 1000 {
         return format!("{bytes} B");

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 /// The display capabilities of an output stream.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Style {
+pub(crate) struct Style {
     /// The terminal's width, or `None` if it is unlimited.
     pub columns: Option<usize>,
     pub has_colors: bool,
@@ -18,7 +18,7 @@ const BOLD: &str = "\x1b[1m";
 const RESET: &str = "\x1b[0m";
 
 /// Detects the capabilities of standard output. Must be called before any output.
-pub fn detect() {
+pub(crate) fn detect() {
     let is_terminal = stdout().is_terminal();
     let columns = terminal_size::terminal_size_of(stdout()).map(|(width, _)| usize::from(width.0));
     let style = Style {
@@ -35,21 +35,21 @@ fn allows_colors() -> bool {
 }
 
 /// The style of standard output. It is plain if `detect` has not run, as in tests.
-pub fn style() -> Style {
+pub(crate) fn style() -> Style {
     STYLE.get().copied().unwrap_or_default()
 }
 
 /// Whether all standard streams are terminals, so that the user can be prompted.
-pub fn is_interactive() -> bool {
+pub(crate) fn is_interactive() -> bool {
     stdin().is_terminal() && stdout().is_terminal() && stderr().is_terminal()
 }
 
 impl Style {
-    pub fn red(self, text: &str) -> String {
+    pub(crate) fn red(self, text: &str) -> String {
         self.paint(RED, text)
     }
 
-    pub fn bold(self, text: &str) -> String {
+    pub(crate) fn bold(self, text: &str) -> String {
         self.paint(BOLD, text)
     }
 
@@ -59,12 +59,12 @@ impl Style {
 }
 
 /// Removes the ANSI codes that this module adds.
-pub fn strip_colors(text: &str) -> String {
+pub(crate) fn strip_colors(text: &str) -> String {
     [RED, BOLD, RESET].iter().fold(text.to_owned(), |text, code| text.replace(code, ""))
 }
 
 /// The `brokerctl:` prefix of error messages, red on a terminal.
-pub fn error_prefix() -> String {
+pub(crate) fn error_prefix() -> String {
     let style = Style { columns: None, has_colors: stderr().is_terminal() && allows_colors() };
     style.red("brokerctl:")
 }

@@ -32,17 +32,17 @@ const OFFSET: &[BorrowedFormatItem<'_>] = format_description!(
 );
 
 /// The accepted timestamp formats, for `--help` and errors.
-pub const TIMESTAMP_HELP: &str = "2026-01-31, 2026-01-31T12:30:00Z, 2026-01-31T12:30+02:00 (UTC if there is no offset), \
+pub(crate) const TIMESTAMP_HELP: &str = "2026-01-31, 2026-01-31T12:30:00Z, 2026-01-31T12:30+02:00 (UTC if there is no offset), \
                                -90s, -15m, -2h or -7d relative to now, or milliseconds since the Unix epoch";
 
 /// The wall clock, in milliseconds since the Unix epoch.
-pub fn now_ms() -> i64 {
+pub(crate) fn now_ms() -> i64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Parses a timestamp into milliseconds since the Unix epoch. Relative times count back from `now_ms`.
-pub fn parse_timestamp_at(text: &str, now_ms: i64) -> Result<i64, String> {
+pub(crate) fn parse_timestamp_at(text: &str, now_ms: i64) -> Result<i64, String> {
     let parsed = match text.strip_prefix('-') {
         Some(ago) => duration_ms(ago).and_then(|ago| now_ms.checked_sub(ago)),
         None => unsigned(text).or_else(|| date_time_ms(text)),
@@ -53,7 +53,7 @@ pub fn parse_timestamp_at(text: &str, now_ms: i64) -> Result<i64, String> {
 }
 
 /// [`parse_timestamp_at`] relative to the wall clock, as a value parser for options.
-pub fn parse_timestamp(text: &str) -> Result<i64, String> {
+pub(crate) fn parse_timestamp(text: &str) -> Result<i64, String> {
     parse_timestamp_at(text, now_ms())
 }
 
@@ -91,7 +91,7 @@ fn date_time_ms(text: &str) -> Option<i64> {
 }
 
 /// Formats a timestamp as `2026-01-31T12:30:00.000Z`.
-pub fn utc_text(at_ms: i64) -> String {
+pub(crate) fn utc_text(at_ms: i64) -> String {
     // A record can have any timestamp, but `time` ends at the year 9999: count whole cycles separately.
     let at = OffsetDateTime::UNIX_EPOCH + Duration::milliseconds(at_ms.rem_euclid(CYCLE_MS));
     let year = i64::from(at.year()) + at_ms.div_euclid(CYCLE_MS) * CYCLE_YEARS;

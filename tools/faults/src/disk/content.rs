@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 /// The unit of allocation, in bytes.
-pub const BLOCK: usize = 4096;
+pub(crate) const BLOCK: usize = 4096;
 /// The unit in which unsynced data survives or is lost, in bytes.
 const SECTOR: usize = 512;
 
@@ -16,7 +16,7 @@ static ZEROS: LazyLock<Block> = LazyLock::new(|| Arc::new([0; BLOCK]));
 
 /// A file's content. The two versions share the blocks in which they agree.
 #[derive(Default)]
-pub struct Content {
+pub(crate) struct Content {
     current: Version,
     durable: Version,
     /// Blocks in which the versions may differ.
@@ -33,7 +33,7 @@ struct Version {
 }
 
 /// The blocks and length that a sync makes durable when it completes.
-pub struct PendingSync {
+pub(crate) struct PendingSync {
     blocks: Vec<(u64, Option<Block>)>,
     len: u64,
     is_range: bool,
@@ -54,12 +54,12 @@ impl Version {
 
 impl Content {
     /// The current length.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.current.len
     }
 
     /// Reads up to `len` bytes at `pos`, or fewer at the end of the file.
-    pub fn read(&self, pos: u64, len: usize) -> Vec<u8> {
+    pub(crate) fn read(&self, pos: u64, len: usize) -> Vec<u8> {
         let end = self.current.len.min(pos.saturating_add(len as u64));
         let mut data = Vec::with_capacity(end.saturating_sub(pos) as usize);
         let mut position = pos;
@@ -73,7 +73,7 @@ impl Content {
     }
 
     /// Writes `data`, unsynced.
-    pub fn write(&mut self, pos: u64, data: &[u8]) {
+    pub(crate) fn write(&mut self, pos: u64, data: &[u8]) {
         let mut done = 0;
         while done < data.len() {
             let position = pos + done as u64;
@@ -90,7 +90,7 @@ impl Content {
     }
 
     /// Truncates or extends the file, unsynced.
-    pub fn set_len(&mut self, len: u64) {
+    pub(crate) fn set_len(&mut self, len: u64) {
         if len < self.current.len {
             let kept = len.div_ceil(BLOCK as u64);
             for index in self.current.blocks.split_off(&kept).into_keys() {
@@ -109,7 +109,7 @@ impl Content {
     }
 
     /// Allocates space up to `end`. With `grow`, also extends the file to at least `end`, unsynced.
-    pub fn reserve(&mut self, end: u64, grow: bool) {
+    pub(crate) fn reserve(&mut self, end: u64, grow: bool) {
         self.reserved = self.reserved.max(end.div_ceil(BLOCK as u64));
         if grow {
             self.current.len = self.current.len.max(end);
@@ -117,7 +117,7 @@ impl Content {
     }
 
     /// Starts a sync of all unsynced data, or only of `range` (O_DSYNC).
-    pub fn begin_sync(&self, range: Option<(u64, usize)>) -> PendingSync {
+    pub(crate) fn begin_sync(&self, range: Option<(u64, usize)>) -> PendingSync {
         let capture = |index: u64| (index, self.current.blocks.get(&index).cloned());
         match range {
             None => PendingSync {
@@ -134,7 +134,7 @@ impl Content {
     }
 
     /// Completes a sync, which makes the data captured at its start durable. Later writes remain unsynced.
-    pub fn end_sync(&mut self, sync: PendingSync) {
+    pub(crate) fn end_sync(&mut self, sync: PendingSync) {
         for (index, block) in sync.blocks {
             let is_same = match (&block, self.current.blocks.get(&index)) {
                 (Some(synced), Some(current)) => Arc::ptr_eq(synced, current),
@@ -150,7 +150,7 @@ impl Content {
     }
 
     /// Simulates a power loss. `survives` decides for each unsynced sector, and for the length.
-    pub fn lose_unsynced(&mut self, survives: &mut impl FnMut() -> bool) {
+    pub(crate) fn lose_unsynced(&mut self, survives: &mut impl FnMut() -> bool) {
         for index in std::mem::take(&mut self.unsynced) {
             let mut bytes = *self.durable.bytes(index);
             for (kept, new) in bytes.chunks_mut(SECTOR).zip(self.current.bytes(index).chunks(SECTOR)) {
@@ -170,19 +170,19 @@ impl Content {
     }
 
     /// The number of allocated blocks.
-    pub fn allocated(&self) -> u64 {
+    pub(crate) fn allocated(&self) -> u64 {
         self.reserved + self.current.blocks.range(self.reserved..).count() as u64
     }
 
     /// The number of additional blocks that a write would allocate.
-    pub fn blocks_needed(&self, pos: u64, len: usize) -> u64 {
+    pub(crate) fn blocks_needed(&self, pos: u64, len: usize) -> u64 {
         let touched = pos / BLOCK as u64..(pos + len as u64).div_ceil(BLOCK as u64);
         touched.filter(|index| *index >= self.reserved && !self.current.blocks.contains_key(index)).count()
             as u64
     }
 
     /// An upper bound on the number of unsynced bytes.
-    pub fn unsynced_bytes(&self) -> u64 {
+    pub(crate) fn unsynced_bytes(&self) -> u64 {
         self.unsynced.len() as u64 * BLOCK as u64
     }
 }

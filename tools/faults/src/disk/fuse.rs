@@ -22,7 +22,7 @@ const GENERATION: Generation = Generation(0);
 
 /// The disk, shared by the FUSE handlers and the command loop.
 #[derive(Clone)]
-pub struct SharedDisk(Arc<Inner>);
+pub(crate) struct SharedDisk(Arc<Inner>);
 
 struct Inner {
     disk: Mutex<Disk>,
@@ -33,7 +33,7 @@ struct Inner {
 }
 
 impl SharedDisk {
-    pub fn new(disk: Disk) -> Self {
+    pub(crate) fn new(disk: Disk) -> Self {
         Self(Arc::new(Inner {
             disk: Mutex::new(disk),
             released: Condvar::new(),
@@ -42,7 +42,7 @@ impl SharedDisk {
         }))
     }
 
-    pub fn lock(&self) -> MutexGuard<'_, Disk> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Disk> {
         self.0.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -63,14 +63,14 @@ impl SharedDisk {
     }
 
     /// Cuts the power: nothing more becomes durable, and requests block.
-    pub fn power_off(&self) {
+    pub(crate) fn power_off(&self) {
         self.set_blocked(true);
         self.lock().power_off();
     }
 
     /// Waits up to `timeout` until no file is open, and locks the disk. Blocked requests are released first,
     /// so their process must already have been killed.
-    pub fn lock_unused(&self, timeout: Duration) -> Result<MutexGuard<'_, Disk>, String> {
+    pub(crate) fn lock_unused(&self, timeout: Duration) -> Result<MutexGuard<'_, Disk>, String> {
         self.set_blocked(false);
         let in_use = |disk: &mut Disk| disk.open_files() > 0;
         let (disk, waited) = self
@@ -86,7 +86,7 @@ impl SharedDisk {
 }
 
 /// The handler of FUSE requests.
-pub struct FuseHandler {
+pub(crate) struct FuseHandler {
     disk: SharedDisk,
     pending_syncs: Sender<(Instant, PendingSync, DeferredReply)>,
     sync_latency: Duration,
@@ -99,7 +99,7 @@ enum DeferredReply {
 
 impl FuseHandler {
     /// Serves `disk`. Each sync takes effect and completes after `sync_latency`.
-    pub fn new(disk: SharedDisk, sync_latency: Duration) -> Self {
+    pub(crate) fn new(disk: SharedDisk, sync_latency: Duration) -> Self {
         let (pending_syncs, receiver) = channel::<(Instant, PendingSync, DeferredReply)>();
         let sync_disk = disk.clone();
         thread::spawn(move || {

@@ -12,11 +12,11 @@ use std::ffi::{OsStr, OsString};
 use std::time::SystemTime;
 
 /// The inode number of the root directory.
-pub const ROOT: u64 = 1;
+pub(crate) const ROOT: u64 = 1;
 
 type Result<T> = std::result::Result<T, Errno>;
 
-pub struct Disk {
+pub(crate) struct Disk {
     nodes: BTreeMap<u64, Node>,
     /// Directory changes that are not durable yet, oldest first.
     unsynced: VecDeque<DirectoryChange>,
@@ -32,7 +32,7 @@ pub struct Disk {
 }
 
 /// A file or a directory.
-pub struct Node {
+pub(crate) struct Node {
     pub kind: Kind,
     /// The permission bits.
     pub mode: u16,
@@ -41,19 +41,19 @@ pub struct Node {
     open_count: u64,
 }
 
-pub enum Kind {
+pub(crate) enum Kind {
     File(Content),
     Directory(Entries),
 }
 
 #[derive(Default)]
-pub struct Entries {
+pub(crate) struct Entries {
     current: BTreeMap<OsString, u64>,
     durable: BTreeMap<OsString, u64>,
 }
 
 /// A sync that has started but not taken effect yet.
-pub struct PendingSync(SyncTarget);
+pub(crate) struct PendingSync(SyncTarget);
 
 enum SyncTarget {
     File(u64, content::PendingSync),
@@ -66,7 +66,7 @@ struct DirectoryChange(Vec<(u64, OsString, Option<u64>)>);
 
 impl Disk {
     /// Creates an empty disk.
-    pub fn new(capacity_bytes: u64) -> Self {
+    pub(crate) fn new(capacity_bytes: u64) -> Self {
         let root = Node::new(Kind::Directory(Entries::default()), 0o755, SystemTime::UNIX_EPOCH);
         Self {
             nodes: BTreeMap::from([(ROOT, root)]),
@@ -80,11 +80,11 @@ impl Disk {
         }
     }
 
-    pub fn node(&self, inode: u64) -> Result<&Node> {
+    pub(crate) fn node(&self, inode: u64) -> Result<&Node> {
         self.nodes.get(&inode).ok_or(Errno::ENOENT)
     }
 
-    pub fn content(&self, inode: u64) -> Result<&Content> {
+    pub(crate) fn content(&self, inode: u64) -> Result<&Content> {
         match &self.node(inode)?.kind {
             Kind::File(content) => Ok(content),
             Kind::Directory(_) => Err(Errno::EISDIR),
@@ -106,17 +106,17 @@ impl Disk {
     }
 
     /// The inode number of a directory entry.
-    pub fn lookup(&self, directory: u64, name: &OsStr) -> Result<u64> {
+    pub(crate) fn lookup(&self, directory: u64, name: &OsStr) -> Result<u64> {
         self.entries(directory)?.current.get(name).copied().ok_or(Errno::ENOENT)
     }
 
     /// The entries of a directory, sorted by name.
-    pub fn list(&self, directory: u64) -> Result<Vec<(u64, OsString)>> {
+    pub(crate) fn list(&self, directory: u64) -> Result<Vec<(u64, OsString)>> {
         Ok(self.entries(directory)?.current.iter().map(|(name, node)| (*node, name.clone())).collect())
     }
 
     /// Creates a file or a directory.
-    pub fn create(
+    pub(crate) fn create(
         &mut self,
         directory: u64,
         name: &OsStr,
@@ -139,7 +139,7 @@ impl Disk {
     }
 
     /// Removes a file or an empty directory.
-    pub fn remove(&mut self, directory: u64, name: &OsStr, is_directory: bool) -> Result<()> {
+    pub(crate) fn remove(&mut self, directory: u64, name: &OsStr, is_directory: bool) -> Result<()> {
         let inode = self.lookup(directory, name)?;
         match (&self.node(inode)?.kind, is_directory) {
             (Kind::Directory(entries), true) if !entries.current.is_empty() => return Err(Errno::ENOTEMPTY),
@@ -152,7 +152,7 @@ impl Disk {
     }
 
     /// Renames an entry, replacing any existing target.
-    pub fn rename(&mut self, from: (u64, &OsStr), to: (u64, &OsStr)) -> Result<()> {
+    pub(crate) fn rename(&mut self, from: (u64, &OsStr), to: (u64, &OsStr)) -> Result<()> {
         let inode = self.lookup(from.0, from.1)?;
         match self.lookup(to.0, to.1) {
             Ok(replaced) if replaced == inode => return Ok(()),
@@ -183,14 +183,14 @@ impl Disk {
     }
 
     /// Increments a file's open count.
-    pub fn open(&mut self, inode: u64) -> Result<()> {
+    pub(crate) fn open(&mut self, inode: u64) -> Result<()> {
         self.nodes.get_mut(&inode).ok_or(Errno::ENOENT)?.open_count += 1;
         self.open_files += 1;
         Ok(())
     }
 
     /// Decrements a file's open count.
-    pub fn release(&mut self, inode: u64) {
+    pub(crate) fn release(&mut self, inode: u64) {
         self.open_files = self.open_files.saturating_sub(1);
         if let Some(node) = self.nodes.get_mut(&inode) {
             node.open_count = node.open_count.saturating_sub(1);
@@ -199,11 +199,11 @@ impl Disk {
     }
 
     /// How many files are open.
-    pub fn open_files(&self) -> u64 {
+    pub(crate) fn open_files(&self) -> u64 {
         self.open_files
     }
 
-    pub fn write(&mut self, inode: u64, pos: u64, data: &[u8], now: SystemTime) -> Result<()> {
+    pub(crate) fn write(&mut self, inode: u64, pos: u64, data: &[u8], now: SystemTime) -> Result<()> {
         let needed = self.content(inode)?.blocks_needed(pos, data.len());
         if needed > 0 && self.used + needed > self.capacity {
             return Err(Errno::ENOSPC);
@@ -215,14 +215,14 @@ impl Disk {
     }
 
     /// Truncates or extends a file.
-    pub fn set_len(&mut self, inode: u64, len: u64, now: SystemTime) -> Result<()> {
+    pub(crate) fn set_len(&mut self, inode: u64, len: u64, now: SystemTime) -> Result<()> {
         self.resize(inode, |content| content.set_len(len))?;
         self.touch(inode, now);
         Ok(())
     }
 
     /// Preallocates space for a file (`fallocate`).
-    pub fn reserve(&mut self, inode: u64, end: u64, grow: bool) -> Result<()> {
+    pub(crate) fn reserve(&mut self, inode: u64, end: u64, grow: bool) -> Result<()> {
         let content = self.content(inode)?;
         let blocks = end.div_ceil(BLOCK as u64);
         // Estimates the additional space, assuming that all allocated blocks are below `end`.
@@ -248,14 +248,14 @@ impl Disk {
     }
 
     /// Changes permissions.
-    pub fn set_mode(&mut self, inode: u64, mode: u16) -> Result<()> {
+    pub(crate) fn set_mode(&mut self, inode: u64, mode: u16) -> Result<()> {
         self.nodes.get_mut(&inode).ok_or(Errno::ENOENT)?.mode = mode;
         Ok(())
     }
 
     /// Starts a sync of a file's content, or of a directory's entries together with all earlier directory
     /// changes.
-    pub fn begin_sync(&self, inode: u64) -> Result<PendingSync> {
+    pub(crate) fn begin_sync(&self, inode: u64) -> Result<PendingSync> {
         match &self.node(inode)?.kind {
             Kind::File(content) => Ok(PendingSync(SyncTarget::File(inode, content.begin_sync(None)))),
             Kind::Directory(_) => {
@@ -268,12 +268,12 @@ impl Disk {
     }
 
     /// Starts a sync of only one range of a file.
-    pub fn begin_sync_range(&self, inode: u64, pos: u64, len: usize) -> Result<PendingSync> {
+    pub(crate) fn begin_sync_range(&self, inode: u64, pos: u64, len: usize) -> Result<PendingSync> {
         Ok(PendingSync(SyncTarget::File(inode, self.content(inode)?.begin_sync(Some((pos, len))))))
     }
 
     /// Completes a sync, which has no effect if the power is off.
-    pub fn end_sync(&mut self, sync: PendingSync) {
+    pub(crate) fn end_sync(&mut self, sync: PendingSync) {
         match sync.0 {
             _ if self.is_off => {}
             SyncTarget::File(inode, sync) => {
@@ -290,7 +290,7 @@ impl Disk {
     }
 
     /// Cuts the power: nothing becomes durable until [`Disk::lose_unsynced`].
-    pub fn power_off(&mut self) {
+    pub(crate) fn power_off(&mut self) {
         self.is_off = true;
     }
 
@@ -313,7 +313,7 @@ impl Disk {
 
     /// Applies a power loss, in which `survives` selects the unsynced changes to keep. No file may be open.
     /// Returns the numbers of unsynced bytes and directory changes.
-    pub fn lose_unsynced(&mut self, mut survives: impl FnMut() -> bool) -> (u64, usize) {
+    pub(crate) fn lose_unsynced(&mut self, mut survives: impl FnMut() -> bool) -> (u64, usize) {
         let unsynced_changes = self.unsynced.len();
         let kept = self.unsynced.iter().take_while(|_| survives()).count();
         self.make_durable(kept);
@@ -367,11 +367,11 @@ impl Disk {
     }
 
     /// The used and the total space, in blocks.
-    pub fn space(&self) -> (u64, u64) {
+    pub(crate) fn space(&self) -> (u64, u64) {
         (self.used, self.capacity)
     }
 
-    pub fn set_capacity(&mut self, bytes: u64) {
+    pub(crate) fn set_capacity(&mut self, bytes: u64) {
         self.capacity = bytes / BLOCK as u64;
     }
 }
@@ -382,7 +382,7 @@ impl Node {
     }
 
     /// The number of allocated blocks.
-    pub fn allocated(&self) -> u64 {
+    pub(crate) fn allocated(&self) -> u64 {
         match &self.kind {
             Kind::File(content) => content.allocated(),
             Kind::Directory(_) => 0,

@@ -11,11 +11,11 @@ use std::time::Duration;
 const RECEIVE_BUFFER_BYTES: c_int = 16 << 20;
 
 /// Receives all incoming frames of an interface, and sends frames on it.
-pub struct FrameSocket(OwnedFd);
+pub(crate) struct FrameSocket(OwnedFd);
 
 impl FrameSocket {
     /// Binds a socket to the named interface. Requires root or equivalent capabilities.
-    pub fn open(interface: &str) -> io::Result<Self> {
+    pub(crate) fn open(interface: &str) -> io::Result<Self> {
         let name = CString::new(interface)?;
         // SAFETY: the name is NUL-terminated.
         let index = unsafe { libc::if_nametoindex(name.as_ptr()) };
@@ -59,7 +59,7 @@ impl FrameSocket {
 
     /// Reads the next frame and its header without blocking. Returns the length, or `None` if no frame is
     /// queued.
-    pub fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
+    pub(crate) fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
         // SAFETY: the buffer is valid for writes of its length during the call.
         let len = unsafe { libc::recv(self.0.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len(), 0) };
         if let Ok(len) = usize::try_from(len) {
@@ -74,7 +74,7 @@ impl FrameSocket {
     }
 
     /// Sends a frame with its header.
-    pub fn send(&self, frame: &[u8]) -> io::Result<()> {
+    pub(crate) fn send(&self, frame: &[u8]) -> io::Result<()> {
         // SAFETY: the frame is valid for reads of its length during the call.
         let sent = unsafe { libc::send(self.0.as_raw_fd(), frame.as_ptr().cast(), frame.len(), 0) };
         if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
@@ -82,7 +82,7 @@ impl FrameSocket {
 }
 
 /// Waits up to `timeout` until a socket is readable.
-pub fn wait(sockets: [&FrameSocket; 2], timeout: Duration) -> io::Result<()> {
+pub(crate) fn wait(sockets: [&FrameSocket; 2], timeout: Duration) -> io::Result<()> {
     let mut polled = sockets.map(|s| libc::pollfd { fd: s.0.as_raw_fd(), events: libc::POLLIN, revents: 0 });
     let timespec = libc::timespec {
         tv_sec: timeout.as_secs() as libc::time_t,

@@ -16,7 +16,7 @@ use crate::settings::Workload;
 use crate::tiering::{CLONE_PREFIX, TieringProfile};
 
 #[derive(Debug)]
-pub struct Admin {
+pub(crate) struct Admin {
     base: ClientBase<()>,
     has_created_topics: bool,
     attempts: u32,
@@ -31,7 +31,7 @@ pub struct Admin {
 }
 
 impl Admin {
-    pub fn new(
+    pub(crate) fn new(
         allows_unclean_election: bool,
         interval_us: Option<u64>,
         lowers_min_insync: bool,

@@ -41,7 +41,7 @@ impl RequestKind {
 }
 
 #[derive(Debug)]
-pub struct ClassicMember {
+pub(crate) struct ClassicMember {
     ownership: Ownership,
     base: ClientBase<CoordinatorRequest<RequestKind>>,
     /// Empty until the coordinator assigns an id.
@@ -63,7 +63,7 @@ pub struct ClassicMember {
 }
 
 impl ClassicMember {
-    pub fn new(number: usize) -> Self {
+    pub(crate) fn new(number: usize) -> Self {
         ClassicMember {
             ownership: Ownership::new(GROUP, number),
             base: ClientBase::default(),

@@ -29,7 +29,7 @@ struct Position {
 type RequestContext = (TopicIdPartition, LeaderEpoch);
 
 #[derive(Debug)]
-pub struct Consumer {
+pub(crate) struct Consumer {
     base: ClientBase<RequestContext>,
     positions: BTreeMap<TopicIdPartition, Position>,
     /// The equivalent of `auto.offset.reset`.
@@ -40,7 +40,7 @@ pub struct Consumer {
 impl Consumer {
     /// Creates a consumer that polls about every `interval_us`. With `OffsetSpec::Latest`, it occasionally
     /// resets its positions.
-    pub fn new(reset: OffsetSpec, interval_us: u64) -> Self {
+    pub(crate) fn new(reset: OffsetSpec, interval_us: u64) -> Self {
         Consumer { base: ClientBase::default(), positions: BTreeMap::new(), reset, interval_us }
     }
 

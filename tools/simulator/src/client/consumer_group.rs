@@ -27,7 +27,7 @@ enum RequestKind {
 }
 
 #[derive(Debug)]
-pub struct ConsumerGroupMember {
+pub(crate) struct ConsumerGroupMember {
     ownership: Ownership,
     base: ClientBase<CoordinatorRequest<RequestKind>>,
     /// Each incarnation has its own member id.
@@ -45,7 +45,7 @@ pub struct ConsumerGroupMember {
 }
 
 impl ConsumerGroupMember {
-    pub fn new(number: usize) -> Self {
+    pub(crate) fn new(number: usize) -> Self {
         ConsumerGroupMember {
             ownership: Ownership::new(GROUP, number),
             base: ClientBase::default(),

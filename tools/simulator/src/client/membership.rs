@@ -29,7 +29,7 @@ pub(super) struct CoordinatorLocation {
 impl CoordinatorLocation {
     /// Looks up partition `index` of `__consumer_offsets` in the cached metadata. Returns `None` if no leader
     /// is known.
-    pub fn find(metadata: &ClusterMetadata, index: usize) -> Option<CoordinatorLocation> {
+    pub(crate) fn find(metadata: &ClusterMetadata, index: usize) -> Option<CoordinatorLocation> {
         let mut partitions = metadata.partitions.iter().filter(|partition| partition.topic == OFFSETS_TOPIC);
         let coordinator = partitions.nth(index)?;
         coordinator
@@ -69,7 +69,7 @@ impl<K> ClientBase<CoordinatorRequest<K>> {
 }
 
 impl<K> CoordinatorRequest<K> {
-    pub fn with_kind<V>(&self, kind: V) -> CoordinatorRequest<V> {
+    pub(crate) fn with_kind<V>(&self, kind: V) -> CoordinatorRequest<V> {
         CoordinatorRequest { sent_us: self.sent_us, epoch: self.epoch, to: self.to, kind }
     }
 }
@@ -91,26 +91,26 @@ pub(super) struct Ownership {
 }
 
 impl Ownership {
-    pub fn new(group: &'static str, number: usize) -> Self {
+    pub(crate) fn new(group: &'static str, number: usize) -> Self {
         Ownership { group, number, owned: OwnedPartitions::new() }
     }
 
-    pub fn owned(&self) -> &OwnedPartitions {
+    pub(crate) fn owned(&self) -> &OwnedPartitions {
         &self.owned
     }
 
     /// Replaces the owned partitions, and reports them to the oracle.
-    pub fn set_owned(&mut self, owned: OwnedPartitions, env: &mut ClientEnv<'_>) {
+    pub(crate) fn set_owned(&mut self, owned: OwnedPartitions, env: &mut ClientEnv<'_>) {
         self.owned = owned;
         env.oracle.set_owned(self.group, self.number, &self.owned);
     }
 
-    pub fn revoke_all(&mut self, env: &mut ClientEnv<'_>) {
+    pub(crate) fn revoke_all(&mut self, env: &mut ClientEnv<'_>) {
         self.set_owned(OwnedPartitions::new(), env);
     }
 
     /// Builds an offset commit or fetch for a random owned partition. `member` is the member id and epoch.
-    pub fn next_offset_request(
+    pub(crate) fn next_offset_request(
         &self,
         metadata: &ClusterMetadata,
         coordinator_partition: TopicIdPartition,
@@ -135,14 +135,14 @@ impl Ownership {
     }
 
     /// Returns a description unless every partition has an owner in the group.
-    pub fn pending_work(&self, metadata: &ClusterMetadata, oracle: &Oracle) -> Option<String> {
+    pub(crate) fn pending_work(&self, metadata: &ClusterMetadata, oracle: &Oracle) -> Option<String> {
         let (owned, total) = (oracle.owned_partitions(self.group), metadata.data_partitions().count());
         (owned != total)
             .then(|| format!("of {total} partitions {owned} have an owner in the group {}", self.group))
     }
 
     /// Reports the outcome of an offset request to the oracle. Returns whether the request succeeded.
-    pub fn on_offset_response(
+    pub(crate) fn on_offset_response(
         &self,
         sent: &CoordinatorRequest<OffsetOperation>,
         response: &Response,

@@ -29,21 +29,21 @@ use super::random::Random;
 use super::settings;
 use super::trace::Trace;
 
-pub use admin::Admin;
-pub use classic::ClassicMember;
-pub use consumer::Consumer;
-pub use consumer_group::ConsumerGroupMember;
-pub use offset_committer::OffsetCommitter;
-pub use producer::{Producer, first_sequence, sequence_after};
-pub use read_committed::ReadCommittedConsumer;
-pub use schema_registry::SchemaRegistryClient;
-pub use share_consumer::ShareConsumer;
-pub use stream_thread::StreamThread;
-pub use transactor::Transactor;
-pub use zookeeper::ZooKeeperClient;
+pub(crate) use admin::Admin;
+pub(crate) use classic::ClassicMember;
+pub(crate) use consumer::Consumer;
+pub(crate) use consumer_group::ConsumerGroupMember;
+pub(crate) use offset_committer::OffsetCommitter;
+pub(crate) use producer::{Producer, first_sequence, sequence_after};
+pub(crate) use read_committed::ReadCommittedConsumer;
+pub(crate) use schema_registry::SchemaRegistryClient;
+pub(crate) use share_consumer::ShareConsumer;
+pub(crate) use stream_thread::StreamThread;
+pub(crate) use transactor::Transactor;
+pub(crate) use zookeeper::ZooKeeperClient;
 
 /// The context of one call into a client.
-pub struct ClientEnv<'a> {
+pub(crate) struct ClientEnv<'a> {
     /// The virtual time.
     pub now_us: u64,
     pub random: &'a mut Random,
@@ -159,7 +159,7 @@ impl<T> ClientBase<T> {
 }
 
 #[derive(Debug)]
-pub enum Client {
+pub(crate) enum Client {
     /// Sends batches to one partition.
     Producer(Producer),
     /// Reads all data partitions.
@@ -188,7 +188,7 @@ pub enum Client {
 
 impl Client {
     /// Runs the client's periodic work. Returns the time of its next tick, in µs.
-    pub fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
+    pub(crate) fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
         match self {
             Client::Producer(producer) => producer.tick(env),
             Client::Consumer(consumer) => consumer.tick(env),
@@ -205,7 +205,12 @@ impl Client {
         }
     }
 
-    pub fn on_response(&mut self, correlation_id: u64, on_response: Response, env: &mut ClientEnv<'_>) {
+    pub(crate) fn on_response(
+        &mut self,
+        correlation_id: u64,
+        on_response: Response,
+        env: &mut ClientEnv<'_>,
+    ) {
         match self {
             Client::Producer(producer) => producer.on_response(correlation_id, &on_response, env),
             Client::Consumer(consumer) => consumer.on_response(correlation_id, &on_response, env),
@@ -225,7 +230,7 @@ impl Client {
     }
 
     /// Describes the work that the client has yet to finish after the faults have ended, if any.
-    pub fn pending_work(&self, oracle: &Oracle) -> Option<String> {
+    pub(crate) fn pending_work(&self, oracle: &Oracle) -> Option<String> {
         match self {
             Client::Producer(producer) => producer.pending_work(),
             Client::Consumer(consumer) => consumer.pending_work(oracle),

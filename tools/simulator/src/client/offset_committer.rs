@@ -19,7 +19,7 @@ enum RequestKind {
 }
 
 #[derive(Debug)]
-pub struct OffsetCommitter {
+pub(crate) struct OffsetCommitter {
     number: u64,
     base: ClientBase<RequestKind>,
     next_offset: i64,
@@ -31,7 +31,7 @@ pub struct OffsetCommitter {
 
 impl OffsetCommitter {
     /// `number` selects both the group and its partition of `__consumer_offsets`.
-    pub fn new(number: u64) -> Self {
+    pub(crate) fn new(number: u64) -> Self {
         OffsetCommitter {
             number,
             base: ClientBase::default(),

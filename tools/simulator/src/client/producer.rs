@@ -14,12 +14,12 @@ use crate::message::{Request, Response};
 const IN_FLIGHT_MAX: usize = 5;
 
 /// The sequence number that an idempotent producer starts with: for odd ids it is just below the wrap to 0.
-pub fn first_sequence(producer_id: i64) -> i32 {
+pub(crate) fn first_sequence(producer_id: i64) -> i32 {
     if producer_id % 2 == 1 { i32::MAX - (producer_id % 4 * 10) as i32 } else { 0 }
 }
 
 /// The sequence number `count` records later.
-pub fn sequence_after(sequence: i32, count: i32) -> i32 {
+pub(crate) fn sequence_after(sequence: i32, count: i32) -> i32 {
     sequence.wrapping_add(count) & i32::MAX
 }
 
@@ -35,7 +35,7 @@ struct Batch {
 }
 
 #[derive(Debug)]
-pub struct Producer {
+pub(crate) struct Producer {
     producer_id: i64,
     /// The index of the target among the data partitions of all topics.
     index: u64,
@@ -54,7 +54,7 @@ pub struct Producer {
 }
 
 impl Producer {
-    pub fn new(producer_id: i64, index: u64, interval_us: u64, idle_from_us: Option<u64>) -> Self {
+    pub(crate) fn new(producer_id: i64, index: u64, interval_us: u64, idle_from_us: Option<u64>) -> Self {
         Producer {
             producer_id,
             index,

@@ -10,13 +10,13 @@ use crate::message::{PartitionMetadata, Request, Response};
 use crate::oracle::Oracle;
 
 #[derive(Debug, Default)]
-pub struct ReadCommittedConsumer {
+pub(crate) struct ReadCommittedConsumer {
     base: ClientBase<TopicIdPartition>,
     positions: BTreeMap<TopicIdPartition, Offset>,
 }
 
 impl ReadCommittedConsumer {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         ReadCommittedConsumer::default()
     }
 

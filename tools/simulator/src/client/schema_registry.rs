@@ -7,7 +7,7 @@ use super::{ClientBase, ClientEnv};
 use crate::message::{Request, Response};
 
 #[derive(Debug, Default)]
-pub struct SchemaRegistryClient {
+pub(crate) struct SchemaRegistryClient {
     /// The context of a request: its send time in µs, whether it is a read, and whether the faults had ended.
     base: ClientBase<(u64, bool, bool)>,
     number: i32,
@@ -19,7 +19,7 @@ pub struct SchemaRegistryClient {
 }
 
 impl SchemaRegistryClient {
-    pub fn new(number: i32) -> Self {
+    pub(crate) fn new(number: i32) -> Self {
         SchemaRegistryClient { number, ..SchemaRegistryClient::default() }
     }
 

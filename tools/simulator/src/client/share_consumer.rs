@@ -17,7 +17,7 @@ const HEARTBEAT_INTERVAL_US: u64 = 400_000;
 const SLOW_MEMBER: usize = 3;
 
 #[derive(Debug, Default)]
-pub struct ShareConsumer {
+pub(crate) struct ShareConsumer {
     number: usize,
     /// The context of a request is its partition, or `None` for an admin request.
     base: ClientBase<Option<TopicIdPartition>>,
@@ -31,7 +31,7 @@ pub struct ShareConsumer {
 }
 
 impl ShareConsumer {
-    pub fn new(number: usize) -> Self {
+    pub(crate) fn new(number: usize) -> Self {
         ShareConsumer { number, ..ShareConsumer::default() }
     }
 

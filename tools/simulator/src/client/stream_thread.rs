@@ -33,7 +33,7 @@ enum RequestKind {
 }
 
 #[derive(Debug)]
-pub struct StreamThread {
+pub(crate) struct StreamThread {
     ownership: Ownership,
     base: ClientBase<CoordinatorRequest<RequestKind>>,
     /// Each incarnation has its own member id.
@@ -49,7 +49,7 @@ pub struct StreamThread {
 
 impl StreamThread {
     /// The member with this index in [`PROCESSES`].
-    pub fn new(number: usize) -> Self {
+    pub(crate) fn new(number: usize) -> Self {
         StreamThread {
             ownership: Ownership::new(GROUP, number),
             base: ClientBase::default(),

@@ -42,7 +42,7 @@ impl TransactorConfig {
 }
 
 #[derive(Debug)]
-pub struct Transactor {
+pub(crate) struct Transactor {
     config: TransactorConfig,
     /// The running instances, oldest first.
     instances: Vec<Instance>,
@@ -52,7 +52,7 @@ pub struct Transactor {
 impl Transactor {
     /// Creates a transactor that uses `version` of the transaction protocol. Its instances are numbered from
     /// `started + 1`.
-    pub fn new(number: u32, version: i16, started: u32) -> Self {
+    pub(crate) fn new(number: u32, version: i16, started: u32) -> Self {
         Transactor { config: TransactorConfig { number, version }, instances: Vec::new(), started }
     }
 

@@ -27,7 +27,7 @@ const IN_FLIGHT_MAX: usize = 3;
 const WELL_FORMED: &str = "frames are written by the same code";
 
 #[derive(Debug)]
-pub struct ZooKeeperClient {
+pub(crate) struct ZooKeeperClient {
     base: ClientBase<()>,
     timeout_ms: i32,
     session: Session,
@@ -89,7 +89,7 @@ fn leadership(env: &ClientEnv<'_>) -> Option<(BrokerId, LeaderEpoch)> {
 
 impl ZooKeeperClient {
     /// Creates a client with the given session timeout.
-    pub fn new(timeout_ms: i32) -> Self {
+    pub(crate) fn new(timeout_ms: i32) -> Self {
         ZooKeeperClient {
             base: ClientBase::default(),
             timeout_ms,

@@ -33,13 +33,13 @@ use super::trace::Trace;
 
 /// A node's clock, with a random offset and drift.
 #[derive(Debug, Clone, Copy)]
-pub struct Clock {
+pub(crate) struct Clock {
     offset_ms: i64,
     drift_ppm: i64,
 }
 
 impl Clock {
-    pub fn new(random: &mut Random) -> Self {
+    pub(crate) fn new(random: &mut Random) -> Self {
         Clock {
             offset_ms: random.between(1_000_000, 1_060_000) as i64,
             drift_ppm: random.between(0, 2_000) as i64 - 1_000,
@@ -47,7 +47,7 @@ impl Clock {
     }
 
     /// The clock's reading at the virtual time `now_us`.
-    pub fn now_ms(&self, now_us: u64) -> MonotonicMs {
+    pub(crate) fn now_ms(&self, now_us: u64) -> MonotonicMs {
         let now_us = now_us as i64;
         MonotonicMs(self.offset_ms + (now_us + now_us * self.drift_ppm / 1_000_000) / 1_000)
     }
@@ -55,7 +55,7 @@ impl Clock {
 
 /// An action that the world performs for a process.
 #[derive(Debug)]
-pub enum Action {
+pub(crate) enum Action {
     Send(Address, Message),
     /// The process exits for this reason, and must be restarted.
     Exit(&'static str),
@@ -63,7 +63,7 @@ pub enum Action {
 
 /// An event that the world delivers to a process.
 #[derive(Debug)]
-pub enum Input {
+pub(crate) enum Input {
     /// The periodic timer fired.
     Tick,
     Message(Address, Message),
@@ -72,7 +72,7 @@ pub enum Input {
 }
 
 /// The context in which a process handles an input.
-pub struct Env<'a> {
+pub(crate) struct Env<'a> {
     /// The true virtual time.
     pub now_us: u64,
     /// The injected offset of the wall clock.
@@ -85,7 +85,7 @@ pub struct Env<'a> {
     pub actions: &'a mut Vec<Action>,
 }
 
-pub struct Process {
+pub(crate) struct Process {
     pub id: BrokerId,
     settings: Settings,
     clock: Clock,
@@ -101,7 +101,7 @@ pub struct Process {
 
 impl Process {
     /// Starts a broker on its existing disks.
-    pub fn start(id: BrokerId, settings: Settings, clock: Clock, env: &mut Env<'_>) -> Self {
+    pub(crate) fn start(id: BrokerId, settings: Settings, clock: Clock, env: &mut Env<'_>) -> Self {
         let now_ms = clock.now_ms(env.now_us);
         let wall_ms = WallClockMs(now_ms.0) + env.clock_ahead_ms;
         let mut process = Process {
@@ -121,7 +121,7 @@ impl Process {
     }
 
     /// Handles an input, and then runs the shard's tasks until all are blocked.
-    pub fn handle(&mut self, input: Input, env: &mut Env<'_>) {
+    pub(crate) fn handle(&mut self, input: Input, env: &mut Env<'_>) {
         env.machine.set_now(self.now(env));
         match input {
             Input::Tick => self.tick(env),

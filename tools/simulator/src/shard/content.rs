@@ -8,7 +8,7 @@ use storage::Offset;
 
 /// A batch as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredBatch {
+pub(crate) struct StoredBatch {
     /// The batch's offsets and leader epoch.
     pub span: BatchSpan,
     /// Identical on every replica.
@@ -17,7 +17,7 @@ pub struct StoredBatch {
 
 impl StoredBatch {
     /// Wraps a batch whose offsets and epoch are already assigned.
-    pub fn new(bytes: Bytes) -> Self {
+    pub(crate) fn new(bytes: Bytes) -> Self {
         let view = BatchView::parse(&bytes).expect("batches are built here");
         let span = BatchSpan {
             leader_epoch: LeaderEpoch(view.leader_epoch()),
@@ -28,7 +28,7 @@ impl StoredBatch {
     }
 
     /// Splits the result of a read into batches. Returns `None` if any data is corrupt or incomplete.
-    pub fn parse_all(slices: &[Bytes]) -> Option<Vec<Self>> {
+    pub(crate) fn parse_all(slices: &[Bytes]) -> Option<Vec<Self>> {
         let mut batches = Vec::new();
         for slice in slices {
             let mut position = 0;
@@ -47,14 +47,14 @@ impl StoredBatch {
     }
 
     /// The batch's header and records.
-    pub fn view(&self) -> BatchView<'_> {
+    pub(crate) fn view(&self) -> BatchView<'_> {
         BatchView::parse(&self.bytes).expect("batches are built here")
     }
 }
 
 /// The offset range and the batches of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LogContent {
+pub(crate) struct LogContent {
     start: Offset,
     /// May exceed the end of the last batch after compaction.
     end: Offset,
@@ -62,38 +62,38 @@ pub struct LogContent {
 }
 
 impl LogContent {
-    pub fn new(start: Offset, end: Offset, batches: Vec<StoredBatch>) -> Self {
+    pub(crate) fn new(start: Offset, end: Offset, batches: Vec<StoredBatch>) -> Self {
         LogContent { start, end, batches }
     }
 
-    pub fn start(&self) -> Offset {
+    pub(crate) fn start(&self) -> Offset {
         self.start
     }
 
     /// The log end offset, which is never below the start.
-    pub fn end(&self) -> Offset {
+    pub(crate) fn end(&self) -> Offset {
         self.end.max(self.start)
     }
 
     /// The end offset of the last append, even if the log start has since passed it.
-    pub fn appended_end(&self) -> Offset {
+    pub(crate) fn appended_end(&self) -> Offset {
         self.end
     }
 
     /// The batches that end after `offset`.
-    pub fn batches_from(&self, offset: Offset) -> &[StoredBatch] {
+    pub(crate) fn batches_from(&self, offset: Offset) -> &[StoredBatch] {
         &self.batches[self.batches.partition_point(|batch| batch.span.end_offset <= offset)..]
     }
 
     /// A copy that is restricted to `start..end`.
-    pub fn within(&self, start: Offset, end: Offset) -> LogContent {
+    pub(crate) fn within(&self, start: Offset, end: Offset) -> LogContent {
         let batches = self.batches_from(start).iter().take_while(|batch| batch.span.end_offset <= end);
         // Deleted records may have reappeared in the log, but this copy no longer has them.
         LogContent { start: start.max(self.start.min(end)), end, batches: batches.cloned().collect() }
     }
 
     /// Appends a batch. The first batch may begin below the start offset.
-    pub fn append(&mut self, batch: StoredBatch) {
+    pub(crate) fn append(&mut self, batch: StoredBatch) {
         let continues = match self.batches.last() {
             Some(last) => batch.span.base_offset >= last.span.end_offset,
             None => batch.span.end_offset > self.start,
@@ -109,7 +109,7 @@ impl LogContent {
     }
 
     /// Truncates to `to`, which must be a batch boundary.
-    pub fn truncate(&mut self, to: Offset) {
+    pub(crate) fn truncate(&mut self, to: Offset) {
         let is_split = |batch: &StoredBatch| batch.span.base_offset < to && batch.span.end_offset > to;
         assert!(to <= self.end() && !self.batches.iter().any(is_split), "truncation is at a batch boundary");
         self.batches.retain(|batch| batch.span.end_offset <= to);
@@ -118,13 +118,13 @@ impl LogContent {
     }
 
     /// Discards all batches, and restarts the log at `at`.
-    pub fn restart_at(&mut self, at: Offset) {
+    pub(crate) fn restart_at(&mut self, at: Offset) {
         self.batches.clear();
         (self.start, self.end) = (at, at);
     }
 
     /// Replaces all batches below the end of `prefix` with those of `prefix`.
-    pub fn replace_prefix(&mut self, prefix: &LogContent) {
+    pub(crate) fn replace_prefix(&mut self, prefix: &LogContent) {
         let rest = self.batches.iter().filter(|batch| batch.span.base_offset >= prefix.end());
         let start = self.start;
         let first = prefix.batches.iter().filter(|batch| batch.span.end_offset > start);
@@ -132,7 +132,7 @@ impl LogContent {
     }
 
     /// Advances the start offset. A batch that contains `to` is kept whole.
-    pub fn advance_start(&mut self, to: Offset) {
+    pub(crate) fn advance_start(&mut self, to: Offset) {
         self.batches.retain(|batch| batch.span.end_offset > to);
         self.start = self.start.max(to);
     }

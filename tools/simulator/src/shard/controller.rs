@@ -41,7 +41,7 @@ use crate::settings::{self, Settings};
 /// The persistent state of a node's controller. It is separate from the partition logs, so a full or failing
 /// log disk does not affect it.
 #[derive(Clone)]
-pub struct MetadataStorage {
+pub(crate) struct MetadataStorage {
     /// Holds `metadata.log`.
     pub disk: SimDisk,
     /// The content of `meta.properties`, which is written atomically.
@@ -51,18 +51,18 @@ pub struct MetadataStorage {
 }
 
 impl MetadataStorage {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         MetadataStorage { disk: SimDisk::new(seed), identity: Rc::default(), is_replacement: false }
     }
 
     /// Returns a copy for a later restore. The node must be stopped.
-    pub fn back_up(&mut self) -> Self {
+    pub(crate) fn back_up(&mut self) -> Self {
         let identity = Rc::new(RefCell::new(self.identity.borrow().clone()));
         MetadataStorage { disk: super::machine::copy_disk(&mut self.disk), identity, is_replacement: true }
     }
 
     /// The directory id, unless the node is rejoining the quorum.
-    pub fn settled_directory(&self) -> Option<Uuid> {
+    pub(crate) fn settled_directory(&self) -> Option<Uuid> {
         self.identity
             .borrow()
             .as_ref()

@@ -70,7 +70,7 @@ impl Shard {
     }
 
     /// The leader epoch of the partition's coordinator, if there is one.
-    pub fn coordinator_epoch(&self, id: TopicIdPartition) -> LeaderEpoch {
+    pub(crate) fn coordinator_epoch(&self, id: TopicIdPartition) -> LeaderEpoch {
         let partition = self.groups.coordinators.partition(id.partition.0);
         partition.map_or(LeaderEpoch::UNKNOWN, |partition| partition.leader_epoch)
     }

@@ -17,10 +17,10 @@ use super::content::{LogContent, StoredBatch};
 use crate::message::{Address, Message};
 
 /// The sender and the correlation id of a client request.
-pub type ClientRequest = (Address, u64);
+pub(crate) type ClientRequest = (Address, u64);
 
 #[derive(Debug)]
-pub enum Event {
+pub(crate) enum Event {
     /// A share partition delivered records, or handled an acknowledgement or a disconnect.
     Queue(crate::queues::ShareEvent),
     /// An outgoing message.
@@ -104,21 +104,21 @@ impl Event {
 }
 
 #[derive(Debug, Default)]
-pub struct EventQueue(RefCell<VecDeque<Event>>);
+pub(crate) struct EventQueue(RefCell<VecDeque<Event>>);
 
-pub type Events = Rc<EventQueue>;
+pub(crate) type Events = Rc<EventQueue>;
 
 impl EventQueue {
-    pub fn push(&self, event: Event) {
+    pub(crate) fn push(&self, event: Event) {
         self.0.borrow_mut().push_back(event);
     }
 
-    pub fn pop(&self) -> Option<Event> {
+    pub(crate) fn pop(&self) -> Option<Event> {
         self.0.borrow_mut().pop_front()
     }
 
     /// If the process is about to exit, drops the read and load errors that follow from that.
-    pub fn drop_secondary_errors(&self) {
+    pub(crate) fn drop_secondary_errors(&self) {
         let mut events = self.0.borrow_mut();
         if events.iter().any(|event| matches!(event, Event::Failed(_) | Event::Replaced)) {
             events

@@ -55,7 +55,7 @@ const LINGER_US: u64 = 200_000;
 
 /// The parameters of one process.
 #[derive(Debug, Clone, Copy)]
-pub struct ShardConfig {
+pub(crate) struct ShardConfig {
     pub broker_id: BrokerId,
     pub seed: u64,
     /// The size limits for replication to followers.
@@ -74,7 +74,7 @@ pub struct ShardConfig {
 /// Accepts a link that another broker opened.
 type LinkHandler = Box<dyn Fn(Rc<SimLink>)>;
 
-pub struct Shard {
+pub(crate) struct Shard {
     pub(super) disks: Disks,
     /// A mesh of one shard, in which every call runs immediately.
     pub(super) mesh: Mesh<Shard>,
@@ -174,14 +174,20 @@ impl Shard {
     }
 
     /// Registers a new connection to a peer that accepts frames of up to `max_frame_bytes`.
-    pub fn on_connected(&self, peer: BrokerId, connection: u64, max_frame_bytes: usize, cluster_id: Uuid) {
+    pub(crate) fn on_connected(
+        &self,
+        peer: BrokerId,
+        connection: u64,
+        max_frame_bytes: usize,
+        cluster_id: Uuid,
+    ) {
         self.peer_cluster_ids.borrow_mut().insert(peer, cluster_id);
         self.links.on_connected(peer, connection, max_frame_bytes);
         self.rpc.on_connected(peer, connection);
     }
 
     /// Fails the requests and links of a closed connection. Inbound links end after a delay.
-    pub fn on_disconnected(self: &Rc<Self>, peer: BrokerId, connection: u64) {
+    pub(crate) fn on_disconnected(self: &Rc<Self>, peer: BrokerId, connection: u64) {
         self.rpc.on_disconnected(peer, connection);
         for link in self.links.on_disconnected(peer, connection) {
             let shard = Rc::clone(self);
@@ -194,12 +200,12 @@ impl Shard {
 
     /// An attempt to connect to another broker failed. `is_refused` means that nothing listens at its
     /// address.
-    pub fn on_unreachable(&self, peer: BrokerId, is_refused: bool) {
+    pub(crate) fn on_unreachable(&self, peer: BrokerId, is_refused: bool) {
         self.links.on_unreachable(peer, is_refused);
     }
 
     /// Delivers traffic on a link, and hands a new link to the code that serves its purpose.
-    pub fn on_link_message(self: &Rc<Self>, from: BrokerId, message: LinkMessage) {
+    pub(crate) fn on_link_message(self: &Rc<Self>, from: BrokerId, message: LinkMessage) {
         let Some((link, purpose, number)) = self.links.on_message(from, message) else { return };
         if purpose == Purpose::Replication {
             let served = links::serve_leader(Rc::clone(self), link, number);
@@ -213,11 +219,11 @@ impl Shard {
         }
     }
 
-    pub fn emit(&self, event: Event) {
+    pub(crate) fn emit(&self, event: Event) {
         self.events.push(event);
     }
 
-    pub fn respond(&self, client: Address, correlation_id: u64, response: Response) {
+    pub(crate) fn respond(&self, client: Address, correlation_id: u64, response: Response) {
         self.emit(Event::Send(client, Message::Response(correlation_id, response)));
     }
 

@@ -36,7 +36,7 @@ pub(super) struct Incarnation {
 }
 
 impl Incarnation {
-    pub fn new(
+    pub(crate) fn new(
         config: ShardConfig,
         controller_config: ControllerConfig,
         disks: Disks,
@@ -50,7 +50,7 @@ impl Incarnation {
     }
 
     /// Runs until all tasks are blocked.
-    pub fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         self.pool.run_until_stalled();
     }
 
@@ -60,7 +60,7 @@ impl Incarnation {
 
     /// Starts the broker in the order of a real one: join the quorum and register, open the logs, then follow
     /// the metadata.
-    pub fn start(&self, config: StoreConfig) {
+    pub(crate) fn start(&self, config: StoreConfig) {
         let shard = self.shard.clone();
         self.spawn(async move {
             if let Err(error) = start::load(&shard, shard.disks.metadata.disk.clone()).await {
@@ -74,7 +74,7 @@ impl Incarnation {
     }
 
     /// Starts a read for a consumer, which completes with an `Event::Read`.
-    pub fn read(
+    pub(crate) fn read(
         &self,
         log: PartitionLog<SimDisk>,
         request: ClientRequest,
@@ -118,7 +118,7 @@ impl Incarnation {
 
     /// Starts the store's tick, retention, compaction and the scrub, unless the previous round is still
     /// running.
-    pub fn maintain(&self) {
+    pub(crate) fn maintain(&self) {
         if self.shard.store.get().is_none() || self.is_maintaining.replace(true) {
             return;
         }
@@ -137,7 +137,7 @@ impl Incarnation {
     }
 
     /// Starts to move a replica, unless the shard is starting or already moving one.
-    pub fn move_replica(&self, config: StoreConfig) {
+    pub(crate) fn move_replica(&self, config: StoreConfig) {
         if self.shard.replicas().broker_epoch().is_none() || self.is_moving.replace(true) {
             return;
         }
@@ -149,12 +149,12 @@ impl Incarnation {
     }
 
     /// Whether a move is in progress.
-    pub fn is_moving(&self) -> bool {
+    pub(crate) fn is_moving(&self) -> bool {
         self.is_moving.get()
     }
 
     /// Runs only the store's tick, which checks the free space.
-    pub fn check_free_space(&self) {
+    pub(crate) fn check_free_space(&self) {
         if self.shard.store.get().is_some() {
             let shard = self.shard.clone();
             self.spawn(async move {

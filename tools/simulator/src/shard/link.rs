@@ -19,7 +19,7 @@ use super::event::{Event, Events};
 use crate::message::{Address, LinkMessage, LinkPayload, Message};
 
 /// One end of a link.
-pub struct SimLink {
+pub(crate) struct SimLink {
     /// The broker at the other end.
     peer: BrokerId,
     /// The broker that opened the link.
@@ -108,7 +108,7 @@ struct Peer {
 }
 
 /// All links of a process.
-pub struct Links {
+pub(crate) struct Links {
     broker_id: BrokerId,
     /// The largest replication frame that this broker accepts.
     max_frame_bytes: usize,
@@ -122,7 +122,7 @@ pub struct Links {
 
 impl Links {
     /// Link numbers start at `first`, which must exceed those of the broker's earlier processes.
-    pub fn new(broker_id: BrokerId, max_frame_bytes: usize, first: u64, events: Events) -> Self {
+    pub(crate) fn new(broker_id: BrokerId, max_frame_bytes: usize, first: u64, events: Events) -> Self {
         Links {
             broker_id,
             max_frame_bytes,
@@ -136,7 +136,7 @@ impl Links {
 
     /// Registers a new connection to a peer that accepts frames of up to `max_frame_bytes`, and wakes the
     /// dialers.
-    pub fn on_connected(&self, peer: BrokerId, connection: u64, max_frame_bytes: usize) {
+    pub(crate) fn on_connected(&self, peer: BrokerId, connection: u64, max_frame_bytes: usize) {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(peer).or_default();
         if peer.newest < Some(connection) {
@@ -147,7 +147,7 @@ impl Links {
     }
 
     /// Fails all pending dials after a failed connection attempt.
-    pub fn on_unreachable(&self, peer: BrokerId, is_refused: bool) {
+    pub(crate) fn on_unreachable(&self, peer: BrokerId, is_refused: bool) {
         let kind = if is_refused { io::ErrorKind::ConnectionRefused } else { io::ErrorKind::TimedOut };
         if let Some(peer) = self.peers.borrow_mut().get_mut(&peer) {
             peer.dialers.drain(..).for_each(|dialer| drop(dialer.send(Err(kind.into()))));
@@ -156,7 +156,7 @@ impl Links {
 
     /// Closes the outbound links of a broken connection. Returns its inbound links, on which frames may still
     /// arrive.
-    pub fn on_disconnected(&self, peer: BrokerId, connection: u64) -> Vec<Rc<SimLink>> {
+    pub(crate) fn on_disconnected(&self, peer: BrokerId, connection: u64) -> Vec<Rc<SimLink>> {
         let mut peers = self.peers.borrow_mut();
         let state = peers.entry(peer).or_default();
         state.newest = state.newest.max(Some(connection));
@@ -178,13 +178,13 @@ impl Links {
     }
 
     /// Closes a link locally and removes it.
-    pub fn remove(&self, link: &SimLink) {
+    pub(crate) fn remove(&self, link: &SimLink) {
         link.close_locally();
         self.links.borrow_mut().remove(&(link.dialer, link.number));
     }
 
     /// Opens a link as soon as there is a connection. Fails if an attempt to connect fails first.
-    pub async fn dial(&self, node: BrokerId, purpose: Purpose) -> Result<Rc<SimLink>, LinkError> {
+    pub(crate) async fn dial(&self, node: BrokerId, purpose: Purpose) -> Result<Rc<SimLink>, LinkError> {
         // Dialing never completes immediately.
         yield_now().await;
         loop {
@@ -238,7 +238,11 @@ impl Links {
 
     /// Handles a message on a link. If it opens a new link, returns the link with its purpose and its local
     /// number.
-    pub fn on_message(&self, from: BrokerId, message: LinkMessage) -> Option<(Rc<SimLink>, Purpose, u64)> {
+    pub(crate) fn on_message(
+        &self,
+        from: BrokerId,
+        message: LinkMessage,
+    ) -> Option<(Rc<SimLink>, Purpose, u64)> {
         let LinkMessage { dialer, number, connection, payload } = message;
         let id = (dialer, number);
         if let LinkPayload::Opened { purpose, max_frame_bytes } = payload {

@@ -10,7 +10,7 @@ use super::event::Event;
 
 /// The expected state of one log.
 #[derive(Debug, Clone, Default)]
-pub struct LogModel {
+pub(crate) struct LogModel {
     /// Everything that was appended.
     pub appended: LogContent,
     /// The part that must survive a crash.
@@ -25,10 +25,10 @@ pub struct LogModel {
     pub last_high_watermark: (LeaderEpoch, Offset),
 }
 
-pub type LogModels = BTreeMap<TopicIdPartition, LogModel>;
+pub(crate) type LogModels = BTreeMap<TopicIdPartition, LogModel>;
 
 /// Applies an event to the models. Events for a deleted log are ignored.
-pub fn apply(models: &mut LogModels, event: &Event) {
+pub(crate) fn apply(models: &mut LogModels, event: &Event) {
     match event {
         Event::Created(id, content) => drop(models.insert(*id, LogModel::new(content))),
         Event::Deleted(id) => drop(models.remove(id)),
@@ -51,7 +51,7 @@ fn update(models: &mut LogModels, id: &TopicIdPartition, change: impl FnOnce(&mu
 
 impl LogModel {
     /// The model of a recovered or newly created log.
-    pub fn new(content: &LogContent) -> Self {
+    pub(crate) fn new(content: &LogContent) -> Self {
         LogModel {
             appended: content.clone(),
             durable: content.clone(),
@@ -79,7 +79,7 @@ impl LogModel {
         self.truncations += 1;
     }
 
-    pub fn advance_start(&mut self, to: Offset) {
+    pub(crate) fn advance_start(&mut self, to: Offset) {
         self.appended.advance_start(to);
         self.durable.advance_start(to);
     }
@@ -94,7 +94,7 @@ impl LogModel {
     }
 
     /// Compares the batches that were read at `from` with the model, and describes any mismatch.
-    pub fn read_mismatch(&self, from: Offset, batches: &[StoredBatch]) -> Option<String> {
+    pub(crate) fn read_mismatch(&self, from: Offset, batches: &[StoredBatch]) -> Option<String> {
         // The model omits batches below the log start offset, which only replicas can read.
         let start = self.appended.start();
         let batches = &batches[batches.partition_point(|batch| batch.span.end_offset <= start)..];
@@ -115,7 +115,7 @@ impl LogModel {
 
     /// Compares a recovered log with the model, and describes any mismatch. For a compacted log, only the
     /// offsets are compared; the oracle checks its records.
-    pub fn recovery_mismatch(&self, found: &LogContent, is_compacted: bool) -> Option<String> {
+    pub(crate) fn recovery_mismatch(&self, found: &LogContent, is_compacted: bool) -> Option<String> {
         if self.is_truncating {
             return None;
         }

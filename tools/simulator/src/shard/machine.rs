@@ -51,7 +51,7 @@ pub(super) fn copy_disk(disk: &mut SimDisk) -> SimDisk {
 }
 
 /// A broker's disks, and the shard that currently runs on them, if any.
-pub struct Machine {
+pub(crate) struct Machine {
     disk: SimDisk,
     metadata: MetadataStorage,
     controller_config: ControllerConfig,
@@ -74,7 +74,12 @@ pub struct Machine {
 
 impl Machine {
     /// Creates a machine with empty disks. Its size limits are small and random.
-    pub fn new(broker_id: BrokerId, profile: &Profile, settings: &Settings, random: &mut Random) -> Self {
+    pub(crate) fn new(
+        broker_id: BrokerId,
+        profile: &Profile,
+        settings: &Settings,
+        random: &mut Random,
+    ) -> Self {
         let mut one_of = |sizes: &[usize]| *random.pick(sizes).expect("the list is not empty");
         let mut config = StoreConfig::new(data_dir(), 0, 1, Uuid::from_u128(1));
         config.journal.file_bytes = one_of(&[32 << 10, 64 << 10, 256 << 10]) as u64;
@@ -143,17 +148,17 @@ impl Machine {
     }
 
     /// Enables tiered storage if `bucket` is set.
-    pub fn with_bucket(self, bucket: Option<SimBucket>) -> Self {
+    pub(crate) fn with_bucket(self, bucket: Option<SimBucket>) -> Self {
         Machine { bucket, ..self }
     }
 
     /// The largest replication frame that this broker accepts.
-    pub fn max_frame_bytes(&self) -> usize {
+    pub(crate) fn max_frame_bytes(&self) -> usize {
         self.shard_config.max_frame_bytes
     }
 
     /// Creates the executor and the shard of a new process.
-    pub fn boot(&mut self, seed: u64, conditions: Conditions) {
+    pub(crate) fn boot(&mut self, seed: u64, conditions: Conditions) {
         let timers = Timers::new(seed, self.max_sync_us, conditions);
         let log_timers = timers.clone();
         self.disk.set_latency(move |op| log_timers.disk_operation(op));
@@ -182,54 +187,54 @@ impl Machine {
     }
 
     /// The shard of the current process.
-    pub fn shard(&self) -> &Rc<Shard> {
+    pub(crate) fn shard(&self) -> &Rc<Shard> {
         &self.incarnation().shard
     }
 
     /// Sets the process's clocks.
-    pub fn set_now(&self, now: Now) {
+    pub(crate) fn set_now(&self, now: Now) {
         self.shard().now.set(now);
     }
 
     /// Starts the broker. [`Event::Opened`] reports when it is registered and its store is open.
-    pub fn start(&self) {
+    pub(crate) fn start(&self) {
         self.incarnation().start(self.config.clone());
     }
 
     /// The ids of all local logs.
-    pub fn log_ids(&self) -> Vec<TopicIdPartition> {
+    pub(crate) fn log_ids(&self) -> Vec<TopicIdPartition> {
         self.models.keys().copied().collect()
     }
 
     /// Returns a log if it exists and the store is open.
-    pub fn log(&self, id: TopicIdPartition) -> Option<PartitionLog<SimDisk>> {
+    pub(crate) fn log(&self, id: TopicIdPartition) -> Option<PartitionLog<SimDisk>> {
         self.models.get(&id)?;
         self.incarnation.as_ref()?.shard.store.get()?.partition(&id)
     }
 
-    pub fn model(&self, id: TopicIdPartition) -> Option<&LogModel> {
+    pub(crate) fn model(&self, id: TopicIdPartition) -> Option<&LogModel> {
         self.models.get(&id)
     }
 
-    pub fn model_mut(&mut self, id: TopicIdPartition) -> Option<&mut LogModel> {
+    pub(crate) fn model_mut(&mut self, id: TopicIdPartition) -> Option<&mut LogModel> {
         self.models.get_mut(&id)
     }
 
     /// The local start offset of a log, or the one that it had when its broker crashed.
-    pub fn last_local_start(&self, id: TopicIdPartition) -> Option<Offset> {
+    pub(crate) fn last_local_start(&self, id: TopicIdPartition) -> Option<Offset> {
         self.log(id)
             .map(|log| log.local_start_offset())
             .or(self.models.get(&id).map(|model| model.appended.start()))
     }
 
     /// The content that the store has reported as durable.
-    pub fn durable(&self, id: TopicIdPartition) -> Option<&LogContent> {
+    pub(crate) fn durable(&self, id: TopicIdPartition) -> Option<&LogContent> {
         self.models.get(&id).map(|model| &model.durable)
     }
 
     /// Starts a consumer's read of `from..upper`, optionally with the aborted transactions. [`Event::Read`]
     /// delivers the result.
-    pub fn read(
+    pub(crate) fn read(
         &self,
         id: TopicIdPartition,
         request: ClientRequest,
@@ -243,25 +248,25 @@ impl Machine {
     }
 
     /// Starts a round of log maintenance.
-    pub fn maintain(&mut self, now: Now) {
+    pub(crate) fn maintain(&mut self, now: Now) {
         self.disk.set_time(now.wall.0);
         self.incarnation().maintain();
     }
 
     /// Starts to move a replica to another data directory, if the broker is running.
-    pub fn move_replica(&self) {
+    pub(crate) fn move_replica(&self) {
         if let Some(incarnation) = &self.incarnation {
             incarnation.move_replica(self.config.clone());
         }
     }
 
     /// Whether a move between directories is in progress.
-    pub fn is_moving(&self) -> bool {
+    pub(crate) fn is_moving(&self) -> bool {
         self.incarnation.as_ref().is_some_and(Incarnation::is_moving)
     }
 
     /// Applies the current time and disk conditions.
-    pub fn update(&mut self, conditions: Conditions) {
+    pub(crate) fn update(&mut self, conditions: Conditions) {
         let Some(incarnation) = &self.incarnation else { return };
         incarnation.shard.timers.update(conditions);
         if self.is_full != conditions.is_full {
@@ -277,12 +282,12 @@ impl Machine {
     }
 
     /// The deadline of the shard's next timer.
-    pub fn next_due_us(&self) -> Option<u64> {
+    pub(crate) fn next_due_us(&self) -> Option<u64> {
         self.incarnation.as_ref()?.shard.timers.next_due_us()
     }
 
     /// Runs until all tasks are blocked. [`Machine::next_event`] returns the resulting events.
-    pub fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         if let Some(incarnation) = &mut self.incarnation {
             incarnation.run();
             incarnation.shard.events.drop_secondary_errors();
@@ -291,7 +296,7 @@ impl Machine {
 
     /// Returns the shard's next event after applying it to the log models. An event that contradicts them, or
     /// a failure that no fault explains, becomes a violation.
-    pub fn next_event(&mut self) -> Option<Event> {
+    pub(crate) fn next_event(&mut self) -> Option<Event> {
         let event = self.incarnation.as_ref()?.shard.events.pop()?;
         log_model::apply(&mut self.models, &event);
         Some(match event {
@@ -322,7 +327,7 @@ impl Machine {
     }
 
     /// Advances the model to the log's local start offset, and returns that offset.
-    pub fn update_log_start(&mut self, id: TopicIdPartition) -> Option<Offset> {
+    pub(crate) fn update_log_start(&mut self, id: TopicIdPartition) -> Option<Offset> {
         let start = self.log(id)?.local_start_offset();
         self.models.get_mut(&id)?.advance_start(start);
         Some(start)
@@ -356,18 +361,18 @@ impl Machine {
 
     /// Makes the log disk fail after `after` more operations of kind `op`. A process that writes to it must
     /// then exit.
-    pub fn fail_disk(&mut self, op: SimOp, after: u64) {
+    pub(crate) fn fail_disk(&mut self, op: SimOp, after: u64) {
         self.disk.fail_after(op, after);
         self.is_disk_failing = true;
     }
 
     /// Whether [`Machine::fail_disk`] is in effect.
-    pub fn is_disk_failing(&self) -> bool {
+    pub(crate) fn is_disk_failing(&self) -> bool {
         self.is_disk_failing
     }
 
     /// Simulates a crash or a power failure, in which an arbitrary subset of the unsynced sectors survives.
-    pub fn crash(&mut self, seed: u64) {
+    pub(crate) fn crash(&mut self, seed: u64) {
         // A new log start offset may be durable before it is reported.
         for id in self.log_ids() {
             let start = self.log(id).map(|log| log.local_start_offset());
@@ -382,7 +387,7 @@ impl Machine {
     }
 
     /// Replaces the log disk with an empty one, and the metadata too if the node `loses_metadata`.
-    pub fn wipe(&mut self, seed: u64, loses_metadata: bool) {
+    pub(crate) fn wipe(&mut self, seed: u64, loses_metadata: bool) {
         if loses_metadata {
             self.metadata = MetadataStorage::new(!seed);
             self.metadata.is_replacement = true;
@@ -394,13 +399,13 @@ impl Machine {
     }
 
     /// Copies the disks of a stopped node.
-    pub fn back_up(&mut self) {
+    pub(crate) fn back_up(&mut self) {
         let (logs, metadata) = (copy_disk(&mut self.disk), self.metadata.back_up());
         self.backup = Some(Backup { logs, metadata, models: self.models.clone() });
     }
 
     /// A node with a copy of the disks of this stopped one, and the same bucket.
-    pub fn duplicate(&mut self) -> Machine {
+    pub(crate) fn duplicate(&mut self) -> Machine {
         Machine {
             disk: copy_disk(&mut self.disk),
             metadata: self.metadata.back_up(),
@@ -417,12 +422,12 @@ impl Machine {
     }
 
     /// Whether there is a backup that has not been restored yet.
-    pub fn has_backup(&self) -> bool {
+    pub(crate) fn has_backup(&self) -> bool {
         self.backup.is_some()
     }
 
     /// Restores the backup of a stopped node.
-    pub fn restore(&mut self) {
+    pub(crate) fn restore(&mut self) {
         if let Some(backup) = self.backup.take() {
             (self.disk, self.metadata, self.models) = (backup.logs, backup.metadata, backup.models);
             // The broker will repair the restored compacted logs.
@@ -431,24 +436,24 @@ impl Machine {
     }
 
     /// See [`MetadataStorage::settled_directory`].
-    pub fn settled_directory(&self) -> Option<Uuid> {
+    pub(crate) fn settled_directory(&self) -> Option<Uuid> {
         self.metadata.settled_directory()
     }
 
     /// Whether files were damaged, and the logs have not been found intact since.
-    pub fn is_damaged(&self) -> bool {
+    pub(crate) fn is_damaged(&self) -> bool {
         self.damage_count.get() > 0
     }
 
     /// See [`damage::damage_file`].
-    pub fn damage_file(&mut self, random: &mut Random, is_relied_on: bool) -> String {
+    pub(crate) fn damage_file(&mut self, random: &mut Random, is_relied_on: bool) -> String {
         self.damage_count.set(self.damage_count.get() + 1);
         damage::damage_file(&self.disk, is_relied_on, random)
     }
 
     /// Flips a bit of a batch below `end`. Returns the offsets that become suspect, which are those between
     /// the batch's neighbors. Does nothing if they overlap `except`.
-    pub fn flip_in_batch(
+    pub(crate) fn flip_in_batch(
         &mut self,
         id: TopicIdPartition,
         end: Offset,

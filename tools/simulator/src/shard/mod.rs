@@ -42,8 +42,8 @@ mod transactions;
 mod voters;
 mod znodes;
 
-pub use content::{LogContent, StoredBatch};
-pub use event::{ClientRequest, Event};
-pub use host::Shard;
-pub use machine::Machine;
-pub use timers::{Conditions, Timers};
+pub(crate) use content::{LogContent, StoredBatch};
+pub(crate) use event::{ClientRequest, Event};
+pub(crate) use host::Shard;
+pub(crate) use machine::Machine;
+pub(crate) use timers::{Conditions, Timers};

@@ -31,12 +31,12 @@ impl Default for ShareState {
 
 impl Shard {
     /// The sessions of share consumers.
-    pub fn share_sessions(&self) -> &ShareSessions {
+    pub(crate) fn share_sessions(&self) -> &ShareSessions {
         &self.share.sessions
     }
 
     /// The virtual time.
-    pub fn virtual_us(&self) -> u64 {
+    pub(crate) fn virtual_us(&self) -> u64 {
         self.timers.now_us()
     }
 }

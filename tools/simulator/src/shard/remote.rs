@@ -10,7 +10,7 @@ use coord::coordinator::{Now, OutputOf};
 use coord::remote::{Catalog, CatalogRecord};
 use protocol::ErrorCode;
 use storage::config::Tiering;
-use storage::partition::cleanup::cleaner::{CleanerConfig};
+use storage::partition::cleanup::cleaner::CleanerConfig;
 use storage::{LogConfig, PartitionLog, ReadError};
 
 use super::incarnation::read_up_to;

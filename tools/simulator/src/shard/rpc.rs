@@ -16,7 +16,7 @@ use crate::message::{Address, Message};
 type PendingCall = ((BrokerId, u64), oneshot::Sender<Bytes>);
 
 /// Sends requests to other brokers and matches their responses.
-pub struct PeerRpc {
+pub(crate) struct PeerRpc {
     connections: RefCell<BTreeMap<BrokerId, u64>>,
     /// The newest connection to each broker that has ended. Its opening may be reported later.
     closed: RefCell<BTreeMap<BrokerId, u64>>,
@@ -28,7 +28,7 @@ pub struct PeerRpc {
 
 impl PeerRpc {
     /// Correlation ids start at `first`, which must exceed those of the broker's earlier processes.
-    pub fn new(first: u64, events: Events) -> Self {
+    pub(crate) fn new(first: u64, events: Events) -> Self {
         PeerRpc {
             connections: RefCell::default(),
             closed: RefCell::default(),
@@ -38,7 +38,7 @@ impl PeerRpc {
         }
     }
 
-    pub fn on_connected(&self, peer: BrokerId, connection: u64) {
+    pub(crate) fn on_connected(&self, peer: BrokerId, connection: u64) {
         if self.closed.borrow().get(&peer).is_some_and(|closed| connection <= *closed) {
             return;
         }
@@ -48,7 +48,7 @@ impl PeerRpc {
     }
 
     /// Fails the requests that are in flight on a closed connection.
-    pub fn on_disconnected(&self, peer: BrokerId, connection: u64) {
+    pub(crate) fn on_disconnected(&self, peer: BrokerId, connection: u64) {
         let mut closed = self.closed.borrow_mut();
         let newest = closed.entry(peer).or_default();
         *newest = connection.max(*newest);
@@ -57,7 +57,7 @@ impl PeerRpc {
     }
 
     /// Sends a request and waits for its response.
-    pub async fn call(&self, peer: BrokerId, frame: Bytes) -> Result<Bytes, LinkError> {
+    pub(crate) async fn call(&self, peer: BrokerId, frame: Bytes) -> Result<Bytes, LinkError> {
         let connection = self.connections.borrow().get(&peer).copied().ok_or(LinkError::Closed)?;
         let correlation_id = self.next_correlation_id.replace(self.next_correlation_id.get() + 1);
         let (sender, receiver) = oneshot::channel();
@@ -70,14 +70,14 @@ impl PeerRpc {
     }
 
     /// Responds to a request. The response is dropped if the request's connection has broken.
-    pub fn respond(&self, peer: BrokerId, connection: u64, correlation_id: u64, frame: Bytes) {
+    pub(crate) fn respond(&self, peer: BrokerId, connection: u64, correlation_id: u64, frame: Bytes) {
         if self.connections.borrow().get(&peer) == Some(&connection) {
             self.events
                 .push(Event::Send(Address::Broker(peer), Message::RpcResponse { correlation_id, frame }));
         }
     }
 
-    pub fn on_response(&self, correlation_id: u64, frame: Bytes) {
+    pub(crate) fn on_response(&self, correlation_id: u64, frame: Bytes) {
         if let Some((_, pending)) = self.pending.borrow_mut().remove(&correlation_id) {
             // The caller may have stopped waiting.
             let _ = pending.send(frame);

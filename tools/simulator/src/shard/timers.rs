@@ -13,7 +13,7 @@ use crate::random::Random;
 
 /// The current time, and the state of a node's disk.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Conditions {
+pub(crate) struct Conditions {
     pub now_us: u64,
     /// Whether writes and syncs have a very high latency.
     pub is_slow: bool,
@@ -21,7 +21,7 @@ pub struct Conditions {
     pub is_full: bool,
 }
 
-pub struct Timers {
+pub(crate) struct Timers {
     conditions: Cell<Conditions>,
     sleepers: RefCell<BTreeMap<(u64, u64), oneshot::Sender<()>>>,
     next_sleeper: Cell<u64>,
@@ -31,7 +31,7 @@ pub struct Timers {
 }
 
 impl Timers {
-    pub fn new(seed: u64, max_sync_us: u64, conditions: Conditions) -> Rc<Self> {
+    pub(crate) fn new(seed: u64, max_sync_us: u64, conditions: Conditions) -> Rc<Self> {
         Rc::new(Timers {
             conditions: Cell::new(conditions),
             sleepers: RefCell::default(),
@@ -42,7 +42,7 @@ impl Timers {
     }
 
     /// Advances time, and fires the timers that are due.
-    pub fn update(&self, conditions: Conditions) {
+    pub(crate) fn update(&self, conditions: Conditions) {
         self.conditions.set(conditions);
         let mut sleepers = self.sleepers.borrow_mut();
         while let Some(first) = sleepers.first_entry().filter(|first| first.key().0 <= conditions.now_us) {
@@ -51,12 +51,12 @@ impl Timers {
     }
 
     /// Virtual time, µs.
-    pub fn now_us(&self) -> u64 {
+    pub(crate) fn now_us(&self) -> u64 {
         self.conditions.get().now_us
     }
 
     /// The deadline of the next timer.
-    pub fn next_due_us(&self) -> Option<u64> {
+    pub(crate) fn next_due_us(&self) -> Option<u64> {
         let mut sleepers = self.sleepers.borrow_mut();
         // Many timers are canceled before they fire.
         while let Some(canceled) = sleepers.first_entry().filter(|first| first.get().is_canceled()) {
@@ -65,7 +65,7 @@ impl Timers {
         sleepers.keys().next().map(|(due_us, _)| *due_us)
     }
 
-    pub fn sleep(&self, us: u64) -> LocalBoxFuture<'static, ()> {
+    pub(crate) fn sleep(&self, us: u64) -> LocalBoxFuture<'static, ()> {
         let (wake, woken) = oneshot::channel();
         let number = self.next_sleeper.replace(self.next_sleeper.get() + 1);
         self.sleepers.borrow_mut().insert((self.conditions.get().now_us + us, number), wake);
@@ -73,12 +73,12 @@ impl Timers {
     }
 
     /// Sleeps for the latency of one operation on `metadata.log`, whose writes include a sync.
-    pub fn write_through_operation(&self, op: SimOp) -> LocalBoxFuture<'static, ()> {
+    pub(crate) fn write_through_operation(&self, op: SimOp) -> LocalBoxFuture<'static, ()> {
         self.disk_operation(if op == SimOp::Write { SimOp::Sync } else { op })
     }
 
     /// Sleeps for the latency of one disk operation.
-    pub fn disk_operation(&self, op: SimOp) -> LocalBoxFuture<'static, ()> {
+    pub(crate) fn disk_operation(&self, op: SimOp) -> LocalBoxFuture<'static, ()> {
         let is_slow = self.conditions.get().is_slow;
         let random = &mut *self.random.borrow_mut();
         let us = match op {

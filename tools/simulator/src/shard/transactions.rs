@@ -33,7 +33,7 @@ pub(super) fn transaction_config(first_epoch: i16, planted: Planted) -> Transact
 
 impl Shard {
     /// Handles a request from another broker, and responds on the same connection.
-    pub fn on_rpc_request(
+    pub(crate) fn on_rpc_request(
         self: &Rc<Self>,
         from: BrokerId,
         connection: u64,
@@ -48,7 +48,7 @@ impl Shard {
     }
 
     /// The state of an ongoing or prepared transaction of this shard's coordinators, if any.
-    pub fn open_transaction(&self) -> Option<TransactionState> {
+    pub(crate) fn open_transaction(&self) -> Option<TransactionState> {
         let mut open = None;
         let is_open =
             |state: &TransactionState| *state == TransactionState::Ongoing || state.prepared().is_some();

@@ -33,7 +33,7 @@ pub(super) fn znode_settings(planted: Planted) -> ZnodeSettings {
 
 impl Shard {
     /// Passes the traffic of a ZooKeeper client to the tree.
-    pub fn on_znode_traffic(self: &Rc<Self>, client: usize, number: u64, traffic: ZnodeTraffic) {
+    pub(crate) fn on_znode_traffic(self: &Rc<Self>, client: usize, number: u64, traffic: ZnodeTraffic) {
         let connection = ConnectionId((client as u64) << NUMBER_BITS | number);
         let deliver = |incoming| leader::handle_event(self, connection, incoming);
         match traffic {

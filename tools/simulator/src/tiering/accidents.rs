@@ -29,7 +29,7 @@ const COPY_DURATION_US: u64 = 8_000_000;
 const DETECTION_US: u64 = 40_000_000;
 
 /// A copy of all disks of a cluster.
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     world: World,
     lease_epoch: u64,
     /// When the copy was started, if it was.

@@ -13,11 +13,11 @@ use crate::random::Random;
 use crate::shard::Timers;
 
 /// A shared handle to the bucket, which outlives its clusters.
-pub type SimBucket = Rc<RefCell<Objects>>;
+pub(crate) type SimBucket = Rc<RefCell<Objects>>;
 
 /// The bucket's objects, and the state of the checks on them.
 #[derive(Default)]
-pub struct Objects {
+pub(crate) struct Objects {
     pub(super) stored: BTreeMap<String, Bytes>,
     /// Delayed writes, with the time in µs at which each takes effect.
     delayed_writes: Vec<(u64, String, Bytes)>,
@@ -87,7 +87,7 @@ impl Objects {
     }
 
     /// Whether a fault has destroyed something that the newest point needs.
-    pub fn has_damage(&self) -> bool {
+    pub(crate) fn has_damage(&self) -> bool {
         self.newest_damaged().is_some()
     }
 
@@ -150,7 +150,7 @@ pub(super) fn file_name(name: &str) -> &str {
 
 /// One process's access to the bucket.
 #[derive(Clone)]
-pub struct BucketClient {
+pub(crate) struct BucketClient {
     bucket: SimBucket,
     /// `None` for the checks, whose requests succeed immediately.
     timers: Option<Rc<Timers>>,
@@ -158,7 +158,7 @@ pub struct BucketClient {
 }
 
 impl BucketClient {
-    pub fn new(bucket: &SimBucket, timers: Option<Rc<Timers>>, seed: u64) -> Self {
+    pub(crate) fn new(bucket: &SimBucket, timers: Option<Rc<Timers>>, seed: u64) -> Self {
         BucketClient { bucket: Rc::clone(bucket), timers, random: Rc::new(Random::new(seed).into()) }
     }
 

@@ -14,7 +14,7 @@ use crate::shard::StoredBatch;
 
 /// The committed manifests of each generation.
 #[derive(Debug, Default)]
-pub struct Manifests(BTreeMap<u64, Vec<Manifest>>);
+pub(crate) struct Manifests(BTreeMap<u64, Vec<Manifest>>);
 
 impl Manifests {
     /// The earlier versions of a manifest that have fewer records.
@@ -29,7 +29,7 @@ impl Manifests {
     }
 
     /// Records the manifests of a committed batch, and checks that their writer and offsets never decrease.
-    pub fn on_committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
+    pub(crate) fn on_committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
             if let CatalogRecord::Manifest(_, Some(new)) =

@@ -8,19 +8,19 @@ mod catalog;
 mod points;
 mod restore;
 
-pub use accidents::Snapshot;
-pub use bucket::{BucketClient, SimBucket};
-pub use catalog::Manifests;
-pub use restore::Predecessor;
+pub(crate) use accidents::Snapshot;
+pub(crate) use bucket::{BucketClient, SimBucket};
+pub(crate) use catalog::Manifests;
+pub(crate) use restore::Predecessor;
 
 use super::random::Random;
 
 /// The name prefix of cloned topics, which clients do not see.
-pub const CLONE_PREFIX: &str = "clone-";
+pub(crate) const CLONE_PREFIX: &str = "clone-";
 
 /// The parameters of a run with tiered topics.
 #[derive(Debug, Clone, Copy)]
-pub struct TieringProfile {
+pub(crate) struct TieringProfile {
     /// Whether `t0` is compacted.
     pub compacts: bool,
     /// Whether a share group consumes.
@@ -33,7 +33,7 @@ pub struct TieringProfile {
 
 impl TieringProfile {
     /// Generates the parameters of the first cluster.
-    pub fn generate(random: &mut Random) -> Self {
+    pub(crate) fn generate(random: &mut Random) -> Self {
         let kind = random.below(5);
         TieringProfile {
             compacts: kind < 2,

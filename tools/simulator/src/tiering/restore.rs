@@ -11,7 +11,7 @@ use crate::shard::LogContent;
 use crate::world::World;
 
 /// The cluster whose backup is restored.
-pub struct Predecessor {
+pub(crate) struct Predecessor {
     world: World,
     /// The number of events for which the old cluster keeps running, if it was only presumed lost.
     events_left: u64,

@@ -8,7 +8,7 @@ use super::model::{Model, without_times};
 use crate::shard::{LogContent, StoredBatch};
 
 /// The data that a session writes, which identifies the session and the request.
-pub fn stamp(session: i64, xid: i32) -> Vec<u8> {
+pub(crate) fn stamp(session: i64, xid: i32) -> Vec<u8> {
     [&session.to_be_bytes()[..], &xid.to_be_bytes()].concat()
 }
 
@@ -19,7 +19,7 @@ fn read_stamp(data: &[u8]) -> Option<(i64, i32)> {
 
 /// A request and its response.
 #[derive(Debug)]
-pub struct Answer<'a> {
+pub(crate) struct Answer<'a> {
     pub session: i64,
     pub request: Request<'a>,
     /// The last committed zxid when the request was sent.
@@ -30,7 +30,7 @@ pub struct Answer<'a> {
 
 /// The committed states of the tree. The errors of its methods describe violations.
 #[derive(Debug)]
-pub struct ZnodeHistory {
+pub(crate) struct ZnodeHistory {
     /// The tree after each zxid.
     states: BTreeMap<i64, Model>,
     /// The highest zxid that may be exposed to clients.
@@ -57,7 +57,7 @@ impl Default for ZnodeHistory {
 
 impl ZnodeHistory {
     /// The zxid of the last committed transaction.
-    pub fn last_zxid(&self) -> i64 {
+    pub(crate) fn last_zxid(&self) -> i64 {
         self.states.last_key_value().map_or(0, |(zxid, _)| *zxid)
     }
 
@@ -73,17 +73,17 @@ impl ZnodeHistory {
     }
 
     /// The stat of a znode as of a zxid that a client has received.
-    pub fn stat(&self, path: &str, zxid: i64) -> Result<Option<Stat>, String> {
+    pub(crate) fn stat(&self, path: &str, zxid: i64) -> Result<Option<Stat>, String> {
         Ok(self.state_at(zxid)?.stat(path).ok())
     }
 
     /// Whether a session has begun and not ended.
-    pub fn is_alive(&self, session: i64) -> bool {
+    pub(crate) fn is_alive(&self, session: i64) -> bool {
         self.latest().sessions.contains(&session)
     }
 
     /// Checks and records the next committed transaction.
-    pub fn on_committed(&mut self, batch: &StoredBatch, now_us: u64) -> Result<(), String> {
+    pub(crate) fn on_committed(&mut self, batch: &StoredBatch, now_us: u64) -> Result<(), String> {
         let zxid = batch.span.base_offset.0 + 1;
         let mut state = self.latest().clone();
         state.replay(batch);
@@ -112,13 +112,13 @@ impl ZnodeHistory {
 
     /// Sets the earliest expiry of a session after the leader has responded to it, or 0 if the client closes
     /// it.
-    pub fn set_earliest_expiry(&mut self, session: i64, until_us: u64) {
+    pub(crate) fn set_earliest_expiry(&mut self, session: i64, until_us: u64) {
         self.earliest_expiry_us.insert(session, until_us);
     }
 
     /// Checks that a response matches the model at its zxid, and that a write had the model's effect. Writes
     /// and `sync` must also see everything that was committed before they were sent.
-    pub fn check_response(&self, exchange: &Answer<'_>) -> Result<(), String> {
+    pub(crate) fn check_response(&self, exchange: &Answer<'_>) -> Result<(), String> {
         let is_write = matches!(exchange.request, Request::Op(_) | Request::Multi(_) | Request::Close);
         let has_changed = match &exchange.reply {
             Ok(Reply::Multi(results)) => !matches!(results[..], [OpResult::Error(_), ..]),
@@ -147,7 +147,7 @@ impl ZnodeHistory {
 
     /// Checks mutual exclusion when a session acquires the lock at `zxid`. It holds the lock until `node` is
     /// deleted.
-    pub fn on_lock_acquired(&mut self, node: &str, zxid: i64) -> Result<(), String> {
+    pub(crate) fn on_lock_acquired(&mut self, node: &str, zxid: i64) -> Result<(), String> {
         for (other, since) in self.holders.iter().filter(|(other, _)| *other != node) {
             let nodes = &self.state_at(zxid.max(*since))?.nodes;
             if nodes.contains_key(other) && nodes.contains_key(node) {
@@ -159,7 +159,7 @@ impl ZnodeHistory {
     }
 
     /// Whether a replica's committed log, compacted or not, replays to the latest tree.
-    pub fn matches_log(&self, content: &LogContent) -> bool {
+    pub(crate) fn matches_log(&self, content: &LogContent) -> bool {
         let mut model = Model::default();
         let batches = content.batches_from(content.start()).iter();
         batches

@@ -13,7 +13,7 @@ use crate::shard::StoredBatch;
 
 /// A znode without its timestamps and ACL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Node {
+pub(crate) struct Node {
     pub data: Vec<u8>,
     pub created: i64,
     pub modified: i64,
@@ -25,7 +25,7 @@ pub struct Node {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Model {
+pub(crate) struct Model {
     pub nodes: BTreeMap<String, Node>,
     pub sessions: BTreeSet<i64>,
 }
@@ -38,7 +38,7 @@ impl Default for Model {
 
 impl Model {
     /// Applies a batch of `__znodes`.
-    pub fn replay(&mut self, batch: &StoredBatch) {
+    pub(crate) fn replay(&mut self, batch: &StoredBatch) {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
             let record = ZnodeRecord::decode(record.key.unwrap_or_default(), record.value);
@@ -65,7 +65,7 @@ impl Model {
     }
 
     /// Executes a session's request as the transaction `zxid`.
-    pub fn execute(
+    pub(crate) fn execute(
         &mut self,
         request: &Request<'_>,
         session: i64,
@@ -167,7 +167,7 @@ impl Model {
     }
 
     /// The stat of a znode, without timestamps.
-    pub fn stat(&self, path: &str) -> Result<Stat, ErrorCode> {
+    pub(crate) fn stat(&self, path: &str) -> Result<Stat, ErrorCode> {
         let (node, children) = (self.node(path)?, self.children(path).count() as i32);
         Ok(Stat {
             czxid: node.created,
@@ -184,7 +184,7 @@ impl Model {
 }
 
 /// Clears the timestamps of a reply, for comparison with the model.
-pub fn without_times(mut reply: Reply<'_>) -> Reply<'_> {
+pub(crate) fn without_times(mut reply: Reply<'_>) -> Reply<'_> {
     let clear = |stat: &mut Stat| (stat.ctime, stat.mtime) = (0, 0);
     match &mut reply {
         Reply::Stat(stat) | Reply::Data(_, stat) | Reply::Children(_, stat) => clear(stat),

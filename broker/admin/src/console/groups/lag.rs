@@ -18,12 +18,12 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 const CONCURRENT_DESCRIBES: usize = 16;
 
 /// The partitions that a group reads, with their committed offsets.
-pub type Progress = BTreeMap<TopicPartition, Option<i64>>;
+pub(crate) type Progress = BTreeMap<TopicPartition, Option<i64>>;
 /// The lag of each partition, if it is known.
-pub type Lags = BTreeMap<TopicPartition, Option<i64>>;
+pub(crate) type Lags = BTreeMap<TopicPartition, Option<i64>>;
 
 /// The partitions that have a committed offset or are assigned.
-pub fn progress(group: Option<&GroupDescription>, committed: &CommittedOffsets) -> Progress {
+pub(crate) fn progress(group: Option<&GroupDescription>, committed: &CommittedOffsets) -> Progress {
     let assigned = group.into_iter().flat_map(GroupDescription::assigned).map(|partition| (partition, None));
     assigned
         .chain(committed.iter().map(|(partition, commit)| (partition.clone(), Some(commit.offset))))
@@ -31,25 +31,25 @@ pub fn progress(group: Option<&GroupDescription>, committed: &CommittedOffsets) 
 }
 
 /// Computes the lag of each partition. Without a committed offset, it is measured from the log start offset.
-pub fn lags(mut progress: Progress, logs: &BTreeMap<TopicPartition, LogRange>) -> Lags {
+pub(crate) fn lags(mut progress: Progress, logs: &BTreeMap<TopicPartition, LogRange>) -> Lags {
     for (partition, offset) in &mut progress {
         *offset = logs.get(partition).map(|log| log.lag(offset.unwrap_or(log.start)));
     }
     progress
 }
 
-pub fn total(lags: &Lags) -> i64 {
+pub(crate) fn total(lags: &Lags) -> i64 {
     lags.values().flatten().sum()
 }
 
 /// Whether [`total`] covers all partitions.
-pub fn is_complete(lags: &Lags) -> bool {
+pub(crate) fn is_complete(lags: &Lags) -> bool {
     lags.values().all(Option::is_some)
 }
 
 /// The lags of each group whose coordinator responds, by group id. Lag is only known for the topics in
 /// `view`.
-pub async fn fetch_lags(
+pub(crate) async fn fetch_lags(
     client: &Client<'_>,
     view: &MetadataView,
     groups: &[&GroupListing],
@@ -81,7 +81,7 @@ pub async fn fetch_lags(
 }
 
 /// Samples the watched groups and expires idle caches. Never returns.
-pub async fn run_sampler(admin: &Admin) {
+pub(crate) async fn run_sampler(admin: &Admin) {
     loop {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         admin.topics.expire();
@@ -95,7 +95,7 @@ pub async fn run_sampler(admin: &Admin) {
 }
 
 /// The lags of a group in all topics.
-pub async fn sample(admin: &Admin, id: &str) -> Option<Lags> {
+pub(crate) async fn sample(admin: &Admin, id: &str) -> Option<Lags> {
     let operator = Operator::node(admin);
     let GroupDescription { id, kind, state, coordinator, .. } =
         operator.client().describe_group(id).await.ok()?;

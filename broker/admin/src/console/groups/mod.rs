@@ -16,7 +16,7 @@ use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 
 /// `GET /v1/groups`: `search`, `state`, `from`, `limit`
-pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let window = PageRequest::from_query(&request.query)?;
     let view = operator.view().await?;
     let client = operator.client();
@@ -34,7 +34,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
 }
 
 /// `GET /v1/topics/TOPIC/groups`: the groups that read the topic, with their lag in it; `from`, `limit`
-pub async fn list_for_topic(
+pub(crate) async fn list_for_topic(
     operator: Operator<'_>,
     request: &Request,
     name: &str,
@@ -68,7 +68,7 @@ fn listing_json(group: &kafka_client::GroupListing, lags: Option<&lag::Lags>) ->
 }
 
 /// `GET /v1/group?id=…`: members, committed offsets and lag; `from` and `limit` select the offsets
-pub async fn describe(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn describe(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let id = request.query.required("id")?;
     let window = PageRequest::from_query(&request.query)?;
     let (Operator { admin, caller }, mut group) = (operator, operator.client().describe_group(id).await?);
@@ -141,7 +141,7 @@ fn member_json(member: &GroupMember) -> Value {
 }
 
 /// `DELETE /v1/group?id=…`
-pub async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let id = request.query.required("id")?;
     operator.client().delete_group(id).await?;
     Ok(Response::json(&json!({ "id": id })))

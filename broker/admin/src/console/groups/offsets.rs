@@ -35,7 +35,7 @@ fn parse_target(query: &Query) -> Result<ResetTarget, Response> {
 
 /// `GET /v1/group/offsets?id=…&to=…`: previews a reset of `topic` or its `partition`, or of every partition
 /// with a committed offset
-pub async fn plan(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn plan(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let query = &request.query;
     let (id, target) = (query.required("id")?, parse_target(query)?);
     let client = operator.client();
@@ -95,7 +95,7 @@ struct PartitionOffset {
 
 /// `POST /v1/group/offsets?id=…`: `{"offsets": [{"topic": …, "partition": …, "offset": …}]}`. The group must
 /// have no members. With `type=share`, a missing group is created as a share group.
-pub async fn commit(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn commit(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let CommitOffsets { offsets } = request.json().await?;
     request.set_audit_object(&offsets);
     let id = request.query.required("id")?;

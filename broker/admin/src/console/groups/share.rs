@@ -11,7 +11,7 @@ use broker_http::kafka;
 use broker_http::kafka::Operator;
 
 /// The total lag, and the fields that `GET /v1/group` has for a share group.
-pub async fn details(
+pub(crate) async fn details(
     operator: Operator<'_>,
     group: &GroupDescription,
     window: PageRequest,

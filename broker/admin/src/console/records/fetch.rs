@@ -21,7 +21,7 @@ const DECODE_BATCH_SIZE: usize = 256;
 
 /// Which of the matching records a scan keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Keep {
+pub(crate) enum Keep {
     /// The first N. The scan then stops.
     First(usize),
     /// The last N.
@@ -30,7 +30,7 @@ pub enum Keep {
 
 /// An offset range of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OffsetRange {
+pub(crate) struct OffsetRange {
     pub partition: i32,
     /// Inclusive.
     pub from: i64,
@@ -40,7 +40,7 @@ pub struct OffsetRange {
 
 /// The result of scanning one fetch response for one partition.
 #[derive(Debug)]
-pub struct ScanResult {
+pub(crate) struct ScanResult {
     pub partition: i32,
     /// The first offset that has not been scanned.
     pub next: i64,
@@ -57,7 +57,7 @@ pub struct ScanResult {
 
 /// Reads and searches one topic.
 #[derive(Clone, Copy)]
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     pub operator: Operator<'a>,
     pub topic: &'a str,
     pub filter: &'a Filter,
@@ -68,7 +68,11 @@ pub struct Reader<'a> {
 impl Reader<'_> {
     /// Fetches from `leader` and searches the records. At least one partition advances unless all are at
     /// their end.
-    pub async fn fetch(self, leader: i32, ranges: &[OffsetRange]) -> Result<Vec<ScanResult>, ClientError> {
+    pub(crate) async fn fetch(
+        self,
+        leader: i32,
+        ranges: &[OffsetRange],
+    ) -> Result<Vec<ScanResult>, ClientError> {
         let mut scans = Vec::new();
         let decode = async |records: &[Record<'_>]| self.decode(records).await;
         let scanner = Scanner { filter: self.filter, format: self.format, keep: self.keep, decode };

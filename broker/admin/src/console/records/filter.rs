@@ -4,7 +4,7 @@ use protocol::records::Record;
 use schemas::json::Json;
 
 #[derive(Debug, Clone, Default)]
-pub struct Filter {
+pub(crate) struct Filter {
     key: Option<Vec<u8>>,
     text: Option<Vec<u8>>,
     field: Option<String>,
@@ -13,13 +13,13 @@ pub struct Filter {
 impl Filter {
     /// Matches records that contain `key` in their key, and `text` in their key, value or headers. `field` is
     /// `a.b=value`, or `a.b` for any non-null value.
-    pub fn new(key: Option<&str>, text: Option<&str>, field: Option<&str>) -> Filter {
+    pub(crate) fn new(key: Option<&str>, text: Option<&str>, field: Option<&str>) -> Filter {
         let lower = |needle: &str| needle.to_ascii_lowercase().into_bytes();
         Filter { key: key.map(lower), text: text.map(lower), field: field.map(str::to_owned) }
     }
 
     /// The memory that [`Filter::matches`] needs to parse the record, if that is significant.
-    pub fn parsed_bytes(&self, record: &Record<'_>, decoded: [Option<&str>; 2]) -> usize {
+    pub(crate) fn parsed_bytes(&self, record: &Record<'_>, decoded: [Option<&str>; 2]) -> usize {
         const SMALL_BYTES: usize = 16 << 10;
         let [key, value] = decoded.map(|json| json.map(str::as_bytes));
         let parts = [key.or(record.key), value.or(record.value)].into_iter().flatten();
@@ -28,7 +28,7 @@ impl Filter {
     }
 
     /// Whether a record matches. `decoded` is the JSON of its key and value, if they have a schema.
-    pub fn matches(&self, record: &Record<'_>, decoded: [Option<&str>; 2]) -> bool {
+    pub(crate) fn matches(&self, record: &Record<'_>, decoded: [Option<&str>; 2]) -> bool {
         let has = |part: Option<&[u8]>, needle: &[u8]| part.is_some_and(|part| contains(part, needle));
         let [key, value] = decoded.map(|json| json.map(str::as_bytes));
         let key_has = |needle: &[u8]| {
@@ -58,7 +58,7 @@ impl Filter {
 }
 
 /// The decimal digits of a big-endian integer of 4 or 8 bytes, unless the bytes are printable text.
-pub fn integer(bytes: &[u8]) -> Option<String> {
+pub(crate) fn integer(bytes: &[u8]) -> Option<String> {
     let number = bytes
         .try_into()
         .map(i64::from_be_bytes)

@@ -6,7 +6,7 @@ use protocol::records::Record;
 use serde_json::{Value, json};
 
 /// Returns the key and the value as JSON. Each is `None` if it is null or of an unknown type.
-pub fn decode(record: &Record<'_>) -> [Option<String>; 2] {
+pub(crate) fn decode(record: &Record<'_>) -> [Option<String>; 2] {
     let decoded = record.key.and_then(|key| describe(GroupRecord::decode(key, record.value).ok()?));
     let (key, value) = decoded.unzip();
     [key, value.flatten()].map(|json| Some(json?.to_string()))

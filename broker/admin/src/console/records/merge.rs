@@ -31,7 +31,7 @@ const FORWARD_MATCHES_MIN: usize = 16;
 const PAGE_BYTES: usize = 8 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Direction {
+pub(crate) enum Direction {
     /// Toward newer records.
     Forward,
     /// Toward older records.
@@ -40,7 +40,7 @@ pub enum Direction {
 
 /// The search state of one partition.
 #[derive(Debug)]
-pub struct Cursor {
+pub(crate) struct Cursor {
     partition: i32,
     /// The offset at which the search started.
     origin: i64,
@@ -69,7 +69,7 @@ struct Window {
 
 impl Cursor {
     /// A cursor that reads forward from `offset`.
-    pub fn forward(partition: i32, offset: i64) -> Cursor {
+    pub(crate) fn forward(partition: i32, offset: i64) -> Cursor {
         Cursor {
             partition,
             origin: offset,
@@ -84,7 +84,7 @@ impl Cursor {
     }
 
     /// A cursor that reads backward from `end` (exclusive) to `start`.
-    pub fn backward(partition: i32, start: i64, end: i64) -> Cursor {
+    pub(crate) fn backward(partition: i32, start: i64, end: i64) -> Cursor {
         Cursor { start, is_done: end <= start, ..Cursor::forward(partition, end) }
     }
 
@@ -147,7 +147,7 @@ impl Cursor {
 }
 
 /// The parameters of a search.
-pub struct Search<'a> {
+pub(crate) struct Search<'a> {
     pub operator: Operator<'a>,
     pub topic: &'a TopicImage,
     pub filter: &'a Filter,
@@ -158,7 +158,7 @@ pub struct Search<'a> {
 
 /// One page of search results.
 #[derive(Debug, Default)]
-pub struct SearchResult {
+pub(crate) struct SearchResult {
     /// In search order.
     pub records: Vec<RenderedRecord>,
     /// The size of `records` as JSON.
@@ -177,7 +177,7 @@ pub struct SearchResult {
 
 impl Search<'_> {
     /// Searches until the page is full, all partitions are exhausted, or the search times out.
-    pub async fn run(&self, mut cursors: Vec<Cursor>) -> SearchResult {
+    pub(crate) async fn run(&self, mut cursors: Vec<Cursor>) -> SearchResult {
         let started = Instant::now();
         let mut result = SearchResult::default();
         let window_size = (self.limit / cursors.len().max(1)).max(1) as i64;

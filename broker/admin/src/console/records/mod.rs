@@ -25,7 +25,7 @@ use broker_http::kafka::{self, Client, Positions};
 use fetch::{Keep, OffsetRange, Reader};
 use filter::Filter;
 use merge::{Cursor, Direction, Search};
-pub use produce::produce;
+pub(crate) use produce::produce;
 use rendering::{OutputFormat, RenderedRecord};
 
 const DEFAULT_LIMIT: usize = 50;
@@ -36,7 +36,11 @@ const LIMIT_MAX: usize = 500;
 /// The start position is `newest` (the default), `oldest`, `offset=N`, `time=MS`, or `after=` or `before=`
 /// with the positions from an earlier response. `partition`, `key`, `text`, `field` and `limit` select the
 /// records.
-pub async fn list(operator: Operator<'_>, request: &Request, name: &str) -> Result<Response, Response> {
+pub(crate) async fn list(
+    operator: Operator<'_>,
+    request: &Request,
+    name: &str,
+) -> Result<Response, Response> {
     let query = &request.query;
     operator.caller.require(Operation::Read, ResourceType::Topic, name)?;
     let topic = operator.topic(name).await?;
@@ -115,7 +119,7 @@ async fn start_cursors(
 
 /// `GET /v1/topics/TOPIC/records/PARTITION/OFFSET`: the full record as JSON or, with `part=key` or
 /// `part=value`, those bytes as a download
-pub async fn get(
+pub(crate) async fn get(
     operator: Operator<'_>,
     request: &Request,
     name: &str,

@@ -83,7 +83,7 @@ async fn encode(
 
 /// `POST /v1/topics/TOPIC/records`: `{"key": …, "value": …, "headers": [{"name": …, "value": …}],
 /// "partition": …}`
-pub async fn produce(
+pub(crate) async fn produce(
     operator: Operator<'_>,
     request: &mut Request,
     name: &str,

@@ -17,7 +17,7 @@ const FULL_HEADERS_MAX: usize = 10_000;
 
 /// The output format of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OutputFormat {
+pub(crate) enum OutputFormat {
     /// JSON with a truncated key, value and headers.
     Preview,
     /// JSON with untruncated data.
@@ -30,7 +30,7 @@ pub enum OutputFormat {
 
 /// A matching record in its output format.
 #[derive(Debug)]
-pub struct RenderedRecord {
+pub(crate) struct RenderedRecord {
     pub offset: i64,
     /// Milliseconds since the Unix epoch.
     pub timestamp: i64,
@@ -42,7 +42,7 @@ pub struct RenderedRecord {
 
 /// The result of decoding a key or value.
 #[derive(Default)]
-pub struct DecodedPart {
+pub(crate) struct DecodedPart {
     pub schema_id: Value,
     /// As text, which keeps 64-bit numbers exact in browsers.
     pub json: Option<String>,
@@ -75,7 +75,7 @@ impl DecodedPart {
 
 impl RenderedRecord {
     /// Renders a record of `batch`. `outcome` is the state of its transaction.
-    pub fn new(
+    pub(crate) fn new(
         partition: i32,
         (batch, outcome): (&BatchView<'_>, &str),
         record: &Record<'_>,

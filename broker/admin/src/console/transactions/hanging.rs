@@ -13,7 +13,7 @@ use broker_http::kafka;
 use broker_http::kafka::Operator;
 
 /// `GET /v1/transactions/hanging`: `idle` (seconds since the producer's last write), `from`, `limit`
-pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let window = PageRequest::from_query(&request.query)?;
     let idle_seconds: u32 =
         request.query.number("idle")?.unwrap_or(kafka_client::DEFAULT_HANGING_IDLE_SECONDS);
@@ -51,7 +51,7 @@ struct AbortHanging {
 
 /// `POST /v1/transactions/hanging/abort`: `{"topic": …, "partition": …, "start_offset": …}`. A live
 /// transaction is never aborted.
-pub async fn abort(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+pub(crate) async fn abort(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let body: AbortHanging = request.json().await?;
     request.set_audit_object(&body);
     let topic = operator.topic(&body.topic).await?;

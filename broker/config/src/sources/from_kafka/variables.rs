@@ -67,7 +67,7 @@ const NODE_SETTINGS: [&str; 10] = [
 
 /// The intended target of a variable. The highest scope of any variable applies to all of them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Scope {
+pub(crate) enum Scope {
     /// Also used by clients. Ignored.
     #[default]
     Clients,
@@ -126,7 +126,7 @@ pub(super) fn is_specific_to_brokers(raw: &RawSetting) -> bool {
 
 /// The classified `KAFKA_*` variables.
 #[derive(Debug, Default)]
-pub struct Variables {
+pub(crate) struct Variables {
     /// Known settings, sorted by name.
     pub settings: Vec<RawSetting>,
     /// The listeners derived from the advertised ones. Listeners in a file take precedence.
@@ -143,7 +143,7 @@ pub struct Variables {
 }
 
 /// Extracts the settings from the environment. There are none if all variables may be a client's.
-pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Variables {
+pub(crate) fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Variables {
     let mut variables = Variables::default();
     for (variable, value) in environment {
         let Some(rest) = variable.strip_prefix("KAFKA_") else { continue };
@@ -202,7 +202,11 @@ pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Va
 
 /// The data directory on a volume of the Kafka image that this broker replaces. Without `has_variables`,
 /// releases up to 0.2.0 ignored all such volumes.
-pub fn volume(is_mounted: impl Fn(&Path) -> bool, has_data: bool, has_variables: bool) -> Option<PathBuf> {
+pub(crate) fn volume(
+    is_mounted: impl Fn(&Path) -> bool,
+    has_data: bool,
+    has_variables: bool,
+) -> Option<PathBuf> {
     let (volume, subdir) = VOLUMES
         .iter()
         .filter(|_| has_variables || !has_data)

@@ -83,7 +83,7 @@ impl Tail<'_> {
     ///
     /// As in a restore, an open transaction is committed if its commit was already decided, and aborted
     /// otherwise. The markers use `marker_epoch`, or else the epoch of the last record.
-    pub async fn upload<H: RemoteHost>(
+    pub(crate) async fn upload<H: RemoteHost>(
         &self,
         host: &H,
         id: TopicIdPartition,

@@ -74,7 +74,7 @@ pub(super) struct Verifier<'a, H> {
 
 impl<H: RemoteHost> Verifier<'_, H> {
     /// Returns the damaged or missing parts of `saved`.
-    pub async fn run(&self, saved: &SavedLogs) -> Result<Vec<Finding>, TieringError> {
+    pub(crate) async fn run(&self, saved: &SavedLogs) -> Result<Vec<Finding>, TieringError> {
         let mut findings: Vec<_> = saved
             .lost_packs
             .iter()

@@ -16,7 +16,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Responds when the voter has been added or the change has failed.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: AddRaftVoterRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::Alter) {
         return call.respond(&AddRaftVoterResponse {

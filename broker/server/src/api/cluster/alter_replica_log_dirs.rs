@@ -19,7 +19,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Responds when the moves have started. DescribeLogDirs shows their progress.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: AlterReplicaLogDirsRequest<'_> = call.decode()?;
     let authorized = call.authorize_cluster(Operation::Alter).map_err(|denied| ErrorCode(denied.code()));
     // As in Kafka, the last directory wins for a partition that is listed twice.

@@ -22,7 +22,7 @@ const MAX_VERSION: i16 = 5;
 /// The client's software name and version are truncated to this length.
 const SOFTWARE_CHARS_MAX: usize = 128;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     if !(0..=MAX_VERSION).contains(&call.version) {
         let response = node_response(&call, ErrorCode::UNSUPPORTED_VERSION, 0);
         return call.respond_in_version(&response, 0);

@@ -15,7 +15,7 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 /// Responds from this shard's image. A controller-only node lists only itself.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeClusterRequest<'_> = call.decode()?;
     let image = call.shard.image();
     let is_broker = call.shard.config().process_roles.broker();

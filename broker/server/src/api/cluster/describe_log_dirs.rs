@@ -27,7 +27,7 @@ const LOGGER: &str = "broker::api::describe_log_dirs";
 type Selection = Option<Arc<HashSet<(String, i32)>>>;
 
 /// Collects the partition sizes from all shards.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeLogDirsRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::Describe) {
         return call.respond(&DescribeLogDirsResponse { error_code: denied.code(), ..Default::default() });

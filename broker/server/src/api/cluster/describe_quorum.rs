@@ -26,7 +26,7 @@ use crate::api::call::{Call, HandlerResult};
 const FIRST_VERSION_WITH_NODES: i16 = 2;
 
 /// Responds with the quorum status from shard 0.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeQuorumRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::Describe) {
         return call.respond(&DescribeQuorumResponse {

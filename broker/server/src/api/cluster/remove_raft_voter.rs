@@ -18,7 +18,7 @@ use crate::shard::Shard;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Responds when the voter has been removed or the change has failed.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: RemoveRaftVoterRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::Alter) {
         return call.respond(&RemoveRaftVoterResponse {

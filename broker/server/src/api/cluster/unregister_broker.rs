@@ -11,7 +11,7 @@ use protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterB
 
 use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: UnregisterBrokerRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::Alter) {
         return call.respond(&UnregisterBrokerResponse {

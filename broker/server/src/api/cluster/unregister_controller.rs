@@ -12,7 +12,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Responds when the removal is committed.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: UnregisterControllerRequest<'_> = call.decode()?;
     let node = BrokerId(request.controller_id);
     let (error, message) = match call.authorize_cluster(Operation::Alter) {

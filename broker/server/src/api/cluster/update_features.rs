@@ -12,7 +12,7 @@ use protocol::messages::update_features::{
 
 use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: UpdateFeaturesRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::Alter) {
         return call.respond(&UpdateFeaturesResponse {

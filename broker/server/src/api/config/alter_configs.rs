@@ -10,7 +10,7 @@ use protocol::messages::alter_configs::{
 use super::configs::{self, DeniedResource, ResourceEdit};
 use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: AlterConfigsRequest<'_> = call.decode()?;
     let resources = request.resources.iter().map(|resource| {
         let configs = resource.configs.iter();

@@ -39,7 +39,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Responds from this shard's image and the node's settings.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeConfigsRequest<'_> = call.decode()?;
     let tiering_failure = if requests_status(&request, TIERING_FAILURE_CONFIG) {
         call.shard.tiering_failure().await

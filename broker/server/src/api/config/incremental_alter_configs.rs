@@ -14,7 +14,7 @@ use protocol::messages::incremental_alter_configs::{
 use super::configs::{self, DeniedResource, ResourceEdit};
 use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: IncrementalAlterConfigsRequest<'_> = call.decode()?;
     let resources = request.resources.iter().map(|resource| ResourceEdit {
         resource_type: resource.resource_type,

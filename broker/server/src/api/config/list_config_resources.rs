@@ -14,7 +14,7 @@ use protocol::messages::list_config_resources::{
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ListConfigResourcesRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::DescribeConfigs) {
         return call

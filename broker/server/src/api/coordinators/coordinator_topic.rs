@@ -13,7 +13,7 @@ use crate::shard::Shard;
 const LOGGER: &str = "broker::api::coordinator_topic";
 
 /// Creates `__consumer_offsets` if it does not exist.
-pub async fn ensure_offsets_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+pub(crate) async fn ensure_offsets_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
     match shard.groups.coordinators.topic() {
         Some(_) => Ok(()),
         None => create(shard, offsets_topic).await,
@@ -21,7 +21,7 @@ pub async fn ensure_offsets_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
 }
 
 /// Creates `__transaction_state` if it does not exist.
-pub async fn ensure_transactions_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+pub(crate) async fn ensure_transactions_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
     if shard.transactions.coordinators.topic().is_some() {
         return Ok(());
     }
@@ -29,7 +29,7 @@ pub async fn ensure_transactions_topic(shard: &Rc<Shard>) -> Result<(), ErrorCod
 }
 
 /// Creates `__znodes` if it does not exist.
-pub async fn ensure_znodes_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+pub(crate) async fn ensure_znodes_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
     if shard.znodes.coordinators.topic().is_some() {
         return Ok(());
     }
@@ -37,7 +37,7 @@ pub async fn ensure_znodes_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
 }
 
 /// Creates `__remote_logs` if it does not exist.
-pub async fn ensure_catalog_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+pub(crate) async fn ensure_catalog_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
     if shard.remote.catalogs.topic().is_some() {
         return Ok(());
     }
@@ -45,7 +45,7 @@ pub async fn ensure_catalog_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
 }
 
 /// Creates the topic of the schema registry.
-pub async fn create_schemas_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
+pub(crate) async fn create_schemas_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
     create(shard, schemas_topic).await
 }
 

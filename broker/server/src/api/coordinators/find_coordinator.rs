@@ -25,7 +25,7 @@ const SHARE: i8 = 2;
 const FIRST_VERSION_WITH_KEYS: i16 = 4;
 const FIRST_VERSION_WITH_SHARE: i16 = 6;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: FindCoordinatorRequest<'_> = call.decode()?;
     let shard = &call.shard;
     let (ensured, topic) = match request.key_type {

@@ -17,7 +17,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest};
 
 /// Queries each coordinator once, for all its groups.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ConsumerGroupDescribeRequest<'_> = call.decode()?;
     let found = if is_enabled(&call.shard) {
         let submitted = CoordinatorRequest::from_call(&call);

@@ -18,7 +18,7 @@ use crate::shard::Shard;
 /// The feature that gates the KIP-848 protocol.
 const GROUP_VERSION: &str = "group.version";
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ConsumerGroupHeartbeatRequest<'_> = call.decode()?;
     if !is_enabled(&call.shard) {
         return call.respond(&error_response(ErrorCode::UNSUPPORTED_VERSION));

@@ -14,7 +14,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
 /// Submits one deletion per distinct group to its coordinator.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DeleteGroupsRequest<'_> = call.decode()?;
     let mut seen = BTreeSet::new();
     let names = request.groups_names.iter().filter(|name| seen.insert(*name));

@@ -12,7 +12,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest};
 
 /// Queries each coordinator once, for all its groups.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeGroupsRequest<'_> = call.decode()?;
     let version = call.version;
     let submitted = CoordinatorRequest::from_call(&call);

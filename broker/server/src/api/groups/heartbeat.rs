@@ -10,7 +10,7 @@ use protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: HeartbeatRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize(Operation::Read, ResourceType::Group, &request.group_id) {
         return call.respond(&HeartbeatResponse { error_code: denied.code(), ..Default::default() });

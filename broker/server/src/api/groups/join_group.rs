@@ -15,7 +15,7 @@ use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 /// Before this version the name of the protocol was not nullable.
 const FIRST_VERSION_WITH_NULL_PROTOCOL: i16 = 7;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: JoinGroupRequest<'_> = call.decode()?;
     let error_response = |error: ErrorCode| JoinGroupResponse {
         error_code: error.code(),

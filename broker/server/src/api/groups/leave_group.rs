@@ -14,7 +14,7 @@ use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 /// From this version on several members may leave with one request.
 const FIRST_VERSION_WITH_MEMBERS: i16 = 3;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: LeaveGroupRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize(Operation::Read, ResourceType::Group, &request.group_id) {
         return call.respond(&LeaveGroupResponse { error_code: denied.code(), ..Default::default() });

@@ -11,7 +11,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest};
 
 /// Queries all local coordinators. As in Kafka, one that is still loading fails the whole request.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let _: ListGroupsRequest<'_> = call.decode()?;
     let request = CoordinatorRequest::from_call(&call);
     let list = move |coordinator: &GroupCoordinator| {

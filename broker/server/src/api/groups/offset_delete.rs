@@ -17,7 +17,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 use crate::api::merge::merge_by_name;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: OffsetDeleteRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize(Operation::Delete, ResourceType::Group, &request.group_id) {
         return call.respond(&OffsetDeleteResponse { error_code: denied.code(), ..Default::default() });

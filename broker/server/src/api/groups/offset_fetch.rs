@@ -28,7 +28,7 @@ const INVALID_OFFSET: i64 = -1;
 /// `RD_KAFKA_OFFSET_STORED`, librdkafka's sentinel for "start at the committed offset".
 const LIBRDKAFKA_OFFSET_STORED: i64 = -1000;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request = to_batched(call.decode()?, call.version);
     let version = call.version;
     let submitted = CoordinatorRequest::from_call(&call);

@@ -22,7 +22,7 @@ use crate::api::coordinate;
 const NOT_STORED: i8 = 1;
 
 /// Describes each group once, even if the request repeats it.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: StreamsGroupDescribeRequest<'_> = call.decode()?;
     let (mut groups, mut allowed, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
     for group_id in request.group_ids.iter().filter(|group_id| seen.insert(*group_id)) {

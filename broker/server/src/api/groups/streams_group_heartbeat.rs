@@ -16,7 +16,7 @@ use crate::shard::Shard;
 
 /// Submits the heartbeat to the coordinator, and starts creating the internal topics that it reports as
 /// missing.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: StreamsGroupHeartbeatRequest<'_> = call.decode()?;
     if let Err(rejection) = check_enabled(&call.shard).and_then(|()| authorize(&call, &request)) {
         return call.respond(&error_response(rejection));

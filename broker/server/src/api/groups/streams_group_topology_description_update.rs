@@ -11,7 +11,7 @@ use protocol::messages::{
 use crate::api::call::{Call, HandlerResult};
 
 /// Authorizes the request and rejects it.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: StreamsGroupTopologyDescriptionUpdateRequest<'_> = call.decode()?;
     let error = match call.authorize(Operation::Read, ResourceType::Group, &request.group_id) {
         Ok(()) => GroupError::new(

@@ -15,7 +15,7 @@ use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 /// From this version on, the request includes the protocol type and name.
 const FIRST_VERSION_WITH_PROTOCOL: i16 = 5;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: SyncGroupRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize(Operation::Read, ResourceType::Group, &request.group_id) {
         return call.respond(&error_response(denied));

@@ -12,7 +12,7 @@ use protocol::messages::{CloneTopicRequest, CloneTopicResponse};
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds when the clone is in the metadata.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: CloneTopicRequest<'_> = call.decode()?;
     call.respond(&match clone(&call, &request).await {
         Ok(topic_id) => CloneTopicResponse { topic_id, ..Default::default() },

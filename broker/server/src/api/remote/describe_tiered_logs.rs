@@ -12,7 +12,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Collects the tiered logs that this broker leads from all shards.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let _: DescribeTieredLogsRequest<'_> = call.decode()?;
     let mut response = DescribeTieredLogsResponse::default();
     if let Err(code) = call.authorize_cluster(Operation::Describe) {

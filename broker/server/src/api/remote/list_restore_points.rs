@@ -9,7 +9,7 @@ use protocol::messages::list_restore_points::{
 use crate::api::call::{Call, HandlerResult};
 
 /// Lists the bucket.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let _: ListRestorePointsRequest<'_> = call.decode()?;
     call.respond(&match list(&call).await {
         Ok(points) => ListRestorePointsResponse { points, ..Default::default() },

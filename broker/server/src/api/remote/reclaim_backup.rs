@@ -10,7 +10,7 @@ use protocol::messages::{ReclaimBackupRequest, ReclaimBackupResponse};
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds when the claim is in the bucket and in the metadata.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ReclaimBackupRequest<'_> = call.decode()?;
     call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         ReclaimBackupResponse {

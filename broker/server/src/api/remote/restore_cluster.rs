@@ -12,7 +12,7 @@ use protocol::messages::{RestoreClusterRequest, RestoreClusterResponse};
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds when the restore has started.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: RestoreClusterRequest<'_> = call.decode()?;
     call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         RestoreClusterResponse {

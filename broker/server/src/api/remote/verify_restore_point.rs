@@ -12,7 +12,7 @@ use protocol::messages::verify_restore_point::{
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds with the result, or after a few seconds with the progress.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: VerifyRestorePointRequest<'_> = call.decode()?;
     call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         VerifyRestorePointResponse {

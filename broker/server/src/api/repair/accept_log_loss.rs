@@ -13,7 +13,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
 /// Responds when the decision is durable on the leader.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: AcceptLogLossRequest<'_> = call.decode()?;
     let accepted = async {
         let id = authorized_partition(&call, &request.topic, request.partition)?;

@@ -18,7 +18,7 @@ const CORRUPT: i8 = 1;
 const LOST_END: i8 = 2;
 
 /// Collects the damaged replicas from all shards.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let _: DescribeLogDamageRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::Describe) {
         return call.respond(&DescribeLogDamageResponse { error_code: denied.code(), ..Default::default() });

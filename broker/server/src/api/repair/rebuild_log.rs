@@ -13,7 +13,7 @@ use super::{authorized_partition, error_fields, from_tiering_error};
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds with the result, or after a few seconds with `is_running`.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: RebuildLogRequest<'_> = call.decode()?;
     let rebuilt = async {
         let (id, token) =

@@ -16,7 +16,7 @@ use crate::shard::Shard;
 const CHUNK_OFFSET_BASE: i64 = 1 << 62;
 
 /// Responds when the segment is verified.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: VerifyLogRequest<'_> = call.decode()?;
     let verified = async {
         let (id, from) =

@@ -1,4 +1,4 @@
 //! The schema registry on Kafka connections, for `brokerctl`.
 
-pub mod schema_log;
-pub mod schema_registry;
+pub(crate) mod schema_log;
+pub(crate) mod schema_registry;

@@ -22,7 +22,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The log reveals all subjects, so reading it requires ALTER on the cluster, which could grant access to
 /// them anyway.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: SchemaLogRequest<'_> = call.decode()?;
     let outcome = match call.authorize_cluster(Operation::Alter) {
         Ok(()) if request.batch.is_empty() => {

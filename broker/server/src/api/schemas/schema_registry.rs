@@ -9,7 +9,7 @@ use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::shard::http::{RegistryCall, RegistryJob};
 
 /// The registry checks the permissions.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: SchemaRegistryRequest<'_> = call.decode()?;
     let forwarded = RegistryCall {
         session: Arc::clone(&call.session),

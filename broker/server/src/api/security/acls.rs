@@ -35,7 +35,7 @@ pub(crate) struct WireFilter<'a> {
 }
 
 impl WireFilter<'_> {
-    pub fn parse(&self) -> Result<AclFilter, CoordError> {
+    pub(crate) fn parse(&self) -> Result<AclFilter, CoordError> {
         fn parse_field<T>(number: i8, from_wire: fn(i8) -> Option<T>) -> Result<Option<T>, CoordError> {
             let unknown = || {
                 CoordError::InvalidRequest(

@@ -17,7 +17,7 @@ use protocol::messages::alter_client_quotas::{
 use crate::api::call::{Call, HandlerResult};
 
 /// Each entity succeeds or fails independently.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: AlterClientQuotasRequest<'_> = call.decode()?;
     let error_response = |error: ErrorCode, message: &str| {
         let rows = request.entries.iter().map(|entry| row(entry, error, Some(message.to_owned())));

@@ -16,7 +16,7 @@ use protocol::sasl::scram::Mechanism;
 use crate::api::call::{Call, HandlerResult};
 
 /// Each user succeeds or fails independently.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: AlterUserScramCredentialsRequest<'_> = call.decode()?;
     let error_response = |error: ErrorCode, message: &str| {
         let deleted = request.deletions.iter().map(|deletion| &deletion.name);

@@ -13,7 +13,7 @@ use protocol::messages::create_acls::{
 use super::acls;
 use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: CreateAclsRequest<'_> = call.decode()?;
     let error_response = |error: ErrorCode, message: &str| {
         let rows = request.creations.iter().map(|_| row(error, Some(message.to_owned())));

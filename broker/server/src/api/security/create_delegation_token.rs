@@ -14,7 +14,7 @@ use super::tokens;
 use crate::access::tokens::derive_secret;
 use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: CreateDelegationTokenRequest<'_> = call.decode()?;
     match create(&call, &request).await {
         Ok((token, secret)) => call.respond(&CreateDelegationTokenResponse {

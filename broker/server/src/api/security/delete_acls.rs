@@ -13,7 +13,7 @@ use super::acls::{self, WireFilter};
 use crate::api::call::{Call, HandlerResult};
 
 /// Each filter succeeds or fails independently.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DeleteAclsRequest<'_> = call.decode()?;
     let error_result = |error: ErrorCode, message: String| DeleteAclsFilterResult {
         error_code: error.code(),

@@ -11,7 +11,7 @@ use super::acls::{self, WireFilter};
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeAclsRequest<'_> = call.decode()?;
     let filter = WireFilter {
         resource_type: request.resource_type_filter,

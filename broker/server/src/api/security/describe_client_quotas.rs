@@ -28,7 +28,7 @@ enum ComponentMatch<'a> {
 }
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeClientQuotasRequest<'_> = call.decode()?;
     let allowed = call.authorize_cluster(Operation::DescribeConfigs);
     let filter = allowed.map_err(|denied| (denied, denied.message().to_owned()));

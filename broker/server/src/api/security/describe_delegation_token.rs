@@ -15,7 +15,7 @@ use crate::access::tokens::derive_secret;
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeDelegationTokenRequest<'_> = call.decode()?;
     let error_response =
         |error: ErrorCode| DescribeDelegationTokenResponse { error_code: error.code(), ..Default::default() };

@@ -15,7 +15,7 @@ use protocol::messages::describe_user_scram_credentials::{
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeUserScramCredentialsRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::Describe) {
         return call.respond(&DescribeUserScramCredentialsResponse {

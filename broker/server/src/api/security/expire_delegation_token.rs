@@ -9,7 +9,7 @@ use protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResp
 use super::tokens;
 use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ExpireDelegationTokenRequest<'_> = call.decode()?;
     let changed = tokens::alter(&call, &request.hmac, |now_ms| match request.expiry_time_period_ms {
         ..0 => TokenChange::Remove,

@@ -8,7 +8,7 @@ use protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenRespon
 use super::tokens;
 use crate::api::call::{Call, HandlerResult};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: RenewDelegationTokenRequest<'_> = call.decode()?;
     let max_period_ms = call.shard.config().delegation_token_expiry_time_ms;
     let period_ms =

@@ -13,7 +13,7 @@ use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::net::{Connection, DispatchOutcome};
 use crate::shard::Shard;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: SaslAuthenticateRequest<'_> = call.decode()?;
     let Some(connection) = &call.connection else {
         return Err(FatalRequestError::new("SaslAuthenticate cannot be forwarded from another node"));
@@ -43,7 +43,11 @@ pub async fn handle(call: Call) -> HandlerResult {
 
 /// Handles a raw SASL message, as sent after SaslHandshake v0. That format has no error field, so a failure
 /// only closes the connection.
-pub async fn handle_raw(shard: Rc<Shard>, connection: Rc<Connection>, message: Bytes) -> DispatchOutcome {
+pub(crate) async fn handle_raw(
+    shard: Rc<Shard>,
+    connection: Rc<Connection>,
+    message: Bytes,
+) -> DispatchOutcome {
     match login::step(&shard, &connection, &message).await {
         // GSSAPI ends with the client's message.
         Ok(_) if connection.login.borrow().mechanism == Some(kafka_kerberos::NAME) => {

@@ -12,7 +12,7 @@ use crate::net::DispatchOutcome;
 /// Before this version the mechanism's messages follow without headers.
 const FIRST_VERSION_WITH_AUTHENTICATE: i16 = 1;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: SaslHandshakeRequest<'_> = call.decode()?;
     let Some(connection) = &call.connection else {
         return Err(FatalRequestError::new("SaslHandshake cannot be forwarded from another node"));

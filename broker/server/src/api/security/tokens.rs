@@ -13,13 +13,13 @@ use crate::api::call::Call;
 
 /// Whether the client may manage tokens: it has authenticated, and not with a token. The connection of a
 /// deleted user stays open, but must not obtain a new credential.
-pub fn is_allowed(call: &Call) -> bool {
+pub(crate) fn is_allowed(call: &Call) -> bool {
     call.session.may_create_tokens
         && call.connection.as_ref().is_none_or(|connection| !login::is_user_deleted(&call.shard, connection))
 }
 
 /// Returns the key from which token secrets are derived, if the client may manage tokens.
-pub fn key(call: &Call) -> Result<&Secret, ErrorCode> {
+pub(crate) fn key(call: &Call) -> Result<&Secret, ErrorCode> {
     if !is_allowed(call) {
         return Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     }
@@ -27,14 +27,14 @@ pub fn key(call: &Call) -> Result<&Secret, ErrorCode> {
 }
 
 /// Parses a principal of a token request. Only the type `User` is valid.
-pub fn principal(kind: &str, name: &str) -> Result<Principal, ErrorCode> {
+pub(crate) fn principal(kind: &str, name: &str) -> Result<Principal, ErrorCode> {
     let parsed = Principal::parse(&format!("{kind}:{name}")).filter(|principal| principal.kind() == USER);
     parsed.ok_or(ErrorCode::INVALID_PRINCIPAL_TYPE)
 }
 
 /// Renews or expires the token with this secret. `change` receives the current time in ms. Returns the error
 /// code and the new expiry time, which is -1 after an error.
-pub async fn alter(call: &Call, secret: &[u8], change: impl FnOnce(i64) -> TokenChange) -> (i16, i64) {
+pub(crate) async fn alter(call: &Call, secret: &[u8], change: impl FnOnce(i64) -> TokenChange) -> (i16, i64) {
     try_alter(call, secret, change)
         .await
         .map_or_else(|error| (error.code(), -1), |expires_ms| (ErrorCode::NONE.code(), expires_ms))

@@ -19,7 +19,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
 /// Resets all valid partitions in one coordinator operation.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: AlterShareGroupOffsetsRequest<'_> = call.decode()?;
     let reject = |GroupError { code, message }| {
         call.respond(&AlterShareGroupOffsetsResponse {

@@ -14,7 +14,7 @@ use super::access::{self, error_fields};
 use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DeleteShareGroupOffsetsRequest<'_> = call.decode()?;
     let reject = |GroupError { code, message }| {
         call.respond(&DeleteShareGroupOffsetsResponse {

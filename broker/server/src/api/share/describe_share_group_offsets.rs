@@ -21,7 +21,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate;
 
 /// Describes each group once.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeShareGroupOffsetsRequest<'_> = call.decode()?;
     let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
     for group in request.groups.iter().filter(|group| seen.insert(&group.group_id)) {

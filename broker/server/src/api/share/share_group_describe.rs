@@ -15,7 +15,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate;
 
 /// Describes each group once.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ShareGroupDescribeRequest<'_> = call.decode()?;
     let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
     for name in request.group_ids.iter().filter(|name| seen.insert(*name)) {

@@ -8,7 +8,7 @@ use super::access;
 use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ShareGroupHeartbeatRequest<'_> = call.decode()?;
     let reply = async {
         access::check_group(&call, Operation::Read, &request.group_id)?;

@@ -13,7 +13,7 @@ const CODECS: [Compression; 4] =
     [Compression::Zstd, Compression::Lz4, Compression::Gzip, Compression::Snappy];
 
 /// Responds from this shard's image, and stores no state for the client.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: GetTelemetrySubscriptionsRequest<'_> = call.decode()?;
     let client_instance_id = match request.client_instance_id {
         id if id.is_nil() => DecideContext { random: &mut random_bits }.new_id(),

@@ -12,7 +12,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::client_metrics::Push;
 
 /// Validates the request, and passes its payload to the admin thread for decoding.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: PushTelemetryRequest<'_> = call.decode()?;
     let error = push(&call, &request).await.err().unwrap_or(ErrorCode::NONE);
     call.respond(&PushTelemetryResponse { error_code: error.code(), ..Default::default() })

@@ -18,7 +18,7 @@ use protocol::messages::alter_partition_reassignments::{
 use crate::api::call::{Call, HandlerResult};
 
 /// Submits all reassignments as one controller command.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: AlterPartitionReassignmentsRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::Alter) {
         return call.respond(&AlterPartitionReassignmentsResponse {

@@ -21,7 +21,7 @@ use crate::api::call::{Call, HandlerResult};
 /// From this version on, requests over the controller mutation quota are rejected (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 3;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let mut request: CreatePartitionsRequest<'_> = call.decode()?;
     let denied = take_denied(&call, &mut request);
     let mut commands: Vec<CreatePartitions> = request.topics.iter().map(command).collect();

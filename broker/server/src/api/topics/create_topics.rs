@@ -25,7 +25,7 @@ use crate::api::call::{Call, HandlerResult};
 /// would treat the error as fatal.
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 6;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let mut request: CreateTopicsRequest<'_> = call.decode()?;
     let denied = take_denied(&call, &mut request);
     let mut topics: Vec<NewTopic> = request.topics.iter().map(new_topic).collect();

@@ -20,7 +20,7 @@ use crate::api::call::{Call, HandlerResult};
 /// From this version on, requests over the controller mutation quota are rejected (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 5;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let mut request: DeleteTopicsRequest<'_> = call.decode()?;
     let denied = take_denied(&call, &mut request);
     let (mut selectors, mut responses) = selectors(&request);

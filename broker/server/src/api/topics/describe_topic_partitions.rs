@@ -22,7 +22,7 @@ use crate::api::call::{Call, HandlerResult};
 const MAX_PARTITIONS: i32 = 2000;
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeTopicPartitionsRequest<'_> = call.decode()?;
     call.respond(&response(&call, &call.shard.image(), &request))
 }

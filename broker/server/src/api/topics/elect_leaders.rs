@@ -21,7 +21,7 @@ use crate::api::call::{Call, HandlerResult};
 const FIRST_VERSION_WITH_ERROR: i16 = 1;
 
 /// Submits all elections as one controller command.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ElectLeadersRequest<'_> = call.decode()?;
     let reject = |error: ErrorCode, message: &str| {
         let response = error_response(&request, error, message);

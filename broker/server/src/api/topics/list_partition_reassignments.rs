@@ -14,7 +14,7 @@ use protocol::messages::list_partition_reassignments::{
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds from this shard's image.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ListPartitionReassignmentsRequest<'_> = call.decode()?;
     if let Err(denied) = call.authorize_cluster(Operation::Describe) {
         return call.respond(&ListPartitionReassignmentsResponse {

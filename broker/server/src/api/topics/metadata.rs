@@ -39,7 +39,7 @@ pub(crate) fn cluster_operations(call: &Call, is_requested: bool) -> i32 {
 }
 
 /// Auto-creates missing topics, then responds from this shard's image.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: MetadataRequest<'_> = call.decode()?;
     if has_unsupported_topic_ids(&request, call.version) {
         return call.respond(&invalid_request_response(&request));

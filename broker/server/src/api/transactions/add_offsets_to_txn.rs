@@ -18,7 +18,7 @@ use crate::api::old_versions::producer_fenced;
 
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let body: AddOffsetsToTxnRequest<'_> = call.decode()?;
     let error = add(&call, &body).await.err().unwrap_or(ErrorCode::NONE);
     let error = producer_fenced(error, call.version >= FIRST_VERSION_WITH_PRODUCER_FENCED);

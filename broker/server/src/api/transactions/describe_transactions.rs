@@ -12,7 +12,7 @@ use protocol::messages::describe_transactions::{
 use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest};
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeTransactionsRequest<'_> = call.decode()?;
     let submitted = CoordinatorRequest::from_call(&call);
     let describe = move |coordinator: &TransactionCoordinator, indexes: &[usize]| {

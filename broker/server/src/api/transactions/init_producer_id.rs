@@ -21,7 +21,7 @@ const NO_PRODUCER_EPOCH: i16 = -1;
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 4;
 
 /// Responds with an id from this shard's block, or with the transaction coordinator's result.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: InitProducerIdRequest<'_> = call.decode()?;
     let result = match request.transactional_id.as_deref() {
         _ if !is_valid(&request) => Err(ErrorCode::INVALID_REQUEST),

@@ -16,7 +16,7 @@ use crate::api::coordinate::{self, CoordinatorRequest};
 const KAFKA_ONLY_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Queries all local coordinators. One that is still loading fails the whole request.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ListTransactionsRequest<'_> = call.decode()?;
     let is_known = |name: &str| {
         TransactionState::ALL.iter().any(|state| state.name() == name) || KAFKA_ONLY_STATES.contains(&name)

@@ -10,7 +10,7 @@ use protocol::messages::WriteTxnMarkersRequest;
 use crate::api::call::{Call, HandlerResult};
 
 /// Writes the markers into the partitions that this broker leads.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: WriteTxnMarkersRequest<'_> = call.decode()?;
     // Operators have ALTER, and Kafka brokers have CLUSTER_ACTION.
     let allowed = call

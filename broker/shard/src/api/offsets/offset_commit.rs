@@ -22,7 +22,7 @@ use crate::api::merge::merge_by_name;
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: OffsetCommitRequest<'_> = call.decode()?;
     if let Err(error) = call.authorize(Operation::Read, ResourceType::Group, &request.group_id) {
         return call.respond(&error_response(&request, error));

@@ -35,7 +35,7 @@ const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 5;
 const FIRST_VERSION_WITH_LOADING: i16 = 2;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: TxnOffsetCommitRequest<'_> = call.decode()?;
     let authorization = call
         .authorize(Operation::Write, ResourceType::TransactionalId, &request.transactional_id)

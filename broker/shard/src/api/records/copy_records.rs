@@ -23,7 +23,7 @@ use protocol::wire::Records;
 use crate::api::call::{Call, HandlerResult};
 
 /// Responds once all in-sync replicas have the batches.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: CopyRecordsRequest<'_> = call.decode()?;
     let authorization = call.authorize_cluster(Operation::ClusterAction);
     let timeout = Duration::from_millis(request.timeout_ms.max(0).unsigned_abs().into());

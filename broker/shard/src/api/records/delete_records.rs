@@ -27,7 +27,7 @@ use crate::shard::Shard;
 const UNKNOWN: i64 = -1;
 
 /// If a partition is listed more than once, its last offset applies, as in Kafka.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DeleteRecordsRequest<'_> = call.decode()?;
     let mut requested: BTreeMap<&str, BTreeMap<i32, i64>> = BTreeMap::new();
     for topic in &request.topics {

@@ -23,7 +23,7 @@ type PartitionError = (ErrorCode, String);
 const NONE: i32 = -1;
 
 /// Followers respond too, so that an operator can compare replicas.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeProducersRequest<'_> = call.decode()?;
     let mut results = Vec::new();
     for topic in &request.topics {

@@ -60,7 +60,7 @@ const RESPONSE_BUDGET_DIVISOR: u64 = 64;
 /// The lower bound of that limit.
 const RESPONSE_LIMIT_BYTES_MIN: usize = 1 << 20;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: FetchRequest<'_> = call.decode()?;
     let uses_topic_ids = call.version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let shard = &call.shard;
@@ -190,13 +190,13 @@ fn session_request(
 
 /// The conditions that complete a delayed fetch.
 #[derive(Debug, Clone, Copy)]
-pub struct FetchWait {
+pub(crate) struct FetchWait {
     min_bytes: usize,
     deadline: Instant,
 }
 
 /// Reads all partitions, and waits and rereads until `min_bytes` are available or the deadline passes.
-pub async fn read_or_wait(
+pub(crate) async fn read_or_wait(
     call: &Call,
     plan: &FetchPlan,
     limits: &ReadLimits,
@@ -399,7 +399,7 @@ fn build_response<'a>(
     FetchResponse { session_id, responses, node_endpoints: node_endpoints.collect(), ..Default::default() }
 }
 
-pub fn topic_name(topic: &TopicRef) -> TopicName<'_> {
+pub(crate) fn topic_name(topic: &TopicRef) -> TopicName<'_> {
     match topic {
         TopicRef::Name(name) => TopicName::Name(name),
         TopicRef::Id(id) => TopicName::Id(*id),

@@ -17,15 +17,15 @@ use protocol::wire::Few;
 use crate::shard::Shard;
 
 /// The reads of one request grouped by shard, each with its index in the request.
-pub type ReadsByShard = ByOwner<(usize, PartitionRead)>;
+pub(crate) type ReadsByShard = ByOwner<(usize, PartitionRead)>;
 
 /// The reads of a group, without their indexes.
-pub fn reads_of(group: &[(usize, PartitionRead)]) -> Few<PartitionRead> {
+pub(crate) fn reads_of(group: &[(usize, PartitionRead)]) -> Few<PartitionRead> {
     group.iter().map(|(_, read)| *read).collect()
 }
 
 /// Stores each partition's result at its index in `results`. Returns the permits for the memory used.
-pub async fn read_shards(
+pub(crate) async fn read_shards(
     shard: &Rc<Shard>,
     groups: &ReadsByShard,
     limits: &ReadLimits,

@@ -12,7 +12,7 @@ use protocol::ErrorCode;
 use storage::{LeaderEpoch, PartitionId};
 
 /// Collects the leader hints of one response, and the endpoints of those leaders.
-pub struct LeaderHints<'i> {
+pub(crate) struct LeaderHints<'i> {
     image: &'i MetadataImage,
     broker_id: BrokerId,
     listener: &'i str,
@@ -21,7 +21,7 @@ pub struct LeaderHints<'i> {
 
 /// The advertised address of a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaderEndpoint {
+pub(crate) struct LeaderEndpoint {
     pub id: BrokerId,
     pub host: String,
     pub port: i32,
@@ -30,7 +30,7 @@ pub struct LeaderEndpoint {
 
 impl<'i> LeaderHints<'i> {
     /// `image` is the metadata of the local broker `broker_id`. `listener` selects the endpoints.
-    pub fn new(image: &'i MetadataImage, broker_id: BrokerId, listener: &'i str) -> Self {
+    pub(crate) fn new(image: &'i MetadataImage, broker_id: BrokerId, listener: &'i str) -> Self {
         LeaderHints { image, broker_id, listener, hinted_leaders: BTreeSet::new() }
     }
 
@@ -39,7 +39,7 @@ impl<'i> LeaderHints<'i> {
     ///
     /// Returns `None` if this broker is a stale leader (`broker_engine::replication::stale_leader`), because
     /// it does not know the real one.
-    pub fn leader_of(
+    pub(crate) fn leader_of(
         &mut self,
         topic: TopicName<'_>,
         partition: i32,
@@ -58,7 +58,7 @@ impl<'i> LeaderHints<'i> {
     }
 
     /// The endpoints of the hinted leaders that are not fenced, ordered by id.
-    pub fn endpoints(&self) -> Vec<LeaderEndpoint> {
+    pub(crate) fn endpoints(&self) -> Vec<LeaderEndpoint> {
         let alive = self
             .hinted_leaders
             .iter()

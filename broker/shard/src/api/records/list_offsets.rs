@@ -80,7 +80,7 @@ impl ListedOffset {
     }
 }
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ListOffsetsRequest<'_> = call.decode()?;
     let scope = match request.replica_id {
         DEBUGGING_REPLICA_ID => LookupScope::Replica,

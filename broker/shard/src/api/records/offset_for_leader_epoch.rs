@@ -17,7 +17,7 @@ use crate::api::call::{Call, HandlerResult};
 
 const UNDEFINED_EPOCH: LeaderEpoch = LeaderEpoch(-1);
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: OffsetForLeaderEpochRequest<'_> = call.decode()?;
     let mut results = Vec::new();
     for topic in &request.topics {

@@ -23,7 +23,7 @@ const FIRST_VERSION_WITH_MAGIC_1: i16 = 2;
 ///
 /// If the batches were only transaction markers, the fetch continues after them. An empty response would make
 /// the consumer fetch the same offset again immediately.
-pub async fn read_message_sets(
+pub(crate) async fn read_message_sets(
     call: &Call,
     plan: &mut FetchPlan,
     limits: &ReadLimits,

@@ -21,7 +21,7 @@ use tokio::sync::OwnedMutexGuard;
 use crate::api::call::{Call, FatalRequestError};
 
 /// The state of a converted request until its response is built.
-pub struct ConvertedRequest {
+pub(crate) struct ConvertedRequest {
     /// Blocks the connection's later conversions, which preserves the order of appends.
     order_guard: Option<OwnedMutexGuard<()>>,
     /// Conversion errors, by the partition's index in the request.
@@ -30,12 +30,12 @@ pub struct ConvertedRequest {
 
 impl ConvertedRequest {
     /// Unblocks the next request. Call it once the order of this request's appends is fixed.
-    pub fn release_order_guard(&mut self) {
+    pub(crate) fn release_order_guard(&mut self) {
         self.order_guard = None;
     }
 
     /// Overwrites the results of partitions whose conversion failed.
-    pub fn apply_failures(self, results: &mut [AppendResult]) {
+    pub(crate) fn apply_failures(self, results: &mut [AppendResult]) {
         for (position, failure) in self.failures {
             results[position] = Err(failure);
         }
@@ -43,7 +43,7 @@ impl ConvertedRequest {
 }
 
 /// Rewrites the request's frame with record batches in place of message sets.
-pub async fn convert(call: &mut Call) -> Result<ConvertedRequest, FatalRequestError> {
+pub(crate) async fn convert(call: &mut Call) -> Result<ConvertedRequest, FatalRequestError> {
     let order_guard = match &call.connection {
         Some(connection) => Some(Arc::clone(connection.conversion_lock()).lock_owned().await),
         None => None,

@@ -49,7 +49,7 @@ const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 12;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 /// Appends the batches, and responds according to `acks`.
-pub async fn handle(mut call: Call) -> HandlerResult {
+pub(crate) async fn handle(mut call: Call) -> HandlerResult {
     let mut conversion = match call.version >= FIRST_VERSION_WITH_BATCHES {
         true => None,
         false => Some(old_produce::convert(&mut call).boxed_local().await?),

@@ -29,7 +29,7 @@ type Results = Few<AppendResult>;
 type RegistryCheck = LocalBoxFuture<'static, Result<(), AppendFailure>>;
 
 /// Validates and appends the batches. Their order is fixed before this returns.
-pub fn append_all(
+pub(crate) fn append_all(
     shard: &Rc<Shard>,
     mut appends: Few<PartitionAppend>,
     rules: AppendOptions,

@@ -14,7 +14,7 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::records::leader_hints::{LeaderEndpoint, LeaderHints};
 
 /// Responds when the acknowledgements are durable.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ShareAcknowledgeRequest<'_> = call.decode()?;
     let (group_id, epoch) = (request.group_id.as_deref(), request.share_session_epoch);
     let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();

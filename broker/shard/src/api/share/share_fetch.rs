@@ -37,7 +37,7 @@ const RECORD_LIMIT_MODE: i8 = 1;
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Responds when the acknowledgements are durable, and there are records or the wait is over.
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ShareFetchRequest<'_> = call.decode()?;
     let session = match begin_session(&call, &request) {
         Ok(session) => session,

@@ -22,7 +22,7 @@ use crate::api::old_versions::producer_fenced;
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 const FIRST_BROKER_VERSION: i16 = 4;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let add_request: AddPartitionsToTxnRequest<'_> = call.decode()?;
     if call.version >= FIRST_BROKER_VERSION {
         if let Err(code) = call.authorize_cluster(Operation::ClusterAction) {

@@ -14,7 +14,7 @@ use crate::api::old_versions::producer_fenced;
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 const FIRST_VERSION_WITH_NEXT_EPOCH: i16 = 5;
 
-pub async fn handle(call: Call) -> HandlerResult {
+pub(crate) async fn handle(call: Call) -> HandlerResult {
     let end_request: EndTxnRequest<'_> = call.decode()?;
     let end = Request::End {
         producer: Producer { id: end_request.producer_id, epoch: end_request.producer_epoch },

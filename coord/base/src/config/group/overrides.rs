@@ -7,9 +7,9 @@ use crate::config::group::GroupConfig;
 use crate::config::group::bounded::{self, BOUNDED};
 
 /// The group config that overrides the session timeout.
-pub const CONSUMER_SESSION_TIMEOUT_MS: &str = "consumer.session.timeout.ms";
+pub(crate) const CONSUMER_SESSION_TIMEOUT_MS: &str = "consumer.session.timeout.ms";
 /// The group config that overrides the heartbeat interval.
-pub const CONSUMER_HEARTBEAT_INTERVAL_MS: &str = "consumer.heartbeat.interval.ms";
+pub(crate) const CONSUMER_HEARTBEAT_INTERVAL_MS: &str = "consumer.heartbeat.interval.ms";
 
 /// The overrides of one group. `None` selects the broker's value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

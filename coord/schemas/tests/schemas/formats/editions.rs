@@ -4,7 +4,7 @@ use schemas::Format::Protobuf;
 
 use super::{assert_invalid, assert_verdicts, parse, try_parse};
 
-pub const EDITION_2023: &str = r#"
+pub(crate) const EDITION_2023: &str = r#"
 edition = "2023";
 package shop;
 import "google/protobuf/go_features.proto";

@@ -4,7 +4,7 @@ use schemas::Format::Protobuf;
 
 use super::{assert_invalid, assert_verdicts, parse, try_parse};
 
-pub const PROTO3: &str = r#"
+pub(crate) const PROTO3: &str = r#"
 syntax = "proto3";
 package shop;
 import "google/protobuf/timestamp.proto";
@@ -24,7 +24,7 @@ message Order {
 service Shop { rpc Place(stream Order) returns (Order.Line); }
 "#;
 
-pub const PROTO2: &str = r#"
+pub(crate) const PROTO2: &str = r#"
 import "google/protobuf/descriptor.proto";
 extend google.protobuf.FieldOptions { optional string unit = 50000; }
 message M {
@@ -37,7 +37,7 @@ extend M { repeated int32 more = 100 [packed = true]; }
 "#;
 
 /// Confluent's clients send and accept this, but protoc does not.
-pub const CONFLUENT_DIALECT: &str = r#"
+pub(crate) const CONFLUENT_DIALECT: &str = r#"
 syntax = "proto3";
 package my-db.2024.stock;
 message Value {

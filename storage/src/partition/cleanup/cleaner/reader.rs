@@ -25,12 +25,12 @@ pub(crate) enum Piece {
 
 impl<D: Disk> PieceReader<D> {
     /// Reads the first `end` bytes of `file`, about `piece_bytes` at a time.
-    pub fn new(file: SegmentReader<D>, end: u64, piece_bytes: usize) -> Self {
+    pub(crate) fn new(file: SegmentReader<D>, end: u64, piece_bytes: usize) -> Self {
         Self { file, position: 0, end, piece_bytes: piece_bytes.max(4096) }
     }
 
     /// Reads the next piece: as many whole batches as fit, at least one.
-    pub async fn next(&mut self) -> DiskResult<Piece> {
+    pub(crate) async fn next(&mut self) -> DiskResult<Piece> {
         let mut read_bytes = self.piece_bytes;
         loop {
             let remaining = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);

@@ -30,7 +30,7 @@ pub(crate) struct SegmentWriter<D: Disk> {
 
 impl<D: Disk> SegmentWriter<D> {
     /// Creates the file for a new segment, overwriting any that a crash left behind.
-    pub async fn create(
+    pub(crate) async fn create(
         disk: &D,
         path: &Path,
         base_offset: Offset,
@@ -52,17 +52,17 @@ impl<D: Disk> SegmentWriter<D> {
     }
 
     /// The size of the segment so far, in bytes.
-    pub fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.segment.size
     }
 
     /// Appends the filtered batches. `gate` limits the writes in flight.
-    pub async fn add(&mut self, filtered: &FilterResult, gate: &DiskGates) -> DiskResult<()> {
+    pub(crate) async fn add(&mut self, filtered: &FilterResult, gate: &DiskGates) -> DiskResult<()> {
         self.add_bytes(&filtered.batches, &filtered.bytes, gate).await
     }
 
     /// Appends one batch unchanged.
-    pub async fn add_batch(&mut self, batch: &BatchView<'_>, gate: &DiskGates) -> DiskResult<()> {
+    pub(crate) async fn add_batch(&mut self, batch: &BatchView<'_>, gate: &DiskGates) -> DiskResult<()> {
         self.add_bytes(&[IndexedBatch::new(0, batch)], batch.bytes(), gate).await
     }
 
@@ -86,7 +86,7 @@ impl<D: Disk> SegmentWriter<D> {
     }
 
     /// Writes the remaining bytes and syncs the file, but not its directory entry.
-    pub async fn finish(mut self, gate: &DiskGates) -> DiskResult<(SegmentMeta, SegmentIndex)> {
+    pub(crate) async fn finish(mut self, gate: &DiskGates) -> DiskResult<(SegmentMeta, SegmentIndex)> {
         if !self.pending.is_empty() {
             self.write(self.pending.len(), gate).await?;
         }

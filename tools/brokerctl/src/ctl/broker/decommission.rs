@@ -31,7 +31,7 @@ command says so: it remains one until you run 'brokerctl quorum remove'.";
 /// Options of `broker decommission`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct DecommissionArgs {
+pub(crate) struct DecommissionArgs {
     /// Broker id
     id: i32,
     /// Reassign the replicas instead of only showing the plan
@@ -41,7 +41,7 @@ pub struct DecommissionArgs {
     options: MoveOptions,
 }
 
-pub fn run(
+pub(crate) fn run(
     client: &mut Client,
     args: &DecommissionArgs,
     json: bool,

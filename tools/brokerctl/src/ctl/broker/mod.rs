@@ -16,7 +16,7 @@ use serde_json::json;
 use super::{CtlError, GlobalArgs};
 
 #[derive(Debug, Subcommand)]
-pub enum BrokerCommand {
+pub(crate) enum BrokerCommand {
     /// Move all replicas off a broker so that it can be shut down permanently
     Decommission(decommission::DecommissionArgs),
     /// Unregister a broker that has been shut down permanently
@@ -26,7 +26,7 @@ pub enum BrokerCommand {
     },
 }
 
-pub fn run(command: &BrokerCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(command: &BrokerCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     match command {
         BrokerCommand::Decommission(args) => decommission::run(&mut client, args, global.json, out),

@@ -21,7 +21,11 @@ struct BrokerLoad {
 ///
 /// # Errors
 /// Returns the first partition for which no broker is eligible.
-pub fn plan(topics: &[Topic], brokers: &[ClusterBroker], leaving: i32) -> Result<Moves, TopicPartition> {
+pub(crate) fn plan(
+    topics: &[Topic],
+    brokers: &[ClusterBroker],
+    leaving: i32,
+) -> Result<Moves, TopicPartition> {
     let candidates: Vec<&ClusterBroker> =
         brokers.iter().filter(|broker| broker.id != leaving && !broker.is_fenced).collect();
     let racks: BTreeMap<i32, Option<&str>> =

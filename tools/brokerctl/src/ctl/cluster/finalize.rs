@@ -17,13 +17,13 @@ All nodes must be running the new release. Afterward, no node can be downgraded 
 /// Options of `cluster finalize`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct FinalizeArgs {
+pub(crate) struct FinalizeArgs {
     /// Only check that all nodes support the new format version
     #[arg(long)]
     dry_run: bool,
 }
 
-pub fn run(args: &FinalizeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(args: &FinalizeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let features = client.features()?;
     let feature = features.iter().find(|feature| feature.name == FORMAT_VERSION);

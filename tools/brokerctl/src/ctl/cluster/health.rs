@@ -8,7 +8,7 @@ use storage::data_dir::FormatVersion;
 use crate::client::{Partition, Reassignment, Topic, TopicPartition};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PartitionHealth {
+pub(crate) struct PartitionHealth {
     pub partition: TopicPartition,
     /// The leader's broker id, or -1.
     pub leader: i32,
@@ -29,12 +29,12 @@ pub struct PartitionHealth {
 }
 
 impl PartitionHealth {
-    pub fn needs_attention(&self) -> bool {
+    pub(crate) fn needs_attention(&self) -> bool {
         self.is_offline || self.is_under_replicated || self.is_under_min_isr || self.is_moving
     }
 
     /// The labels of the abnormal states that apply.
-    pub fn states(&self) -> Vec<&'static str> {
+    pub(crate) fn states(&self) -> Vec<&'static str> {
         let states = [
             (self.is_offline, "offline"),
             (self.is_under_replicated, "under-replicated"),
@@ -65,7 +65,7 @@ fn problems(
 }
 
 /// Assesses all partitions. `min_insync_replicas` needs entries only for under-replicated topics.
-pub fn assess(
+pub(crate) fn assess(
     topics: &[Topic],
     reassignments: &[Reassignment],
     min_insync_replicas: &BTreeMap<String, usize>,

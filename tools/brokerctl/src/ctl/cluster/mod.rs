@@ -57,7 +57,7 @@ const QUORUM_TIMEOUT_SECONDS: u64 = 10;
 /// Options of `cluster`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES, args_conflicts_with_subcommands = true)]
-pub struct ClusterArgs {
+pub(crate) struct ClusterArgs {
     #[command(subcommand)]
     command: Option<ClusterCommand>,
     /// Show all partitions, quorum members and feature levels
@@ -92,7 +92,7 @@ enum ClusterCommand {
 
 impl ClusterArgs {
     /// Whether the command is `cluster rebalance`.
-    pub fn is_rebalance(&self) -> bool {
+    pub(crate) fn is_rebalance(&self) -> bool {
         matches!(self.command, Some(ClusterCommand::Rebalance(_)))
     }
 }
@@ -133,7 +133,7 @@ struct Broker {
     replicas: usize,
 }
 
-pub fn run(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     match &args.command {
         Some(ClusterCommand::Finalize(args)) => finalize::run(args, global, out),
         Some(ClusterCommand::Rebalance(args)) => rebalance::run(args, global, out),
@@ -291,7 +291,7 @@ fn min_insync_replicas(
 
 /// Fails if the brokers hold a topic that is missing from `visible` because the principal may not describe
 /// it.
-pub fn check_all_visible(
+pub(crate) fn check_all_visible(
     client: &mut Client,
     visible: &[Topic],
     log_dirs: &[LogDir],
@@ -310,7 +310,10 @@ pub fn check_all_visible(
 }
 
 /// Returns the log directories of all `brokers` that respond.
-pub fn log_dirs(client: &mut Client, brokers: impl Iterator<Item = i32>) -> Result<Vec<LogDir>, ClientError> {
+pub(crate) fn log_dirs(
+    client: &mut Client,
+    brokers: impl Iterator<Item = i32>,
+) -> Result<Vec<LogDir>, ClientError> {
     let mut log_dirs = Vec::new();
     for broker in brokers {
         match client.log_dirs(broker, None) {

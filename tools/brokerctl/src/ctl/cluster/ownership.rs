@@ -19,7 +19,7 @@ Run this on the cluster that is to go on. The other one is stopped in the same w
 /// Options of `cluster reclaim`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct ReclaimArgs {
+pub(crate) struct ReclaimArgs {
     /// Reclaim instead of only showing what would happen
     #[arg(long)]
     execute: bool,
@@ -28,7 +28,7 @@ pub struct ReclaimArgs {
     force: bool,
 }
 
-pub fn reclaim(args: &ReclaimArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn reclaim(args: &ReclaimArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let plan = global.client()?.reclaim_backup(args.force, !args.execute)?;
     if !global.json {
         return write_plan(&plan, args.execute, out).map_err(CtlError::stdout);
@@ -71,7 +71,7 @@ fn write_plan(plan: &ReclaimPlan, is_executed: bool, out: &mut dyn Write) -> std
     }
 }
 
-pub fn quarantine(global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn quarantine(global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let objects = global.client()?.quarantined_objects()?;
     let as_json = |object: &QuarantinedObject| json!({ "name": object.name, "partition": object.partition, "since_ms": object.since_ms, "deleted_after_ms": object.deleted_after_ms });
     let row = |object: &QuarantinedObject| {

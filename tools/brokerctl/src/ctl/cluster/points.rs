@@ -21,7 +21,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Options that select a restore point.
 #[derive(Debug, Args)]
-pub struct PointArgs {
+pub(crate) struct PointArgs {
     /// Use the newest point that is not later than this, such as 2026-03-01T12:00:00Z or -10m [default: the
     /// newest]
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp, allow_hyphen_values = true)]
@@ -39,14 +39,14 @@ pub struct PointArgs {
 }
 
 /// A hexadecimal id, as the bucket and these commands show them.
-pub fn parse_id(id: &str) -> Result<u64, std::num::ParseIntError> {
+pub(crate) fn parse_id(id: &str) -> Result<u64, std::num::ParseIntError> {
     u64::from_str_radix(id.trim(), 16)
 }
 
 /// Options of `cluster verify`.
 #[derive(Debug, Args)]
 #[command(after_help = VERIFY_NOTES)]
-pub struct VerifyArgs {
+pub(crate) struct VerifyArgs {
     #[command(flatten)]
     point: PointArgs,
     /// Only check that the objects exist and have their sizes
@@ -58,7 +58,7 @@ pub struct VerifyArgs {
 }
 
 /// `restore point TIME of backup ID`, and its cluster.
-pub fn origin_text(origin: &PointOrigin) -> String {
+pub(crate) fn origin_text(origin: &PointOrigin) -> String {
     let point = format!("restore point {} of backup {:016x}", utc_text(origin.time_ms), origin.backup);
     match origin.name.is_empty() {
         true => point,
@@ -67,7 +67,7 @@ pub fn origin_text(origin: &PointOrigin) -> String {
 }
 
 /// Adds the origin's fields to the JSON object `object`.
-pub fn origin_json(origin: &PointOrigin, mut object: Value) -> Value {
+pub(crate) fn origin_json(origin: &PointOrigin, mut object: Value) -> Value {
     let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     object["backup"] = json!(format!("{:016x}", origin.backup));
     object["time_ms"] = json!(origin.time_ms);
@@ -75,7 +75,7 @@ pub fn origin_json(origin: &PointOrigin, mut object: Value) -> Value {
     object
 }
 
-pub fn missing_json(missing: &[MissingRecords]) -> Value {
+pub(crate) fn missing_json(missing: &[MissingRecords]) -> Value {
     let object = |missing: &MissingRecords| {
         let (partition, offsets) = missing.records.clone().unzip();
         json!({
@@ -88,7 +88,7 @@ pub fn missing_json(missing: &[MissingRecords]) -> Value {
 }
 
 /// Writes one line per missing range.
-pub fn write_missing(missing: &[MissingRecords], out: &mut dyn Write) -> std::io::Result<()> {
+pub(crate) fn write_missing(missing: &[MissingRecords], out: &mut dyn Write) -> std::io::Result<()> {
     missing.iter().try_for_each(|MissingRecords { records, cause }| {
         let description = match records {
             Some((partition, offsets)) => {
@@ -100,7 +100,7 @@ pub fn write_missing(missing: &[MissingRecords], out: &mut dyn Write) -> std::io
     })
 }
 
-pub fn list(global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn list(global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let points = global.client()?.restore_points()?;
     if global.json {
         let object = |point: &RestorePoint| {
@@ -124,7 +124,7 @@ pub fn list(global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     write_table(out, &header, &points.iter().map(row).collect::<Vec<_>>()).map_err(CtlError::stdout)
 }
 
-pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let request = VerifyRestorePointRequest {
         backup: args.point.backup.unwrap_or(0) as i64,
         cluster: args.point.cluster.as_deref().map(Into::into),

@@ -14,7 +14,7 @@ use super::{Broker, Cluster, check_all_visible};
 
 /// Problems that brokers report directly and that partition metadata does not show.
 #[derive(Debug, Default)]
-pub struct BrokerProblems {
+pub(crate) struct BrokerProblems {
     /// Brokers that reject produce requests, with the reason.
     pub produce_rejections: Vec<(i32, String)>,
     /// Brokers on which tiered storage is failing, with the reason.
@@ -32,7 +32,7 @@ pub struct BrokerProblems {
 
 impl BrokerProblems {
     /// Queries all unfenced brokers.
-    pub fn collect(
+    pub(crate) fn collect(
         client: &mut Client,
         brokers: &[Broker],
         topics: &[Topic],
@@ -70,7 +70,7 @@ impl BrokerProblems {
     }
 
     /// One problem for each broker and kind.
-    pub fn problems(&self) -> Vec<Problem> {
+    pub(crate) fn problems(&self) -> Vec<Problem> {
         let rejections = self.produce_rejections.iter();
         let mut problems: Vec<Problem> =
             rejections.map(|(broker, cause)| Problem::produce_rejected(*broker, cause)).collect();
@@ -112,7 +112,7 @@ impl BrokerProblems {
 
 impl Cluster {
     /// The input of the health model.
-    pub fn observation(&self) -> Observation {
+    pub(crate) fn observation(&self) -> Observation {
         let members = self.quorum.iter().flat_map(|quorum| {
             quorum.members.iter().map(|member| Member {
                 id: member.id,
@@ -136,7 +136,7 @@ impl Cluster {
     }
 
     /// Returns one message per problem. A reassignment in progress is not a problem.
-    pub fn problems(&self) -> Vec<String> {
+    pub(crate) fn problems(&self) -> Vec<String> {
         self.observation().problems().into_iter().map(|problem| problem.text).collect()
     }
 }

@@ -23,7 +23,7 @@ const RESERVE_BYTES: u64 = 2 << 30;
 /// Options of `cluster rebalance`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct RebalanceArgs {
+pub(crate) struct RebalanceArgs {
     /// Reassign the replicas instead of only showing the plan
     #[arg(long)]
     execute: bool,
@@ -34,7 +34,7 @@ pub struct RebalanceArgs {
     options: MoveOptions,
 }
 
-pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let racks = racks(&mut client, &args.exclude)?;
     let Placement { partitions: before, capacity, growing } = placement(&mut client, &racks)?;

@@ -30,7 +30,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// Options of `cluster restore`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// The bucket, as in the nodes' remote_url
     url: String,
     #[command(flatten)]
@@ -44,7 +44,7 @@ pub struct RestoreArgs {
     dry_run: bool,
 }
 
-pub fn run(args: &RestoreArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(args: &RestoreArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let plan = global.client()?.restore_cluster(&RestoreClusterRequest {
         url: Some(args.url.as_str().into()),
         backup: args.point.backup.unwrap_or(0) as i64,

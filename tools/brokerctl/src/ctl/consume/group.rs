@@ -24,7 +24,7 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Joins `group`, consumes the assigned partitions to their end or until `stop` is set, commits, and leaves.
-pub fn read(
+pub(crate) fn read(
     args: &ConsumeArgs,
     group: &str,
     reader: Reader<'_>,

@@ -20,7 +20,7 @@ use std::io::Write;
 
 use clap::ValueEnum;
 
-pub use self::position::parse_position;
+pub(crate) use self::position::parse_position;
 use self::printer::Printer;
 use self::reader::Reader;
 use super::encoding::Encoding;
@@ -34,7 +34,7 @@ const NOT_FOR_SHARE_GROUPS: [&str; 6] = ["group", "no_commit", "partition", "fro
 /// Options of `consume`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = FORMAT_HELP)]
-pub struct ConsumeArgs {
+pub(crate) struct ConsumeArgs {
     /// Topics to consume
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
@@ -99,7 +99,7 @@ pub struct ConsumeArgs {
 
 /// Kafka's `isolation.level`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Isolation {
+pub(crate) enum Isolation {
     /// All records, including those of aborted and open transactions
     #[default]
     #[value(name = "read_uncommitted", aliases = ["read-uncommitted", "uncommitted"])]
@@ -133,7 +133,7 @@ impl ConsumeArgs {
     }
 }
 
-pub fn run(args: &ConsumeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(args: &ConsumeArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     if args.topics.len() > 1 && !args.partition.is_empty() {
         return Err(CtlError::Usage("--partition requires a single topic".to_owned()));
     }

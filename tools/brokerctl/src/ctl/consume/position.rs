@@ -4,7 +4,7 @@ use crate::client::{LogPosition, OffsetSpec};
 use crate::ctl::time::{TIMESTAMP_HELP, parse_timestamp};
 
 /// Parses `earliest`, `latest`, an offset, `-N` or `@TIME`.
-pub fn parse_position(text: &str) -> Result<LogPosition, String> {
+pub(crate) fn parse_position(text: &str) -> Result<LogPosition, String> {
     match text {
         "earliest" | "beginning" => Ok(LogPosition::Spec(OffsetSpec::Earliest)),
         "latest" | "end" => Ok(LogPosition::Spec(OffsetSpec::Latest)),

@@ -15,7 +15,7 @@ use crate::ctl::schema::Decoder;
 use crate::ctl::{CtlError, GlobalArgs};
 
 /// Writes records in the format selected on the command line.
-pub struct Printer<'a> {
+pub(crate) struct Printer<'a> {
     args: &'a ConsumeArgs,
     json: bool,
     is_for_terminal: bool,
@@ -24,7 +24,7 @@ pub struct Printer<'a> {
 
 impl<'a> Printer<'a> {
     /// Records are written unchanged to a pipe or file. On a terminal, their control characters are escaped.
-    pub fn new(args: &'a ConsumeArgs, global: &GlobalArgs) -> Result<Printer<'a>, CtlError> {
+    pub(crate) fn new(args: &'a ConsumeArgs, global: &GlobalArgs) -> Result<Printer<'a>, CtlError> {
         let client = [args.key_type, args.value_type]
             .contains(&Encoding::Schema)
             .then(|| global.client())
@@ -62,7 +62,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Writes one record. Only those of a share group have a delivery count.
-    pub fn print(
+    pub(crate) fn print(
         &self,
         partition: &TopicPartition,
         record: &Record<'_>,

@@ -10,7 +10,7 @@ use crate::ctl::CtlError;
 use crate::ctl::progress::Progress;
 
 /// A consumer and its output.
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     pub consumer: Consumer,
     printer: Printer<'a>,
     progress: Progress,
@@ -18,12 +18,12 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Progress is shown only if the records do not go to a terminal.
-    pub fn new(consumer: Consumer, printer: Printer<'a>) -> Reader<'a> {
+    pub(crate) fn new(consumer: Consumer, printer: Printer<'a>) -> Reader<'a> {
         Reader { consumer, printer, progress: Progress::new(!stdout().is_terminal()) }
     }
 
     /// Refreshes the metadata. Returns the topics that were recreated.
-    pub fn refresh(&mut self, client: &mut Client) -> Result<Vec<String>, CtlError> {
+    pub(crate) fn refresh(&mut self, client: &mut Client) -> Result<Vec<String>, CtlError> {
         let recreated = client.refresh_consumer(&mut self.consumer)?;
         let assigned = self.consumer.assignment();
         let is_assigned = |topic: &&String| assigned.iter().any(|partition| partition.topic == **topic);
@@ -32,7 +32,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Polls once, and prints and flushes the records. Returns the topics that were recreated.
-    pub fn poll(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<Vec<String>, CtlError> {
+    pub(crate) fn poll(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<Vec<String>, CtlError> {
         let mut recreated = Vec::new();
         let result = client.poll(&mut self.consumer, |event| {
             match event {
@@ -64,7 +64,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Updates the percentage in the progress line.
-    pub fn update_progress(&mut self) {
+    pub(crate) fn update_progress(&mut self) {
         let (consumed, total) = self.consumer.progress();
         self.progress.set_fraction(consumed, total);
     }

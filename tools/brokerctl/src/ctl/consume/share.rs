@@ -26,7 +26,7 @@ const PRINT_TARGET: Duration = Duration::from_secs(1);
 const FIRST_FETCH_RECORDS: u64 = 16;
 
 /// Joins `group`, prints and acknowledges records, and leaves.
-pub fn read(
+pub(crate) fn read(
     args: &ConsumeArgs,
     group: &str,
     topics: &BTreeMap<String, Topic>,

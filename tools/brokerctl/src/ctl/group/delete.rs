@@ -14,7 +14,7 @@ use crate::ctl::table::count_text;
 
 /// Options of `group delete`.
 #[derive(Debug, Args)]
-pub struct DeleteArgs {
+pub(crate) struct DeleteArgs {
     /// Group ids; the groups must have no active members
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
@@ -27,7 +27,12 @@ pub struct DeleteArgs {
     if_exists: bool,
 }
 
-pub fn run(client: &mut Client, args: &DeleteArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(
+    client: &mut Client,
+    args: &DeleteArgs,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let mut failure = None;
     for group in &args.groups {
         let outcome = match args.topic.is_empty() {

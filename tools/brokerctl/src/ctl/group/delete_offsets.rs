@@ -13,7 +13,7 @@ use crate::ctl::table::{cell, write_table};
 
 /// Options of `group delete-offsets`.
 #[derive(Debug, Args)]
-pub struct DeleteOffsetsArgs {
+pub(crate) struct DeleteOffsetsArgs {
     /// Group id
     group: String,
     /// Topic (repeatable); except in a share group, optionally with partitions, such as orders:0,3
@@ -28,7 +28,7 @@ pub struct DeleteOffsetsArgs {
 }
 
 /// The offsets that a group has in some partitions.
-pub struct OffsetSelection<'a> {
+pub(crate) struct OffsetSelection<'a> {
     group: &'a str,
     pub is_share: bool,
     pub offsets: BTreeMap<TopicPartition, Option<i64>>,
@@ -36,7 +36,11 @@ pub struct OffsetSelection<'a> {
 
 impl<'a> OffsetSelection<'a> {
     /// Loads the group's offsets for `topics`, which may have been deleted.
-    pub fn load(client: &mut Client, group: &'a str, topics: &[TopicSelector]) -> Result<Self, CtlError> {
+    pub(crate) fn load(
+        client: &mut Client,
+        group: &'a str,
+        topics: &[TopicSelector],
+    ) -> Result<Self, CtlError> {
         // The empty group id can have offsets, but cannot be described.
         let is_share = !group.is_empty() && client.describe_group(group)?.is_share();
         if is_share && topics.iter().any(|selector| !selector.partitions.is_empty()) {
@@ -66,7 +70,7 @@ impl<'a> OffsetSelection<'a> {
         Ok(OffsetSelection { group, is_share, offsets })
     }
 
-    pub fn delete(&self, client: &mut Client) -> Result<(), CtlError> {
+    pub(crate) fn delete(&self, client: &mut Client) -> Result<(), CtlError> {
         if self.offsets.is_empty() {
             return Ok(());
         }
@@ -79,7 +83,7 @@ impl<'a> OffsetSelection<'a> {
     }
 }
 
-pub fn run(
+pub(crate) fn run(
     client: &mut Client,
     args: &DeleteOffsetsArgs,
     json: bool,

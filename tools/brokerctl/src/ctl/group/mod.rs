@@ -24,12 +24,12 @@ use std::str::FromStr;
 
 use clap::Subcommand;
 
-pub use self::share::find_share_group;
+pub(crate) use self::share::find_share_group;
 use super::{CtlError, GlobalArgs};
 use crate::client::{Client, ClientError, Topic, TopicPartition, select_partitions};
 
 #[derive(Debug, Subcommand)]
-pub enum GroupCommand {
+pub(crate) enum GroupCommand {
     /// List groups with their types and states
     List(show::ListArgs),
     /// Show a group's members, assignments, offsets and lag, and a share group's configs
@@ -44,7 +44,7 @@ pub enum GroupCommand {
     Redrive(redrive::RedriveArgs),
 }
 
-pub fn run(command: &GroupCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(command: &GroupCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     match command {
         GroupCommand::List(args) => show::list(&mut client, args, global.json, out),
@@ -58,7 +58,7 @@ pub fn run(command: &GroupCommand, global: &GlobalArgs, out: &mut dyn Write) -> 
 
 /// A topic with an optional partition list, such as `orders` or `orders:0,3`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TopicSelector {
+pub(crate) struct TopicSelector {
     pub topic: String,
     /// An empty list selects all partitions.
     pub partitions: Vec<i32>,
@@ -66,7 +66,7 @@ pub struct TopicSelector {
 
 impl TopicSelector {
     /// The selected topics and partitions, without duplicates. All must exist.
-    pub fn resolve(
+    pub(crate) fn resolve(
         client: &mut Client,
         selectors: &[TopicSelector],
     ) -> Result<(Vec<Topic>, Vec<TopicPartition>), ClientError> {

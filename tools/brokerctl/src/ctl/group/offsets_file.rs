@@ -34,7 +34,7 @@ struct Row<'f> {
 ///
 /// # Errors
 /// Fails if a line is invalid or a duplicate, or if the file has no offsets for the group.
-pub fn parse_offsets(text: &str, group: &str) -> Result<BTreeMap<TopicPartition, i64>, String> {
+pub(crate) fn parse_offsets(text: &str, group: &str) -> Result<BTreeMap<TopicPartition, i64>, String> {
     let mut offsets = BTreeMap::new();
     let mut columns = None;
     let mut other_groups = BTreeSet::new();

@@ -34,7 +34,7 @@ Examples:
 /// Options of `group reset`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub struct ResetArgs {
+pub(crate) struct ResetArgs {
     /// Group id
     group: String,
     /// Require a share group, and create one if the group does not exist; an existing share group needs no
@@ -86,7 +86,12 @@ struct TargetArgs {
     from_file: Option<PathBuf>,
 }
 
-pub fn run(client: &mut Client, args: &ResetArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(
+    client: &mut Client,
+    args: &ResetArgs,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     // Committing offsets creates a group, but --all-topics needs an existing one.
     let found =
         if args.share { find_share_group(client, &args.group)? } else { client.find_group(&args.group)? };

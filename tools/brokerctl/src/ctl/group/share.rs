@@ -4,7 +4,7 @@ use crate::client::{Client, GroupDescription};
 use crate::ctl::CtlError;
 
 /// `None` if the id is unused. A group of another type is an error.
-pub fn find_share_group(client: &mut Client, id: &str) -> Result<Option<GroupDescription>, CtlError> {
+pub(crate) fn find_share_group(client: &mut Client, id: &str) -> Result<Option<GroupDescription>, CtlError> {
     if id.is_empty() {
         return Err(CtlError::Usage("the id of a share group must not be empty".to_owned()));
     }

@@ -17,7 +17,7 @@ use crate::ctl::table::{cell, count_text, list_text, write_table};
 
 /// Options of `group list`.
 #[derive(Debug, Args)]
-pub struct ListArgs {
+pub(crate) struct ListArgs {
     /// Comma-separated states to list: Stable, Empty, PreparingRebalance, CompletingRebalance, Assigning,
     /// Reconciling, Dead
     #[arg(long, value_delimiter = ',')]
@@ -29,7 +29,7 @@ pub struct ListArgs {
 
 /// Options of `group describe`.
 #[derive(Debug, Args)]
-pub struct DescribeArgs {
+pub(crate) struct DescribeArgs {
     /// Group ids
     #[arg(required_unless_present = "all", conflicts_with = "all", value_name = "GROUP")]
     groups: Vec<String>,
@@ -38,7 +38,12 @@ pub struct DescribeArgs {
     all: bool,
 }
 
-pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn list(
+    client: &mut Client,
+    args: &ListArgs,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let groups = client.list_groups(&args.state, &args.kind)?;
     if json {
         let value: Vec<Value> = groups
@@ -62,7 +67,7 @@ pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Writ
     write_table(out, &["GROUP", "TYPE", "STATE", "PROTOCOL", "COORDINATOR"], &rows).map_err(CtlError::stdout)
 }
 
-pub fn describe(
+pub(crate) fn describe(
     client: &mut Client,
     args: &DescribeArgs,
     json: bool,

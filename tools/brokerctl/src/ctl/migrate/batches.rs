@@ -10,7 +10,7 @@ use protocol::records::{BatchError, copy_without_producer, fill_gap, iter_batche
 
 /// Batches to append to a target partition.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct ConvertedBatches {
+pub(crate) struct ConvertedBatches {
     /// The concatenated batches.
     pub bytes: Vec<u8>,
     /// The target's log end offset after the append.
@@ -19,7 +19,7 @@ pub struct ConvertedBatches {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum ConvertError {
+pub(crate) enum ConvertError {
     /// A batch is corrupt or has a legacy message format.
     #[error("cannot read the record batch at offset {offset}: {error}{}", old_format_hint(error))]
     Unreadable {
@@ -50,7 +50,7 @@ fn old_format_hint(error: &BatchError) -> &'static str {
 
 /// Converts the records fetched at `position` for a target log that ends at `target_end`, which is at most
 /// `position`.
-pub fn convert(
+pub(crate) fn convert(
     records: &[u8],
     mut aborted: AbortedTransactions,
     target_end: i64,

@@ -13,12 +13,12 @@ use super::tracker::{PartitionProgress, ProgressTracker, StopReason};
 use crate::client::{Client, ClientError, CommittedOffset, CommittedOffsets, TopicPartition};
 
 /// The group whose offsets are the checkpoints.
-pub const GROUP: &str = "__brokerctl_migrate";
+pub(crate) const GROUP: &str = "__brokerctl_migrate";
 
 /// Identifies the last source batch that was verified. A log loses only its tail, so while this batch is
 /// unchanged, all earlier ones are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     /// The offset after the batch.
     pub end: i64,
     /// The epoch of the source leader that wrote the batch.
@@ -29,7 +29,7 @@ pub struct Checkpoint {
 
 impl Checkpoint {
     /// The checkpoint at the end of a source batch.
-    pub fn after(batch: &BatchView<'_>) -> Checkpoint {
+    pub(crate) fn after(batch: &BatchView<'_>) -> Checkpoint {
         Checkpoint { end: batch.next_offset(), leader_epoch: batch.leader_epoch(), crc: batch.crc() }
     }
 
@@ -49,13 +49,13 @@ impl Checkpoint {
 
 /// Loads and stores the checkpoints.
 #[derive(Debug, Default)]
-pub struct Checkpoints {
+pub(crate) struct Checkpoints {
     stored: BTreeMap<TopicPartition, Checkpoint>,
     has_failed: bool,
 }
 
 impl Checkpoints {
-    pub fn load(&mut self, target: &mut Client) -> BTreeMap<TopicPartition, Checkpoint> {
+    pub(crate) fn load(&mut self, target: &mut Client) -> BTreeMap<TopicPartition, Checkpoint> {
         let committed = target.committed(GROUP).inspect_err(|error| self.warn(error)).unwrap_or_default();
         let parsed = committed
             .into_iter()
@@ -65,7 +65,7 @@ impl Checkpoints {
     }
 
     /// Stores the checkpoints that have changed.
-    pub fn store(&mut self, target: &mut Client, tracker: &ProgressTracker) {
+    pub(crate) fn store(&mut self, target: &mut Client, tracker: &ProgressTracker) {
         let changed: BTreeMap<TopicPartition, Checkpoint> = tracker
             .partitions()
             .iter()
@@ -100,7 +100,7 @@ impl Checkpoints {
 }
 
 /// Removes the checkpoints of the partitions that have been switched.
-pub fn remove_switched(target: &mut Client, tracker: &ProgressTracker) {
+pub(crate) fn remove_switched(target: &mut Client, tracker: &ProgressTracker) {
     let is_switched = |(_, progress): &(&TopicPartition, &PartitionProgress)| {
         progress.stop_reason == Some(StopReason::Switched)
     };

@@ -10,7 +10,7 @@ use protocol::records::{BatchError, BatchView, RecordIter, copy_without_producer
 const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 /// The records that both clusters return for a fetch at the same offset.
-pub struct FetchPair<'a> {
+pub(crate) struct FetchPair<'a> {
     pub source: &'a [u8],
     /// The source's aborted transactions.
     pub aborted: AbortedTransactions,
@@ -18,7 +18,7 @@ pub struct FetchPair<'a> {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     /// The exclusive end offset of the compared range.
     pub end: i64,
     /// The number of identical records.
@@ -33,7 +33,7 @@ pub struct Comparison {
 type RecordFields = (i64, i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
 /// Compares the records in `from..to`, as far as both responses cover that range.
-pub fn compare(fetches: FetchPair<'_>, from: i64, to: i64) -> Result<Comparison, BatchError> {
+pub(crate) fn compare(fetches: FetchPair<'_>, from: i64, to: i64) -> Result<Comparison, BatchError> {
     let FetchPair { source, mut aborted, copy } = fetches;
     let (mut batches, mut skipped) = (Vec::new(), Vec::new());
     let mut source_end = from;

@@ -26,7 +26,7 @@ const REQUIRED: [&str; 6] = [
 
 /// A config's effective value in the target cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TargetConfig {
+pub(crate) struct TargetConfig {
     pub value: String,
     /// Whether the config is set on the topic itself.
     pub is_override: bool,
@@ -34,7 +34,7 @@ pub struct TargetConfig {
 
 /// A config to set on a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConfigToCopy {
+pub(crate) struct ConfigToCopy {
     pub name: String,
     /// The effective value in the source cluster.
     pub value: String,
@@ -48,12 +48,12 @@ pub struct ConfigToCopy {
 
 impl ConfigToCopy {
     /// Whether records could be lost or changed without this config.
-    pub fn is_required(&self) -> bool {
+    pub(crate) fn is_required(&self) -> bool {
         REQUIRED.contains(&self.name.as_str())
     }
 
     /// The migration's action for this config, as a table cell.
-    pub fn action(&self) -> String {
+    pub(crate) fn action(&self) -> String {
         match &self.rejection {
             None => "set".to_owned(),
             Some(reason) if self.is_required() => format!("fail: {reason}"),
@@ -62,7 +62,7 @@ impl ConfigToCopy {
     }
 
     /// [`ConfigToCopy::action`] as the value of the JSON field `todo`, whose prefixes are stable.
-    pub fn json_action(&self) -> String {
+    pub(crate) fn json_action(&self) -> String {
         match &self.rejection {
             None => "set".to_owned(),
             Some(reason) if self.is_required() => format!("refuse the topic: {reason}"),
@@ -72,7 +72,7 @@ impl ConfigToCopy {
 }
 
 /// Returns the source topic's configs to set on a copy that has, or would have, the `current` ones.
-pub fn to_copy(
+pub(crate) fn to_copy(
     source_configs: &[ConfigEntry],
     current: &BTreeMap<String, TargetConfig>,
 ) -> Vec<ConfigToCopy> {

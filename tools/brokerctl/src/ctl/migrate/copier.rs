@@ -39,7 +39,7 @@ const MAX_DIFFERENCES: usize = 20;
 
 type Partitions = BTreeMap<TopicPartition, PartitionProgress>;
 
-pub struct Worker<'a> {
+pub(crate) struct Worker<'a> {
     index: usize,
     tracker: &'a ProgressTracker,
     source: ClusterClient,
@@ -52,7 +52,7 @@ pub struct Worker<'a> {
 }
 
 impl<'a> Worker<'a> {
-    pub fn new(
+    pub(crate) fn new(
         index: usize,
         tracker: &'a ProgressTracker,
         source: &ClusterEndpoint,
@@ -71,7 +71,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Copies until the tracker signals a stop.
-    pub fn run(mut self) {
+    pub(crate) fn run(mut self) {
         while !self.tracker.is_stopped() {
             let assigned = self.tracker.assigned_to(self.index);
             if assigned.is_empty() {

@@ -3,7 +3,7 @@
 use crate::ctl::CtlError;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cutover {
+pub(crate) enum Cutover {
     /// The target topics are still copies.
     NotStarted,
     /// The request was sent, and may have been applied to any of the topics.
@@ -16,7 +16,7 @@ pub enum Cutover {
 
 impl Cutover {
     /// Adds this state to `error`, and keeps its exit code.
-    pub fn annotate(self, error: CtlError) -> CtlError {
+    pub(crate) fn annotate(self, error: CtlError) -> CtlError {
         let outcome = match self {
             Cutover::NotStarted => "no topics were switched by this run",
             Cutover::Requested => "some topics may have been switched: check with 'brokerctl migrate status'",

@@ -11,7 +11,7 @@ use crate::ctl::{CtlError, GlobalArgs};
 
 /// Options that identify the source and target clusters.
 #[derive(Debug, Clone, Args)]
-pub struct EndpointArgs {
+pub(crate) struct EndpointArgs {
     /// Source cluster: comma-separated host:port pairs, or a client.properties file with bootstrap.servers
     #[arg(long, global = true, value_name = "BROKERS|FILE", help_heading = "Clusters")]
     from: Option<String>,
@@ -28,7 +28,7 @@ pub struct EndpointArgs {
 
 /// The connection settings of one cluster.
 #[derive(Debug, Clone)]
-pub struct ClusterEndpoint {
+pub(crate) struct ClusterEndpoint {
     bootstrap: Vec<String>,
     connector: Connector,
     timeout: Duration,
@@ -36,12 +36,12 @@ pub struct ClusterEndpoint {
 
 impl ClusterEndpoint {
     /// Creates a client with its own connections.
-    pub fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         Client::new(self.bootstrap.clone(), self.timeout).with_connector(self.connector.clone())
     }
 
     /// The comma-separated bootstrap servers.
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         self.bootstrap.join(",")
     }
 
@@ -73,7 +73,10 @@ impl ClusterEndpoint {
 
 impl EndpointArgs {
     /// Returns the source and target endpoints.
-    pub fn resolve(&self, global: &GlobalArgs) -> Result<(ClusterEndpoint, ClusterEndpoint), CtlError> {
+    pub(crate) fn resolve(
+        &self,
+        global: &GlobalArgs,
+    ) -> Result<(ClusterEndpoint, ClusterEndpoint), CtlError> {
         let timeout = Duration::from_secs(global.timeout);
         let source = ClusterEndpoint::from_args(self.from.as_deref(), self.from_config.as_deref(), timeout)?;
         let source = source

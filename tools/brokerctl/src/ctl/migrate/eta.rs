@@ -11,13 +11,13 @@ const MIN_SAMPLE_SPAN: Duration = Duration::from_secs(2);
 
 /// Recent samples of the backlog.
 #[derive(Debug, Default)]
-pub struct EtaEstimator {
+pub(crate) struct EtaEstimator {
     samples: VecDeque<(Instant, f64)>,
 }
 
 impl EtaEstimator {
     /// Records the current backlog.
-    pub fn record(&mut self, now: Instant, remaining_bytes: f64) {
+    pub(crate) fn record(&mut self, now: Instant, remaining_bytes: f64) {
         self.samples.push_back((now, remaining_bytes));
         while self.samples.front().is_some_and(|(at, _)| now - *at > WINDOW) {
             self.samples.pop_front();
@@ -25,7 +25,7 @@ impl EtaEstimator {
     }
 
     /// Returns `None` if there are too few samples or the backlog is not shrinking.
-    pub fn time_left(&self) -> Option<Duration> {
+    pub(crate) fn time_left(&self) -> Option<Duration> {
         let ((first, before), (last, remaining)) = (self.samples.front()?, self.samples.back()?);
         let elapsed = *last - *first;
         let drained = before - remaining;
@@ -37,7 +37,7 @@ impl EtaEstimator {
 }
 
 /// `40 s`, `12 min`, `3 h 5 min`, `2 days`.
-pub fn duration_text(time: Duration) -> String {
+pub(crate) fn duration_text(time: Duration) -> String {
     match time.as_secs() {
         seconds @ 0..120 => format!("{seconds} s"),
         seconds @ 120..7200 => format!("{} min", seconds / 60),

@@ -28,7 +28,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options of `migrate finish`.
 #[derive(Debug, Clone, Args)]
-pub struct FinishArgs {
+pub(crate) struct FinishArgs {
     /// Seconds to wait for producers and consumers to stop using the source topics
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     wait: u64,
@@ -47,7 +47,7 @@ pub struct FinishArgs {
 }
 
 /// Switches the selected topics, and records in `cutover` how far it got.
-pub fn run(
+pub(crate) fn run(
     migration: &mut Migration<'_>,
     args: &FinishArgs,
     cutover: &mut Cutover,

@@ -32,7 +32,7 @@ const TOPIC_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 const CAUGHT_UP_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Writes events to standard output, as text or JSON, and the progress line to standard error.
-pub struct Reporter<'o> {
+pub(crate) struct Reporter<'o> {
     out: &'o mut dyn Write,
     is_json: bool,
     is_drawn: bool,
@@ -40,12 +40,12 @@ pub struct Reporter<'o> {
 }
 
 impl<'o> Reporter<'o> {
-    pub fn new(out: &'o mut dyn Write, is_json: bool) -> Reporter<'o> {
+    pub(crate) fn new(out: &'o mut dyn Write, is_json: bool) -> Reporter<'o> {
         Reporter { out, is_json, is_drawn: false, drawn_at: Instant::now() }
     }
 
     /// Reports an event: `line` in text mode, or `fields` with the name `event` in JSON mode.
-    pub fn event(&mut self, line: &str, event: &str, mut fields: Value) -> Result<(), CtlError> {
+    pub(crate) fn event(&mut self, line: &str, event: &str, mut fields: Value) -> Result<(), CtlError> {
         self.clear_progress();
         fields["event"] = event.into();
         let line = if self.is_json { fields.to_string() } else { printable(line).into_owned() };
@@ -53,7 +53,7 @@ impl<'o> Reporter<'o> {
     }
 
     /// Warns of the records that the source has deleted before they were copied, since the last call.
-    pub fn warn_of_deleted(&mut self, tracker: &ProgressTracker) -> Result<(), CtlError> {
+    pub(crate) fn warn_of_deleted(&mut self, tracker: &ProgressTracker) -> Result<(), CtlError> {
         for (partition, offsets) in tracker.take_deleted() {
             let (first, last) = (offsets.start, offsets.end - 1);
             let line = format!(
@@ -69,7 +69,7 @@ impl<'o> Reporter<'o> {
     }
 
     /// Redraws the progress line on a terminal, and otherwise prints it periodically.
-    pub fn progress(&mut self, line: &str) {
+    pub(crate) fn progress(&mut self, line: &str) {
         let is_terminal = stderr().is_terminal();
         if !is_terminal && self.drawn_at.elapsed() < PROGRESS_LOG_INTERVAL {
             return;
@@ -104,7 +104,7 @@ enum Phase {
 }
 
 /// Prints the plan without changing anything.
-pub fn dry_run(
+pub(crate) fn dry_run(
     migration: &mut Migration<'_>,
     args: &RunArgs,
     is_json: bool,
@@ -245,7 +245,7 @@ fn action(topic: &PlannedTopic, args: &PrepareArgs) -> (&'static str, &'static s
 }
 
 /// Runs the copy, verification and follow phases.
-pub fn run(
+pub(crate) fn run(
     migration: &mut Migration<'_>,
     args: &RunArgs,
     is_json: bool,

@@ -11,13 +11,13 @@ use crate::client::{Client, ClientError, ConfigChange, ConfigOperation, ConfigRe
 
 /// The groups whose configs this run has handled.
 #[derive(Debug, Default)]
-pub struct GroupConfigSync {
+pub(crate) struct GroupConfigSync {
     done: BTreeSet<String>,
 }
 
 impl GroupConfigSync {
     /// Rejected configs cause only a warning, because no record depends on them.
-    pub fn sync(
+    pub(crate) fn sync(
         &mut self,
         source: &mut Client,
         target: &mut Client,

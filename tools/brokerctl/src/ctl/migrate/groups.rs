@@ -14,7 +14,7 @@ use crate::client::{Client, ClientError, CommittedOffset, GroupListing, TopicPar
 
 /// The migration state of one source group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupState {
+pub(crate) struct GroupState {
     pub id: String,
     /// The number of migrated partitions for which the group has committed offsets.
     pub partitions: usize,
@@ -28,7 +28,7 @@ pub struct GroupState {
 
 /// Copies committed offsets to the target cluster.
 #[derive(Debug, Default)]
-pub struct GroupSync {
+pub(crate) struct GroupSync {
     /// The offsets that this process has committed. While the target still has such an offset, no other
     /// client has committed since.
     written: BTreeMap<(String, TopicPartition), i64>,
@@ -37,7 +37,7 @@ pub struct GroupSync {
 impl GroupSync {
     /// Compares the groups' offsets in both clusters and returns their states. If `commit` is set, commits
     /// the changes in the target.
-    pub fn sync(
+    pub(crate) fn sync(
         &mut self,
         (source, target): (&mut Client, &mut Client),
         tracker: &ProgressTracker,

@@ -20,7 +20,7 @@ use super::{PrepareArgs, fail_on_problems};
 use crate::client::{Client, ClientError, OffsetSpec, PartitionsByBroker, Topic, TopicPartition};
 use crate::ctl::{CtlError, GlobalArgs};
 
-pub struct Migration<'a> {
+pub(crate) struct Migration<'a> {
     pub source_endpoint: ClusterEndpoint,
     pub target_endpoint: ClusterEndpoint,
     pub source: Client,
@@ -41,7 +41,7 @@ pub struct Migration<'a> {
 
 impl<'a> Migration<'a> {
     /// Connects to both clusters, and checks that they are distinct and that the target supports migration.
-    pub fn open(
+    pub(crate) fn open(
         endpoints: &EndpointArgs,
         selection: &'a SelectionArgs,
         global: &GlobalArgs,
@@ -76,20 +76,24 @@ impl<'a> Migration<'a> {
     }
 
     /// Returns the selected topics with their states in the target cluster.
-    pub fn plan(&mut self) -> Result<Vec<PlannedTopic>, CtlError> {
+    pub(crate) fn plan(&mut self) -> Result<Vec<PlannedTopic>, CtlError> {
         plan::plan(&mut self.source, &mut self.target, self.selection, &self.source_cluster_id)
     }
 
     /// The default replication factor of a copy: that of the source topic, limited to the number of target
     /// brokers.
-    pub fn replication_factor_for(&self, topic: &Topic) -> i16 {
+    pub(crate) fn replication_factor_for(&self, topic: &Topic) -> i16 {
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(1);
         i16::try_from(replicas.min(self.target_broker_count).max(1)).unwrap_or(i16::MAX)
     }
 
     /// Creates missing copies, updates the configs and partition counts of existing ones, and starts tracking
     /// them. Returns notes for the operator.
-    pub fn prepare(&mut self, planned: &[PlannedTopic], args: &PrepareArgs) -> Result<Vec<String>, CtlError> {
+    pub(crate) fn prepare(
+        &mut self,
+        planned: &[PlannedTopic],
+        args: &PrepareArgs,
+    ) -> Result<Vec<String>, CtlError> {
         plan::require_no_problem(planned)?;
         let mut notes = Vec::new();
         let mut copied = Vec::new();
@@ -144,7 +148,7 @@ impl<'a> Migration<'a> {
     }
 
     /// Adds the partitions of `topics` to the tracker, from which the workers pick them up.
-    pub fn track_topics(
+    pub(crate) fn track_topics(
         &mut self,
         topics: &[&PlannedTopic],
         checkpoints: &BTreeMap<TopicPartition, Checkpoint>,
@@ -186,14 +190,14 @@ impl<'a> Migration<'a> {
 
     /// The approximate disk size of each source partition. Partitions whose leader reports no size are
     /// omitted.
-    pub fn sizes(&mut self, topics: &[&PlannedTopic]) -> BTreeMap<TopicPartition, u64> {
+    pub(crate) fn sizes(&mut self, topics: &[&PlannedTopic]) -> BTreeMap<TopicPartition, u64> {
         let sources = || topics.iter().map(|topic| &topic.source_topic);
         let partitions: Vec<TopicPartition> = sources().flat_map(Topic::topic_partitions).collect();
         self.source.partition_sizes(&PartitionsByBroker::leaders(sources(), &partitions)).found
     }
 
     /// Copies committed offsets and group configs, and returns the groups' states.
-    pub fn sync_groups(&mut self) -> Result<Vec<GroupState>, ClientError> {
+    pub(crate) fn sync_groups(&mut self) -> Result<Vec<GroupState>, ClientError> {
         let outcome = self
             .groups
             .sync((&mut self.source, &mut self.target), &self.tracker, self.selection, true)
@@ -208,7 +212,7 @@ impl<'a> Migration<'a> {
     }
 
     /// Runs the workers until `monitor` returns.
-    pub fn copy_while<T>(
+    pub(crate) fn copy_while<T>(
         &mut self,
         monitor: impl FnOnce(&mut Self) -> Result<T, CtlError>,
     ) -> Result<T, CtlError> {
@@ -245,12 +249,12 @@ impl<'a> Migration<'a> {
         outcome.and_then(|result| self.require_no_failure().map(|()| result))
     }
 
-    pub fn is_interrupted(&self) -> bool {
+    pub(crate) fn is_interrupted(&self) -> bool {
         self.interrupted.load(Ordering::Relaxed)
     }
 
     /// Fails if a partition has failed permanently.
-    pub fn require_no_failure(&self) -> Result<(), CtlError> {
+    pub(crate) fn require_no_failure(&self) -> Result<(), CtlError> {
         let failure =
             |(partition, progress): (&TopicPartition, &PartitionProgress)| match &progress.stop_reason {
                 Some(StopReason::Failed(reason)) => Some(format!("{partition}: {reason}")),

@@ -14,7 +14,7 @@ const SEPARATOR: &str = " diverged ";
 /// The range of offsets in which one partition differs between the clusters. Records inside the range may be
 /// identical.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Mismatch {
+pub(crate) struct Mismatch {
     pub partition: i32,
     /// The first offset that differs.
     pub first: i64,
@@ -30,7 +30,7 @@ impl fmt::Display for Mismatch {
 
 impl Mismatch {
     /// Parses the mismatch in `mark`, the `migration.source_id` of a copy of `source_id`.
-    pub fn parse(mark: &str, source_id: &str) -> Option<Mismatch> {
+    pub(crate) fn parse(mark: &str, source_id: &str) -> Option<Mismatch> {
         let (partition, offsets) = mark.strip_prefix(source_id)?.strip_prefix(SEPARATOR)?.split_once(':')?;
         let (first, last) = offsets.split_once('-')?;
         Some(Mismatch {
@@ -41,12 +41,12 @@ impl Mismatch {
     }
 
     /// `offsets 50 to 99 of orders-0`
-    pub fn offsets_text(self, topic: &str) -> String {
+    pub(crate) fn offsets_text(self, topic: &str) -> String {
         format!("offsets {} to {} of {topic}-{}", self.first, self.last, self.partition)
     }
 
     /// The error message for every subcommand except `verify`.
-    pub fn message(self, topic: &str) -> String {
+    pub(crate) fn message(self, topic: &str) -> String {
         format!(
             "the clusters differ at {}, probably because the source lost records after they were copied; the target may have their \
              only copy. Run 'brokerctl migrate verify --topic {topic}' with the same clusters to list all differences and the commands that resolve them",
@@ -57,7 +57,7 @@ impl Mismatch {
 
 /// The parsed `migration.source_id` of a target topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Mark {
+pub(crate) enum Mark {
     /// Not a copy: the topic accepts producers.
     None,
     /// A copy of the source topic.
@@ -70,7 +70,7 @@ pub enum Mark {
 
 impl Mark {
     /// Interprets the config's `value` relative to the source topic `source_id`.
-    pub fn from_config(value: Option<&str>, source_id: &str) -> Mark {
+    pub(crate) fn from_config(value: Option<&str>, source_id: &str) -> Mark {
         match value.unwrap_or_default() {
             "" => Mark::None,
             value if value == source_id => Mark::Copy,
@@ -80,7 +80,7 @@ impl Mark {
     }
 
     /// The current mark of `topic`.
-    pub fn read(target: &mut Client, topic: &str, source_id: &str) -> Result<Mark, ClientError> {
+    pub(crate) fn read(target: &mut Client, topic: &str, source_id: &str) -> Result<Mark, ClientError> {
         let mut values =
             target.retry(async |target| target.config_in_topics(&[topic], MIGRATION_SOURCE).await)?;
         let value = values.remove(topic).expect("a result for each requested topic")?;
@@ -90,7 +90,7 @@ impl Mark {
 
 /// Stores `mismatch`, unless the topic has another one or is no longer a copy of `source_id`. Returns the
 /// resulting mark.
-pub fn record(
+pub(crate) fn record(
     target: &mut Client,
     topic: &str,
     source_id: &str,

@@ -72,7 +72,7 @@ Examples:
 /// Options of `migrate`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub struct MigrateArgs {
+pub(crate) struct MigrateArgs {
     #[command(subcommand)]
     step: Option<Step>,
     #[command(flatten)]
@@ -88,7 +88,7 @@ pub struct MigrateArgs {
 
 /// Options of `migrate` without a subcommand.
 #[derive(Debug, Clone, Args)]
-pub struct RunArgs {
+pub(crate) struct RunArgs {
     /// Show what would be copied without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -104,7 +104,7 @@ pub struct RunArgs {
 
 /// Options for creating the target topics.
 #[derive(Debug, Clone, Default, Args)]
-pub struct PrepareArgs {
+pub(crate) struct PrepareArgs {
     /// Replication factor of the target topics [default: as in the source cluster, limited to the number of
     /// brokers]
     #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
@@ -124,7 +124,7 @@ enum Step {
     Finish(finish::FinishArgs),
 }
 
-pub fn run(args: &MigrateArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(args: &MigrateArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let open = || Migration::open(&args.sides, &args.selection, global, args.workers.into());
     match &args.step {
         Some(Step::Status) => status::run(&mut open()?, global.json, out),

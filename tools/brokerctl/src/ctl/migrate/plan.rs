@@ -18,11 +18,11 @@ use crate::client::{
 use crate::ctl::CtlError;
 
 /// The config that marks a topic as a copy and identifies its source topic.
-pub const MIGRATION_SOURCE: &str = coord::config::MIGRATION_SOURCE;
+pub(crate) const MIGRATION_SOURCE: &str = coord::config::MIGRATION_SOURCE;
 
 /// The state of a topic in the target cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TopicState {
+pub(crate) enum TopicState {
     Missing,
     /// An unmarked topic without records, which may become a copy. It was created in advance or is a former
     /// copy.
@@ -39,14 +39,14 @@ pub enum TopicState {
 
 impl TopicState {
     /// Whether the target topic is a copy of this source topic, diverged or not.
-    pub fn is_copy_of_source(&self) -> bool {
+    pub(crate) fn is_copy_of_source(&self) -> bool {
         matches!(self, TopicState::Copy | TopicState::Diverged(_))
     }
 }
 
 /// A selected source topic and its state in the target cluster.
 #[derive(Debug, Clone)]
-pub struct PlannedTopic {
+pub(crate) struct PlannedTopic {
     pub source_topic: Topic,
     /// The value of `migration.source` that identifies the source topic.
     pub source_id: String,
@@ -57,7 +57,7 @@ pub struct PlannedTopic {
 
 impl PlannedTopic {
     /// The error if the copy differs from its source, or if the source topic was recreated.
-    pub fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         let cluster = |source_id: &str| source_id.rsplit_once('/').map(|(cluster, _)| cluster.to_owned());
         match &self.state {
             TopicState::Diverged(mismatch) => Some(mismatch.message(&self.source_topic.name)),
@@ -70,7 +70,7 @@ impl PlannedTopic {
 }
 
 /// The error for a topic whose source has another id than the one that was copied.
-pub fn recreated_text(topic: &str) -> String {
+pub(crate) fn recreated_text(topic: &str) -> String {
     format!(
         "{topic} was recreated in the source cluster, so the target may have the only copy of all its earlier offsets; save them with \
          'brokerctl consume {topic} --json', delete the target topic and migrate it again, or exclude it with --exclude-topic"
@@ -78,13 +78,13 @@ pub fn recreated_text(topic: &str) -> String {
 }
 
 /// Fails if one of the topics has a [`PlannedTopic::problem`].
-pub fn require_no_problem(planned: &[PlannedTopic]) -> Result<(), CtlError> {
+pub(crate) fn require_no_problem(planned: &[PlannedTopic]) -> Result<(), CtlError> {
     let problems: Vec<String> = planned.iter().filter_map(PlannedTopic::problem).collect();
     fail_on_problems(&problems, problems.len() as u64)
 }
 
 /// Whether the source topic is compacted.
-pub fn is_compacted(source_client: &mut Client, topic: &str) -> Result<bool, ClientError> {
+pub(crate) fn is_compacted(source_client: &mut Client, topic: &str) -> Result<bool, ClientError> {
     let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() };
     let policy = source_client
         .describe_configs(&resource, false)?
@@ -94,7 +94,7 @@ pub fn is_compacted(source_client: &mut Client, topic: &str) -> Result<bool, Cli
 }
 
 /// Fails unless all brokers of the target cluster support migration.
-pub fn require_copy_support(target_client: &mut Client) -> Result<(), CtlError> {
+pub(crate) fn require_copy_support(target_client: &mut Client) -> Result<(), CtlError> {
     match target_client.broker_without_copy_support()? {
         None => Ok(()),
         Some((id, address)) => Err(CtlError::Rejected(format!(
@@ -104,7 +104,7 @@ pub fn require_copy_support(target_client: &mut Client) -> Result<(), CtlError> 
 }
 
 /// Describes the selected topics in both clusters.
-pub fn plan(
+pub(crate) fn plan(
     source_client: &mut Client,
     target_client: &mut Client,
     selection: &SelectionArgs,
@@ -192,7 +192,7 @@ fn target_state(
 }
 
 /// Returns the configs to set on a topic's copy, whether or not it exists yet. Changes nothing.
-pub fn configs_to_copy(
+pub(crate) fn configs_to_copy(
     source_client: &mut Client,
     target_client: &mut Client,
     planned: &PlannedTopic,
@@ -234,7 +234,7 @@ pub fn configs_to_copy(
 
 /// Creates a copy, turns an empty topic into a copy, or updates a copy, in each case with the source topic's
 /// configs. Returns notes for the operator.
-pub fn configure(
+pub(crate) fn configure(
     source_client: &mut Client,
     target_client: &mut Client,
     planned: &PlannedTopic,

@@ -10,7 +10,7 @@ const INTERNAL_PREFIX: &str = "__";
 
 /// Options that select topics and groups.
 #[derive(Debug, Clone, Args)]
-pub struct SelectionArgs {
+pub(crate) struct SelectionArgs {
     /// Topics to migrate: a name, a pattern with * and ?, or a /regular expression/ (repeatable)
     /// [default: all except internal topics and those whose names start with two underscores]
     #[arg(long = "topic", global = true, value_name = "PATTERN", value_parser = Pattern::parse, help_heading = "Selection")]
@@ -35,11 +35,11 @@ pub struct SelectionArgs {
 
 impl SelectionArgs {
     /// Whether all ACLs and quotas are copied.
-    pub fn includes_all_access(&self) -> bool {
+    pub(crate) fn includes_all_access(&self) -> bool {
         self.all_access || self.topics.is_empty()
     }
 
-    pub fn includes_topic(&self, topic: &Topic) -> bool {
+    pub(crate) fn includes_topic(&self, topic: &Topic) -> bool {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(&topic.name));
         let is_selected = match topic.name.starts_with(INTERNAL_PREFIX) {
             // Such topics may belong to tools and be meaningless in another cluster, so they must be selected
@@ -54,12 +54,12 @@ impl SelectionArgs {
     }
 
     /// The topics that were selected by literal name rather than by pattern.
-    pub fn topic_names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn topic_names(&self) -> impl Iterator<Item = &str> {
         self.topics.iter().filter_map(Pattern::name)
     }
 
     /// Share groups are never migrated, because they have no committed offsets.
-    pub fn includes_group(&self, group: &GroupListing) -> bool {
+    pub(crate) fn includes_group(&self, group: &GroupListing) -> bool {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(&group.id));
         let is_selected = self.groups.is_empty() || matches(&self.groups);
         group.kind != "share"

@@ -9,7 +9,11 @@ type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// Fails if one of the source topics `names` has uncopied records, or if an offline partition makes that
 /// unknown.
-pub fn check(source_client: &mut Client, target_client: &mut Client, names: &[&str]) -> Result<(), CtlError> {
+pub(crate) fn check(
+    source_client: &mut Client,
+    target_client: &mut Client,
+    names: &[&str],
+) -> Result<(), CtlError> {
     let mut uncopied = Vec::new();
     for name in names {
         let source = match source_client.topic(name, false) {

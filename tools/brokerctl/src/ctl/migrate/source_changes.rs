@@ -12,7 +12,7 @@ use crate::client::{OffsetSpec, Topic, TopicPartition, is_recreated};
 use crate::ctl::CtlError;
 
 /// Fails if the selected source topics differ from `planned`, or have records that were not copied.
-pub fn check(
+pub(crate) fn check(
     migration: &mut Migration<'_>,
     planned: &[PlannedTopic],
     cutover: Cutover,
@@ -28,7 +28,7 @@ pub fn check(
 }
 
 /// Fails if the selected source topics differ from `planned`, and otherwise returns them.
-pub fn check_topics(
+pub(crate) fn check_topics(
     migration: &mut Migration<'_>,
     planned: &[PlannedTopic],
     cutover: Cutover,

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use crate::client::{Client, ClientError, Topic};
 
 /// The topics that the principal may describe, by name.
-pub fn list(source: &mut Client) -> Result<BTreeMap<String, Topic>, ClientError> {
+pub(crate) fn list(source: &mut Client) -> Result<BTreeMap<String, Topic>, ClientError> {
     Ok(source.topics()?.into_iter().map(|topic| (topic.name.clone(), topic)).collect())
 }
 
 /// Requests each of `names` that `topics` lacks, and adds it. Returns the names that do not exist; a denied
 /// topic is an error.
-pub fn add_unlisted<'a>(
+pub(crate) fn add_unlisted<'a>(
     source: &mut Client,
     topics: &mut BTreeMap<String, Topic>,
     names: impl IntoIterator<Item = &'a str>,

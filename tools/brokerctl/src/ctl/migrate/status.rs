@@ -13,7 +13,7 @@ use crate::ctl::CtlError;
 use crate::ctl::table::{cell, write_table};
 
 /// Shows the selected topics, and the groups that have committed offsets for the topics being copied.
-pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let planned = migration.plan()?;
     show(migration, &planned, is_json, out)?;
     plan::require_no_problem(&planned)

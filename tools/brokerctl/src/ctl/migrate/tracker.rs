@@ -17,7 +17,7 @@ const OVERLAP_BYTES: f64 = 256.0 * 1024.0;
 
 /// Which records a run compares.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Coverage {
+pub(crate) enum Coverage {
     #[default]
     All,
     /// Records that no earlier run has verified.
@@ -30,7 +30,7 @@ pub enum Coverage {
 
 /// The progress of one partition's migration.
 #[derive(Debug, Clone)]
-pub struct PartitionProgress {
+pub(crate) struct PartitionProgress {
     /// The target topic's `migration.source_id`, which identifies the source topic.
     pub source_id: String,
     /// The id of the source topic.
@@ -70,7 +70,7 @@ pub struct PartitionProgress {
 
 /// The reason why a partition is no longer copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StopReason {
+pub(crate) enum StopReason {
     /// The cutover has happened: the target topic accepts producers.
     Switched,
     /// The copy differs from its source. The message concerns the whole topic.
@@ -81,7 +81,7 @@ pub enum StopReason {
 
 impl PartitionProgress {
     /// Starts from the source partition's offsets and size. The target's state is not known yet.
-    pub fn new(
+    pub(crate) fn new(
         source_id: String,
         topic_id: Uuid,
         (start, last_stable, end): (i64, i64, i64),
@@ -109,53 +109,53 @@ impl PartitionProgress {
     }
 
     /// The next offset to fetch from the source.
-    pub fn position(&self) -> i64 {
+    pub(crate) fn position(&self) -> i64 {
         self.target_end.unwrap_or(0).max(self.start)
     }
 
     /// The last log end offset that the target confirmed. Unlike `target_end`, it survives a failed write.
-    pub fn confirmed_end(&self) -> Option<i64> {
+    pub(crate) fn confirmed_end(&self) -> Option<i64> {
         self.target_end.or(self.last_target_end)
     }
 
     /// The number of offsets that remain to be copied.
-    pub fn lag(&self) -> i64 {
+    pub(crate) fn lag(&self) -> i64 {
         (self.end - self.position()).max(0)
     }
 
     /// The offsets that this run compares.
-    pub fn offsets_to_check(&self) -> Range<i64> {
+    pub(crate) fn offsets_to_check(&self) -> Range<i64> {
         self.start..self.target_end.unwrap_or(0).min(self.check_limit)
     }
 
     /// The next offset to compare.
-    pub fn verified_end(&self) -> i64 {
+    pub(crate) fn verified_end(&self) -> i64 {
         self.verification.checked.max(self.start)
     }
 
     /// Whether everything that was copied has been compared, and the source has not been unavailable since.
-    pub fn is_verified(&self) -> bool {
+    pub(crate) fn is_verified(&self) -> bool {
         self.target_end.is_some()
             && self.unconfirmed_since.is_none()
             && self.verified_end() >= self.offsets_to_check().end
     }
 
     /// Records a transient error, after which the source may come back with a shorter log.
-    pub fn record_error(&mut self, message: String) {
+    pub(crate) fn record_error(&mut self, message: String) {
         (self.last_error, self.unconfirmed_since) = (Some(message), Some(Instant::now()));
     }
 
     /// Whether the target has reached the source's last stable offset.
-    pub fn is_caught_up(&self) -> bool {
+    pub(crate) fn is_caught_up(&self) -> bool {
         self.target_end.is_some_and(|target_end| target_end >= self.last_stable)
     }
 
-    pub fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         self.stop_reason.is_none()
     }
 
     /// Records the offsets from a fetch response of the source.
-    pub fn update_source_offsets(&mut self, start: i64, last_stable: i64, end: i64) {
+    pub(crate) fn update_source_offsets(&mut self, start: i64, last_stable: i64, end: i64) {
         if end != self.end {
             self.end_changed_at = Instant::now();
         }
@@ -165,7 +165,7 @@ impl PartitionProgress {
 
 /// The state shared by the workers and the main thread.
 #[derive(Debug, Default)]
-pub struct ProgressTracker {
+pub(crate) struct ProgressTracker {
     partitions: Mutex<BTreeMap<TopicPartition, PartitionProgress>>,
     stopped: AtomicBool,
     is_verifying: AtomicBool,
@@ -179,7 +179,7 @@ pub struct ProgressTracker {
 
 /// The totals of this run.
 #[derive(Debug, Clone, Default)]
-pub struct Counts {
+pub(crate) struct Counts {
     /// Bytes that were copied.
     pub bytes: u64,
     /// The number of records verified as identical.
@@ -191,16 +191,16 @@ pub struct Counts {
 }
 
 impl ProgressTracker {
-    pub fn partitions(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, PartitionProgress>> {
+    pub(crate) fn partitions(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, PartitionProgress>> {
         self.partitions.lock().expect("no thread panics with the lock")
     }
 
-    pub fn counts(&self) -> MutexGuard<'_, Counts> {
+    pub(crate) fn counts(&self) -> MutexGuard<'_, Counts> {
         self.counts.lock().expect("no thread panics with the lock")
     }
 
     /// Adds the partitions that are not tracked yet, and assigns them round-robin to `workers`.
-    pub fn add(
+    pub(crate) fn add(
         &self,
         partitions: impl IntoIterator<Item = (TopicPartition, PartitionProgress)>,
         workers: usize,
@@ -212,14 +212,14 @@ impl ProgressTracker {
         }
     }
 
-    pub fn update(&self, partition: &TopicPartition, change: impl FnOnce(&mut PartitionProgress)) {
+    pub(crate) fn update(&self, partition: &TopicPartition, change: impl FnOnce(&mut PartitionProgress)) {
         if let Some(progress) = self.partitions().get_mut(partition) {
             change(progress);
         }
     }
 
     /// Returns a snapshot of the worker's active partitions.
-    pub fn assigned_to(&self, worker: usize) -> BTreeMap<TopicPartition, PartitionProgress> {
+    pub(crate) fn assigned_to(&self, worker: usize) -> BTreeMap<TopicPartition, PartitionProgress> {
         let partitions = self.partitions();
         let assigned =
             partitions.iter().filter(|(_, progress)| progress.worker == worker && progress.is_active());
@@ -227,31 +227,31 @@ impl ProgressTracker {
     }
 
     /// Records that the source topic is compacted.
-    pub fn mark_compacted(&self, topic: &str) {
+    pub(crate) fn mark_compacted(&self, topic: &str) {
         self.compacted.lock().expect("no thread panics with the lock").insert(topic.to_owned());
     }
 
-    pub fn is_compacted(&self, topic: &str) -> bool {
+    pub(crate) fn is_compacted(&self, topic: &str) -> bool {
         self.compacted.lock().expect("no thread panics with the lock").contains(topic)
     }
 
     /// Signals the workers to exit.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.stopped.load(Ordering::Relaxed)
     }
 
     /// Chooses which records are compared. Call it before the workers start.
-    pub fn set_coverage(&self, coverage: Coverage) {
+    pub(crate) fn set_coverage(&self, coverage: Coverage) {
         *self.coverage.lock().expect("no thread panics with the lock") = coverage;
     }
 
     /// Records the target's log end offset. The first call for a partition also determines where verification
     /// starts.
-    pub fn set_target_end(&self, partition: &TopicPartition, end: i64) {
+    pub(crate) fn set_target_end(&self, partition: &TopicPartition, end: i64) {
         let coverage = *self.coverage.lock().expect("no thread panics with the lock");
         self.update(partition, |progress| {
             if progress.confirmed_end().is_none() {
@@ -272,7 +272,7 @@ impl ProgressTracker {
 
     /// Records the offsets that an append with the log start offset `start` skipped. Call it before
     /// [`ProgressTracker::set_target_end`].
-    pub fn record_deleted_before(&self, partition: &TopicPartition, start: i64) {
+    pub(crate) fn record_deleted_before(&self, partition: &TopicPartition, start: i64) {
         let expected = |progress: &PartitionProgress| Some(progress.target_end?.max(progress.first_expected));
         let expected = self.partitions().get(partition).and_then(expected);
         if let Some(expected) = expected.filter(|expected| *expected < start) {
@@ -284,16 +284,16 @@ impl ProgressTracker {
     }
 
     /// Removes and returns the offsets that the source deleted before they were copied.
-    pub fn take_deleted(&self) -> Vec<(TopicPartition, Range<i64>)> {
+    pub(crate) fn take_deleted(&self) -> Vec<(TopicPartition, Range<i64>)> {
         std::mem::take(&mut self.deleted.lock().expect("no thread panics with the lock"))
     }
 
     /// Makes the workers verify records in addition to copying them.
-    pub fn start_verifying(&self) {
+    pub(crate) fn start_verifying(&self) {
         self.is_verifying.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_verifying(&self) -> bool {
+    pub(crate) fn is_verifying(&self) -> bool {
         self.is_verifying.load(Ordering::Relaxed)
     }
 }

@@ -21,22 +21,22 @@ const FETCH_LIMITS: FetchLimits =
 /// A broker returns the first batch whatever the limit (KIP-74).
 const FIRST_BATCH_LIMITS: FetchLimits = FetchLimits { partition_max_bytes: 1, ..FETCH_LIMITS };
 /// After this many consecutive empty responses, compaction is assumed to have removed the records.
-pub const MAX_EMPTY_RESPONSES: u32 = 5;
+pub(crate) const MAX_EMPTY_RESPONSES: u32 = 5;
 
 /// A client of one cluster, with its partition leaders.
-pub struct ClusterClient {
+pub(crate) struct ClusterClient {
     pub client: Client,
     /// The leaders of the topics that the client reads or writes.
     pub leaders: LeaderCache,
 }
 
 impl ClusterClient {
-    pub fn new(client: Client) -> ClusterClient {
+    pub(crate) fn new(client: Client) -> ClusterClient {
         ClusterClient { client, leaders: LeaderCache::default() }
     }
 
     /// Returns `None` if the fetch must be retried because of a partition error or throttling.
-    pub fn fetch(
+    pub(crate) fn fetch(
         &mut self,
         partition: &TopicPartition,
         offset: i64,
@@ -49,7 +49,7 @@ impl ClusterClient {
     }
 
     /// One offset of a partition; `None` if it is offline.
-    pub fn offset(
+    pub(crate) fn offset(
         &mut self,
         partition: &TopicPartition,
         spec: OffsetSpec,
@@ -62,7 +62,7 @@ impl ClusterClient {
 }
 
 /// The partition and offset range of a verification step.
-pub struct Scope<'a> {
+pub(crate) struct Scope<'a> {
     pub partition: &'a TopicPartition,
     /// From the source's log start offset to the end of the range to verify.
     pub offsets: Range<i64>,
@@ -72,7 +72,7 @@ pub struct Scope<'a> {
 
 /// The result of a step.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Findings {
+pub(crate) struct Findings {
     /// The number of identical records.
     pub identical: u64,
     /// The offsets of the differing records in ascending order, each with a description.
@@ -80,7 +80,7 @@ pub struct Findings {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum VerifyError {
+pub(crate) enum VerifyError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The step can be retried.
@@ -105,7 +105,7 @@ pub enum VerifyError {
 
 /// The progress of one partition.
 #[derive(Debug, Clone, Default)]
-pub struct Verification {
+pub(crate) struct Verification {
     /// The next offset to compare.
     pub checked: i64,
     /// Verified by this run or an earlier one; it may be above `checked`.
@@ -117,28 +117,28 @@ pub struct Verification {
 
 impl Verification {
     /// Creates the initial state, with the `checkpoint` of an earlier run if there is one.
-    pub fn new(checkpoint: Option<Checkpoint>) -> Verification {
+    pub(crate) fn new(checkpoint: Option<Checkpoint>) -> Verification {
         Verification { checkpoint, ..Verification::default() }
     }
 
     /// The offset below which all records are known to have been verified.
-    pub fn checkpoint_end(&self) -> i64 {
+    pub(crate) fn checkpoint_end(&self) -> i64 {
         self.checkpoint.map_or(0, |checkpoint| checkpoint.end)
     }
 
     /// Starts at `offset` in a source that starts at `log_start_offset`.
-    pub fn start_at(&mut self, offset: i64, log_start_offset: i64) {
+    pub(crate) fn start_at(&mut self, offset: i64, log_start_offset: i64) {
         self.checked = offset.max(log_start_offset);
         self.has_skipped = offset > self.checkpoint_end().max(log_start_offset);
     }
 
     /// The checkpoint for later runs: everything below it has been verified.
-    pub fn checkpoint_to_store(&self) -> Option<Checkpoint> {
+    pub(crate) fn checkpoint_to_store(&self) -> Option<Checkpoint> {
         self.checkpoint.filter(|_| !self.has_skipped)
     }
 
     /// Compares the next records, if there are any, and confirms the checkpoint.
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         source: &mut ClusterClient,
         target: &mut ClusterClient,
@@ -247,7 +247,7 @@ impl Verification {
     }
 
     /// Whether the source keeps returning nothing, although it is not throttling.
-    pub fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         self.empty_responses >= MAX_EMPTY_RESPONSES
     }
 }

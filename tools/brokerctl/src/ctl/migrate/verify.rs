@@ -19,7 +19,7 @@ use crate::ctl::table::count_text;
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Compares the selected copies with their sources. Copies nothing, but records a mismatch.
-pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let planned = migration.plan()?;
     if !planned.iter().any(|topic| topic.state.is_copy_of_source() || topic.problem().is_some()) {
         return Err(CtlError::NotFound("no migration is in progress for the selected topics".to_owned()));

@@ -13,7 +13,7 @@ use crate::ctl::group::TopicSelector;
 
 /// Options of `partition elect`.
 #[derive(Debug, Args)]
-pub struct ElectArgs {
+pub(crate) struct ElectArgs {
     /// Topic, optionally with partitions, such as orders:0,3 [default: all partitions]
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicSelector>,
@@ -22,7 +22,12 @@ pub struct ElectArgs {
     unclean: bool,
 }
 
-pub fn run(client: &mut Client, args: &ElectArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(
+    client: &mut Client,
+    args: &ElectArgs,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let selected = resolve_selectors(client, &args.topics)?.concat();
     let partitions = (!args.topics.is_empty()).then_some(selected.as_slice());
     let elections = client.elect(partitions, args.unclean)?;

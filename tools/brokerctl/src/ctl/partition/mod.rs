@@ -7,7 +7,7 @@
 //! | `elect` | `partition elect` |
 
 mod elect;
-pub mod moves;
+pub(crate) mod moves;
 mod throttle;
 
 use std::io::Write;
@@ -37,7 +37,7 @@ Examples:
   brokerctl partition move orders payments:0,1 --to 4,5 --no-wait";
 
 #[derive(Debug, Subcommand)]
-pub enum PartitionCommand {
+pub(crate) enum PartitionCommand {
     /// Reassign partitions to other brokers and wait for completion
     Move(MoveArgs),
     /// List ongoing reassignments and replication throttles
@@ -53,7 +53,7 @@ pub enum PartitionCommand {
 /// Options of `partition move`.
 #[derive(Debug, Args)]
 #[command(after_help = MOVE_EXAMPLES)]
-pub struct MoveArgs {
+pub(crate) struct MoveArgs {
     /// Topic, optionally with partitions, such as orders:0,3
     #[arg(required = true, value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicSelector>,
@@ -66,7 +66,7 @@ pub struct MoveArgs {
 
 /// Options of `partition cancel`.
 #[derive(Debug, Args)]
-pub struct CancelArgs {
+pub(crate) struct CancelArgs {
     /// Topic, optionally with partitions, such as orders:0,3
     #[arg(required_unless_present = "all", value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicSelector>,
@@ -75,7 +75,11 @@ pub struct CancelArgs {
     all: bool,
 }
 
-pub fn run(command: &PartitionCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(
+    command: &PartitionCommand,
+    global: &GlobalArgs,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let mut client = global.client()?;
     match command {
         PartitionCommand::Move(args) => {

@@ -19,11 +19,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SIZE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The target replicas by partition, with the preferred leader first.
-pub type Moves = ReplicaAssignments;
+pub(crate) type Moves = ReplicaAssignments;
 
 /// Options of the commands that reassign partitions.
 #[derive(Debug, Clone, Args)]
-pub struct MoveOptions {
+pub(crate) struct MoveOptions {
     /// Start the reassignments and exit; 'brokerctl partition list' shows those in progress
     #[arg(long)]
     no_wait: bool,
@@ -37,14 +37,14 @@ pub struct MoveOptions {
 
 impl MoveOptions {
     /// Whether the command exits without waiting for the reassignments.
-    pub fn no_wait(&self) -> bool {
+    pub(crate) fn no_wait(&self) -> bool {
         self.no_wait
     }
 }
 
 /// Runs the reassignments under the optional throttle, and reports each completion. If the command is
 /// interrupted, those in progress continue in the cluster.
-pub fn execute_moves(
+pub(crate) fn execute_moves(
     client: &mut Client,
     moves: Moves,
     options: &MoveOptions,

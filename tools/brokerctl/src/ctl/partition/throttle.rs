@@ -9,7 +9,7 @@ use crate::client::{Client, Throttle, ThrottledRates};
 use crate::ctl::CtlError;
 
 /// Prints the throttled rates of the brokers, if there are any.
-pub fn list(client: &mut Client, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn list(client: &mut Client, out: &mut dyn Write) -> Result<(), CtlError> {
     let rates = client.throttled_rates()?;
     for (broker, ThrottledRates { leader, follower }) in &rates {
         let limits = [("leader", leader), ("follower", follower)]
@@ -26,7 +26,7 @@ pub fn list(client: &mut Client, out: &mut dyn Write) -> Result<(), CtlError> {
 }
 
 /// Runs `partition unthrottle`.
-pub fn remove(client: &mut Client, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn remove(client: &mut Client, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let throttle = client.current_throttle()?;
     client.clear_throttle(&throttle)?;
     match json {

@@ -3,11 +3,11 @@
 use super::{ProduceArgs, json};
 
 /// A header's name and value.
-pub type Header = (Vec<u8>, Option<Vec<u8>>);
+pub(crate) type Header = (Vec<u8>, Option<Vec<u8>>);
 
 /// A record parsed from the input. A key or value of `None` is null.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct InputRecord {
+pub(crate) struct InputRecord {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub headers: Vec<Header>,
@@ -18,7 +18,7 @@ pub struct InputRecord {
 }
 
 /// Parses one input line, and prepends the headers of `--header`.
-pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<InputRecord, String> {
+pub(crate) fn parse(args: &ProduceArgs, text: &[u8]) -> Result<InputRecord, String> {
     let mut input = if args.json_input { json::parse(args, text)? } else { parse_line(args, text)? };
     let common =
         args.header.iter().map(|(name, value)| (name.clone().into_bytes(), Some(value.clone().into_bytes())));
@@ -28,7 +28,7 @@ pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<InputRecord, String> {
 
 /// Whether `text` is a blank line to skip, because the format requires JSON or a separator. Otherwise a blank
 /// line is a record.
-pub fn is_skipped_blank(args: &ProduceArgs, text: &[u8]) -> bool {
+pub(crate) fn is_skipped_blank(args: &ProduceArgs, text: &[u8]) -> bool {
     let separators = [&args.key_separator, &args.header_separator];
     let mut separators = separators.into_iter().flatten().peekable();
     let needs_json = args.value_type == crate::ctl::encoding::Encoding::Schema && !args.null_empty;

@@ -21,7 +21,7 @@ const MIN_TYPO_CHECK_LEN: usize = 5;
 
 /// Parses one object. Only the value is required. An unknown field is ignored, unless it looks like a
 /// misspelling of a missing one.
-pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<InputRecord, String> {
+pub(crate) fn parse(args: &ProduceArgs, text: &[u8]) -> Result<InputRecord, String> {
     let object: Object<'_> = match RawJson::parse(text).map(RawJson::members) {
         Ok(Some(members)) => members.into_iter().collect(),
         Ok(None) => return Err("expected a JSON object with a 'value' field".to_owned()),

@@ -9,7 +9,7 @@ use super::ProduceArgs;
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
 
-pub struct LineReader<'a> {
+pub(crate) struct LineReader<'a> {
     input: &'a mut dyn BufRead,
     delimiter: u8,
     /// Whether a byte-order mark and trailing carriage returns are stripped.
@@ -21,7 +21,7 @@ pub struct LineReader<'a> {
 }
 
 /// The input between two delimiters.
-pub struct Line<'p> {
+pub(crate) struct Line<'p> {
     pub text: &'p [u8],
     /// The line number, starting at 1.
     pub number: u64,
@@ -32,7 +32,7 @@ pub struct Line<'p> {
 }
 
 impl<'a> LineReader<'a> {
-    pub fn new(args: &ProduceArgs, input: &'a mut dyn BufRead) -> LineReader<'a> {
+    pub(crate) fn new(args: &ProduceArgs, input: &'a mut dyn BufRead) -> LineReader<'a> {
         LineReader {
             input,
             delimiter: args.delimiter,
@@ -45,7 +45,7 @@ impl<'a> LineReader<'a> {
     }
 
     /// Returns the next line, or `None` at the end of the input.
-    pub fn read_next(&mut self) -> Result<Option<Line<'_>>, CtlError> {
+    pub(crate) fn read_next(&mut self) -> Result<Option<Line<'_>>, CtlError> {
         let io_error = |source| CtlError::Io { context: "cannot read the input".to_owned(), source };
         let buffered = self.input.fill_buf().map_err(io_error)?.len();
         if buffered == 0 {
@@ -93,7 +93,7 @@ impl<'a> LineReader<'a> {
     }
 
     /// Returns a notice about the stripped bytes, if there were any.
-    pub fn stripped_notice(&self) -> Option<String> {
+    pub(crate) fn stripped_notice(&self) -> Option<String> {
         let stripped = match (self.had_bom, self.carriage_returns) {
             (false, 0) => return None,
             (true, 0) => "a byte-order mark".to_owned(),

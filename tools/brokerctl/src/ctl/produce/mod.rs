@@ -54,7 +54,7 @@ Examples:
 /// Options of `produce`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct ProduceArgs {
+pub(crate) struct ProduceArgs {
     /// Topic name
     topic: String,
     /// Input file [default: standard input]
@@ -119,7 +119,7 @@ fn separator(text: &str) -> Result<Vec<u8>, String> {
     if separator.is_empty() { Err("the separator must not be empty".to_owned()) } else { Ok(separator) }
 }
 
-pub fn run(
+pub(crate) fn run(
     args: &ProduceArgs,
     global: &GlobalArgs,
     input: &mut dyn BufRead,

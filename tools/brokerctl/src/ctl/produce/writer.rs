@@ -20,7 +20,7 @@ const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(3);
 /// The uncompressed size of a partition's batch that triggers a flush.
 const BATCH_BYTES: usize = 512 << 10;
 
-pub struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     args: &'a ProduceArgs,
     client: Client,
     topic: Topic,
@@ -44,7 +44,11 @@ struct PendingBatch {
 }
 
 impl<'a> Writer<'a> {
-    pub fn new(args: &'a ProduceArgs, mut client: Client, topic: Topic) -> Result<Writer<'a>, CtlError> {
+    pub(crate) fn new(
+        args: &'a ProduceArgs,
+        mut client: Client,
+        topic: Topic,
+    ) -> Result<Writer<'a>, CtlError> {
         select_partitions(&topic, args.partition.as_slice())?;
         if topic.partitions.is_empty() {
             return Err(CtlError::Data(format!(
@@ -69,18 +73,18 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns the number of records produced, and the total size of their keys and values.
-    pub fn written(&self) -> (u64, u64) {
+    pub(crate) fn written(&self) -> (u64, u64) {
         (self.records, self.bytes)
     }
 
     /// Takes the batches of the last flush: partition, base offset if the broker returned one, and record
     /// count.
-    pub fn take_flushed(&mut self) -> Vec<(i32, Option<i64>, i32)> {
+    pub(crate) fn take_flushed(&mut self) -> Vec<(i32, Option<i64>, i32)> {
         std::mem::take(&mut self.flushed)
     }
 
     /// Adds a record, and flushes if its batch is full.
-    pub fn add(&mut self, input: InputRecord) -> Result<(), CtlError> {
+    pub(crate) fn add(&mut self, input: InputRecord) -> Result<(), CtlError> {
         let (key, value) = (input.key.as_deref(), input.value.as_deref());
         let partition = self.partition_of(&input)?;
         let size = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
@@ -132,7 +136,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Sends all pending batches, one partition at a time.
-    pub fn flush(&mut self) -> Result<(), CtlError> {
+    pub(crate) fn flush(&mut self) -> Result<(), CtlError> {
         self.flush_count += 1;
         self.sticky_partition = None;
         self.flushed.clear();

@@ -15,7 +15,7 @@ const NOTES: &str = "\
 On Apache Kafka, add voters with kafka-metadata-quorum instead, which reads the new controller's listener from its configuration.";
 
 #[derive(Debug, Subcommand)]
-pub enum QuorumCommand {
+pub(crate) enum QuorumCommand {
     /// Promote an observer to voter
     Add(AddArgs),
     /// Remove a voter, before shutting it down permanently or after it has lost its disk
@@ -29,7 +29,7 @@ pub enum QuorumCommand {
 /// Options of `quorum add`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct AddArgs {
+pub(crate) struct AddArgs {
     /// Node id
     id: i32,
 }
@@ -37,12 +37,12 @@ pub struct AddArgs {
 /// Options of `quorum remove` and `quorum unregister`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct RemoveArgs {
+pub(crate) struct RemoveArgs {
     /// Node id
     id: i32,
 }
 
-pub fn run(command: &QuorumCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(command: &QuorumCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let (id, is_voter) = match command {
         QuorumCommand::Recover(args) => return recover::run(args, global, out),
         QuorumCommand::Add(AddArgs { id }) => {

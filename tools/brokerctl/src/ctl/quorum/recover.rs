@@ -28,7 +28,7 @@ const MAX_LISTED_NAMES: usize = 20;
 /// Options of `quorum recover`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     /// The data directory of a stopped node
     data_dir: PathBuf,
     /// Rewrite the metadata log instead of only showing what may be lost
@@ -36,7 +36,7 @@ pub struct RecoverArgs {
     execute: bool,
 }
 
-pub fn run(args: &RecoverArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(args: &RecoverArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let path = args.data_dir.join(LOG_FILE);
     let unusable =
         |reason: String| CtlError::Rejected(format!("cannot recover from {}: {reason}", path.display()));

@@ -16,16 +16,16 @@ impl From<Error> for CtlError {
 }
 
 /// Percent-encodes a name for a URL path or query.
-pub fn escaped(name: &str) -> String {
+pub(crate) fn escaped(name: &str) -> String {
     utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }
 
 /// The path of a scope's `config` or `mode`.
-pub fn setting_path(setting: &str, scope: &str) -> String {
+pub(crate) fn setting_path(setting: &str, scope: &str) -> String {
     if scope.is_empty() { format!("/{setting}") } else { format!("/{setting}/{}", escaped(scope)) }
 }
 
-pub trait Registry {
+pub(crate) trait Registry {
     fn exchange(&mut self, method: &str, target: &str, body: &[u8]) -> Result<(u16, Vec<u8>), CtlError>;
 
     fn send(&mut self, method: &str, target: &str, body: &str) -> Result<Value, CtlError> {

@@ -35,19 +35,19 @@ fn by_id(client: &mut Client, id: SchemaId, subject: &str) -> Result<Version, Ct
 }
 
 /// Decodes by the schema id in each record.
-pub struct Decoder {
+pub(crate) struct Decoder {
     client: Client,
     schemas: BTreeMap<(String, SchemaId), Result<ParsedSchema, String>>,
 }
 
 impl Decoder {
-    pub fn new(client: Client) -> Decoder {
+    pub(crate) fn new(client: Client) -> Decoder {
         Decoder { client, schemas: BTreeMap::new() }
     }
 
     /// Returns the JSON text, or the reason why this record cannot be decoded. The outer error is a failure
     /// of the registry.
-    pub fn decode(
+    pub(crate) fn decode(
         &mut self,
         topic: &str,
         record: &records::Record<'_>,
@@ -79,7 +79,7 @@ impl Decoder {
 
 /// Options that select the schemas for `produce`.
 #[derive(Debug, clap::Args)]
-pub struct EncoderArgs {
+pub(crate) struct EncoderArgs {
     /// Subject or schema id for --key-type schema [default: TOPIC-key]
     #[arg(long, value_name = "SUBJECT|ID")]
     key_schema: Option<String>,
@@ -92,14 +92,14 @@ pub struct EncoderArgs {
 }
 
 /// Encodes keys and values with one schema each.
-pub struct Encoder<'a> {
+pub(crate) struct Encoder<'a> {
     schemas: [Option<(i32, ParsedSchema)>; 2],
     message: Option<&'a str>,
 }
 
 impl<'a> Encoder<'a> {
     /// `has_schema` is indexed by `Part`: the key, then the value.
-    pub fn new(
+    pub(crate) fn new(
         client: &mut Client,
         topic: &str,
         args: &'a EncoderArgs,
@@ -125,7 +125,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Replaces JSON text with its encoding, if this part has a schema.
-    pub fn encode(
+    pub(crate) fn encode(
         &self,
         part: Part,
         bytes: &mut Option<Vec<u8>>,

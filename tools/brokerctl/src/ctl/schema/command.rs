@@ -18,7 +18,7 @@ use crate::ctl::table::{count_text, write_table};
 use crate::ctl::{CtlError, GlobalArgs, prompt};
 
 #[derive(Debug, Subcommand)]
-pub enum SchemaCommand {
+pub(crate) enum SchemaCommand {
     /// List subjects with their latest version, or all versions of one subject
     List {
         /// Subject, such as orders-value
@@ -69,7 +69,7 @@ pub enum SchemaCommand {
 
 /// A schema in a file.
 #[derive(Debug, Args)]
-pub struct SchemaArgs {
+pub(crate) struct SchemaArgs {
     /// Subject, such as orders-value
     subject: String,
     /// Schema file, or - for standard input
@@ -87,7 +87,7 @@ pub struct SchemaArgs {
 
 /// Options of `schema config` and `schema mode`.
 #[derive(Debug, Args)]
-pub struct SettingArgs {
+pub(crate) struct SettingArgs {
     /// Subject, or a context as :.NAME: [default: the whole registry]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     subject: Option<String>,
@@ -105,7 +105,7 @@ pub struct SettingArgs {
 /// Options of `schema import`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("source").required(true).args(["file", "topic", "url"])))]
-pub struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// Output of 'schema export', or - for standard input
     file: Option<PathBuf>,
     /// Another registry's topic in this cluster, usually _schemas
@@ -120,7 +120,7 @@ pub struct ImportArgs {
 
 /// A registry that is reached over HTTP.
 #[derive(Debug, Args)]
-pub struct ExternalRegistryArgs {
+pub(crate) struct ExternalRegistryArgs {
     /// URL of the other registry
     #[arg(long)]
     url: Option<String>,
@@ -195,7 +195,7 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-pub fn run(
+pub(crate) fn run(
     command: &SchemaCommand,
     global: &GlobalArgs,
     input: &mut dyn BufRead,

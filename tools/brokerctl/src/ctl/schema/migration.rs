@@ -15,7 +15,7 @@ use crate::ctl::table::count_text;
 
 /// The stage of the migration at which the schema step runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// Only validates, because schemas can still be deleted in the source.
     Start,
     /// Imports the schemas, which producers need as soon as the topics are switched.
@@ -31,7 +31,7 @@ fn with_context(action: &'static str) -> impl Fn(CtlError) -> CtlError {
 }
 
 /// Imports the source's built-in registry and its `_schemas` topic. Returns notes for the operator.
-pub fn migrate(
+pub(crate) fn migrate(
     source_client: &mut Client,
     target_client: &mut Client,
     copied: &[&str],

@@ -15,6 +15,6 @@ mod migration;
 mod sources;
 mod transfer;
 
-pub use codec::{Decoder, Encoder, EncoderArgs};
-pub use command::{SchemaCommand, run};
-pub use migration::{Stage, migrate};
+pub(crate) use codec::{Decoder, Encoder, EncoderArgs};
+pub(crate) use command::{SchemaCommand, run};
+pub(crate) use migration::{Stage, migrate};

@@ -14,7 +14,7 @@ use crate::ctl::CtlError;
 
 /// A registry's state, and the number of records that were ignored while loading it.
 #[derive(Default)]
-pub struct LoadedRegistry {
+pub(crate) struct LoadedRegistry {
     pub state: State,
     pub ignored: usize,
 }
@@ -29,7 +29,7 @@ impl LoadedRegistry {
 }
 
 /// Loads the cluster's built-in registry.
-pub fn from_cluster(client: &mut Client) -> Result<State, CtlError> {
+pub(crate) fn from_cluster(client: &mut Client) -> Result<State, CtlError> {
     let mut replica = Replica::default();
     while !replica.is_loaded() {
         let request = replica.request(-1, &[], 0)?;
@@ -47,7 +47,7 @@ pub fn from_cluster(client: &mut Client) -> Result<State, CtlError> {
 }
 
 /// Loads the schema topic of Confluent's registry, Karapace or Redpanda.
-pub fn from_topic(client: &mut Client, name: &str) -> Result<LoadedRegistry, CtlError> {
+pub(crate) fn from_topic(client: &mut Client, name: &str) -> Result<LoadedRegistry, CtlError> {
     let (topic, mut loaded) = (client.topic(name, false)?, LoadedRegistry::default());
     let config = ConsumerConfig {
         from: LogPosition::Spec(OffsetSpec::Earliest),
@@ -92,7 +92,7 @@ pub fn from_topic(client: &mut Client, name: &str) -> Result<LoadedRegistry, Ctl
     }
 }
 
-pub fn read_text(path: &Path) -> Result<String, CtlError> {
+pub(crate) fn read_text(path: &Path) -> Result<String, CtlError> {
     let bytes = std::fs::read(if path == "-" { Path::new("/dev/stdin") } else { path });
     let bytes = bytes
         .map_err(|source| CtlError::Io { context: format!("cannot read {}", path.display()), source })?;
@@ -101,7 +101,7 @@ pub fn read_text(path: &Path) -> Result<String, CtlError> {
 }
 
 /// Loads a file written by `schema export`.
-pub fn from_file(path: &Path) -> Result<LoadedRegistry, CtlError> {
+pub(crate) fn from_file(path: &Path) -> Result<LoadedRegistry, CtlError> {
     let mut loaded = LoadedRegistry::default();
     for (line, number) in serde_json::Deserializer::from_str(&read_text(path)?).into_iter::<Value>().zip(1..)
     {
@@ -119,7 +119,7 @@ fn strings(json: &Value) -> impl Iterator<Item = &str> {
 }
 
 /// Loads another registry through its REST API.
-pub fn from_registry(registry: &mut dyn Registry) -> Result<LoadedRegistry, CtlError> {
+pub(crate) fn from_registry(registry: &mut dyn Registry) -> Result<LoadedRegistry, CtlError> {
     let (mut loaded, mut subjects) = (LoadedRegistry::default(), BTreeSet::new());
     // Some registries limit the length of the list, and some ignore the offset.
     loop {

@@ -14,17 +14,17 @@ const REQUEST_BYTES: usize = 256 << 10;
 const MAX_LISTED_PROBLEMS: usize = 20;
 
 /// Formats `heading` with the number of problems and the first few of them. Returns `None` if there are none.
-pub fn summarize(heading: &str, problems: &[String]) -> Option<String> {
+pub(crate) fn summarize(heading: &str, problems: &[String]) -> Option<String> {
     let count = problems.len();
     (count > 0)
         .then(|| format!("{heading} ({count}): {}", problems[..count.min(MAX_LISTED_PROBLEMS)].join("; ")))
 }
 
-pub fn fail_on(heading: &str, problems: Vec<String>) -> Result<(), CtlError> {
+pub(crate) fn fail_on(heading: &str, problems: Vec<String>) -> Result<(), CtlError> {
     summarize(heading, &problems).map_or(Ok(()), |text| Err(CtlError::Data(text)))
 }
 
-pub fn check_conflicts(source: &State, target: &State) -> Result<(), CtlError> {
+pub(crate) fn check_conflicts(source: &State, target: &State) -> Result<(), CtlError> {
     let conflicts = source
         .with_prefix("")
         .filter_map(|version| source.conflict(version).or_else(|| target.conflict(version)));
@@ -41,7 +41,7 @@ fn verify(source: &State, is_present: impl Fn(&std::sync::Arc<Version>) -> bool)
 
 /// Returns the number of versions added or changed in `target`, the cluster's registry. `is_final` marks the
 /// import as complete, which allows registrations even though a former registry's topic exists.
-pub fn import(
+pub(crate) fn import(
     client: &mut Client,
     source: &State,
     target: &State,
@@ -71,7 +71,7 @@ pub fn import(
 }
 
 /// Returns notes on the registry's mode and on imported schemas that cannot be parsed.
-pub fn notes(state: &State) -> String {
+pub(crate) fn notes(state: &State) -> String {
     let unusable = state.with_prefix("").filter_map(|version| {
         let error = state
             .source(version.context(), &version.schema)
@@ -115,7 +115,7 @@ fn in_dependency_order(state: &State) -> Vec<&Version> {
 }
 
 /// Copies the schemas to another registry. Each subject is in IMPORT mode during the copy.
-pub fn export(state: &State, registry: &mut dyn Registry) -> Result<(), CtlError> {
+pub(crate) fn export(state: &State, registry: &mut dyn Registry) -> Result<(), CtlError> {
     let (ordered, before) = (in_dependency_order(state), sources::from_registry(registry)?.state);
     // The other registry may have reformatted the schemas that an earlier run copied.
     let is_same = |entry: &Version| {

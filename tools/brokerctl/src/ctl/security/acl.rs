@@ -21,7 +21,7 @@ Examples:
 A deny ACL takes precedence over any allow ACL. Allowing read, write, delete or alter implies describe.";
 
 #[derive(Debug, Subcommand)]
-pub enum AclCommand {
+pub(crate) enum AclCommand {
     /// List ACLs
     List(ListArgs),
     /// Add ACLs
@@ -32,7 +32,7 @@ pub enum AclCommand {
 
 /// Options of `acl list`.
 #[derive(Debug, Args)]
-pub struct ListArgs {
+pub(crate) struct ListArgs {
     /// List only the ACLs of this principal, such as User:alice
     principal: Option<String>,
     /// List only the ACLs that apply to this topic
@@ -46,7 +46,7 @@ pub struct ListArgs {
 /// Options of `acl add` and `acl remove`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct EntryArgs {
+pub(crate) struct EntryArgs {
     /// Principal, such as User:alice, or User:* for all users
     principal: String,
     /// Topic name, or a prefix followed by * (repeatable)
@@ -81,7 +81,7 @@ fn operation(text: &str) -> Result<Operation, String> {
     })
 }
 
-pub fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let (entries, verb) = match command {
         AclCommand::List(args) => {

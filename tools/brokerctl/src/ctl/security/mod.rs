@@ -1,5 +1,5 @@
 //! `brokerctl user`, `acl` and `quota`: authentication, authorization and client quotas.
 
-pub mod acl;
-pub mod quota;
-pub mod user;
+pub(crate) mod acl;
+pub(crate) mod quota;
+pub(crate) mod user;

@@ -18,7 +18,7 @@ Quotas apply per broker:
 The entity name 'default' sets the quota for every user, client id or IP address that has none of its own.";
 
 #[derive(Debug, Subcommand)]
-pub enum QuotaCommand {
+pub(crate) enum QuotaCommand {
     /// List quotas
     List,
     /// Set or remove quotas
@@ -28,7 +28,7 @@ pub enum QuotaCommand {
 /// Options of `quota set`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct SetArgs {
+pub(crate) struct SetArgs {
     /// User name
     #[arg(long)]
     user: Option<String>,
@@ -52,7 +52,7 @@ fn change(text: &str) -> Result<(String, Option<f64>), String> {
     Ok((name.trim().to_owned(), value))
 }
 
-pub fn run(command: &QuotaCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(command: &QuotaCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let SetArgs { user, client_id, ip, quotas } = match command {
         QuotaCommand::List => {

@@ -18,7 +18,7 @@ const PASSWORDS: &str = "\
 The password is the first line of standard input or of --password-file. It is hashed locally and never sent to the broker.";
 
 #[derive(Debug, Subcommand)]
-pub enum UserCommand {
+pub(crate) enum UserCommand {
     /// List users and their SCRAM mechanisms
     List,
     /// Create a user or change a user's password
@@ -32,7 +32,7 @@ pub enum UserCommand {
 /// Options of `user set` and `user hash`.
 #[derive(Debug, Args)]
 #[command(after_help = PASSWORDS)]
-pub struct SetArgs {
+pub(crate) struct SetArgs {
     /// User name
     name: String,
     /// Read the password from this file
@@ -48,7 +48,7 @@ pub struct SetArgs {
 
 /// Options of `user remove`.
 #[derive(Debug, Args)]
-pub struct RemoveArgs {
+pub(crate) struct RemoveArgs {
     /// User name
     name: String,
 }
@@ -58,7 +58,7 @@ fn mechanism(text: &str) -> Result<Mechanism, String> {
         .ok_or_else(|| "expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
 }
 
-pub fn run(
+pub(crate) fn run(
     command: &UserCommand,
     global: &GlobalArgs,
     input: &mut dyn BufRead,

@@ -15,7 +15,7 @@ use crate::ctl::table::count_text;
 
 /// Options of `topic alter`.
 #[derive(Debug, Args)]
-pub struct AlterArgs {
+pub(crate) struct AlterArgs {
     /// Topic name, or a pattern such as 'orders-*' or '/orders-[0-9]+/'
     #[arg(value_parser = Pattern::parse)]
     name: Pattern,
@@ -41,7 +41,12 @@ struct ChangeArgs {
     unset: Vec<String>,
 }
 
-pub fn alter(client: &mut Client, args: &AlterArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn alter(
+    client: &mut Client,
+    args: &AlterArgs,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let names = expand_patterns(client, std::slice::from_ref(&args.name))?;
     names.iter().try_for_each(|name| alter_one(client, name, args, json, out))
 }
@@ -94,7 +99,7 @@ fn alter_one(
 }
 
 /// Builds the confirmation prompt for deleting the topics, including their record count.
-pub fn delete_prompt(client: &mut Client, names: &[String]) -> Result<String, CtlError> {
+pub(crate) fn delete_prompt(client: &mut Client, names: &[String]) -> Result<String, CtlError> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let topics = client.topics_named(&names)?;
     let partitions: Vec<_> = topics.values().flat_map(|topic| topic.topic_partitions()).collect();
@@ -115,7 +120,7 @@ pub fn delete_prompt(client: &mut Client, names: &[String]) -> Result<String, Ct
     })
 }
 
-pub fn delete(
+pub(crate) fn delete(
     client: &mut Client,
     names: &[String],
     if_exists: bool,

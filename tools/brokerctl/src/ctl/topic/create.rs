@@ -14,7 +14,7 @@ use crate::ctl::CtlError;
 
 /// Options of `topic create`.
 #[derive(Debug, Args)]
-pub struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// Topic name
     name: String,
     /// Number of partitions [default: the broker's num.partitions]
@@ -34,7 +34,7 @@ pub struct CreateArgs {
     check: bool,
 }
 
-pub fn clone(
+pub(crate) fn clone(
     client: &mut Client,
     source: &str,
     name: &str,
@@ -49,7 +49,12 @@ pub fn clone(
     .map_err(CtlError::stdout)
 }
 
-pub fn run(client: &mut Client, args: &CreateArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(
+    client: &mut Client,
+    args: &CreateArgs,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let topic = NewTopic {
         name: args.name.clone(),
         partitions: args.partitions,

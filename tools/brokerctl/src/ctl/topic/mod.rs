@@ -21,7 +21,7 @@ use super::{CtlError, GlobalArgs, prompt};
 use crate::client::{Client, Topic};
 
 #[derive(Debug, Subcommand)]
-pub enum TopicCommand {
+pub(crate) enum TopicCommand {
     /// Create a topic
     Create(create::CreateArgs),
     /// Create a topic with the records and configs of a tiered one, without copying its objects
@@ -103,7 +103,7 @@ fn expand_patterns_with(
     Ok(names)
 }
 
-pub fn run(
+pub(crate) fn run(
     command: &TopicCommand,
     global: &GlobalArgs,
     input: &mut dyn BufRead,
@@ -137,7 +137,7 @@ pub fn run(
 }
 
 /// Splits `name=value`.
-pub fn parse_entry(text: &str) -> Result<(String, String), String> {
+pub(crate) fn parse_entry(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err(format!("expected NAME=VALUE, got '{text}'")),

@@ -19,7 +19,7 @@ Points are kept for restore_point_retention_ms, by default an hour.";
 /// Options of `topic restore`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// The topic's name in the restore point
     name: String,
     /// Use the newest point that has the topic and is not later than this, such as 2026-03-01T12:00:00Z or
@@ -37,7 +37,12 @@ pub struct RestoreArgs {
     dry_run: bool,
 }
 
-pub fn run(client: &mut Client, args: &RestoreArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(
+    client: &mut Client,
+    args: &RestoreArgs,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let name = args.new_name.as_deref().unwrap_or(&args.name);
     let restored = client.restore_topic(RestoreTopicRequest {
         source: args.name.as_str().into(),

@@ -14,7 +14,7 @@ use crate::ctl::CtlError;
 use crate::ctl::pattern::Pattern;
 use crate::ctl::table::{bytes_text, cell, count_text, list_text, write_table};
 
-pub fn list(
+pub(crate) fn list(
     client: &mut Client,
     names: &[Pattern],
     internal: bool,
@@ -65,7 +65,12 @@ struct Description {
 const FAILOVER_ATTEMPTS: u32 = 10;
 const FAILOVER_BACKOFF: std::time::Duration = std::time::Duration::from_millis(500);
 
-pub fn describe(client: &mut Client, name: &str, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn describe(
+    client: &mut Client,
+    name: &str,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let mut attempts = 1;
     loop {
         let topic = client.topic(name, false)?;

@@ -24,7 +24,7 @@ may describe, so --force is also required without DESCRIBE permission on all of 
 
 /// Options of `txn hanging`.
 #[derive(Debug, Args)]
-pub struct HangingArgs {
+pub(crate) struct HangingArgs {
     /// Topic, optionally with partitions, such as orders:0,3 (repeatable) [default: all topics]
     #[arg(long, short, value_name = "TOPIC[:PARTITIONS]")]
     topic: Vec<TopicSelector>,
@@ -36,7 +36,7 @@ pub struct HangingArgs {
 /// Options of `txn abort`.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
-pub struct AbortArgs {
+pub(crate) struct AbortArgs {
     /// Topic name
     topic: String,
     /// Partition number
@@ -53,7 +53,7 @@ pub struct AbortArgs {
 }
 
 /// Runs `txn hanging`.
-pub fn find(
+pub(crate) fn find(
     client: &mut Client,
     args: &HangingArgs,
     json: bool,
@@ -93,7 +93,12 @@ pub fn find(
 }
 
 /// Runs `txn abort`.
-pub fn abort(client: &mut Client, args: &AbortArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn abort(
+    client: &mut Client,
+    args: &AbortArgs,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let topic = client.topic(&args.topic, false)?;
     let partition = select_partitions(&topic, &[args.partition])?.remove(0);
     let leader = client.leader(&topic, args.partition)?;

@@ -15,7 +15,7 @@ use clap::Subcommand;
 use super::{CtlError, GlobalArgs};
 
 #[derive(Debug, Subcommand)]
-pub enum TxnCommand {
+pub(crate) enum TxnCommand {
     /// List transactional ids with their states
     List(show::ListArgs),
     /// Show a transactional id's producer, state and partitions
@@ -26,7 +26,7 @@ pub enum TxnCommand {
     Abort(hanging::AbortArgs),
 }
 
-pub fn run(command: &TxnCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(command: &TxnCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     match command {
         TxnCommand::List(args) => show::list(&mut client, args, global.json, out),

@@ -13,7 +13,7 @@ use crate::ctl::time::utc_text;
 
 /// Options of `txn list`.
 #[derive(Debug, Args)]
-pub struct ListArgs {
+pub(crate) struct ListArgs {
     /// Comma-separated states to list: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit,
     /// CompleteAbort
     #[arg(long, value_delimiter = ',')]
@@ -25,13 +25,18 @@ pub struct ListArgs {
 
 /// Options of `txn describe`.
 #[derive(Debug, Args)]
-pub struct DescribeArgs {
+pub(crate) struct DescribeArgs {
     /// Transactional ids
     #[arg(required = true, value_name = "TRANSACTIONAL_ID")]
     ids: Vec<String>,
 }
 
-pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn list(
+    client: &mut Client,
+    args: &ListArgs,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let listings = client.list_transactions(&args.state, &args.producer)?;
     if json {
         let rows = listings.iter().map(|listing| {
@@ -49,7 +54,7 @@ pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Writ
     write_table(out, &header, &rows.collect::<Vec<_>>()).map_err(CtlError::stdout)
 }
 
-pub fn describe(
+pub(crate) fn describe(
     client: &mut Client,
     args: &DescribeArgs,
     json: bool,

@@ -30,7 +30,7 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Options of all `znodes` subcommands.
 #[derive(Debug, Args)]
-pub struct ZnodesArgs {
+pub(crate) struct ZnodesArgs {
     /// ZooKeeper server address, such as the broker's zookeeper_listen
     #[arg(
         long,
@@ -52,7 +52,7 @@ pub struct ZnodesArgs {
 
 impl ZnodesArgs {
     /// Whether the output is the data of a znode.
-    pub fn writes_raw_data(&self) -> bool {
+    pub(crate) fn writes_raw_data(&self) -> bool {
         matches!(self.command, ZnodesCommand::Get { stat: false, .. })
     }
 }
@@ -130,7 +130,7 @@ impl From<ZookeeperError> for CtlError {
     }
 }
 
-pub fn run(
+pub(crate) fn run(
     args: &ZnodesArgs,
     global: &GlobalArgs,
     input: &mut dyn std::io::BufRead,

@@ -25,7 +25,7 @@ const INPUTS_MAX: u64 = 4;
 const FAILURES_MAX: u32 = 25;
 
 #[derive(Debug)]
-pub struct Instance {
+pub(crate) struct Instance {
     config: TransactorConfig,
     number: u32,
     base: ClientBase<Task>,
@@ -48,7 +48,7 @@ pub struct Instance {
 
 impl Instance {
     /// Creates an instance whose correlation ids start above `base_correlation_id`.
-    pub fn new(config: TransactorConfig, number: u32, base_correlation_id: u64) -> Self {
+    pub(crate) fn new(config: TransactorConfig, number: u32, base_correlation_id: u64) -> Self {
         Instance {
             config,
             number,
@@ -66,12 +66,12 @@ impl Instance {
         }
     }
 
-    pub fn number(&self) -> u32 {
+    pub(crate) fn number(&self) -> u32 {
         self.number
     }
 
     /// Whether the instance was fenced or got another fatal error.
-    pub fn is_terminated(&self) -> bool {
+    pub(crate) fn is_terminated(&self) -> bool {
         self.is_terminated
     }
 
@@ -80,13 +80,13 @@ impl Instance {
         self.tasks.contains(&Task::Read)
     }
 
-    pub fn pending_work(&self) -> Option<String> {
+    pub(crate) fn pending_work(&self) -> Option<String> {
         let is_busy = !self.is_terminated && !self.is_idle();
         let work = self.plan.as_ref().map(|plan| plan.work);
         is_busy.then(|| format!("process {} is still at {:?} of {work:?}", self.number, self.tasks))
     }
 
-    pub fn tick(&mut self, env: &mut ClientEnv<'_>) {
+    pub(crate) fn tick(&mut self, env: &mut ClientEnv<'_>) {
         self.base.refresh_metadata(env);
         if !self.base.take_timed_out(env.now_us).is_empty() {
             self.on_retriable_failure(env);
@@ -235,7 +235,12 @@ impl Instance {
         self.base.metadata.data_partitions().last().cloned()
     }
 
-    pub fn on_response(&mut self, correlation_id: u64, on_response: &Response, env: &mut ClientEnv<'_>) {
+    pub(crate) fn on_response(
+        &mut self,
+        correlation_id: u64,
+        on_response: &Response,
+        env: &mut ClientEnv<'_>,
+    ) {
         let Some(task) = self.base.complete(correlation_id, on_response) else {
             return self.send_pending(env);
         };

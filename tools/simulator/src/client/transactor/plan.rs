@@ -17,7 +17,7 @@ const WRITES_MAX: u64 = 4;
 
 /// A batch that belongs to a transaction.
 #[derive(Debug)]
-pub struct Write {
+pub(crate) struct Write {
     pub partition: TopicIdPartition,
     pub base_sequence: i32,
     pub bytes: Bytes,
@@ -27,7 +27,7 @@ pub struct Write {
 }
 
 #[derive(Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     pub work: Work,
     pub writes: Vec<Write>,
     /// The partitions of the writes.
@@ -37,11 +37,11 @@ pub struct Plan {
 }
 
 /// The next sequence number of each partition that was written to.
-pub type Sequences = BTreeMap<TopicIdPartition, i32>;
+pub(crate) type Sequences = BTreeMap<TopicIdPartition, i32>;
 
 impl Plan {
     /// Plans random writes to some of `outputs`.
-    pub fn generate(
+    pub(crate) fn generate(
         work: Work,
         producer: Producer,
         outputs: &[PartitionMetadata],
@@ -84,7 +84,7 @@ impl Plan {
 
     /// Whether a batch may be sent. Without an epoch per transaction, a leader may accept any sequence number
     /// from an unknown producer, so the partition's earlier batches must be acknowledged first.
-    pub fn may_send(&self, index: usize, has_epoch_per_transaction: bool) -> bool {
+    pub(crate) fn may_send(&self, index: usize, has_epoch_per_transaction: bool) -> bool {
         let before = self.writes[..index].iter();
         has_epoch_per_transaction
             || before
@@ -93,7 +93,7 @@ impl Plan {
     }
 
     /// Whether all batches were acknowledged.
-    pub fn is_fully_written(&self) -> bool {
+    pub(crate) fn is_fully_written(&self) -> bool {
         self.writes.iter().all(|write| write.is_written)
     }
 }

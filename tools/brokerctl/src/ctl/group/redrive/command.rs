@@ -21,7 +21,7 @@ the exit code is 1. Records of aborted transactions are never sent.";
 /// Options of `group redrive`.
 #[derive(Debug, Args)]
 #[command(after_help = DETAILS)]
-pub struct RedriveArgs {
+pub(crate) struct RedriveArgs {
     /// Id of the share group
     group: String,
     /// Dead-letter topic [default: the group's errors.deadletterqueue.topic.name]
@@ -38,7 +38,12 @@ pub struct RedriveArgs {
     execute: bool,
 }
 
-pub fn run(client: &mut Client, args: &RedriveArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
+pub(crate) fn run(
+    client: &mut Client,
+    args: &RedriveArgs,
+    json: bool,
+    out: &mut dyn Write,
+) -> Result<(), CtlError> {
     let progress_group = args.progress_group.clone().unwrap_or_else(|| format!("{}.redrive", args.group));
     if progress_group == args.group {
         return Err(CtlError::Usage("--progress-group must differ from the group to redrive".to_owned()));

@@ -10,7 +10,7 @@ const HEADER_PREFIX: &str = "__dlq.errors.";
 
 /// A record's key, value and headers, excluding the dead-letter headers.
 #[derive(Clone)]
-pub struct RecordContents {
+pub(crate) struct RecordContents {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -19,7 +19,7 @@ pub struct RecordContents {
 }
 
 impl RecordContents {
-    pub fn from_record(record: &Record<'_>) -> RecordContents {
+    pub(crate) fn from_record(record: &Record<'_>) -> RecordContents {
         let original_headers =
             record.headers.clone().filter(|header| !header.key.starts_with(HEADER_PREFIX.as_bytes()));
         RecordContents {
@@ -32,18 +32,18 @@ impl RecordContents {
         }
     }
 
-    pub fn has_key_and_value_of(&self, other: &RecordContents) -> bool {
+    pub(crate) fn has_key_and_value_of(&self, other: &RecordContents) -> bool {
         self.key == other.key && self.value == other.value
     }
 
-    pub fn append_to(&self, batch: &mut BatchBuilder, timestamp_ms: i64) {
+    pub(crate) fn append_to(&self, batch: &mut BatchBuilder, timestamp_ms: i64) {
         let headers: Vec<_> =
             self.headers.iter().map(|(key, value)| RecordHeader { key, value: value.as_deref() }).collect();
         batch.append(timestamp_ms, self.key.as_deref(), self.value.as_deref(), &headers);
     }
 }
 
-pub struct DeadLetter {
+pub(crate) struct DeadLetter {
     pub source: TopicPartition,
     pub source_offset: i64,
     /// `None` if the record must be read from its source.
@@ -51,12 +51,12 @@ pub struct DeadLetter {
 }
 
 impl DeadLetter {
-    pub fn belongs_to_group(record: &Record<'_>, group: &str) -> bool {
+    pub(crate) fn belongs_to_group(record: &Record<'_>, group: &str) -> bool {
         header(record, "group").is_some_and(|header| header.value == Some(group.as_bytes()))
     }
 
     /// `None` if the headers name no valid source.
-    pub fn parse(record: &Record<'_>) -> Option<DeadLetter> {
+    pub(crate) fn parse(record: &Record<'_>) -> Option<DeadLetter> {
         // Kafka does not mark a dead letter without a copy.
         let is_copy = header(record, "incomplete").is_none() && record.key.or(record.value).is_some();
         Some(DeadLetter {

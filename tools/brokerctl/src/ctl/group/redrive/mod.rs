@@ -9,4 +9,4 @@ mod run;
 mod sender;
 mod sources;
 
-pub use command::{RedriveArgs, run};
+pub(crate) use command::{RedriveArgs, run};

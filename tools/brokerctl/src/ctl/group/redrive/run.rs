@@ -20,7 +20,7 @@ use crate::ctl::signals::stop_on_signals;
 const BATCH_BYTES: usize = 512 << 10;
 
 #[derive(Default)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// Records by source partition.
     pub sent: BTreeMap<TopicPartition, usize>,
     /// Dead letters that cannot be redriven.
@@ -44,7 +44,7 @@ struct Batch {
     bytes: usize,
 }
 
-pub struct Redrive<'a> {
+pub(crate) struct Redrive<'a> {
     group: &'a str,
     progress_group: &'a str,
     consumer: Consumer,
@@ -57,7 +57,7 @@ pub struct Redrive<'a> {
 }
 
 impl<'a> Redrive<'a> {
-    pub fn new(
+    pub(crate) fn new(
         client: &mut Client,
         group: &'a str,
         topic: &str,
@@ -95,7 +95,7 @@ impl<'a> Redrive<'a> {
         })
     }
 
-    pub fn run(&mut self, client: &mut Client) -> Result<(), CtlError> {
+    pub(crate) fn run(&mut self, client: &mut Client) -> Result<(), CtlError> {
         let stop = stop_on_signals()?;
         while !self.consumer.is_finished() {
             let mut letters = self.poll(client)?;

@@ -12,7 +12,7 @@ use crate::client::{Client, ProduceBatch, Topic, TopicPartition};
 use crate::ctl::CtlError;
 use crate::ctl::time::now_ms;
 
-pub struct Sender {
+pub(crate) struct Sender {
     producer_id: i64,
     producer_epoch: i16,
     topics: BTreeMap<String, Topic>,
@@ -20,14 +20,14 @@ pub struct Sender {
 }
 
 impl Sender {
-    pub fn new(client: &mut Client) -> Result<Sender, CtlError> {
+    pub(crate) fn new(client: &mut Client) -> Result<Sender, CtlError> {
         let (producer_id, producer_epoch) = client.init_producer_id()?;
         Ok(Sender { producer_id, producer_epoch, topics: BTreeMap::new(), sequences: BTreeMap::new() })
     }
 
     /// Writes the longest prefix of `records` found to fit the topic's size limit as one batch, and returns
     /// its length.
-    pub fn send(
+    pub(crate) fn send(
         &mut self,
         client: &mut Client,
         to: &TopicPartition,

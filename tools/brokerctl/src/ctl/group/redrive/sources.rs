@@ -20,7 +20,7 @@ use crate::ctl::CtlError;
 const MAX_CACHED_FETCHES: usize = 32;
 
 /// A consumer that stops at the current end, and skips deleted offsets.
-pub fn new_consumer(topic: &Topic, read_committed: bool) -> Consumer {
+pub(crate) fn new_consumer(topic: &Topic, read_committed: bool) -> Consumer {
     let config = ConsumerConfig {
         from: LogPosition::Spec(OffsetSpec::Earliest),
         until: None,
@@ -40,7 +40,7 @@ struct FetchedRange {
 }
 
 /// The result of looking up a dead letter's source record.
-pub enum Resolution {
+pub(crate) enum Resolution {
     Send(RecordContents),
     /// The broker confirms that the source partition is gone, or, without a copy, the record itself.
     Gone,
@@ -50,14 +50,18 @@ pub enum Resolution {
 }
 
 #[derive(Default)]
-pub struct Sources {
+pub(crate) struct Sources {
     topics: BTreeMap<String, Topic>,
     /// By partition, and by whether only committed records were read.
     fetches: BTreeMap<(TopicPartition, bool), FetchedRange>,
 }
 
 impl Sources {
-    pub fn resolve(&mut self, client: &mut Client, letter: &mut DeadLetter) -> Result<Resolution, CtlError> {
+    pub(crate) fn resolve(
+        &mut self,
+        client: &mut Client,
+        letter: &mut DeadLetter,
+    ) -> Result<Resolution, CtlError> {
         let (source, offset) = (&letter.source, letter.source_offset);
         if !self.topics.contains_key(&source.topic) {
             let topic = match client.topic(&source.topic, false) {
@@ -133,6 +137,6 @@ fn fetch(
     Ok(fetched)
 }
 
-pub fn topic_recreated_error(topic: &str) -> CtlError {
+pub(crate) fn topic_recreated_error(topic: &str) -> CtlError {
     CtlError::Rejected(format!("topic '{topic}' was recreated during the redrive"))
 }

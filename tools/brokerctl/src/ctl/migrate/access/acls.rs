@@ -11,17 +11,17 @@ use crate::client::ClientError;
 
 /// `allow.everyone.if.no.acl.found` opens a resource without ACLs. A DENY for this unused principal closes
 /// it, as its rejected ACLs would have.
-pub const PLACEHOLDER: &str = "User:brokerctl-migrate-placeholder";
+pub(crate) const PLACEHOLDER: &str = "User:brokerctl-migrate-placeholder";
 const WILDCARD_PRINCIPAL: &str = "User:*";
 const ACLS_PER_REQUEST: usize = 1_000;
 
-pub type Acls = BTreeSet<AclBinding>;
+pub(crate) type Acls = BTreeSet<AclBinding>;
 /// Creates ACLs in the target cluster. After an error, any of them may exist.
-pub type Create<'c> = dyn FnMut(&[AclBinding]) -> Result<(), ClientError> + 'c;
+pub(crate) type Create<'c> = dyn FnMut(&[AclBinding]) -> Result<(), ClientError> + 'c;
 
 /// The ACLs that apply to `topics`, as literal ACLs: a prefix or a wildcard would also apply to the target's
 /// other topics.
-pub fn narrowed(source: &Acls, topics: &[&str]) -> Acls {
+pub(crate) fn narrowed(source: &Acls, topics: &[&str]) -> Acls {
     let for_topic = |topic: &str| {
         let literal = |acl: &AclBinding| AclBinding {
             resource_name: topic.to_owned(),
@@ -35,7 +35,7 @@ pub fn narrowed(source: &Acls, topics: &[&str]) -> Acls {
 
 /// The state of one ACL transfer.
 #[derive(Default)]
-pub struct Transfer {
+pub(crate) struct Transfer {
     /// The ACLs that the target cluster should have.
     pub desired: Acls,
     /// The ACLs that the target cluster is known to have.
@@ -46,7 +46,7 @@ pub struct Transfer {
 
 impl Transfer {
     /// Creates the missing ACLs. Fails on any error that is not specific to one ACL.
-    pub fn run(&mut self, create: &mut Create<'_>) -> Result<(), ClientError> {
+    pub(crate) fn run(&mut self, create: &mut Create<'_>) -> Result<(), ClientError> {
         let (denials, grants): (Vec<_>, Vec<_>) = self
             .desired
             .difference(&self.target)
@@ -69,7 +69,7 @@ impl Transfer {
     }
 
     /// Whether the target cluster may allow something on this topic that the source's ACLs forbid.
-    pub fn exposes(&self, topic: &str) -> bool {
+    pub(crate) fn exposes(&self, topic: &str) -> bool {
         let on_topic = |acl: &&AclBinding| covers_topic(acl, topic);
         let mut missing = self.desired.iter().filter(on_topic).filter(|acl| !self.target.contains(acl));
         missing.any(|acl| {
@@ -115,7 +115,7 @@ impl Transfer {
 
 /// Returns the reason why an ACL or a quota was rejected, or the error itself if it is not specific to that
 /// entry.
-pub fn rejection(error: ClientError) -> Result<String, ClientError> {
+pub(crate) fn rejection(error: ClientError) -> Result<String, ClientError> {
     const GENERAL: [ErrorCode; 2] = [ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ErrorCode::SECURITY_DISABLED];
     match error {
         ClientError::Rejected { code, message, .. } if !code.is_retriable() && !GENERAL.contains(&code) => {
@@ -126,7 +126,7 @@ pub fn rejection(error: ClientError) -> Result<String, ClientError> {
 }
 
 /// `DENY READ on TOPIC 'logs*' for User:c from host *`
-pub fn text(acl: &AclBinding) -> String {
+pub(crate) fn text(acl: &AclBinding) -> String {
     let AclBinding { permission, operation, resource_type, resource_name, principal, host, .. } = acl;
     let suffix = if acl.pattern_type == PatternType::Prefixed { "*" } else { "" };
     format!(
@@ -134,7 +134,7 @@ pub fn text(acl: &AclBinding) -> String {
     )
 }
 
-pub fn covers_topic(acl: &AclBinding, topic: &str) -> bool {
+pub(crate) fn covers_topic(acl: &AclBinding, topic: &str) -> bool {
     acl.resource_type == ResourceType::Topic && covers(acl, topic)
 }
 

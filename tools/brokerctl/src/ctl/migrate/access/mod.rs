@@ -7,4 +7,4 @@
 mod acls;
 mod step;
 
-pub use step::copy;
+pub(crate) use step::copy;

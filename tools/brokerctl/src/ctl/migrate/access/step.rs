@@ -21,7 +21,7 @@ const REMEDY: &str =
 
 /// The result of a copy, or of a dry run.
 #[derive(Default)]
-pub struct Report {
+pub(crate) struct Report {
     /// Messages for the operator.
     pub notes: Vec<String>,
     /// The topics on which the target cluster may allow what the source's ACLs forbid.
@@ -31,7 +31,7 @@ pub struct Report {
 
 impl Report {
     /// Fails if a topic is exposed. This is a precondition for copying records.
-    pub fn require_protected(&self) -> Result<(), CtlError> {
+    pub(crate) fn require_protected(&self) -> Result<(), CtlError> {
         if self.exposed.is_empty() {
             return Ok(());
         }
@@ -43,7 +43,7 @@ impl Report {
     }
 
     /// Fails if an ACL or a quota is missing. This is a precondition for the cutover.
-    pub fn require_complete(&self) -> Result<(), CtlError> {
+    pub(crate) fn require_complete(&self) -> Result<(), CtlError> {
         match self.is_incomplete {
             true => {
                 Err(CtlError::Rejected(format!("ACLs or quotas are missing in the target cluster; {REMEDY}")))
@@ -60,7 +60,7 @@ impl Report {
 
 /// `topics` are those whose records are copied. A dry run applies the checks of this release's broker in
 /// place of the target's.
-pub fn copy(migration: &mut Migration<'_>, topics: &[&str], is_dry_run: bool) -> Report {
+pub(crate) fn copy(migration: &mut Migration<'_>, topics: &[&str], is_dry_run: bool) -> Report {
     let mut step = Step { migration, is_dry_run, report: Report::default() };
     if step.migration.selection.no_access {
         return step.report;
