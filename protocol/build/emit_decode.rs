@@ -41,7 +41,7 @@ pub(crate) fn decode(out: &mut String, message: &Message, s: &Struct) {
     .unwrap();
     flexible_binding(out, message, s);
     for field in s.untagged() {
-        let read = read(field, message);
+        let read = read(field);
         let value = match field.versions.condition(s.versions) {
             None => read,
             Some(condition) => format!("if {condition} {{ {read} }} else {{ {} }}", default_value(field)),
@@ -101,7 +101,7 @@ fn tags(out: &mut String, message: &Message, s: &Struct) {
             out,
             "{tag}{guard} => {{ let outer = d.enter(size)?; {} = {}; d.leave(outer)?; }}",
             field.ident(),
-            read(field, message)
+            read(field)
         )
         .unwrap();
     }
@@ -117,21 +117,21 @@ fn tags(out: &mut String, message: &Message, s: &Struct) {
 }
 
 /// The expression that reads a field in a version that has it.
-fn read(field: &Field, message: &Message) -> String {
+fn read(field: &Field) -> String {
     let Some(nullable) = field.nullable else {
-        return read_value(field, message, false);
+        return read_value(field, false);
     };
     match nullable.condition(field.versions) {
-        None => read_value(field, message, true),
+        None => read_value(field, true),
         Some(condition) => format!(
             "if {condition} {{ {} }} else {{ Some({}) }}",
-            read_value(field, message, true),
-            read_value(field, message, false)
+            read_value(field, true),
+            read_value(field, false)
         ),
     }
 }
 
-fn read_value(field: &Field, message: &Message, nullable: bool) -> String {
+fn read_value(field: &Field, nullable: bool) -> String {
     let flexible = if field.classic { "false" } else { "flexible" };
     let prefix = if nullable { "nullable_" } else { "" };
     if field.array {
@@ -146,7 +146,6 @@ fn read_value(field: &Field, message: &Message, nullable: bool) -> String {
     }
     match &field.base {
         Base::Struct(name) => {
-            let _ = message;
             if nullable {
                 format!(
                     "if d.struct_present()? {{ Some({name}::decode_fields(d, version)?) }} else {{ None }}"
