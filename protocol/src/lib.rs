@@ -18,6 +18,7 @@
 //!   configuration;
 //! - [`records`]: parsing, validating and building record batches; [`compression`]: their codecs;
 //! - [`sasl`]: SASL authentication mechanisms;
+//! - [`splitmix`]: reproducible pseudorandom numbers;
 //! - [`uuid_text`](mod@uuid_text): Kafka's text form of UUIDs;
 //! - [`zookeeper`]: ZooKeeper's protocol, for its clients.
 
@@ -35,6 +36,7 @@ pub mod partitioner;
 pub mod properties;
 pub mod providers;
 pub mod sasl;
+pub mod splitmix;
 pub mod uuid_text;
 pub mod wire;
 pub mod zookeeper;

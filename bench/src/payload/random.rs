@@ -1,13 +1,6 @@
 //! Deterministic random numbers, so that runs are comparable.
 
-/// Hashes `value` with splitmix64's finalizer, so that adjacent inputs give unrelated outputs.
-#[inline]
-pub(crate) fn scramble(value: u64) -> u64 {
-    let mut z = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
-}
+pub(crate) use protocol::splitmix::mix as scramble;
 
 /// A pseudorandom generator that hashes a counter.
 #[derive(Debug, Clone)]

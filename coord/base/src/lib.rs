@@ -24,3 +24,4 @@ pub mod timers;
 pub mod types;
 
 pub use error::CoordError;
+pub use protocol::splitmix;

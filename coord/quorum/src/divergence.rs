@@ -6,11 +6,11 @@
 
 use std::cmp::Ordering;
 
+use coord_base::splitmix::mix;
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{GetEntriesContext, RaftLog};
 
 use super::log::{Log, from_raft_entry};
-use super::node::mix;
 use super::output::LogPosition;
 
 /// An index at which the sender of `message`, a leader of this node's term or a later one, contradicts `log`.

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use coord_base::codec::{Reader, RecordError, Writer};
+use coord_base::splitmix::mix;
 use coord_base::types::BrokerId;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeType, ConfChangeV2, EntryType, HardState, Message, MessageType,
@@ -660,14 +661,6 @@ impl QuorumNode {
 
 fn wire_messages(messages: Vec<Message>) -> Vec<QuorumMessage> {
     messages.into_iter().filter(QuorumMessage::is_wire_message).map(|raft| QuorumMessage { raft }).collect()
-}
-
-/// The SplitMix64 mixing function.
-pub(super) fn mix(bits: u64) -> u64 {
-    let mut mixed = bits.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }
 
 fn raft_change(change: MemberChange) -> ConfChangeV2 {

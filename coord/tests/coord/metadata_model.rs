@@ -67,14 +67,6 @@ struct System {
 }
 
 impl System {
-    fn random(seed: &mut u64) -> u64 {
-        *seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = *seed;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
     fn commit(&mut self, records: &[MetadataRecord]) {
         if !records.is_empty() {
             self.log.push(encode_entry(records));
@@ -84,7 +76,7 @@ impl System {
 
     fn run(&mut self, command: &Command, model: &mut Model) {
         let mut seed = self.seed;
-        let mut random = || Self::random(&mut seed);
+        let mut random = || protocol::splitmix::next(&mut seed);
         let mut context = DecideContext { random: &mut random };
         match command {
             Command::Register(id, rack) => {

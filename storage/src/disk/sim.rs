@@ -170,13 +170,8 @@ fn set_len(content: &mut Vec<u8>, len: usize) {
 }
 
 impl State {
-    /// SplitMix64: enough randomness for tests, and no dependency.
     fn random(&mut self) -> u64 {
-        self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.seed;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        protocol::splitmix::next(&mut self.seed)
     }
 
     fn begin_mutation(&mut self) -> io::Result<()> {

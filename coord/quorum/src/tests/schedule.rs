@@ -9,7 +9,7 @@ pub(super) struct Random(pub(super) u64);
 
 impl Random {
     pub(super) fn below(&mut self, limit: usize) -> usize {
-        self.0 = super::super::node::mix(self.0);
+        self.0 = coord_base::splitmix::mix(self.0);
         (self.0 % limit.max(1) as u64) as usize
     }
 }
