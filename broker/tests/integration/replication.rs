@@ -18,6 +18,7 @@ use protocol::records::{BatchBuilder, BatchOptions, RecordIter, decompress, iter
 use protocol::wire::{Few, Records};
 
 use crate::client::Client;
+use crate::harness::brokerctl::brokerctl;
 use crate::harness::cluster::RunningCluster;
 use crate::harness::{RunningBroker, wait_until};
 
@@ -243,6 +244,31 @@ fn acknowledged_records_survive_kill_9_of_leaders_and_the_killed_broker_rejoins_
         assert_eq!(actual, expected, "everything once, and in order");
         assert!(actual.len() >= producer.acknowledged as usize);
     }
+}
+
+#[test]
+fn leaders_apply_a_change_of_the_cluster_wide_min_isr() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    create_topic(cluster.node(1));
+    brokerctl(cluster.node(1), "config delete topic orders min.insync.replicas", "");
+    cluster.kill(3);
+    wait_until_all_in_sync(&cluster, &[1, 2]);
+    let mut producer = Producer::new(0);
+    producer.produce_until(&cluster, 1);
+    let leader = cluster.node(partitions(cluster.node(1))[&0].0 as usize);
+    let produce = || {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(1_000, None, Some(b"value"), &[]);
+        let mut client = Client::new(leader);
+        client.try_send_raw(&produce_frame(0, &builder.build().unwrap(), 0, 10_000));
+        let frame = client.receive_raw().unwrap();
+        let (_, response): (i32, ProduceResponse<'_>) = decode_response(&frame, PRODUCE_VERSION).unwrap();
+        ErrorCode(response.responses[0].partition_responses[0].error_code)
+    };
+    brokerctl(leader, "config set broker all min.insync.replicas=3", "");
+    assert_eq!(produce(), ErrorCode::NOT_ENOUGH_REPLICAS);
+    brokerctl(leader, "config delete broker all min.insync.replicas", "");
+    assert_eq!(produce(), ErrorCode::NONE);
 }
 
 #[test]

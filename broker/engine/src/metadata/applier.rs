@@ -42,6 +42,11 @@ pub async fn apply_records<H: MetadataHost>(
         assignment::before_replay(host, record).await.map_err(|error| store_failed(&**host, &error))?;
         host.shard_image().replay(record).map_err(failed)?;
         host.groups().metadata_cache.on_record_replayed(record);
+        if matches!(record, MetadataRecord::ResourceConfig { config, .. } if config == "min.insync.replicas")
+        {
+            // Replicas read the new default when they apply the partition changes that follow.
+            host.on_configs_changed();
+        }
         replicas::on_record_replayed(host, record);
         if let MetadataRecord::Topic { topic_id, .. } = record
             && let Some(topic) = host.image().topic_by_id(*topic_id)
@@ -108,6 +113,8 @@ pub async fn apply_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) ->
     assignment::create_missing(host, &image).await.map_err(|error| store_failed(&**host, &error))?;
     host.shard_image().replace(Rc::new(image));
     host.groups().metadata_cache.invalidate();
+    // Replicas read the default of `min.insync.replicas`, so configs come first.
+    host.on_configs_changed();
     replicas::on_image_replaced(host);
     let image = host.image();
     for topic in created.iter().filter_map(|id| image.topic_by_id(*id)) {
@@ -115,7 +122,6 @@ pub async fn apply_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) ->
     }
     drop(image);
     assignment::remove_unassigned(host).await.map_err(|error| store_failed(&**host, &error))?;
-    host.on_configs_changed();
     Ok(())
 }
 

@@ -74,6 +74,22 @@ impl TopicDefaults {
         Ok(TopicDefaults { by_config })
     }
 
+    /// Returns the defaults after the cluster-wide `min.insync.replicas` is set to a valid `value`, or removed.
+    pub fn with_cluster_min_insync_replicas(&self, value: Option<&str>) -> Self {
+        let (property, source) = ("min.insync.replicas", ConfigSource::DynamicDefaultBroker);
+        let mut defaults = self.clone();
+        let values = defaults.by_config.entry(property).or_default();
+        values.retain(|value| value.source != source);
+        values.extend(value.map(|value| ServerValue {
+            property,
+            source,
+            raw_value: value.to_owned(),
+            value: value.trim().to_owned(),
+        }));
+        values.sort_by_key(|value| value.source);
+        defaults
+    }
+
     /// Returns the configured defaults of a topic config, in order of precedence.
     pub(super) fn get(&self, config: &str) -> &[ServerValue] {
         self.by_config.get(config).map_or(&[], Vec::as_slice)

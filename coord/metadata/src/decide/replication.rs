@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use coord_base::config::{ReplicationConfig, TopicDefaults, replication_config};
+use coord_base::config::{ConfigResourceType, ReplicationConfig, TopicDefaults, replication_config};
 use coord_base::error::CoordError;
 use coord_base::types::{BrokerId, PartitionId};
 use storage::TopicIdPartition;
@@ -284,8 +284,9 @@ pub fn balance_leaders(view: ClusterView<'_>, full: &FullDisks, limit: usize) ->
 }
 
 /// Like [`alter_configs`], but also raises the epoch of each partition whose effective `min.insync.replicas`
-/// changes with a topic config. Leaders thus get the new value with the partition epoch to which it applies
-/// (KAFKA-16540), and eligible leader replicas are cleared before a leader may commit without them.
+/// changes with a topic config or the cluster-wide default. Leaders thus get the new value with the partition
+/// epoch to which it applies (KAFKA-16540), and eligible leader replicas are cleared before a leader may
+/// commit without them.
 pub fn alter_replica_configs(
     view: ClusterView<'_>,
     resources: &[AlterConfigs],
@@ -293,29 +294,44 @@ pub fn alter_replica_configs(
     validate_only: bool,
 ) -> Decision<Vec<Result<(), CoordError>>> {
     let mut decision = alter_configs(view.image, resources, rules, validate_only);
-    let mut changes = Vec::new();
+    let (mut new_defaults, mut new_topics) = (None, BTreeMap::new());
     for record in &decision.records {
-        let MetadataRecord::TopicConfig { topic_id, config, value } = record else { continue };
-        let Some(topic) = view.image.topic_by_id(*topic_id) else { continue };
-        if config != "min.insync.replicas" {
-            continue;
+        match record {
+            MetadataRecord::TopicConfig { topic_id, config, value } if config == "min.insync.replicas" => {
+                let Some(mut topic) = view.image.topic_by_id(*topic_id).cloned() else { continue };
+                match value {
+                    Some(value) => topic.configs.insert(config.clone(), value.clone()),
+                    None => topic.configs.remove(config),
+                };
+                new_topics.insert(*topic_id, topic);
+            }
+            MetadataRecord::ResourceConfig {
+                resource_type: ConfigResourceType::Broker,
+                resource_name,
+                config,
+                value,
+            } if resource_name.is_empty() && config == "min.insync.replicas" => {
+                new_defaults = Some(view.defaults.with_cluster_min_insync_replicas(value.as_deref()));
+            }
+            _ => {}
         }
-        let mut changed = TopicImage::clone(topic);
-        match value {
-            Some(value) => changed.configs.insert(config.clone(), value.clone()),
-            None => changed.configs.remove(config),
-        };
-        let min_isr = |topic: &TopicImage, replicas| {
-            view.with_rules(topic, None, |rules, _| rules.effective_min_insync_replicas(replicas))
-        };
-        view.with_rules(&changed, None, |rules, _| {
+    }
+    let affected: Vec<&TopicImage> = match new_defaults {
+        Some(_) => view.image.topics().collect(),
+        None => new_topics.keys().filter_map(|id| view.image.topic_by_id(*id)).collect(),
+    };
+    let new_view = ClusterView { defaults: new_defaults.as_ref().unwrap_or(view.defaults), ..view };
+    let mut changes = Vec::new();
+    for topic in affected {
+        let old_min_isr = replication_config(&topic.configs, view.defaults).min_insync_replicas;
+        new_view.with_rules(new_topics.get(&topic.id).unwrap_or(topic), None, |rules, _| {
             for (partition, state) in topic.indexed_partitions() {
                 // A leader in format version 1 also counts the replicas that are being added.
                 let replicas = state.replicas.len();
-                if min_isr(topic, replicas) != min_isr(&changed, replicas) {
+                if old_min_isr.min(replicas) != rules.effective_min_insync_replicas(replicas) {
                     let state = state.reevaluated(rules);
                     changes.push(MetadataRecord::PartitionChange {
-                        topic_id: *topic_id,
+                        topic_id: topic.id,
                         partition,
                         state: state.into(),
                     });
