@@ -231,14 +231,19 @@ impl Quotas {
 
     /// The limit on new connections per second from an address.
     pub fn connection_rate(&self, address: std::net::IpAddr) -> Option<f64> {
-        let rate_for = |ip| {
-            self.get(
-                &QuotaEntity { ip: Some(ip), ..QuotaEntity::default() },
-                QuotaKey::ConnectionCreationRate,
-            )
-        };
-        rate_for(EntityName::Named(address.to_canonical().to_string()))
-            .or_else(|| rate_for(EntityName::Default))
+        // Entities without a user and a client id sort first. An address is stored as the operator wrote it.
+        let by_ip = self.0.iter().map_while(|(entity, quotas)| Some((entity.ip.as_ref()?, quotas)));
+        let mut default = None;
+        for (name, quotas) in by_ip {
+            let rate = quotas.get(&QuotaKey::ConnectionCreationRate).map(|rate| rate.0);
+            let is_match = |ip: std::net::IpAddr| ip.to_canonical() == address.to_canonical();
+            match name {
+                EntityName::Named(name) if name.parse().is_ok_and(is_match) => return rate,
+                EntityName::Named(_) => {}
+                EntityName::Default => default = rate,
+            }
+        }
+        default
     }
 }
 
@@ -308,6 +313,18 @@ mod tests {
             (QuotaKey::ConnectionCreationRate, &user, 5.0),
         ] {
             assert!(key.check(entity, value).is_err(), "{key:?} {value}");
+        }
+    }
+
+    #[test]
+    fn an_ip_quota_applies_to_every_spelling_of_its_address() {
+        let mut quotas = Quotas::default();
+        quotas.set(&entity(&[(USER, None)]), QuotaKey::ProducerByteRate, Some(QuotaValue(9.0)));
+        for (name, rate) in [(Some("0:0:0:0:0:0:0:1"), 1.0), (Some("10.0.0.1"), 2.0), (None, 3.0)] {
+            quotas.set(&entity(&[(IP, name)]), QuotaKey::ConnectionCreationRate, Some(QuotaValue(rate)));
+        }
+        for (address, rate) in [("::1", 1.0), ("::ffff:10.0.0.1", 2.0), ("10.0.0.2", 3.0)] {
+            assert_eq!(quotas.connection_rate(address.parse().unwrap()), Some(rate), "{address}");
         }
     }
 }
