@@ -129,10 +129,10 @@ fn http_get(address: &str, page: &str) -> io::Result<String> {
 fn tail(path: &PathBuf, count: usize) -> io::Result<String> {
     let mut last = VecDeque::new();
     for line in BufReader::new(File::open(path)?).split(b'\n') {
-        if last.len() == count {
+        last.push_back(String::from_utf8_lossy(&line?).into_owned());
+        if last.len() > count {
             last.pop_front();
         }
-        last.push_back(String::from_utf8_lossy(&line?).into_owned());
     }
     Ok(Vec::from(last).join("\n"))
 }
@@ -162,14 +162,17 @@ fn redact_secrets(text: &str) -> String {
 }
 
 /// Redacts the rest of the line after a secret keyword and a separator, unless it has only numbers, booleans
-/// and nulls.
+/// and nulls. A number is redacted too if its name ends with the keyword.
 fn redact_line(line: &str) -> String {
     let lower = line.to_ascii_lowercase();
     let keyword_end = SECRET_KEYWORDS.iter().filter_map(|word| Some(lower.find(word)? + word.len())).min();
     let value = keyword_end.and_then(|from| Some(from + line[from..].find(['=', ':', '"'])? + 1));
     let Some(value_start) = value else { return line.to_owned() };
-    let harmless =
-        |word: &str| word.parse::<f64>().is_ok() || matches!(word, "true" | "false" | "null" | "-" | "");
+    let name = lower[..value_start - 1].trim_end();
+    let names_secret = SECRET_KEYWORDS.iter().any(|keyword| name.ends_with(keyword));
+    let harmless = |word: &str| {
+        !names_secret && word.parse::<f64>().is_ok() || matches!(word, "true" | "false" | "null" | "-" | "")
+    };
     match line[value_start..].split([' ', '=', ':', '"', ',', '{', '}']).all(harmless) {
         true => line.to_owned(),
         false => format!("{}{HIDDEN}", &line[..value_start]),
@@ -189,6 +192,7 @@ mod tests {
             ("delegation.token.max.lifetime.ms = 604800000", "delegation.token.max.lifetime.ms = 604800000"),
             ("SECRET_KEY : ünïcode", "SECRET_KEY :(hidden)"),
             ("the token is used up", "the token is used up"),
+            ("ssl.key.password = 123456", "ssl.key.password =(hidden)"),
             ("ready 1=2", "ready 1=2"),
         ] {
             assert_eq!(redact_line(line), redacted);
@@ -196,5 +200,14 @@ mod tests {
         let key = "a\n-----BEGIN PRIVATE KEY-----\nMII\n-----END PRIVATE KEY-----\nb";
         assert_eq!(redact_secrets(key), "a\n(hidden)\nb\n");
         assert_eq!(redact_secrets("url=https://ann:b@idp"), "url=https://[hidden]@idp\n");
+    }
+
+    #[test]
+    fn a_tail_has_at_most_the_requested_lines() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "a\nb\nc\n").unwrap();
+        for (count, expected) in [(0, ""), (2, "b\nc"), (4, "a\nb\nc")] {
+            assert_eq!(tail(&file.path().to_owned(), count).unwrap(), expected);
+        }
     }
 }
