@@ -52,8 +52,12 @@ impl RateLimiter {
         }
         let rate = bucket.bytes_per_second.min(i64::MAX as u64 / 1_000_000) as i64;
         let elapsed_ms = (now_ms - bucket.refilled_ms).clamp(0, 100_000);
-        bucket.refilled_ms = bucket.refilled_ms.max(now_ms);
-        bucket.credit = (bucket.credit + rate * elapsed_ms / 1000).min(rate / 10);
+        let refill = rate * elapsed_ms / 1000;
+        // Time accumulates until it is worth a byte, or frequent calls would starve a low rate.
+        if refill > 0 {
+            bucket.refilled_ms = now_ms;
+        }
+        bucket.credit = (bucket.credit + refill).min(rate / 10);
         if bucket.credit >= 0 { 0 } else { (-bucket.credit * 1000 / rate) as u64 + 1 }
     }
 
@@ -88,5 +92,12 @@ mod tests {
         let unlimited = RateLimiter::new(0);
         unlimited.consume(1 << 40);
         assert_eq!(unlimited.wait_ms(MonotonicMs(0)), 0);
+    }
+
+    #[test]
+    fn a_low_rate_refills_when_it_is_polled_every_millisecond() {
+        let limiter = RateLimiter::new(100);
+        limiter.consume(50);
+        assert_eq!((0..1_000).find(|now_ms| limiter.wait_ms(MonotonicMs(*now_ms)) == 0), Some(500));
     }
 }
