@@ -147,7 +147,9 @@ unsafe impl GlobalAlloc for Allocator {
             return unsafe { System.alloc(layout) };
         }
         let bytes = mapping_bytes(&layout);
-        match mapping_cache().take(bytes) {
+        // A separate statement releases the lock before the system call.
+        let cached = mapping_cache().take(bytes);
+        match cached {
             Some(address) => ptr::with_exposed_provenance_mut(address),
             None => map(bytes),
         }
