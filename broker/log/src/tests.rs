@@ -64,7 +64,7 @@ const RELEASED: &[&str] = &[
     "broker::znodes::relay",
 ];
 
-pub(crate) fn broker_dir() -> &'static Path {
+fn broker_dir() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is inside broker/")
 }
 
@@ -77,20 +77,35 @@ fn crate_dirs() -> Vec<PathBuf> {
     all.filter(|dir| dir.join("Cargo.toml").is_file()).collect()
 }
 
-/// The values of all `LOGGER` constants.
-pub(crate) fn declared_loggers() -> BTreeSet<String> {
-    let mut pending: Vec<PathBuf> = crate_dirs().iter().map(|dir| dir.join("src")).collect();
-    let mut names = BTreeSet::new();
+/// The path and text of each Rust file below the given top-level directories.
+fn sources(dirs: &[&str]) -> Vec<(PathBuf, String)> {
+    let mut pending: Vec<PathBuf> = dirs.iter().map(|dir| broker_dir().with_file_name(dir)).collect();
+    let mut sources = Vec::new();
     while let Some(path) = pending.pop() {
         if path.is_dir() {
             pending.extend(entries(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let source = fs::read_to_string(&path).expect("a readable source file");
-            let values = source.lines().filter_map(|line| line.strip_prefix("const LOGGER: &str = \""));
-            names.extend(values.map(|value| value.trim_end_matches("\";").to_owned()));
+            sources.push((path, source));
         }
     }
-    names
+    sources
+}
+
+/// The values of all `LOGGER` constants.
+pub(crate) fn declared_loggers() -> BTreeSet<String> {
+    let sources = sources(&["broker", "storage", "coord"]);
+    let lines = sources.iter().flat_map(|(_, source)| source.lines());
+    let values = lines.filter_map(|line| line.strip_prefix("const LOGGER: &str = \""));
+    values.map(|value| value.trim_end_matches("\";").to_owned()).collect()
+}
+
+#[test]
+fn every_event_of_storage_and_coord_names_its_logger() {
+    for (path, source) in sources(&["storage", "coord"]) {
+        let events = source.matches("tracing::").count();
+        assert_eq!(source.matches("target: LOGGER").count(), events, "{}", path.display());
+    }
 }
 
 #[test]

@@ -61,16 +61,7 @@ mod tests {
     fn every_alias_names_an_existing_logger() {
         let declared = crate::tests::declared_loggers();
         for (_, new) in MOVED {
-            let exists = match new.strip_prefix("storage::") {
-                // The loggers of other crates are their module paths.
-                Some(module) => {
-                    let path =
-                        crate::tests::broker_dir().join("../storage/src").join(module.replace("::", "/"));
-                    path.is_dir() || path.with_extension("rs").is_file()
-                }
-                None => declared.iter().any(|name| name.starts_with(new)),
-            };
-            assert!(exists, "{new}");
+            assert!(declared.iter().any(|name| name.starts_with(new)), "{new}");
         }
     }
 }
