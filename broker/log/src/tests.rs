@@ -103,7 +103,8 @@ pub(crate) fn declared_loggers() -> BTreeSet<String> {
 #[test]
 fn every_event_of_storage_and_coord_names_its_logger() {
     for (path, source) in sources(&["storage", "coord"]) {
-        let events = source.matches("tracing::").count();
+        let macros = ["error!(", "warn!(", "info!(", "debug!(", "trace!("];
+        let events: usize = macros.iter().map(|name| source.matches(name).count()).sum();
         assert_eq!(source.matches("target: LOGGER").count(), events, "{}", path.display());
     }
 }

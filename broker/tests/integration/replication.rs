@@ -250,7 +250,7 @@ fn acknowledged_records_survive_kill_9_of_leaders_and_the_killed_broker_rejoins_
 fn leaders_apply_a_change_of_the_cluster_wide_min_isr() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     create_topic(cluster.node(1));
-    brokerctl(cluster.node(1), "config delete topic orders min.insync.replicas", "");
+    brokerctl(cluster.node(1), "config unset topic orders min.insync.replicas", "");
     cluster.kill(3);
     wait_until_all_in_sync(&cluster, &[1, 2]);
     let mut producer = Producer::new(0);
@@ -267,7 +267,7 @@ fn leaders_apply_a_change_of_the_cluster_wide_min_isr() {
     };
     brokerctl(leader, "config set broker all min.insync.replicas=3", "");
     assert_eq!(produce(), ErrorCode::NOT_ENOUGH_REPLICAS);
-    brokerctl(leader, "config delete broker all min.insync.replicas", "");
+    brokerctl(leader, "config unset broker all min.insync.replicas", "");
     assert_eq!(produce(), ErrorCode::NONE);
 }
 

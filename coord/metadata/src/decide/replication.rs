@@ -298,7 +298,8 @@ pub fn alter_replica_configs(
     for record in &decision.records {
         match record {
             MetadataRecord::TopicConfig { topic_id, config, value } if config == "min.insync.replicas" => {
-                let Some(mut topic) = view.image.topic_by_id(*topic_id).cloned() else { continue };
+                let Some(topic) = view.image.topic_by_id(*topic_id) else { continue };
+                let mut topic = TopicImage::clone(topic);
                 match value {
                     Some(value) => topic.configs.insert(config.clone(), value.clone()),
                     None => topic.configs.remove(config),
@@ -316,7 +317,7 @@ pub fn alter_replica_configs(
             _ => {}
         }
     }
-    let affected: Vec<&TopicImage> = match new_defaults {
+    let affected: Vec<_> = match new_defaults {
         Some(_) => view.image.topics().collect(),
         None => new_topics.keys().filter_map(|id| view.image.topic_by_id(*id)).collect(),
     };
