@@ -78,9 +78,9 @@ pub enum JournalError {
     /// All ring files hold data that is not in synced segments yet. Retriable: the flusher frees space.
     #[error("the journal is full until the flusher catches up")]
     Full,
-    /// Appends are disabled because of low disk space or a shutdown. Retriable.
+    /// The journal is writing its last commits. Retriable.
     #[error("the journal is not accepting appends")]
-    ReadOnly,
+    ShuttingDown,
     /// A write or sync failed. This is fatal: the broker must stop, and no pending append may be
     /// acknowledged.
     #[error("the journal has failed permanently: {0}")]

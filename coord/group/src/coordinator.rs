@@ -388,7 +388,7 @@ impl Coordinator for GroupCoordinator {
             }
         }
         self.on_streams_append_rejected(&output.records);
-        failure_output.extend(self.on_consumer_append_rejected(&output.records, code));
+        self.on_consumer_append_rejected(&output.records);
         failure_output
     }
 }

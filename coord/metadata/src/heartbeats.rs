@@ -142,10 +142,4 @@ impl BrokerSessions {
         }
         exited
     }
-
-    /// The time at which the next session expires, absent further heartbeats.
-    pub fn next_expiry_ms(&self, image: &MetadataImage, session_ms: i64) -> Option<MonotonicMs> {
-        let active = image.brokers().filter(|broker| !broker.fenced);
-        active.map(|broker| self.session_start_ms(broker.id) + session_ms + 1).min()
-    }
 }

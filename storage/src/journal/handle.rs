@@ -65,7 +65,6 @@ pub(super) struct State<F> {
     pub released: CommitSeq,
     /// The value of `released` in the newest commit header.
     pub recorded_released: CommitSeq,
-    pub is_read_only: bool,
     pub is_closing: bool,
     pub zero_fills: bool,
     /// Bytes of commits written since the journal was opened.
@@ -139,7 +138,6 @@ impl<D: Disk> Journal<D> {
                 unsynced,
                 released: scan.released(),
                 recorded_released: scan.released(),
-                is_read_only: false,
                 is_closing: false,
                 zero_fills: config.zero_fills,
                 written_bytes: 0,
@@ -179,8 +177,8 @@ impl<D: Disk> Journal<D> {
             return Err(reason);
         }
         let state = &mut *inner.state.borrow_mut();
-        if state.is_closing || state.is_read_only {
-            return Err(JournalError::ReadOnly);
+        if state.is_closing {
+            return Err(JournalError::ShuttingDown);
         }
         let payload_bytes = parts.iter().map(|part| part.len() as u64).sum::<u64>();
         let limit_bytes = self.oversized_payload_bytes_max();
@@ -330,11 +328,6 @@ impl<D: Disk> Journal<D> {
     /// written to a file that is used only once.
     pub fn set_zero_fills(&self, zero_fills: bool) {
         self.inner.state.borrow_mut().zero_fills = zero_fills;
-    }
-
-    /// Rejects new entries while set. Intended for low disk space.
-    pub fn set_read_only(&self, is_read_only: bool) {
-        self.inner.state.borrow_mut().is_read_only = is_read_only;
     }
 
     /// Writes commits, maintains the ring and calls the observer. Returns `Ok` after [`Journal::shutdown`],

@@ -96,7 +96,8 @@ impl FetchPlan {
     }
 
     /// Whether the response omits unchanged partitions.
-    pub fn is_incremental(&self) -> bool {
+    #[cfg(test)]
+    fn is_incremental(&self) -> bool {
         matches!(self.kind, PlanKind::Incremental(_))
     }
 }

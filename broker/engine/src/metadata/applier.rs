@@ -12,19 +12,11 @@ use coord::metadata::{MetadataImage, MetadataRecord};
 use storage::StorageError;
 use uuid::Uuid;
 
-use super::backlog::Batch;
 use super::error::ControllerError;
 use super::host::MetadataHost;
 use crate::coordinators::changes::ShardChange;
 use crate::coordinators::groups;
 use crate::metadata::{assignment, replicas};
-
-pub async fn apply_batch<H: MetadataHost>(host: &Rc<H>, batch: Batch) -> Result<(), ControllerError> {
-    match batch {
-        Batch::Records(records) => apply_records(host, &records).await,
-        Batch::Image(image) => apply_image(host, *image).await,
-    }
-}
 
 /// Applies the records in order. The image is updated in place, because no task holds it across an `await`.
 pub async fn apply_records<H: MetadataHost>(

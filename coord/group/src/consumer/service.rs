@@ -448,18 +448,13 @@ impl GroupCoordinator {
 
     /// Restores timers and forces a topic check after a failed append. The caller has already failed the
     /// replies.
-    pub(crate) fn on_consumer_append_rejected(
-        &mut self,
-        records: &[GroupRecord<'static>],
-        _code: ErrorCode,
-    ) -> Output {
+    pub(crate) fn on_consumer_append_rejected(&mut self, records: &[GroupRecord<'static>]) {
         let groups: BTreeSet<Rc<str>> = records.iter().filter_map(group_id).map(Rc::from).collect();
         for group_id in groups {
             self.consumer.up_to_date.remove(&group_id);
             self.timers.cancel(&Timer::ConsumerDowngraded(group_id.clone()));
             self.start_missing_timers(&group_id);
         }
-        Output::default()
     }
 }
 

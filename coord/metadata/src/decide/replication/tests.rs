@@ -355,7 +355,6 @@ fn sessions_expire_without_heartbeats_and_a_new_controller_grants_a_full_session
     let cluster = Cluster::new("1");
     let mut sessions = BrokerSessions::new(MonotonicMs(1_000));
     assert!(sessions.expired(&cluster.image, 9_000, MonotonicMs(10_000)).is_empty());
-    assert_eq!(sessions.next_expiry_ms(&cluster.image, 9_000), Some(MonotonicMs(10_001)));
     for broker in &BROKERS[1..] {
         sessions.touch(*broker, MonotonicMs(5_000));
     }
