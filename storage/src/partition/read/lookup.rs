@@ -45,11 +45,7 @@ impl<D: Disk> PartitionLog<D> {
         &self,
         timestamp: i64,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let at_least = |t| t >= timestamp;
-        let found = self
-            .inner
-            .retry_on_file_change(async || self.find_first_record(at_least, at_least, Some(timestamp)).await)
-            .await?;
+        let found = self.inner.retry_on_file_change(async || self.find_first_record(timestamp).await).await?;
         // A missing record could have been the first match.
         let state = self.inner.state.borrow();
         state
@@ -92,41 +88,33 @@ impl<D: Disk> PartitionLog<D> {
         if largest < 0 {
             return Ok(None);
         }
-        let is_largest = |t| t >= largest;
-        self.find_first_record(is_largest, is_largest, Some(largest)).await
+        self.find_first_record(largest).await
     }
 
-    async fn find_first_record(
-        &self,
-        batch_matches: impl Fn(i64) -> bool,
-        record_matches: impl Fn(i64) -> bool,
-        min_timestamp: Option<i64>,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
+    async fn find_first_record(&self, min_timestamp: i64) -> Result<Option<TimestampedOffset>, ReadError> {
         let inner = &self.inner;
         for (segment, is_active) in inner.readable_segments()? {
-            if !batch_matches(inner.largest_timestamp(&segment, is_active).await?) {
+            if inner.largest_timestamp(&segment, is_active).await? < min_timestamp {
                 continue;
             }
             let log_start = inner.state.borrow().log_start;
             let base = segment.base_offset;
             let position = inner
-                .with_index(&segment, is_active, |index| match min_timestamp {
-                    Some(t) => {
-                        index.position_floor(base, index.offset_before_timestamp(base, t).max(log_start))
-                    }
-                    None => 0,
+                .with_index(&segment, is_active, |index| {
+                    let offset = index.offset_before_timestamp(base, min_timestamp);
+                    index.position_floor(base, offset.max(log_start))
                 })
                 .await?;
             let file = inner.open_segment(&segment).await?;
             let mut found = Ok(None);
             let scanned = scan_batches(&file, position, segment.size, |_, batch| {
-                if !batch_matches(batch.max_timestamp()) {
+                if batch.max_timestamp() < min_timestamp {
                     return ControlFlow::Continue(());
                 }
                 found = batch
                     .check_crc()
                     .map_err(|error| error.to_string())
-                    .and_then(|()| find_in_batch(batch, log_start, &record_matches));
+                    .and_then(|()| find_in_batch(batch, log_start, min_timestamp));
                 if matches!(found, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })
             .await?;
@@ -141,7 +129,7 @@ impl<D: Disk> PartitionLog<D> {
                 }
             }
         }
-        Ok(inner.find_in_tail(batch_matches, record_matches))
+        Ok(inner.find_in_tail(min_timestamp))
     }
 }
 
@@ -181,30 +169,26 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Searches the batches that are not in a segment yet.
-    fn find_in_tail(
-        &self,
-        batch_matches: impl Fn(i64) -> bool,
-        record_matches: impl Fn(i64) -> bool,
-    ) -> Option<TimestampedOffset> {
+    fn find_in_tail(&self, min_timestamp: i64) -> Option<TimestampedOffset> {
         let state = self.state.borrow();
         let cache = self.shared.cache.borrow();
-        let candidates = state.tail.iter_from(state.written_end).filter(|b| batch_matches(b.max_timestamp));
+        let candidates = state.tail.iter_from(state.written_end).filter(|b| b.max_timestamp >= min_timestamp);
         candidates.filter_map(|b| cache.slice(b.commit, b.location, b.size)).find_map(|bytes| {
-            find_in_batch(&BatchView::parse(&bytes).ok()?, state.log_start, &record_matches).ok()?
+            find_in_batch(&BatchView::parse(&bytes).ok()?, state.log_start, min_timestamp).ok()?
         })
     }
 }
 
-/// Returns the first record of a batch, at or above `from`, whose timestamp matches.
+/// Returns the first record of a batch, at or above `from`, whose timestamp is at least `min_timestamp`.
 pub(super) fn find_in_batch(
     batch: &BatchView<'_>,
     from: Offset,
-    record_matches: impl Fn(i64) -> bool,
+    min_timestamp: i64,
 ) -> Result<Option<TimestampedOffset>, String> {
     let payload = decompress(batch, MAX_DECOMPRESSED_BYTES).map_err(|e| e.to_string())?;
     for record in RecordIter::new(batch, &payload) {
         let record = record.map_err(|e| e.to_string())?;
-        if record.offset >= from.0 && record_matches(record.timestamp) {
+        if record.offset >= from.0 && record.timestamp >= min_timestamp {
             return Ok(Some(TimestampedOffset {
                 timestamp: record.timestamp,
                 offset: Offset(record.offset),

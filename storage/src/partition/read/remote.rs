@@ -132,10 +132,7 @@ impl<D: Disk> PartitionLog<D> {
                         .map_while(Result::ok)
                         .filter(|batch| batch.max_timestamp() >= timestamp);
                     if let Some(found) = batches
-                        .filter_map(|batch| {
-                            find_in_batch(&batch, offsets.start, |candidate| candidate >= timestamp)
-                                .transpose()
-                        })
+                        .filter_map(|batch| find_in_batch(&batch, offsets.start, timestamp).transpose())
                         .next()
                     {
                         return Ok(Some(found.map_err(|_| {
