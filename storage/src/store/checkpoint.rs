@@ -28,6 +28,7 @@ mod transactions;
 use std::collections::VecDeque;
 
 use ahash::AHashMap;
+use bytes::{Buf, TryGetError};
 use uuid::Uuid;
 
 use crate::aborted::AbortedTxnEntry;
@@ -127,6 +128,12 @@ pub(crate) struct Checkpoints {
 /// The error for a checkpoint record that is truncated or has an unknown format.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MalformedRecord;
+
+impl From<TryGetError> for MalformedRecord {
+    fn from(_: TryGetError) -> Self {
+        MalformedRecord
+    }
+}
 
 /// Builds a record of changed partitions.
 #[derive(Debug)]
@@ -257,26 +264,26 @@ pub(crate) fn covers_record(commit: u64) -> Vec<u8> {
 impl Checkpoints {
     /// Applies one record. Records must be applied in the order in which they were written.
     pub(crate) fn apply(&mut self, record: &[u8]) -> Result<(), MalformedRecord> {
-        let mut r = Reader(record);
-        match r.u8()? {
+        let mut r = record;
+        match r.try_get_u8()? {
             KIND_CLEAN => self.is_clean = true,
             KIND_IN_USE => self.is_clean = false,
-            KIND_COVERS => self.covered = Some(r.i64()? as u64),
+            KIND_COVERS => self.covered = Some(r.try_get_u64_le()?),
             KIND_ENTRIES => {
                 self.is_clean = false;
-                for _ in 0..r.u32()? {
+                for _ in 0..r.try_get_u32_le()? {
                     self.apply_entry(&mut r)?;
                 }
             }
             _ => return Err(MalformedRecord),
         }
-        if r.0.is_empty() { Ok(()) } else { Err(MalformedRecord) }
+        if r.is_empty() { Ok(()) } else { Err(MalformedRecord) }
     }
 
-    fn apply_entry(&mut self, r: &mut Reader<'_>) -> Result<(), MalformedRecord> {
-        let topic_id = Uuid::from_bytes(r.array()?);
-        let id = TopicIdPartition::new(topic_id, PartitionId(r.i32()?));
-        let flags = r.u8()?;
+    fn apply_entry(&mut self, r: &mut &[u8]) -> Result<(), MalformedRecord> {
+        let topic_id = Uuid::from_u128(r.try_get_u128()?);
+        let id = TopicIdPartition::new(topic_id, PartitionId(r.try_get_i32_le()?));
+        let flags = r.try_get_u8()?;
         if flags & !KNOWN_FLAGS != 0 {
             return Err(MalformedRecord);
         }
@@ -286,24 +293,28 @@ impl Checkpoints {
             return Ok(());
         }
         let time = |t: i64| (t != UNKNOWN_TIME).then_some(t);
-        let (log_start, flushed_end, high_watermark) = (Offset(r.i64()?), Offset(r.i64()?), Offset(r.i64()?));
-        let clean_end = if flags & FLAG_CLEAN_END != 0 { Offset(r.i64()?) } else { Offset::ZERO };
-        let journal_from = if flags & FLAG_JOURNAL_FROM != 0 { r.i64()? as u64 } else { 0 };
+        let (log_start, flushed_end, high_watermark) =
+            (Offset(r.try_get_i64_le()?), Offset(r.try_get_i64_le()?), Offset(r.try_get_i64_le()?));
+        let clean_end = if flags & FLAG_CLEAN_END != 0 { Offset(r.try_get_i64_le()?) } else { Offset::ZERO };
+        let journal_from = if flags & FLAG_JOURNAL_FROM != 0 { r.try_get_u64_le()? } else { 0 };
         let segment = SegmentMeta {
-            base_offset: Offset(r.i64()?),
-            size: r.i64()? as u64,
-            first_timestamp: time(r.i64()?),
-            max_timestamp: time(r.i64()?),
+            base_offset: Offset(r.try_get_i64_le()?),
+            size: r.try_get_u64_le()?,
+            first_timestamp: time(r.try_get_i64_le()?),
+            max_timestamp: time(r.try_get_i64_le()?),
             // The remaining fields are recovered from the file.
             ..SegmentMeta::new(Offset::ZERO)
         };
         let mut epochs = Vec::new();
-        for _ in 0..r.u32()? {
-            epochs.push(EpochEntry { epoch: LeaderEpoch(r.i32()?), start_offset: Offset(r.i64()?) });
+        for _ in 0..r.try_get_u32_le()? {
+            epochs.push(EpochEntry {
+                epoch: LeaderEpoch(r.try_get_i32_le()?),
+                start_offset: Offset(r.try_get_i64_le()?),
+            });
         }
         let mut producers = Vec::new();
-        for _ in 0..r.u32()? {
-            producers.push(r.producer()?);
+        for _ in 0..r.try_get_u32_le()? {
+            producers.push(read_producer(r)?);
         }
         let active = (segment.base_offset.0 >= 0).then_some(segment);
         let mut entry = PartitionCheckpoint {
@@ -331,49 +342,23 @@ impl Checkpoints {
     }
 }
 
-struct Reader<'a>(&'a [u8]);
-
-impl Reader<'_> {
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], MalformedRecord> {
-        let (head, rest) = self.0.split_first_chunk::<N>().ok_or(MalformedRecord)?;
-        self.0 = rest;
-        Ok(*head)
+fn read_producer(r: &mut &[u8]) -> Result<ProducerEntry, MalformedRecord> {
+    let producer_id = ProducerId(r.try_get_i64_le()?);
+    let producer_epoch = r.try_get_i16_le()?;
+    let count = r.try_get_u8()? as usize;
+    if count > BATCHES_TO_RETAIN {
+        return Err(MalformedRecord);
     }
-
-    fn u8(&mut self) -> Result<u8, MalformedRecord> {
-        Ok(self.array::<1>()?[0])
+    let mut batches = VecDeque::with_capacity(count);
+    for _ in 0..count {
+        batches.push_back(BatchMetadata {
+            last_sequence: r.try_get_i32_le()?,
+            offset_delta: r.try_get_i32_le()?,
+            last_offset: Offset(r.try_get_i64_le()?),
+            timestamp_ms: r.try_get_i64_le()?,
+        });
     }
-
-    fn u32(&mut self) -> Result<u32, MalformedRecord> {
-        self.array().map(u32::from_le_bytes)
-    }
-
-    fn i32(&mut self) -> Result<i32, MalformedRecord> {
-        self.array().map(i32::from_le_bytes)
-    }
-
-    fn i64(&mut self) -> Result<i64, MalformedRecord> {
-        self.array().map(i64::from_le_bytes)
-    }
-
-    fn producer(&mut self) -> Result<ProducerEntry, MalformedRecord> {
-        let producer_id = ProducerId(self.i64()?);
-        let producer_epoch = self.array().map(i16::from_le_bytes)?;
-        let count = self.u8()? as usize;
-        if count > BATCHES_TO_RETAIN {
-            return Err(MalformedRecord);
-        }
-        let mut batches = VecDeque::with_capacity(count);
-        for _ in 0..count {
-            batches.push_back(BatchMetadata {
-                last_sequence: self.i32()?,
-                offset_delta: self.i32()?,
-                last_offset: Offset(self.i64()?),
-                timestamp_ms: self.i64()?,
-            });
-        }
-        Ok(ProducerEntry::from_batches(producer_id, producer_epoch, batches))
-    }
+    Ok(ProducerEntry::from_batches(producer_id, producer_epoch, batches))
 }
 
 #[cfg(test)]

@@ -10,7 +10,9 @@
 //! A segment's flags are 1 (has aborted transactions), 2 (corrupt), 4 (being replaced, so it has either of
 //! two sizes), 8 (the checksum follows) and 16 (the timestamp follows).
 
-use super::{MalformedRecord, Reader};
+use bytes::Buf;
+
+use super::MalformedRecord;
 use crate::partition::repair::damage::Damage;
 use crate::partition::segment::SegmentMeta;
 use crate::types::Offset;
@@ -70,22 +72,24 @@ impl Integrity {
         }
     }
 
-    pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, MalformedRecord> {
-        let (gaps_below, mixed_below, flags) = (Offset(r.i64()?), Offset(r.i64()?), r.u8()?);
+    pub(super) fn read(r: &mut &[u8]) -> Result<Self, MalformedRecord> {
+        let (gaps_below, mixed_below, flags) =
+            (Offset(r.try_get_i64_le()?), Offset(r.try_get_i64_le()?), r.try_get_u8()?);
         let mut damage = Damage { missing: Vec::new(), mixed_below, is_incomplete: flags & INCOMPLETE != 0 };
-        for _ in 0..r.u32()? {
-            damage.add(Offset(r.i64()?)..Offset(r.i64()?));
+        for _ in 0..r.try_get_u32_le()? {
+            damage.add(Offset(r.try_get_i64_le()?)..Offset(r.try_get_i64_le()?));
         }
         let mut closed = Vec::new();
-        for _ in 0..r.u32()? {
-            let (base_offset, size, flags) = (Offset(r.i64()?), r.i64()? as u64, r.u8()?);
+        for _ in 0..r.try_get_u32_le()? {
+            let (base_offset, size, flags) =
+                (Offset(r.try_get_i64_le()?), r.try_get_u64_le()?, r.try_get_u8()?);
             closed.push(SegmentMeta {
                 size,
                 has_aborted: flags & HAS_ABORTED != 0,
                 is_corrupt: flags & CORRUPT != 0,
-                aborted_crc: if flags & HAS_CHECKSUM != 0 { Some(r.u32()?) } else { None },
-                max_timestamp: if flags & HAS_TIMESTAMP != 0 { Some(r.i64()?) } else { None },
-                size_after_swap: if flags & BEING_REPLACED != 0 { Some(r.i64()? as u64) } else { None },
+                aborted_crc: if flags & HAS_CHECKSUM != 0 { Some(r.try_get_u32_le()?) } else { None },
+                max_timestamp: if flags & HAS_TIMESTAMP != 0 { Some(r.try_get_i64_le()?) } else { None },
+                size_after_swap: if flags & BEING_REPLACED != 0 { Some(r.try_get_u64_le()?) } else { None },
                 ..SegmentMeta::new(base_offset)
             });
         }

@@ -8,7 +8,9 @@
 //! ```
 //! A producer is listed only if its state cannot be derived from its `producer` entry.
 
-use super::{MalformedRecord, PartitionCheckpoint, Reader, put_producer};
+use bytes::Buf;
+
+use super::{MalformedRecord, PartitionCheckpoint, put_producer, read_producer};
 use crate::aborted::AbortedTxnEntry;
 use crate::partition::producer_state::ProducerEntry;
 use crate::partition::transactions::UndoEntry;
@@ -52,46 +54,45 @@ impl PartitionCheckpoint {
         }
     }
 
-    pub(super) fn read_transactions(&mut self, r: &mut Reader<'_>) -> Result<(), MalformedRecord> {
+    pub(super) fn read_transactions(&mut self, r: &mut &[u8]) -> Result<(), MalformedRecord> {
         // Both lists are sorted by producer id.
         let mut producers = self.producers.iter_mut();
-        for _ in 0..r.u32()? {
-            let id = ProducerId(r.i64()?);
-            r.read_transaction_state(
+        for _ in 0..r.try_get_u32_le()? {
+            let id = ProducerId(r.try_get_i64_le()?);
+            read_transaction_state(
+                r,
                 producers.find(|producer| producer.producer_id == id).ok_or(MalformedRecord)?,
             )?;
         }
-        for _ in 0..r.u32()? {
-            let (at, producer_id) = (Offset(r.i64()?), ProducerId(r.i64()?));
-            let before = match r.u8()? {
+        for _ in 0..r.try_get_u32_le()? {
+            let (at, producer_id) = (Offset(r.try_get_i64_le()?), ProducerId(r.try_get_i64_le()?));
+            let before = match r.try_get_u8()? {
                 0 => None,
                 _ => {
-                    let mut before = r.producer()?;
-                    r.read_transaction_state(&mut before)?;
+                    let mut before = read_producer(r)?;
+                    read_transaction_state(r, &mut before)?;
                     Some(before)
                 }
             };
             self.undo.push(UndoEntry { offset: at, producer_id, before });
         }
-        for _ in 0..r.u32()? {
+        for _ in 0..r.try_get_u32_le()? {
             self.aborted.push(AbortedTxnEntry {
-                producer_id: ProducerId(r.i64()?),
-                first_offset: Offset(r.i64()?),
-                marker_offset: Offset(r.i64()?),
-                last_stable_offset: Offset(r.i64()?),
+                producer_id: ProducerId(r.try_get_i64_le()?),
+                first_offset: Offset(r.try_get_i64_le()?),
+                marker_offset: Offset(r.try_get_i64_le()?),
+                last_stable_offset: Offset(r.try_get_i64_le()?),
             });
         }
         Ok(())
     }
 }
 
-impl Reader<'_> {
-    fn read_transaction_state(&mut self, producer: &mut ProducerEntry) -> Result<(), MalformedRecord> {
-        producer.coordinator_epoch = Some(self.i32()?).filter(|epoch| *epoch >= 0);
-        producer.transaction_start = Some(Offset(self.i64()?)).filter(|start| start.0 != NONE);
-        (producer.last_offset, producer.last_timestamp_ms) = (Offset(self.i64()?), self.i64()?);
-        Ok(())
-    }
+fn read_transaction_state(r: &mut &[u8], producer: &mut ProducerEntry) -> Result<(), MalformedRecord> {
+    producer.coordinator_epoch = Some(r.try_get_i32_le()?).filter(|epoch| *epoch >= 0);
+    producer.transaction_start = Some(Offset(r.try_get_i64_le()?)).filter(|start| start.0 != NONE);
+    (producer.last_offset, producer.last_timestamp_ms) = (Offset(r.try_get_i64_le()?), r.try_get_i64_le()?);
+    Ok(())
 }
 
 fn put_transaction_state(out: &mut Vec<u8>, producer: &ProducerEntry) {
