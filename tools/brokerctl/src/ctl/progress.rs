@@ -9,13 +9,38 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// Operations that finish within this time show no progress line.
 const INITIAL_DELAY: Duration = Duration::from_millis(500);
 
+/// A terminal line on standard error that is redrawn in place, and erased on drop. Write errors are ignored.
+#[derive(Debug, Default)]
+pub(crate) struct StatusLine {
+    is_drawn: bool,
+}
+
+impl StatusLine {
+    pub(crate) fn draw(&mut self, text: &str) {
+        let _ = write!(std::io::stderr(), "\r\x1b[K{text}");
+        self.is_drawn = !text.is_empty();
+    }
+
+    pub(crate) fn clear(&mut self) {
+        if self.is_drawn {
+            self.draw("");
+        }
+    }
+}
+
+impl Drop for StatusLine {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}
+
 /// A progress line on standard error, drawn only if that is a terminal.
 #[derive(Debug)]
 pub(crate) struct Progress {
     shown: bool,
     started: Instant,
     next_draw: Instant,
-    drawn: bool,
+    status: StatusLine,
     /// The plural noun for the counted items.
     unit: &'static str,
     state: State,
@@ -37,7 +62,7 @@ impl Progress {
             shown: enabled && std::io::stderr().is_terminal(),
             started: now,
             next_draw: now + INITIAL_DELAY,
-            drawn: false,
+            status: StatusLine::default(),
             unit: "records",
             state: State::default(),
         }
@@ -67,19 +92,8 @@ impl Progress {
         if !self.shown || Instant::now() < self.next_draw {
             return;
         }
-        let text = line(self.state, self.unit, self.started.elapsed());
-        // Progress output is best effort.
-        let _ = write!(std::io::stderr(), "\r\x1b[K{text}");
-        self.drawn = true;
+        self.status.draw(&line(self.state, self.unit, self.started.elapsed()));
         self.next_draw = Instant::now() + REDRAW_INTERVAL;
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if self.drawn {
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
-        }
     }
 }
 

@@ -18,6 +18,7 @@ use super::tracker::{Coverage, PartitionProgress, ProgressTracker, StopReason};
 use super::{PrepareArgs, RunArgs, access, fail_on_problems, skipped};
 use crate::client::TopicPartition;
 use crate::ctl::CtlError;
+use crate::ctl::progress::StatusLine;
 use crate::ctl::schema;
 use crate::ctl::table::{bytes_text, cell, count_text, write_table};
 
@@ -35,18 +36,18 @@ const CAUGHT_UP_THRESHOLD: Duration = Duration::from_secs(5);
 pub(crate) struct Reporter<'o> {
     out: &'o mut dyn Write,
     is_json: bool,
-    is_drawn: bool,
-    drawn_at: Instant,
+    status: StatusLine,
+    logged_at: Instant,
 }
 
 impl<'o> Reporter<'o> {
     pub(crate) fn new(out: &'o mut dyn Write, is_json: bool) -> Reporter<'o> {
-        Reporter { out, is_json, is_drawn: false, drawn_at: Instant::now() }
+        Reporter { out, is_json, status: StatusLine::default(), logged_at: Instant::now() }
     }
 
     /// Reports an event: `line` in text mode, or `fields` with the name `event` in JSON mode.
     pub(crate) fn event(&mut self, line: &str, event: &str, mut fields: Value) -> Result<(), CtlError> {
-        self.clear_progress();
+        self.status.clear();
         fields["event"] = event.into();
         let line = if self.is_json { fields.to_string() } else { printable(line).into_owned() };
         writeln!(self.out, "{line}").and_then(|()| self.out.flush()).map_err(CtlError::stdout)
@@ -70,29 +71,13 @@ impl<'o> Reporter<'o> {
 
     /// Redraws the progress line on a terminal, and otherwise prints it periodically.
     pub(crate) fn progress(&mut self, line: &str) {
-        let is_terminal = stderr().is_terminal();
-        if !is_terminal && self.drawn_at.elapsed() < PROGRESS_LOG_INTERVAL {
-            return;
+        if stderr().is_terminal() {
+            self.status.draw(&printable(line));
+        } else if self.logged_at.elapsed() >= PROGRESS_LOG_INTERVAL {
+            // Progress output is best effort.
+            let _ = writeln!(stderr(), "{}", printable(line));
+            self.logged_at = Instant::now();
         }
-        let line = printable(line);
-        // Progress output is best effort.
-        let _ = match is_terminal {
-            true => write!(stderr(), "\r\x1b[K{line}"),
-            false => writeln!(stderr(), "{line}"),
-        };
-        (self.is_drawn, self.drawn_at) = (is_terminal, Instant::now());
-    }
-
-    fn clear_progress(&mut self) {
-        if std::mem::take(&mut self.is_drawn) {
-            let _ = write!(stderr(), "\r\x1b[K");
-        }
-    }
-}
-
-impl Drop for Reporter<'_> {
-    fn drop(&mut self) {
-        self.clear_progress();
     }
 }
 
