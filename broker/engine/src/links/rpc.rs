@@ -38,7 +38,18 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Encodes a Kafka request for another node, without its length prefix.
 pub fn request_frame<'a, Q: Request<'a>>(request: &Q, version: i16) -> Result<Bytes, EncodeError> {
-    Ok(Bytes::from(encode_request(0, None, request, version)?.concat()).slice(LENGTH_BYTES..))
+    client_request_frame(0, None, request, version)
+}
+
+/// Like [`request_frame`], with a client's correlation id and client id in the header.
+pub fn client_request_frame<'a, Q: Request<'a>>(
+    correlation_id: i32,
+    client_id: Option<&str>,
+    request: &Q,
+    version: i16,
+) -> Result<Bytes, EncodeError> {
+    Ok(Bytes::from(encode_request(correlation_id, client_id, request, version)?.concat())
+        .slice(LENGTH_BYTES..))
 }
 
 /// Decodes a Kafka response from another node, which includes its length prefix.

@@ -11,17 +11,15 @@ use std::time::{Duration, Instant};
 use broker_config::authorizer::{AuthorizerSettings, RecordedSettings, effective_rules, is_plaintext_only};
 use broker_engine::controller::commands::submit;
 use broker_engine::controller::tasks::create_bootstrap_users;
+use broker_engine::links::rpc::{decode_response_frame, request_frame};
 use broker_engine::node::BrokerInfo;
 use broker_runtime as runtime;
 use broker_runtime::join_all;
-use broker_transport::net::LENGTH_BYTES;
-use bytes::Bytes;
 use coord::config::ConfigResourceType;
 use coord::metadata::decide::SECURITY_VERSION;
 use coord::metadata::{BrokerRegistration, Decision, MetadataImage};
 use coord::security::{Rules, UserLine};
 use coord::types::BrokerId;
-use protocol::frame::{decode_response, encode_request};
 use protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use protocol::messages::{DescribeAclsRequest, DescribeConfigsRequest};
 use protocol::{ErrorCode, Request};
@@ -218,12 +216,10 @@ async fn call<'q, Q: Request<'q>, R>(
     version: i16,
     read: impl for<'r> FnOnce(Q::Response<'r>) -> R,
 ) -> Result<R, String> {
-    let segments = encode_request(0, None, request, version).map_err(|error| error.to_string())?;
-    let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
+    let frame = request_frame(request, version).map_err(|error| error.to_string())?;
     let response = peers::forward_to_node(shard, node, &Session::for_node(), frame).await?.concat();
-    let body = response.get(LENGTH_BYTES..).unwrap_or_default();
-    let (_, response) =
-        decode_response::<Q::Response<'_>>(body, version).map_err(|error| error.to_string())?;
+    let response =
+        decode_response_frame::<Q::Response<'_>>(&response, version).map_err(|error| error.to_string())?;
     Ok(read(response))
 }
 

@@ -6,12 +6,10 @@
 //! no authorizer.
 
 use broker_engine::controller::control::{CONTROLLER_TIMEOUT, forward_request};
-use broker_transport::net::LENGTH_BYTES;
-use bytes::Bytes;
+use broker_engine::links::rpc::{client_request_frame, decode_response_frame};
 use coord::config::ConfigResourceType;
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
-use protocol::frame::{decode_response, encode_request};
 use protocol::messages::{self, IncrementalAlterConfigsRequest};
 use protocol::{ApiKey, Message, Request};
 use storage::data_dir::FormatVersion;
@@ -159,9 +157,8 @@ async fn forward<'q, Q: Request<'q>>(
     let frame = match rewritten {
         None => call.frame(),
         Some((request, version)) => {
-            let encoded = encode_request(call.correlation_id, Some(&call.client_id()), request, version);
-            let segments = encoded.map_err(|error| FatalRequestError::malformed(name, error))?;
-            Bytes::from(segments.concat()).slice(LENGTH_BYTES..)
+            client_request_frame(call.correlation_id, Some(&call.client_id()), request, version)
+                .map_err(|error| FatalRequestError::malformed(name, error))?
         }
     };
     let reply = match forward_request(&call.shard, call.session.append_to(&frame), CONTROLLER_TIMEOUT).await {
@@ -171,10 +168,10 @@ async fn forward<'q, Q: Request<'q>>(
             return Ok(None);
         }
     };
-    let body = reply.response.get(LENGTH_BYTES..).unwrap_or_default();
-    let (_, mut response) = decode_response::<Q::Response<'_>>(body, call.version).map_err(|error| {
-        FatalRequestError::new(format!("invalid {name} response from the active controller: {error}"))
-    })?;
+    let mut response =
+        decode_response_frame::<Q::Response<'_>>(&reply.response, call.version).map_err(|error| {
+            FatalRequestError::new(format!("invalid {name} response from the active controller: {error}"))
+        })?;
     complete(&mut response);
     call.pause(response.throttle_time_ms());
     call.respond(&response).map(Some)

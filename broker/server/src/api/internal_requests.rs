@@ -2,10 +2,8 @@
 
 use std::rc::Rc;
 
-use broker_transport::net::LENGTH_BYTES;
-use bytes::Bytes;
+use broker_engine::links::rpc::{client_request_frame, decode_response_frame};
 use protocol::Request;
-use protocol::frame::{decode_response, encode_request};
 use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 
 use super::operator;
@@ -28,15 +26,14 @@ pub async fn send<'q, Q: Request<'q>>(
     version: i16,
     read: impl for<'r> FnOnce(Q::Response<'r>) -> Outcomes,
 ) -> Result<Outcomes, String> {
-    let segments = encode_request(0, Some("broker"), request, version).map_err(|error| error.to_string())?;
-    let frame = Bytes::from(segments.concat()).slice(LENGTH_BYTES..);
+    let frame =
+        client_request_frame(0, Some("broker"), request, version).map_err(|error| error.to_string())?;
     let response_segments = operator::handle(shard, Session::for_node(), frame)
         .await
         .map_err(|rejection| rejection.to_string())?;
-    let encoded: Bytes = response_segments.into_iter().collect::<Vec<Bytes>>().concat().into();
-    let (_, response) =
-        decode_response::<Q::Response<'_>>(encoded.get(LENGTH_BYTES..).unwrap_or_default(), version)
-            .map_err(|error| error.to_string())?;
+    let encoded = response_segments.concat();
+    let response =
+        decode_response_frame::<Q::Response<'_>>(&encoded, version).map_err(|error| error.to_string())?;
     Ok(read(response))
 }
 

@@ -6,11 +6,9 @@ use std::rc::Rc;
 
 use broker_engine::coordinators::groups::end_topic_creation;
 use broker_engine::coordinators::location::locate_coordinator;
-use broker_transport::net::LENGTH_BYTES;
-use bytes::Bytes;
+use broker_engine::links::rpc::{client_request_frame, decode_response_frame};
 use coord::group::GroupCoordinator;
 use protocol::ErrorCode;
-use protocol::frame::{decode_response, encode_request};
 use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest, CreateTopicsResponse};
 
 use crate::api::call::Call;
@@ -51,13 +49,9 @@ async fn create(
     topics: Vec<CreatableTopic<'static>>,
 ) -> Result<(), Box<dyn Error>> {
     let request = CreateTopicsRequest { topics, ..Default::default() };
-    let frame = Bytes::from(encode_request(0, Some(client_id), &request, CREATE_TOPICS_VERSION)?.concat());
-    let response = operator::handle(shard, session, frame.slice(LENGTH_BYTES..))
-        .await
-        .map_err(|error| error.to_string())?
-        .concat();
-    let (_, response) =
-        decode_response::<CreateTopicsResponse<'_>>(&response[LENGTH_BYTES..], CREATE_TOPICS_VERSION)?;
+    let frame = client_request_frame(0, Some(client_id), &request, CREATE_TOPICS_VERSION)?;
+    let response = operator::handle(shard, session, frame).await.map_err(|error| error.to_string())?.concat();
+    let response = decode_response_frame::<CreateTopicsResponse<'_>>(&response, CREATE_TOPICS_VERSION)?;
     for topic in &response.topics {
         let code = ErrorCode(topic.error_code);
         if !matches!(code, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS) {
