@@ -62,8 +62,7 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
             samples,
         );
         let (image, broker_id) = (shard.image(), shard.broker_id());
-        let leader =
-            |id: TopicIdPartition| Some(image.topic_by_id(id.topic_id)?.partition(id.partition)?.leader);
+        let leader = |id: TopicIdPartition| Some(image.partition(id)?.leader);
         let unstable = store.unstable_partitions().into_iter();
         let leader_partitions = unstable.filter(|partition| leader(partition.id) == Some(broker_id));
         shard.transactions.collect_unstable(&shard_label, leader_partitions, clock::wall_clock_ms(), samples);

@@ -14,6 +14,7 @@ use coord_base::config::ConfigResourceType;
 use coord_base::names;
 use coord_base::security::{Acls, Credentials, Quotas, Tokens};
 use coord_base::types::{BrokerId, PartitionId};
+use storage::TopicIdPartition;
 use storage::data_dir::FormatVersion;
 use thiserror::Error;
 use uuid::Uuid;
@@ -299,6 +300,12 @@ impl MetadataImage {
 
     pub fn topic_by_id(&self, id: Uuid) -> Option<&Arc<TopicImage>> {
         self.topics.get(&id)
+    }
+
+    /// The state of a partition; `None` if its topic or its index is unknown.
+    #[inline]
+    pub fn partition(&self, id: TopicIdPartition) -> Option<&PartitionImage> {
+        self.topic_by_id(id.topic_id)?.partition(id.partition)
     }
 
     /// Whether the metadata has recorded a deletion of this topic. A topic that is neither deleted nor in the

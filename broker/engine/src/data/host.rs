@@ -59,13 +59,13 @@ pub trait AppendHost: Host {
 
     /// A copy of a partition's state in this shard's image.
     fn partition_state(&self, id: &TopicIdPartition) -> Option<PartitionImage> {
-        self.image().topic_by_id(id.topic_id)?.partition(id.partition).cloned()
+        self.image().partition(*id).cloned()
     }
 
     /// The [owner](Self::owner) of a partition, if this shard's image has it.
     fn known_owner_of(&self, id: &TopicIdPartition) -> Option<ShardId> {
         let image = self.image();
-        Some(self.owner(id, image.topic_by_id(id.topic_id)?.partition(id.partition)?))
+        Some(self.owner(id, image.partition(*id)?))
     }
 
     /// The shard to route a partition's requests to. An unknown partition maps to this shard, since any shard

@@ -366,8 +366,7 @@ impl<D: Disk> ResolvedRead<D> {
         let is_replicated = self.log.as_ref().is_some_and(PartitionLog::is_replicated);
         is_replicated && {
             let image = shard.image();
-            let topic = image.topic_by_id(self.read.id.topic_id);
-            let partition = topic.and_then(|topic| topic.partition(self.read.id.partition));
+            let partition = image.partition(self.read.id);
             partition.is_none_or(|partition| partition.leader_epoch != self.read.leader_epoch)
         }
     }

@@ -119,7 +119,7 @@ fn log_report<H: LogsHost>(shard: &Rc<H>, report: &CleanReport, duration: Durati
 
 /// Whether all replicas of the partition are in its ISR.
 pub fn is_fully_replicated(image: &MetadataImage, id: TopicIdPartition) -> bool {
-    let partition = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
+    let partition = image.partition(id);
     partition.is_some_and(|partition| partition.in_sync_replicas.len() == partition.replicas.len())
 }
 

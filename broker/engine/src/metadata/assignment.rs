@@ -120,11 +120,7 @@ fn id_from_dir_name(image: &MetadataImage, name: &str) -> Option<TopicIdPartitio
 }
 
 fn state_from_dir_name<'i>(image: &'i MetadataImage, name: &str) -> Option<&'i PartitionImage> {
-    state_of(image, id_from_dir_name(image, name)?)
-}
-
-fn state_of(image: &MetadataImage, id: TopicIdPartition) -> Option<&PartitionImage> {
-    image.topic_by_id(id.topic_id)?.partition(id.partition)
+    image.partition(id_from_dir_name(image, name)?)
 }
 
 /// Returns the callback through which the store looks up a partition's status.
@@ -139,7 +135,7 @@ pub fn topic_statuses<H: MetadataHost>(host: &Rc<H>) -> Rc<dyn Fn(TopicIdPartiti
 fn status<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> TopicStatus {
     let image = host.image();
     let is_tiered = || image.topic_by_id(id.topic_id).is_some_and(|topic| topic.is_tiered());
-    match state_of(&image, id) {
+    match image.partition(id) {
         Some(state) if state.replicas.contains(&host.broker_id()) => match host.directory_of(state) {
             Some(_) => TopicStatus::Live,
             // The replica's directory is offline, so a copy in another one may be the only one left.
@@ -343,7 +339,7 @@ pub async fn remove_unassigned<H: MetadataHost>(host: &Rc<H>) -> Result<(), Stor
 }
 
 fn is_assigned<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> bool {
-    state_of(&host.image(), id).is_some_and(|state| has_local_replica(host, state))
+    host.image().partition(id).is_some_and(|state| has_local_replica(host, state))
 }
 
 /// Removes a log if it exists. Its data is deleted if its topic was deleted or other replicas have all its

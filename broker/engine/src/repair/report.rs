@@ -67,7 +67,7 @@ fn pending_reports(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report>
         return Vec::new();
     }
     let report_for = |id: TopicIdPartition| {
-        let (log, state) = (store.partition(&id)?, image.topic_by_id(id.topic_id)?.partition(id.partition)?);
+        let (log, state) = (store.partition(&id)?, image.partition(id)?);
         let is_offline = log.offline_reason().is_some();
         let is_damaged = is_offline || log.is_damaged();
         let is_planted = shard.controller_config().planted.has(PlantedBug::IncompleteStaysEligible);

@@ -31,8 +31,7 @@ use crate::transactions::peers::{self, respond};
 const TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) fn leader_of(host: &impl ShareHost, id: TopicIdPartition) -> Option<BrokerId> {
-    Some(host.image().topic_by_id(id.topic_id)?.partition(id.partition)?.leader)
-        .filter(|leader| leader.is_some())
+    Some(host.image().partition(id)?.leader).filter(|leader| leader.is_some())
 }
 
 /// Runs a request to another node in a task of its own, so that a timeout does not interrupt a frame on the

@@ -217,7 +217,7 @@ impl<D: Disk> Queue<D> {
     /// Applies changes of leadership and configs. Returns whether the queue is still open.
     pub(crate) fn refresh(&self, host: &impl ShareHost<Disk = D>) -> bool {
         let (image, id) = (host.image(), self.log.id());
-        let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
+        let state = image.partition(id);
         let is_leader = state
             .is_some_and(|state| (state.leader, state.leader_epoch) == (host.broker_id(), self.leader_epoch))
             && host.store().partition(&id).is_some_and(|log| log.is_same(&self.log))

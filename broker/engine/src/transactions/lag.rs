@@ -134,8 +134,7 @@ async fn list_offsets<H: TransactionHost>(
     let mut by_leader: BTreeMap<BrokerId, Vec<TopicIdPartition>> = BTreeMap::new();
     let (image, me) = (host.image(), host.broker_id());
     for id in partitions {
-        let topic = image.topic_by_id(id.topic_id);
-        let Some(partition) = topic.and_then(|topic| topic.partition(id.partition)) else { continue };
+        let Some(partition) = image.partition(id) else { continue };
         match partition.leader == me || partition.in_sync_replicas.contains(&me) {
             true => local.push(id),
             false => by_leader.entry(partition.leader).or_default().push(id),

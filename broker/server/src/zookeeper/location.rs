@@ -31,7 +31,7 @@ pub(crate) enum TreeLocation {
 pub(crate) fn current(shard: &Shard) -> Option<TreeLocation> {
     let topic = shard.znodes.coordinators.topic()?;
     let id = TopicIdPartition::new(topic.id, PartitionId(PARTITION));
-    let leader = shard.image().topic_by_id(topic.id)?.partition(id.partition)?.leader;
+    let leader = shard.image().partition(id)?.leader;
     if leader == shard.broker_id() {
         return Some(TreeLocation::Local(AppendHost::owner_of(shard, &id)));
     }

@@ -65,7 +65,7 @@ pub fn check_reassignment(
     allow_replication_factor_change: bool,
 ) -> Result<(), CoordError> {
     let id = find(image, topic, partition)?;
-    let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(partition));
+    let state = image.partition(id);
     let state = state.ok_or(CoordError::UnknownTopicOrPartition)?;
     let brokers = match reassignment {
         Reassignment::Cancel => return Err(CoordError::NoReassignmentInProgress),

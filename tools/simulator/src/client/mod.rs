@@ -81,8 +81,7 @@ impl ClientEnv<'_> {
 
     /// A partition's leader epoch in the latest committed metadata.
     fn leader_epoch(&self, id: TopicIdPartition) -> LeaderEpoch {
-        let topic = self.oracle.committed_image.topic_by_id(id.topic_id);
-        let partition = topic.and_then(|topic| topic.partition(id.partition));
+        let partition = self.oracle.committed_image.partition(id);
         partition.map_or(LeaderEpoch::UNKNOWN, |partition| partition.leader_epoch)
     }
 }

@@ -36,7 +36,7 @@ async fn damaged_replicas(shard: Rc<Shard>) -> Vec<DamagedReplica<'static>> {
             continue;
         }
         let (ranges, id, image) = (ranges(&log, lost_chunks).await, log.id(), shard.image());
-        let state = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
+        let state = image.partition(id);
         replicas.push(DamagedReplica {
             topic: log.topic().to_string().into(),
             partition: id.partition.0,
