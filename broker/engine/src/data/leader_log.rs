@@ -167,6 +167,7 @@ impl<D: Disk> PendingAcks<D> {
     ///
     /// # Errors
     /// The journal has failed, so the outcome of all appends is unknown.
+    #[expect(clippy::disallowed_methods, reason = "the duration only feeds a metric")]
     pub(crate) fn acknowledged<H: Host<Disk = D>>(
         mut self,
         host: &Rc<H>,

@@ -349,7 +349,8 @@ impl FetchSessions {
         while self.sessions.len() >= self.limits.slots
             || self.cached_partitions + partition_count > self.limits.partitions
         {
-            let oldest = self.sessions.iter().min_by_key(|(_, session)| session.last_used_ms);
+            #[expect(clippy::disallowed_methods, reason = "the id breaks ties")]
+            let oldest = self.sessions.iter().min_by_key(|(id, session)| (session.last_used_ms, **id));
             let Some((&id, session)) = oldest else { return false };
             let idle = now_ms - session.last_used_ms > self.limits.evict_idle_ms;
             if !idle && session.order.len() >= partition_count {

@@ -34,6 +34,7 @@ const PRODUCER_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_secs(1);
 
 /// Compacts logs until the shard closes.
+#[expect(clippy::disallowed_methods, reason = "the simulator schedules compaction itself")]
 pub async fn run<H: LogsHost + crate::remote::RemoteHost>(shard: Rc<H>) {
     if !shard.config().log_cleaner_enable {
         return;
@@ -79,6 +80,7 @@ fn cleaner_config(settings: &Config, passes: usize) -> CleanerConfig {
 
 /// Waits for `log.cleaner.backoff.ms`, which may change during the wait. Returns false if the shard is
 /// closing.
+#[expect(clippy::disallowed_methods, reason = "the simulator schedules compaction itself")]
 async fn wait_for_backoff<H: LogsHost>(shard: &Rc<H>) -> bool {
     let start = Instant::now();
     loop {
@@ -139,6 +141,7 @@ impl<H: LogsHost> CleanerHost for ShardCleanerHost<H> {
         self.shard.background().run(work).await
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the simulator has its own cleaner host")]
     async fn throttle(&self, bytes: usize) {
         let now = Instant::now();
         let setting = || self.shard.live_config().config.log_cleaner_io_max_bytes_per_second;
@@ -162,6 +165,7 @@ impl<H: LogsHost> CleanerHost for ShardCleanerHost<H> {
         is_fully_replicated(&self.shard.image(), id)
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the simulator has its own cleaner host")]
     fn random_hash_key(&self) -> [u8; 16] {
         Uuid::new_v4().into_bytes()
     }
@@ -195,6 +199,7 @@ mod tests {
     use broker_config::ByteSize;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the origin is arbitrary")]
     fn compaction_without_a_configured_rate_is_throttled_while_producers_are_active() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);

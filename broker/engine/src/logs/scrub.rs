@@ -19,6 +19,7 @@ const FIRST_DELAY: Duration = Duration::from_secs(600);
 const SEGMENT_COST_BYTES: usize = 16 << 10;
 
 /// Runs until the shard closes.
+#[expect(clippy::disallowed_methods, reason = "the simulator calls `pass` directly")]
 pub async fn run<H: LogsHost>(shard: Rc<H>) {
     if shard.store().needs_scrub() {
         broker_log::warn!(

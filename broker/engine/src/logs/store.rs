@@ -31,6 +31,7 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// Opens the logs of all partitions that the metadata assigns to this shard, and starts the store's
 /// background tasks.
+#[expect(clippy::disallowed_methods, reason = "the simulator opens its stores itself")]
 pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store, Error> {
     let (dirs, position) = (&shard.info().data_dirs, shard.directory());
     let open_error = |error: StorageError| {
@@ -131,6 +132,7 @@ async fn count_strays(store: &Store) {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "the simulator opens its stores itself")]
 fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     let config = shard.config();
     let to_u32 = |n: usize| u32::try_from(n).expect("a machine has fewer than 2^32 cores");

@@ -73,6 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the origin is arbitrary")]
     fn bytes_are_spread_over_time_and_idle_time_earns_no_credit() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);

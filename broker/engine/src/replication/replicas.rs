@@ -110,14 +110,15 @@ impl<D: Disk> Replicas<D> {
     }
 
     /// Returns all replicas, sorted by partition.
+    #[expect(clippy::disallowed_methods, reason = "the result is sorted")]
     pub fn all(&self) -> Vec<Rc<HostedReplica<D>>> {
         let mut all: Vec<_> = self.table.borrow().values().cloned().collect();
-        // Sort for determinism: the hash order differs between processes.
         all.sort_unstable_by_key(|hosted| hosted.id);
         all
     }
 
     /// Returns the partitions of all replicas, including those waiting to start.
+    #[expect(clippy::disallowed_methods, reason = "the result is sorted")]
     pub fn partitions(&self) -> BTreeSet<TopicIdPartition> {
         self.table.borrow().keys().chain(self.starting.borrow().keys()).copied().collect()
     }
@@ -161,6 +162,7 @@ impl<D: Disk> Replicas<D> {
     }
 
     /// Records a leader's contact for a partition that has no replica here yet.
+    #[expect(clippy::disallowed_methods, reason = "the drained routes go into a sorted set")]
     pub(super) fn record_early_contact(&self, id: TopicIdPartition, contact: LeaderContact) {
         let mut early_contacts = self.early_contacts.borrow_mut();
         if early_contacts.len() >= EARLY_CONTACTS_MAX {
