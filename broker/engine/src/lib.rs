@@ -4,6 +4,7 @@
 //! The code is generic over host traits (`host.rs` in each module), which the broker's shard and the
 //! simulator implement. A module uses only those listed before it:
 //!
+//! - `invariants`: assertions that the simulator must reach;
 //! - `metrics`: a shard's counters;
 //! - `rejections`: rejections of batches, and of the batches pipelined behind them;
 //! - `replication`: replicas, and the traffic between leaders and followers;
@@ -23,6 +24,7 @@
 pub mod controller;
 pub mod coordinators;
 pub mod data;
+pub mod invariants;
 pub mod links;
 pub mod logs;
 pub mod metadata;

@@ -1,5 +1,7 @@
 //! Runs are deterministic, cover their workloads, and find the planted bugs.
 
+use std::path::Path;
+
 use simulator::{Report, Settings, Workload, run};
 
 const SEEDS: u64 = 60;
@@ -11,6 +13,27 @@ fn settings(seed: u64) -> Settings {
 
 fn fingerprint(report: &Report) -> (u64, u64, u64) {
     (report.hash, report.events, report.simulated_us)
+}
+
+/// Asserts that the runs on this thread have reached every `invariant!` in a module of the engine.
+fn assert_invariants_reached(module: &str) {
+    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../../broker/engine/src").join(module)];
+    let (mut count, mut unreached) = (0, Vec::new());
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let source = std::fs::read_to_string(&path).unwrap();
+            for (line, _) in (1..).zip(source.lines()).filter(|(_, text)| text.contains("invariant!(")) {
+                count += 1;
+                if !broker_engine::invariants::was_reached(&path, line) {
+                    unreached.push(format!("{}:{line}", path.display()));
+                }
+            }
+        }
+    }
+    assert!(count > 0, "{module} has no invariants");
+    assert!(unreached.is_empty(), "no run reached these invariants: {unreached:#?}");
 }
 
 #[test]
@@ -76,6 +99,7 @@ fn runs_violate_no_invariant_and_cover_their_workloads() {
     for counter in ["batches acknowledged", "batches read", "partition changes"] {
         assert!(totals.get(counter).copied().unwrap_or(0) >= 10 * SEEDS, "{counter}: {totals:?}");
     }
+    assert_invariants_reached("replication");
 }
 
 #[test]
@@ -93,6 +117,7 @@ fn tiered_runs_replay_and_end_in_a_restore() {
     for counter in ["reads from the bucket", "chunks deleted", "compactions in the bucket"] {
         assert!(reports.iter().any(|report| report.counts.get(counter) > Some(&0)), "{counter}");
     }
+    assert_invariants_reached("remote");
     assert_eq!(fingerprint(&reports[0]), fingerprint(&tiered(0)));
 }
 

@@ -13,6 +13,7 @@ use storage::{Offset, PartitionLog, ProvenWallClockMs, TopicIdPartition};
 use super::state::{TieringError, partition_name, proven_now_ms};
 use super::writer::ManifestWriter;
 use super::{RemoteHost, follower, probe, scrub};
+use crate::invariants::invariant;
 use crate::replication::replicas;
 
 /// The burst window of the rate limit.
@@ -127,7 +128,11 @@ pub(super) async fn verify_range<H: RemoteHost>(
     offsets: Range<Offset>,
 ) -> Result<Offset, TieringError> {
     let mut end = offsets.end;
-    assert!(offsets.end <= manifest.end, "only records that the manifest accounts for are evicted");
+    invariant!(
+        always,
+        offsets.end <= manifest.end,
+        "only records that the manifest accounts for are evicted"
+    );
     if host.replicas().planted().has(PlantedBug::EvictedUnverified) {
         return Ok(end);
     }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use storage::remote::{Pending, RemoteError, Upload};
 
 use super::RemoteHost;
+use crate::invariants::invariant;
 
 /// The maximum number of parts per object on S3 and GCS. Azure allows 50,000.
 const PARTS_MAX: u64 = 10_000;
@@ -104,6 +105,7 @@ impl<'a, H: RemoteHost> ObjectWriter<'a, H> {
             result?;
         }
         let part = self.take_part();
+        invariant!(always, part.len() == self.part_bytes, "all parts but the last have the same size");
         let upload = match &mut self.upload {
             Some(upload) => upload,
             none => none.insert(self.host.remote().bucket()?.begin_upload(&self.name).await?),

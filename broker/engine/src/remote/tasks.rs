@@ -13,6 +13,7 @@ use super::writer::ManifestWriter;
 use super::{
     RemoteHost, backup, collector, eviction, health, probe, reassigned, recovery, retention, scrub, upload,
 };
+use crate::invariants::invariant;
 
 /// The number of consecutive failures expected during a failover or startup, which are not reported. Bucket
 /// errors are always reported.
@@ -112,6 +113,7 @@ async fn run_leader_task<H: RemoteHost>(host: Rc<H>, writer: Rc<ManifestWriter<H
     } else {
         0
     };
+    invariant!(always, writer.resume_at_ms.get() == MonotonicMs::NEVER, "a writer has one task at a time");
     writer.resume_at_ms.set(host.now_ms() + backoff_ticks * remote.settings.tick_ms);
     let Err(failure) = result else { return };
     if matches!(failure, TieringError::Bucket(_)) {

@@ -14,6 +14,7 @@ use super::state::{TieringError, acquire_quota, new_nonce};
 use super::writer::ManifestWriter;
 use super::{RemoteHost, pages, probe};
 use crate::coordinators::CoordinatorHost;
+use crate::invariants::invariant;
 
 /// Returns the end offset of the records to upload, if an upload is due.
 pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> Option<Offset> {
@@ -25,6 +26,7 @@ pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>)
         }
         return None;
     }
+    invariant!(end <= log.offsets().high_watermark, "only committed records are uploaded");
     let since_ms = writer.waiting_since_ms.get().unwrap_or(host.now_ms());
     writer.waiting_since_ms.set(Some(since_ms));
     let waited_ms = host.now_ms() - since_ms;
@@ -147,6 +149,7 @@ async fn stage_chunk<'a, H: RemoteHost>(
     }
     let last_epoch = chunk.last_epoch();
     let (extent, footer) = log.finish_chunk(chunk).await?;
+    invariant!(extent.start == start && extent.end > start, "a chunk leaves no gap and is not empty");
     output.write(&footer).await?;
     Ok((extent, last_epoch, output))
 }

@@ -14,6 +14,7 @@ use tokio::sync::Mutex;
 
 use super::state::TieringError;
 use super::{RemoteHost, catalog, recovery, scrub};
+use crate::invariants::invariant;
 
 const LOGGER: &str = "broker::remote";
 
@@ -94,6 +95,7 @@ impl<D: Disk> ManifestWriter<D> {
         host: &Rc<impl RemoteHost<Disk = D>>,
         command: Command,
     ) -> Result<Option<Manifest>, TieringError> {
+        invariant!(self.command_lock.try_lock().is_err(), "a catalog command holds the command lock");
         self.check_leadership()?;
         self.is_open.set(false);
         let manifest = catalog::send(host, self.log.id(), command).await.map_err(TieringError::Catalog)?;
@@ -190,6 +192,18 @@ impl<D: Disk> ManifestWriter<D> {
         if new == *old {
             return Ok(old);
         }
+        invariant!(self.is_open.get(), "only an open manifest is changed");
+        invariant!(
+            always,
+            (new.generation, new.writer, new.revision) == (old.generation, old.writer, old.revision),
+            "a change keeps the fields that fence its writer"
+        );
+        invariant!(new.log_start >= old.log_start, "a change never brings deleted records back");
+        invariant!(new.end >= old.end, "a change never lowers the tiered end");
+        invariant!(
+            new.log_start == old.log_start || new.log_start <= new.end,
+            "the log start does not advance beyond the tiered end"
+        );
         new.revision += 1;
         Ok(self.install(self.send(host, Command::Update(new, garbage)).await?.ok_or(TieringError::Outdated)?))
     }

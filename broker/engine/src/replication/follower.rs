@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coord::replica::{AppendOutcome, BatchSpan, Effect};
+use coord::replica::{AppendOutcome, BatchSpan, Effect, Role};
 use futures::channel::oneshot;
 use protocol::records::{self, CheckedBatch};
 use protocol::wire::Few;
@@ -17,6 +17,7 @@ use super::hosted_replica::{HostedReplica, ReceivedAppend, Work};
 use super::message::PartitionAppends;
 use super::replicas::{apply_effects, on_work_drained, send_replies, step, update_log_start};
 use super::{former_log, log_start, release};
+use crate::invariants::invariant;
 
 const LOGGER: &str = "broker::replication::storing";
 
@@ -81,6 +82,10 @@ async fn drain_work<H: Host>(host: &Rc<H>, hosted: &Rc<HostedReplica<H::Disk>>) 
                 step(host, hosted, |replica, now_ms, effects| {
                     replica.on_state_changed(&state, now_ms, effects)
                 });
+                invariant!(
+                    hosted.leader_epoch() >= previous_epoch,
+                    "a state change never lowers the leader epoch"
+                );
                 log_start::require_on_followers(host, hosted);
                 hosted.complete_deletions();
                 if cfg!(debug_assertions) && hosted.leader_epoch() > previous_epoch {
@@ -213,7 +218,7 @@ async fn handle_append<H: Host>(
 /// Implements [`PlantedBug::TruncateToHighWatermark`](coord::planted::PlantedBug::TruncateToHighWatermark) on
 /// a new follower.
 async fn truncate_to_high_watermark<H: Host>(host: &Rc<H>, hosted: &Rc<HostedReplica<H::Disk>>) {
-    if !matches!(hosted.role(), coord::replica::Role::Follower { .. }) {
+    if !matches!(hosted.role(), Role::Follower { .. }) {
         return;
     }
     let truncate_to = hosted.replica.borrow_mut().truncate_to_high_watermark();
@@ -297,6 +302,7 @@ fn on_truncated<H: Host>(
     truncate_to: Option<Offset>,
     effects: &mut Vec<Effect>,
 ) {
+    invariant!(always, hosted.is_busy.get(), "only the work queue truncates a replica's log");
     if restart_at.is_some() {
         hosted.release.reset();
     }
@@ -348,6 +354,11 @@ async fn append_one<H: Host>(
     batch: &CheckedBatch<'_>,
 ) -> Result<(), ReadError> {
     while is_current(host, hosted) {
+        invariant!(
+            !matches!(hosted.replica.borrow().role(), Role::Leader { .. }),
+            "a leader stores no replicated batches"
+        );
+        invariant!(hosted.pending_truncation().is_none(), "a truncation is durable before the next append");
         let error = match hosted.log.append_replica(batch, host.wall_clock_ms()) {
             Ok(_) => return Ok(()),
             Err(error) => error,

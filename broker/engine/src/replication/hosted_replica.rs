@@ -18,6 +18,7 @@ use storage::{LeaderEpoch, MonotonicMs, Offset, PartitionLog, TopicIdPartition};
 
 use super::host::{LeaderContact, Route};
 use super::release::ReleaseState;
+use crate::invariants::invariant;
 
 /// The outcome of waiting for all in-sync replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -214,6 +215,10 @@ impl<D: Disk> HostedReplica<D> {
         while let Some(waiter) = waiters.pop_front_if(|waiter| waiter.end <= high_watermark) {
             let _ = waiter.sender.send(CommitOutcome::Committed);
         }
+        invariant!(
+            waiters.iter().all(|waiter| waiter.end > high_watermark),
+            "no producer waits for committed records"
+        );
         if waiters.is_empty() {
             *waiters = VecDeque::new();
         }

@@ -23,6 +23,7 @@ use super::message::{AppendsBuilder, PARTITION_HEADER_BYTES};
 use super::rate_limiter::RateLimiter;
 use super::replicas::update_log_start_if_idle;
 use super::throttle::ThrottleSides;
+use crate::invariants::invariant;
 
 const LOGGER: &str = "broker::replication::outbox";
 
@@ -84,6 +85,7 @@ impl PartitionQueue {
     fn pop(&mut self) -> Option<TopicIdPartition> {
         let id = self.order.pop_front()?;
         self.members.remove(&id);
+        invariant!(always, self.order.len() == self.members.len(), "a partition is queued at most once");
         Some(id)
     }
 
@@ -351,6 +353,7 @@ impl Outbox {
         if builder.is_empty() {
             return (None, throttle_ms);
         }
+        invariant!(builder.bytes() <= limit_bytes, "a frame fits the follower's size limit");
         self.in_flight.set(self.in_flight.get() + builder.bytes());
         self.update_limit(|limit| limit.on_sent(builder.bytes()));
         (Some(builder.finish()), throttle_ms)

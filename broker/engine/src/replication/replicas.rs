@@ -24,6 +24,7 @@ use super::metrics::ReplicationCounters;
 use super::outbox::{FrameSizes, Outbox};
 use super::rate_limiter::RateLimiter;
 use super::{follower, log_start, stale_leader};
+use crate::invariants::invariant;
 
 /// The maximum size of `early_contacts`. On overflow, their links are closed so that the leaders probe again.
 const EARLY_CONTACTS_MAX: usize = 50_000;
@@ -139,6 +140,10 @@ impl<D: Disk> Replicas<D> {
     pub fn remove_permanently(&self, id: &TopicIdPartition) -> Option<LeaderContact> {
         self.starting.borrow_mut().remove(id);
         let hosted = self.table.borrow_mut().remove(id)?;
+        invariant!(
+            !self.stopping.borrow().contains(id),
+            "a replica never runs while its log is paused or in use"
+        );
         if hosted.is_busy.get() {
             self.stopping.borrow_mut().insert(*id);
         }
@@ -190,6 +195,10 @@ impl<D: Disk> Replicas<D> {
         if let Some(outbox) = self.outbox(follower) {
             return outbox;
         }
+        invariant!(
+            self.config.get().is_none_or(|config| config.broker_id != follower),
+            "a leader does not replicate to itself"
+        );
         let outbox = Rc::new(Outbox::new(follower, self.sizes));
         self.outboxes.borrow_mut().insert(follower, Rc::clone(&outbox));
         host.on_new_follower(follower);
@@ -306,7 +315,8 @@ fn start<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
     }
     let hosted = HostedReplica::new(config, log);
     hosted.leader_contact.set(replicas.early_contacts.borrow_mut().remove(&id));
-    replicas.table.borrow_mut().insert(id, Rc::clone(&hosted));
+    let replaced = replicas.table.borrow_mut().insert(id, Rc::clone(&hosted));
+    invariant!(always, replaced.is_none(), "a log has at most one replica");
     let states = replicas.starting.borrow_mut().remove(&id).unwrap_or_default();
     states.into_iter().for_each(|state| follower::enqueue(host, &hosted, Work::State(state)));
     send_replies(host);
@@ -366,6 +376,8 @@ pub fn append<H: Host>(
     acks_all: bool,
 ) -> Result<AppendOutcome, LeaderAppendError> {
     hosted.check_append(acks_all).map_err(LeaderAppendError::Rejected)?;
+    invariant!(hosted.work.borrow().is_empty(), "a producer's batch does not overtake a queued state change");
+    invariant!(hosted.pending_truncation().is_none(), "a leader has completed its truncations");
     let context = AppendContext { leader_epoch: hosted.leader_epoch(), ..context };
     let outcome = hosted.log.append(batch, validated, context)?;
     if !outcome.duplicate {

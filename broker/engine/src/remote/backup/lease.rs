@@ -10,6 +10,7 @@ use storage::remote::{Points, RemoteError};
 
 use super::takeover;
 use crate::controller::commands::submit;
+use crate::invariants::invariant;
 use crate::remote::state::TieringError;
 use crate::remote::{RemoteHost, collector, probe};
 
@@ -125,6 +126,7 @@ async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Re
     let is_published = backup.lease_epoch == 0 || leases.last() >= Some(&backup.lease_epoch);
     let old = backup.clone();
     let epoch = if is_published { next_epoch(old.lease_epoch, host.random_bits()) } else { old.lease_epoch };
+    invariant!(epoch >= old.lease_epoch, "a renewal never lowers the lease epoch");
     if leases.last().is_some_and(|highest| is_divergent_epoch(*highest, backup.lease_epoch)) {
         return Err(TieringError::Outdated);
     }
