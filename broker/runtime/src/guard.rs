@@ -239,9 +239,9 @@ mod tests {
         assert!(!monitor.tick(&pulse));
         assert!(monitor.tick(&pulse), "progress resets the backoff");
         drop(work);
+        assert!(!monitor.tick(&pulse), "the shard has no work, which also resets the backoff");
         pulse.inbox().raise();
-        assert!(!monitor.tick(&pulse) || monitor.woken);
-        assert!((0..50).any(|_| monitor.tick(&pulse)), "an unread message counts as work");
+        assert!(monitor.tick(&pulse), "an unread message counts as work");
         let pulse = Pulse::default();
         assert!((0..100).all(|_| !monitor.tick(&pulse)), "an idle shard is not woken");
     }

@@ -116,7 +116,15 @@ fn produce(client: &mut Client, topic: &str, count: usize, producer: Option<(i64
 }
 
 fn earliest_offset(client: &mut Client, topic: &str) -> i64 {
-    let partition = ListOffsetsPartition { partition_index: 0, timestamp: -2, ..Default::default() };
+    list_offset(client, topic, -2)
+}
+
+fn latest_offset(client: &mut Client, topic: &str) -> i64 {
+    list_offset(client, topic, -1)
+}
+
+fn list_offset(client: &mut Client, topic: &str, timestamp: i64) -> i64 {
+    let partition = ListOffsetsPartition { partition_index: 0, timestamp, ..Default::default() };
     let topic = ListOffsetsTopic { name: topic.into(), partitions: vec![partition], ..Default::default() };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
     client.call(&request, 6, |response| response.topics[0].partitions[0].offset)
@@ -656,6 +664,7 @@ fn an_immediately_recreated_topic_is_empty() {
     for round in 0..10 {
         create(&mut client, "t", 2);
         assert_eq!(produce(&mut client, "t", 10, None), 0);
+        assert_eq!(latest_offset(&mut client, "t"), 10, "{round}");
         let state = protocol::messages::delete_topics::DeleteTopicState {
             name: Some("t".into()),
             ..Default::default()
@@ -669,6 +678,7 @@ fn an_immediately_recreated_topic_is_empty() {
     }
     create(&mut client, "t", 2);
     assert_eq!(earliest_offset(&mut client, "t"), 0);
+    assert_eq!(latest_offset(&mut client, "t"), 0);
     assert_eq!(produce(&mut client, "t", 1, None), 0);
 }
 

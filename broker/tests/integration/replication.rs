@@ -2,6 +2,7 @@
 //! broker.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use protocol::ErrorCode;
 use protocol::frame::{decode_response, encode_request};
@@ -20,7 +21,7 @@ use protocol::wire::{Few, Records};
 use crate::client::Client;
 use crate::harness::brokerctl::brokerctl;
 use crate::harness::cluster::RunningCluster;
-use crate::harness::{RunningBroker, wait_until};
+use crate::harness::{DEADLINE, RunningBroker, wait_until};
 
 /// The timeouts are short enough for a test and long enough for a loaded machine.
 const SETTINGS: [&str; 7] = [
@@ -152,7 +153,9 @@ impl Producer {
 
     /// Produces until `acknowledged` batches are acknowledged, following leader changes.
     fn produce_until(&mut self, cluster: &RunningCluster, acknowledged: i32) {
+        let deadline = Instant::now() + DEADLINE;
         while self.acknowledged < acknowledged {
+            assert!(Instant::now() < deadline, "timed out at batch {} of {acknowledged}", self.acknowledged);
             if self.client.is_none() {
                 let bootstrap = cluster.running()[0];
                 let leader =

@@ -454,9 +454,13 @@ fn retention_does_not_trust_a_damaged_time_index() {
     (0..disk.content(&index).unwrap().len() as u64)
         .step_by(12)
         .for_each(|entry| disk.corrupt(&index, entry + 2, 1));
-    let (mut run, log) = open(&disk);
+    let specs = vec![spec(0, &Rc::new(storage::LogConfig { retention_ms: 1_000, ..small_log_config() }))];
+    let mut run = Run::open(&disk, small_store_config(0, 1), specs.clone()).unwrap();
+    let log = run.log(&specs[0]);
     let report = run.pool.run_until(run.store.enforce_retention(storage::ProvenWallClockMs(NOW))).unwrap();
     assert_eq!((report.deleted_segments, log.offsets().log_start_offset), (0, Offset::ZERO));
+    run.pool.run_until(run.store.enforce_retention(storage::ProvenWallClockMs(NOW + 2_000))).unwrap();
+    assert!(log.offsets().log_start_offset > Offset::ZERO, "the records expire by their own timestamps");
 }
 
 #[test]

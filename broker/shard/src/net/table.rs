@@ -32,7 +32,7 @@ use crate::security::tls::ListenerTls;
 const LOGGER: &str = "broker::net::table";
 
 /// How often the sweeper checks all connections.
-pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to wait for connections that are force-closed at shutdown.
 const FORCE_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -26,7 +26,6 @@ use tokio::sync::{oneshot, watch};
 
 use super::accept::listen;
 use super::connection::REQUEST_OVERHEAD_BYTES;
-use super::table::SWEEP_INTERVAL;
 use super::{Connection, ConnectionLimits, DispatchOutcome, MovedConnection, Net, Services};
 
 /// Echoes the request.
@@ -55,6 +54,8 @@ const SHARD_CALL: i16 = 7;
 const DEFERRED_SHARD_CALL: i16 = 0;
 /// Echoes and closes.
 const ECHO_AND_CLOSE: i16 = 9;
+/// Responds with the number of held requests, as one byte.
+const COUNT_HELD: i16 = 10;
 /// The shard count of multi-shard servers.
 const SHARDS: usize = 2;
 /// No test depends on this; it turns a hang into a failure.
@@ -249,6 +250,7 @@ fn handle(
             }
             other => other,
         }),
+        COUNT_HELD => ready(echo([&frame[..], &[shard.held.borrow().len() as u8]].concat().into())),
         NO_RESPONSE => ready(DispatchOutcome::NoResponse),
         LARGE => ready(large_response(LARGE_SEGMENTS, LARGE_SEGMENT_BYTES)),
         COARSE => ready(large_response(COARSE_SEGMENTS, COARSE_SEGMENT_BYTES)),
@@ -335,11 +337,13 @@ fn the_in_flight_limit_applies_to_requests_received_together() {
     let mut client = server.connect();
     let pipelined = [request(HELD, b"1"), request(HELD, b"2"), request(RELEASE, b"3"), request(ECHO, b"4")];
     client.write_all(&pipelined.concat()).expect("sent");
-    client.set_read_timeout(Some(Duration::from_millis(200))).expect("set");
-    let mut byte = [0];
-    assert!(client.read(&mut byte).is_err(), "the third request would release the first two");
-    client.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
     let mut other = server.connect();
+    let mut count_held = || {
+        other.write_all(&request(COUNT_HELD, b"")).expect("sent");
+        read_response(&mut other).1[0]
+    };
+    wait_until(|| count_held() == 2);
+    assert_eq!(count_held(), 2, "the third request would release the first two");
     other.write_all(&request(RELEASE, b"5")).expect("sent");
     let bodies: Vec<_> = (0..4).map(|_| read_response(&mut client).1).collect();
     assert_eq!(bodies, [b"1", b"2", b"3", b"4"]);
@@ -618,8 +622,11 @@ fn a_client_under_memory_backpressure_does_not_count_as_stalled() {
     let (first, rest) = wire.split_at(10 << 10);
     let mut client = server.connect();
     client.write_all(first).expect("sent");
-    // Long enough for the sweep to close a stalled connection.
-    std::thread::sleep(2 * SWEEP_INTERVAL);
+    // Half a length prefix needs no memory, so this later client does stall. The sweep that closes it has
+    // also checked the first one.
+    let mut stalled = server.connect();
+    stalled.write_all(&wire[..2]).expect("sent");
+    assert!(is_closed_by_server(&mut stalled));
     drop(permit);
     client.write_all(rest).expect("the broker keeps reading");
     assert_eq!(read_response(&mut client).1.len(), 200 << 10);

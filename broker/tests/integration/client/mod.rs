@@ -1,6 +1,6 @@
 //! A minimal blocking Kafka client for tests.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
 use protocol::frame::{decode_response, encode_request};
@@ -78,13 +78,24 @@ impl Client {
         self.stream.write_all(frame).expect("the broker accepts requests");
     }
 
-    /// Returns the next frame without its length prefix, or `None` if the connection is closed or the read
-    /// times out.
+    /// See [`read_frame`].
     pub(crate) fn receive_raw(&mut self) -> Option<Vec<u8>> {
-        let mut length = [0; 4];
-        self.stream.read_exact(&mut length).ok()?;
-        let mut response_frame = vec![0; u32::from_be_bytes(length) as usize];
-        self.stream.read_exact(&mut response_frame).ok()?;
-        Some(response_frame)
+        read_frame(&mut self.stream)
     }
+}
+
+/// Returns the next frame without its length prefix, or `None` if the connection is closed. Panics if the
+/// read times out.
+pub(crate) fn read_frame(stream: &mut impl Read) -> Option<Vec<u8>> {
+    let mut read = |buffer: &mut [u8]| match stream.read_exact(buffer) {
+        Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+            panic!("the broker neither responded nor closed the connection")
+        }
+        result => result.ok(),
+    };
+    let mut length = [0; 4];
+    read(&mut length)?;
+    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+    read(&mut frame)?;
+    Some(frame)
 }

@@ -12,6 +12,7 @@ use protocol::sasl::plain;
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
 
 use super::deployment::{Deployment, Node, PASSWORD, issue};
+use crate::client::read_frame;
 use crate::harness::http::TOKEN;
 use crate::harness::{DEADLINE, RunningBroker};
 use crate::identities::resumption::{self, handshake};
@@ -53,10 +54,7 @@ impl Kafka {
     ) -> Option<R> {
         let frame = encode_request(1, Some("test"), request, version).expect("encodable").concat();
         self.0.write_all(&frame).ok()?;
-        let mut length = [0; 4];
-        self.0.read_exact(&mut length).ok()?;
-        let mut response = vec![0; u32::from_be_bytes(length) as usize];
-        self.0.read_exact(&mut response).ok()?;
+        let response = read_frame(&mut self.0)?;
         Some(read(decode_response(&response, version).expect("decodable").1))
     }
 

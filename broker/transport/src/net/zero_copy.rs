@@ -119,7 +119,20 @@ impl ZeroCopySends {
         copied_max: usize,
         counters: &ZeroCopyCounters,
     ) -> io::Result<Option<usize>> {
-        match socket::send_zero_copy(socket, segments.clone()) {
+        let result = socket::send_zero_copy(socket, segments.clone());
+        self.track_or_copy(result, socket, segments, copied_max, counters)
+    }
+
+    /// Handles the `result` of a zero-copy send.
+    fn track_or_copy<'a>(
+        &mut self,
+        result: io::Result<Option<usize>>,
+        socket: &impl AsRawFd,
+        segments: impl Iterator<Item = &'a Bytes> + Clone,
+        copied_max: usize,
+        counters: &ZeroCopyCounters,
+    ) -> io::Result<Option<usize>> {
+        match result {
             Ok(Some(sent)) => {
                 counters.sends.increment();
                 counters.sent_bytes.add(sent as u64);
@@ -193,11 +206,7 @@ impl Drop for ZeroCopySends {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use socket2::{SockFilter, SockRef};
-    use std::{
-        iter::repeat_with,
-        net::{TcpListener, TcpStream},
-    };
+    use std::net::{TcpListener, TcpStream};
 
     fn sends(mode: ZeroCopy, next_sequence: u32) -> ZeroCopySends {
         let address = |text: &str| text.parse::<SocketAddr>().expect("an address");
@@ -251,30 +260,6 @@ mod tests {
         }
     }
 
-    /// Exhausts the socket's memory for notifications with an accept-all packet filter, which is charged to
-    /// the same limit (`net.core.optmem_max`). Returns `false` if even the longest filter is too small.
-    fn exhaust_notification_memory(socket: &TcpStream) -> bool {
-        const INSTRUCTIONS_MAX: usize = 4096;
-        let load = || SockFilter::new((libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16, 0, 0, 0);
-        let pass = || SockFilter::new((libc::BPF_RET | libc::BPF_K) as u16, 0, 0, u32::MAX);
-        let socket = SockRef::from(socket);
-        let fits = |loads: usize| {
-            // A new filter is charged before the old one is released.
-            let _ = socket.detach_filter();
-            let filter: Vec<_> = repeat_with(load).take(loads).chain([pass()]).collect();
-            socket.attach_filter(&filter).is_ok()
-        };
-        let (mut largest_fitting, mut too_many) = (0, INSTRUCTIONS_MAX - 1);
-        if fits(too_many) {
-            return false;
-        }
-        while too_many - largest_fitting > 1 {
-            let loads = largest_fitting.midpoint(too_many);
-            if fits(loads) { largest_fitting = loads } else { too_many = loads }
-        }
-        fits(largest_fitting)
-    }
-
     #[test]
     fn the_fallback_on_enobufs_respects_the_copy_limit() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -282,13 +267,10 @@ mod tests {
         socket::enable_zero_copy(&socket).expect("Linux has it");
         let segments: Vec<Bytes> = (0..4u8).map(|n| Bytes::from(vec![n; 40_000])).collect();
         let (mut sends, counters) = (sends(ZeroCopy::Always, 0), ZeroCopyCounters::default());
-        if !exhaust_notification_memory(&socket) {
-            eprintln!("not tested: net.core.optmem_max is more than a packet filter can use up");
-            return;
-        }
-        let error = socket::send_zero_copy(&socket, segments.iter()).expect_err("there is no memory");
-        assert_eq!(error.raw_os_error(), Some(libc::ENOBUFS));
-        let sent = sends.send(&socket, segments.iter(), 50_000, &counters).expect("it is copied");
+        // Injected, because whether a test can provoke the error depends on `net.core.optmem_max`.
+        let result = Err(io::Error::from_raw_os_error(libc::ENOBUFS));
+        let sent =
+            sends.track_or_copy(result, &socket, segments.iter(), 50_000, &counters).expect("it is copied");
         assert_eq!(sent, Some(50_000));
         assert!(sends.is_idle() && counters.sends.get() == 0, "no notification is pending");
         assert!(segments.iter().all(Bytes::is_unique));
