@@ -87,7 +87,7 @@ async fn send_queued<H: ControllerHost>(shard: Rc<H>) {
 /// How a proposal differs from the current ISR.
 fn isr_change(shard: &impl ControllerHost, id: &TopicIdPartition, proposal: &AlterPartition) -> IsrChange {
     let image = shard.image();
-    let state = image.partition(id);
+    let state = image.partition(*id);
     let current = state.map_or(&[][..], |state| &state.in_sync_replicas);
     let is_proposed = |id: &BrokerId| proposal.in_sync_replicas.iter().any(|(member, _)| member == id);
     IsrChange {

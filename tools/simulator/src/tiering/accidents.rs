@@ -155,7 +155,7 @@ impl World {
         }
         let mut chunks = self.recent_chunks();
         chunks.retain(|(id, chunk)| {
-            let state = self.oracle.committed_image.partition(id);
+            let state = self.oracle.committed_image.partition(*id);
             state.into_iter().flat_map(|state| &state.replicas).all(|replica| {
                 self.nodes[replica.0 as usize].machine.log(*id).is_some_and(|log| {
                     let is_held = log.local_start_offset() <= chunk.start
