@@ -117,11 +117,8 @@ impl PartitionImage {
         if self.leader != broker && !self.in_sync_replicas.contains(&broker) {
             return None;
         }
-        self.apply_change(
-            Change { in_sync_replicas: except(&self.in_sync_replicas, broker), ..self.unchanged() },
-            rules,
-            broker,
-        )
+        let change = Change { in_sync_replicas: except(&self.in_sync_replicas, broker), ..self.unchanged() };
+        Some(self.apply_change(change, rules, broker))
     }
 
     /// Removes `broker`, which has lost its data, from the ISR and the eligible leader replicas. `None` if it
@@ -132,7 +129,7 @@ impl PartitionImage {
             lost_data: Some(broker),
             ..self.unchanged()
         };
-        if self.is_complete(broker) { self.apply_change(change, rules, broker) } else { None }
+        self.is_complete(broker).then(|| self.apply_change(change, rules, broker))
     }
 
     /// The state after `broker` has reported the condition of its replica; `None` if nothing changes.
@@ -160,7 +157,7 @@ impl PartitionImage {
         } else if change.damaged == self.damaged_replicas {
             return None;
         }
-        self.apply_change(self.finish_reassignment(change), rules, BrokerId::NONE)
+        Some(self.apply_change(self.finish_reassignment(change), rules, BrokerId::NONE))
     }
 
     /// Whether there is no intact replica that a new one could be copied from.
@@ -202,7 +199,7 @@ impl PartitionImage {
         }
         let in_sync_replicas = self.replicas.iter().copied().filter(|id| members.contains(id)).collect();
         let change = self.finish_reassignment(Change { in_sync_replicas, ..self.unchanged() });
-        Ok(self.apply_change(change, rules, BrokerId::NONE).expect("a proposal counts as a change"))
+        Ok(self.apply_change(change, rules, BrokerId::NONE))
     }
 
     fn compare_epochs(&self, proposal: &IsrProposal<'_>) -> Result<(), CoordError> {
@@ -227,8 +224,8 @@ impl PartitionImage {
         // A suspended replica resumes shortly, so it must not cause an unclean election.
         let awaits_move = self.complete_replicas().any(|id| self.is_suspended(id) && (rules.is_active)(id));
         let change = Change { may_be_unclean: unclean && !awaits_move, ..self.unchanged() };
-        self.apply_change(change, rules, BrokerId::NONE)
-            .filter(|next| next.leader.is_some() && next.leader != self.leader)
+        let next = self.apply_change(change, rules, BrokerId::NONE);
+        (next.leader.is_some() && next.leader != self.leader).then_some(next)
     }
 
     /// Elects the preferred replica. `None` if it already leads, or is unavailable or outside the ISR.
@@ -236,11 +233,7 @@ impl PartitionImage {
         let preferred = *self.replicas.first()?;
         let can_lead = self.in_sync_replicas.contains(&preferred) && self.is_available(preferred, rules);
         let change = Change { requested_leader: Some(preferred), ..self.unchanged() };
-        if self.leader != preferred && can_lead {
-            self.apply_change(change, rules, BrokerId::NONE)
-        } else {
-            None
-        }
+        (self.leader != preferred && can_lead).then(|| self.apply_change(change, rules, BrokerId::NONE))
     }
 
     /// Moves leadership off a full disk. `None` if the leader's disk is not full, or no other ISR member can
@@ -261,7 +254,8 @@ impl PartitionImage {
             .copied()
             .filter(|_| full.contains_replica(self, self.leader))
             .find(can_lead)?;
-        self.apply_change(Change { requested_leader: Some(other), ..self.unchanged() }, rules, BrokerId::NONE)
+        let change = Change { requested_leader: Some(other), ..self.unchanged() };
+        Some(self.apply_change(change, rules, BrokerId::NONE))
     }
 
     /// Sets a replica's directory and suspension. Starts a new leader epoch, because a suspended replica has
@@ -281,7 +275,6 @@ impl PartitionImage {
     /// to notify the leader.
     pub fn reevaluated(&self, rules: &PartitionRules<'_>) -> PartitionImage {
         self.apply_change(self.unchanged(), rules, BrokerId::NONE)
-            .expect("a change of rules counts as a change")
     }
 
     /// Starts a reassignment to `target` (KIP-455). The new replicas are added, and the old ones are removed
@@ -297,7 +290,7 @@ impl PartitionImage {
         let in_sync_replicas =
             self.in_sync_replicas.iter().copied().filter(|id| replicas.contains(id)).collect();
         let change = Change { replicas, adding, removing, in_sync_replicas, ..self.unchanged() };
-        self.apply_change(self.finish_reassignment(change), rules, BrokerId::NONE)
+        Some(self.apply_change(self.finish_reassignment(change), rules, BrokerId::NONE))
     }
 
     /// Cancels the reassignment. `None` if there is none, or if none of the original replicas could take
@@ -321,7 +314,7 @@ impl PartitionImage {
             in_sync_replicas,
             ..self.unchanged()
         };
-        self.apply_change(change, rules, BrokerId::NONE)
+        Some(self.apply_change(change, rules, BrokerId::NONE))
     }
 
     /// Whether `replicas` includes a complete replica, or the partition has none.
@@ -375,12 +368,7 @@ impl PartitionImage {
 
     /// Applies `change`, and derives the eligible leader replicas, the leader and the epochs. `excluded` is
     /// never elected.
-    fn apply_change(
-        &self,
-        change: Change,
-        rules: &PartitionRules<'_>,
-        excluded: BrokerId,
-    ) -> Option<PartitionImage> {
+    fn apply_change(&self, change: Change, rules: &PartitionRules<'_>, excluded: BrokerId) -> PartitionImage {
         let is_intact = |id: BrokerId| !change.damaged.contains(&id);
         let mut next = PartitionImage {
             damaged_replicas: change.replicas.iter().copied().filter(|id| !is_intact(*id)).collect(),
@@ -438,7 +426,7 @@ impl PartitionImage {
             next.leader_epoch = LeaderEpoch(self.leader_epoch.0 + 1);
         }
         assert_eq!(next.check_invariants(), Ok(()), "{next:?} after {self:?}");
-        Some(next)
+        next
     }
 
     /// Checks the invariants of a state. Called when it is decided and when it is replayed.
