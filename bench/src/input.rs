@@ -11,7 +11,7 @@ use crate::error::BenchError;
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, expected: &str) -> Result<T, BenchError> {
     let input_error = |reason: String| BenchError::Input { path: path.to_owned(), reason };
     let bytes = std::fs::read(path).map_err(|error| input_error(error.to_string()))?;
-    let text = decode(&bytes).map_err(&input_error)?;
+    let text = decode(&bytes).map_err(|error| input_error(error.to_string()))?;
     serde_json::from_str(&text).map_err(|error| input_error(format!("{error}; expected {expected}")))
 }
 

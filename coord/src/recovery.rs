@@ -7,10 +7,11 @@
 use storage::data_dir::FormatVersion;
 use uuid::{Builder, Version};
 
+use crate::codec::RecordError;
 use crate::metadata::decide::{EPOCH_JUMP, ID_JUMP};
 use crate::metadata::deletions::DELETIONS_MAX;
 use crate::metadata::{
-    MetadataImage, MetadataRecord, PartitionImage, TopicImage, decode_entry, encode_entry,
+    MetadataImage, MetadataRecord, PartitionImage, ReplayError, TopicImage, decode_entry, encode_entry,
 };
 use crate::quorum::journal::{EntryKind, JournalSnapshot, Vote};
 use crate::quorum::{JournalRecord, LogPosition, Members, RecoveredState};
@@ -59,16 +60,29 @@ pub struct Survivor {
     term: u64,
 }
 
+/// Why a quorum cannot be rebuilt from a log.
+#[derive(Debug, thiserror::Error)]
+pub enum SurvivorError {
+    #[error("it is empty")]
+    Empty,
+    #[error("it has no cluster metadata")]
+    NoClusterId,
+    #[error(transparent)]
+    Decode(#[from] RecordError),
+    #[error(transparent)]
+    Snapshot(#[from] ReplayError),
+}
+
 impl Survivor {
-    /// Replays a log. The error describes why the log is unusable.
-    pub fn read(log: &RecoveredState) -> Result<Survivor, String> {
+    /// Replays a log up to its first conflicting entry.
+    pub fn read(log: &RecoveredState) -> Result<Survivor, SurvivorError> {
         let decode = |data: &[u8]| match data.is_empty() {
             true => Ok(Vec::new()),
-            false => decode_entry(data).map_err(|error| error.to_string()),
+            false => decode_entry(data),
         };
-        let snapshot = log.snapshot.as_ref().ok_or("it is empty")?;
+        let snapshot = log.snapshot.as_ref().ok_or(SurvivorError::Empty)?;
         let mut image = MetadataImage::new();
-        image.replay_all(&decode(&snapshot.data)?).map_err(|error| error.to_string())?;
+        image.replay_all(&decode(&snapshot.data)?)?;
         for (index, entry) in
             log.entries.iter().enumerate().filter(|(_, entry)| entry.kind == EntryKind::Data)
         {
@@ -79,10 +93,10 @@ impl Survivor {
             }
         }
         if image.cluster_id().is_nil() {
-            return Err("it has no cluster metadata".to_owned());
+            return Err(SurvivorError::NoClusterId);
         }
         let last = log.entries.last().map_or(snapshot.position, |entry| entry.position);
-        let members = log.latest_members().map_err(|error| error.to_string())?;
+        let members = log.latest_members()?;
         Ok(Survivor { last, members, image, conflict: None, term: log.vote.term.max(last.term) })
     }
 

@@ -23,23 +23,55 @@ struct Provider {
     allowed_paths: String,
 }
 
+/// A `${reference}` for which its provider has no value.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot resolve ${{{reference}}}: {error}")]
+pub struct UnresolvedReference {
+    pub reference: String,
+    pub error: ProviderError,
+}
+
+/// Why a provider has no value.
+#[derive(Debug, thiserror::Error)]
+pub enum ProviderError {
+    #[error(
+        "the provider class {0:?} is not supported; use FileConfigProvider, DirectoryConfigProvider or \
+         EnvVarConfigProvider of org.apache.kafka.common.config.provider"
+    )]
+    UnsupportedClass(String),
+    #[error("allowlist.pattern: {0}")]
+    InvalidAllowlist(regex::Error),
+    #[error("the variable does not match the provider's allowlist.pattern")]
+    VariableNotAllowed,
+    #[error("the environment variable is not set")]
+    VariableNotSet,
+    #[error("the file is not in the provider's allowed.paths")]
+    PathNotAllowed,
+    #[error(transparent)]
+    Unreadable(#[from] std::io::Error),
+    #[error("{0}")]
+    Properties(properties::PropertiesError),
+    #[error("the file has no such key")]
+    UnknownKey,
+}
+
 impl Provider {
-    fn read(&self, path: &Path) -> Result<Vec<u8>, String> {
+    fn read(&self, path: &Path) -> Result<Vec<u8>, ProviderError> {
         let is_inside = |allowed: &str| {
             !allowed.is_empty() && path.starts_with(allowed) && path.iter().all(|part| part != "..")
         };
         if !self.allowed_paths.is_empty() && !self.allowed_paths.split(',').map(str::trim).any(is_inside) {
-            return Err("the file is not in the provider's allowed.paths".to_owned());
+            return Err(ProviderError::PathNotAllowed);
         }
-        std::fs::read(path).map_err(|error| error.to_string())
+        Ok(std::fs::read(path)?)
     }
 
-    fn check_variable(&self, name: &str) -> Result<(), String> {
+    fn check_variable(&self, name: &str) -> Result<(), ProviderError> {
         let pattern = Regex::new(&format!("^(?:{})$", self.allowlist_pattern))
-            .map_err(|error| format!("allowlist.pattern: {error}"))?;
+            .map_err(ProviderError::InvalidAllowlist)?;
         match self.allowlist_pattern.is_empty() || pattern.is_match(name) {
             true => Ok(()),
-            false => Err("the variable does not match the provider's allowlist.pattern".to_owned()),
+            false => Err(ProviderError::VariableNotAllowed),
         }
     }
 }
@@ -68,7 +100,11 @@ impl Providers {
     ///
     /// # Errors
     /// A reference cannot be resolved. Kafka would keep it as the value.
-    pub fn expand(&self, value: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
+    pub fn expand(
+        &self,
+        value: &str,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<String, UnresolvedReference> {
         self.replace(value, |provider, argument| resolve(provider, argument, variable))
     }
 
@@ -80,8 +116,8 @@ impl Providers {
     fn replace(
         &self,
         value: &str,
-        resolve: impl Fn(&Provider, &str) -> Result<String, String>,
-    ) -> Result<String, String> {
+        resolve: impl Fn(&Provider, &str) -> Result<String, ProviderError>,
+    ) -> Result<String, UnresolvedReference> {
         let (mut expanded, mut rest) = (String::new(), value);
         while let Some((before, opened)) = rest.split_once("${")
             && let Some((reference, after)) = opened.split_once('}')
@@ -92,7 +128,7 @@ impl Providers {
                 .and_then(|(name, argument)| Some((self.by_name.get(name)?, argument)));
             expanded += &match declared {
                 Some((provider, argument)) => resolve(provider, argument)
-                    .map_err(|reason| format!("cannot resolve ${{{reference}}}: {reason}"))?,
+                    .map_err(|error| UnresolvedReference { reference: reference.to_owned(), error })?,
                 None => format!("${{{reference}}}"),
             };
             rest = after;
@@ -105,28 +141,25 @@ fn resolve(
     provider: &Provider,
     argument: &str,
     variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<String, String> {
+) -> Result<String, ProviderError> {
     let (path, key) = argument.split_once(':').unwrap_or(("", argument));
     let class = &provider.class;
     match class.trim_start_matches("org.apache.kafka.common.config.provider.") {
         "EnvVarConfigProvider" | "io.strimzi.kafka.EnvVarConfigProvider" => {
             provider.check_variable(key)?;
-            variable(key).ok_or_else(|| "the environment variable is not set".to_owned())
+            variable(key).ok_or(ProviderError::VariableNotSet)
         }
         "FileConfigProvider" => {
             let bytes = provider.read(Path::new(path))?;
-            let entries = properties::parse(&bytes).map_err(|error| error.to_string())?;
+            let entries = properties::parse(&bytes).map_err(ProviderError::Properties)?;
             let entry = entries.into_iter().rfind(|(name, _)| name == key);
-            entry.map(|(_, value)| value).ok_or_else(|| "the file has no such key".to_owned())
+            entry.map(|(_, value)| value).ok_or(ProviderError::UnknownKey)
         }
         "DirectoryConfigProvider" => {
             let bytes = provider.read(&Path::new(path).join(key))?;
             Ok(properties::decode(&bytes))
         }
-        _ => Err(format!(
-            "the provider class {class:?} is not supported; use FileConfigProvider, DirectoryConfigProvider or EnvVarConfigProvider of \
-             org.apache.kafka.common.config.provider"
-        )),
+        _ => Err(ProviderError::UnsupportedClass(class.clone())),
     }
 }
 
@@ -150,7 +183,7 @@ mod tests {
 
     #[test]
     fn an_unresolvable_reference_is_an_error() {
-        let error = |value| providers().expand(value, &|_| None).unwrap_err();
+        let error = |value| providers().expand(value, &|_| None).unwrap_err().to_string();
         assert_eq!(error("${env:A}"), "cannot resolve ${env:A}: the environment variable is not set");
         assert!(error("${vault:a:b}").contains("com.example.Vault"));
     }
@@ -161,7 +194,7 @@ mod tests {
         #[test]
         fn only_references_are_replaced_and_only_once(rest in "[$a:{}é]{0,20}", value in "(\\$\\{env:A\\}|.){0,5}") {
             let expanded = providers().expand(&format!("${{env:A}}{rest}"), &|_| Some(value.clone()));
-            prop_assert_eq!(expanded, Ok(value + &rest));
+            prop_assert_eq!(expanded.unwrap(), value + &rest);
         }
     }
 }

@@ -3,6 +3,8 @@
 //! Without keys, every cloud client falls back to the instance metadata service. That must happen only if the
 //! operator has chosen it.
 
+use crate::error::{FileError, OpenError};
+
 /// A cloud's environment variables.
 pub(crate) struct Provider {
     prefix: &'static str,
@@ -39,14 +41,16 @@ pub(crate) const AZURE: Provider = Provider {
 
 impl Provider {
     /// The client's options from `source`, which is the value of `remote_credentials`.
-    pub(crate) fn options<K: std::str::FromStr>(&self, source: &str) -> Result<Vec<(K, String)>, String> {
+    pub(crate) fn options<K: std::str::FromStr>(&self, source: &str) -> Result<Vec<(K, String)>, OpenError> {
         let mut variables = match source {
             "environment" | "instance" => std::env::vars_os()
                 .filter_map(|(name, value)| {
                     Some((name.into_string().ok()?, value.to_str()?.trim().to_owned()))
                 })
                 .collect(),
-            path => read_file(path).map_err(|error| format!("remote_credentials: {path}: {error}"))?,
+            path => {
+                read_file(path).map_err(|error| OpenError::CredentialsFile { path: path.into(), error })?
+            }
         };
         variables.retain(|(name, value)| name.starts_with(self.prefix) && !value.is_empty());
         if let Some((_, host)) = variables.iter_mut().find(|(name, _)| name == "AZURE_AUTHORITY_HOST") {
@@ -56,10 +60,7 @@ impl Provider {
         let has = |required: &&str| variables.iter().any(|(name, _)| name == required);
         if source != "instance" && !self.credential_sets.iter().any(|names| names.iter().all(has)) {
             let sets: Vec<String> = self.credential_sets.iter().map(|names| names.join(" and ")).collect();
-            return Err(format!(
-                "remote_credentials = {source}: no keys found; provide {}, or set remote_credentials = instance to use the machine's identity",
-                sets.join(", or ")
-            ));
+            return Err(OpenError::NoCredentials { origin: source.to_owned(), sets });
         }
         Ok(variables
             .into_iter()
@@ -69,14 +70,14 @@ impl Provider {
 }
 
 /// Reads `NAME=value` lines, as in an environment file or an AWS credentials file with one profile.
-fn read_file(path: &str) -> Result<Vec<(String, String)>, String> {
-    let text = protocol::properties::decode(&std::fs::read(path).map_err(|error| error.to_string())?);
+fn read_file(path: &str) -> Result<Vec<(String, String)>, FileError> {
+    let text = protocol::properties::decode(&std::fs::read(path)?);
     let mut variables: Vec<(String, String)> = Vec::new();
     for line in text.split(['\r', '\n']).map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
         let Some((name, value)) = line.trim_start_matches("export ").split_once('=') else { continue };
         let name = name.trim().to_ascii_uppercase();
         if variables.iter().any(|(known, _)| *known == name) {
-            return Err(format!("{name} is set twice; the file must have a single profile"));
+            return Err(FileError::DuplicateVariable(name));
         }
         variables.push((name, value.trim().trim_matches(['"', '\'']).to_owned()));
     }
@@ -89,7 +90,7 @@ mod tests {
 
     use super::*;
 
-    fn options<K: std::str::FromStr>(provider: &Provider, text: &str) -> Result<Vec<String>, String> {
+    fn options<K: std::str::FromStr>(provider: &Provider, text: &str) -> Result<Vec<String>, OpenError> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
         Ok(provider
@@ -107,7 +108,12 @@ mod tests {
                 names.len(),
                 "the client ignores one of {names:?}"
             );
-            assert!(options::<K>(provider, &lines[1..].concat()).unwrap_err().contains("no keys found"));
+            assert!(
+                options::<K>(provider, &lines[1..].concat())
+                    .unwrap_err()
+                    .to_string()
+                    .contains("no keys found")
+            );
         }
     }
 
@@ -126,7 +132,10 @@ mod tests {
         ] {
             assert_eq!(options::<AmazonS3ConfigKey>(&AWS, text).unwrap(), ["a", "b="]);
             assert!(
-                options::<AmazonS3ConfigKey>(&AWS, &format!("{text}\n{text}")).unwrap_err().contains("twice")
+                options::<AmazonS3ConfigKey>(&AWS, &format!("{text}\n{text}"))
+                    .unwrap_err()
+                    .to_string()
+                    .contains("twice")
             );
         }
     }

@@ -6,6 +6,8 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 
+use crate::error::{FileError, OpenError};
+
 const KEY_CHARACTERS_MIN: usize = 32;
 
 /// The SHA-256 of each line of a file. The first key encrypts, and all decrypt.
@@ -13,24 +15,21 @@ const KEY_CHARACTERS_MIN: usize = 32;
 pub(crate) struct Keys(Vec<RandomizedNonceKey>);
 
 impl Keys {
-    pub(crate) fn read(path: &Path) -> Result<Self, String> {
-        let text = std::fs::read(path)
-            .map(|bytes| protocol::properties::decode(&bytes))
-            .map_err(|error| error.to_string());
+    pub(crate) fn read(path: &Path) -> Result<Self, OpenError> {
+        let text =
+            std::fs::read(path).map(|bytes| protocol::properties::decode(&bytes)).map_err(FileError::Io);
         text.and_then(|text| Keys::parse(&text))
-            .map_err(|error| format!("restore_point_key_file: {}: {error}", path.display()))
+            .map_err(|error| OpenError::KeyFile { path: path.to_owned(), error })
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, FileError> {
         let lines: Vec<_> = text
             .split(['\r', '\n'])
             .map(str::trim)
             .filter(|line| !line.is_empty() && !line.starts_with('#'))
             .collect();
         if lines.is_empty() || lines.iter().any(|line| line.len() < KEY_CHARACTERS_MIN) {
-            return Err(format!(
-                "expected one key per line, of at least {KEY_CHARACTERS_MIN} random characters"
-            ));
+            return Err(FileError::InvalidKeys { min_characters: KEY_CHARACTERS_MIN });
         }
         let key = |line: &&str| {
             RandomizedNonceKey::new(&AES_256_GCM, digest(&SHA256, line.as_bytes()).as_ref())

@@ -6,10 +6,12 @@
 //! - `store`: [`storage::remote::Bucket`] on low-priority threads, which do the HTTP, TLS and checksums.
 
 mod credentials;
+mod error;
 mod keys;
 mod location;
 mod store;
 mod writer;
 
+pub use error::{FileError, OpenError, PermissionsError, UrlError};
 pub use location::Location;
 pub use store::ObjectBucket;

@@ -12,6 +12,7 @@ use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 use protocol::redact;
 
 use crate::credentials::{AWS, AZURE, GOOGLE};
+use crate::error::{OpenError, UrlError};
 
 /// The retry deadline of a failing request, and the read timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,14 +40,14 @@ pub(crate) struct Connection {
 }
 
 impl Location<'_> {
-    pub(crate) fn connect(&self) -> Result<Connection, String> {
+    pub(crate) fn connect(&self) -> Result<Connection, OpenError> {
         let invalid =
-            |cause: &dyn std::fmt::Display| format!("remote_url = {}: {cause}", redact::rejected(self.url));
+            |error: UrlError| OpenError::Url { url: redact::rejected(self.url), error: Box::new(error) };
         let (scheme, rest) = self.url.split_once("://").unwrap_or_default();
         if scheme == "file" && rest.starts_with('/') {
             // The directory must exist: creating it would mask an unmounted file system.
-            std::fs::read_dir(rest).map_err(|error| invalid(&error))?;
-            let store = LocalFileSystem::new_with_prefix(rest).map_err(|error| invalid(&error))?;
+            std::fs::read_dir(rest).map_err(|error| invalid(error.into()))?;
+            let store = LocalFileSystem::new_with_prefix(rest).map_err(|error| invalid(error.into()))?;
             return Ok(Connection {
                 store: shared(store.with_fsync(true)),
                 checksummed: None,
@@ -115,24 +116,20 @@ impl Location<'_> {
                     .map(shared)
             }
             _ => {
-                return Err(invalid(
-                    &"expected s3://BUCKET, gs://BUCKET, az://CONTAINER or file:///DIRECTORY",
-                ));
+                return Err(invalid(UrlError::Syntax));
             }
         };
         Ok(Connection {
-            store: store.map_err(|error| invalid(&crate::store::describe(&error)))?,
+            store: store.map_err(|error| invalid(UrlError::Client(error)))?,
             checksummed,
-            prefix: Path::parse(prefix).map_err(|error| invalid(&error))?,
+            prefix: Path::parse(prefix).map_err(|error| invalid(error.into()))?,
         })
     }
 
-    fn is_plain_http(&self) -> Result<bool, String> {
+    fn is_plain_http(&self) -> Result<bool, OpenError> {
         let Some(endpoint) = self.endpoint else { return Ok(false) };
         if endpoint.contains('@') {
-            return Err(
-                "remote_endpoint must not contain a user or password; use remote_credentials".to_owned()
-            );
+            return Err(OpenError::CredentialsInEndpoint);
         }
         match endpoint.split_once("://") {
             Some((scheme @ ("http" | "https"), host))
@@ -140,10 +137,7 @@ impl Location<'_> {
             {
                 Ok(scheme == "http")
             }
-            _ => Err(format!(
-                "remote_endpoint = {}: expected an http:// or https:// URL",
-                redact::rejected(endpoint)
-            )),
+            _ => Err(OpenError::InvalidEndpoint(redact::rejected(endpoint))),
         }
     }
 }

@@ -15,6 +15,7 @@ use storage::remote::{Bucket, Checksummed, Pending, RemoteError, Upload};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::Location;
+use crate::error::{OpenError, PermissionsError};
 use crate::keys::Keys;
 use crate::location::Connection;
 use crate::writer::Writer;
@@ -46,7 +47,7 @@ pub struct ObjectBucket {
 
 impl ObjectBucket {
     /// Checks the settings and reads the credentials. The error names the setting.
-    pub fn open(location: Location<'_>, key_file: Option<&std::path::Path>) -> Result<Self, String> {
+    pub fn open(location: Location<'_>, key_file: Option<&std::path::Path>) -> Result<Self, OpenError> {
         let keys = Arc::new(key_file.map(Keys::read).transpose()?.unwrap_or_default());
         let root = location.url.strip_prefix("file://").map(PathBuf::from);
         let Connection { store, checksummed, prefix } = location.connect()?;
@@ -56,13 +57,13 @@ impl ObjectBucket {
 
     /// For a `file://` bucket, removes other users' access to existing data. The umask protects new objects.
     /// The error names the path.
-    pub fn exclude_others(&self) -> Result<(), String> {
+    pub fn exclude_others(&self) -> Result<(), PermissionsError> {
         let Some(root) = &self.root else { return Ok(()) };
         for path in PRIVATE_DIRECTORIES.map(|name| root.join(name)) {
             let mode = path.metadata().map_or(0, |metadata| metadata.permissions().mode());
             if mode & OTHERS != 0 {
                 std::fs::set_permissions(&path, Permissions::from_mode(mode & !OTHERS))
-                    .map_err(|error| format!("{}: {error}", path.display()))?;
+                    .map_err(|error| PermissionsError { path, error })?;
             }
         }
         Ok(())

@@ -131,7 +131,7 @@ impl Config {
 
     pub(crate) fn check_cordoned(&self) -> Result<(), String> {
         let paths: Vec<String> = self.data_dirs().map(|path| path_text(path)).collect();
-        cordon::validate(&self.cordoned_paths(), &paths)
+        cordon::validate(&self.cordoned_paths(), &paths).map_err(|error| error.to_string())
     }
 }
 

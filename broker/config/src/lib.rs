@@ -31,7 +31,8 @@ pub use crate::settings::security::ClusterTls;
 pub use flags::Flags;
 pub use settings::Config;
 pub use settings::listeners::{
-    CLUSTER_LISTENER, ClientListener, Listener, SecurityProtocol, ZOOKEEPER_LISTENER, host_name,
+    CLUSTER_LISTENER, ClientListener, Listener, ListenerError, SecurityProtocol, ZOOKEEPER_LISTENER,
+    host_name,
 };
 pub use sources::{ConfigError, LoadedConfig, load, read, read_all};
 pub use values::{

@@ -63,7 +63,7 @@ impl LiveConfig {
         }
         let topic_defaults = TopicDefaults::layered(&static_config.topic_defaults, cluster, broker);
         let topic_defaults = topic_defaults.unwrap_or_else(|problem| {
-            broker_log::warn!(problem, "ignoring invalid dynamic topic defaults");
+            broker_log::warn!(problem = problem.to_string(), "ignoring invalid dynamic topic defaults");
             TopicDefaults::from_properties(&static_config.topic_defaults).unwrap_or_default()
         });
         let authorizer = effective_rules(&config, image).map(Arc::new);

@@ -24,6 +24,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use fields::EscapedFields;
 use repeats::{RepeatFilter, SuppressionLayer};
+use tracing_subscriber::reload;
 
 const LOGGER: &str = "broker::process::logging";
 
@@ -49,22 +50,33 @@ static LOGGING: OnceLock<Logging> = OnceLock::new();
 struct Logging {
     levels: Mutex<Levels>,
     repeats: Arc<RepeatFilter>,
-    reload: Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>,
+    reload: Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>,
 }
 
-fn parse(directives: &str) -> Result<EnvFilter, String> {
-    EnvFilter::try_new(aliases::resolved(directives)).map_err(|error| {
-        format!("invalid log filter {:?} ({error}); expected a level such as info, or a list such as info,broker::net=debug", directives)
-    })
+/// Why logging cannot be started.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(
+        "invalid log filter {directives:?} ({error}); expected a level such as info, or a list such as \
+         info,broker::net=debug"
+    )]
+    InvalidFilter { directives: String, error: tracing_subscriber::filter::ParseError },
+    #[error(transparent)]
+    AlreadyStarted(#[from] tracing_subscriber::util::TryInitError),
+}
+
+fn parse(directives: &str) -> Result<EnvFilter, StartError> {
+    EnvFilter::try_new(aliases::resolved(directives))
+        .map_err(|error| StartError::InvalidFilter { directives: directives.to_owned(), error })
 }
 
 /// Checks a filter without using it.
-pub fn check_filter(directives: &str) -> Result<(), String> {
+pub fn check_filter(directives: &str) -> Result<(), StartError> {
     parse(directives).map(drop)
 }
 
 /// Installs the global subscriber. Fails if the filter is invalid.
-pub fn start(directives: &str, is_json: bool) -> Result<(), String> {
+pub fn start(directives: &str, is_json: bool) -> Result<(), StartError> {
     let filter = parse(directives)?;
     // journald adds the time itself.
     let under_journald = std::env::var_os("JOURNAL_STREAM").is_some();
@@ -75,11 +87,11 @@ pub fn start(directives: &str, is_json: bool) -> Result<(), String> {
             let builder = $builder.with_filter_reloading();
             let handle = builder.reload_handle();
             let subscriber = builder.finish().with(SuppressionLayer(Arc::clone(&repeats)));
-            subscriber.try_init().map_err(|error| error.to_string())?;
-            Box::new(move |filter| handle.reload(filter).map_err(|error| error.to_string()))
+            subscriber.try_init()?;
+            Box::new(move |filter| handle.reload(filter))
         }};
     }
-    let reload: Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync> = match is_json {
+    let reload: Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync> = match is_json {
         true => {
             install!(builder.json().flatten_event(true).with_writer(|| EscapingWriter(std::io::stderr())))
         }
@@ -161,7 +173,7 @@ pub fn change(changes: &[LevelChange], validate_only: bool) -> Result<(), LevelE
     let reload_failed = |error: String| LevelError::ReloadFailed(error);
     let filter = EnvFilter::try_new(aliases::resolved(&updated.filter()))
         .map_err(|error| reload_failed(error.to_string()))?;
-    (logging.reload)(filter).map_err(reload_failed)?;
+    (logging.reload)(filter).map_err(|error| reload_failed(error.to_string()))?;
     crate::info!(filter = updated.filter(), "log levels changed");
     *levels = updated;
     Ok(())

@@ -46,13 +46,13 @@ pub enum SymmetricKeys {
 
 impl KeySet {
     /// Fails unless `text` is a JSON object with a `keys` array.
-    pub fn parse(text: &[u8], symmetric: SymmetricKeys) -> Result<KeySet, String> {
+    pub fn parse(text: &[u8], symmetric: SymmetricKeys) -> Result<KeySet, serde_json::Error> {
         #[derive(Deserialize)]
         struct Document {
             keys: Vec<Value>,
         }
         let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
-        let document: Document = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+        let document: Document = serde_json::from_slice(text)?;
         let keys = document.keys.iter().filter_map(Key::parse);
         let keys: Vec<Key> = keys
             .filter(|key| symmetric == SymmetricKeys::Use || !matches!(key.material, Material::Secret(_)))

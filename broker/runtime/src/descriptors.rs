@@ -50,9 +50,25 @@ pub struct DescriptorBudget {
     pub clients: u64,
 }
 
+/// `RLIMIT_NOFILE` is too low.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the open file limit is {limit}, but with {shards} shards the broker needs {minimum}, plus one \
+         per additional client; raise it with LimitNOFILE=1048576 in the systemd unit, --ulimit \
+         nofile=1048576 for a container or `ulimit -n` in the shell, or use fewer cores"
+)]
+pub struct TooFewDescriptors {
+    pub limit: u64,
+    pub shards: u64,
+    pub minimum: u64,
+}
+
 impl DescriptorBudget {
     /// Divides `limit` descriptors. The error is a message for the operator.
-    pub fn allocate(limit: u64, requirements: DescriptorRequirements) -> Result<DescriptorBudget, String> {
+    pub fn allocate(
+        limit: u64,
+        requirements: DescriptorRequirements,
+    ) -> Result<DescriptorBudget, TooFewDescriptors> {
         let links = if requirements.is_in_cluster { LINKS_RESERVED as u64 } else { 0 };
         // Each journal file is open twice. Segment writers may briefly open as many files again as the store
         // keeps open; see `StoreConfig::log_concurrency`.
@@ -63,11 +79,7 @@ impl DescriptorBudget {
         let fixed = requirements.shards * FIXED_PER_SHARD + FIXED_PER_PROCESS;
         let minimum = fixed + requirements.shards * STORE_MIN_PER_SHARD + ADMIN_RESERVED as u64 + CLIENTS_MIN;
         if limit < minimum {
-            return Err(format!(
-                "the open file limit is {limit}, but with {} shards the broker needs {minimum}, plus one per additional client; raise it \
-                 with LimitNOFILE=1048576 in the systemd unit, --ulimit nofile=1048576 for a container or `ulimit -n` in the shell, or use fewer cores",
-                requirements.shards
-            ));
+            return Err(TooFewDescriptors { limit, shards: requirements.shards, minimum });
         }
         let spare = (limit - fixed).saturating_sub(reserved(SEGMENTS_MIN) + CLIENTS_MIN);
         let segments = (SEGMENTS_MIN + spare / SEGMENTS_DIVISOR / requirements.shards).min(SEGMENTS_MAX);
@@ -117,9 +129,7 @@ mod tests {
         for requirements in
             [TWO_SHARDS, DescriptorRequirements { shards: 64, is_in_cluster: true, ..TWO_SHARDS }]
         {
-            let error = DescriptorBudget::allocate(100, requirements).expect_err("refused");
-            let needed = error.split("needs ").nth(1).and_then(|rest| rest.split(',').next()?.parse().ok());
-            let needed: u64 = needed.expect("a number");
+            let needed = DescriptorBudget::allocate(100, requirements).expect_err("refused").minimum;
             assert!(
                 DescriptorBudget::allocate(needed, requirements)
                     .is_ok_and(|budget| budget.clients >= CLIENTS_MIN)

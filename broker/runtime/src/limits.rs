@@ -30,15 +30,23 @@ pub fn open_files() -> (u64, u64) {
 /// The maximum segment size: `segment.bytes` is a positive `int`.
 const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
+/// `RLIMIT_FSIZE` is below the size of the broker's files.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the file size limit is {bytes} bytes, but segments and journal files can reach {needed}; raise \
+         it with LimitFSIZE=infinity in the systemd unit or `ulimit -f unlimited` in the shell"
+)]
+pub struct FileSizeLimitTooLow {
+    pub bytes: u64,
+    pub needed: u64,
+}
+
 /// Checks that the file size limit allows the largest segment and journal files. A write beyond the limit
 /// would kill the process.
-pub fn check_file_size(journal_file_bytes: u64) -> Result<(), String> {
+pub fn check_file_size(journal_file_bytes: u64) -> Result<(), FileSizeLimitTooLow> {
     let needed = journal_file_bytes.max(SEGMENT_BYTES_MAX);
     match raise(libc::RLIMIT_FSIZE) {
-        Ok(bytes) if bytes < needed => Err(format!(
-            "the file size limit is {bytes} bytes, but segments and journal files can reach {needed}; raise it with LimitFSIZE=infinity in the \
-             systemd unit or `ulimit -f unlimited` in the shell"
-        )),
+        Ok(bytes) if bytes < needed => Err(FileSizeLimitTooLow { bytes, needed }),
         _ => Ok(()),
     }
 }

@@ -9,21 +9,51 @@ use crate::limits;
 /// glommio refuses to start with less locked memory.
 const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 
+/// Why io_uring is unavailable.
+#[derive(Debug, thiserror::Error)]
+pub enum UringError {
+    #[error(
+        "the locked memory limit is {bytes} bytes, but io_uring needs at least {MEMLOCK_BYTES_MIN}; raise \
+         it with LimitMEMLOCK=infinity in the systemd unit or `ulimit -l 8192` in the shell (memlock in \
+         /etc/security/limits.conf)"
+    )]
+    MemlockLimit { bytes: u64 },
+    #[error(
+        "io_uring is disabled on this system (kernel.io_uring_disabled = {level}); enable it with `sysctl \
+         kernel.io_uring_disabled=0`, and add that setting to /etc/sysctl.d/ to make it permanent"
+    )]
+    Disabled { level: String },
+    #[error(
+        "the seccomp filter of the container or service denies io_uring; allow io_uring_setup, \
+         io_uring_enter and io_uring_register: with Docker or Podman, use `--security-opt \
+         seccomp=seccomp.json` (docs/containers.md); with systemd, allow them in SystemCallFilter="
+    )]
+    Seccomp,
+    #[error("a security policy denies io_uring; allow it in SELinux or AppArmor")]
+    SecurityPolicy,
+    #[error("this kernel's io_uring is missing or too old; use Linux 5.19 or later with CONFIG_IO_URING")]
+    KernelTooOld,
+    #[error(
+        "there is not enough locked memory for io_uring; raise the limit with LimitMEMLOCK=infinity in \
+         the systemd unit or `ulimit -l` in the shell"
+    )]
+    OutOfLockedMemory,
+    #[error("io_uring_setup failed: {0}")]
+    Setup(io::Error),
+}
+
 /// Checks that rings can be created. The error is a message for the operator.
-pub fn check() -> Result<(), String> {
+pub fn check() -> Result<(), UringError> {
     check_memlock()?;
     match try_ring() {
         Ok(()) => Ok(()),
-        Err(error) => Err(explain(&error, disabled_setting().as_deref(), has_seccomp_filter())),
+        Err(error) => Err(explain(error, disabled_setting().as_deref(), has_seccomp_filter())),
     }
 }
 
-fn check_memlock() -> Result<(), String> {
+fn check_memlock() -> Result<(), UringError> {
     match limits::raise(libc::RLIMIT_MEMLOCK) {
-        Ok(bytes) if bytes < MEMLOCK_BYTES_MIN => Err(format!(
-            "the locked memory limit is {bytes} bytes, but io_uring needs at least {MEMLOCK_BYTES_MIN}; \
-             raise it with LimitMEMLOCK=infinity in the systemd unit or `ulimit -l 8192` in the shell (memlock in /etc/security/limits.conf)"
-        )),
+        Ok(bytes) if bytes < MEMLOCK_BYTES_MIN => Err(UringError::MemlockLimit { bytes }),
         _ => Ok(()),
     }
 }
@@ -49,24 +79,14 @@ fn disabled_setting() -> Option<String> {
     std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok().map(|text| text.trim().to_owned())
 }
 
-fn explain(error: &io::Error, disabled: Option<&str>, is_filtered: bool) -> String {
+fn explain(error: io::Error, disabled: Option<&str>, is_filtered: bool) -> UringError {
     match (error.raw_os_error(), disabled) {
-        (Some(libc::EPERM), Some(level @ ("1" | "2"))) => format!(
-            "io_uring is disabled on this system (kernel.io_uring_disabled = {level}); \
-             enable it with `sysctl kernel.io_uring_disabled=0`, and add that setting to /etc/sysctl.d/ to make it permanent"
-        ),
-        (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) if is_filtered => "the seccomp filter of the container or service denies \
-             io_uring; allow io_uring_setup, io_uring_enter and io_uring_register: with Docker or Podman, use \
-             `--security-opt seccomp=seccomp.json` (docs/containers.md); with systemd, allow them in SystemCallFilter="
-            .into(),
-        (Some(libc::EPERM | libc::EACCES), _) => "a security policy denies io_uring; allow it in SELinux or AppArmor".into(),
-        (Some(libc::ENOSYS | libc::EINVAL), _) => {
-            "this kernel's io_uring is missing or too old; use Linux 5.19 or later with CONFIG_IO_URING".into()
-        }
-        (Some(libc::ENOMEM), _) => "there is not enough locked memory for io_uring; \
-             raise the limit with LimitMEMLOCK=infinity in the systemd unit or `ulimit -l` in the shell"
-            .into(),
-        _ => format!("io_uring_setup failed: {error}"),
+        (Some(libc::EPERM), Some(level @ ("1" | "2"))) => UringError::Disabled { level: level.to_owned() },
+        (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) if is_filtered => UringError::Seccomp,
+        (Some(libc::EPERM | libc::EACCES), _) => UringError::SecurityPolicy,
+        (Some(libc::ENOSYS | libc::EINVAL), _) => UringError::KernelTooOld,
+        (Some(libc::ENOMEM), _) => UringError::OutOfLockedMemory,
+        _ => UringError::Setup(error),
     }
 }
 
@@ -76,15 +96,18 @@ mod tests {
 
     #[test]
     fn the_error_names_the_cause_and_the_remedy() {
-        let [denied, missing] = [libc::EPERM, libc::ENOSYS].map(io::Error::from_raw_os_error);
-        assert!(explain(&denied, Some("2"), true).contains("sysctl kernel.io_uring_disabled=0"));
-        assert!(explain(&denied, Some("0"), true).contains("seccomp"));
-        assert!(explain(&missing, Some("0"), true).contains("seccomp"));
-        assert!(explain(&missing, None, false).contains("Linux 5.19"));
+        let [denied, missing] = [libc::EPERM, libc::ENOSYS];
+        let message = |code, disabled, is_filtered| {
+            explain(io::Error::from_raw_os_error(code), disabled, is_filtered).to_string()
+        };
+        assert!(message(denied, Some("2"), true).contains("sysctl kernel.io_uring_disabled=0"));
+        assert!(message(denied, Some("0"), true).contains("seccomp"));
+        assert!(message(missing, Some("0"), true).contains("seccomp"));
+        assert!(message(missing, None, false).contains("Linux 5.19"));
     }
 
     #[test]
     fn rings_can_be_created_on_this_system() {
-        assert_eq!(check(), Ok(()));
+        check().unwrap();
     }
 }

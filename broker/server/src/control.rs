@@ -18,7 +18,7 @@ use storage::TopicIdPartition;
 
 use crate::api::coordinators::coordinator_topic;
 use crate::api::{self, internal_requests};
-use crate::shard::{ControlPlane, Shard};
+use crate::shard::{ControlPlane, InternalRequestError, Shard};
 use crate::zookeeper::{commands, words};
 
 pub(crate) struct Control;
@@ -43,7 +43,7 @@ impl ControlPlane for Control {
         &self,
         shard: &'a Rc<Shard>,
         topic: CreatableTopic<'a>,
-    ) -> LocalBoxFuture<'a, Result<(ErrorCode, Option<String>), String>> {
+    ) -> LocalBoxFuture<'a, Result<(ErrorCode, Option<String>), InternalRequestError>> {
         Box::pin(internal_requests::create_topic(shard, topic))
     }
 

@@ -66,7 +66,7 @@ pub(super) fn resolve(config: &mut Config) -> Result<(), Error> {
 fn discover(config: &Config, servers: Vec<HostPort>, known: QuorumVoters) -> Result<QuorumVoters, Error> {
     let address = cluster::listen_address(config).expect("checked with the configuration");
     let bound = bind(address, 1).map_err(|error| Error::listen("cluster_listen", address, error))?;
-    let info = cluster::info(config, bound.address).map_err(Error::Other)?;
+    let info = cluster::info(config, bound.address).map_err(Error::other)?;
     let (mut sockets, _port) = bound.into_parts();
     let has_cluster =
         identity::read(&config.data_dir).ok().flatten().is_some_and(|stored| stored.cluster_id.is_some());

@@ -45,7 +45,8 @@ async fn attempt(shard: &Rc<Shard>, topic: &InitialTopic) -> Result<(), String> 
         configs: policy.collect(),
         ..Default::default()
     };
-    let (code, reason) = internal_requests::create_topic(shard, creatable).await?;
+    let (code, reason) =
+        internal_requests::create_topic(shard, creatable).await.map_err(|error| error.to_string())?;
     match code {
         ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => {}
         code if code == ErrorCode::INVALID_REPLICATION_FACTOR || code.is_retriable() => {

@@ -25,7 +25,7 @@ impl IoPlan {
             IoBackend::Epoll => (EventLoopKind::Epoll, Vec::new()),
             backend => match uring::check() {
                 Ok(()) => (EventLoopKind::IoUring, Vec::new()),
-                Err(reason) if backend == IoBackend::Auto => (EventLoopKind::Epoll, vec![reason]),
+                Err(reason) if backend == IoBackend::Auto => (EventLoopKind::Epoll, vec![reason.to_string()]),
                 Err(reason) => return Err(Error::Other(format!("io_backend = io_uring, but {reason}"))),
             },
         };

@@ -374,7 +374,7 @@ pub async fn become_voter(shard: Rc<Shard>, cluster: LocalCluster) {
             let sent = internal_requests::send(&shard, &request, ADD_VOTER_VERSION, |response| {
                 vec![(response.error_code, response.error_message.as_ref().map(ToString::to_string))]
             });
-            match sent.await.as_deref() {
+            match sent.await.map_err(|error| error.to_string()).as_deref() {
                 Ok([(code, _)]) if [ErrorCode::NONE.0, ErrorCode::DUPLICATE_VOTER.0].contains(code) => {
                     let recorded = cluster.update(|members| {
                         members

@@ -133,7 +133,8 @@ async fn replace(shard: &Rc<Shard>, user: &PendingUser) -> Result<(), String> {
             .map(|result| (result.error_code, result.error_message.as_deref().map(str::to_owned)))
             .collect()
     });
-    let (code, reason) = outcomes.await?.pop().ok_or("the response is empty")?;
+    let (code, reason) =
+        outcomes.await.map_err(|error| error.to_string())?.pop().ok_or("the response is empty")?;
     match ErrorCode(code) {
         ErrorCode::NONE => {}
         code if code.is_retriable() => return Err(reason.unwrap_or_default()),

@@ -80,7 +80,7 @@ impl ResourcePlan {
         }
         limits::check_threads(shards.cores.len())
             .map_err(|error| Error::system("cannot start threads", error))?;
-        limits::check_file_size(config.journal_file_bytes.0).map_err(Error::Other)?;
+        limits::check_file_size(config.journal_file_bytes.0).map_err(Error::other)?;
         Ok(ResourcePlan { shards, shard_memory_bytes, descriptors: descriptors(config, count)? })
     }
 }
@@ -93,7 +93,7 @@ fn descriptors(config: &Config, shards: u64) -> Result<DescriptorBudget, Error> 
         journal_files: config.journal_files_max.into(),
         is_in_cluster: config.is_clustered(),
     };
-    let descriptors = DescriptorBudget::allocate(limit, needs).map_err(Error::Other)?;
+    let descriptors = DescriptorBudget::allocate(limit, needs).map_err(Error::other)?;
     if limit < OPEN_FILES_MIN {
         broker_log::warn!(
             files = limit,

@@ -238,7 +238,8 @@ fn check_sasl(listener_config: &Config, listener: &Listener) -> Result<Option<St
     listener_config
         .kerberos_service()
         .filter(|_| mechanisms.contains(&"GSSAPI"))
-        .map_or(Ok(()), |service| service.check())?;
+        .map_or(Ok(()), |service| service.check())
+        .map_err(|error| error.to_string())?;
     let uses_stored_users = |name: &&str| {
         name.starts_with("SCRAM-") || *name == "PLAIN" && listener_config.sasl_jaas_config.0.is_empty()
     };

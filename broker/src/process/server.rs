@@ -96,7 +96,7 @@ pub fn run(
         internal.map(|address| bind(address, count).map_err(|e| Error::listen("cluster_listen", address, e)));
     let internal = internal.transpose()?;
     let cluster = internal.as_ref().map(|sockets| cluster::info(&config, sockets.address));
-    let cluster = cluster.transpose().map_err(Error::Other)?;
+    let cluster = cluster.transpose().map_err(Error::other)?;
     let pulses: Vec<Arc<Pulse>> = shards.cores.iter().map(|_| Arc::default()).collect();
     let probation_ms = i64::try_from(config.log_retention_check_interval_ms).unwrap_or(i64::MAX);
     let clock = DeletionClock::new(probation_ms, locks.last_written());
@@ -158,7 +158,10 @@ pub fn run(
     };
     if let Some(bucket) = &bucket {
         if let Err(error) = bucket.exclude_others() {
-            broker_log::warn!(error, "cannot remove other users' access to the bucket; run chmod o= on it");
+            broker_log::warn!(
+                error = error.to_string(),
+                "cannot remove other users' access to the bucket; run chmod o= on it"
+            );
         }
         ObjectBucket::start_threads(count.div_ceil(2))
             .map_err(|error| Error::system("cannot start the threads of tiered storage", error))?;
@@ -202,7 +205,7 @@ fn bind_next_free(default: &HostPort) -> io::Result<Listeners> {
 
 /// Binds the client listeners, with one socket per shard for each.
 fn bind_listeners(config: &Config, shards: usize) -> Result<(Vec<ClientListener>, Vec<Listeners>), Error> {
-    let listeners = config.client_listeners().map_err(Error::Other)?;
+    let listeners = config.client_listeners().map_err(Error::other)?;
     let bound = listeners.iter().map(|listener| {
         let setting = if config.listeners.0.is_empty() { "listen" } else { "listeners" };
         let sockets =
@@ -282,7 +285,7 @@ impl Broker {
         let seeds = mesh(&info.pulses);
         let (client_metrics, client_metrics_jobs) = Collector::new(&info.config);
         let (http, registry_jobs) =
-            HttpLink::new(info.config.http_listener().map_err(Error::Other)?, &sockets.listener_tls);
+            HttpLink::new(info.config.http_listener().map_err(Error::other)?, &sockets.listener_tls);
         // HTTP starts before the shards, so that an operator can monitor a long recovery.
         let admin = Arc::new(Admin::new(
             Arc::clone(&info),

@@ -19,15 +19,26 @@ const MAX_NESTING: u32 = 64;
 /// class takes milliseconds, and the library does it before it applies its size limit.
 const MAX_FOLDED_CLASSES: usize = 32;
 
+/// Why a pattern cannot be compiled.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum PatternError {
+    #[error("pattern is longer than {MAX_PATTERN_BYTES} bytes")]
+    TooLong,
+    #[error("case-insensitive pattern has more than {MAX_FOLDED_CLASSES} character classes")]
+    TooManyFoldedClasses,
+    #[error("{}", reason(.0))]
+    Invalid(regex::Error),
+}
+
 /// A compiled pattern, which matches whole names only.
 #[derive(Debug, Clone)]
 pub struct NamePattern(Regex);
 
 impl NamePattern {
     /// Compiles a pattern, or returns the reason why it is invalid.
-    pub fn compile(pattern: &str) -> Result<Self, String> {
+    pub fn compile(pattern: &str) -> Result<Self, PatternError> {
         if pattern.len() > MAX_PATTERN_BYTES {
-            return Err(format!("pattern is longer than {MAX_PATTERN_BYTES} bytes"));
+            return Err(PatternError::TooLong);
         }
         let pattern = translate(pattern);
         // `build` reports a syntax error.
@@ -51,16 +62,18 @@ impl NamePattern {
     }
 }
 
-fn build(pattern: &str) -> Result<Regex, String> {
+fn build(pattern: &str) -> Result<Regex, PatternError> {
     RegexBuilder::new(pattern)
         .size_limit(MAX_COMPILED_BYTES)
         .dfa_size_limit(MAX_COMPILED_BYTES)
         .nest_limit(MAX_NESTING)
         .build()
-        // The library's message quotes the pattern and marks the position. Only its last line is the reason.
-        .map_err(|error| {
-            error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
-        })
+        .map_err(PatternError::Invalid)
+}
+
+/// The library's message quotes the pattern and marks the position. Only its last line is the reason.
+fn reason(error: &regex::Error) -> String {
+    error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
 }
 
 /// Enforces [`MAX_FOLDED_CLASSES`].
@@ -73,9 +86,9 @@ struct CaseFolding {
 
 impl ast::Visitor for CaseFolding {
     type Output = ();
-    type Err = String;
+    type Err = PatternError;
 
-    fn visit_pre(&mut self, node: &Ast) -> Result<(), String> {
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), PatternError> {
         let flags = match node {
             Ast::Flags(set) => Some(&set.flags),
             Ast::Group(group) => group.flags(),
@@ -87,7 +100,7 @@ impl ast::Visitor for CaseFolding {
         Ok(())
     }
 
-    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), String> {
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), PatternError> {
         self.exceeds_ascii |= match item {
             ClassSetItem::Range(range) => !range.end.c.is_ascii(),
             ClassSetItem::Ascii(class) => class.negated,
@@ -100,16 +113,14 @@ impl ast::Visitor for CaseFolding {
         Ok(())
     }
 
-    fn visit_class_set_binary_op_pre(&mut self, _: &ClassSetBinaryOp) -> Result<(), String> {
+    fn visit_class_set_binary_op_pre(&mut self, _: &ClassSetBinaryOp) -> Result<(), PatternError> {
         self.classes += 2;
         Ok(())
     }
 
-    fn finish(self) -> Result<(), String> {
+    fn finish(self) -> Result<(), PatternError> {
         match self.ignores_case && self.exceeds_ascii && self.classes > MAX_FOLDED_CLASSES {
-            true => {
-                Err(format!("case-insensitive pattern has more than {MAX_FOLDED_CLASSES} character classes"))
-            }
+            true => Err(PatternError::TooManyFoldedClasses),
             false => Ok(()),
         }
     }
@@ -174,7 +185,10 @@ mod tests {
     #[test]
     fn invalid_patterns_are_rejected_with_a_reason() {
         for pattern in ["(", "a)(b", "[", "*", r"\", "(?=look)", r"(a)\1"] {
-            assert!(NamePattern::compile(pattern).is_err_and(|reason| !reason.is_empty()), "{pattern}");
+            assert!(
+                NamePattern::compile(pattern).is_err_and(|reason| !reason.to_string().is_empty()),
+                "{pattern}"
+            );
         }
     }
 
@@ -184,7 +198,11 @@ mod tests {
             let classes = class.repeat(MAX_FOLDED_CLASSES + 1);
             assert!(NamePattern::compile(&classes).is_ok(), "{class}");
             for pattern in [format!("(?i){classes}"), format!("(?si:{classes})")] {
-                assert!(NamePattern::compile(&pattern).unwrap_err().contains("case-insensitive"), "{class}");
+                assert_eq!(
+                    NamePattern::compile(&pattern).unwrap_err(),
+                    PatternError::TooManyFoldedClasses,
+                    "{class}"
+                );
             }
         }
         assert!(NamePattern::compile(&format!("(?i){}", r"[a-z]\w\d\D[^.]".repeat(20))).is_ok());

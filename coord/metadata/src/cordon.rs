@@ -33,15 +33,29 @@ impl MetadataImage {
     }
 }
 
+/// Why a value of `cordoned.log.dirs` is rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum CordonError {
+    #[error(
+        "Invalid entry {entry} in {CORDONED_LOG_DIRS}: only * is possible until the broker restarts in \
+         format version 2"
+    )]
+    PathsNotRegistered { entry: String },
+    #[error("Invalid entry {entry} in {CORDONED_LOG_DIRS}: expected either *, or some of {}", .paths.join(","))]
+    UnknownPath { entry: String, paths: Vec<String> },
+    #[error("{CORDONED_LOG_DIRS} cannot be set for all brokers: specify a broker id")]
+    ClusterWide,
+}
+
 /// Checks a value of `cordoned.log.dirs` against the `paths` of its broker.
-pub fn validate(value: &str, paths: &[String]) -> Result<(), String> {
+pub fn validate(value: &str, paths: &[String]) -> Result<(), CordonError> {
     let is_known = |entry: &&str| paths.iter().any(|path| Path::new(path) == Path::new(entry));
     let Some(unknown) = list_elements(value).find(|entry| !is_known(entry) && value.trim() != ALL) else {
         return Ok(());
     };
-    let expected = match paths {
-        [] => "only * is possible until the broker restarts in format version 2".to_owned(),
-        _ => format!("expected either *, or some of {}", paths.join(",")),
-    };
-    Err(format!("Invalid entry {unknown} in {CORDONED_LOG_DIRS}: {expected}"))
+    let entry = unknown.to_owned();
+    Err(match paths {
+        [] => CordonError::PathsNotRegistered { entry },
+        _ => CordonError::UnknownPath { entry, paths: paths.to_vec() },
+    })
 }

@@ -19,6 +19,7 @@ use storage::data_dir::FormatVersion;
 use thiserror::Error;
 use uuid::Uuid;
 
+use super::conflict::Conflict;
 use super::decide::FORMAT_VERSION;
 use super::deletions::Deletions;
 use super::lineage::{Lineage, Tenure};
@@ -127,7 +128,7 @@ pub struct ReplayError {
     pub record: &'static str,
     /// The record's offset in the metadata log.
     pub offset: i64,
-    pub problem: String,
+    pub problem: Conflict,
 }
 
 /// The cluster's metadata as of some offset of the metadata log.
@@ -367,7 +368,7 @@ impl MetadataImage {
         Ok(())
     }
 
-    fn apply(&mut self, record: &MetadataRecord) -> Result<(), String> {
+    fn apply(&mut self, record: &MetadataRecord) -> Result<(), Conflict> {
         match record {
             MetadataRecord::NoOp => Ok(()),
             MetadataRecord::Backup(backup) => {
@@ -375,17 +376,16 @@ impl MetadataImage {
                 Ok(())
             }
             MetadataRecord::Cluster { cluster_id } => {
-                ensure(self.cluster_id.is_nil(), || {
-                    format!("the cluster already has id {}", self.cluster_id)
-                })?;
-                ensure(!cluster_id.is_nil(), || "the cluster id is nil".to_owned())?;
+                ensure(self.cluster_id.is_nil(), || Conflict::ClusterIdExists(self.cluster_id))?;
+                ensure(!cluster_id.is_nil(), || Conflict::NilClusterId)?;
                 self.cluster_id = *cluster_id;
                 Ok(())
             }
             MetadataRecord::RegisterBroker(broker) => {
                 if let Some(earlier) = self.brokers.get(&broker.id) {
-                    ensure(broker.broker_epoch > earlier.broker_epoch, || {
-                        format!("broker {} already has epoch {}", broker.id, earlier.broker_epoch)
+                    ensure(broker.broker_epoch > earlier.broker_epoch, || Conflict::StaleRegistration {
+                        id: broker.id,
+                        current: earlier.broker_epoch,
                     })?;
                 }
                 self.brokers.insert(broker.id, broker.clone());
@@ -404,7 +404,7 @@ impl MetadataImage {
                 self.add_topic(*topic_id, name, configs, partitions)
             }
             MetadataRecord::RemoveTopic { topic_id } => {
-                ensure(self.forget_topic(*topic_id), || format!("topic id {topic_id} does not exist"))?;
+                ensure(self.forget_topic(*topic_id), || Conflict::UnknownTopicId(*topic_id))?;
                 self.add_deletions([*topic_id]);
                 Ok(())
             }
@@ -419,11 +419,10 @@ impl MetadataImage {
             MetadataRecord::Partitions { topic_id, first_partition, partitions } => {
                 let topic = self.topic_mut(*topic_id)?;
                 let count = topic.partitions.len();
-                ensure(first_partition.0 as usize == count, || {
-                    format!(
-                        "topic {} has {count} partitions, but the new partitions start at {}",
-                        topic.name, first_partition.0
-                    )
+                ensure(first_partition.0 as usize == count, || Conflict::PartitionGap {
+                    topic: topic.name.clone(),
+                    count,
+                    first: first_partition.0,
                 })?;
                 topic.partitions.extend_from_slice(partitions);
                 self.partition_count += partitions.len();
@@ -431,14 +430,13 @@ impl MetadataImage {
             }
             MetadataRecord::PartitionChange { topic_id, partition, state } => {
                 let topic = self.topic_mut(*topic_id)?;
-                let current = topic
-                    .partitions
-                    .get_mut(partition.0 as usize)
-                    .ok_or_else(|| format!("topic {} has no partition {}", topic.name, partition.0))?;
+                let current = topic.partitions.get_mut(partition.0 as usize).ok_or_else(|| {
+                    Conflict::UnknownPartition { topic: topic.name.clone(), partition: partition.0 }
+                })?;
                 ensure(
                     state.partition_epoch == current.partition_epoch + 1
                         && state.leader_epoch >= current.leader_epoch,
-                    || format!("epochs of partition {}-{} do not increase", topic.name, partition.0),
+                    || Conflict::StalePartitionEpochs { topic: topic.name.clone(), partition: partition.0 },
                 )?;
                 debug_assert_eq!(state.check_invariants(), Ok(()), "{state:?}");
                 *current = Arc::clone(state);
@@ -453,8 +451,9 @@ impl MetadataImage {
                 Ok(())
             }
             MetadataRecord::ProducerIds { next_producer_id, .. } => {
-                ensure(*next_producer_id >= self.next_producer_id, || {
-                    format!("next producer id {next_producer_id} is below {}", self.next_producer_id)
+                ensure(*next_producer_id >= self.next_producer_id, || Conflict::StaleProducerId {
+                    next: *next_producer_id,
+                    current: self.next_producer_id,
                 })?;
                 self.next_producer_id = *next_producer_id;
                 Ok(())
@@ -470,7 +469,7 @@ impl MetadataImage {
                 self.set_resource_config(*resource_type, resource_name, config, value.as_deref())
             }
             MetadataRecord::NodeDirectory(node) if node.directory.is_nil() => {
-                ensure(self.nodes.remove(&node.id).is_some(), || format!("node {} is not known", node.id))
+                ensure(self.nodes.remove(&node.id).is_some(), || Conflict::UnknownNode(node.id))
             }
             MetadataRecord::NodeDirectory(node) => {
                 self.nodes.insert(node.id, node.clone());
@@ -482,12 +481,15 @@ impl MetadataImage {
                     acls.add(entry.clone());
                     return Ok(());
                 }
-                ensure(acls.remove(entry), || format!("cannot remove {entry:?}: it does not exist"))
+                ensure(acls.remove(entry), || Conflict::UnknownAcl(Box::new(entry.clone())))
             }
             MetadataRecord::ScramCredential { user, mechanism, credential } => {
                 let credentials = &mut Arc::make_mut(&mut self.security).credentials;
                 let is_applied = credentials.set(user, *mechanism, credential.clone());
-                ensure(is_applied, || format!("user {user} has no {} credential", mechanism.name()))
+                ensure(is_applied, || Conflict::UnknownCredential {
+                    user: user.clone(),
+                    mechanism: *mechanism,
+                })
             }
             MetadataRecord::ClientQuota { entity, key, value } => {
                 Arc::make_mut(&mut self.security).quotas.set(entity, *key, *value);
@@ -499,13 +501,12 @@ impl MetadataImage {
                     tokens.set(token.clone());
                     return Ok(());
                 }
-                ensure(tokens.remove(&token.id), || {
-                    format!("cannot remove token {}: it does not exist", token.id)
-                })
+                ensure(tokens.remove(&token.id), || Conflict::UnknownToken(token.id.clone()))
             }
             MetadataRecord::SnapshotEnd { next_offset } => {
-                ensure(*next_offset >= self.next_offset, || {
-                    format!("a snapshot of {} records ends before offset {next_offset}", self.next_offset)
+                ensure(*next_offset >= self.next_offset, || Conflict::SnapshotTooLong {
+                    records: self.next_offset,
+                    next_offset: *next_offset,
                 })?;
                 self.next_offset = *next_offset;
                 Ok(())
@@ -519,10 +520,8 @@ impl MetadataImage {
         name: &str,
         config: &str,
         value: Option<&str>,
-    ) -> Result<(), String> {
-        ensure(kind != ConfigResourceType::Topic, || {
-            format!("configs of topic {name} must be set by topic id, not by name")
-        })?;
+    ) -> Result<(), Conflict> {
+        ensure(kind != ConfigResourceType::Topic, || Conflict::TopicConfigByName(name.to_owned()))?;
         let key = (kind, name.to_owned());
         let configs = self.resource_configs.entry(key.clone()).or_default();
         match value {
@@ -541,10 +540,10 @@ impl MetadataImage {
         name: &Arc<str>,
         configs: &[(String, String)],
         partitions: &[Arc<PartitionImage>],
-    ) -> Result<(), String> {
-        ensure(!self.topics.contains_key(&id), || format!("topic id {id} already exists"))?;
-        ensure(!self.topic_ids.contains_key(name), || format!("topic {name} already exists"))?;
-        ensure(!partitions.is_empty(), || format!("topic {name} has no partitions"))?;
+    ) -> Result<(), Conflict> {
+        ensure(!self.topics.contains_key(&id), || Conflict::TopicIdExists(id))?;
+        ensure(!self.topic_ids.contains_key(name), || Conflict::TopicExists(name.clone()))?;
+        ensure(!partitions.is_empty(), || Conflict::NoPartitions(name.clone()))?;
         if let Some(key) = names::collision_key(name) {
             self.collisions.insert(key, Arc::clone(name));
         }
@@ -583,20 +582,22 @@ impl MetadataImage {
         }
     }
 
-    fn topic_mut(&mut self, id: Uuid) -> Result<&mut TopicImage, String> {
-        let topic = self.topics.get_mut(&id).ok_or_else(|| format!("topic id {id} does not exist"))?;
+    fn topic_mut(&mut self, id: Uuid) -> Result<&mut TopicImage, Conflict> {
+        let topic = self.topics.get_mut(&id).ok_or(Conflict::UnknownTopicId(id))?;
         Ok(Arc::make_mut(topic))
     }
 
-    fn registration_mut(&mut self, id: BrokerId, epoch: i64) -> Result<&mut BrokerRegistration, String> {
-        let broker = self.brokers.get_mut(&id).ok_or_else(|| format!("broker {id} is not registered"))?;
-        ensure(broker.broker_epoch == epoch, || {
-            format!("broker {id} has epoch {}, but the record has epoch {epoch}", broker.broker_epoch)
+    fn registration_mut(&mut self, id: BrokerId, epoch: i64) -> Result<&mut BrokerRegistration, Conflict> {
+        let broker = self.brokers.get_mut(&id).ok_or(Conflict::UnknownBroker(id))?;
+        ensure(broker.broker_epoch == epoch, || Conflict::BrokerEpochMismatch {
+            id,
+            current: broker.broker_epoch,
+            epoch,
         })?;
         Ok(broker)
     }
 }
 
-fn ensure(condition: bool, problem: impl FnOnce() -> String) -> Result<(), String> {
+fn ensure(condition: bool, problem: impl FnOnce() -> Conflict) -> Result<(), Conflict> {
     if condition { Ok(()) } else { Err(problem()) }
 }

@@ -18,6 +18,7 @@
 
 mod backup;
 pub mod balance;
+mod conflict;
 pub mod cordon;
 pub mod decide;
 pub mod deletions;
@@ -36,6 +37,7 @@ pub mod snapshot;
 pub mod stats;
 
 pub use backup::{Backup, Restoring};
+pub use conflict::Conflict;
 pub use decide::{DecideContext, Decision};
 pub use entry::{decode_entry, encode_entry};
 pub use heartbeats::{BrokerSessions, FullDisks};

@@ -145,7 +145,7 @@ impl<S: Stream> Connection<S> {
             let (response, is_last) = exchange.step(&challenge).map_err(|reason| ClientError::Rejected {
                 action: action.to_owned(),
                 code: ErrorCode::SASL_AUTHENTICATION_FAILED,
-                message: Some(reason),
+                message: Some(reason.to_string()),
             })?;
             let step = self.sasl_step(action, &response).await?;
             if is_last {

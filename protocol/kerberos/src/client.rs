@@ -4,7 +4,7 @@ use std::ffi::CStr;
 use std::fs::File;
 use std::sync::{Mutex, PoisonError};
 
-use crate::gss::{Context, Credential, Usage};
+use crate::gss::{Context, Credential, GssError, Usage};
 use crate::{NO_SECURITY_LAYER, system};
 
 /// The source of a client's tickets, and the service that they are for.
@@ -20,6 +20,25 @@ pub struct Identity {
     pub ticket_cache: Option<String>,
     /// `useTicketCache`: the keytab is used only if the cache has no valid ticket.
     pub prefers_cache: bool,
+}
+
+/// Why a client cannot log in. `cache` is the ticket cache's failure, if it was tried.
+#[derive(Debug, thiserror::Error)]
+pub enum InitiateError {
+    #[error("{}run kinit, or configure a keytab", cache_failure(.cache))]
+    NoKeytab { cache: Option<GssError> },
+    #[error("{}keytab {keytab}: {error}", cache_failure(.cache))]
+    KeytabUnreadable { cache: Option<GssError>, keytab: String, error: std::io::Error },
+    #[error("{}keytab {keytab}: {error}", cache_failure(.cache))]
+    KeytabRejected { cache: Option<GssError>, keytab: String, error: GssError },
+    #[error("the server requires a SASL security layer")]
+    SecurityLayerRequired,
+    #[error(transparent)]
+    Gss(#[from] GssError),
+}
+
+fn cache_failure(error: &Option<GssError>) -> String {
+    error.as_ref().map(|error| format!("ticket cache: {error}; ")).unwrap_or_default()
 }
 
 /// The client state of one GSSAPI login.
@@ -53,13 +72,13 @@ impl ClientExchange<'_> {
 
     /// Processes the server's challenge, which is empty at first. Returns the response, and whether it is the
     /// last one.
-    pub fn step(&mut self, challenge: &[u8]) -> Result<(Vec<u8>, bool), String> {
+    pub fn step(&mut self, challenge: &[u8]) -> Result<(Vec<u8>, bool), InitiateError> {
         /// Concurrent first logins would reinitialize each other's in-memory cache.
         static CACHE: Mutex<()> = Mutex::new(());
         if self.is_established {
             if self.context.unwrap(challenge)?.first().is_none_or(|layers| layers & NO_SECURITY_LAYER[0] == 0)
             {
-                return Err("the server requires a SASL security layer".to_owned());
+                return Err(InitiateError::SecurityLayerRequired);
             }
             return Ok((self.context.wrap(&NO_SECURITY_LAYER)?, true));
         }
@@ -76,33 +95,32 @@ impl ClientExchange<'_> {
     }
 
     /// Returns the first token.
-    fn begin(&mut self) -> Result<Vec<u8>, String> {
+    fn begin(&mut self) -> Result<Vec<u8>, InitiateError> {
         let Identity { principal, keytab, ticket_cache, prefers_cache, .. } = self.identity;
-        let mut cache_failure = String::new();
+        let mut cache = None;
         if *prefers_cache || keytab.is_none() {
             let store = ticket_cache.as_ref().map(|cache| (c"ccache", cache.as_bytes()));
             match self.begin_with(store.as_slice()) {
                 Ok(token) => return Ok(token),
-                Err(reason) => cache_failure = format!("ticket cache: {reason}; "),
+                Err(error) => cache = Some(error),
             }
         }
         let Some(keytab) = keytab else {
-            return Err(format!("{cache_failure}run kinit, or configure a keytab"));
+            return Err(InitiateError::NoKeytab { cache });
         };
         let in_memory = format!("MEMORY:{keytab}:{principal:?}");
         self.begin_with(&[(c"client_keytab", keytab.as_bytes()), (c"ccache", in_memory.as_bytes())]).map_err(
-            |reason| {
+            |error| {
                 // The library reports an unreadable keytab as an empty ticket cache.
-                let unreadable = File::open(keytab.strip_prefix("FILE:").unwrap_or(keytab)).err();
-                format!(
-                    "{cache_failure}keytab {keytab}: {}",
-                    unreadable.map_or(reason, |error| error.to_string())
-                )
+                match File::open(keytab.strip_prefix("FILE:").unwrap_or(keytab)) {
+                    Ok(_) => InitiateError::KeytabRejected { cache, keytab: keytab.clone(), error },
+                    Err(error) => InitiateError::KeytabUnreadable { cache, keytab: keytab.clone(), error },
+                }
             },
         )
     }
 
-    fn begin_with(&mut self, store: &[(&CStr, &[u8])]) -> Result<Vec<u8>, String> {
+    fn begin_with(&mut self, store: &[(&CStr, &[u8])]) -> Result<Vec<u8>, GssError> {
         let credential = Credential::acquire(Usage::Initiate, self.identity.principal.as_deref(), store)?;
         let mut context = Context::default();
         let token;

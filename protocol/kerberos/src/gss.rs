@@ -94,11 +94,29 @@ const NONE: Handle = null_mut();
 
 static LIBRARY: LazyLock<Option<Library>> = LazyLock::new(load);
 
+/// A failed call to the GSS library.
+#[derive(Debug, thiserror::Error)]
+pub enum GssError {
+    #[error(
+        "cannot load libgssapi_krb5.so.2; install the package libgssapi-krb5-2 (Debian) or krb5-libs (Red \
+         Hat)"
+    )]
+    LibraryMissing,
+    #[error("{}", .0.join(": "))]
+    Status(Vec<String>),
+    #[error("the principal is not UTF-8")]
+    PrincipalNotUtf8,
+    #[error("the token is not a Kerberos ticket of a named principal")]
+    NotATicket,
+    #[error(transparent)]
+    InteriorNul(#[from] std::ffi::NulError),
+}
+
 /// Calls a GSS function. Returns `true` for GSS_S_COMPLETE and `false` for GSS_S_CONTINUE_NEEDED.
-fn call(function: impl FnOnce(&Library, &mut u32) -> u32) -> Result<bool, String> {
+fn call(function: impl FnOnce(&Library, &mut u32) -> u32) -> Result<bool, GssError> {
     const MAJOR: c_int = 1;
     const MINOR: c_int = 2;
-    let library = LIBRARY.as_ref().ok_or("cannot load libgssapi_krb5.so.2; install the package libgssapi-krb5-2 (Debian) or krb5-libs (Red Hat)")?;
+    let library = LIBRARY.as_ref().ok_or(GssError::LibraryMissing)?;
     let mut minor = 0;
     let major = function(library, &mut minor);
     if major <= CONTINUE_NEEDED {
@@ -111,7 +129,7 @@ fn call(function: impl FnOnce(&Library, &mut u32) -> u32) -> Result<bool, String
             unsafe { (library.gss_display_status)(&mut 0, code, kind, null(), &mut 0, &mut text) };
             String::from_utf8_lossy(text.bytes()).into_owned()
         });
-    Err(texts.filter(|text| !text.starts_with("Unspecified GSS failure")).collect::<Vec<_>>().join(": "))
+    Err(GssError::Status(texts.filter(|text| !text.starts_with("Unspecified GSS failure")).collect()))
 }
 
 /// `default_realm` of krb5.conf.
@@ -136,7 +154,7 @@ pub(crate) fn default_realm() -> Option<String> {
 struct Name(Handle);
 
 impl Name {
-    fn import(principal: &str) -> Result<Name, String> {
+    fn import(principal: &str) -> Result<Name, GssError> {
         let mut name = Name::default();
         // SAFETY: see the module.
         call(|gss, minor| unsafe {
@@ -145,11 +163,11 @@ impl Name {
         Ok(name)
     }
 
-    fn text(&self) -> Result<String, String> {
+    fn text(&self) -> Result<String, GssError> {
         let mut text = Output::default();
         // SAFETY: see the module.
         call(|gss, minor| unsafe { (gss.gss_display_name)(minor, self.0, &mut text, NONE) })?;
-        String::from_utf8(text.bytes().to_vec()).map_err(|_| "the principal is not UTF-8".to_owned())
+        String::from_utf8(text.bytes().to_vec()).map_err(|_| GssError::PrincipalNotUtf8)
     }
 }
 
@@ -172,10 +190,10 @@ impl Credential {
         usage: Usage,
         principal: Option<&str>,
         store: &[(&CStr, &[u8])],
-    ) -> Result<Credential, String> {
+    ) -> Result<Credential, GssError> {
         let name = principal.map(Name::import).transpose()?.unwrap_or_default();
         let values: Result<Vec<_>, _> = store.iter().map(|(_, value)| CString::new(*value)).collect();
-        let values = values.map_err(|error| error.to_string())?;
+        let values = values?;
         let entries: Vec<_> =
             store.iter().zip(&values).map(|((key, _), value)| [key.as_ptr(), value.as_ptr()]).collect();
         let (store, mechanism) = (Store(entries.len() as u32, entries.as_ptr()), KERBEROS);
@@ -207,7 +225,7 @@ unsafe impl Send for Context {}
 impl Context {
     /// Verifies a ticket. Returns the token for mutual authentication, which is empty unless the client
     /// requested it.
-    pub(crate) fn accept(&mut self, credential: &Credential, token: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn accept(&mut self, credential: &Credential, token: &[u8]) -> Result<Vec<u8>, GssError> {
         let (mut reply, mut flags) = (Output::default(), 0);
         // SAFETY: see the module.
         let is_complete = call(|gss, minor| unsafe {
@@ -226,7 +244,7 @@ impl Context {
             )
         })?;
         if !is_complete || flags & ANONYMOUS != 0 {
-            return Err("the token is not a Kerberos ticket of a named principal".to_owned());
+            return Err(GssError::NotATicket);
         }
         Ok(reply.bytes().to_vec())
     }
@@ -237,7 +255,7 @@ impl Context {
         credential: &Credential,
         target: &str,
         token: &[u8],
-    ) -> Result<(Vec<u8>, bool), String> {
+    ) -> Result<(Vec<u8>, bool), GssError> {
         let (target, mut reply) = (Name::import(target)?, Output::default());
         // SAFETY: see the module.
         let is_complete = call(|gss, minor| unsafe {
@@ -261,7 +279,7 @@ impl Context {
     }
 
     /// The principals of the client and of the service.
-    pub(crate) fn principals(&self) -> Result<(String, String), String> {
+    pub(crate) fn principals(&self) -> Result<(String, String), GssError> {
         let (mut client, mut service) = (Name::default(), Name::default());
         // SAFETY: see the module.
         call(|gss, minor| unsafe {
@@ -280,14 +298,14 @@ impl Context {
         Ok((client.text()?, service.text()?))
     }
 
-    pub(crate) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let mut token = Output::default();
         // SAFETY: see the module.
         call(|gss, minor| unsafe { (gss.gss_wrap)(minor, self.0, 0, 0, &input(message), NONE, &mut token) })?;
         Ok(token.bytes().to_vec())
     }
 
-    pub(crate) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
         // Some versions of the library rotate the token in place.
         let (mut token, mut message) = (token.to_vec(), Output::default());
         let token = Input(token.len(), token.as_mut_ptr(), PhantomData);

@@ -12,10 +12,11 @@ mod rules;
 mod server;
 mod system;
 
-pub use client::{ClientExchange, Identity};
-pub use rules::LocalRules;
-pub use server::{ServerExchange, Service, Step};
-pub use system::set_config_file;
+pub use client::{ClientExchange, Identity, InitiateError};
+pub use gss::GssError;
+pub use rules::{LocalRules, RuleProblem, RulesError};
+pub use server::{AcceptError, ServerExchange, Service, Step};
+pub use system::{EnvironmentInUse, set_config_file};
 
 /// The mechanism's name.
 pub const NAME: &str = "GSSAPI";

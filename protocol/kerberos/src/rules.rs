@@ -48,17 +48,39 @@ enum Piece {
     Reference(usize),
 }
 
+/// Why a list of rules cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+pub enum RulesError {
+    #[error("Kerberos rules are longer than {RULES_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("invalid Kerberos rule {rule:?}: {problem}")]
+    InvalidRule { rule: String, problem: RuleProblem },
+}
+
+/// Why a single rule is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum RuleProblem {
+    #[error("expected DEFAULT or RULE:[N:FORMAT](FILTER)s/PATTERN/REPLACEMENT/")]
+    Syntax,
+    #[error("{0} in the format does not refer to a component")]
+    UnknownComponent(String),
+    #[error("{0} in the replacement does not refer to a group")]
+    UnknownGroup(String),
+    #[error(transparent)]
+    Pattern(#[from] regex::Error),
+}
+
 impl LocalRules {
     /// The error names the invalid rule.
-    pub fn parse(text: &str) -> Result<LocalRules, String> {
+    pub fn parse(text: &str) -> Result<LocalRules, RulesError> {
         if text.len() > RULES_BYTES_MAX {
-            return Err(format!("Kerberos rules are longer than {RULES_BYTES_MAX} bytes"));
+            return Err(RulesError::TooLong);
         }
         let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty()).map(|rule| match rule {
             "DEFAULT" => Ok(Rule::Default),
             _ => Rewrite::parse(rule)
                 .map(Rule::Rewrite)
-                .map_err(|reason| format!("invalid Kerberos rule {rule:?}: {reason}")),
+                .map_err(|problem| RulesError::InvalidRule { rule: rule.to_owned(), problem }),
         });
         rules.collect::<Result<_, _>>().map(LocalRules)
     }
@@ -80,13 +102,11 @@ impl LocalRules {
 }
 
 impl Rewrite {
-    fn parse(rule: &str) -> Result<Rewrite, String> {
-        let found =
-            RULE.captures(rule).ok_or("expected DEFAULT or RULE:[N:FORMAT](FILTER)s/PATTERN/REPLACEMENT/")?;
+    fn parse(rule: &str) -> Result<Rewrite, RuleProblem> {
+        let found = RULE.captures(rule).ok_or(RuleProblem::Syntax)?;
         let part = |index| found.get(index).map(|part| part.as_str());
-        let compile = |pattern: &str| Regex::new(pattern).map_err(|error| error.to_string());
         let components = found[1].parse().expect("the pattern matches one digit");
-        let substitution = match part(4).map(compile).transpose()? {
+        let substitution = match part(4).map(Regex::new).transpose()? {
             Some(pattern) => {
                 let replacement = parse_replacement(&found[5], &pattern)?;
                 Some((pattern, replacement))
@@ -96,7 +116,7 @@ impl Rewrite {
         Ok(Rewrite {
             components,
             format: parse_format(&found[2], components)?,
-            filter: part(3).map(|filter| compile(&format!(r"\A(?:{filter})\z"))).transpose()?,
+            filter: part(3).map(|filter| Regex::new(&format!(r"\A(?:{filter})\z"))).transpose()?,
             substitution,
             is_global: part(6).is_some(),
             case: match part(7) {
@@ -123,12 +143,12 @@ impl Rewrite {
     }
 }
 
-fn parse_format(format: &str, components: usize) -> Result<Vec<Piece>, String> {
+fn parse_format(format: &str, components: usize) -> Result<Vec<Piece>, RuleProblem> {
     let pieces = FORMAT_TOKEN.captures_iter(format).map(|token| match token.get(1) {
         None => Ok(Piece::Text(token[0].to_owned())),
         Some(digits) => match digits.as_str().parse::<usize>() {
             Ok(index) if index <= components => Ok(Piece::Reference(index)),
-            _ => Err(format!("{} in the format does not refer to a component", &token[0])),
+            _ => Err(RuleProblem::UnknownComponent(token[0].to_owned())),
         },
     });
     pieces.collect()
@@ -136,11 +156,11 @@ fn parse_format(format: &str, components: usize) -> Result<Vec<Piece>, String> {
 
 /// A reference to a missing group is an error. Expanding it to nothing could give all principals the same
 /// name.
-fn parse_replacement(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
+fn parse_replacement(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, RuleProblem> {
     let mut pieces = Vec::new();
     for token in REPLACEMENT_TOKEN.captures_iter(replacement) {
         let part = |index| token.get(index).map(|part| part.as_str());
-        let invalid = || format!("{} in the replacement does not refer to a group", &token[0]);
+        let invalid = || RuleProblem::UnknownGroup(token[0].to_owned());
         if let Some(digits) = part(1) {
             // Java takes as many digits as still name a group.
             let numbers = (1..=digits.len()).map_while(|end| {

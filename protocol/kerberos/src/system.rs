@@ -2,19 +2,26 @@
 
 use std::ffi::CStr;
 use std::net::{IpAddr, ToSocketAddrs};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::ptr::null_mut;
 
 const CONFIG_VARIABLE: &str = "KRB5_CONFIG";
 
+/// Other threads may be reading the environment.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot change the environment; set {CONFIG_VARIABLE}={file}")]
+pub struct EnvironmentInUse {
+    pub file: PathBuf,
+}
+
 /// Makes the library read this `krb5.conf`. It takes the path only from the environment, so this fails once
 /// the process has a second thread.
-pub fn set_config_file(file: &Path) -> Result<(), String> {
+pub fn set_config_file(file: &Path) -> Result<(), EnvironmentInUse> {
     if std::env::var_os(CONFIG_VARIABLE).is_some_and(|current| current == file) {
         return Ok(());
     }
     if !std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1) {
-        return Err(format!("cannot change the environment; set {CONFIG_VARIABLE}={}", file.display()));
+        return Err(EnvironmentInUse { file: file.to_owned() });
     }
     // SAFETY: there is no other thread that could read the environment.
     unsafe { std::env::set_var(CONFIG_VARIABLE, file) };

@@ -29,19 +29,30 @@ impl ByteOrderMark {
     }
 }
 
+/// Why a file's content is not text.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TextError {
+    #[error("line {line} is not valid UTF-8: save the file as UTF-8, for example with 'iconv -t UTF-8'")]
+    InvalidUtf8 { line: usize },
+    #[error("invalid UTF-16 after a UTF-16 byte order mark")]
+    InvalidUtf16,
+    #[error("contains NUL bytes: if it is UTF-16 text, save it as UTF-8")]
+    Nul,
+}
+
 /// Decodes a file in UTF-8 or, with a byte order mark, UTF-16. Strips the mark and normalizes line endings to
 /// LF.
-pub fn decode(bytes: &[u8]) -> Result<String, String> {
+pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
     let utf_16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, []) = bytes.as_chunks::<2>() else { return None };
         String::from_utf16(&pairs.iter().map(|pair| unit(*pair)).collect::<Vec<u16>>()).ok()
     };
     let text = match ByteOrderMark::split(bytes) {
         Some((ByteOrderMark::Utf16LittleEndian, text)) => {
-            utf_16(text, u16::from_le_bytes).ok_or("invalid UTF-16 after a UTF-16 byte order mark")?
+            utf_16(text, u16::from_le_bytes).ok_or(TextError::InvalidUtf16)?
         }
         Some((ByteOrderMark::Utf16BigEndian, text)) => {
-            utf_16(text, u16::from_be_bytes).ok_or("invalid UTF-16 after a UTF-16 byte order mark")?
+            utf_16(text, u16::from_be_bytes).ok_or(TextError::InvalidUtf16)?
         }
         Some((ByteOrderMark::Utf8, text)) => utf_8(text)?,
         None => utf_8(bytes)?,
@@ -49,18 +60,14 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
 }
 
-fn utf_8(bytes: &[u8]) -> Result<String, String> {
+fn utf_8(bytes: &[u8]) -> Result<String, TextError> {
     match std::str::from_utf8(bytes) {
         // NUL bytes suggest UTF-16 without a byte order mark, where every other byte of ASCII text is zero.
-        Ok(text) if text.contains('\0') => {
-            Err("contains NUL bytes: if it is UTF-16 text, save it as UTF-8".to_owned())
-        }
+        Ok(text) if text.contains('\0') => Err(TextError::Nul),
         Ok(text) => Ok(text.to_owned()),
         Err(error) => {
             let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-            Err(format!(
-                "line {line} is not valid UTF-8: save the file as UTF-8, for example with 'iconv -t UTF-8'"
-            ))
+            Err(TextError::InvalidUtf8 { line })
         }
     }
 }
@@ -89,8 +96,11 @@ mod tests {
 
     #[test]
     fn invalid_text_is_rejected_with_its_line_number() {
-        assert!(decode(b"a\nb\xfc\n").is_err_and(|reason| reason.starts_with("line 2 is not valid UTF-8")));
-        assert!(decode(b"a\0b\0").is_err_and(|reason| reason.contains("UTF-16")));
-        assert!(decode(b"\xFF\xFEa").is_err_and(|reason| reason.contains("UTF-16")));
+        assert!(
+            decode(b"a\nb\xfc\n")
+                .is_err_and(|reason| reason.to_string().starts_with("line 2 is not valid UTF-8"))
+        );
+        assert!(decode(b"a\0b\0").is_err_and(|reason| reason.to_string().contains("UTF-16")));
+        assert!(decode(b"\xFF\xFEa").is_err_and(|reason| reason.to_string().contains("UTF-16")));
     }
 }

@@ -15,6 +15,8 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
+use x509_parser::error::X509Error;
+use x509_parser::nom;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
 use crate::trusted::{Entry, is_ca};
@@ -31,6 +33,19 @@ pub struct Truststore {
     is_certificate_required: bool,
 }
 
+/// Why certificates and CRLs cannot be used to verify clients.
+#[derive(Debug, thiserror::Error)]
+pub enum TruststoreError {
+    #[error("invalid certificate: {0}")]
+    InvalidCertificate(nom::Err<X509Error>),
+    #[error("invalid CRL: {0}")]
+    InvalidCrl(nom::Err<X509Error>),
+    #[error(transparent)]
+    InvalidRoot(#[from] rustls::Error),
+    #[error(transparent)]
+    Verifier(#[from] rustls::server::VerifierBuilderError),
+}
+
 impl Truststore {
     /// # Errors
     /// A certificate or CRL cannot be parsed.
@@ -39,11 +54,10 @@ impl Truststore {
         crls: &[CertificateRevocationListDer<'static>],
         is_certificate_required: bool,
         provider: Arc<CryptoProvider>,
-    ) -> Result<Truststore, String> {
+    ) -> Result<Truststore, TruststoreError> {
         let mut parsed_crls = Vec::new();
         for der in crls {
-            let (_, crl) =
-                CertificateRevocationList::from_der(der).map_err(|error| format!("invalid CRL: {error}"))?;
+            let (_, crl) = CertificateRevocationList::from_der(der).map_err(TruststoreError::InvalidCrl)?;
             parsed_crls.push((crl, der));
         }
         // rustls consults only the first CRL of each issuer.
@@ -52,9 +66,9 @@ impl Truststore {
         let (mut entries, mut subjects, mut roots) = (Vec::new(), Vec::new(), RootCertStore::empty());
         for der in certificates {
             let (_, certificate) =
-                X509Certificate::from_der(der).map_err(|error| format!("invalid certificate: {error}"))?;
+                X509Certificate::from_der(der).map_err(TruststoreError::InvalidCertificate)?;
             if is_ca(&certificate) {
-                roots.add(der.clone()).map_err(|error| error.to_string())?;
+                roots.add(der.clone())?;
             }
             subjects.push(DistinguishedName::from(certificate.subject().as_raw().to_vec()));
             entries.push(Entry::new(der, &certificate, parsed_crls.iter().map(|(crl, _)| crl)));
@@ -69,7 +83,7 @@ impl Truststore {
             .allow_unknown_revocation_status()
             .build()
         });
-        let chains = chains.transpose().map_err(|error| error.to_string())?;
+        let chains = chains.transpose()?;
         Ok(Truststore { entries, subjects, chains, algorithms, is_certificate_required })
     }
 }

@@ -158,7 +158,8 @@ impl Zookeeper {
         if let Some(identity) = &credentials.kerberos {
             let (mut exchange, mut challenge) = (ClientExchange::new(identity, &self.address), Vec::new());
             loop {
-                let (token, is_last) = exchange.step(&challenge).map_err(auth_error)?;
+                let (token, is_last) =
+                    exchange.step(&challenge).map_err(|error| auth_error(error.to_string()))?;
                 challenge = self.sasl_step(&token)?;
                 if is_last {
                     return Ok(());

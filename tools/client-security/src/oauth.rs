@@ -62,7 +62,7 @@ fn token(props: &Properties, module: &LoginModule) -> Result<String, SettingsErr
 
 fn read_file(path: &str) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    match protocol::client::text::decode(&bytes)?.trim() {
+    match protocol::client::text::decode(&bytes).map_err(|error| error.to_string())?.trim() {
         "" => Err("the token file is empty".to_owned()),
         token => Ok(token.to_owned()),
     }

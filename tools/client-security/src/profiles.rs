@@ -72,7 +72,7 @@ impl Profiles {
         })?;
         let file_error = |error: String| SettingsError(format!("{}: {error}", file.display()));
         let text = match std::fs::read(&file) {
-            Ok(bytes) => decode(&bytes).map_err(file_error)?,
+            Ok(bytes) => decode(&bytes).map_err(|error| file_error(error.to_string()))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => return Err(file_error(error.to_string())),
         };

@@ -53,7 +53,8 @@ pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
         password: expose_secret(&tls.keystore_password),
         key_password: expose_secret(&tls.key_password),
     };
-    let identity = keystore.load(builder.crypto_provider()).map_err(SettingsError)?;
+    let identity =
+        keystore.load(builder.crypto_provider()).map_err(|error| SettingsError(error.to_string()))?;
     Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))))
 }
 
@@ -75,7 +76,8 @@ fn truststore(tls: &Tls) -> Result<(String, Vec<CertificateDer<'static>>), Setti
     };
     Ok((
         source.to_string(),
-        trusted_certificates(source, expose_secret(&tls.truststore_password)).map_err(SettingsError)?,
+        trusted_certificates(source, expose_secret(&tls.truststore_password))
+            .map_err(|error| SettingsError(error.to_string()))?,
     ))
 }
 

@@ -231,14 +231,35 @@ fn write_list(f: &mut fmt::Formatter<'_>, parts: impl Iterator<Item = String>) -
     f.write_str(&parts.collect::<Vec<_>>().join(","))
 }
 
+/// Why the listener settings are inconsistent. An invalid `value` is already redacted.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenerError {
+    #[error("listener {0} is in advertised_listeners but not in listeners")]
+    OnlyAdvertised(String),
+    #[error("{setting} contains {name} more than once")]
+    Duplicate { setting: &'static str, name: String },
+    #[error(
+        "the listener name {CLUSTER_LISTENER} is reserved for the internal listener; use another name in \
+         listeners"
+    )]
+    ReservedName,
+    #[error(
+        "no security protocol is defined for listener {0}; add it to listener_security_protocol_map, such \
+         as {0}:SASL_SSL"
+    )]
+    NoProtocol(String),
+    #[error("listener_name_{key} = {value:?} is invalid; expected {allowed}")]
+    InvalidOverride { key: String, value: String, allowed: String },
+}
+
 impl Config {
     /// Returns the client listeners. The error names the conflicting settings.
-    pub fn client_listeners(&self) -> Result<Vec<Listener>, String> {
+    pub fn client_listeners(&self) -> Result<Vec<Listener>, ListenerError> {
         if self.listeners.0.is_empty() {
             if let Some((name, _)) =
                 self.advertised_listeners.0.iter().find(|(name, _)| name != MAIN_LISTENER)
             {
-                return Err(format!("listener {name} is in advertised_listeners but not in listeners"));
+                return Err(ListenerError::OnlyAdvertised(name.clone()));
             }
             return Ok(vec![Listener {
                 name: MAIN_LISTENER.to_owned(),
@@ -250,32 +271,30 @@ impl Config {
                 advertise: self.advertise.as_ref().or(self.advertised_listeners.get(MAIN_LISTENER)).cloned(),
             }]);
         }
-        let names = |addresses: &NamedAddresses, setting: &str| -> Result<Vec<String>, String> {
-            let mut names: Vec<String> = Vec::new();
-            for (name, _) in &addresses.0 {
-                if names.contains(name) {
-                    return Err(format!("{setting} contains {name} more than once"));
+        let names =
+            |addresses: &NamedAddresses, setting: &'static str| -> Result<Vec<String>, ListenerError> {
+                let mut names: Vec<String> = Vec::new();
+                for (name, _) in &addresses.0 {
+                    if names.contains(name) {
+                        return Err(ListenerError::Duplicate { setting, name: name.clone() });
+                    }
+                    names.push(name.clone());
                 }
-                names.push(name.clone());
-            }
-            Ok(names)
-        };
+                Ok(names)
+            };
         let known = names(&self.listeners, "listeners")?;
         let advertised = names(&self.advertised_listeners, "advertised_listeners")?;
         if let Some(name) = advertised.iter().find(|name| !known.contains(name)) {
-            return Err(format!("listener {name} is in advertised_listeners but not in listeners"));
+            return Err(ListenerError::OnlyAdvertised(name.clone()));
         }
         let build_listener = |(index, (name, listen)): (usize, &(String, HostPort))| {
             if name == CLUSTER_LISTENER {
-                return Err(format!(
-                    "the listener name {CLUSTER_LISTENER} is reserved for the internal listener; use another name in listeners"
-                ));
+                return Err(ListenerError::ReservedName);
             }
-            let protocol = self.listener_security_protocol_map.get(name).ok_or_else(|| {
-                format!(
-                    "no security protocol is defined for listener {name}; add it to listener_security_protocol_map, such as {name}:SASL_SSL"
-                )
-            })?;
+            let protocol = self
+                .listener_security_protocol_map
+                .get(name)
+                .ok_or_else(|| ListenerError::NoProtocol(name.clone()))?;
             let fallback = self.advertise.as_ref().filter(|_| index == 0);
             let advertise = self.advertised_listeners.get(name).or(fallback).cloned();
             Ok(Listener { name: name.clone(), protocol, listen: listen.clone(), advertise })
@@ -287,7 +306,7 @@ impl Config {
     ///
     /// # Errors
     /// An override has an invalid value.
-    pub fn for_listener(&self, name: &str) -> Result<Config, String> {
+    pub fn for_listener(&self, name: &str) -> Result<Config, ListenerError> {
         let mut listener_config = self.clone();
         if name == ZOOKEEPER_LISTENER {
             (listener_config.sasl_kerberos_service_name, listener_config.sasl_kerberos_principal) =
@@ -299,7 +318,7 @@ impl Config {
             (find(setting).expect("the name of a setting").set)(&mut listener_config, value).map_err(
                 |allowed| {
                     let value = redact_invalid_value(setting, value);
-                    format!("listener_name_{key} = {value:?} is invalid; expected {allowed}")
+                    ListenerError::InvalidOverride { key, value, allowed }
                 },
             )?;
         }
@@ -334,10 +353,10 @@ impl Config {
     }
 
     pub(crate) fn check_listeners(&self) -> Result<(), String> {
-        let listeners = self.client_listeners()?;
+        let listeners = self.client_listeners().map_err(|error| error.to_string())?;
         self.of_listeners.keys().try_for_each(|key| Self::check_listener_key(key, &listeners))?;
         for listener in listeners.iter().chain(&self.zookeeper_listener()) {
-            let listener_config = self.for_listener(&listener.name)?;
+            let listener_config = self.for_listener(&listener.name).map_err(|error| error.to_string())?;
             if listener.protocol.has_tls() {
                 listener_config
                     .crypto_provider()

@@ -109,6 +109,26 @@ crate::values::word_value! {
     }
 }
 
+/// Why `ssl_cipher_suites` leaves no usable suite.
+#[derive(Debug, thiserror::Error)]
+pub enum CipherSuitesError {
+    #[error("ssl_cipher_suites {0}")]
+    Unsupported(ciphers::NoSupportedSuite),
+    #[error("ssl_cipher_suites has no suite for ssl_enabled_protocols ({})", .0.join(", "))]
+    NoneForProtocols(Vec<String>),
+}
+
+/// Why no listener can supply the security settings of the HTTP ports.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpListenerError {
+    #[error("schema_registry_listen and http_proxy_listen need the broker role")]
+    NotABroker,
+    #[error("http_listener_name: there is no listener {0}")]
+    UnknownListener(String),
+    #[error("admin_tls_required needs a listener with TLS, but {0} has none")]
+    NoTls(String),
+}
+
 impl Config {
     /// Whether anything on this node is protected by TLS, SASL or ACLs.
     pub fn is_secured(&self) -> bool {
@@ -169,11 +189,11 @@ impl Config {
     ///
     /// # Errors
     /// The HTTP settings conflict with the node's roles or listeners.
-    pub fn http_listener(&self) -> Result<usize, String> {
+    pub fn http_listener(&self) -> Result<usize, HttpListenerError> {
         if !self.process_roles.broker()
             && (self.schema_registry_listen.is_some() || self.http_proxy_listen.is_some())
         {
-            return Err("schema_registry_listen and http_proxy_listen need the broker role".to_owned());
+            return Err(HttpListenerError::NotABroker);
         }
         // Invalid listeners are reported elsewhere.
         let Ok(listeners) = self.client_listeners() else { return Ok(0) };
@@ -195,12 +215,11 @@ impl Config {
             .filter(|(_, candidate)| is_named(candidate))
             .max_by_key(|(_, candidate)| strength(candidate))
         {
-            None => Err(format!(
-                "http_listener_name: there is no listener {}",
-                self.http_listener_name.as_deref().unwrap_or_default()
-            )),
+            None => {
+                Err(HttpListenerError::UnknownListener(self.http_listener_name.clone().unwrap_or_default()))
+            }
             Some((_, listener)) if self.admin_tls_required && !listener.protocol.has_tls() => {
-                Err(format!("admin_tls_required needs a listener with TLS, but {} has none", listener.name))
+                Err(HttpListenerError::NoTls(listener.name.clone()))
             }
             Some((index, _)) => Ok(index),
         }
@@ -244,19 +263,16 @@ impl Config {
     ///
     /// # Errors
     /// No listed suite is supported, or none belongs to an enabled protocol.
-    pub fn crypto_provider(&self) -> Result<CryptoProvider, String> {
+    pub fn crypto_provider(&self) -> Result<CryptoProvider, CipherSuitesError> {
         let provider = ciphers::provider_of(self.ssl_cipher_suites.as_deref())
-            .map_err(|error| format!("ssl_cipher_suites {error}"))?;
+            .map_err(CipherSuitesError::Unsupported)?;
         let enabled = &self.ssl_enabled_protocols.0;
         let is_usable = provider.cipher_suites.iter().any(|suite| {
             let protocol = if suite.tls13().is_some() { "TLSv1.3" } else { "TLSv1.2" };
             enabled.iter().any(|name| name == protocol)
         });
         if !is_usable {
-            return Err(format!(
-                "ssl_cipher_suites has no suite for ssl_enabled_protocols ({})",
-                enabled.join(", ")
-            ));
+            return Err(CipherSuitesError::NoneForProtocols(enabled.clone()));
         }
         Ok(provider)
     }

@@ -10,7 +10,8 @@ use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use coord::metadata::{MetadataImage, decode_entry, encode_entry};
+use coord::codec::RecordError;
+use coord::metadata::{MetadataImage, ReplayError, decode_entry, encode_entry};
 use coord::quorum::{JournalRecord, Persist, RecoveredState, bootstrap, recover};
 use coord::types::BrokerId;
 use storage::StorageError;
@@ -95,7 +96,7 @@ impl<D: Disk> Journal<D> {
         let damaged = |error: String| ControllerError::Failed(format!("{}: {error}", path.display()));
         let is_new = stored.is_empty();
         let records = if is_legacy_format(&stored) {
-            let image = replay_legacy_format(&stored).map_err(damaged)?;
+            let image = replay_legacy_format(&stored).map_err(|error| damaged(error.to_string()))?;
             let records = bootstrap(&[me], encode_image(&image));
             journal.rewrite(&records).await?;
             broker_log::info!(entries = stored.len(), "converted the metadata log to the quorum format");
@@ -184,12 +185,20 @@ fn is_legacy_format(stored: &[Bytes]) -> bool {
     stored.first().is_some_and(|first| decode_entry(first).is_ok())
 }
 
-fn replay_legacy_format(stored: &[Bytes]) -> Result<MetadataImage, String> {
+/// A corrupt entry of a log in the legacy format.
+#[derive(Debug, thiserror::Error)]
+enum LegacyEntryError {
+    #[error("entry {index}: {error}")]
+    Decode { index: usize, error: RecordError },
+    #[error("entry {index}: {error}")]
+    Replay { index: usize, error: ReplayError },
+}
+
+fn replay_legacy_format(stored: &[Bytes]) -> Result<MetadataImage, LegacyEntryError> {
     let mut image = MetadataImage::new();
     for (index, entry) in stored.iter().enumerate() {
-        let damaged = |error: String| format!("entry {index}: {error}");
-        let records = decode_entry(entry).map_err(|error| damaged(error.to_string()))?;
-        image.replay_all(&records).map_err(|error| damaged(error.to_string()))?;
+        let records = decode_entry(entry).map_err(|error| LegacyEntryError::Decode { index, error })?;
+        image.replay_all(&records).map_err(|error| LegacyEntryError::Replay { index, error })?;
     }
     Ok(image)
 }

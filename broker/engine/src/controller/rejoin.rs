@@ -199,7 +199,7 @@ pub(super) async fn remove_stale_voter<H: ControllerHost>(shard: &Rc<H>) {
         Ok(()) => broker_log::info!("removed this node's former data directory from the metadata quorum"),
         Err(reason) => {
             broker_log::warn!(
-                why = reason,
+                why = reason.to_string(),
                 "this node is a voter in the metadata quorum with another data directory, and cannot replace it yet"
             );
             shard.sleep(shard.controller_config().election_timeout).await;
@@ -226,11 +226,24 @@ async fn describe_self<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<(Uuid,
     Ok(described.await?.0)
 }
 
-async fn try_remove_voter<H: ControllerHost>(shard: &Rc<H>) -> Result<(), String> {
+/// Why the stale voter with this node's id cannot be removed yet.
+#[derive(Debug, thiserror::Error)]
+enum RemoveVoterError {
+    #[error("the active controller does not list it")]
+    NotListed,
+    #[error("another node with this node_id is running")]
+    StillRunning,
+    #[error("{}", .message.clone().unwrap_or_else(|| code.to_string()))]
+    Rejected { code: ErrorCode, message: Option<String> },
+    #[error(transparent)]
+    Controller(#[from] ControllerError),
+}
+
+async fn try_remove_voter<H: ControllerHost>(shard: &Rc<H>) -> Result<(), RemoveVoterError> {
     let me = shard.broker_id().0;
-    let voter_directory_id = match describe_self(shard).await.map_err(|error| error.to_string())? {
-        None => return Err("the active controller does not list it".to_owned()),
-        Some((_, true)) => return Err("another node with this node_id is running".to_owned()),
+    let voter_directory_id = match describe_self(shard).await? {
+        None => return Err(RemoveVoterError::NotListed),
+        Some((_, true)) => return Err(RemoveVoterError::StillRunning),
         Some((directory, false)) => directory,
     };
     set_rejoining(&**shard, true);
@@ -240,10 +253,13 @@ async fn try_remove_voter<H: ControllerHost>(shard: &Rc<H>) -> Result<(), String
         call_controller(shard, &request, VOTER_CHANGE_VERSION, TIMEOUT, |response| {
             match ErrorCode(response.error_code) {
                 ErrorCode::NONE => Ok(()),
-                code => Err(response.error_message.map_or(code.to_string(), String::from)),
+                code => Err(RemoveVoterError::Rejected {
+                    code,
+                    message: response.error_message.map(String::from),
+                }),
             }
         });
-    removed.await.map_err(|error| error.to_string())?.0
+    removed.await?.0
 }
 
 /// Promotes this node from observer to voter, if it has removed its stale voter entry or is configured to

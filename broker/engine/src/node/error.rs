@@ -73,6 +73,11 @@ fn hint_for_system(error: &io::Error) -> &'static str {
 }
 
 impl Error {
+    /// Wraps an error whose message needs no further context.
+    pub fn other(error: impl std::error::Error) -> Error {
+        Error::Other(error.to_string())
+    }
+
     /// The error for a failed system call. `context` describes the operation.
     pub fn system(context: impl Into<String>, source: io::Error) -> Self {
         Error::System { context: context.into(), source }

@@ -18,7 +18,7 @@ use storage::{Offset, PartitionId, TopicIdPartition};
 
 use super::dead_letter_batch::DeadLetters;
 use super::queue::Queue;
-use super::{ShareHost, peers};
+use super::{DeadLetterError, ShareHost, peers};
 
 const LOGGER: &str = "broker::share";
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -48,7 +48,7 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
                 continue;
             }
             Ok(Progress::OpenTransaction) => None,
-            Err(reason) => Some(reason),
+            Err(error) => Some(error.to_string()),
         };
         if let Some(reason) = reason {
             host.queues().dead_letter_failures.increment();
@@ -71,7 +71,10 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
 
 /// Writes one batch. If the operator has unset the group's dead-letter topic, archives the records without a
 /// copy.
-async fn write_batch<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Progress, String> {
+async fn write_batch<H: ShareHost>(
+    host: &Rc<H>,
+    queue: &Queue<H::Disk>,
+) -> Result<Progress, DeadLetterError> {
     let Some((due, config)) =
         queue.inspect(|core| (core.dead_letters().collect::<Vec<_>>(), core.config().clone()))
     else {
@@ -93,13 +96,12 @@ async fn write_batch<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Resu
         let budget = &host.queues().dead_letter_budget;
         let build_permit = budget.acquire(2 * READ_BYTES).await;
         let letters = read_letters(&**host, queue, due.clone(), config.clone()).await?;
-        let (builder, end) =
-            host.offload(move || letters.build(max_bytes)).await.map_err(|error| error.to_string())?;
+        let (builder, end) = host.offload(move || letters.build(max_bytes)).await?;
         let (count, bytes) = (builder.record_count(), builder.uncompressed_size());
         // The append may wait for seconds, and needs only the batch.
         let _append_permit = build_permit.shrink_to(bytes);
         if count > 0 {
-            match peers::append(host, target, builder.build().map_err(|error| error.to_string())?).await {
+            match peers::append(host, target, builder.build()?).await {
                 Ok(()) => host.queues().dead_letters.add(count as u64),
                 Err(_) if host.replicas().planted().has(PlantedBug::ArchivedBeforeDeadLetter) => {}
                 // Recompression can enlarge a batch, and its leader may have other limits.
@@ -110,11 +112,9 @@ async fn write_batch<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Resu
                     continue;
                 }
                 Err(ErrorCode::INVALID_RECORD) => {
-                    return Err(format!(
-                        "topic {name} rejects the records; if it is compacted, each needs a copied key"
-                    ));
+                    return Err(DeadLetterError::InvalidRecords(name));
                 }
-                Err(code) => return Err(format!("topic {name}: {}", code.message())),
+                Err(code) => return Err(DeadLetterError::Append { topic: name, code }),
             }
         }
         archive_below(end);
@@ -127,24 +127,19 @@ async fn read_letters<H: ShareHost>(
     queue: &Queue<H::Disk>,
     due: Vec<(Range<i64>, i16, ArchiveCause)>,
     config: ShareConfig,
-) -> Result<DeadLetters, String> {
+) -> Result<DeadLetters, DeadLetterError> {
     let offsets = queue.log.offsets();
     let from = Offset(due[0].0.start).max(offsets.log_start_offset);
     if queue.log.is_downloading(from) {
         host.timeout(RETRY_BACKOFF_MAX, queue.log.wait_for_download(from))
             .await
-            .ok_or("timed out reading the records from tiered storage")?;
+            .ok_or(DeadLetterError::DownloadTimedOut)?;
     }
-    let read = queue
-        .log
-        .read(from, offsets.high_watermark, READ_BYTES, true)
-        .await
-        .map_err(|error| error.to_string())?;
+    let read = queue.log.read(from, offsets.high_watermark, READ_BYTES, true).await?;
     if read.next_offset.0 <= due[0].0.start {
-        return Err("the records are above this leader's high watermark".to_owned());
+        return Err(DeadLetterError::AboveHighWatermark);
     }
-    let aborted =
-        queue.log.aborted_transactions(from, read.next_offset).await.map_err(|error| error.to_string())?;
+    let aborted = queue.log.aborted_transactions(from, read.next_offset).await?;
     let aborted = aborted.iter().map(|transaction| AbortedTransaction {
         producer_id: transaction.producer_id.0,
         first_offset: transaction.first_offset.0,
@@ -165,17 +160,21 @@ async fn read_letters<H: ShareHost>(
 }
 
 /// Checks that the principal that configured the dead-letter topic is authorized to copy the records.
-fn authorize(host: &impl ShareHost, config: &ShareConfig, source: &str, target: &str) -> Result<(), String> {
+fn authorize(
+    host: &impl ShareHost,
+    config: &ShareConfig,
+    source: &str,
+    target: &str,
+) -> Result<(), DeadLetterError> {
     let image = host.image();
     let (Some(owner), Some(rules)) = (&config.dead_letter_owner, host.acl_rules()) else { return Ok(()) };
-    let owner = DeadLetterOwner::parse(owner).ok_or("the stored owner of the dead letters is invalid")?;
+    let owner = DeadLetterOwner::parse(owner).ok_or(DeadLetterError::InvalidOwner)?;
     let target_exists = image.topic(target).is_some();
     match owner.missing_permission(&image.security().acls, &rules, source, target, target_exists) {
         None => Ok(()),
-        Some((operation, topic)) => Err(format!(
-            "{}, who set the dead-letter topic, lacks the permission {operation} on topic {topic}",
-            owner.principal
-        )),
+        Some((operation, topic)) => {
+            Err(DeadLetterError::Unauthorized { owner: owner.principal, operation, topic: topic.to_owned() })
+        }
     }
 }
 
@@ -185,15 +184,15 @@ fn find_target(
     host: &impl ShareHost,
     name: &str,
     source: TopicIdPartition,
-) -> Result<(TopicIdPartition, usize), String> {
+) -> Result<(TopicIdPartition, usize), DeadLetterError> {
     let image = host.image();
-    let topic = image.topic(name).ok_or_else(|| format!("topic {name} does not exist"))?;
+    let topic = image.topic(name).ok_or_else(|| DeadLetterError::UnknownTopic(name.to_owned()))?;
     if image.features().get(SHARE_VERSION).is_none_or(|level| *level < 2) {
-        return Err(format!("dead letters need level 2 of the feature {SHARE_VERSION}"));
+        return Err(DeadLetterError::FeatureDisabled);
     } else if !is_true(&topic.configs, DEAD_LETTERS_ENABLED) {
-        return Err(format!("topic {name} lacks the config {DEAD_LETTERS_ENABLED}=true"));
+        return Err(DeadLetterError::NotEnabled(name.to_owned()));
     } else if topic.id == source.topic_id {
-        return Err(format!("the group consumes its own dead-letter topic {name}"));
+        return Err(DeadLetterError::Cycle(name.to_owned()));
     }
     let partition = PartitionId(source.partition.0 % topic.partitions.len() as i32);
     Ok((

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use broker_runtime::budget::Budget;
 use coord::security::Rules;
 
-use super::Queues;
+use super::{DeadLetterError, Queues};
 use crate::metadata::MetadataHost;
 use crate::transactions::TransactionHost;
 
@@ -27,5 +27,8 @@ pub trait ShareHost: TransactionHost + MetadataHost {
 
     /// Checks a dead-letter topic's name against the broker's settings, and creates the topic if
     /// auto-creation is enabled.
-    fn prepare_dead_letter_topic(self: &Rc<Self>, name: &str) -> impl Future<Output = Result<(), String>>;
+    fn prepare_dead_letter_topic(
+        self: &Rc<Self>,
+        name: &str,
+    ) -> impl Future<Output = Result<(), DeadLetterError>>;
 }

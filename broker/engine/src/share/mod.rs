@@ -10,6 +10,7 @@
 
 pub mod acknowledge;
 mod dead_letter_batch;
+mod dead_letter_error;
 mod dead_letters;
 pub mod fetch;
 mod host;
@@ -18,5 +19,6 @@ mod queue;
 mod queues;
 mod tasks;
 
+pub use dead_letter_error::DeadLetterError;
 pub use host::ShareHost;
 pub use queues::Queues;

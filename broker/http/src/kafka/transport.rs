@@ -11,7 +11,8 @@ use std::time::Duration;
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_runtime::placement::ShardId;
 use broker_server::api::operator_links;
-use broker_server::shard::peers;
+use broker_server::shard::InternalRequestError;
+use broker_server::shard::peers::{self, PeerError};
 use broker_transport::net::LENGTH_BYTES;
 use bytes::Bytes;
 use coord::types::BrokerId;
@@ -186,7 +187,7 @@ impl NodeStream<'_> {
     }
 
     /// Sends a request and awaits its response. The inner error is the reason that the response was dropped.
-    async fn exchange(&self, request: Bytes) -> Result<Result<ResponseFrame, LimitError>, String> {
+    async fn exchange(&self, request: Bytes) -> Result<Result<ResponseFrame, LimitError>, ExchangeError> {
         static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
         let Operator { admin, caller } = self.operator;
         let (node, is_local) = (self.node, self.node == self.operator.node_id());
@@ -200,17 +201,28 @@ impl NodeStream<'_> {
             let shard = shard.clone();
             async move {
                 if shard.net.get().is_none() {
-                    return Err("this node is still starting".to_owned());
+                    return Err(ExchangeError::Starting);
                 }
                 let segments = match is_local {
-                    true => operator_links::handle_locally(&shard, session, request).await,
-                    false => peers::forward_to_node(&shard, node, &session, request).await,
-                }?;
+                    true => operator_links::handle_locally(&shard, session, request).await?,
+                    false => peers::forward_to_node(&shard, node, &session, request).await?,
+                };
                 Ok(ResponseFrame::new(segments, reservation, tenant))
             }
         });
         response.await
     }
+}
+
+/// Why a node did not respond.
+#[derive(Debug, thiserror::Error)]
+enum ExchangeError {
+    #[error("this node is still starting")]
+    Starting,
+    #[error(transparent)]
+    Local(#[from] InternalRequestError),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
 }
 
 /// A response in transit from a shard to an HTTP thread.
@@ -262,16 +274,17 @@ impl Stream for NodeStream<'_> {
                 }
                 Ok(frame_body(&segments))
             }
-            // Every release rejects an unknown kind of request with this message.
-            Ok(Err(reason)) if reason.ends_with("earlier version") => Err(ClientError::Rejected {
-                action: self.peer(),
-                code: protocol::ErrorCode::UNSUPPORTED_VERSION,
-                message: Some(format!(
-                    "{} must be upgraded before it can serve the HTTP requests of users",
-                    self.peer()
-                )),
-            }),
-            Ok(Err(reason)) => Err(self.error(reason)),
+            Ok(Err(ExchangeError::Peer(error))) if error.suggests_older_release() => {
+                Err(ClientError::Rejected {
+                    action: self.peer(),
+                    code: protocol::ErrorCode::UNSUPPORTED_VERSION,
+                    message: Some(format!(
+                        "{} must be upgraded before it can serve the HTTP requests of users",
+                        self.peer()
+                    )),
+                })
+            }
+            Ok(Err(error)) => Err(self.error(error.to_string())),
             Err(_) => Err(self.error("request timed out")),
         }
     }

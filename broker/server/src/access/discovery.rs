@@ -140,7 +140,7 @@ fn needs_record(image: &MetadataImage, broker: &BrokerRegistration) -> bool {
 
 async fn record(shard: &Rc<Shard>, broker: BrokerId, broker_epoch: i64) -> Result<(), String> {
     let NodeSecurity { authorizer, bootstrap_users } = fetch(shard, broker).await?;
-    let users = UserLine::parse_all(&bootstrap_users.join("\n"))?;
+    let users = UserLine::parse_all(&bootstrap_users.join("\n")).map_err(|error| error.to_string())?;
     if !users.is_empty() {
         // Controller-only nodes need no copy of the file.
         match submit(shard, |image, _| create_bootstrap_users(image, users)).await {
@@ -217,7 +217,8 @@ async fn call<'q, Q: Request<'q>, R>(
     read: impl for<'r> FnOnce(Q::Response<'r>) -> R,
 ) -> Result<R, String> {
     let frame = request_frame(request, version).map_err(|error| error.to_string())?;
-    let response = peers::forward_to_node(shard, node, &Session::for_node(), frame).await?.concat();
+    let response = peers::forward_to_node(shard, node, &Session::for_node(), frame).await;
+    let response = response.map_err(|error| error.to_string())?.concat();
     let response =
         decode_response_frame::<Q::Response<'_>>(&response, version).map_err(|error| error.to_string())?;
     Ok(read(response))
@@ -225,6 +226,9 @@ async fn call<'q, Q: Request<'q>, R>(
 
 /// Requests another node's security settings. Returns `None` if its release does not support the request.
 async fn request_security(shard: &Rc<Shard>, node: BrokerId) -> Result<Option<NodeSecurity>, String> {
-    let Ok(response) = peers::send_request(shard, node, peers::SECURITY, &[]).await? else { return Ok(None) };
-    serde_json::from_slice(&response).map(Some).map_err(|error| error.to_string())
+    match peers::send_request(shard, node, peers::SECURITY, &[]).await {
+        Ok(response) => serde_json::from_slice(&response).map(Some).map_err(|error| error.to_string()),
+        Err(peers::PeerError::Rejected(_)) => Ok(None),
+        Err(error) => Err(error.to_string()),
+    }
 }

@@ -13,5 +13,5 @@ pub(crate) async fn step(
     let (mut state, message) = (exchange.take().ok_or("Kerberos is not configured")?, message.to_vec());
     let (step, state) = background.run(move || (state.step(&message), state)).await;
     *exchange = matches!(step, Ok(Step::Challenge(_))).then_some(state);
-    step
+    step.map_err(|error| error.to_string())
 }

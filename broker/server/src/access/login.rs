@@ -9,6 +9,7 @@
 //! failure it gets a delayed error that does not reveal the cause, and is disconnected.
 
 use std::future::Future;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use broker_oauth::bearer::{Bearer, BearerError};
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
 use broker_runtime::{self as runtime, random_bits};
 use coord::metadata::SecurityImage;
+use coord::security::credentials::InvalidUserLine;
 use coord::security::decoy::Decoy;
 use coord::security::mapping::SubjectMapping;
 use coord::security::sasl::{LoginError, ScramContext, ScramExchange, Step};
@@ -36,11 +38,20 @@ use crate::security::Session;
 use crate::security::login::{MechanismState, PresentedToken, SaslExchange};
 use crate::shard::Shard;
 
+/// Why `bootstrap_users_file` is unusable.
+#[derive(Debug, thiserror::Error)]
+pub enum UsersFileError {
+    #[error("bootstrap_users_file {file}: {error}")]
+    Unreadable { file: PathBuf, error: std::io::Error },
+    #[error("bootstrap_users_file {file}: {error}")]
+    Invalid { file: PathBuf, error: InvalidUserLine },
+}
+
 /// Returns the users to create in a cluster that has none.
 ///
 /// # Errors
 /// `bootstrap_users_file` is unreadable or malformed.
-pub fn load_bootstrap_users(config: &Config) -> Result<Vec<UserLine>, String> {
+pub fn load_bootstrap_users(config: &Config) -> Result<Vec<UserLine>, UsersFileError> {
     let Some(file) = &config.bootstrap_users_file else {
         let users = config.bootstrap_users.0.iter();
         let lines = users.flat_map(|(user, password)| {
@@ -48,9 +59,9 @@ pub fn load_bootstrap_users(config: &Config) -> Result<Vec<UserLine>, String> {
         });
         return Ok(lines.collect());
     };
-    let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
-    let users = text.and_then(|text| UserLine::parse_all(&text));
-    users.map_err(|error| format!("bootstrap_users_file {}: {error}", file.display()))
+    let text = std::fs::read_to_string(file)
+        .map_err(|error| UsersFileError::Unreadable { file: file.clone(), error })?;
+    UserLine::parse_all(&text).map_err(|error| UsersFileError::Invalid { file: file.clone(), error })
 }
 
 fn hash_user(user: &str, password: &str, mechanism: ScramMechanism) -> UserLine {

@@ -42,13 +42,13 @@ impl WatchedFiles {
             if std::mem::replace(previous, current) != current {
                 match load(&info.config, listener) {
                     Ok(tls) => reloaded.extend(tls.map(|tls| (*id, tls))),
-                    Err(error) => errors.push(error),
+                    Err(error) => errors.push(error.to_string()),
                 }
             }
         }
         let current = Some(fingerprint(&Source::file(&info.config)));
         if std::mem::replace(&mut self.key_set, current) != current {
-            errors.extend(keys.reload_file(&info.config).err());
+            errors.extend(keys.reload_file(&info.config).err().map(|error| error.to_string()));
         }
         (reloaded, errors)
     }

@@ -8,7 +8,7 @@ use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 
 use super::operator;
 use crate::security::Session;
-use crate::shard::Shard;
+use crate::shard::{InternalRequestError, Shard};
 
 const CREATE_TOPICS_VERSION: i16 = 7;
 const CREATE_TOPICS_TIMEOUT_MS: i32 = 5_000;
@@ -17,23 +17,17 @@ const CREATE_TOPICS_TIMEOUT_MS: i32 = 5_000;
 pub type Outcomes = Vec<(i16, Option<String>)>;
 
 /// Handles an internal request locally, or forwards it to the active controller.
-///
-/// # Errors
-/// A message that explains why there is no response.
 pub async fn send<'q, Q: Request<'q>>(
     shard: &Rc<Shard>,
     request: &Q,
     version: i16,
     read: impl for<'r> FnOnce(Q::Response<'r>) -> Outcomes,
-) -> Result<Outcomes, String> {
-    let frame =
-        client_request_frame(0, Some("broker"), request, version).map_err(|error| error.to_string())?;
-    let response_segments = operator::handle(shard, Session::for_node(), frame)
-        .await
-        .map_err(|rejection| rejection.to_string())?;
+) -> Result<Outcomes, InternalRequestError> {
+    let frame = client_request_frame(0, Some("broker"), request, version)?;
+    let response_segments =
+        operator::handle(shard, Session::for_node(), frame).await.map_err(InternalRequestError::Rejected)?;
     let encoded = response_segments.concat();
-    let response =
-        decode_response_frame::<Q::Response<'_>>(&encoded, version).map_err(|error| error.to_string())?;
+    let response = decode_response_frame::<Q::Response<'_>>(&encoded, version)?;
     Ok(read(response))
 }
 
@@ -41,7 +35,7 @@ pub async fn send<'q, Q: Request<'q>>(
 pub async fn create_topic(
     shard: &Rc<Shard>,
     topic: CreatableTopic<'_>,
-) -> Result<(protocol::ErrorCode, Option<String>), String> {
+) -> Result<(protocol::ErrorCode, Option<String>), InternalRequestError> {
     let request = CreateTopicsRequest {
         topics: vec![topic],
         timeout_ms: CREATE_TOPICS_TIMEOUT_MS,
@@ -54,6 +48,6 @@ pub async fn create_topic(
             .map(|topic| (topic.error_code, topic.error_message.as_deref().map(str::to_owned)))
             .collect()
     });
-    let (code, reason) = outcomes.await?.pop().ok_or("the response is empty")?;
+    let (code, reason) = outcomes.await?.pop().ok_or(InternalRequestError::EmptyResponse)?;
     Ok((protocol::ErrorCode(code), reason))
 }

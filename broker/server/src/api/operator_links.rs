@@ -10,10 +10,10 @@ use bytes::{Buf, Bytes};
 use crate::access::discovery::NodeSecurity;
 use crate::api::operator;
 use crate::security::Session;
-use crate::shard::Shard;
 use crate::shard::peers::{
     CLIENT_METRICS, HISTORY, KAFKA_REQUEST, RESPONSE_BYTES_MAX, SECURITY, STATUS_OK, USER_REQUEST,
 };
+use crate::shard::{InternalRequestError, Shard};
 
 const STATUS_REJECTED: u8 = 1;
 
@@ -31,9 +31,13 @@ pub fn serve(shard: &Rc<Shard>) {
 
 async fn handle(shard: Rc<Shard>, mut frame: Bytes) -> Vec<Bytes> {
     let result = match frame.try_get_u8() {
-        Ok(KAFKA_REQUEST) => handle_locally(&shard, Session::for_node(), frame).await,
+        Ok(KAFKA_REQUEST) => {
+            handle_locally(&shard, Session::for_node(), frame).await.map_err(|error| error.to_string())
+        }
         Ok(USER_REQUEST) => match Session::split_off(&frame) {
-            Some((session, request)) => handle_locally(&shard, session, request).await,
+            Some((session, request)) => {
+                handle_locally(&shard, session, request).await.map_err(|error| error.to_string())
+            }
             None => Err("the request has no session".to_owned()),
         },
         Ok(HISTORY) => to_json(&shard.broker.history.all()),
@@ -60,12 +64,16 @@ fn error_frame(reason: &str) -> Bytes {
 
 /// Handles a Kafka request on this node. Fails if the request is invalid or the response is too large for a
 /// link.
-pub async fn handle_locally(shard: &Rc<Shard>, session: Session, frame: Bytes) -> Result<Vec<Bytes>, String> {
-    let response = operator::handle(shard, session, frame).await.map_err(|error| error.to_string())?;
+pub async fn handle_locally(
+    shard: &Rc<Shard>,
+    session: Session,
+    frame: Bytes,
+) -> Result<Vec<Bytes>, InternalRequestError> {
+    let response = operator::handle(shard, session, frame).await.map_err(InternalRequestError::Rejected)?;
     let segments: Vec<Bytes> = response.into_iter().collect();
     let bytes: usize = segments.iter().map(Bytes::len).sum();
     if bytes > RESPONSE_BYTES_MAX {
-        return Err(format!("response of {bytes} bytes exceeds the limit of {RESPONSE_BYTES_MAX}"));
+        return Err(InternalRequestError::ResponseTooLarge { bytes });
     }
     Ok(segments)
 }

@@ -23,7 +23,7 @@ use protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use protocol::zookeeper::ErrorCode;
 
 use crate::api::internal_requests::{Outcomes, send};
-use crate::shard::Shard;
+use crate::shard::{InternalRequestError, Shard};
 
 const LOGGER: &str = "broker::znodes::commands";
 
@@ -36,7 +36,7 @@ pub(crate) async fn execute(shard: &Rc<Shard>, command: &AdminRequest) -> Result
             None => return Ok(()),
             Some((code, reason)) => (KafkaError(code), reason.unwrap_or_default()),
         },
-        Err(reason) => (KafkaError::UNKNOWN_SERVER_ERROR, reason),
+        Err(error) => (KafkaError::UNKNOWN_SERVER_ERROR, error.to_string()),
     };
     broker_log::warn!(
         asked = ?command,
@@ -55,7 +55,7 @@ fn to_outcome(code: i16, message: &Option<Cow<'_, str>>) -> (i16, Option<String>
     (code, message.as_ref().map(ToString::to_string))
 }
 
-async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outcomes, String> {
+async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outcomes, InternalRequestError> {
     let ids = |replicas: &[BrokerId]| replicas.iter().map(|id| id.0).collect::<Vec<i32>>();
     match command {
         AdminRequest::CreateTopic { topic, assignment, configs } => {

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use broker_engine::share::{Queues, ShareHost};
+use broker_engine::share::{DeadLetterError, Queues, ShareHost};
 use broker_runtime::budget::Budget;
 use coord::config::group::share::DEAD_LETTERS_ENABLED;
 use coord::security::Rules;
@@ -32,13 +32,11 @@ impl ShareHost for Shard {
         self.live_config().authorizer.clone()
     }
 
-    async fn prepare_dead_letter_topic(self: &Rc<Self>, name: &str) -> Result<(), String> {
+    async fn prepare_dead_letter_topic(self: &Rc<Self>, name: &str) -> Result<(), DeadLetterError> {
         let live = self.live_config();
         let prefix = live.config.errors_deadletterqueue_topic_name_prefix.as_deref().unwrap_or_default();
         if !name.starts_with(prefix) {
-            return Err(format!(
-                "the name {name} does not start with {prefix:?} (errors.deadletterqueue.topic.name.prefix)"
-            ));
+            return Err(DeadLetterError::MissingPrefix { topic: name.to_owned(), prefix: prefix.to_owned() });
         }
         if !live.config.errors_deadletterqueue_auto_create_topics_enable || self.image().topic(name).is_some()
         {
@@ -56,11 +54,10 @@ impl ShareHost for Shard {
             configs,
             ..Default::default()
         };
-        match self.control.create_topic(self, topic).await? {
+        let response = self.control.create_topic(self, topic).await;
+        match response.map_err(|error| DeadLetterError::CreationRequest(error.into()))? {
             (ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS, _) => Ok(()),
-            (code, reason) => {
-                Err(format!("cannot create topic {name}: {}", reason.as_deref().unwrap_or(code.message())))
-            }
+            (code, reason) => Err(DeadLetterError::CreationRejected { topic: name.to_owned(), code, reason }),
         }
     }
 }

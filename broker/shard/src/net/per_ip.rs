@@ -15,15 +15,21 @@ pub struct PerIpLimits {
     open: Mutex<HashMap<IpAddr, u32>>,
 }
 
+/// The host of an override has no address.
+#[derive(Debug, thiserror::Error)]
+#[error("max.connections.per.ip.overrides: cannot resolve {host:?}: {error}")]
+pub struct UnresolvedHost {
+    pub host: String,
+    pub error: std::io::Error,
+}
+
 impl PerIpLimits {
     /// Returns `None` if no limit is set. Blocks while it resolves host names.
-    pub fn new(config: &Config) -> Result<Option<PerIpLimits>, String> {
+    pub fn new(config: &Config) -> Result<Option<PerIpLimits>, UnresolvedHost> {
         let (default, mut overrides) = (config.max_connections_per_ip, HashMap::new());
         for limit in &config.max_connections_per_ip_overrides.0 {
             let addresses = (limit.host.as_str(), 0).to_socket_addrs();
-            let addresses = addresses.map_err(|error| {
-                format!("max.connections.per.ip.overrides: cannot resolve {:?}: {error}", limit.host)
-            })?;
+            let addresses = addresses.map_err(|error| UnresolvedHost { host: limit.host.clone(), error })?;
             overrides.extend(addresses.map(|address| (address.ip().to_canonical(), limit.connections)));
         }
         let is_limited = default < i32::MAX as u32 || !overrides.is_empty();

@@ -46,7 +46,7 @@ impl Source {
     ///
     /// # Errors
     /// The URL has an unsupported scheme.
-    pub fn from_config(config: &Config) -> Result<Option<Source>, String> {
+    pub fn from_config(config: &Config) -> Result<Option<Source>, JwksError> {
         let Some(url) = &config.sasl_oauthbearer_jwks_endpoint_url else { return Ok(None) };
         if url.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("file:")) {
             return Ok(Some(Source::File(file_path(&url[5..]))));
@@ -54,11 +54,8 @@ impl Source {
         match url.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase()).as_deref() {
             None => Ok(Some(Source::File(url.into()))),
             Some("https") => Ok(Some(Source::Server(url.clone()))),
-            Some("http") => Err(setting_error(
-                url,
-                "must start with https:// or file://, because keys fetched without TLS could be forged",
-            )),
-            Some(_) => Err(setting_error(url, "must start with https:// or file://")),
+            Some("http") => Err(setting_error(url, JwksProblem::PlainHttp)),
+            Some(_) => Err(setting_error(url, JwksProblem::UnsupportedScheme)),
         }
     }
 
@@ -82,8 +79,29 @@ fn file_path(rest: &str) -> PathBuf {
     }
 }
 
-fn setting_error(url: &str, problem: &str) -> String {
-    format!("sasl_oauthbearer_jwks_endpoint_url {}: {problem}", redact::rejected(url))
+/// An unusable source of keys. `url` is already redacted.
+#[derive(Debug, thiserror::Error)]
+#[error("sasl_oauthbearer_jwks_endpoint_url {url}: {problem}")]
+pub struct JwksError {
+    pub url: String,
+    pub problem: JwksProblem,
+}
+
+/// The cause of a [`JwksError`].
+#[derive(Debug, thiserror::Error)]
+pub enum JwksProblem {
+    #[error("must start with https:// or file://, because keys fetched without TLS could be forged")]
+    PlainHttp,
+    #[error("must start with https:// or file://")]
+    UnsupportedScheme,
+    #[error(transparent)]
+    Unreadable(io::Error),
+    #[error(transparent)]
+    Malformed(serde_json::Error),
+}
+
+fn setting_error(url: &str, problem: JwksProblem) -> JwksError {
+    JwksError { url: redact::rejected(url), problem }
 }
 
 /// The current keys, if a key set is configured. Shared by all shards, which read it only during
@@ -103,7 +121,7 @@ impl JwksCache {
     ///
     /// # Errors
     /// The setting or the file is invalid.
-    pub fn load(config: &Config) -> Result<JwksCache, String> {
+    pub fn load(config: &Config) -> Result<JwksCache, JwksError> {
         let keys = JwksCache::default();
         match Source::from_config(config)? {
             None => {}
@@ -120,11 +138,12 @@ impl JwksCache {
     ///
     /// # Errors
     /// The file is unreadable or invalid. The previous keys stay in use.
-    pub fn reload_file(&self, config: &Config) -> Result<(), String> {
+    pub fn reload_file(&self, config: &Config) -> Result<(), JwksError> {
         let Some(file) = Source::file(config) else { return Ok(()) };
-        let read = std::fs::read(&file).map_err(|error| error.to_string());
-        let key_set = read.and_then(|text| KeySet::parse(&text, SymmetricKeys::Use));
-        let key_set = key_set.map_err(|problem| setting_error(&file.to_string_lossy(), &problem))?;
+        let read = std::fs::read(&file).map_err(JwksProblem::Unreadable);
+        let key_set =
+            read.and_then(|text| KeySet::parse(&text, SymmetricKeys::Use).map_err(JwksProblem::Malformed));
+        let key_set = key_set.map_err(|problem| setting_error(&file.to_string_lossy(), problem))?;
         warn_if_unusable(&key_set);
         self.set(TokenKeys::new(config.claim_rules(), key_set));
         Ok(())
@@ -235,7 +254,8 @@ fn fetch_key_set(config: &Config, url: &str) -> Result<KeySet, String> {
     let response = client(config)?.get(url).call();
     let mut response = response.map_err(|error| error.to_string())?;
     let text = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
-    let keys = KeySet::parse(&text.map_err(|error| error.to_string())?, SymmetricKeys::Skip)?;
+    let keys = KeySet::parse(&text.map_err(|error| error.to_string())?, SymmetricKeys::Skip)
+        .map_err(|error| error.to_string())?;
     match keys.usable() + keys.skipped {
         0 => Err("the key set is empty".to_owned()),
         _ => Ok(keys),
@@ -248,7 +268,8 @@ fn client(config: &Config) -> Result<Agent, String> {
         Some(file) => trusted_certificates(
             stores::Source::File("sasl_oauthbearer_jwks_endpoint_truststore_location", file),
             None,
-        )?,
+        )
+        .map_err(|error| error.to_string())?,
         None => rustls_native_certs::load_native_certs().certs,
     };
     if authorities.is_empty() {
@@ -280,8 +301,9 @@ mod tests {
                 sasl_oauthbearer_jwks_endpoint_url: Some(url.to_owned()),
                 ..Config::default()
             })
+            .map_err(|error| error.to_string())
         };
-        assert_eq!(Source::from_config(&Config::default()), Ok(None));
+        assert_eq!(Source::from_config(&Config::default()).unwrap(), None);
         assert_eq!(source("/etc/keys.json"), Ok(Some(Source::File("/etc/keys.json".into()))));
         assert_eq!(source("file:///etc/keys.json"), Ok(Some(Source::File("/etc/keys.json".into()))));
         assert_eq!(

@@ -10,16 +10,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use broker_config::settings::secrets::Password;
-use broker_config::settings::security::ClientAuth;
-use broker_config::{Config, Listener};
+use broker_config::settings::security::{CipherSuitesError, ClientAuth};
+use broker_config::{Config, Listener, ListenerError};
 use broker_runtime::clock::wall_clock_ms;
-use kafka_tls::stores::{Keystore, Source, trusted_certificates};
+use kafka_tls::stores::{Keystore, Source, StoreError, trusted_certificates};
 use kafka_tls::subject::expires_at_s;
-use kafka_tls::truststore::Truststore;
+use kafka_tls::truststore::{Truststore, TruststoreError};
 use protocol::crypto::sha256;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::CertificateRevocationListDer;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ServerConfig, SupportedProtocolVersion, version};
 
@@ -36,6 +36,48 @@ pub struct ListenerTls {
 /// A hash of the content of files. Modification times are not enough: `cp -p` and image layers preserve them.
 pub type Fingerprint = [u8; 32];
 
+/// Why a listener's TLS configuration cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    #[error(transparent)]
+    Override(#[from] ListenerError),
+    #[error("listener {listener}: {problem}")]
+    Invalid { listener: String, problem: Box<TlsProblem> },
+}
+
+/// An invalid TLS setting or file.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsProblem {
+    #[error("both {0} and {1} are set; remove one of them")]
+    ConflictingSettings(&'static str, &'static str),
+    #[error(
+        "ssl_keystore_location is required: a PEM, JKS or PKCS#12 file with the certificate and the \
+         private key"
+    )]
+    NoKeystore,
+    #[error(
+        "ssl_client_auth requires ssl_truststore_location: a file with the CAs that issue client \
+         certificates"
+    )]
+    NoTruststore,
+    #[error("the certificate in {store} has expired")]
+    Expired { store: String },
+    #[error("{store} or ssl_crl_location: {error}")]
+    Truststore { store: String, error: TruststoreError },
+    #[error("ssl_crl_location {0} contains no CRL (-----BEGIN X509 CRL-----)")]
+    NoCrl(PathBuf),
+    #[error("ssl_crl_location {file}: {error}")]
+    UnreadableCrl { file: PathBuf, error: pem::Error },
+    #[error("{identity}; {verifier}")]
+    Both { identity: Box<TlsProblem>, verifier: Box<TlsProblem> },
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    CipherSuites(#[from] CipherSuitesError),
+    #[error(transparent)]
+    Rustls(#[from] rustls::Error),
+}
+
 /// The Kafka listeners followed by the ZooKeeper port, in the order of their `ListenerId`s.
 pub fn all_listeners(config: &Config) -> Vec<Listener> {
     config.client_listeners().unwrap_or_default().into_iter().chain(config.zookeeper_listener()).collect()
@@ -45,22 +87,27 @@ pub fn all_listeners(config: &Config) -> Vec<Listener> {
 ///
 /// # Errors
 /// A setting or file is invalid. The message names it.
-pub fn load(config: &Config, listener: &Listener) -> Result<Option<ListenerTls>, String> {
+pub fn load(config: &Config, listener: &Listener) -> Result<Option<ListenerTls>, TlsError> {
     if !listener.protocol.has_tls() {
         return Ok(None);
     }
     let listener_config = config.for_listener(&listener.name)?;
-    read(&listener_config).map(Some).map_err(|error| format!("listener {}: {error}", listener.name))
+    read(&listener_config)
+        .map(Some)
+        .map_err(|problem| TlsError::Invalid { listener: listener.name.clone(), problem: Box::new(problem) })
 }
 
-fn read(config: &Config) -> Result<ListenerTls, String> {
+fn read(config: &Config) -> Result<ListenerTls, TlsProblem> {
     // Taken first, so that a change during reading causes another reload.
     let fingerprint = listener_fingerprint(config);
     let provider = Arc::new(config.crypto_provider()?);
     let ((identity, expires_at_s), verifier) =
         match (identity(config, &provider), verifier(config, &provider)) {
             (Err(identity_error), Err(verifier_error)) => {
-                return Err(format!("{identity_error}; {verifier_error}"));
+                return Err(TlsProblem::Both {
+                    identity: Box::new(identity_error),
+                    verifier: Box::new(verifier_error),
+                });
             }
             (identity, verifier) => (identity?, verifier?),
         };
@@ -70,26 +117,25 @@ fn read(config: &Config) -> Result<ListenerTls, String> {
             .filter(|(name, _)| config.ssl_enabled_protocols.0.iter().any(|enabled| enabled == name))
             .map(|(_, version)| version)
             .collect();
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&versions)
-        .map_err(|error| error.to_string())?;
+    let builder =
+        ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions)?;
     let builder = match verifier {
         None => builder.with_no_client_auth(),
         Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
     };
     let mut server = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
     // All shards share this key, which rotates every 6 hours.
-    server.ticketer = aws_lc_rs::Ticketer::new().map_err(|error| error.to_string())?;
+    server.ticketer = aws_lc_rs::Ticketer::new()?;
     Ok(ListenerTls { config: Arc::new(server), expires_at_s, fingerprint })
 }
 
 /// Selects between two mutually exclusive settings: a file path and inline text.
 fn source<'c>(
-    file: (&'c str, &'c Option<PathBuf>),
-    inline: (&'c str, Option<&'c str>),
-) -> Result<Option<Source<'c>>, String> {
+    file: (&'static str, &'c Option<PathBuf>),
+    inline: (&'static str, Option<&'c str>),
+) -> Result<Option<Source<'c>>, TlsProblem> {
     match (file.1, inline.1) {
-        (Some(_), Some(_)) => Err(format!("both {} and {} are set; remove one of them", file.0, inline.0)),
+        (Some(_), Some(_)) => Err(TlsProblem::ConflictingSettings(file.0, inline.0)),
         (Some(path), None) => Ok(Some(Source::File(file.0, path))),
         (None, text) => Ok(text.map(|text| Source::Inline(inline.0, text))),
     }
@@ -100,10 +146,10 @@ fn revealed(password: &Option<Password>) -> Option<&str> {
 }
 
 /// The broker's key and chain, and when its certificate expires.
-fn identity(config: &Config, provider: &CryptoProvider) -> Result<(CertifiedKey, i64), String> {
+fn identity(config: &Config, provider: &CryptoProvider) -> Result<(CertifiedKey, i64), TlsProblem> {
     let inline = ("ssl_keystore_certificate_chain", config.ssl_keystore_certificate_chain.as_deref());
     let certificates = source(("ssl_keystore_location", &config.ssl_keystore_location), inline)?
-        .ok_or("ssl_keystore_location is required: a PEM, JKS or PKCS#12 file with the certificate and the private key")?;
+        .ok_or(TlsProblem::NoKeystore)?;
     let keystore = Keystore {
         certificates,
         key: source(
@@ -116,16 +162,16 @@ fn identity(config: &Config, provider: &CryptoProvider) -> Result<(CertifiedKey,
     let identity = keystore.load(provider)?;
     let expires_at_s =
         expires_at_s(&identity.cert[0]).filter(|expires_at_s| *expires_at_s >= wall_clock_ms().0 / 1000);
-    Ok((identity, expires_at_s.ok_or_else(|| format!("the certificate in {certificates} has expired"))?))
+    Ok((identity, expires_at_s.ok_or_else(|| TlsProblem::Expired { store: certificates.to_string() })?))
 }
 
-fn verifier(config: &Config, provider: &Arc<CryptoProvider>) -> Result<Option<Truststore>, String> {
+fn verifier(config: &Config, provider: &Arc<CryptoProvider>) -> Result<Option<Truststore>, TlsProblem> {
     if config.ssl_client_auth == ClientAuth::None {
         return Ok(None);
     }
     let inline = ("ssl_truststore_certificates", config.ssl_truststore_certificates.as_deref());
     let truststore = source(("ssl_truststore_location", &config.ssl_truststore_location), inline)?
-        .ok_or("ssl_client_auth requires ssl_truststore_location: a file with the CAs that issue client certificates")?;
+        .ok_or(TlsProblem::NoTruststore)?;
     let trusted = trusted_certificates(truststore, revealed(&config.ssl_truststore_password))?;
     let crls = config.ssl_crl_location.as_deref().map(crls).transpose()?.unwrap_or_default();
     let verifier = Truststore::new(
@@ -134,18 +180,16 @@ fn verifier(config: &Config, provider: &Arc<CryptoProvider>) -> Result<Option<Tr
         config.ssl_client_auth == ClientAuth::Required,
         Arc::clone(provider),
     );
-    verifier.map(Some).map_err(|error| format!("{truststore} or ssl_crl_location: {error}"))
+    verifier.map(Some).map_err(|error| TlsProblem::Truststore { store: truststore.to_string(), error })
 }
 
-fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
+fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsProblem> {
     let lists: Result<Vec<_>, _> =
         CertificateRevocationListDer::pem_file_iter(file).and_then(Iterator::collect);
     match lists {
         Ok(lists) if !lists.is_empty() => Ok(lists),
-        Ok(_) => {
-            Err(format!("ssl_crl_location {} contains no CRL (-----BEGIN X509 CRL-----)", file.display()))
-        }
-        Err(error) => Err(format!("ssl_crl_location {}: {error}", file.display())),
+        Ok(_) => Err(TlsProblem::NoCrl(file.to_owned())),
+        Err(error) => Err(TlsProblem::UnreadableCrl { file: file.to_owned(), error }),
     }
 }
 

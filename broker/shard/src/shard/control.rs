@@ -8,12 +8,29 @@ use coord::types::BrokerId;
 use coord::znode::words::{ServerInfo, TargetServer};
 use coord::znode::{AdminRequest, ConnectionId};
 use futures::future::LocalBoxFuture;
-use protocol::ErrorCode;
 use protocol::messages::create_topics::CreatableTopic;
 use protocol::wire::Few;
+use protocol::{DecodeError, EncodeError, ErrorCode};
 use storage::TopicIdPartition;
 
 use super::Shard;
+use super::peers::RESPONSE_BYTES_MAX;
+use crate::api::call::FatalRequestError;
+
+/// Why a request without a client connection has no usable response.
+#[derive(Debug, thiserror::Error)]
+pub enum InternalRequestError {
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+    #[error("{0}")]
+    Rejected(FatalRequestError),
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("the response is empty")]
+    EmptyResponse,
+    #[error("response of {bytes} bytes exceeds the limit of {RESPONSE_BYTES_MAX}")]
+    ResponseTooLarge { bytes: usize },
+}
 
 /// Requests to the controller, and commands of ZooKeeper clients.
 pub trait ControlPlane {
@@ -31,7 +48,7 @@ pub trait ControlPlane {
         &self,
         shard: &'a Rc<Shard>,
         topic: CreatableTopic<'a>,
-    ) -> LocalBoxFuture<'a, Result<(ErrorCode, Option<String>), String>>;
+    ) -> LocalBoxFuture<'a, Result<(ErrorCode, Option<String>), InternalRequestError>>;
 
     /// Handles a request that `sender` has forwarded to this node as the active controller.
     fn handle_forwarded(

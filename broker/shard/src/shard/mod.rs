@@ -19,6 +19,6 @@ pub(crate) mod replication;
 pub mod scrape;
 mod state;
 
-pub use control::ControlPlane;
+pub use control::{ControlPlane, InternalRequestError};
 pub use replication::Replication;
 pub use state::Shard;

@@ -44,16 +44,43 @@ pub const STATUS_OK: u8 = 0;
 /// Larger responses are rejected: a record batch of that size is too large to display.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
+/// Why a request to another node failed.
+#[derive(Debug, thiserror::Error)]
+pub enum PeerError {
+    #[error("the node runs an earlier version or has a different cluster secret")]
+    AuthenticationFailed,
+    #[error("the node closed the connection; it may run an earlier version")]
+    Closed,
+    #[error(transparent)]
+    Link(LinkError),
+    #[error("{0}")]
+    Rejected(String),
+    #[error(transparent)]
+    Malformed(#[from] serde_json::Error),
+}
+
+impl PeerError {
+    /// Whether the node's release may be too old for the request.
+    pub fn suggests_older_release(&self) -> bool {
+        match self {
+            PeerError::Closed | PeerError::Link(LinkError::NotEncrypted) => true,
+            // The wire carries only a message. Every release rejects an unknown kind with this ending.
+            PeerError::Rejected(message) => message.ends_with("earlier version"),
+            _ => false,
+        }
+    }
+}
+
 /// Forwards a Kafka request to `node` and returns its response.
 pub fn forward_to_node<'a>(
     shard: &'a Rc<Shard>,
     node: BrokerId,
     session: &'a Session,
     frame: Bytes,
-) -> LocalBoxFuture<'a, Result<Vec<Bytes>, String>> {
+) -> LocalBoxFuture<'a, Result<Vec<Bytes>, PeerError>> {
     Box::pin(async move {
         let kind = if session.is_node { KAFKA_REQUEST } else { USER_REQUEST };
-        let response = send_request(shard, node, kind, &session.append_to(&frame)).await??;
+        let response = send_request(shard, node, kind, &session.append_to(&frame)).await?;
         Ok(vec![response])
     })
 }
@@ -62,10 +89,10 @@ pub fn forward_to_node<'a>(
 pub fn fetch_history<'a>(
     shard: &'a Rc<Shard>,
     node: BrokerId,
-) -> LocalBoxFuture<'a, Result<Vec<Point>, String>> {
+) -> LocalBoxFuture<'a, Result<Vec<Point>, PeerError>> {
     Box::pin(async move {
-        let response = send_request(shard, node, HISTORY, &[]).await??;
-        serde_json::from_slice(&response).map_err(|error| error.to_string())
+        let response = send_request(shard, node, HISTORY, &[]).await?;
+        Ok(serde_json::from_slice(&response)?)
     })
 }
 
@@ -74,35 +101,32 @@ pub fn fetch_client_metrics<'a>(
     shard: &'a Rc<Shard>,
     node: BrokerId,
     id: &'a str,
-) -> LocalBoxFuture<'a, Result<Bytes, String>> {
-    Box::pin(async move { send_request(shard, node, CLIENT_METRICS, id.as_bytes()).await? })
+) -> LocalBoxFuture<'a, Result<Bytes, PeerError>> {
+    Box::pin(async move { send_request(shard, node, CLIENT_METRICS, id.as_bytes()).await })
 }
 
-/// Sends a request to `node`. The outer error is a link failure, and the inner one is the node's error
-/// message.
+/// Sends a request to `node`, and returns the content of its response.
 pub async fn send_request(
     shard: &Rc<Shard>,
     node: BrokerId,
     kind: u8,
     content: &[u8],
-) -> Result<Result<Bytes, String>, String> {
+) -> Result<Bytes, PeerError> {
     let request = Bytes::from([&[kind], content].concat());
     let result = shard.console_rpc.call(shard, node, request).await;
     let mut response = result.map_err(|error| match error {
-        LinkError::AuthenticationFailed => {
-            "the node runs an earlier version or has a different cluster secret".to_owned()
-        }
+        LinkError::AuthenticationFailed => PeerError::AuthenticationFailed,
         // A node closes the link on a request that it cannot decode.
-        LinkError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            "the node closed the connection; it may run an earlier version".to_owned()
-        }
-        error => error.to_string(),
+        LinkError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => PeerError::Closed,
+        error => PeerError::Link(error),
     })?;
-    Ok(match response.first() {
+    match response.first() {
         Some(&STATUS_OK) => {
             response.advance(1);
             Ok(response)
         }
-        _ => Err(String::from_utf8_lossy(response.get(1..).unwrap_or_default()).into_owned()),
-    })
+        _ => Err(PeerError::Rejected(
+            String::from_utf8_lossy(response.get(1..).unwrap_or_default()).into_owned(),
+        )),
+    }
 }

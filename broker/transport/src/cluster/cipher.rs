@@ -41,34 +41,41 @@ pub struct LinkKeys {
     public: Arc<[u8]>,
 }
 
+/// Why a node has no TLS key for its links.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    #[error("{0}")]
+    Generation(aws_lc_rs::error::Unspecified),
+    #[error("missing public key")]
+    NoPublicKey,
+    #[error(transparent)]
+    Rejected(#[from] Error),
+}
+
 impl LinkKeys {
     /// Generates a key pair.
     ///
     /// # Errors
     /// The system's random number generator failed.
-    pub fn new() -> Result<LinkKeys, String> {
-        let describe =
-            |error: &dyn std::fmt::Display| format!("cannot generate a TLS key for cluster links: {error}");
+    pub fn new() -> Result<LinkKeys, KeyError> {
         let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new())
-            .map_err(|error| describe(&error))?;
+            .map_err(KeyError::Generation)?;
         let key = PrivatePkcs8KeyDer::from(key.as_ref().to_vec()).into();
-        let key = provider::sign::any_ecdsa_type(&key).map_err(|error| describe(&error))?;
-        let public = key.public_key().ok_or_else(|| describe(&"missing public key"))?;
+        let key = provider::sign::any_ecdsa_type(&key)?;
+        let public = key.public_key().ok_or(KeyError::NoPublicKey)?;
         let public: Arc<[u8]> = public.as_ref().into();
         let certified = CertifiedKey::new(vec![CertificateDer::from(public.to_vec())], key);
         let resolver = AlwaysResolvesServerRawPublicKeys::new(Arc::new(certified));
         let crypto = Arc::new(kafka_tls::ciphers::provider());
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&crypto))
-            .with_protocol_versions(&[&version::TLS13])
-            .map_err(|error| describe(&error))?
+            .with_protocol_versions(&[&version::TLS13])?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(resolver));
         // Links are long-lived, so session resumption is not needed.
         server.send_tls13_tickets = 0;
         let verifier = AnyKeyVerifier(crypto.signature_verification_algorithms);
         let client = ClientConfig::builder_with_provider(crypto)
-            .with_protocol_versions(&[&version::TLS13])
-            .map_err(|error| describe(&error))?
+            .with_protocol_versions(&[&version::TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_no_client_auth();

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use broker_config::{ClusterTls, Config, HostPort};
 use coord::types::BrokerId;
 
-use super::cipher::LinkKeys;
+use super::cipher::{KeyError, LinkKeys};
 use super::downgrade::TlsPeers;
-use super::secret::Secret;
+use super::secret::{Secret, SecretError};
 
 /// The link settings and state that all shards of a clustered node share.
 #[derive(Debug, Clone)]
@@ -37,8 +37,17 @@ pub fn listen_address(config: &Config) -> Option<&HostPort> {
     config.cluster_listen.as_ref().or_else(|| config.voter_address())
 }
 
+/// Why a node cannot authenticate or encrypt its links.
+#[derive(Debug, thiserror::Error)]
+pub enum CredentialsError {
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error("cannot generate a TLS key for cluster links: {0}")]
+    Key(#[from] KeyError),
+}
+
 /// Reads the secret, generates the TLS key and determines the advertised address.
-pub fn info(config: &Config, address: SocketAddr) -> Result<ClusterInfo, String> {
+pub fn info(config: &Config, address: SocketAddr) -> Result<ClusterInfo, CredentialsError> {
     let secret = match &config.cluster_secret_file {
         Some(file) => Secret::read("cluster_secret_file", file)?,
         // The configuration allows this only with `cluster_authentication = "none"`. A node with a real

@@ -36,13 +36,14 @@ mod state;
 mod tests;
 
 pub use accept::listen;
+pub use cipher::KeyError;
 pub use dial::{BACKOFF_MAX, Backoff, PeerInfo};
 pub use error::{HandshakeVerdict, LinkError};
 pub use frame::FrameLimits;
-pub use info::{ClusterInfo, info, listen_address};
+pub use info::{ClusterInfo, CredentialsError, info, listen_address};
 pub use link::Link;
 pub use purpose::Purpose;
-pub use secret::Secret;
+pub use secret::{Secret, SecretError};
 pub use state::{Cluster, MovedLink};
 
 pub use broker_config::CLUSTER_LISTENER;

@@ -1,7 +1,7 @@
 //! The cluster secret, and HMAC proofs of possession.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use protocol::crypto::{constant_time_eq, hmac_sha256};
 
@@ -20,6 +20,18 @@ impl fmt::Debug for Secret {
     }
 }
 
+/// Why the file of a secret is unusable.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    #[error("cannot read {setting} {file}: {error}")]
+    Unreadable { setting: &'static str, file: PathBuf, error: std::io::Error },
+    #[error(
+        "{setting} {file} must contain at least {SECRET_BYTES_MIN} bytes; generate one with: head -c 32 \
+         /dev/urandom | base64 > {file}"
+    )]
+    TooShort { setting: &'static str, file: PathBuf },
+}
+
 impl Secret {
     /// Ignores trailing whitespace, which editors add. Returns `None` if the secret is too short.
     pub fn new(bytes: &[u8]) -> Option<Secret> {
@@ -28,15 +40,13 @@ impl Secret {
     }
 
     /// Reads the secret from a file. The error is a message for the operator.
-    pub fn read(setting: &str, file: &Path) -> Result<Secret, String> {
-        let bytes = std::fs::read(file)
-            .map_err(|error| format!("cannot read {setting} {}: {error}", file.display()))?;
-        Secret::new(&bytes).ok_or_else(|| {
-            format!(
-                "{setting} {file} must contain at least {SECRET_BYTES_MIN} bytes; generate one with: head -c 32 /dev/urandom | base64 > {file}",
-                file = file.display()
-            )
-        })
+    pub fn read(setting: &'static str, file: &Path) -> Result<Secret, SecretError> {
+        let bytes = std::fs::read(file).map_err(|error| SecretError::Unreadable {
+            setting,
+            file: file.to_owned(),
+            error,
+        })?;
+        Secret::new(&bytes).ok_or_else(|| SecretError::TooShort { setting, file: file.to_owned() })
     }
 
     /// Compares the secret with `other` in constant time.

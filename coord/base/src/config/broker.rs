@@ -251,7 +251,7 @@ pub fn validate(
         definition
             .check_as(name, value)
             .and_then(|()| definition.check_supported_as(name, value))
-            .map_err(CoordError::InvalidRequest)?;
+            .map_err(|error| CoordError::InvalidRequest(error.to_string()))?;
     }
     Ok(())
 }

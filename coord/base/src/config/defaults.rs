@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::broker::topic_default;
-use super::definition::{ConfigDefinition, ConfigType, ServerSynonym};
+use super::definition::{ConfigDefinition, ConfigType, InvalidConfigValue, ServerSynonym};
 use super::resolve::ConfigSource;
 use super::topic::TOPIC_CONFIGS;
 
@@ -27,15 +27,35 @@ pub struct TopicDefaults {
 /// A config source and its properties.
 type Layer<'a> = (ConfigSource, &'a BTreeMap<String, String>);
 
+/// A broker property that cannot be the default of a topic config.
+#[derive(Debug, thiserror::Error)]
+pub enum DefaultsError {
+    #[error("{0} is not a broker-level default for a topic config")]
+    UnknownProperty(String),
+    #[error("{property} = {value}: {problem}")]
+    InvalidValue { property: &'static str, value: String, problem: DefaultProblem },
+}
+
+/// Why a value cannot be converted to the topic config's unit, or is invalid in it.
+#[derive(Debug, thiserror::Error)]
+pub enum DefaultProblem {
+    #[error("not an integer")]
+    NotInteger,
+    #[error("value is too large")]
+    Overflow,
+    #[error(transparent)]
+    Invalid(#[from] InvalidConfigValue),
+}
+
 impl TopicDefaults {
     /// Parses broker properties such as `log.retention.hours`. The finer unit takes precedence, as in Kafka.
     ///
     /// # Errors
     /// Fails for an unknown property or an invalid value. The message names the property and the allowed
     /// values.
-    pub fn from_properties(properties: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub fn from_properties(properties: &BTreeMap<String, String>) -> Result<Self, DefaultsError> {
         if let Some(name) = properties.keys().find(|name| topic_default(name).is_none()) {
-            return Err(format!("{name} is not a broker-level default for a topic config"));
+            return Err(DefaultsError::UnknownProperty(name.clone()));
         }
         Self::from_layers(&[(ConfigSource::StaticBroker, properties)])
     }
@@ -50,7 +70,7 @@ impl TopicDefaults {
         file: &BTreeMap<String, String>,
         cluster: &BTreeMap<String, String>,
         broker: &BTreeMap<String, String>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, DefaultsError> {
         Self::from_layers(&[
             (ConfigSource::DynamicBroker, broker),
             (ConfigSource::DynamicDefaultBroker, cluster),
@@ -59,14 +79,19 @@ impl TopicDefaults {
     }
 
     /// `layers` is in order of precedence, but a finer unit in any layer overrides a coarser one.
-    fn from_layers(layers: &[Layer<'_>]) -> Result<Self, String> {
+    fn from_layers(layers: &[Layer<'_>]) -> Result<Self, DefaultsError> {
         let mut by_config: BTreeMap<&'static str, Vec<ServerValue>> = BTreeMap::new();
         for definition in TOPIC_CONFIGS {
             for synonym in definition.synonyms {
                 for (source, properties) in layers {
                     let Some(raw_value) = properties.get(synonym.name) else { continue };
-                    let value = server_value(definition, synonym, *source, raw_value)
-                        .map_err(|problem| format!("{} = {raw_value}: {problem}", synonym.name))?;
+                    let value = server_value(definition, synonym, *source, raw_value).map_err(|problem| {
+                        DefaultsError::InvalidValue {
+                            property: synonym.name,
+                            value: raw_value.clone(),
+                            problem,
+                        }
+                    })?;
                     by_config.entry(definition.name).or_default().push(value);
                 }
             }
@@ -101,7 +126,7 @@ fn server_value(
     synonym: &ServerSynonym,
     source: ConfigSource,
     raw_value: &str,
-) -> Result<ServerValue, String> {
+) -> Result<ServerValue, DefaultProblem> {
     let value = convert_unit(definition, synonym, raw_value)?;
     definition.check(&value)?;
     definition.check_supported(&value)?;
@@ -113,14 +138,14 @@ fn convert_unit(
     definition: &ConfigDefinition,
     synonym: &ServerSynonym,
     raw_value: &str,
-) -> Result<String, String> {
+) -> Result<String, DefaultProblem> {
     if synonym.factor == 1 || definition.kind != ConfigType::Long {
         return Ok(raw_value.to_owned());
     }
-    let number: i64 = raw_value.trim().parse().map_err(|_| "not an integer".to_owned())?;
+    let number: i64 = raw_value.trim().parse().map_err(|_| DefaultProblem::NotInteger)?;
     // A negative number means "no limit" in every unit.
     let value = if number < 0 { Some(-1) } else { number.checked_mul(synonym.factor) };
-    value.map(|value| value.to_string()).ok_or_else(|| "value is too large".to_owned())
+    value.map(|value| value.to_string()).ok_or(DefaultProblem::Overflow)
 }
 
 #[cfg(test)]
@@ -131,7 +156,7 @@ mod tests {
         properties.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
     }
 
-    fn read(properties: &[(&str, &str)]) -> Result<TopicDefaults, String> {
+    fn read(properties: &[(&str, &str)]) -> Result<TopicDefaults, DefaultsError> {
         TopicDefaults::from_properties(&map(properties))
     }
 
@@ -178,7 +203,7 @@ mod tests {
             ("log.cleanup.policy", "shred"),
             ("log.nonsense", "1"),
         ] {
-            assert!(read(&[(name, value)]).unwrap_err().starts_with(name));
+            assert!(read(&[(name, value)]).unwrap_err().to_string().starts_with(name));
         }
     }
 }

@@ -130,7 +130,44 @@ pub struct ConfigDefinition {
 }
 
 /// The invalid part of a value, and the reason.
-type InvalidValue<'v> = (&'v str, String);
+type InvalidValue<'v> = (&'v str, ValueProblem);
+
+/// A value that a config does not accept. For a list, `value` may be a single element.
+#[derive(Debug, thiserror::Error)]
+#[error("Invalid value {value} for configuration {name}: {problem}")]
+pub struct InvalidConfigValue {
+    pub name: String,
+    pub value: String,
+    pub problem: ValueProblem,
+}
+
+/// Why a value is invalid, in Kafka's wording.
+#[derive(Debug, thiserror::Error)]
+pub enum ValueProblem {
+    #[error("Expected value to be either true or false")]
+    NotBoolean,
+    #[error("Not a number of type {}", .0.name())]
+    NotNumber(ConfigType),
+    #[error("String must be one of: {}", .0.join(", "))]
+    NotOneOf(&'static [&'static str]),
+    #[error("Value must be at least {0}")]
+    BelowMinimum(i64),
+    #[error("Value must be no more than {0}")]
+    AboveMaximum(i64),
+    #[error("Value must be at least {0}")]
+    FractionBelowMinimum(f64),
+    #[error("Value must be no more than {0}")]
+    FractionAboveMaximum(f64),
+    #[error("Value must be between {low} and {high} or equal to -1")]
+    LevelOutOfRange { low: i64, high: i64 },
+    #[error(
+        "Must be the literal '*' or a list of replicas in the following format: \
+         [partitionId]:[brokerId],[partitionId]:[brokerId],..."
+    )]
+    NotReplicaList,
+    #[error("{0}")]
+    Unsupported(&'static str),
+}
 
 impl ConfigDefinition {
     /// The default in the unit of `synonym`: `168` for `log.retention.hours`.
@@ -142,16 +179,18 @@ impl ConfigDefinition {
     }
 
     /// Checks the type and range of a value. The error message matches Kafka's `ConfigException`.
-    pub fn check(&self, value: &str) -> Result<(), String> {
+    pub fn check(&self, value: &str) -> Result<(), InvalidConfigValue> {
         self.check_as(self.name, value)
     }
 
     /// Like [`ConfigDefinition::check`], for a value that was given under another name, such as the broker's
     /// default of a topic config.
-    pub fn check_as(&self, name: &str, value: &str) -> Result<(), String> {
-        let problem = self.check_value(value);
-        problem
-            .map_err(|(value, problem)| format!("Invalid value {value} for configuration {name}: {problem}"))
+    pub fn check_as(&self, name: &str, value: &str) -> Result<(), InvalidConfigValue> {
+        self.check_value(value).map_err(|(value, problem)| InvalidConfigValue {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            problem,
+        })
     }
 
     fn check_value<'v>(&self, value: &'v str) -> Result<(), InvalidValue<'v>> {
@@ -161,7 +200,7 @@ impl ConfigDefinition {
                 if trimmed.eq_ignore_ascii_case("true") || trimmed.eq_ignore_ascii_case("false") {
                     Ok(())
                 } else {
-                    Err((value, "Expected value to be either true or false".to_owned()))
+                    Err((value, ValueProblem::NotBoolean))
                 }
             }
             ConfigType::Short => match trimmed.parse::<i16>() {
@@ -182,7 +221,7 @@ impl ConfigDefinition {
             },
             ConfigType::String => match self.validator {
                 Validator::OneOf(allowed) if !allowed.contains(&trimmed) => {
-                    Err((value, format!("String must be one of: {}", allowed.join(", "))))
+                    Err((value, ValueProblem::NotOneOf(allowed)))
                 }
                 _ => Ok(()),
             },
@@ -191,12 +230,12 @@ impl ConfigDefinition {
     }
 
     /// Checks that this broker supports an otherwise valid value. The error message suggests an alternative.
-    pub fn check_supported(&self, value: &str) -> Result<(), String> {
+    pub fn check_supported(&self, value: &str) -> Result<(), InvalidConfigValue> {
         self.check_supported_as(self.name, value)
     }
 
     /// Like [`ConfigDefinition::check_supported`], for a value that was given under another name.
-    pub fn check_supported_as(&self, name: &str, value: &str) -> Result<(), String> {
+    pub fn check_supported_as(&self, name: &str, value: &str) -> Result<(), InvalidConfigValue> {
         match self.support {
             Support::Full | Support::Satisfied(_) => Ok(()),
             Support::Only(values, reason) => {
@@ -204,7 +243,8 @@ impl ConfigDefinition {
                 if normalized == self.default || values.contains(&normalized.as_str()) {
                     Ok(())
                 } else {
-                    Err(format!("Invalid value {value} for configuration {name}: {reason}"))
+                    let problem = ValueProblem::Unsupported(reason);
+                    Err(InvalidConfigValue { name: name.to_owned(), value: value.to_owned(), problem })
                 }
             }
         }
@@ -223,13 +263,11 @@ impl ConfigDefinition {
     fn check_number<'v>(&self, value: &'v str, number: i64) -> Result<(), InvalidValue<'v>> {
         match self.validator {
             Validator::AtLeast(low) | Validator::Between(low, _) if number < low => {
-                Err((value, format!("Value must be at least {low}")))
+                Err((value, ValueProblem::BelowMinimum(low)))
             }
-            Validator::Between(_, high) if number > high => {
-                Err((value, format!("Value must be no more than {high}")))
-            }
+            Validator::Between(_, high) if number > high => Err((value, ValueProblem::AboveMaximum(high))),
             Validator::Level(low, high) if number != -1 && !(low..=high).contains(&number) => {
-                Err((value, format!("Value must be between {low} and {high} or equal to -1")))
+                Err((value, ValueProblem::LevelOutOfRange { low, high }))
             }
             _ => Ok(()),
         }
@@ -239,10 +277,10 @@ impl ConfigDefinition {
         match self.validator {
             _ if number.is_nan() => Err(self.not_a_number(value)),
             Validator::Fraction(low, _) if number < low => {
-                Err((value, format!("Value must be at least {low}")))
+                Err((value, ValueProblem::FractionBelowMinimum(low)))
             }
             Validator::Fraction(_, high) if number > high => {
-                Err((value, format!("Value must be no more than {high}")))
+                Err((value, ValueProblem::FractionAboveMaximum(high)))
             }
             _ => Ok(()),
         }
@@ -252,7 +290,7 @@ impl ConfigDefinition {
         match self.validator {
             Validator::ListOf(allowed) => {
                 match list_elements(value).find(|element| !allowed.contains(element)) {
-                    Some(bad) => Err((bad, format!("String must be one of: {}", allowed.join(", ")))),
+                    Some(bad) => Err((bad, ValueProblem::NotOneOf(allowed))),
                     None => Ok(()),
                 }
             }
@@ -265,9 +303,7 @@ impl ConfigDefinition {
                 if value == "*" || list_elements(value).all(is_pair) {
                     Ok(())
                 } else {
-                    let problem = "Must be the literal '*' or a list of replicas in the following format: \
-                                   [partitionId]:[brokerId],[partitionId]:[brokerId],...";
-                    Err((value, problem.to_owned()))
+                    Err((value, ValueProblem::NotReplicaList))
                 }
             }
             _ => Ok(()),
@@ -275,7 +311,7 @@ impl ConfigDefinition {
     }
 
     fn not_a_number<'v>(&self, value: &'v str) -> InvalidValue<'v> {
-        (value, format!("Not a number of type {}", self.kind.name()))
+        (value, ValueProblem::NotNumber(self.kind))
     }
 }
 
@@ -295,7 +331,7 @@ pub(super) fn check_each(
         definition
             .check(value)
             .and_then(|()| definition.check_supported(value))
-            .map_err(CoordError::InvalidConfig)?;
+            .map_err(|error| CoordError::InvalidConfig(error.to_string()))?;
     }
     Ok(())
 }

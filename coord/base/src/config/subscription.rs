@@ -65,7 +65,7 @@ impl Subscription {
                     "The value of {name} is longer than {VALUE_BYTES_MAX} bytes"
                 )));
             }
-            definition.check(value).map_err(CoordError::InvalidConfig)?;
+            definition.check(value).map_err(|error| CoordError::InvalidConfig(error.to_string()))?;
         }
         let value = |name| configs.get(name).map_or("", |value| value.trim());
         let interval_ms = value(INTERVAL_MS).parse().unwrap_or(DEFAULT_INTERVAL_MS);
@@ -101,7 +101,7 @@ fn parse_patterns(list: &str) -> Result<Vec<(Selector, NamePattern)>, CoordError
         by_name.insert(name, (selector, pattern.trim()));
     }
     let compile = |(selector, pattern)| {
-        Ok((selector, NamePattern::compile(pattern).map_err(|reason| illegal(pattern, &reason))?))
+        Ok((selector, NamePattern::compile(pattern).map_err(|reason| illegal(pattern, &reason.to_string()))?))
     };
     by_name.into_values().map(compile).collect()
 }

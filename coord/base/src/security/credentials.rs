@@ -32,24 +32,24 @@ impl fmt::Display for UserLine {
     }
 }
 
+/// An invalid line of a users file, counted from 1. Its content may be a password, and is omitted.
+#[derive(Debug, thiserror::Error)]
+#[error("line {line} is not a valid credential; generate one with `brokerctl user hash`")]
+pub struct InvalidUserLine {
+    pub line: usize,
+}
+
 impl UserLine {
     /// Parses a users file, skipping empty lines and lines that start with `#`.
     ///
     /// # Errors
     /// A line is invalid. The message has the line number but none of the line's content.
-    pub fn parse_all(text: &str) -> Result<Vec<UserLine>, String> {
+    pub fn parse_all(text: &str) -> Result<Vec<UserLine>, InvalidUserLine> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let lines = text.lines().map(str::trim).enumerate();
         lines
             .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-            .map(|(index, line)| {
-                Self::parse(line).ok_or_else(|| {
-                    format!(
-                        "line {} is not a valid credential; generate one with `brokerctl user hash`",
-                        index + 1
-                    )
-                })
-            })
+            .map(|(index, line)| Self::parse(line).ok_or(InvalidUserLine { line: index + 1 }))
             .collect()
     }
 
@@ -150,7 +150,7 @@ mod tests {
         let text = format!("\u{feff}# users\r\n{}\r\n\r\n  {}  \r\n", users[0], users[1]);
         assert_eq!(UserLine::parse_all(&text).unwrap(), users);
         for invalid in ["alice secret", &users[0].to_string().replace("4096", "1")] {
-            let error = UserLine::parse_all(&format!("\n{invalid}")).unwrap_err();
+            let error = UserLine::parse_all(&format!("\n{invalid}")).unwrap_err().to_string();
             assert!(error.starts_with("line 2 ") && !error.contains("secret"), "{error}");
         }
     }

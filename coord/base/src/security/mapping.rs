@@ -24,24 +24,33 @@ enum Case {
     Upper,
 }
 
+/// Why a list of rules cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+pub enum MappingError {
+    #[error("rules are longer than {RULES_BYTES_MAX} bytes")]
+    TooLong,
+    #[error(
+        "invalid rule {0:?}: expected DEFAULT, or RULE:pattern/replacement/ optionally followed by L or U"
+    )]
+    InvalidRule(String),
+    #[error(transparent)]
+    InvalidPattern(#[from] regex::Error),
+}
+
 impl SubjectMapping {
     /// Parses a list of rules. An empty list is equivalent to `DEFAULT`.
     ///
     /// # Errors
     /// The text is too long or has an invalid rule, which the message quotes.
-    pub fn parse(text: &str) -> Result<SubjectMapping, String> {
+    pub fn parse(text: &str) -> Result<SubjectMapping, MappingError> {
         if text.len() > RULES_BYTES_MAX {
-            return Err(format!("rules are longer than {RULES_BYTES_MAX} bytes"));
+            return Err(MappingError::TooLong);
         }
         let mut rules = Vec::new();
         let separators: &[char] = &[',', ' ', '\t', '\r', '\n'];
         let mut rest = text.trim_start_matches(separators);
         while !rest.is_empty() {
-            let invalid = || {
-                format!(
-                    "invalid rule {rest:?}: expected DEFAULT, or RULE:pattern/replacement/ optionally followed by L or U"
-                )
-            };
+            let invalid = || MappingError::InvalidRule(rest.to_owned());
             if let Some(after) = rest.strip_prefix("DEFAULT") {
                 rules.push(Rule::Default);
                 rest = after.trim_start_matches(separators);
@@ -58,7 +67,7 @@ impl SubjectMapping {
             if !after.is_empty() && !after.starts_with(separators) {
                 return Err(invalid());
             }
-            let pattern = Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(|error| error.to_string())?;
+            let pattern = Regex::new(&format!(r"\A(?:{pattern})\z"))?;
             let replacement = translate_replacement(replacement, pattern.captures_len());
             rules.push(Rule::Replace { pattern, replacement, case });
             rest = after.trim_start_matches(separators);

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use ahash::AHashMap;
 use coord_base::config::group::GroupConfig;
-use coord_base::pattern::NamePattern;
+use coord_base::pattern::{NamePattern, PatternError};
 use coord_base::security::{AccessRights, Operation, ResourceType};
 use protocol::ErrorCode;
 use storage::clock::WallClockMs;
@@ -357,7 +357,7 @@ pub(super) fn preferred_assignor(env: &Environment<'_>, group: &ConsumerGroup) -
     best.1
 }
 
-fn invalid_regex(regex: &str, reason: &str) -> GroupError {
+fn invalid_regex(regex: &str, reason: &PatternError) -> GroupError {
     let message = format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {reason}.");
     GroupError::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message)
 }

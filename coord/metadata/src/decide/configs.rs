@@ -17,7 +17,7 @@ use coord_base::types::BrokerId;
 use storage::data_dir::FormatVersion;
 
 use super::{Decision, requires_format_2};
-use crate::cordon;
+use crate::cordon::{self, CordonError};
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
@@ -152,9 +152,9 @@ fn alter_one(
             check_broker(image, name)?;
             let configs = apply_edit(kind, image.resource_configs(kind, name), &resource.edit)?;
             broker::validate(&configs, &|config| rules.read_only.contains(config))?;
-            check_cordoned(image, name, &configs).map_err(CoordError::InvalidRequest)?;
-            coord_base::config::group::check_defaults(&configs, &rules.group)
-                .map_err(CoordError::InvalidRequest)?;
+            check_cordoned(image, name, &configs)
+                .map_err(|error| CoordError::InvalidRequest(error.to_string()))?;
+            coord_base::config::group::check_defaults(&configs, &rules.group)?;
             check_format(image, kind, &configs)?;
             Ok(resource_changes(image, kind, name, &configs))
         }
@@ -243,14 +243,14 @@ fn check_cordoned(
     image: &MetadataImage,
     name: &str,
     configs: &BTreeMap<String, String>,
-) -> Result<(), String> {
+) -> Result<(), CordonError> {
     let current = image.resource_configs(ConfigResourceType::Broker, name).get(CORDONED_LOG_DIRS);
     let Some(value) = configs.get(CORDONED_LOG_DIRS).filter(|value| current != Some(*value)) else {
         return Ok(());
     };
     match name.parse().ok().and_then(|id| image.broker(BrokerId(id))) {
         Some(broker) => cordon::validate(value, &broker.log_dirs.paths),
-        None => Err(format!("{CORDONED_LOG_DIRS} cannot be set for all brokers: specify a broker id")),
+        None => Err(CordonError::ClusterWide),
     }
 }
 

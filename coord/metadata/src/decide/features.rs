@@ -134,45 +134,64 @@ pub fn update_features(
     Ok(Decision { records, reply: () })
 }
 
+/// Why a feature cannot be set to a level.
+#[derive(Debug, thiserror::Error)]
+enum UpdateError {
+    #[error("The controller does not support the given upgrade type.")]
+    UnknownUpgradeType,
+    #[error("A feature version cannot be less than 0.")]
+    NegativeLevel,
+    #[error("Local controller {controller} does not support this feature.")]
+    UnknownFeature { controller: BrokerId },
+    #[error("Local controller {controller} only supports versions {min}-{max}")]
+    UnsupportedLevel { controller: BrokerId, min: i16, max: i16 },
+    #[error("{}", requires_format_2("This level"))]
+    RequiresFormat2,
+    #[error("The format version cannot be downgraded.")]
+    FormatDowngrade,
+    #[error(
+        "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
+         unsafe downgrade."
+    )]
+    ImplicitDowngrade,
+    #[error("Can't downgrade to a newer version.")]
+    DowngradeToNewer,
+}
+
 fn check(
     update: &FeatureUpdate,
     current: i16,
     format: FormatVersion,
     controller: BrokerId,
-) -> Result<(), String> {
+) -> Result<(), UpdateError> {
     if let UpgradeType::Unknown(_) = update.upgrade_type {
-        return Err("The controller does not support the given upgrade type.".to_owned());
+        return Err(UpdateError::UnknownUpgradeType);
     }
     if update.level < 0 {
-        return Err("A feature version cannot be less than 0.".to_owned());
+        return Err(UpdateError::NegativeLevel);
     }
     let feature = FEATURES
         .iter()
         .find(|feature| feature.name == update.name)
-        .ok_or_else(|| format!("Local controller {controller} does not support this feature."))?;
+        .ok_or(UpdateError::UnknownFeature { controller })?;
     if !(feature.min_level..=feature.max_level).contains(&update.level) {
-        return Err(format!(
-            "Local controller {controller} only supports versions {}-{}",
-            feature.min_level, feature.max_level
-        ));
+        return Err(UpdateError::UnsupportedLevel {
+            controller,
+            min: feature.min_level,
+            max: feature.max_level,
+        });
     }
     if update.name != FORMAT_VERSION
         && update.level > feature.max_level_in_format_1
         && format < FormatVersion::V2
     {
-        return Err(requires_format_2("This level"));
+        return Err(UpdateError::RequiresFormat2);
     }
     match update.upgrade_type {
-        _ if update.name == FORMAT_VERSION && update.level < current => {
-            Err("The format version cannot be downgraded.".to_owned())
-        }
-        UpgradeType::Upgrade if update.level < current => {
-            let text = "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
-                        unsafe downgrade.";
-            Err(text.to_owned())
-        }
+        _ if update.name == FORMAT_VERSION && update.level < current => Err(UpdateError::FormatDowngrade),
+        UpgradeType::Upgrade if update.level < current => Err(UpdateError::ImplicitDowngrade),
         UpgradeType::SafeDowngrade | UpgradeType::UnsafeDowngrade if update.level > current => {
-            Err("Can't downgrade to a newer version.".to_owned())
+            Err(UpdateError::DowngradeToNewer)
         }
         _ => Ok(()),
     }
@@ -183,7 +202,7 @@ mod tests {
     use super::*;
 
     /// The number of records that these upgrades write in a cluster of format version 1.
-    fn upgrade(levels: &[(&str, i16)]) -> Result<usize, String> {
+    fn upgrade(levels: &[(&str, i16)]) -> Result<usize, CoordError> {
         let update = |&(name, level): &(&str, i16)| FeatureUpdate {
             name: name.to_owned(),
             level,
@@ -191,13 +210,16 @@ mod tests {
         };
         let updates: Vec<_> = levels.iter().map(update).collect();
         let decision = update_features(&MetadataImage::new(), &updates, BrokerId(1), false);
-        decision.map(|decision| decision.records.len()).map_err(|error| error.to_string())
+        decision.map(|decision| decision.records.len())
     }
 
     #[test]
     fn levels_that_older_releases_lack_require_format_version_2() {
         for level in [("share.version", 1), ("streams.version", 1), (SECURITY_VERSION, 2)] {
-            assert!(upgrade(&[level]).unwrap_err().contains("brokerctl cluster finalize"), "{level:?}");
+            assert!(
+                upgrade(&[level]).unwrap_err().to_string().contains("brokerctl cluster finalize"),
+                "{level:?}"
+            );
             assert_eq!(upgrade(&[level, (FORMAT_VERSION, 2)]), Ok(2));
             assert!(upgrade(&[(FORMAT_VERSION, 2), level, (FORMAT_VERSION, 1)]).is_err());
         }
@@ -207,6 +229,11 @@ mod tests {
     #[test]
     fn fixed_levels_are_accepted_but_not_stored() {
         assert_eq!(upgrade(&[("metadata.version", 33), ("kraft.version", 1)]), Ok(0));
-        assert!(upgrade(&[("metadata.version", 34)]).unwrap_err().contains("only supports versions 33-33"));
+        assert!(
+            upgrade(&[("metadata.version", 34)])
+                .unwrap_err()
+                .to_string()
+                .contains("only supports versions 33-33")
+        );
     }
 }

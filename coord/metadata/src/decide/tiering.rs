@@ -79,29 +79,29 @@ pub(super) fn check_configs(
             .into_iter()
             // A topic that `remote_tier_all_topics` has tiered may have such limits already.
             .filter(|unit| !was_tiered || check_limits(current, *unit).is_ok())
-            .try_for_each(|unit| check_limits(requested, unit))
-            .map_err(CoordError::InvalidConfig);
+            .try_for_each(|unit| check_limits(requested, unit));
     };
     Err(CoordError::InvalidConfig(problem.to_owned()))
 }
 
 /// A default of `local.retention.*` may exceed the topic's retention: the smaller limit applies.
-fn check_limits(configs: &Configs, (unit, default_total): (&str, i64)) -> Result<(), String> {
+fn check_limits(configs: &Configs, (unit, default_total): (&str, i64)) -> Result<(), CoordError> {
     let number = |name: &str| configs.get(&format!("{name}.{unit}"))?.trim().parse::<i64>().ok();
     let limit = |value: i64| if value < 0 { i64::MAX } else { value };
     let total = limit(number("retention").unwrap_or(default_total));
     let local = number("local.retention").filter(|local| *local != -2).map_or(total, limit);
-    if local > total {
-        Err(format!("local.retention.{unit} must not exceed retention.{unit}, which is {total}."))
+    let message = if local > total {
+        format!("local.retention.{unit} must not exceed retention.{unit}, which is {total}.")
     } else if is_true(configs, "remote.log.copy.disable") && local != total {
-        Err(format!(
+        format!(
             "With remote.log.copy.disable=true, local.retention.{unit} must be -2 or equal to retention.{unit}."
-        ))
+        )
     } else if number("remote.copy.lag").is_some_and(|lag| lag > local) {
-        Err(format!("remote.copy.lag.{unit} must not exceed local.retention.{unit}."))
+        format!("remote.copy.lag.{unit} must not exceed local.retention.{unit}.")
     } else {
-        Ok(())
-    }
+        return Ok(());
+    };
+    Err(CoordError::InvalidConfig(message))
 }
 
 /// Enables tiering on the topics that do not configure it. It is set per topic rather than as a default,

@@ -9,6 +9,10 @@ use super::controller::Controller;
 use super::disk::{Batch, LogContent};
 use super::world::Node;
 
+/// The description of a violated invariant.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Violation(pub(super) String);
+
 /// Every batch that any replica has exposed as committed, and the leader of every epoch.
 #[derive(Debug, Default)]
 pub(super) struct Oracle {
@@ -31,9 +35,12 @@ impl Oracle {
         &mut self,
         content: &LogContent,
         high_watermark: Offset,
-    ) -> Result<(), String> {
+    ) -> Result<(), Violation> {
         if high_watermark > content.end() {
-            return Err(format!("high watermark {high_watermark} is beyond the end {}", content.end()));
+            return Err(Violation(format!(
+                "high watermark {high_watermark} is beyond the end {}",
+                content.end()
+            )));
         }
         let visible = content.batches.iter().filter(|batch| batch.span.end_offset <= high_watermark);
         for batch in visible {
@@ -45,7 +52,11 @@ impl Oracle {
                 self.committed.binary_search_by_key(&batch.span.base_offset, |known| known.span.base_offset);
             match known {
                 Ok(index) if self.committed[index] == *batch => {}
-                _ => return Err(format!("{batch:?} is visible where a different batch was committed")),
+                _ => {
+                    return Err(Violation(format!(
+                        "{batch:?} is visible where a different batch was committed"
+                    )));
+                }
             }
         }
         Ok(())
@@ -57,17 +68,17 @@ impl Oracle {
         epoch: LeaderEpoch,
         id: BrokerId,
         broker_epoch: i64,
-    ) -> Result<(), String> {
+    ) -> Result<(), Violation> {
         let leader = *self.leaders.entry(epoch).or_insert((id, broker_epoch));
         if leader == (id, broker_epoch) {
             Ok(())
         } else {
-            Err(format!("epoch {epoch} has two leaders: {leader:?} and {id}"))
+            Err(Violation(format!("epoch {epoch} has two leaders: {leader:?} and {id}")))
         }
     }
 
     /// Checks that every electable replica has every committed record on disk.
-    pub(super) fn check_candidates(&self, controller: &Controller, nodes: &[Node]) -> Result<(), String> {
+    pub(super) fn check_candidates(&self, controller: &Controller, nodes: &[Node]) -> Result<(), Violation> {
         let partition = &controller.partition;
         for id in partition.in_sync_replicas.iter().chain(&partition.eligible_leader_replicas) {
             let node = &nodes[id.0 as usize];
@@ -76,7 +87,7 @@ impl Oracle {
                 continue;
             }
             self.check_complete(&node.disk.durable)
-                .map_err(|missing| format!("candidate {id} lacks {missing:?}"))?;
+                .map_err(|missing| Violation(format!("candidate {id} lacks {missing:?}")))?;
         }
         Ok(())
     }
@@ -93,19 +104,20 @@ impl Oracle {
 
     /// Checks that, once faults have ended, every replica is in sync and has the whole log and the final high
     /// watermark.
-    pub(super) fn check_settled(&self, controller: &Controller, nodes: &[Node]) -> Result<(), String> {
+    pub(super) fn check_settled(&self, controller: &Controller, nodes: &[Node]) -> Result<(), Violation> {
         if controller.partition.in_sync_replicas.len() != nodes.len() {
-            return Err(format!("not all are in sync in the end: {:?}", controller.partition));
+            return Err(Violation(format!("not all are in sync in the end: {:?}", controller.partition)));
         }
         for node in nodes {
-            let replica = node.replica.as_ref().ok_or("a node is down in the end")?;
+            let replica =
+                node.replica.as_ref().ok_or_else(|| Violation("a node is down in the end".into()))?;
             let ends = (replica.log().end(), replica.log().durable_end(), replica.high_watermark());
             let end = self.committed_end();
             if ends != (end, end, end) {
-                return Err(format!("node {} ends at {ends:?}, committed is {end}", node.id));
+                return Err(Violation(format!("node {} ends at {ends:?}, committed is {end}", node.id)));
             }
             self.check_complete(&node.disk.durable)
-                .map_err(|missing| format!("node {} lacks {missing:?}", node.id))?;
+                .map_err(|missing| Violation(format!("node {} lacks {missing:?}", node.id)))?;
         }
         Ok(())
     }

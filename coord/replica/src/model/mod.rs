@@ -41,7 +41,7 @@ fn no_schedule_breaks_an_invariant_and_everything_settles_once_faults_end() {
             Ok(counts) => {
                 counts.into_iter().for_each(|(event, count)| *totals.entry(event).or_insert(0) += count)
             }
-            Err(problem) => fail(seed, Planted::default(), &problem),
+            Err(violation) => fail(seed, Planted::default(), &violation.0),
         }
     }
     // A run in which nothing happens proves nothing.

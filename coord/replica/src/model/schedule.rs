@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use coord_base::types::BrokerId;
 use storage::planted::Planted;
 
+use super::invariants::Violation;
 use super::world::{CheckResult, World};
 
 const STEPS: u64 = 500;
@@ -31,7 +32,7 @@ impl Random {
     }
 }
 
-pub(super) type Outcome = Result<BTreeMap<&'static str, u64>, String>;
+pub(super) type Outcome = Result<BTreeMap<&'static str, u64>, Violation>;
 
 /// Runs one seed. Returns the event counts or the first violated invariant, and the trace if `with_trace` is
 /// set.

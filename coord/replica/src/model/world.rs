@@ -14,7 +14,7 @@ use super::super::{
 };
 use super::controller::Controller;
 use super::disk::{Batch, Disk};
-use super::invariants::Oracle;
+use super::invariants::{Oracle, Violation};
 
 pub(super) struct Node {
     pub(super) id: BrokerId,
@@ -69,7 +69,7 @@ pub(super) struct World {
     planted: Planted,
 }
 
-pub(super) type CheckResult = Result<(), String>;
+pub(super) type CheckResult = Result<(), Violation>;
 
 impl World {
     pub(super) fn new(nodes: i32, min_insync_replicas: usize, planted: Planted) -> Self {
@@ -280,7 +280,7 @@ impl World {
                 self.nodes[node].replica.as_mut().expect("up").on_truncated(common_end);
                 return self.on_append(from, to, append, batches);
             }
-            AppendOutcome::Corrupt(problem) => return Err(format!("node {to}: {problem}")),
+            AppendOutcome::Corrupt(problem) => return Err(Violation(format!("node {to}: {problem}"))),
             AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset } => {
                 self.count("truncations", u64::from(truncate_to.is_some() || restart_at.is_some()));
                 let disk = &mut self.nodes[node].disk;

@@ -11,6 +11,7 @@ use protocol::crypto::{constant_time_eq, sha1};
 use rustls::pki_types::PrivateKeyDer;
 use x509_parser::asn1_rs::FromDer;
 
+use super::ReadError;
 use super::store::{Purpose, Store};
 use crate::der::split_sequence;
 
@@ -28,26 +29,23 @@ struct Entry<'a> {
     certificates: Vec<&'a [u8]>,
 }
 
-pub(super) fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) -> Result<Store, String> {
-    let (body, stored) = bytes.split_last_chunk::<DIGEST_BYTES>().ok_or("the JKS file is truncated")?;
+pub(super) fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) -> Result<Store, ReadError> {
+    let (body, stored) = bytes.split_last_chunk::<DIGEST_BYTES>().ok_or(ReadError::JksTruncated)?;
     match (password, purpose) {
         _ if constant_time_eq(&sha1(&[&utf_16(password), DIGEST_SALT, body]), stored) => {}
         // As in the JDK, a truststore without a password is not verified.
         (None, Purpose::Trust) => {}
-        (None, _) => return Err("the JKS file needs a password; set ssl.keystore.password".to_owned()),
-        (Some(_), _) => return Err("the store password is wrong, or the JKS file is corrupt".to_owned()),
+        (None, _) => return Err(ReadError::JksPasswordMissing),
+        (Some(_), _) => return Err(ReadError::JksPasswordWrong),
     }
-    let mut entries = Reader(body).entries().ok_or("the JKS file is corrupt")?;
+    let mut entries = Reader(body).entries().ok_or(ReadError::JksCorrupt)?;
     entries.sort_by_key(|entry| entry.alias);
     let mut store = Store::default();
     for Entry { alias, encrypted_key, mut certificates } in entries {
         match (purpose, encrypted_key) {
             (Purpose::Identity(key_password), Some(encrypted)) => {
                 let key = decrypt_key(encrypted, &utf_16(key_password)).ok_or_else(|| {
-                    format!(
-                        "cannot decrypt the key {:?}; check ssl.key.password",
-                        String::from_utf8_lossy(alias)
-                    )
+                    ReadError::JksKeyPasswordWrong { alias: String::from_utf8_lossy(alias).into_owned() }
                 })?;
                 store.keys.push(PrivateKeyDer::Pkcs8(key.into()));
             }
@@ -128,8 +126,14 @@ mod tests {
         let store = open("storepass", "keypass").unwrap();
         assert_eq!((store.keys.len(), store.certificates.len()), (1, 1));
         assert!(rustls::crypto::aws_lc_rs::sign::any_supported_type(&store.keys[0]).is_ok());
-        assert!(open("keypass", "keypass").err().unwrap().contains("store password is wrong"));
-        assert!(open("storepass", "storepass").err().unwrap().contains("cannot decrypt the key \"broker\""));
+        assert!(open("keypass", "keypass").err().unwrap().to_string().contains("store password is wrong"));
+        assert!(
+            open("storepass", "storepass")
+                .err()
+                .unwrap()
+                .to_string()
+                .contains("cannot decrypt the key \"broker\"")
+        );
     }
 
     #[test]
@@ -137,14 +141,11 @@ mod tests {
         let header = b"\xfe\xed\xfe\xed\0\0\0\x02\0\0\0\x01";
         let key_entry = b"\0\0\0\x01\0\x01a\0\0\0\0\0\0\0\0\0\0\0\x01k\0\0\0\x01\0\x05X.509\0\0\0\x01c";
         let valid = [&header[..], key_entry, &[0; DIGEST_BYTES]].concat();
-        assert_eq!(parse(&valid, None, Purpose::Trust).map(|store| store.certificates.len()), Ok(1));
+        assert_eq!(parse(&valid, None, Purpose::Trust).unwrap().certificates.len(), 1);
         for length_at in [8, 16, 27, 32, 36, 43] {
             let mut corrupt = valid.clone();
             corrupt[length_at] = 0xff;
-            assert_eq!(
-                parse(&corrupt, None, Purpose::Trust).err().as_deref(),
-                Some("the JKS file is corrupt")
-            );
+            assert!(matches!(parse(&corrupt, None, Purpose::Trust), Err(ReadError::JksCorrupt)));
         }
     }
 

@@ -5,6 +5,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use super::StoreError;
 use super::store::{Purpose, Source, Store};
 
 /// The locations of an endpoint's own certificate and key.
@@ -22,12 +23,12 @@ pub struct Keystore<'a> {
 impl Keystore<'_> {
     /// The first usable key with its chain. Of several keys, those of valid end-entity certificates come
     /// first.
-    pub fn load(&self, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
+    pub fn load(&self, provider: &CryptoProvider) -> Result<CertifiedKey, StoreError> {
         let with_keys = Purpose::Identity(self.key_password.or(self.password));
         let purpose = if self.key.is_some() { Purpose::Trust } else { with_keys };
         let mut store = Store::read(self.certificates, self.password, purpose)?;
         if store.certificates.is_empty() {
-            return Err(format!("{} contains no certificate", self.certificates));
+            return Err(StoreError::NoCertificate { store: self.certificates.to_string() });
         }
         if let Some(key) = self.key {
             store.keys = Store::read(key, self.password, with_keys)?.keys;
@@ -38,18 +39,20 @@ impl Keystore<'_> {
             .iter()
             .map(|der| X509Certificate::from_der(der).map(|(_, cert)| cert))
             .collect();
-        let parsed =
-            parsed.map_err(|error| format!("{}: invalid certificate: {error}", self.certificates))?;
-        let (mut candidates, mut problem) = (Vec::new(), format!("{key_source} contains no private key"));
+        let parsed = parsed.map_err(|error| StoreError::InvalidCertificate {
+            store: self.certificates.to_string(),
+            error,
+        })?;
+        let (mut candidates, mut problem) = (Vec::new(), StoreError::NoKey { store: key_source.to_string() });
         for key in store.keys {
             let Ok(key) = provider.key_provider.load_private_key(key) else {
-                problem = format!(
-                    "{key_source}: the key is not RSA with 2048 to 8192 bits, ECDSA or Ed25519; generate a new one, for example with keytool -genkeypair -keyalg RSA"
-                );
+                problem = StoreError::UnsupportedKey { store: key_source.to_string() };
                 continue;
             };
-            problem =
-                format!("the key in {key_source} does not belong to a certificate in {}", self.certificates);
+            problem = StoreError::KeyMismatch {
+                key_store: key_source.to_string(),
+                store: self.certificates.to_string(),
+            };
             let public = key.public_key();
             let leaves = parsed.iter().filter(|cert| public.as_deref() == Some(cert.public_key().raw));
             candidates.extend(leaves.map(|leaf| (leaf, key.clone())));

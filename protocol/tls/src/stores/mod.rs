@@ -5,11 +5,13 @@
 //! - `pem`, `jks`, `pkcs12`: the formats;
 //! - `keystore`: finds a key's certificate, and orders its chain.
 
+mod error;
 mod jks;
 mod keystore;
 mod pem;
 mod pkcs12;
 mod store;
 
+pub use error::{ReadError, StoreError};
 pub use keystore::Keystore;
 pub use store::{Source, trusted_certificates};

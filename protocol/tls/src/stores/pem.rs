@@ -4,18 +4,18 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::PrivateKeyDer;
 
-use super::pkcs12;
 use super::store::{Purpose, Store};
+use super::{ReadError, pkcs12};
 
 const BEGIN: &str = "-----BEGIN ";
 
-pub(super) fn parse(bytes: &[u8], purpose: Purpose<'_>) -> Result<Store, String> {
+pub(super) fn parse(bytes: &[u8], purpose: Purpose<'_>) -> Result<Store, ReadError> {
     // PEM is ASCII, so dropping all else also decodes UTF-16. Environment variables keep the escapes of a
     // properties file.
     let text: String = bytes.iter().filter(|byte| matches!(byte, 1..0x80)).copied().map(char::from).collect();
     let text = text.replace("\\n", "\n").replace("\\r", "").replace('\\', "");
     if !text.contains(BEGIN) {
-        return Err("the format is not PEM, JKS or PKCS#12".to_owned());
+        return Err(ReadError::UnknownFormat);
     }
     let mut store = Store::default();
     let parts: Vec<&str> = text.split(BEGIN).collect();
@@ -27,16 +27,17 @@ pub(super) fn parse(bytes: &[u8], purpose: Purpose<'_>) -> Result<Store, String>
         {
             continue;
         }
-        let (label, rest) = section.split_once("-----").ok_or("a PEM header is incomplete")?;
+        let (label, rest) = section.split_once("-----").ok_or(ReadError::PemHeaderIncomplete)?;
         let der = || {
-            let (body, _) =
-                rest.split_once("-----END ").ok_or_else(|| format!("a {label} has no END line; in a properties file, end all lines before it with a backslash"))?;
+            let (body, _) = rest
+                .split_once("-----END ")
+                .ok_or_else(|| ReadError::PemEndMissing { label: label.to_owned() })?;
             if body.contains("DEK-Info:") {
-                return Err("the key has OpenSSL's legacy encryption; convert it with: openssl pkcs8 -topk8 -in KEY -out NEW".to_owned());
+                return Err(ReadError::KeyEncryptionLegacy);
             }
             STANDARD
                 .decode(body.split_whitespace().collect::<String>())
-                .map_err(|_| format!("a {label} has invalid base64"))
+                .map_err(|_| ReadError::PemInvalidBase64 { label: label.to_owned() })
         };
         match (label, purpose) {
             ("CERTIFICATE", _) => store.certificates.push(der()?.into()),
@@ -45,7 +46,7 @@ pub(super) fn parse(bytes: &[u8], purpose: Purpose<'_>) -> Result<Store, String>
             ("RSA PRIVATE KEY", _) => store.keys.push(PrivateKeyDer::Pkcs1(der()?.into())),
             ("EC PRIVATE KEY", _) => store.keys.push(PrivateKeyDer::Sec1(der()?.into())),
             ("ENCRYPTED PRIVATE KEY", Purpose::Identity(password)) => {
-                let password = password.ok_or("the key is encrypted; set ssl.key.password")?;
+                let password = password.ok_or(ReadError::KeyPasswordMissing)?;
                 store.keys.extend(pkcs12::decrypt_key(&der()?, password)?);
             }
             _ => {}

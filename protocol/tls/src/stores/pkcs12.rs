@@ -4,27 +4,22 @@ use p12_keystore::error::Error;
 use p12_keystore::{CertificateBag, Pkcs12Archive};
 use rustls::pki_types::PrivateKeyDer;
 
+use super::ReadError;
 use super::store::{Purpose, Store};
 use crate::der::{SEQUENCE, element, is_truncated};
 
 pub(super) const CONVERSION: &str =
     "convert it with: keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12";
 
-pub(super) fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) -> Result<Store, String> {
+pub(super) fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) -> Result<Store, ReadError> {
     let archive =
         Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or_default()).map_err(|error| {
             match (error, password, purpose) {
-                (Error::MacError(_), None, Purpose::Trust) => {
-                    "the PKCS#12 file needs a password; set ssl.truststore.password".to_owned()
-                }
-                (Error::MacError(_), None, _) => {
-                    "the PKCS#12 file needs a password; set ssl.keystore.password".to_owned()
-                }
-                (Error::MacError(_), ..) => {
-                    "the store password is wrong, or the PKCS#12 file is corrupt".to_owned()
-                }
-                _ if is_truncated(bytes) => "the PKCS#12 file is truncated; copy it again".to_owned(),
-                (error, ..) => format!("cannot read it as PKCS#12 ({error}); {CONVERSION}"),
+                (Error::MacError(_), None, Purpose::Trust) => ReadError::Pkcs12TruststorePasswordMissing,
+                (Error::MacError(_), None, _) => ReadError::Pkcs12KeystorePasswordMissing,
+                (Error::MacError(_), ..) => ReadError::Pkcs12PasswordWrong,
+                _ if is_truncated(bytes) => ReadError::Pkcs12Truncated,
+                (error, ..) => ReadError::Pkcs12Unsupported(Box::new(error)),
             }
         })?;
     // A store that OpenSSL made of certificates alone marks none as trusted.
@@ -40,7 +35,10 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) 
 
 /// Decrypts an `EncryptedPrivateKeyInfo` as the only entry of a store (RFC 7292). The PKCS#8 libraries lack
 /// PBE-SHA1-3DES, which Kafka's users have because older JDKs lack PBES2.
-pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<PrivateKeyDer<'static>>, String> {
+pub(super) fn decrypt_key(
+    encrypted: &[u8],
+    password: &str,
+) -> Result<Vec<PrivateKeyDer<'static>>, ReadError> {
     const VERSION: &[u8] = b"\x02\x01\x03";
     const DATA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";
     const SHROUDED_KEY_BAG: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
@@ -52,9 +50,9 @@ pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<Privat
     match Pkcs12Archive::from_pkcs12(&store, password) {
         Ok(archive) => Ok(keys(&archive)),
         Err(Error::UnsupportedEncryptionScheme | Error::InvalidParameters) => {
-            Err("the key's encryption is not supported; convert it with: openssl pkcs8 -topk8 -v2 aes256 -provider legacy -provider default -in KEY -out NEW".to_owned())
+            Err(ReadError::KeyEncryptionUnsupported)
         }
-        Err(_) => Err("cannot decrypt the key; check ssl.key.password".to_owned()),
+        Err(_) => Err(ReadError::KeyPasswordWrong),
     }
 }
 
@@ -69,7 +67,7 @@ mod tests {
     #[test]
     fn only_a_complete_file_gets_the_advice_to_convert_it() {
         let file = element(SEQUENCE, &[&[0; 300]]);
-        let error = |bytes| parse(bytes, None, Purpose::Trust).err().unwrap();
+        let error = |bytes| parse(bytes, None, Purpose::Trust).err().unwrap().to_string();
         assert!(error(&file).contains(CONVERSION));
         assert!(error(&file[..200]).contains("is truncated"));
     }

@@ -8,7 +8,7 @@ use protocol::redact;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{jks, pem, pkcs12};
+use super::{ReadError, StoreError, jks, pem, pkcs12};
 use crate::der::SEQUENCE;
 
 const STORE_BYTES_MAX: usize = 16 << 20;
@@ -51,20 +51,20 @@ impl Store {
         source: Source<'_>,
         password: Option<&str>,
         purpose: Purpose<'_>,
-    ) -> Result<Store, String> {
+    ) -> Result<Store, StoreError> {
         let store = match source {
             Source::Inline(_, text) => pem::parse(text.as_bytes(), purpose),
             Source::File(_, path) => {
                 read_file(path).and_then(|bytes| Store::parse(&bytes, password, purpose))
             }
         };
-        store.map_err(|reason| format!("{source}: {reason}"))
+        store.map_err(|error| StoreError::Unreadable { store: source.to_string(), error })
     }
 
-    fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) -> Result<Store, String> {
+    fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) -> Result<Store, ReadError> {
         match bytes {
             [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(bytes, password, purpose),
-            [0xce, 0xce, 0xce, 0xce, ..] => Err(format!("JCEKS is not supported; {}", pkcs12::CONVERSION)),
+            [0xce, 0xce, 0xce, 0xce, ..] => Err(ReadError::Jceks),
             _ if X509Certificate::from_der(bytes).is_ok() => {
                 Ok(Store { certificates: vec![bytes.to_vec().into()], keys: Vec::new() })
             }
@@ -74,13 +74,13 @@ impl Store {
     }
 }
 
-fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+fn read_file(path: &Path) -> Result<Vec<u8>, ReadError> {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path)
         .and_then(|file| file.take(STORE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-    match read.map_err(|error| error.to_string())? {
+    match read? {
         ..=STORE_BYTES_MAX => Ok(bytes),
-        _ => Err(format!("the file is larger than {STORE_BYTES_MAX} bytes")),
+        _ => Err(ReadError::TooLarge { max_bytes: STORE_BYTES_MAX }),
     }
 }
 
@@ -88,7 +88,11 @@ fn read_file(path: &Path) -> Result<Vec<u8>, String> {
 pub fn trusted_certificates(
     source: Source<'_>,
     password: Option<&str>,
-) -> Result<Vec<CertificateDer<'static>>, String> {
+) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let Store { certificates, .. } = Store::read(source, password, Purpose::Trust)?;
-    if certificates.is_empty() { Err(format!("{source} contains no certificate")) } else { Ok(certificates) }
+    if certificates.is_empty() {
+        Err(StoreError::NoCertificate { store: source.to_string() })
+    } else {
+        Ok(certificates)
+    }
 }

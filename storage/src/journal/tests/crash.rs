@@ -30,7 +30,7 @@ fn crash_and_restart(
     survival: Survival,
     unsynced_tenths: u64,
     prepare: impl Fn(&SimDisk),
-) -> Result<(), String> {
+) -> Result<(), CheckError> {
     let mut random = Random(crash_at * 1000 + survival as u64);
     let model: SharedModel = Rc::new(RefCell::new(Default::default()));
     let mut disk = SimDisk::new(random.next());
@@ -39,15 +39,20 @@ fn crash_and_restart(
     for run in 0..4 {
         // Errors are expected once the disk has stopped, for example while the journal was being opened.
         match open_and_run(&disk, &model, load(crash_at + run, unsynced_tenths)) {
-            Err(violation) if !disk.has_stopped() => return Err(format!("run{run}: {violation}")),
-            Ok(Err(error)) if !disk.has_stopped() => return Err(format!("run{run}: {error}")),
+            Err(violation) if !disk.has_stopped() => {
+                return Err(CheckError::Violation(format!("run{run}: {violation}")));
+            }
+            Ok(Err(error)) if !disk.has_stopped() => {
+                return Err(CheckError::Violation(format!("run{run}: {error}")));
+            }
             _ => {}
         }
         disk = disk.crash(survival, random.next());
         model.borrow_mut().failed = None;
         // A scan must work without a prior `Journal::open`.
         if !disk.files().is_empty() {
-            verify(&disk, &model).map_err(|violation| format!("after run {run}: {violation}"))?;
+            verify(&disk, &model)
+                .map_err(|violation| CheckError::Violation(format!("after run {run}: {violation}")))?;
         }
         prepare(&disk);
         if run < 2 {

@@ -96,33 +96,53 @@ impl Model {
     }
 
     /// Compares a scan with the model, and drops the entries that were legitimately lost from the model.
-    pub(crate) fn check(&mut self, scanned: &[ModelEntry], scan: &Scan<SimDisk>) -> Result<(), String> {
+    pub(crate) fn check(&mut self, scanned: &[ModelEntry], scan: &Scan<SimDisk>) -> Result<(), CheckError> {
         if !scan.damage().is_empty() {
-            return Err(format!("a crash was reported as damage: {:?}", scan.damage()));
+            return Err(CheckError::Violation(format!(
+                "a crash was reported as damage: {:?}",
+                scan.damage()
+            )));
         }
         if scan.released() > self.released {
-            return Err(format!("released up to {}, requested {}", scan.released(), self.released));
+            return Err(CheckError::Violation(format!(
+                "released up to {}, requested {}",
+                scan.released(),
+                self.released
+            )));
         }
         if scan.last() < self.guaranteed {
-            return Err(format!("ends at {}, acknowledged was {}", scan.last(), self.guaranteed));
+            return Err(CheckError::Violation(format!(
+                "ends at {}, acknowledged was {}",
+                scan.last(),
+                self.guaranteed
+            )));
         }
         self.appended.retain(|entry| entry.commit <= scan.last());
         let expected: Vec<_> =
             self.appended.iter().filter(|entry| entry.commit > scan.released()).cloned().collect();
         if scanned != expected {
             let mismatch = scanned.iter().zip(&expected).position(|(a, b)| a != b);
-            return Err(format!(
+            return Err(CheckError::Violation(format!(
                 "{} entries, expected {} (released {}, last {}), first difference at {mismatch:?}",
                 scanned.len(),
                 expected.len(),
                 scan.released(),
                 scan.last()
-            ));
+            )));
         }
         // Opening the journal syncs all scanned commits.
         self.guaranteed = scan.last();
         Ok(())
     }
+}
+
+/// Why a journal failed the comparison with its model.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CheckError {
+    #[error("{0}")]
+    Violation(String),
+    #[error(transparent)]
+    Unreadable(#[from] StorageError),
 }
 
 pub(crate) async fn read_all<D: Disk>(scan: &mut Scan<D>) -> Result<Vec<ModelEntry>, StorageError> {
@@ -148,14 +168,13 @@ pub(crate) fn with_journal<R: 'static, F: Future<Output = R> + 'static>(
     config: JournalConfig,
     model: &SharedModel,
     work: impl FnOnce(Journal<SimDisk>, Vec<ModelEntry>) -> F + 'static,
-) -> Result<R, String> {
+) -> Result<R, CheckError> {
     let mut pool = LocalPool::new();
     let spawner = pool.spawner();
     let (disk, model) = (disk.clone(), model.clone());
     pool.run_until(async move {
-        let (journal, mut scan) =
-            Journal::open(disk, dir(), config).await.map_err(|error| error.to_string())?;
-        let scanned = read_all(&mut scan).await.map_err(|error| error.to_string())?;
+        let (journal, mut scan) = Journal::open(disk, dir(), config).await?;
+        let scanned = read_all(&mut scan).await?;
         model.borrow_mut().check(&scanned, &scan)?;
         let observed = model.clone();
         journal.set_observer(move |event| observed.borrow_mut().event(event));
@@ -291,7 +310,7 @@ pub(crate) fn open_and_run(
     disk: &SimDisk,
     model: &SharedModel,
     load: Workload,
-) -> Result<Result<(), JournalError>, String> {
+) -> Result<Result<(), JournalError>, CheckError> {
     let shared = model.clone();
     let pipelining = if load.seed % 4 < 2 { Pipelining::Off } else { Pipelining::Always };
     with_journal(disk, JournalConfig { pipelining, ..config() }, model, move |journal, _| {
@@ -300,10 +319,10 @@ pub(crate) fn open_and_run(
 }
 
 /// Checks the journal against the model without opening it for writing.
-pub(crate) fn verify(disk: &SimDisk, model: &SharedModel) -> Result<Vec<ModelEntry>, String> {
+pub(crate) fn verify(disk: &SimDisk, model: &SharedModel) -> Result<Vec<ModelEntry>, CheckError> {
     LocalPool::new().run_until(async {
-        let mut scan = Scan::open(disk.clone(), dir()).await.map_err(|error| error.to_string())?;
-        let scanned = read_all(&mut scan).await.map_err(|error| error.to_string())?;
+        let mut scan = Scan::open(disk.clone(), dir()).await?;
+        let scanned = read_all(&mut scan).await?;
         model.borrow_mut().check(&scanned, &scan)?;
         Ok(scanned)
     })

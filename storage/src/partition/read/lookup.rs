@@ -6,7 +6,7 @@ use crate::partition::error::ReadError;
 use crate::partition::log::{LogInner, PartitionLog};
 use crate::partition::segment::SegmentMeta;
 use crate::types::{LeaderEpoch, Offset};
-use protocol::records::{BatchView, RecordIter, decompress};
+use protocol::records::{BatchError, BatchView, RecordIter, decompress};
 use std::ops::ControlFlow;
 
 /// The limit on the decompressed size of one batch.
@@ -111,10 +111,7 @@ impl<D: Disk> PartitionLog<D> {
                 if batch.max_timestamp() < min_timestamp {
                     return ControlFlow::Continue(());
                 }
-                found = batch
-                    .check_crc()
-                    .map_err(|error| error.to_string())
-                    .and_then(|()| find_in_batch(batch, log_start, min_timestamp));
+                found = batch.check_crc().and_then(|()| find_in_batch(batch, log_start, min_timestamp));
                 if matches!(found, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })
             .await?;
@@ -125,7 +122,9 @@ impl<D: Disk> PartitionLog<D> {
                 Ok(None) => {}
                 Ok(record) => return Ok(record),
                 Err(reason) => {
-                    return Err(inner.corruption_error(&segment, scanned.position, &reason).into());
+                    return Err(inner
+                        .corruption_error(&segment, scanned.position, &reason.to_string())
+                        .into());
                 }
             }
         }
@@ -184,10 +183,10 @@ pub(super) fn find_in_batch(
     batch: &BatchView<'_>,
     from: Offset,
     min_timestamp: i64,
-) -> Result<Option<TimestampedOffset>, String> {
-    let payload = decompress(batch, MAX_DECOMPRESSED_BYTES).map_err(|e| e.to_string())?;
+) -> Result<Option<TimestampedOffset>, BatchError> {
+    let payload = decompress(batch, MAX_DECOMPRESSED_BYTES)?;
     for record in RecordIter::new(batch, &payload) {
-        let record = record.map_err(|e| e.to_string())?;
+        let record = record?;
         if record.offset >= from.0 && record.timestamp >= min_timestamp {
             return Ok(Some(TimestampedOffset {
                 timestamp: record.timestamp,

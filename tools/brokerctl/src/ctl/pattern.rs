@@ -24,7 +24,9 @@ impl Pattern {
                 NamePattern::compile(regex)
                     .map_err(|reason| format!("invalid regular expression: {reason}"))?,
             ),
-            None if text.contains(['*', '?']) => Some(NamePattern::compile(&glob_to_regex(text))?),
+            None if text.contains(['*', '?']) => {
+                Some(NamePattern::compile(&glob_to_regex(text)).map_err(|error| error.to_string())?)
+            }
             None => None,
         };
         Ok(Pattern { text: text.to_owned(), matcher })

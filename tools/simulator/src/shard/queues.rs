@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use broker_engine::node::share_sessions::ShareSessions;
 use broker_engine::replication::Host;
-use broker_engine::share::{Queues, ShareHost};
+use broker_engine::share::{DeadLetterError, Queues, ShareHost};
 use broker_runtime::budget::Budget;
 use coord::security::Rules;
 
@@ -60,7 +60,7 @@ impl ShareHost for Shard {
     }
 
     /// The admin client creates the topic.
-    async fn prepare_dead_letter_topic(self: &Rc<Self>, _: &str) -> Result<(), String> {
+    async fn prepare_dead_letter_topic(self: &Rc<Self>, _: &str) -> Result<(), DeadLetterError> {
         Ok(())
     }
 }

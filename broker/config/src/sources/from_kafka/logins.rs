@@ -85,7 +85,7 @@ fn listener_setting_name(listener: &Listener, setting: &str) -> String {
 }
 
 fn listener_config(listener: &Listener, merged: &MergedConfig) -> Result<Config, ConfigError> {
-    merged.config.for_listener(&listener.name).map_err(ConfigError::Conflict)
+    merged.config.for_listener(&listener.name).map_err(|error| ConfigError::Conflict(error.to_string()))
 }
 
 impl KafkaTranslation {

@@ -22,7 +22,9 @@ impl KafkaTranslation {
                     continue;
                 }
                 Some(placeholder) => Err(error_message(placeholder, &raw.name)),
-                None => providers.expand(&raw.value, &|name| self.environment.get(name).cloned()),
+                None => providers
+                    .expand(&raw.value, &|name| self.environment.get(name).cloned())
+                    .map_err(|error| error.to_string()),
             };
             match expanded {
                 Ok(value) => raw.value = value.trim().to_owned(),

@@ -206,7 +206,8 @@ impl KafkaTranslation {
         if !is_from_kafka || merged.config.ssl_client_auth == ClientAuth::None {
             return Ok(());
         }
-        let listeners = merged.config.client_listeners().map_err(ConfigError::Conflict)?;
+        let listeners =
+            merged.config.client_listeners().map_err(|error| ConfigError::Conflict(error.to_string()))?;
         for listener in listeners.iter().filter(|listener| listener.protocol == SecurityProtocol::SaslSsl) {
             let key = listener_key(&listener.name, CLIENT_AUTH);
             if merged.config.of_listeners.contains_key(&key) {

@@ -315,12 +315,12 @@ pub fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Res
 }
 
 /// Checks the dynamic broker configs that are defaults of group configs against the broker's limits.
-pub fn check_defaults(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), String> {
+pub fn check_defaults(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), CoordError> {
     broker.bounded.iter().try_for_each(|row| {
         let value = configs.get(&format!("group.{}", row.name)).and_then(|value| value.trim().parse().ok());
         value
             .map_or(Ok(()), |value| check_range(row.name, value, (row.min, row.max)))
-            .map_err(|error| format!("group.{error}"))
+            .map_err(|error| CoordError::InvalidRequest(format!("group.{error}")))
     })
 }
 
@@ -350,9 +350,9 @@ fn check_range(name: &str, value: i32, (low, high): (i32, i32)) -> Result<(), Co
 mod tests {
     use super::*;
 
-    fn validate_one(name: &str, value: &str) -> Result<(), String> {
+    fn validate_one(name: &str, value: &str) -> Result<(), CoordError> {
         let configs = BTreeMap::from([(name.to_owned(), value.to_owned())]);
-        validate(&configs, &GroupConfig::default()).map_err(|error| error.to_string())
+        validate(&configs, &GroupConfig::default())
     }
 
     #[test]
@@ -381,7 +381,7 @@ mod tests {
             ),
             ("nope", "1", "Unknown group config name: nope"),
         ] {
-            assert_eq!(validate_one(name, value), Err(text.to_owned()));
+            assert_eq!(validate_one(name, value), Err(CoordError::InvalidConfig(text.to_owned())));
         }
     }
 
@@ -402,12 +402,14 @@ mod tests {
         assert!(
             validate_one("share.session.timeout.ms", "1000")
                 .unwrap_err()
+                .to_string()
                 .contains("group.share.min.session.timeout.ms")
         );
         assert_eq!(validate_one("share.session.timeout.ms", "50000"), Ok(()));
         assert!(
             validate_one("streams.num.standby.replicas", "3")
                 .unwrap_err()
+                .to_string()
                 .contains("group.streams.max.standby.replicas")
         );
     }

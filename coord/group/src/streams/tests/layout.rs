@@ -1,6 +1,7 @@
 //! Partition and task counts.
 
 use super::*;
+use crate::streams::layout::LayoutError::IncorrectlyPartitioned;
 use crate::streams::layout::{Layout, LayoutError, check_resolvable};
 use crate::streams::{records, topology};
 
@@ -8,14 +9,14 @@ use crate::streams::{records, topology};
 fn task_counts(
     subtopologies: &[Subtopology<'static>],
     topics: &[(&str, usize)],
-) -> Result<Vec<usize>, String> {
+) -> Result<Vec<usize>, LayoutError> {
     let value =
         records::topology_value(&Topology { subtopologies: subtopologies.to_vec(), ..Default::default() });
     let topology = topology::Topology::from_value(&value);
     check_resolvable(&topology).unwrap();
     let layout = Layout::new(&topology, &topics_view(1, topics));
     match layout.error {
-        Some(LayoutError::IncorrectlyPartitioned(detail)) => Err(detail),
+        Some(error @ IncorrectlyPartitioned(_)) => Err(error),
         _ => Ok(layout.task_counts.into_values().collect()),
     }
 }
@@ -42,7 +43,8 @@ fn a_repartition_topic_follows_its_largest_writer_unless_its_count_is_fixed() {
     chain[1].repartition_source_topics[0].partitions = 3;
     assert_eq!(task_counts(&chain, &topics), Ok(vec![3, 3, 2, 5]));
     chain[1].repartition_source_topics[0].partitions = i32::MAX;
-    assert!(task_counts(&chain, &topics).unwrap_err().contains("the limit is 20000"));
+    let error = task_counts(&chain, &topics).unwrap_err();
+    assert!(matches!(error, IncorrectlyPartitioned(detail) if detail.contains("the limit is 20000")));
 }
 
 #[test]
@@ -57,7 +59,12 @@ fn the_cycle_of_a_foreign_key_join_follows_its_two_tables() {
 #[test]
 fn copartitioned_sources_must_agree() {
     let error = task_counts(&[copartitioned(subtopology("0", &["a", "b"], &[], &[]))], &[("a", 2), ("b", 3)]);
-    assert_eq!(error.unwrap_err(), "Topics a and b must be copartitioned, but have 2 and 3 partitions.");
+    assert_eq!(
+        error,
+        Err(IncorrectlyPartitioned(
+            "Topics a and b must be copartitioned, but have 2 and 3 partitions.".into()
+        ))
+    );
 }
 
 #[test]
@@ -65,13 +72,19 @@ fn an_existing_repartition_topic_may_have_the_count_of_any_input() {
     let merge = [subtopology("0", &["a", "b"], &[], &["r"]), subtopology("1", &[], &["r"], &[])];
     let with = |count| task_counts(&merge, &[("a", 2), ("b", 4), ("r", count)]);
     assert_eq!(with(2), Ok(vec![4, 2]));
-    assert_eq!(with(1).unwrap_err(), "Internal topic r has 1 partitions, but needs 4.");
+    assert_eq!(
+        with(1),
+        Err(IncorrectlyPartitioned("Internal topic r has 1 partitions, but needs 4.".into()))
+    );
 }
 
 #[test]
 fn a_changelog_must_match_its_tasks() {
     let counts = task_counts(&word_count().subtopologies, &[("topic", 2), ("words", 2), ("changelog", 4)]);
-    assert_eq!(counts.unwrap_err(), "Internal topic changelog has 4 partitions, but needs 2.");
+    assert_eq!(
+        counts,
+        Err(IncorrectlyPartitioned("Internal topic changelog has 4 partitions, but needs 2.".into()))
+    );
 }
 
 #[test]
@@ -81,5 +94,8 @@ fn an_auto_created_repartition_topic_does_not_decide_the_count() {
         subtopology("1", &[], &["auto-created"], &[]),
     ];
     let counts = task_counts(&merge, &[("a", 1), ("b", 4), ("auto-created", 1)]);
-    assert_eq!(counts.unwrap_err(), "Internal topic auto-created has 1 partitions, but needs 4.");
+    assert_eq!(
+        counts,
+        Err(IncorrectlyPartitioned("Internal topic auto-created has 1 partitions, but needs 4.".into()))
+    );
 }

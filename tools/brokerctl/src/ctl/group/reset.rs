@@ -181,7 +181,8 @@ fn plan(
 fn read_offsets(path: &std::path::Path, group: &str) -> Result<BTreeMap<TopicPartition, i64>, CtlError> {
     let io_error = |source| CtlError::Io { context: format!("cannot read {}", path.display()), source };
     let bytes = std::fs::read(path).map_err(io_error)?;
-    let offsets = decode(&bytes).and_then(|text| parse_offsets(&text, group));
+    let offsets =
+        decode(&bytes).map_err(|error| error.to_string()).and_then(|text| parse_offsets(&text, group));
     offsets.map_err(|reason| CtlError::Data(format!("{}: {reason}", path.display())))
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn run(args: &RecoverArgs, global: &GlobalArgs, out: &mut dyn Write) 
         broker_config::identity::read(&args.data_dir).map_err(|error| unusable(error.to_string()))?;
     let node_id =
         BrokerId(identity.ok_or_else(|| unusable("meta.properties is missing".to_owned()))?.node_id);
-    let survivor = read(&path).map_err(unusable)?;
+    let survivor = read(&path).map_err(|error| unusable(error.to_string()))?;
     let report = Report::new(&survivor, node_id);
     if !global.json {
         report.write(out).map_err(CtlError::stdout)?;
@@ -69,11 +69,10 @@ pub(crate) fn run(args: &RecoverArgs, global: &GlobalArgs, out: &mut dyn Write) 
     .map_err(CtlError::stdout)
 }
 
-fn read(path: &Path) -> Result<Survivor, String> {
-    let content = fs::read(path).map_err(|error| error.to_string())?;
-    let records = record_log::decode_file(path, &content.into()).map_err(|error| error.to_string())?;
+fn read(path: &Path) -> Result<Survivor, Box<dyn std::error::Error>> {
+    let records = record_log::decode_file(path, &fs::read(path)?.into())?;
     let records: Result<Vec<_>, _> = records.iter().map(|bytes| JournalRecord::decode(bytes)).collect();
-    Survivor::read(&records.and_then(recover).map_err(|error| error.to_string())?)
+    Ok(Survivor::read(&records.and_then(recover)?)?)
 }
 
 /// Replaces the log atomically, with a file of the same owner.
