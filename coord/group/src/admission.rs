@@ -10,8 +10,8 @@ use super::coordinator::GroupCoordinator;
 use super::group::Group;
 use super::memory::{self, Claimant, Growth, Pool};
 
-/// Metadata up to this length may always replace that of a committed offset: Kafka Streams varies it with
-/// every commit.
+/// The length up to which an existing offset's metadata may grow without a memory check. Kafka Streams
+/// changes the metadata with every commit.
 const SHORT_METADATA_BYTES: usize = 64;
 
 /// The memory that the partitions of one commit have claimed so far.
@@ -22,7 +22,7 @@ pub(super) struct CommitClaim<'a> {
     offset_bytes: usize,
     /// For each pool, whether this commit has already requested memory from it.
     has_requested: [bool; Pool::ALL.len()],
-    /// The topic of the latest new offset; its cost and that of the group are claimed.
+    /// The topic of the latest new offset. The overhead of this topic and of the group is already claimed.
     topic: Option<&'a str>,
 }
 
@@ -33,7 +33,7 @@ impl CommitClaim<'_> {
 }
 
 impl GroupCoordinator {
-    /// Publishes this coordinator's sizes to the others of its shard.
+    /// Reports this coordinator's memory usage to the pools that the shard's coordinators share.
     pub(super) fn account_memory(&mut self) {
         self.memory.set(Pool::Offsets, self.groups.group_bytes() + self.offsets.bytes() + self.share.bytes);
         self.memory.set(Pool::PendingOffsets, self.pending.bytes());
@@ -80,14 +80,15 @@ impl GroupCoordinator {
         self.memory.shard.admits(pool, growth, claimant, holding, self.now.monotonic)
     }
 
-    /// Whether members may grow by this much, and their group be created if it does not exist.
+    /// Whether there is memory for `growth` of the members, and for the group if it is new.
     pub(super) fn admits_members(&self, group_id: &str, growth: Growth) -> bool {
         let new_group = Growth::New(memory::group_bytes(group_id));
         (self.groups.contains_key(group_id) || self.admits(Pool::Offsets, new_group, group_id))
             && self.admits(Pool::Members, growth, group_id)
     }
 
-    /// Whether a streams group's topology may grow by this much. Like offsets, it outlives the members.
+    /// Whether a streams group's topology may grow by `bytes`. It is charged to the offsets pool, because it
+    /// outlives the members.
     pub(super) fn admits_topology(&self, group_id: &str, bytes: usize) -> bool {
         self.admits(Pool::Offsets, Growth::New(bytes), group_id)
     }
@@ -111,7 +112,7 @@ impl GroupCoordinator {
         let protocol_bytes =
             protocols.map(|protocol| memory::protocol_bytes(&protocol.name, &protocol.metadata)).sum();
         let existing = match self.groups.get(group_id) {
-            // The consumer protocol checks the outcome of its decision.
+            // A consumer group checks its resulting size later, in `check_memory`.
             Some(Group::Consumer(group)) if !group.is_empty() => {
                 return self.admits_subscription(group_id, protocol_bytes);
             }

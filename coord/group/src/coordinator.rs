@@ -75,8 +75,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Counts this coordinator's state against limits that it shares with others. Without this call it has no
-    /// limits.
+    /// Charges this coordinator's state to the shard's shared memory pools. Without this call, memory is
+    /// unlimited.
     pub fn set_memory_limits(&mut self, memory: Rc<GroupMemory>) {
         self.memory = MemoryShare::new(memory);
         self.account_memory();

@@ -100,8 +100,8 @@ impl Group {
         }
     }
 
-    /// Whether any member subscribes to the topic. Classic consumers with unknown subscriptions are assumed
-    /// to.
+    /// Whether any member subscribes to the topic. Returns true for classic consumers whose subscriptions are
+    /// unknown.
     pub(super) fn is_subscribed_to_topic(&self, topic: &str) -> bool {
         match self {
             Group::Classic(group) => group.is_subscribed_to_topic(topic),

@@ -62,7 +62,7 @@ pub(crate) struct Harness {
     pub now_ms: i64,
     /// The offset of the wall clock from the monotonic clock.
     pub wall_ahead_ms: i64,
-    /// The offset of the clock that is used for offset expiry.
+    /// The offset of the validated clock, which governs offset expiry, from the monotonic clock.
     pub proven_ahead_ms: i64,
     pub replies: BTreeMap<ReplyToken, GroupReply>,
     /// If set, appends fail with this error.

@@ -19,8 +19,8 @@
 //! One [`GroupCoordinator`] owns all groups of one partition of `__consumer_offsets`. Its persistent state
 //! changes only in [`Coordinator::replay`](coord_base::coordinator::Coordinator::replay), both at run time
 //! and during loading. Transient state, such as waiting requests and session deadlines, changes immediately.
-//! The shell appends the records of each [`Output`] as one batch, replays them, and sends responses only when
-//! everything appended so far is durable, so a crash never undoes an acknowledged change.
+//! The caller appends the records of each [`Output`] as one batch, replays them, and sends responses only
+//! when everything appended so far is durable, so a crash never undoes an acknowledged change.
 
 mod admission;
 pub mod api;

@@ -39,7 +39,7 @@ pub(super) fn pending_offset_bytes(group_id: &str, topic: &str, metadata: &str) 
     512 + group_id.len() + topic.len() + metadata.len()
 }
 
-/// The size of a member with these strings, excluding its subscription and assignment.
+/// The size of a member whose ids and client details are `names`, excluding its subscription and assignment.
 pub(super) fn member_bytes<'a>(names: impl IntoIterator<Item = &'a str>) -> usize {
     1_024 + 2 * names.into_iter().map(str::len).sum::<usize>()
 }
@@ -105,7 +105,8 @@ pub(super) struct Claimant<'a> {
     pub group_id: &'a str,
     /// Bytes already granted to the same request, which the pool's usage does not include yet.
     pub claimed_bytes: usize,
-    /// Whether the memory is normally never released, so that no release needs to be credited to the reserve.
+    /// Whether the memory is normally never released. If so, the reserve does not track the group to credit a
+    /// later release.
     pub is_permanent: bool,
 }
 

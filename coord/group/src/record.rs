@@ -132,7 +132,8 @@ group_records! {
     11 => ShareGroupMetadata(ShareGroupMetadataKey, ShareGroupMetadataValue) writes 11, |_| 0;
     /// The partitions of one member of a share group.
     14 => ShareGroupCurrentMemberAssignment(ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue) writes 14, |_| 0;
-    /// A snapshot of a share partition's state. Kafka has neither this record type nor the next.
+    /// A snapshot of a share partition's state. `ShareSnapshot` and `ShareUpdate` are extensions: Kafka does
+    /// not store them in this topic.
     20000 => ShareSnapshot(ShareStateKey, ShareStateValue) writes 20000, |_| 0;
     /// All changes to a share partition since its snapshot.
     20001 => ShareUpdate(ShareStateKey, ShareStateValue) writes 20001, |_| 0;
@@ -308,14 +309,14 @@ mod tests {
         let key = [0, 0, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 5];
         let GroupRecord::OffsetCommit(key, Some(value)) = GroupRecord::decode(&key, Some(&v0)).unwrap()
         else {
-            panic!("an offset")
+            panic!("expected an offset record")
         };
         assert_eq!((key.partition, value.offset, value.leader_epoch, value.commit_timestamp), (5, 9, -1, 2));
         let group_v0 = from_hex("00000008636f6e73756d6572000000070000ffff00000000");
         let GroupRecord::GroupMetadata(_, Some(value)) =
             GroupRecord::decode(&[0, 2, 0, 1, b'g'], Some(&group_v0)).unwrap()
         else {
-            panic!("a group")
+            panic!("expected a group record")
         };
         assert_eq!((value.generation, value.current_state_timestamp), (7, -1));
     }

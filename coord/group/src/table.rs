@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::group::Group;
 
-/// Dereferences to a map for reads. Every change goes through a method that keeps the sizes current.
+/// The groups by id. Dereferences to a map for reads; changes go through methods that keep the sizes current.
 #[derive(Debug, Default)]
 pub(super) struct GroupTable {
     groups: BTreeMap<Rc<str>, Group>,

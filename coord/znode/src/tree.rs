@@ -197,14 +197,14 @@ impl Tree {
                 *sums = (sums.0 + 1, sums.1 + child.bytes(), sums.2 + child.state().data_bytes());
             }
             for (name, branch) in &parent.branches {
-                assert!(parent.children.contains(name.as_bytes()), "{name:?} is gone, but not its branch");
+                assert!(parent.children.contains(name.as_bytes()), "branch {name:?} has no node");
                 sums.1 += BRANCH_BYTES + name.len();
                 add_up(branch, sums);
             }
         }
         let mut sums = (0, 0, 0);
         add_up(&self.top, &mut sums);
-        assert_eq!((self.count, self.bytes, self.data_bytes), sums, "nodes, their memory and their data");
+        assert_eq!((self.count, self.bytes, self.data_bytes), sums, "(count, bytes, data_bytes) differ from the tree");
     }
 
     /// Calls `visitor` for each node of the subtree at `path`, parents first and siblings in name order.

@@ -7,7 +7,7 @@ use protocol::zookeeper::{EventKind, WatcherKind};
 
 use super::path;
 
-/// The id that the shell assigns to a client connection.
+/// The id that the engine assigns to a client connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
@@ -47,7 +47,6 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// Adds watches of these kinds.
     pub fn add(&mut self, path: &str, connection: ConnectionId, kinds: WatchKinds) {
         let path = match self.by_path.get_key_value(path) {
             Some((path, _)) => Rc::clone(path),
@@ -60,7 +59,7 @@ impl Watches {
         self.by_connection.entry(connection).or_default().insert(path);
     }
 
-    /// Whether the connection has a watch of one of these kinds.
+    /// Whether the connection has a watch of any of `kinds` on `path`.
     pub fn has(&self, path: &str, connection: ConnectionId, kinds: WatchKinds) -> bool {
         self.by_path
             .get(path)
@@ -68,7 +67,7 @@ impl Watches {
             .is_some_and(|registered| registered & kinds != 0)
     }
 
-    /// Removes watches of these kinds. Returns whether there were any.
+    /// Removes the connection's watches of `kinds` on `path`. Returns whether there were any.
     pub fn remove(&mut self, path: &str, connection: ConnectionId, kinds: WatchKinds) -> bool {
         let Some(watchers) = self.by_path.get_mut(path) else { return false };
         let Some(registered) = watchers.get_mut(&connection) else { return false };
@@ -138,8 +137,8 @@ impl Watches {
             }
         }
         let indexed = self.by_connection().flat_map(|(id, paths)| paths.iter().map(move |path| (id, path)));
-        assert_eq!(indexed.collect::<BTreeSet<_>>(), watched, "watches by connection, and by path");
-        assert_eq!((self.recursive, self.bytes), (recursive, bytes), "recursive watches, and bytes of all");
+        assert_eq!(indexed.collect::<BTreeSet<_>>(), watched, "the two watch indexes differ");
+        assert_eq!((self.recursive, self.bytes), (recursive, bytes), "(recursive, bytes) differ from the index");
     }
 
     /// The estimated memory usage.

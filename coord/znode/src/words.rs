@@ -7,7 +7,7 @@ use protocol::zookeeper::Word;
 use super::coordinator::ZnodeCoordinator;
 use super::outbox::Latencies;
 
-/// Information about the server that the shell supplies.
+/// Server information, supplied by the caller.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServerInfo {
     /// For example `3.9.0-0.2.0, built on 06/25/2026 18:42 GMT`. Clients parse both the version and the date.
@@ -26,7 +26,7 @@ pub struct ServerInfo {
 /// The id of the node that accepted a connection; `None` for the node that hosts the tree.
 pub type Server = Option<i32>;
 
-/// The server that a word was sent to.
+/// The server that received a four-letter word.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TargetServer {
     /// Only this server's connections and watches are reported.
@@ -38,7 +38,7 @@ pub struct TargetServer {
     pub uptime_ms: u64,
 }
 
-/// The packets of one server since its last `srst`.
+/// The packet counters of one server since its last `srst`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Packets {
     pub received: u64,
@@ -119,7 +119,7 @@ impl ZnodeCoordinator {
         self.clients.get(&connection).is_some_and(|client| client.server == server)
     }
 
-    /// A server's packets and its number of connections.
+    /// A server's packet counters and connection count.
     fn traffic(&self, server: Server) -> (Packets, usize) {
         let connections = self.clients.values().filter(|client| client.server == server).count();
         (self.packets.get(&server).copied().unwrap_or_default(), connections)

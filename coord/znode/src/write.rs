@@ -27,7 +27,7 @@ pub struct Context<'a> {
     pub identities: &'a Identities,
     /// The client's session id.
     pub session: i64,
-    /// The nodes that exist without being stored.
+    /// The virtual nodes, which are derived from the cluster metadata.
     pub view: &'a View,
     pub quotas: &'a Quotas,
     /// Whether the tree has reached its memory limit.

@@ -93,7 +93,7 @@ impl World {
     pub(super) fn availability_problem(&self, stopped: usize) -> Option<(Option<TopicIdPartition>, String)> {
         if self.active_controller().is_none() || self.oracle.committed_image.is_active(self.nodes[stopped].id)
         {
-            return Some((None, "there is no active controller that fences it".to_owned()));
+            return Some((None, "no active controller has fenced the stopped node".to_owned()));
         }
         self.partitions().find_map(|(id, state)| {
             let others = state.replicas.len() - state.adding_replicas.len() - 1;

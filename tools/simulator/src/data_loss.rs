@@ -1,5 +1,5 @@
-//! Faults that destroy stored data, and when they are allowed: every committed record and metadata entry must
-//! keep an intact copy on a node that the cluster relies on.
+//! Faults that destroy stored data, and their preconditions: every committed record and metadata entry must
+//! keep an intact copy on an electable replica or a voter.
 
 use broker_engine::controller::{ControllerHost, QuorumStatus};
 use coord::metadata::PartitionImage;
@@ -14,8 +14,8 @@ use super::world::{Event, World};
 pub(crate) enum Tampering {
     /// A file or directory is changed, truncated or removed.
     DamageFiles,
-    /// The last backup is restored. The fields are the term and last index that the node had reached in the
-    /// metadata quorum.
+    /// The node's last disk backup is restored. The fields are the term and last index that the node had
+    /// reached in the metadata quorum.
     Restore { term: u64, last: u64 },
 }
 

@@ -91,7 +91,7 @@ pub(crate) enum Fault {
     SlowDisk(usize, u64),
     /// The log disk is full until the given time, in µs.
     FullDisk(usize, u64),
-    /// The log disk fails after this many operations of this kind, until the process exits.
+    /// The log disk fails after the given number of operations of the given kind, until the process exits.
     FailDisk(usize, SimOp, u64),
     /// An operator moves one of the node's replicas to another data directory.
     MoveReplica(usize),
@@ -101,7 +101,7 @@ pub(crate) enum Fault {
     Block(BrokerId, BrokerId),
     /// Ends a `Block`.
     Unblock(BrokerId, BrokerId),
-    /// A wall clock is set ahead of the correct time by this many ms, or behind it if negative.
+    /// The node's wall clock is offset from the correct time by the given number of ms.
     SetClock(usize, i64),
 }
 

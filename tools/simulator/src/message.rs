@@ -92,9 +92,9 @@ pub(crate) enum AdminCommand {
     ElectPreferred(TopicIdPartition),
     /// Sets the configs of the share group.
     ConfigureQueue,
-    /// Deletes the topic of this name, or creates it as a clone of `t0`.
+    /// Deletes the named topic if it exists, and otherwise creates it as a clone of `t0`.
     ToggleClone(String),
-    /// Restores the cluster to this time, in ms.
+    /// Restores the cluster to the given time, in ms.
     Restore(i64),
 }
 
@@ -110,7 +110,7 @@ pub(crate) enum Request {
     Fetch(TopicIdPartition, Offset, LeaderEpoch),
     /// ListOffsets, with the client's current leader epoch.
     ListOffset(TopicIdPartition, OffsetSpec, LeaderEpoch),
-    /// Requests the end offset of the first epoch. The second is the client's current leader epoch.
+    /// OffsetForLeaderEpoch, with the epoch to look up and the client's current leader epoch.
     OffsetForLeaderEpoch(TopicIdPartition, LeaderEpoch, LeaderEpoch),
     /// Deletes the records below the offset.
     DeleteRecords(TopicIdPartition, Offset),
@@ -118,7 +118,7 @@ pub(crate) enum Request {
     CommitOffset(OffsetKey, i64, Option<(String, i32)>),
     /// ConsumerGroupHeartbeat.
     GroupHeartbeat(GroupHeartbeat),
-    /// A heartbeat to the streams group in this partition of `__consumer_offsets`.
+    /// StreamsGroupHeartbeat, with the group's partition of `__consumer_offsets`.
     StreamsHeartbeat(TopicIdPartition, Box<StreamsGroupHeartbeatRequest<'static>>),
     /// A request of the classic group protocol.
     Classic(ClassicRequest),
@@ -131,7 +131,7 @@ pub(crate) enum Request {
     Transaction(TransactionRequest),
     /// A command for the active controller.
     Admin(AdminCommand),
-    /// A request of the share group member with this index.
+    /// A share group request, with the member's index.
     Queue(usize, queues::Request),
     /// Traffic from a ZooKeeper client. The correlation id identifies its connection.
     Znodes(ZnodeTraffic),
@@ -359,8 +359,8 @@ impl ClusterMetadata {
     /// Merges a metadata response, ignoring partitions with an older leader epoch than the cached one
     /// (KIP-320).
     pub(crate) fn update(&mut self, newer: &ClusterMetadata) {
-        // These partitions are never deleted, so such a response is stale. Applying it would lose their
-        // epochs.
+        // Partitions visible to clients are never deleted, so a response that lacks one is stale. Applying it
+        // would lose the cached leader epochs.
         if self.partitions.iter().any(|cached| newer.partition(cached.id).is_none()) {
             return;
         }

@@ -1,6 +1,6 @@
 //! The oracle, which records everything that brokers and clients observe and detects contradictions.
 //!
-//! The first one becomes the run's [`Violation`]. Checks that need the state of the nodes are in
+//! The first contradiction becomes the run's [`Violation`]. Checks that need the state of the nodes are in
 //! [`super::checks`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +44,8 @@ pub(crate) struct Oracle {
     pub tiering: Option<super::tiering::TieringProfile>,
     /// The manifests that the catalogs have committed.
     pub manifests: super::tiering::Manifests,
-    /// Set once an accident has lost committed records of internal topics.
+    /// Set once an injected fault has destroyed committed records of internal topics. Only the bucket's
+    /// invariants are checked afterwards.
     pub checks_only_bucket: bool,
     /// The idempotent producers that have stopped and have no unacknowledged batches.
     pub idle_producers: BTreeSet<i64>,
@@ -66,7 +67,7 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
-    /// The metadata log starts with an empty image at index 1.
+    /// Creates an oracle whose metadata log starts with an empty image at index 1.
     pub(crate) fn new() -> Self {
         Oracle {
             histories: BTreeMap::new(),
@@ -98,7 +99,7 @@ impl Oracle {
         }
     }
 
-    /// Like `fail`, for invariants that must hold even after an accident.
+    /// Like `fail`, but also records the violation when `checks_only_bucket` is set.
     pub(crate) fn fail_unconditionally(&mut self, text: String) {
         self.violation.get_or_insert(Violation { partition: None, text });
     }
@@ -145,7 +146,7 @@ impl Oracle {
         if entry.data.is_empty() {
             return;
         }
-        let records = decode_entry(&entry.data).expect("entries are encoded here");
+        let records = decode_entry(&entry.data).expect("a committed entry is well-formed");
         for record in &records {
             if let Err(error) = self.committed_image.replay(record) {
                 self.fail(None, error.to_string());
@@ -348,7 +349,7 @@ impl Oracle {
         }
     }
 
-    /// Checks the batches and aborted transactions that a `check_committed_fetch` consumer fetched.
+    /// Checks the batches and aborted transactions that a `read_committed` consumer fetched.
     pub(crate) fn check_committed_fetch(
         &mut self,
         id: TopicIdPartition,
@@ -359,7 +360,7 @@ impl Oracle {
         self.check_fetch(id, position, batches);
         self.count("aborted transactions told", aborted.len() as u64);
         if let Err(text) = self.transactions.check_delivery(id, batches, aborted) {
-            self.fail(Some(id), format!("from {position} on {text}"));
+            self.fail(Some(id), format!("fetch at {position}: {text}"));
         }
     }
 
@@ -439,7 +440,7 @@ impl Oracle {
         self.count("positions validated", 1);
         if end.is_none_or(|(_, end)| end < position) {
             let text = format!(
-                "a consumer at {position} asks the leader of epoch {leader_epoch} where epoch {epoch} ended, receives {end:?}, and detects a truncation"
+                "a consumer at {position} requests the end offset of epoch {epoch} from the leader of epoch {leader_epoch}, receives {end:?}, and detects a truncation"
             );
             self.fail(Some(id), text);
         }

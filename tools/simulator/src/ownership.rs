@@ -33,7 +33,7 @@ impl GroupModel {
         let mut result = Ok(());
         for id in partitions {
             if let Some(other) = self.owners.insert(*id, member) {
-                result = Err((*id, format!("members {other} and {member} own it at the same time")));
+                result = Err((*id, format!("members {other} and {member} own the partition at the same time")));
             }
         }
         result
@@ -69,6 +69,6 @@ impl GroupModel {
         if found == commits.acknowledged.unwrap_or(-1) {
             return Ok(());
         }
-        Err(format!("its owner finds the committed offset {found}, which contradicts {commits:?}"))
+        Err(format!("the partition's owner fetches the committed offset {found}, which contradicts {commits:?}"))
     }
 }

@@ -61,11 +61,12 @@ struct Lock {
 
 #[derive(Debug, Default)]
 struct Record {
-    /// By token and delivery count.
+    /// The record's acquisition locks, by fencing token and delivery count.
     locks: BTreeMap<(i64, i16), Lock>,
     /// The member and the time in µs of each release.
     releases: BTreeSet<(usize, u64)>,
     is_accepted: bool,
+    /// The leader epoch and time in µs at which the first accept was confirmed as durable.
     confirmed: Option<(LeaderEpoch, u64)>,
 }
 
@@ -163,7 +164,7 @@ impl Oracle {
         }
     }
 
-    /// At the end of a run, every record is accepted, dead-lettered or deleted.
+    /// Checks at the end of a run that every deliverable record is accepted, dead-lettered or deleted.
     pub(crate) fn check_queues(&mut self) {
         let partition = |name: &str, index| {
             Some(TopicIdPartition::new(self.committed_image.topic(name)?.id, PartitionId(index)))
@@ -172,10 +173,10 @@ impl Oracle {
         let mut dead = BTreeSet::new();
         for batch in self.history(dead_letter_log).into_iter().flat_map(|history| &history.committed) {
             let batch = batch.view();
-            for record in RecordIter::new(&batch, &decompress(&batch, usize::MAX).expect("it was validated"))
+            for record in RecordIter::new(&batch, &decompress(&batch, usize::MAX).expect("committed batches are valid"))
             {
                 let origin = record
-                    .expect("it was validated")
+                    .expect("committed batches are valid")
                     .headers
                     .filter(|header| header.key.starts_with(b"__dlq"))
                     .take(3);

@@ -24,7 +24,7 @@ pub struct Report {
     pub events: u64,
     /// Event counters by name.
     pub counts: BTreeMap<&'static str, u64>,
-    /// Has lines only if tracing was enabled.
+    /// The run's trace, which has lines only if tracing was enabled.
     pub trace: Trace,
     /// The display name of each partition.
     pub names: BTreeMap<TopicIdPartition, String>,

@@ -199,8 +199,8 @@ impl Transactions {
                     "{transactional_id} has the epoch that is reserved for markers: {current:?}"
                 ));
             }
-            // The simulation loses no committed data, so no partition gets ahead of the coordinator, which
-            // would then retire the producer id.
+            // A coordinator retires a producer id only if a partition is ahead of it. That requires losing
+            // committed data, which the simulation never does.
             if let Some(before) = self.states.insert(transactional_id, current.clone())
                 && before.state.prepared().is_some()
                 && current.state.prepared().is_some()
@@ -256,7 +256,7 @@ impl Transactions {
             && !is_restored
         {
             return Err(format!(
-                "{:?} is committed for {:?} after {:?} has begun",
+                "{:?} is committed for {:?} after {:?} was initialized",
                 open.work, open.producer, transactor.latest_producer
             ));
         }
@@ -360,7 +360,7 @@ impl Transactions {
         match positions[history_len - 1..].contains(&found) {
             true => Ok(()),
             false => Err(format!(
-                "copier {transactor} finds {found} as the committed offset; it was {:?} since the request",
+                "transactor {transactor} fetches {found} as the committed offset; it was {:?} since the request",
                 &positions[history_len - 1..]
             )),
         }

@@ -27,7 +27,7 @@ use super::trace::Trace;
 pub(super) enum Event {
     /// A message between brokers arrives.
     PeerMessage { from: BrokerId, to: BrokerId, message_id: MessageId, message: Message },
-    /// A client request, a connection event or a message to itself arrives at one incarnation of a broker.
+    /// A client request, a connection event or a loopback message arrives at one incarnation of a broker.
     ToProcess { from: Address, to: BrokerId, incarnation: u64, message: Message },
     /// A message arrives at a client.
     ToClient { to: usize, message: Message },
@@ -90,7 +90,8 @@ pub(crate) struct World {
     pub(super) profile: Profile,
     /// Set once the faults have ended. Clients then start no new work.
     pub(super) is_ending: bool,
-    /// Another cluster has been restored from this one, and has only the chunks of the records.
+    /// Whether another cluster has been restored from this one. The chunks are that cluster's only copy of
+    /// the records.
     pub(super) has_successor: bool,
     /// A node that stays down despite scheduled restarts.
     pub(super) held_down: Option<usize>,
@@ -416,7 +417,7 @@ impl World {
                     self.schedule(at_us, Event::ToClient { to, message });
                 }
                 Action::Exit(reason) => {
-                    self.trace.note(|| format!("broker {from} ends: {reason}"));
+                    self.trace.note(|| format!("broker {from} exits: {reason}"));
                     self.crash(index);
                     self.schedule(self.now_us + 100_000, Event::Fault(Fault::Restart(index)));
                     return;
@@ -442,7 +443,7 @@ impl World {
         self.with_process(index, |process, env| {
             *process = Some(Process::start(id, settings, clock, env));
         });
-        self.trace.note(|| format!("broker {id} starts, life {incarnation}"));
+        self.trace.note(|| format!("broker {id} starts, incarnation {incarnation}"));
         let first_us = self.random.below(settings::TICK_US);
         self.schedule(self.now_us + first_us, Event::Tick { node: index, incarnation });
         for peer in (0..self.nodes.len()).filter(|peer| *peer != index) {

@@ -96,7 +96,8 @@ fn tiered_runs_replay_and_end_in_a_restore() {
     assert_eq!(fingerprint(&reports[0]), fingerprint(&tiered(0)));
 }
 
-/// Only about one run in 30 starts a snapshot, so a change of the schedules may require many more seeds.
+/// Only about one run in 30 boots a cluster copy, so a change in event scheduling may require many more
+/// seeds.
 #[test]
 fn a_tiered_run_starts_a_snapshot_of_its_cluster() {
     let workload = Some(Workload::Tiering);
@@ -187,8 +188,8 @@ mod planted {
         println!("first seed that finds each: {found:?}");
     }
 
-    /// Tried first, for bugs that only about one seed in a thousand finds. A change of the schedules can
-    /// outdate them.
+    /// Seeds to try first, for bugs that only about one seed in a thousand finds. A change in event
+    /// scheduling can invalidate them.
     const KNOWN_SEEDS: [(PlantedBug, u64); 1] = [(PlantedBug::ShareWriterNotFenced, 1_400)];
     /// The number of seeds within which each bug must be found.
     const SEED_BUDGET: u64 = 2_000;

@@ -225,7 +225,6 @@ impl<'r> Join<'r> {
         }
     }
 
-    /// Adds a new member to the group.
     fn add(self, operation: &mut ClassicOperation<'_>, member_id: Rc<str>) {
         let group = &mut *operation.group;
         if group.state == ClassicGroupState::PreparingRebalance
@@ -244,7 +243,7 @@ impl<'r> Join<'r> {
         operation.prepare_rebalance_or_complete_join(&reason);
     }
 
-    /// Updates a member from the request, which then waits for the join phase to complete.
+    /// Updates a member from the request, and parks the request until the join phase completes.
     fn update(self, operation: &mut ClassicOperation<'_>, member_id: &str) {
         operation.await_join(member_id, self.waiter);
         let (protocols, request) = (self.protocols, self.request);

@@ -21,7 +21,7 @@ pub(crate) struct Waiter {
 pub struct ClassicProtocol {
     /// For consumers, the name of an assignor.
     pub name: Rc<str>,
-    /// The member's metadata for it (for consumers, its subscription), opaque to the coordinator.
+    /// The member's protocol metadata (for consumers, the subscription), opaque to the coordinator.
     pub metadata: Bytes,
 }
 

@@ -440,7 +440,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether any member subscribes to the topic. Consumers with unknown subscriptions are assumed to.
+    /// Whether any member subscribes to the topic. Returns true for consumers whose subscriptions are
+    /// unknown.
     pub(crate) fn is_subscribed_to_topic(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),

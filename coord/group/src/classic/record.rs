@@ -95,7 +95,7 @@ impl ClassicGroup {
             changed.left.push(member_id);
         }
         self.generation_id = value.generation;
-        // No broker should write members without a protocol. If one has, use an empty protocol name.
+        // A record with members should always have a protocol. Fall back to an empty name.
         let protocol = value.protocol.as_deref().or((!value.members.is_empty()).then_some(""));
         self.protocol_name = protocol.map(Into::into);
         for member in &value.members {

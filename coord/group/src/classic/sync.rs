@@ -52,7 +52,7 @@ impl ClassicOperation<'_> {
                 self.fail_sync(waiter, ErrorCode::REBALANCE_IN_PROGRESS);
             }
             ClassicGroupState::CompletingRebalance => {
-                let member = self.group.members.get_mut(member_id).expect("validated");
+                let member = self.group.members.get_mut(member_id).expect("validate_sync found the member");
                 if let Some(previous) = member.awaiting_sync.replace(waiter) {
                     // The client has abandoned its earlier request.
                     self.fail_sync(previous, ErrorCode::REBALANCE_IN_PROGRESS);

@@ -77,7 +77,7 @@ pub(super) fn encode_assignment(version: i16, partitions: &Partitions, topics: &
     encoder.int16(version);
     assignment
         .encode(&mut encoder, version)
-        .expect("names of topics are short, and every version has these fields");
+        .expect("topic names are short, and every version has these fields");
     encoder.finish_contiguous().to_vec()
 }
 

@@ -26,7 +26,7 @@ use super::records::GroupRecordBuilder;
 use super::topics::TopicsView;
 use crate::record::GroupRecord;
 
-/// The minimum interval between refreshes of a group's regular expressions that new topics trigger.
+/// The minimum interval between regular expression refreshes triggered by topic creation.
 const REGEX_REFRESH_MIN_INTERVAL_MS: i64 = 10_000;
 
 /// The inputs of a decision other than the group.
@@ -150,7 +150,7 @@ impl<'a> Draft<'a> {
         let current = CurrentAssignment {
             member_epoch: LEAVE_GROUP_STATIC_MEMBER_EPOCH,
             pending_revocation: Partitions::default(),
-            // Its successor has a new member id and starts at epoch 0.
+            // The rejoining instance has a new member id and starts at epoch 0.
             assignment_epochs: assigned_at(&member.current.assigned, 0),
             ..member.current.clone()
         };
@@ -182,7 +182,8 @@ impl<'a> Draft<'a> {
         }
         let is_unresolved = |regex: &Rc<str>| !self.group.resolved_regexes.contains_key(regex);
         let subscribed = self.group.subscribed_regexes();
-        // A new expression is resolved without refreshing the others, so the oldest resolution decides.
+        // A new expression is resolved without refreshing the others, so the oldest resolution determines
+        // when a refresh is due.
         let oldest_ms = self.group.resolved_regexes.values().map(|resolved| resolved.timestamp_ms).min();
         let oldest_version = self.group.resolved_regexes.values().map(|resolved| resolved.version).min();
         // A timestamp in the future means that the clock was set back. The age is then unknown, so force a

@@ -20,7 +20,7 @@ pub(super) struct Reconciliation<'a, F: Fn(TopicIdPartition) -> bool> {
     pub target: &'a Partitions,
     /// The owned partitions that the request reports; `None` if it omits them.
     pub owned: Option<&'a Partitions>,
-    /// Whether the request is a join, so that the member has no earlier assignment left to apply.
+    /// Whether the request is a join, in which case the member is not still applying an earlier assignment.
     pub is_joining: bool,
     /// Whether a partition belongs to another member.
     pub belongs_to_another: F,
@@ -56,8 +56,9 @@ impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
     fn step(&self) -> CurrentAssignment {
         let kept = self.current.assigned.intersection(self.target);
         let to_revoke = self.current.assigned.difference(self.target);
-        // The Java client reports a partial assignment while it waits for metadata, and may apply the whole
-        // one before it sees this response. It has to report again once it has the partitions that it keeps.
+        // The Java client reports a partial assignment while it waits for metadata, and may apply the full
+        // assignment before it receives this response. So require an explicit acknowledgment of the
+        // revocation.
         let is_applying = !self.is_joining && self.owned.is_some_and(|owned| !kept.is_subset(owned));
         if !to_revoke.is_empty() && (is_applying || self.may_own(&to_revoke)) {
             // Keep the epoch, so that the member can still commit offsets of the partitions that it revokes.
@@ -84,7 +85,8 @@ impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
         }
     }
 
-    /// Partitions that have stayed assigned keep their assignment epochs; the others get the target epoch.
+    /// Returns the assignment epochs of `partitions`. Partitions that stay assigned keep their epochs, and
+    /// new ones get the target epoch.
     fn epochs_of(&self, partitions: &Partitions) -> AssignmentEpochs {
         let epoch = |partition| {
             let kept = self

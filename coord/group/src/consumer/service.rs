@@ -228,8 +228,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Returns the records of any conversion, and the group for a heartbeat. A join creates a missing group
-    /// or converts a classic one.
+    /// Returns the conversion records, if any, and the group that a heartbeat applies to. A join creates a
+    /// missing group or converts a classic one.
     fn group_for_heartbeat<'a>(
         &'a self,
         env: &Environment<'_>,

@@ -20,7 +20,7 @@ pub struct TopicView {
     pub has_configs: bool,
 }
 
-/// The topics of a metadata image. The shell builds one view per image and shares it among the coordinators
+/// The topics of a metadata image. The engine builds one view per image and shares it among the coordinators
 /// of a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicsView {

@@ -26,7 +26,7 @@ const MAX_PREALLOCATED_RECORDS: usize = 1_024;
 
 impl GroupCoordinator {
     /// Handles OffsetCommit, versions 2-10. The caller must check that the topics exist and fill in their
-    /// ids. The ids are stored with the offsets, so that a recreated topic does not inherit them.
+    /// ids. The ids are stored so that a recreated topic does not inherit the offsets.
     pub fn offset_commit(
         &mut self,
         context: &RequestContext<'_>,
@@ -180,8 +180,8 @@ impl GroupCoordinator {
         self.offsets.set(&key.group, &key.topic, key.partition, OffsetAndMetadata::from(value));
     }
 
-    /// Creates a simple group if a removed group still has offsets. They survive a conversion, and expire
-    /// only if they have a group.
+    /// Creates a simple group if a removed group still has offsets. Offsets survive a change of group type,
+    /// and the expiry scan reaches them only through their group.
     pub(crate) fn ensure_group_for_offsets(&mut self, group_id: &str) {
         if self.offsets.group(group_id).is_some() {
             self.ensure_group(group_id);

@@ -80,8 +80,8 @@ impl GroupCoordinator {
     pub fn on_topics_deleted(&mut self, topics: &[&str]) -> Output {
         let mut keys = offset_keys(self.offsets.groups(), topics);
         keys.append(&mut offset_keys(self.pending.groups(), topics));
-        // A tombstone removes the committed offset and all pending ones, so none of them may belong to
-        // another topic.
+        // A tombstone removes the committed offset and all pending ones, so skip the partition if any of them
+        // belongs to a recreated topic.
         keys.retain(|(group_id, topic, partition)| {
             let committed = self.offsets.get(group_id, topic, *partition);
             let mut offsets = committed.into_iter().chain(self.pending.get(group_id, topic, *partition));

@@ -93,9 +93,9 @@ impl PendingOffsets {
         for key in self.producers.remove(&producer_id).unwrap_or_default() {
             let (group_id, topic, partition) = &key;
             let mut pending =
-                self.offsets.remove(group_id, topic, *partition).expect("listed for the producer");
+                self.offsets.remove(group_id, topic, *partition).expect("the producer index matches the offsets");
             let index = pending.iter().position(|(id, _)| *id == producer_id);
-            let index = index.expect("listed for the producer");
+            let index = index.expect("the producer index matches the offsets");
             let (_, offset) = pending.remove(index);
             if is_commit {
                 for (earlier_producer, _) in pending.drain(..index) {

@@ -49,8 +49,8 @@ impl From<&OffsetCommitValue<'_>> for OffsetAndMetadata {
 }
 
 impl OffsetAndMetadata {
-    /// The value of the offset's record. Before format version 3, an expiry time displaces the topic id and
-    /// the leader epoch.
+    /// The value of the offset's record. Before format version 3, a record with an expiry time cannot store
+    /// the topic id or the leader epoch.
     pub(super) fn into_value(self, format: FormatVersion) -> OffsetCommitValue<'static> {
         let mut value = OffsetCommitValue {
             offset: self.offset,

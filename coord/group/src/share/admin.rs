@@ -15,7 +15,8 @@ use crate::share::ranges::Ranges;
 use crate::share::state::ShareState;
 use crate::{GroupCoordinator, GroupReply, Output, RequestContext};
 
-/// The records of one reset must fit in a batch of the default `max.message.bytes`.
+/// The maximum total size of one reset's records, which must fit in a batch of the default
+/// `max.message.bytes`.
 const RESET_BYTES_MAX: usize = 1_000_000;
 /// The size of one reset record, excluding the group id.
 const RESET_RECORD_BYTES: usize = 68;

@@ -7,7 +7,7 @@ use storage::{PartitionId, TopicIdPartition};
 use crate::consumer::TopicsView;
 use crate::consumer::partitions::Partitions;
 
-/// The partitions of each member, given its subscription and its previous partitions.
+/// Returns each member's partitions, given its subscription and previous assignment.
 pub(super) fn assign(members: &[(&BTreeSet<String>, &Partitions)], topics: &TopicsView) -> Vec<Partitions> {
     let mut subscribers: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (member, (names, _)) in members.iter().enumerate() {

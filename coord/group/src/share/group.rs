@@ -46,8 +46,8 @@ impl Member {
     }
 }
 
-/// The target assignment. It is not stored: members revoke nothing, so a new coordinator computes another
-/// one.
+/// The target assignment. It is not persisted: share groups have no revocation step, so a new coordinator can
+/// recompute it.
 #[derive(Debug)]
 pub(super) struct Target {
     pub epoch: i32,
@@ -62,7 +62,7 @@ pub struct ShareGroup {
     pub(super) metadata_hash: i64,
     pub(super) members: BTreeMap<Rc<str>, Member>,
     pub(super) target: Option<Rc<Target>>,
-    /// The version of the topics that `metadata_hash` was last compared with.
+    /// The `TopicsView` version at which `metadata_hash` was last checked.
     pub(super) topics_version: Option<i64>,
     pub(crate) member_bytes: usize,
 }
@@ -226,7 +226,7 @@ impl GroupCoordinator {
         let Some(group_id) = group_id(record) else { return };
         match (self.share_group(group_id).is_ok(), record) {
             (true, GroupRecord::ShareGroupMetadata(_, None)) => drop(self.groups.remove(group_id)),
-            // A group of another kind can only be a remnant in a compacted log.
+            // An existing group of another type is stale: compaction has removed its tombstone.
             (false, _) if !record.is_tombstone() => {
                 self.groups.insert(group_id.into(), Group::Share(Box::default()))
             }

@@ -78,14 +78,14 @@ impl<T: Copy + Default + PartialEq> Ranges<T> {
         }
     }
 
-    /// Drops the first run if it has this value.
+    /// Drops the first run if its value is `value`.
     pub fn skip(&mut self, value: T) {
         if let Some(&(end, _)) = self.runs.first().filter(|(_, first)| *first == value) {
             self.advance(end);
         }
     }
 
-    /// Drops the offsets from `end` on. The start moves back if it is beyond that.
+    /// Drops the offsets at or above `end`. If the start is above `end`, lowers it to `end`.
     pub fn truncate(&mut self, end: i64) {
         let kept = self.split(end);
         self.runs.truncate(kept);

@@ -1,7 +1,7 @@
 //! The durable state of a share partition.
 //!
-//! A record's [`Progress`] only grows, and states merge by taking the maximum. Writes may therefore be
-//! repeated or reordered.
+//! A record's [`Progress`] only grows, and states merge by taking the maximum. Writes are therefore
+//! idempotent and may be reordered.
 
 use protocol::messages::share_log::{ShareStateValue, StateRange};
 
@@ -45,15 +45,15 @@ impl Ranges<Progress> {
         self.skip(Progress::Finished);
     }
 
-    /// The number of unfinished records below `offset`.
+    /// The number of records below `offset` that are neither accepted nor archived.
     pub fn unfinished_below(&self, offset: i64) -> i64 {
         let mut below = self.clone();
         below.truncate(offset);
         (offset - below.finished_count()).max(0)
     }
 
-    /// The start offset plus the number of finished records above it. The lag is the log end offset minus
-    /// this.
+    /// The start offset plus the number of accepted or archived records above it. The lag is the log end
+    /// offset minus this count.
     pub fn finished_count(&self) -> i64 {
         let finished = self.iter().filter(|(_, progress)| *progress == Progress::Finished);
         self.start() + finished.map(|(range, _)| range.end - range.start).sum::<i64>()
@@ -110,12 +110,12 @@ impl ShareState {
 /// A request from a partition leader to the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StateRequest {
-    /// Returns the state with a new token. If it was written at a leader epoch other than `checked_epoch`,
-    /// returns only that epoch, with token 0.
+    /// Returns the state with a new fencing token. If the stored state's leader epoch differs from
+    /// `checked_epoch`, returns only the stored epoch, with token 0.
     Load {
         /// The leader's epoch, and the initial state to use if none is stored.
         initial: ShareState,
-        /// An earlier leader epoch, or the leader's own.
+        /// The leader epoch that `epoch_end` refers to: the current epoch or an earlier one.
         checked_epoch: i32,
         /// The end offset of `checked_epoch` in the leader's log. An unclean election has replaced any later
         /// records, so their state is dropped.

@@ -31,8 +31,8 @@ struct StoredState {
     update: Ranges<Progress>,
     /// The total number of runs written in updates since the snapshot.
     written_runs: usize,
-    /// Partitions of the topic from this index on were added after the group began to consume it. They start
-    /// at offset 0, so that no record is skipped.
+    /// The index of the first partition added after the group began to consume the topic. Added partitions
+    /// start at offset 0, so that no record is skipped.
     first_added: i32,
 }
 

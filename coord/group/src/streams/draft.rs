@@ -59,8 +59,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Validates a joining member's topology. An empty group adopts it. Otherwise it must equal the group's
-    /// or have an older epoch.
+    /// Validates a joining member's topology. An empty group adopts the topology. A non-empty group accepts
+    /// only its current topology or one with an older epoch.
     pub(crate) fn accept_topology(
         &mut self,
         topology: &streams_group_heartbeat::Topology<'_>,

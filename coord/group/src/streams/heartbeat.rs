@@ -266,8 +266,8 @@ fn owned_tasks(request: &StreamsGroupHeartbeatRequest<'_>) -> Option<Tasks> {
     })
 }
 
-/// Fences a request with the wrong member epoch. The previous epoch is accepted if the member may only have
-/// missed the last response, which may have promoted a standby.
+/// Fences a request with the wrong member epoch. The previous epoch is accepted if the current assignment
+/// covers the owned tasks, because the last response, possibly a standby promotion, may have been lost.
 fn check_epoch(current: &CurrentAssignment, epoch: i32, owned: Option<&Tasks>) -> Result<(), GroupError> {
     if epoch == current.member_epoch
         || (epoch == current.previous_member_epoch

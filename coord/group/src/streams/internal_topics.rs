@@ -13,8 +13,8 @@ use super::transient::Transient;
 use crate::api::Now;
 use crate::coordinator::GroupCoordinator;
 
-/// An attempt whose result is never reported, for example because its client disconnected, ends after this
-/// time.
+/// The timeout of a creation attempt whose result is never reported, for example because the client
+/// disconnected.
 const ATTEMPT_TIMEOUT_MS: i64 = 30_000;
 const RETRY_BACKOFF_MS: i64 = 1_000;
 /// The partition limit of one attempt, because the controller limits the size of a request. The first topic

@@ -1,5 +1,5 @@
-//! Task counts and the partition counts of internal topics: a pure function of a topology and the cluster's
-//! topics.
+//! Task counts and the partition counts of source and internal topics: a pure function of a topology and the
+//! cluster's topics.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::rc::Rc;
@@ -30,9 +30,9 @@ pub(super) struct Layout {
     /// The version of the `TopicsView` that the layout was computed from.
     pub topics_version: i64,
     pub metadata_hash: i64,
-    /// Keyed by subtopology id.
+    /// The task counts, by subtopology id.
     pub task_counts: Counts,
-    /// Keyed by topic name.
+    /// The partition counts of source and internal topics, by name.
     pub partition_counts: Counts,
     pub error: Option<LayoutError>,
 }
@@ -82,9 +82,9 @@ fn compute_layout(topology: &Topology, topics: &TopicsView) -> Result<Layout, La
     let mut task_counts = Counts::new();
     let input_counts: BTreeSet<usize> = partition_counts.values().copied().collect();
     for (id, subtopology) in &topology.subtopologies {
-        // Kafka's choice among the inputs' counts depends on iteration order, and topics that it sized must
-        // stay usable. Streams always sets configs, so a topic without any was auto-created by a producer,
-        // with an arbitrary count.
+        // Keep an existing repartition topic's partition count if it equals the count of any input: Kafka
+        // picks one by iteration order, and topics that Kafka created must stay valid. Streams always sets
+        // configs, so a topic without any was auto-created by a producer, with an arbitrary count.
         let flexible = subtopology.repartition_sources.iter().filter(|(_, topic)| topic.partitions.is_none());
         partition_counts.extend(flexible.filter_map(|(name, _)| {
             let count = topics.topic(name).filter(|topic| topic.has_configs)?.partition_count;
@@ -154,8 +154,8 @@ fn propagate(topology: &Topology, source_count: impl Fn(&str) -> usize) -> Count
     counts
 }
 
-/// Gives flexible repartition topics the count of the topics that they are joined with, and checks that those
-/// agree.
+/// Gives each repartition topic without a fixed partition count the count of its copartition group, and
+/// checks that the counts within each group are equal.
 fn copartition(subtopology: &Subtopology, counts: &mut Counts) -> Result<(), LayoutError> {
     let is_flexible = |name: &str| {
         subtopology.repartition_sources.get(name).is_some_and(|topic| topic.partitions.is_none())

@@ -6,10 +6,10 @@ use super::group::StreamsGroup;
 use super::tasks::TaskId;
 
 impl StreamsGroup {
-    /// Checks that a member may commit offsets of `partitions`. It may use an older epoch for tasks that have
-    /// been active on it since then (KIP-1251), so that a rebalance does not abort their transactions. A
-    /// negative epoch identifies an admin client, which may commit only while the group is empty.
-    /// `supports_member_epochs` is false for request versions that cannot report a stale epoch.
+    /// Checks that a member may commit offsets of `partitions`. An older epoch is accepted for active tasks
+    /// that the member has owned since that epoch (KIP-1251), so that a rebalance does not abort their
+    /// transactions. A negative epoch identifies an admin client, which may commit only while the group is
+    /// empty. `supports_member_epochs` is false for request versions that cannot report a stale epoch.
     pub(crate) fn validate_offset_commit<'p>(
         &self,
         member_id: &str,

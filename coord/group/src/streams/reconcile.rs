@@ -1,5 +1,5 @@
-//! Reconciles a member with its target assignment: it first revokes tasks, and then receives those that
-//! others have released.
+//! Reconciles a member with its target assignment. The member first revokes tasks, and then receives new
+//! tasks as other members release them.
 //!
 //! A task that changes its role on the same member stays assigned throughout, so the client keeps its state
 //! stores open.
@@ -64,8 +64,8 @@ pub(super) fn next_assignment(
     })
 }
 
-/// Whether the member has yet to confirm a revocation. It may hold a revoked task only as a standby that it
-/// keeps.
+/// Whether the member has yet to acknowledge a revocation. A task that was demoted to a standby in `kept` may
+/// still be reported as a standby.
 fn may_still_own(owned: Option<&Tasks>, revoked: &Tasks, kept: &Tasks) -> bool {
     revoked.iter().any(|task| {
         owned.is_none_or(|owned| {
@@ -74,7 +74,8 @@ fn may_still_own(owned: Option<&Tasks>, revoked: &Tasks, kept: &Tasks) -> bool {
     })
 }
 
-/// Returns the tasks of `candidates` that no other member blocks.
+/// Returns the `candidates` that can be granted. A task is excluded if another member of the same process
+/// holds it, or if it would be active on two members.
 fn available_tasks(group: &StreamsGroup, member_id: &str, mut candidates: Tasks, planted: Planted) -> Tasks {
     if candidates == Tasks::default() {
         return candidates;

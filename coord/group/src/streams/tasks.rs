@@ -35,7 +35,7 @@ impl Tasks {
         self.active.contains(task) || self.standby.contains(task)
     }
 
-    /// Whether `other` has each of these tasks in the same role, or as an active one.
+    /// Whether every task of `self` is in `other`, in the same role or promoted to active.
     pub(crate) fn is_covered_by(&self, other: &Tasks) -> bool {
         self.active.is_subset(&other.active) && self.standby.iter().all(|task| other.contains(task))
     }

@@ -28,14 +28,14 @@ pub(super) struct Subtopology {
     pub copartition_groups: BTreeSet<BTreeSet<Rc<str>>>,
 }
 
-/// Two topologies are equal regardless of the order in which their parts were listed.
+/// An application's topology. Equality ignores the order in which subtopologies and topics were listed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Topology {
     pub epoch: i32,
     pub subtopologies: BTreeMap<Rc<str>, Subtopology>,
     /// For each input topic, the subtopology that reads it.
     pub readers: BTreeMap<Rc<str>, Rc<str>>,
-    /// The estimated size, including that of its layout.
+    /// The estimated memory of the topology and its `Layout`.
     pub bytes: usize,
 }
 
@@ -78,7 +78,7 @@ impl Subtopology {
         }
     }
 
-    /// The topics that its tasks consume.
+    /// The source and repartition topics that the subtopology consumes.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &Rc<str>> {
         self.sources.iter().chain(self.repartition_sources.keys())
     }

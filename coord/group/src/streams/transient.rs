@@ -10,10 +10,11 @@ use super::layout::Layout;
 use super::tasks::{MAX_TASKS, TASK_BYTES, TaskId};
 use super::topology::Topology;
 
-/// The limit for the task offsets of one group, all of which each assignment reads.
+/// The maximum memory for one group's task offsets. Each assignment reads all of them.
 const MAX_OFFSET_BYTES: usize = 10 * MAX_TASKS * TASK_BYTES;
 
-/// Cheap to copy, so that a heartbeat can change it and still be rejected.
+/// The unpersisted state of one group. It is cheap to clone, so a heartbeat modifies a copy that is discarded
+/// on rejection.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Transient {
     pub layout: Option<Rc<Layout>>,
@@ -35,7 +36,8 @@ pub(super) struct TaskOffsets {
 }
 
 impl TaskOffsets {
-    /// The offsets after a heartbeat. State that another topology left behind is ignored.
+    /// Returns the offsets updated from a heartbeat. Entries of unknown subtopologies, left over from an
+    /// earlier topology, are ignored.
     pub(crate) fn updated(&self, request: &StreamsGroupHeartbeatRequest<'_>, topology: &Topology) -> Self {
         let entry = |entry: &TaskOffset<'_>| {
             let (subtopology, _) = topology.subtopologies.get_key_value(&*entry.subtopology_id)?;

@@ -278,7 +278,7 @@ impl ClassicMember {
             self.fail(format!("receives another member's JoinGroup response: {generation:?}"), env);
         }
         if generation.id < self.last_generation {
-            self.fail(format!("is back in generation {generation:?} after {}", self.last_generation), env);
+            self.fail(format!("regresses to generation {generation:?} after {}", self.last_generation), env);
         }
         self.generation = Some(generation.clone());
         self.last_heartbeat_us = env.now_us;

@@ -130,7 +130,7 @@ impl ConsumerGroupMember {
             group: GROUP.to_owned(),
             member_id: self.member_id(),
             member_epoch,
-            // A report would release the partitions that the member is about to adopt.
+            // Reporting the owned partitions now would release those that the member is about to adopt.
             owned: self.assignment.is_none().then(|| self.ownership.owned().iter().copied().collect()),
             is_full: self.needs_full_heartbeat,
         };
@@ -212,7 +212,7 @@ impl ConsumerGroupMember {
         env: &mut ClientEnv<'_>,
     ) {
         if member_epoch < self.member_epoch {
-            let text = format!("the epoch of {} goes back to {member_epoch}", self.member_id());
+            let text = format!("the epoch of {} decreases to {member_epoch}", self.member_id());
             env.oracle.fail(None, text);
         }
         self.member_epoch = member_epoch;

@@ -10,7 +10,7 @@ use storage::{Offset, TopicIdPartition};
 use super::{ClientBase, ClientEnv};
 use crate::message::{Request, Response};
 
-/// Kafka's limit for idempotent producers.
+/// The maximum number of in-flight batches, which is Kafka's limit for idempotent producers.
 const IN_FLIGHT_MAX: usize = 5;
 
 /// The sequence number that an idempotent producer starts with: for odd ids it is just below the wrap to 0.
@@ -83,8 +83,8 @@ impl Producer {
         }
         let is_idle = env.is_ending || self.idle_from_us.is_some_and(|from_us| env.now_us >= from_us);
         env.oracle.idle_producers.extend((is_idle && self.batches.is_empty()).then_some(self.producer_id));
-        // A real client gets its responses in order. Here a lost one is overtaken, and the leader must still
-        // remember its batch.
+        // A real client receives responses in order. Here later responses can overtake a lost one, so limit
+        // the batches after the oldest: the leader must still be able to deduplicate its retry.
         let has_capacity = self.batches.front().is_none_or(|oldest| oldest.successors + 1 < IN_FLIGHT_MAX);
         if !is_idle && self.partition.is_some() && has_capacity {
             self.batches.iter_mut().for_each(|batch| batch.successors += 1);
@@ -111,7 +111,7 @@ impl Producer {
             let is_tombstone = key.is_some() && env.random.one_in(4);
             builder.append(env.now_us as i64 / 1_000, key.as_deref(), (!is_tombstone).then_some(&value), &[]);
         }
-        let bytes = builder.build().expect("no codec is involved");
+        let bytes = builder.build().expect("an uncompressed batch always builds");
         Batch { successors: 0, base_sequence, bytes, invoked_us: env.now_us, correlation_id: None }
     }
 

@@ -13,7 +13,7 @@ use crate::oracle::Oracle;
 use crate::queues::{self, GROUP, LOCK_MS};
 
 const HEARTBEAT_INTERVAL_US: u64 = 400_000;
-/// This member renews its locks for a second or two before it finishes records.
+/// The index of the member that renews its locks for a second or two before it acknowledges records.
 const SLOW_MEMBER: usize = 3;
 
 #[derive(Debug, Default)]

@@ -23,7 +23,7 @@ use crate::streams::{GROUP, PROCESSES, TOPICS, Task, Tasks};
 
 /// The group's partition of `__consumer_offsets`.
 const COORDINATOR_PARTITION: usize = 0;
-/// Longer than a session, so that a member that sends heartbeats always revokes in time.
+/// The rebalance timeout. It exceeds the session timeout, so that a live member always revokes in time.
 const REBALANCE_TIMEOUT_MS: i32 = 6_000;
 
 #[derive(Debug, Clone, Copy)]
@@ -122,7 +122,7 @@ impl StreamThread {
             partitions: vec![*partition],
             ..Default::default()
         };
-        // A report would release the tasks that it is about to adopt.
+        // Reporting the running tasks now would release those that the member is about to adopt.
         let reported = self.pending.is_none().then_some(&self.running);
         let request = StreamsGroupHeartbeatRequest {
             group_id: GROUP.into(),
@@ -172,7 +172,8 @@ impl StreamThread {
         self.run(Tasks::default(), env);
     }
 
-    /// The next heartbeat reports the running tasks, and its response corrects them.
+    /// Discards the pending assignment. The next heartbeat reports the running tasks, so the coordinator
+    /// resends the assignment if it differs.
     fn on_request_failed(&mut self) {
         self.pending = None;
         self.base.needs_metadata = true;

@@ -24,7 +24,7 @@ use crate::message::{Request, Response, ZnodeTraffic};
 use crate::znodes::Answer;
 
 const IN_FLIGHT_MAX: usize = 3;
-const WELL_FORMED: &str = "frames are written by the same code";
+const WELL_FORMED: &str = "the frame is well-formed";
 
 #[derive(Debug)]
 pub(crate) struct ZooKeeperClient {
@@ -231,7 +231,7 @@ impl ZooKeeperClient {
         let header = ReplyHeader::read(&mut frame).expect(WELL_FORMED);
         if header.xid == xid::EVENT {
             let event = Event::read(&mut frame).expect(WELL_FORMED);
-            env.trace.note(|| format!("session {} hears at {}: {event:?}", session.id, header.zxid));
+            env.trace.note(|| format!("session {} receives an event at {}: {event:?}", session.id, header.zxid));
             env.oracle.count("events of watches", 1);
             session.lock.on_event(&event);
             return session.watches.on_event(&event, header.zxid, &env.oracle.znodes);
@@ -252,13 +252,13 @@ impl ZooKeeperClient {
         response: &ConnectResponse<'_>,
         env: &mut ClientEnv<'_>,
     ) -> Result<(), String> {
-        env.trace.note(|| format!("session {} goes on as {}", self.session.id, response.session_id));
+        env.trace.note(|| format!("session {} continues as {}", self.session.id, response.session_id));
         if response.session_id != 0 {
             (self.session.id, self.session.password) = (response.session_id, response.password.to_vec());
             return Ok(());
         }
         if env.oracle.znodes.is_alive(self.session.id) {
-            return Err("it is reported as expired, but has not ended".to_owned());
+            return Err("reported as expired while still alive".to_owned());
         }
         env.oracle.count("sessions ended", 1);
         self.session = Session::default();

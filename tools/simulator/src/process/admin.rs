@@ -72,7 +72,7 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
             Ok(())
         }
         AdminCommand::Restore(time_ms) => {
-            // An operator waits for the brokers.
+            // Like an operator, wait until three brokers have registered.
             if shard.image().brokers().len() < 3 {
                 return Err(ControllerError::Busy);
             }

@@ -71,7 +71,7 @@ impl Process {
                 env.oracle.count("truncations", u64::from(truncate_to.is_some()));
             }
             Event::Failed(reason) => {
-                env.trace.note(|| format!("broker {} cannot go on: {reason}", self.id));
+                env.trace.note(|| format!("broker {} has a fatal error: {reason}", self.id));
                 env.actions.push(Action::Exit("its disk has failed"));
             }
             Event::Violation(id, text) => env.oracle.fail(id, format!("broker {}: {text}", self.id)),
@@ -102,7 +102,7 @@ impl Process {
         let (last_epoch, last) = model.last_high_watermark;
         if epoch == last_epoch && high_watermark < last {
             let text =
-                format!("broker {}: high watermark goes back from {last} to {high_watermark}", self.id);
+                format!("broker {}: high watermark decreases from {last} to {high_watermark}", self.id);
             env.oracle.fail(Some(id), text);
         }
         model.last_high_watermark = (epoch, high_watermark);

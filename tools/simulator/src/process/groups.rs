@@ -23,7 +23,7 @@ use crate::shard::{ClientRequest, Shard};
 const COMMIT_VERSION: i16 = 9;
 /// Version of ConsumerGroupHeartbeat and StreamsGroupHeartbeat that these clients send.
 pub(super) const HEARTBEAT_VERSION: i16 = 1;
-/// Longer than a session, so that a member that sends heartbeats always revokes in time.
+/// The rebalance timeout. It exceeds the session timeout, so that a live member always revokes in time.
 const REBALANCE_TIMEOUT_MS: i32 = 6_000;
 
 /// The request context of a simulated client, which has all permissions.

@@ -90,7 +90,7 @@ pub(crate) struct Process {
     settings: Settings,
     clock: Clock,
     guard: ClockGuard,
-    /// The result of the clock guard's last check.
+    /// The validated wall clock time, as of the last tick.
     proven_ms: ProvenWallClockMs,
     /// The id of the current connection to each peer.
     connected: BTreeMap<BrokerId, u64>,

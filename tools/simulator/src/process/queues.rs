@@ -40,7 +40,7 @@ pub(super) fn serve(
 }
 
 async fn respond(shard: &Rc<Shard>, member: usize, request: Request) -> Result<Response, ErrorCode> {
-    // The invariants assume the group's configs.
+    // Reject requests until the group's configs are set, because the invariants depend on them.
     if shard.image().group_configs(GROUP).is_empty() {
         return Ok(Response::Failed);
     }

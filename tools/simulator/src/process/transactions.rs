@@ -127,6 +127,6 @@ async fn produce(
         transaction_version: version,
     };
     let results = append::append_all(shard, &client, Few::one(append), rules).await;
-    let result = results.into_iter().next().expect("one for each append");
+    let result = results.into_iter().next().expect("one result per append");
     result.map(|success| Offset(success.base_offset)).map_err(|failure| failure.code)
 }

@@ -11,14 +11,14 @@ use storage::Offset;
 pub(crate) struct StoredBatch {
     /// The batch's offsets and leader epoch.
     pub span: BatchSpan,
-    /// Identical on every replica.
+    /// The encoded batch, which is identical on every replica until it is compacted.
     pub bytes: Bytes,
 }
 
 impl StoredBatch {
     /// Wraps a batch whose offsets and epoch are already assigned.
     pub(crate) fn new(bytes: Bytes) -> Self {
-        let view = BatchView::parse(&bytes).expect("batches are built here");
+        let view = BatchView::parse(&bytes).expect("the batch is well-formed");
         let span = BatchSpan {
             leader_epoch: LeaderEpoch(view.leader_epoch()),
             base_offset: Offset(view.base_offset()),
@@ -48,7 +48,7 @@ impl StoredBatch {
 
     /// The batch's header and records.
     pub(crate) fn view(&self) -> BatchView<'_> {
-        BatchView::parse(&self.bytes).expect("batches are built here")
+        BatchView::parse(&self.bytes).expect("the batch is well-formed")
     }
 }
 
@@ -111,7 +111,7 @@ impl LogContent {
     /// Truncates to `to`, which must be a batch boundary.
     pub(crate) fn truncate(&mut self, to: Offset) {
         let is_split = |batch: &StoredBatch| batch.span.base_offset < to && batch.span.end_offset > to;
-        assert!(to <= self.end() && !self.batches.iter().any(is_split), "truncation is at a batch boundary");
+        assert!(to <= self.end() && !self.batches.iter().any(is_split), "truncation must be at a batch boundary");
         self.batches.retain(|batch| batch.span.end_offset <= to);
         self.start = self.start.min(to);
         self.end = to;

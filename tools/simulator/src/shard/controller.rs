@@ -1,5 +1,4 @@
-//! The shard as the host of the broker's controller shell: quorum, active controller, registration and
-//! heartbeats.
+//! The shard as the host of the engine's controller: quorum, active controller, registration and heartbeats.
 
 use std::cell::RefCell;
 use std::io;
@@ -46,7 +45,7 @@ pub(crate) struct MetadataStorage {
     pub disk: SimDisk,
     /// The content of `meta.properties`, which is written atomically.
     identity: Rc<RefCell<Option<Identity>>>,
-    /// Whether it replaces storage that was lost, with entries that the node had acknowledged.
+    /// Whether this storage replaces a lost disk, and so may lack entries that the node had acknowledged.
     pub is_replacement: bool,
 }
 
@@ -232,7 +231,7 @@ impl ControllerHost for Shard {
         })
     }
 
-    /// The partitions are on the log disk, not on the one that the shell was started with.
+    /// Ignores the metadata disk that the caller passes, because the partitions are on the log disk.
     fn remove_deleted(self: &Rc<Self>, _: SimDisk) -> LocalBoxFuture<'static, Result<(), Error>> {
         let shard = Rc::clone(self);
         Box::pin(async move {

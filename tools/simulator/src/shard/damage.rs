@@ -35,14 +35,15 @@ pub(super) fn flip_in_batch(
     true
 }
 
-/// Changes, truncates or removes a file of a stopped node, or removes its directory. Returns what it did.
+/// Corrupts, truncates or removes a file of a stopped node, or removes its directory. Returns a description
+/// for the trace.
 ///
 /// The loss of the journal's last commit looks like a torn write, so a node that `is_relied_on` loses its
 /// whole journal or none of it.
 pub(super) fn damage_file(disk: &SimDisk, is_relied_on: bool, random: &mut Random) -> String {
     // A real broker rebuilds the layout file in startup code that is not simulated.
     let files: Vec<PathBuf> = data_files(disk).filter(|path| !path.ends_with("layout")).collect();
-    // Each kind is as likely as any other, however many files it has.
+    // Choose the file type uniformly, regardless of how many files each type has.
     let kind = |path: &PathBuf| path.extension().or(path.file_name()).map(ToOwned::to_owned);
     let mut kinds: Vec<_> = files.iter().map(kind).collect();
     kinds.sort_unstable();
@@ -57,7 +58,7 @@ pub(super) fn damage_file(disk: &SimDisk, is_relied_on: bool, random: &mut Rando
     match action {
         0 => {
             files.iter().filter(|path| path.parent() == Some(directory)).for_each(|path| remove(disk, path));
-            // It may have subdirectories.
+            // This fails if the directory has subdirectories.
             drop(block_on(disk.remove_dir(directory)));
             format!("removed all files in {}", directory.display())
         }

@@ -25,7 +25,7 @@ pub(crate) enum Event {
     Queue(crate::queues::ShareEvent),
     /// An outgoing message.
     Send(Address, Message),
-    /// The store is open, with these recovered logs.
+    /// The store has opened. Carries the recovered logs.
     Opened(Vec<(TopicIdPartition, LogContent)>),
     /// A log was created with this content.
     Created(TopicIdPartition, LogContent),
@@ -39,9 +39,10 @@ pub(crate) enum Event {
     EntryCommitted(CommittedEntry),
     /// The node replaced its metadata log with the leader's snapshot.
     SnapshotRestored(LogPosition),
-    /// The shard has applied the metadata log up to this index, which gave this image.
+    /// The shard has applied the metadata log up to the given index. Carries the resulting image.
     Applied(u64, Rc<MetadataImage>),
-    /// A delayed registration of an earlier process replaced this one's, so the process must restart.
+    /// A delayed registration of an earlier incarnation replaced the current registration, so the process
+    /// must restart.
     Replaced,
     /// A batch was appended, but may not be durable yet.
     Appended(TopicIdPartition, StoredBatch),
@@ -49,7 +50,8 @@ pub(crate) enum Event {
     Durable(TopicIdPartition, Offset),
     /// A prefix of the log was compacted to this content.
     Compacted(TopicIdPartition, LogContent),
-    /// The committed part of a repaired or moved log that is not compacted.
+    /// The committed content of a repaired or moved log, for the oracle to check. Compacted logs use
+    /// `Compacted` instead.
     Verified(TopicIdPartition, LogContent),
     /// A truncation has started. A crash may leave the log in its old or its new state.
     TruncationStarted(TopicIdPartition),
@@ -117,7 +119,7 @@ impl EventQueue {
         self.0.borrow_mut().pop_front()
     }
 
-    /// If the process is about to exit, drops the read and load errors that follow from that.
+    /// If the process is about to exit, drops the read and load errors caused by the same failure.
     pub(crate) fn drop_secondary_errors(&self) {
         let mut events = self.0.borrow_mut();
         if events.iter().any(|event| matches!(event, Event::Failed(_) | Event::Replaced)) {

@@ -53,7 +53,7 @@ use crate::random::Random;
 /// How long frames from a dialer may still arrive after its connection has broken.
 const LINGER_US: u64 = 200_000;
 
-/// The parameters of one process.
+/// The parameters of one incarnation of a shard.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ShardConfig {
     pub broker_id: BrokerId,
@@ -198,8 +198,7 @@ impl Shard {
         }
     }
 
-    /// An attempt to connect to another broker failed. `is_refused` means that nothing listens at its
-    /// address.
+    /// Handles a failed connection attempt. `is_refused` means that nothing listens at the peer's address.
     pub(crate) fn on_unreachable(&self, peer: BrokerId, is_refused: bool) {
         self.links.on_unreachable(peer, is_refused);
     }
@@ -255,7 +254,7 @@ impl Host for Shard {
     type Disk = SimDisk;
 
     fn store(&self) -> &ShardStore<SimDisk> {
-        self.store.get().expect("there are no replicas without a store")
+        self.store.get().expect("the store is open")
     }
 
     fn replicas(&self) -> &Replicas<SimDisk> {
@@ -359,7 +358,7 @@ impl Host for Shard {
                 self.events.push(Event::Appended(id, batch));
             }
             ReplicaEvent::Offline(reason) => {
-                self.events.push(Event::Violation(Some(id), format!("a log goes offline: {reason}")));
+                self.events.push(Event::Violation(Some(id), format!("a log went offline: {reason}")));
             }
             ReplicaEvent::Effect(_) | ReplicaEvent::Replied { .. } | ReplicaEvent::Received { .. } => {}
         }
@@ -378,7 +377,7 @@ impl LinkedHost for Shard {
     }
 
     fn link_backoff(&self, backoff: &mut Backoff) -> Duration {
-        // Connections break much more often here than elsewhere.
+        // Shorten the backoff, because connections break far more often than in production.
         backoff.next_delay_with(self.random.borrow_mut().bits()) / 20
     }
 

@@ -25,9 +25,9 @@ use super::{compaction, moves, scrub};
 /// The size limit of one read.
 const READ_BYTES: usize = 2_000;
 
-const CORRUPT_READ: &str = "a read returns something other than intact batches";
+const CORRUPT_READ: &str = "a read returned corrupt batches";
 
-/// The executor and the shard of one process.
+/// The executor and the shard of one incarnation.
 pub(super) struct Incarnation {
     pool: LocalPool,
     pub shard: Rc<Shard>,
@@ -176,12 +176,12 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
     };
     let (store, report) = ShardStore::open(disk, config, specs, shard.now.get().monotonic).await?;
     for (id, reason) in report.offline {
-        shard.events.push(Event::Violation(Some(id), format!("recovery takes a log offline: {reason}")));
+        shard.events.push(Event::Violation(Some(id), format!("recovery took a log offline: {reason}")));
     }
     assignment::start_store(shard, &store).await?;
     let mut found = Vec::new();
     for id in store.partitions() {
-        let log = store.partition(&id).expect("it is in the table");
+        let log = store.partition(&id).expect("the store listed this partition");
         if shard.disks.damage_count.get() > 0 {
             let offsets = log.offsets();
             found.push((id, LogContent::new(log.local_start_offset(), offsets.log_end_offset, Vec::new())));
@@ -190,7 +190,7 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
         if log.is_damaged() {
             shard
                 .events
-                .push(Event::Violation(Some(id), format!("recovery finds damage: {:?}", log.damage())));
+                .push(Event::Violation(Some(id), format!("recovery found damage: {:?}", log.damage())));
         }
         match read_all(&log).await {
             Ok(content) => found.push((id, content)),
@@ -200,12 +200,12 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
             }
         }
     }
-    assert!(shard.store.set(store).is_ok(), "a store is opened once per process");
+    assert!(shard.store.set(store).is_ok(), "the store must be opened only once per incarnation");
     shard.events.push(Event::Opened(found));
     shard.notify_coordinators(ShardChange::LogsOpened);
     shard.notify_coordinators(ShardChange::AppendsEnabled);
     broker_engine::repair::start(shard).await;
-    assert!(broker_engine::metadata::replicas::open(shard), "logs are opened when the broker is registered");
+    assert!(broker_engine::metadata::replicas::open(shard), "the broker must be registered before its logs are opened");
     super::remote::start(shard);
     Ok(())
 }

@@ -107,7 +107,7 @@ struct Peer {
     dialers: Vec<oneshot::Sender<io::Result<()>>>,
 }
 
-/// All links of a process.
+/// All links of one incarnation.
 pub(crate) struct Links {
     broker_id: BrokerId,
     /// The largest replication frame that this broker accepts.
@@ -121,7 +121,7 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// Link numbers start at `first`, which must exceed those of the broker's earlier processes.
+    /// Link numbers start at `first`, which must exceed all numbers used by earlier incarnations.
     pub(crate) fn new(broker_id: BrokerId, max_frame_bytes: usize, first: u64, events: Events) -> Self {
         Links {
             broker_id,

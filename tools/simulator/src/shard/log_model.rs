@@ -1,4 +1,5 @@
-//! A model of each log, built from the store's events. Every read and every recovery is compared with it.
+//! A model of each log, built from the store's events. Consumers' local reads and the recovery of undamaged
+//! logs are compared with it.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ pub(crate) struct LogModel {
     pub durable: LogContent,
     /// The number of truncations in this incarnation.
     pub truncations: u64,
-    /// During a truncation, a crash may leave the old or the new state.
+    /// Whether a truncation is in progress, during which a crash may leave the old or the new state.
     is_truncating: bool,
     /// The offset up to which the oracle has checked the exposed batches.
     pub checked_end: Offset,
@@ -126,7 +127,7 @@ impl LogModel {
         // start.
         let (durable, end) = (self.durable.appended_end(), self.appended.end());
         if found.end() < durable || found.end() > end {
-            return Some(format!("it ends at {}, but should end between {durable} and {end}", found.end()));
+            return Some(format!("the log ends at {}, but should end between {durable} and {end}", found.end()));
         }
         if is_compacted {
             return None;

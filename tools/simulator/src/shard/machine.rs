@@ -1,4 +1,4 @@
-//! The state that outlives a broker's processes: its disks and the models of its logs.
+//! The state that outlives a broker's incarnations: its disks and the models of its logs.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -58,9 +58,9 @@ pub(crate) struct Machine {
     bucket: Option<SimBucket>,
     pub(super) config: StoreConfig,
     log_config: LogConfig,
-    /// Shared by all processes, except that each gets its own seed.
+    /// The config of all incarnations, except that each gets its own seed.
     shard_config: ShardConfig,
-    /// See [`Timers`].
+    /// The maximum sync latency of a healthy disk.
     max_sync_us: u64,
     incarnation: Option<Incarnation>,
     models: LogModels,
@@ -103,7 +103,7 @@ impl Machine {
         let frame_sizes = FrameSizes {
             frame: one_of(&[1_000, 4_000, 1 << 20]),
             partition: one_of(&[100, 1_000, 1 << 20]),
-            // The same on all brokers, because followers acknowledge after a fixed fraction of it.
+            // The same on all brokers, because followers acknowledge after a fixed fraction of this limit.
             in_flight: 16_000,
         };
         let shard_config = ShardConfig {
@@ -118,7 +118,7 @@ impl Machine {
         };
         let disk_seed = random.bits();
         if disk_seed.is_multiple_of(2) {
-            // Logs switch between the journal and direct writes, by their own load and by the shard's.
+            // Logs switch between journaled and direct writes, depending on log and shard load.
             config.busy_log_bytes = [64, 256][(disk_seed >> 1) as usize % 2];
             config.journal_bypass =
                 [JournalBypass::Always, JournalBypass::Auto][(disk_seed >> 2) as usize % 2];
@@ -157,7 +157,7 @@ impl Machine {
         self.shard_config.max_frame_bytes
     }
 
-    /// Creates the executor and the shard of a new process.
+    /// Creates the executor and the shard of a new incarnation.
     pub(crate) fn boot(&mut self, seed: u64, conditions: Conditions) {
         let timers = Timers::new(seed, self.max_sync_us, conditions);
         let log_timers = timers.clone();
@@ -220,7 +220,7 @@ impl Machine {
         self.models.get_mut(&id)
     }
 
-    /// The local start offset of a log, or the one that it had when its broker crashed.
+    /// A log's local start offset, or its last known value if the broker is down.
     pub(crate) fn last_local_start(&self, id: TopicIdPartition) -> Option<Offset> {
         self.log(id)
             .map(|log| log.local_start_offset())
@@ -309,7 +309,7 @@ impl Machine {
             Event::Read { id, request, from, truncations, result, aborted } => {
                 let model = self.models.get(&id).filter(|model| model.truncations == truncations);
                 let result = model.map_or(Err(protocol::ErrorCode::NOT_LEADER_OR_FOLLOWER), |_| result);
-                // Chunks may be compacted. The client checks them.
+                // Remote chunks may be compacted, so remote reads are checked only by the client.
                 let is_local =
                     self.bucket.is_none() || self.log(id).is_some_and(|log| from >= log.local_start_offset());
                 let problem = result
@@ -338,15 +338,16 @@ impl Machine {
         let previous = std::mem::take(&mut self.models);
         for (id, content) in found {
             let log = self.incarnation().shard.store.get().and_then(|store| store.partition(&id));
-            // The model learns of a restored or cloned log only when it is complete.
+            // A restored or cloned log is added to the model only once it is fully loaded.
             let is_loading = self.bucket.is_some()
                 && log.as_ref().is_none_or(|log| log.topic().starts_with(CLONE_PREFIX))
                 || self.shard().metadata.image.current().restoring().is_some();
-            // A log that was dropped since may have been compacted.
+            // Treat a log that has since been deleted as compacted, because its config is unknown.
             let is_compacted = log.is_none_or(|log| log.config().cleanup_compact);
             let model = previous.get(&id).filter(|_| !is_loading);
             if self.is_damaged() {
-                // Reading it now would reveal the damage to the broker. The scrub compares it in the end.
+                // Reading the log now would reveal the damage to the broker. The scrub checks it after the
+                // repair.
                 let assumed = model.map(|model| model.appended.within(content.start(), content.end()));
                 self.models.insert(id, LogModel::new(&assumed.unwrap_or(content)));
                 continue;
@@ -404,7 +405,7 @@ impl Machine {
         self.backup = Some(Backup { logs, metadata, models: self.models.clone() });
     }
 
-    /// A node with a copy of the disks of this stopped one, and the same bucket.
+    /// Returns a machine with a copy of this stopped machine's disks, and the same bucket.
     pub(crate) fn duplicate(&mut self) -> Machine {
         Machine {
             disk: copy_disk(&mut self.disk),
@@ -451,8 +452,8 @@ impl Machine {
         damage::damage_file(&self.disk, is_relied_on, random)
     }
 
-    /// Flips a bit of a batch below `end`. Returns the offsets that become suspect, which are those between
-    /// the batch's neighbors. Does nothing if they overlap `except`.
+    /// Flips a bit of a batch below `end`. Returns the affected offset range, from the end of the previous
+    /// batch to the start of the next. Does nothing if that range overlaps `except`.
     pub(crate) fn flip_in_batch(
         &mut self,
         id: TopicIdPartition,

@@ -35,7 +35,7 @@ impl MetadataHost for Shard {
             false => self.log_config.clone(),
         };
         if let Some(ms) = topic_configs.get("delete.retention.ms") {
-            config.delete_retention_ms = ms.parse().expect("a number");
+            config.delete_retention_ms = ms.parse().expect("delete.retention.ms is a number");
         }
         if topic_configs.contains_key("remote.storage.enable") {
             super::remote::tiered(config)

@@ -30,7 +30,7 @@ pub(super) async fn move_replica(shard: &Rc<Shard>, config: StoreConfig) {
     let (id, was_intact) = (spec.id(), shard.disks.damage_count.get() == 0);
     let Some(log) = shard.store().partition(&id) else { return };
     let repaired = shard.store().stats().repaired_segments;
-    // Faults make moves fail.
+    // An injected fault may fail the move, which is not a violation.
     if let Ok(mut copy) = copy_live(shard, &log).await {
         set_directory(shard, id, true, None).await;
         // A copy has the undetected damage of its source, and a reassignment may have deleted the source by
@@ -83,7 +83,7 @@ async fn check_copy(
     let config = StoreConfig { data_dir: TARGET.into(), ..config };
     let (store, _) = ShardStore::open(disk, config, Vec::new(), shard.now_ms()).await?;
     let checked = async {
-        let log = store.adopt_staged(spec).await?.ok_or("it is gone")?;
+        let log = store.adopt_staged(spec).await?.ok_or("the staged copy is missing")?;
         let found = summary(&log);
         if found != expected || !log.is_movable() {
             return Err(format!("expected {expected:?}, found {found:?} with {:?}", log.damage()).into());
@@ -94,6 +94,6 @@ async fn check_copy(
     };
     match select(pin!(checked), try_join_all(store.run())).await {
         Either::Left((checked, _)) => checked,
-        Either::Right((ended, _)) => Err(format!("its store has stopped: {ended:?}").into()),
+        Either::Right((ended, _)) => Err(format!("the temporary store stopped: {ended:?}").into()),
     }
 }

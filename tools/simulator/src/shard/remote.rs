@@ -68,7 +68,7 @@ pub(super) fn start(shard: &Rc<Shard>) {
     shard.spawn(Box::pin(async move {
         loop {
             cleaner.timers.sleep(400_000).await;
-            // The smaller maps fill up.
+            // Vary the dedupe buffer size, so that the offset map sometimes fills up.
             let config = CleanerConfig {
                 dedupe_buffer_bytes: 400 << cleaner.random.borrow_mut().below(4),
                 io_buffer_bytes: 1 << 10,

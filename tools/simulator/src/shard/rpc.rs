@@ -18,7 +18,8 @@ type PendingCall = ((BrokerId, u64), oneshot::Sender<Bytes>);
 /// Sends requests to other brokers and matches their responses.
 pub(crate) struct PeerRpc {
     connections: RefCell<BTreeMap<BrokerId, u64>>,
-    /// The newest connection to each broker that has ended. Its opening may be reported later.
+    /// The id of the newest closed connection to each broker. A close may be reported before the
+    /// corresponding open.
     closed: RefCell<BTreeMap<BrokerId, u64>>,
     /// In-flight requests by correlation id.
     pending: RefCell<BTreeMap<u64, PendingCall>>,
@@ -27,7 +28,7 @@ pub(crate) struct PeerRpc {
 }
 
 impl PeerRpc {
-    /// Correlation ids start at `first`, which must exceed those of the broker's earlier processes.
+    /// Correlation ids start at `first`, which must exceed all ids used by earlier incarnations.
     pub(crate) fn new(first: u64, events: Events) -> Self {
         PeerRpc {
             connections: RefCell::default(),

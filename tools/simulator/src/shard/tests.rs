@@ -134,7 +134,7 @@ impl Broker {
     fn settle(&mut self) {
         self.run();
         while self.applied < self.index || self.is_loading() {
-            assert!(self.now_us < 60_000_000, "only up to entry {} of {}", self.applied, self.index);
+            assert!(self.now_us < 60_000_000, "timed out after applying entry {} of {}", self.applied, self.index);
             self.step();
         }
         assert_eq!(*self.machine.shard().image(), self.committed);

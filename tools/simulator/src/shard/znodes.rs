@@ -62,7 +62,7 @@ impl ZnodeHost for Shard {
     }
 
     fn submit_cluster_command(self: &Rc<Self>, _: ConnectionId, _: AdminRequest) {
-        unreachable!("topics are not shown")
+        unreachable!("topics are not exposed as znodes")
     }
 }
 

@@ -1,9 +1,10 @@
-//! Accidents with tiered storage. None destroys the last copy of a record, so none may be lost.
+//! Fault injection for tiered storage. No fault permanently destroys the last copy of a record, so no record
+//! may be lost.
 //!
-//! Under load, a chunk is lost or corrupted while its replicas still have the records, or a snapshot of the
-//! cluster is started alongside it. At rest, a catalog is rolled back, all log disks are lost together, or
-//! objects are destroyed. These break the oracle's assumptions about replicas, so afterwards only the restore
-//! points and the health check are verified.
+//! Under load, a chunk is lost or corrupted while its replicas still have the records, or a copy of the
+//! cluster boots alongside the original. In an idle cluster, a catalog is rolled back, all log disks are lost
+//! together, or objects are destroyed. The idle faults break the oracle's assumptions about replicas, so
+//! afterwards only the restore points and the health check are verified.
 
 use std::rc::Rc;
 
@@ -43,7 +44,7 @@ impl Snapshot {
 }
 
 impl World {
-    /// Injects one of the accidents that leave the oracle's assumptions intact.
+    /// Injects a tiering fault that leaves the oracle's assumptions intact.
     pub(crate) fn accident_under_load(&mut self) {
         match self.random.below(4) {
             0 => self.snapshot_or_start(),
@@ -51,8 +52,8 @@ impl World {
         }
     }
 
-    /// Takes a snapshot, or starts it once the cluster has renewed its lease. Before that, either of the two
-    /// may become the owner.
+    /// Copies the cluster's disks, or boots the copy once the original has renewed its backup lease. Before
+    /// that, either cluster could acquire the lease.
     fn snapshot_or_start(&mut self) {
         let Some((bucket, backup)) = self.bucket.clone().zip(self.oracle.committed_image.backup().cloned())
         else {
@@ -83,15 +84,15 @@ impl World {
             {
                 snapshot.started_us = Some(now_us);
                 snapshot.world.restart_without_clients(now_us);
-                self.trace.note(|| "a snapshot of the cluster is started".to_owned());
+                self.trace.note(|| "a copy of the cluster boots".to_owned());
                 self.oracle.count("snapshots started", 1);
             }
             _ => {}
         }
     }
 
-    /// Whether the metadata log has no uncommitted entries. Otherwise a snapshot might already contain the
-    /// next lease renewal.
+    /// Whether the metadata log has no uncommitted entries. Otherwise a cluster copy might already contain
+    /// the next lease renewal.
     fn has_applied_all_metadata(&self) -> bool {
         let status = self.active_controller().and_then(|node| self.quorum_status(node));
         status.is_some_and(|status| status.last_index <= self.oracle.committed_index())
@@ -139,8 +140,9 @@ impl World {
         chunks.collect()
     }
 
-    /// Damages a chunk whose records all replicas still have. Skipped if replicas can move, because a new one
-    /// would not copy the records, and if a clone or a restored cluster has only the chunk.
+    /// Damages a chunk whose records all replicas still have. Skipped if replicas can move, because a new
+    /// replica would not copy the records, or if a cloned topic or restored cluster may have no other copy of
+    /// the records.
     fn damage_local_chunk(&mut self) {
         let has_fixed_replicas = self.profile.admin_interval_us.is_none() && !self.profile.rebalances;
         let has_clones =
@@ -188,7 +190,7 @@ impl World {
             .find_map(|node| problem(&**node.machine.shard()))
     }
 
-    /// Injects two accidents into a cluster that has converged, and waits for recovery from each.
+    /// Injects two faults into a cluster that has converged, and waits for recovery from each.
     pub(crate) fn accidents_at_rest(&mut self) {
         self.oracle.checks_only_bucket = true;
         for _ in 0..2 {
@@ -208,7 +210,7 @@ impl World {
                     .or_else(|| (!has_point).then(|| "there is no new restore point".to_owned()));
                 world.health_problem().or_else(|| Some((None, text.or_else(|| world.incomplete_point())?)))
             };
-            self.run_until(self.now_us + 1_000_000, 200_000, "after an accident", recovery_problem);
+            self.run_until(self.now_us + 1_000_000, 200_000, "after a tiering fault", recovery_problem);
             if self.oracle.violation.is_some() {
                 return;
             }

@@ -25,14 +25,14 @@ pub(crate) struct Objects {
     pub is_reliable: bool,
     /// All requests fail until this time.
     pub outage_until_us: u64,
-    /// The names of points that have yet to be checked.
+    /// The names of restore points that have yet to be checked.
     pub(super) unchecked: Vec<String>,
     pub(super) checked: BTreeMap<PointId, CheckedPoint>,
-    /// The point that is being restored.
+    /// The restore point that is being restored.
     pub(super) restoring: Option<PointId>,
     pub(super) problem: Option<String>,
     pub(super) deleted_chunks: u64,
-    /// The contents of the objects that a fault has lost or changed. Only the checks see them.
+    /// The original contents of lost or corrupted objects, visible only to the simulator's checks.
     pub(super) originals: BTreeMap<String, Bytes>,
 }
 
@@ -56,7 +56,7 @@ impl Objects {
     /// Removes an object, truncates it, or flips a bit. Returns a description for the trace.
     pub(super) fn damage(&mut self, name: &str, random: &mut Random) -> &'static str {
         let Some(mut bytes) = self.stored.get(name).map(|bytes| bytes.to_vec()) else {
-            return "gone already";
+            return "already missing";
         };
         self.lose(name);
         let position = random.below(bytes.len().max(1) as u64) as usize;
@@ -68,7 +68,7 @@ impl Objects {
             }
             _ => {
                 bytes.iter_mut().skip(position).take(1).for_each(|byte| *byte ^= 1);
-                "changed"
+                "corrupted"
             }
         };
         self.stored.insert(name.to_owned(), bytes.into());
@@ -81,12 +81,11 @@ impl Objects {
         }
     }
 
-    /// Undoes all damage.
     pub(super) fn undo_damage(&mut self) {
         self.stored.append(&mut self.originals);
     }
 
-    /// Whether a fault has destroyed something that the newest point needs.
+    /// Whether a fault has damaged an object that the newest restore point needs.
     pub(crate) fn has_damage(&self) -> bool {
         self.newest_damaged().is_some()
     }
@@ -116,7 +115,7 @@ impl Objects {
 
     fn delete(&mut self, names: &[String]) {
         let kept = self.points().kept;
-        // The points of a predecessor expire when they are deleted.
+        // A predecessor's restore point counts as expired if this request deletes it.
         let expires = |id: &PointId| {
             kept.last().is_some_and(|last| id.owner < last.owner)
                 && names.iter().any(|name| file_name(name) == id.file())
@@ -152,7 +151,8 @@ pub(super) fn file_name(name: &str) -> &str {
 #[derive(Clone)]
 pub(crate) struct BucketClient {
     bucket: SimBucket,
-    /// `None` for the checks, whose requests succeed immediately.
+    /// The timers for simulated latency. `None` for the simulator's checks, whose requests succeed
+    /// immediately.
     timers: Option<Rc<Timers>>,
     random: Rc<RefCell<Random>>,
 }
@@ -210,7 +210,7 @@ impl BucketClient {
 
 impl Bucket for BucketClient {
     fn put(&self, name: &str, bytes: Bytes) -> Pending<()> {
-        // The original is charged to the broker's memory.
+        // Copy the buffer, because the original is charged to the broker's memory budget.
         let bytes = Bytes::copy_from_slice(&bytes);
         self.request("write", name, move |client, name| {
             if let Some(timers) = client.timers.as_ref().filter(|_| client.fails_once_in(50)) {

@@ -1,4 +1,5 @@
-//! Checks the records of the catalog, and the state of replicas that start at the tiered end.
+//! Checks the catalog's records, and the producer state of replicas whose local log starts at the end of the
+//! tiered data.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +74,7 @@ impl Oracle {
         {
             self.fail(
                 Some(log.id()),
-                format!("a replica that starts at {start} does not know producer {id}"),
+                format!("a replica that starts at {start} has no state for producer {id}"),
             );
         }
     }

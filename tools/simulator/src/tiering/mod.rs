@@ -1,6 +1,6 @@
-//! Tiered storage: `bucket` is the object store, `points` checks every restore point in it, `catalog` checks
-//! manifests and seeds, `restore` ends a run with a new cluster, and `accidents` has the faults that destroy
-//! objects and catalogs or copy a cluster.
+//! Tiered storage in the simulation. `bucket` is the object store, `points` checks its restore points,
+//! `catalog` checks manifests and seeded producer state, `restore` ends a run by restoring a new cluster, and
+//! `faults` destroys objects and catalogs or copies a cluster.
 
 mod accidents;
 mod bucket;
@@ -23,11 +23,11 @@ pub(crate) const CLONE_PREFIX: &str = "clone-";
 pub(crate) struct TieringProfile {
     /// Whether `t0` is compacted.
     pub compacts: bool,
-    /// Whether a share group consumes.
+    /// Whether the workload includes a share group.
     pub has_queue: bool,
     /// Whether `t0` is cloned.
     pub clones: bool,
-    /// Set in the second cluster, which is restored to this time.
+    /// The time to restore to. Set only in the restored cluster.
     pub restores_to_ms: Option<i64>,
 }
 

@@ -29,7 +29,7 @@ type CheckResult<T> = Result<T, Box<dyn Error>>;
 #[derive(Default, Clone)]
 pub(super) struct CheckedPoint {
     pub objects: BTreeSet<String>,
-    /// The chunk directories of the point's generations.
+    /// The chunk directories of all manifest generations in the restore point.
     directories: BTreeSet<String>,
     pub logs: BTreeMap<TopicIdPartition, Range<Offset>>,
 }
@@ -54,7 +54,7 @@ impl World {
                 .count(if id.is_complete { "complete restore points" } else { "partial restore points" }, 1);
             match check(&self.oracle, Archive { bucket: &client, id: backup.id }, id)
                 .now_or_never()
-                .expect("the requests of checks complete immediately")
+                .expect("the checker's bucket requests complete immediately")
             {
                 Ok(checked) => drop(bucket.borrow_mut().checked.insert(id, checked)),
                 Err(error) => self.oracle.fail_unconditionally(format!("{id:?}: {error}")),
@@ -65,7 +65,8 @@ impl World {
         }
     }
 
-    /// Returns a description unless the newest point has all records in intact objects, as it must at rest.
+    /// Describes what the newest restore point lacks, if anything. Once the cluster is quiescent, that point
+    /// must have all records in intact objects.
     pub(super) fn incomplete_point(&self) -> Option<String> {
         let (bucket, image) = (self.bucket.as_ref()?.borrow(), &self.oracle.committed_image);
         let newest = bucket.checked.last_key_value().filter(|(id, _)| {
@@ -94,9 +95,9 @@ impl World {
             return Some(text);
         }
         let (id, newest) = bucket.checked.last_key_value()?;
-        // A controller whose clock was ahead keeps a predecessor's points for days. Chunks that a snapshot
-        // uploaded before it noticed the lease are kept if their writer or offsets are later than the
-        // partition's.
+        // Skip the orphan check in two cases. A controller whose clock was ahead keeps a predecessor's
+        // restore points for days. Chunks that a cluster copy uploaded before it detected the lease are kept
+        // if their writer or offsets are ahead of the partition's.
         if bucket.points().has_predecessor(id.owner)
             || self.snapshot.as_ref().is_some_and(|copy| copy.has_started())
         {
@@ -118,8 +119,8 @@ impl World {
         let mut chunks = newest.directories.iter().flat_map(|directory| bucket.list(directory));
         let client = BucketClient::new(self.bucket.as_ref()?, None, 0);
         let mut markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
-        // A predecessor's later records are kept. After a clock jump, so are chunks whose marker is ahead of
-        // some node's proven time.
+        // Quarantined chunks may remain if they hold a predecessor's later records or, after a clock jump, if
+        // their marker is ahead of some node's validated time.
         let proven_ms = self.nodes.iter().map(|node| node.machine.shard().now.get().proven.0).min()?;
         markers.retain(|marker| self.predecessor.is_some() || marker.time_ms > proven_ms);
         let is_kept = |name: &String| {
@@ -222,7 +223,7 @@ fn compare(
     mut found: Vec<StoredBatch>,
     is_compacted: bool,
 ) -> CheckResult<()> {
-    let history = oracle.history(id).ok_or("it never had a leader")?;
+    let history = oracle.history(id).ok_or("the partition never had a leader")?;
     if offsets.start > history.deleted_below
         || offsets.end > history.end() && history.deleted_below < offsets.end
     {
@@ -231,7 +232,7 @@ fn compare(
     found.retain(|batch| batch.span.end_offset > offsets.start);
     let expected = history.batches_from(offsets.start);
     let expected = &expected[..expected.partition_point(|batch| batch.span.end_offset <= offsets.end)];
-    // The offset of each key's value.
+    // The offset of each key's latest value, excluding deleted keys.
     let table = |batches: &[StoredBatch]| {
         let mut table = BTreeMap::new();
         for view in
@@ -252,7 +253,7 @@ fn compare(
                 .into())
         }
         false if expected != found => Err(format!(
-            "it has {} batches, which are not the {} committed ones",
+            "the {} saved batches differ from the {} committed batches",
             found.len(),
             expected.len()
         )
@@ -295,7 +296,7 @@ fn check_transactions(oracle: &Oracle, point: &Point, checked: &CheckedPoint) ->
     Ok(())
 }
 
-/// Checks that the point has every record that was committed before any of its offset commits.
+/// Checks that the restore point has every record that was committed before the point's latest offset commit.
 fn check_order(oracle: &Oracle, checked: &CheckedPoint) -> CheckResult<()> {
     let (mut last_offset_us, mut first_lost_us) = (0, u64::MAX);
     for (id, saved) in &checked.logs {
@@ -308,7 +309,7 @@ fn check_order(oracle: &Oracle, checked: &CheckedPoint) -> CheckResult<()> {
         }
     }
     if last_offset_us > first_lost_us {
-        Err("its committed offsets are newer than its records".into())
+        Err("the saved offset commits are newer than the saved records".into())
     } else {
         Ok(())
     }

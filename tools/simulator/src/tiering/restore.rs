@@ -26,7 +26,7 @@ impl World {
     /// Replaces this world with an empty cluster that uses the same bucket.
     pub(crate) fn lose_cluster(&mut self) {
         let (Some(bucket), Some(tiering)) = (self.bucket.clone(), self.oracle.tiering) else { return };
-        // The points from before a damaged chunk was replaced still need it.
+        // Older restore points still reference damaged chunks that were later replaced.
         bucket.borrow_mut().undo_damage();
         self.snapshot = None;
         let survives = self.random.one_in(4);
@@ -79,7 +79,7 @@ impl World {
                 Some(checked) => self.oracle.inherit(&old.world.oracle, checked),
                 None => self.oracle.fail(
                     None,
-                    format!("{point:?} is restored, but is not sound: {:?}", old.world.oracle.violation),
+                    format!("{point:?} is restored, but has not passed its checks: {:?}", old.world.oracle.violation),
                 ),
             },
             None if was_restoring => {

@@ -110,8 +110,8 @@ impl ZnodeHistory {
         Ok(())
     }
 
-    /// Sets the earliest expiry of a session after the leader has responded to it, or 0 if the client closes
-    /// it.
+    /// Sets the earliest time at which a session may expire: after each response from the leader, or to 0
+    /// when the client closes the session.
     pub(crate) fn set_earliest_expiry(&mut self, session: i64, until_us: u64) {
         self.earliest_expiry_us.insert(session, until_us);
     }
@@ -128,7 +128,7 @@ impl ZnodeHistory {
         if (is_write || matches!(exchange.request, Request::Sync { .. }))
             && before_zxid < exchange.committed_then
         {
-            return Err(format!("it was decided on an old tree: {exchange:?}"));
+            return Err(format!("the request ran against a stale tree: {exchange:?}"));
         }
         let before = self.state_at(before_zxid)?;
         let mut model = before.clone();

@@ -42,7 +42,7 @@ impl Model {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
             let record = ZnodeRecord::decode(record.key.unwrap_or_default(), record.value);
-            match record.expect("only the tree writes here") {
+            match record.expect("the log holds only znode records") {
                 ZnodeRecord::Node(path, Some(state)) => {
                     let node = self.nodes.entry(path.to_string()).or_default();
                     node.data = state.data.as_deref().unwrap_or_default().to_vec();

@@ -68,7 +68,7 @@ fn an_empty_group_id_is_rejected() {
 #[test]
 fn an_unknown_member_is_rejected_whether_or_not_the_group_exists() {
     let mut harness = Harness::new();
-    let unknown_member = Join { member_id: "stranger", ..Join::default() };
+    let unknown_member = Join { member_id: "unknown-member", ..Join::default() };
     assert_eq!(code(harness.join_now(&unknown_member).error_code), ErrorCode::UNKNOWN_MEMBER_ID);
     harness.stable_group(1);
     assert_eq!(code(harness.join_now(&unknown_member).error_code), ErrorCode::UNKNOWN_MEMBER_ID);

@@ -34,7 +34,7 @@ fn each_member_of_a_batch_gets_its_own_error_code() {
     let mut harness = Harness::new();
     let ids = harness.stable_group(2);
     let reply =
-        harness.leave(&[(&ids[1], None), ("stranger", None), ("", Some("instance")), (&ids[1], None)]);
+        harness.leave(&[(&ids[1], None), ("unknown-member", None), ("", Some("instance")), (&ids[1], None)]);
     let codes: Vec<ErrorCode> = reply.members.iter().map(|member| code(member.error_code)).collect();
     let unknown = ErrorCode::UNKNOWN_MEMBER_ID;
     assert_eq!(codes, [ErrorCode::NONE, unknown, unknown, unknown]);
@@ -56,13 +56,13 @@ fn before_version_3_the_member_error_is_the_top_level_error() {
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(leave("stranger"), (ErrorCode::UNKNOWN_MEMBER_ID, 0));
+    assert_eq!(leave("unknown-member"), (ErrorCode::UNKNOWN_MEMBER_ID, 0));
     assert_eq!(leave(&ids[0]), (ErrorCode::NONE, 0));
 }
 
 #[test]
 fn leaving_an_unknown_group_returns_unknown_member_id() {
-    let reply = Harness::new().leave(&[("anybody", None)]);
+    let reply = Harness::new().leave(&[("unknown-member", None)]);
     assert_eq!(code(reply.members[0].error_code), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 

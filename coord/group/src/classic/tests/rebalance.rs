@@ -128,7 +128,7 @@ fn the_pending_join_of_a_new_member_times_out_after_five_minutes() {
 #[test]
 fn heartbeats_with_a_wrong_generation_or_unknown_group_are_rejected() {
     let mut harness = Harness::new();
-    assert_eq!(harness.heartbeat_as("anybody", 1, None), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(harness.heartbeat_as("unknown-member", 1, None), ErrorCode::UNKNOWN_MEMBER_ID);
     let ids = harness.stable_group(1);
     assert_eq!(harness.heartbeat_as(&ids[0], 0, None), ErrorCode::ILLEGAL_GENERATION);
     assert_eq!(harness.heartbeat_as(&ids[0], 2, None), ErrorCode::ILLEGAL_GENERATION);

@@ -125,7 +125,7 @@ fn a_static_member_with_a_mismatched_member_id_is_fenced() {
     let [a, _] = stable(&mut harness);
     let reply = harness.join_now(&Join { member_id: &a, ..instance("b") });
     assert_eq!(code(reply.error_code), ErrorCode::FENCED_INSTANCE_ID);
-    let reply = harness.join_now(&Join { member_id: &a, ..instance("unheard of") });
+    let reply = harness.join_now(&Join { member_id: &a, ..instance("unknown-instance") });
     assert_eq!(code(reply.error_code), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 

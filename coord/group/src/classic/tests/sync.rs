@@ -22,7 +22,7 @@ fn followers_wait_until_the_leader_has_assigned() {
     let ids = join_members(&mut harness, 2);
     let follower = harness.sync(&ids[1], &[]);
     assert!(harness.is_waiting(follower));
-    let leader = harness.sync(&ids[0], &[(&ids[0], "mine"), (&ids[1], "yours"), ("stranger", "nobody's")]);
+    let leader = harness.sync(&ids[0], &[(&ids[0], "mine"), (&ids[1], "yours"), ("unknown-member", "unused")]);
     assert_eq!(&*harness.sync_response(leader).assignment, b"mine");
     assert_eq!(&*harness.sync_response(follower).assignment, b"yours");
     assert_eq!(harness.sync_response(follower).protocol_name.as_deref(), Some("range"));
@@ -82,10 +82,10 @@ fn a_pending_sync_fails_when_a_new_member_joins() {
 #[test]
 fn syncs_with_an_unknown_member_or_a_wrong_generation_or_protocol_are_rejected() {
     let mut harness = Harness::new();
-    let unknown_group = harness.sync_as("anybody", 1, None, &[]);
+    let unknown_group = harness.sync_as("unknown-member", 1, None, &[]);
     assert_eq!(code(harness.sync_response(unknown_group).error_code), ErrorCode::UNKNOWN_MEMBER_ID);
     let ids = harness.stable_group(1);
-    let unknown_member = harness.sync("stranger", &[]);
+    let unknown_member = harness.sync("unknown-member", &[]);
     assert_eq!(code(harness.sync_response(unknown_member).error_code), ErrorCode::UNKNOWN_MEMBER_ID);
     let old = harness.sync_as(&ids[0], 0, None, &[]);
     assert_eq!(code(harness.sync_response(old).error_code), ErrorCode::ILLEGAL_GENERATION);

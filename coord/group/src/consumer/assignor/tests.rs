@@ -117,7 +117,7 @@ proptest! {
         check_complete(&topics, &vec![(0..topics.len()).collect(); members], &after)?;
         let sizes: Vec<_> = after.iter().map(Partitions::len).collect();
         let (min_size, max_size) = (*sizes.iter().min().unwrap(), *sizes.iter().max().unwrap());
-        prop_assert!(max_size - min_size <= 1, "shares {:?}", sizes);
+        prop_assert!(max_size - min_size <= 1, "partition counts {:?}", sizes);
         // The minimum number of moves: all partitions above the base quota, less one for each member that may
         // keep an extra.
         let exists = |partition: TopicIdPartition| topics.iter().any(|topic| {

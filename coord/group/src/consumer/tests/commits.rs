@@ -92,7 +92,7 @@ fn an_older_epoch_commits_the_partitions_that_the_member_has_owned_since() {
 fn a_revoked_partition_fences_older_epochs_even_after_it_returns() {
     let mut shell = group_at_epoch_3();
     assert_eq!(subscribe(&mut shell, "a", 3, &["second"]), 3);
-    assert_eq!(commit(&mut shell, "a", 1, &["first"]), ACCEPTED, "it is pending revocation");
+    assert_eq!(commit(&mut shell, "a", 1, &["first"]), ACCEPTED, "the partition is pending revocation");
     let second = shell.partitions("second", [0]);
     assert_eq!(shell.heartbeat("a", 3, Some(&second)).member_epoch, 4);
     assert_eq!(commit(&mut shell, "a", 3, &["first"]), STALE);

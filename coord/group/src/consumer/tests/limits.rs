@@ -21,7 +21,7 @@ fn members_subscriptions_and_assignments_are_bounded_until_sessions_expire() {
     shell.join("first", &["t"]);
     let mut responses =
         (0..1_000).map(|number| shell.send(1, &join_request(&format!("member-{number}"), &["t"])));
-    let rejected = responses.find(|response| response.error_code != 0).expect("a limit");
+    let rejected = responses.find(|response| response.error_code != 0).expect("the memory limit is reached");
     assert_eq!(rejected.error_code, full);
     assert!(rejected.error_message.is_some_and(|message| message.contains("memory")));
     assert!((SHARD_BYTES / 18..=SHARD_BYTES / 16).contains(&memory.used_bytes(Pool::Members)));

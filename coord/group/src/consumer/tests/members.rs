@@ -61,7 +61,8 @@ fn a_member_that_is_still_applying_its_assignment_has_to_confirm_a_revocation() 
     let mut shell = shell(4);
     shell.join("a", &["foo"]);
     shell.join("b", &["foo"]);
-    // The first member has no metadata yet, and then applies its first assignment after all.
+    // The first member reports no partitions while it lacks metadata, and later applies its original
+    // assignment.
     let kept = assigned(&shell.heartbeat("a", 1, Some(&Partitions::default()))).unwrap();
     assert_eq!(assigned(&shell.heartbeat("b", 2, None)), None);
     shell.heartbeat("a", 1, Some(&shell.partitions("foo", 0..4)));
@@ -154,7 +155,7 @@ fn a_wrong_epoch_is_fenced_unless_the_member_only_missed_a_response() {
     );
     assert_eq!(shell.heartbeat("a", 1, Some(&kept)).member_epoch, 2);
     assert_eq!(code(&shell.heartbeat("a", 3, Some(&kept))), ErrorCode::FENCED_MEMBER_EPOCH);
-    assert_eq!(code(&shell.heartbeat("nobody", 2, None)), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(code(&shell.heartbeat("unknown-member", 2, None)), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
@@ -403,7 +404,7 @@ fn a_hundred_members_converge_on_two_hundred_partitions_with_minimal_moves() {
     let mut rounds = 0;
     while shell.group().state() != ConsumerGroupState::Stable {
         rounds += 1;
-        assert!(rounds <= 4, "a round is a heartbeat of each member");
+        assert!(rounds <= 4, "the group must converge within four heartbeats per member");
         for id in &ids {
             let (epoch, partitions) = owned[id.as_str()].clone();
             let response = shell.heartbeat(id, epoch, Some(&partitions));

@@ -73,10 +73,10 @@ fn a_group_is_downgraded_when_the_last_consumer_protocol_member_leaves() {
     shell.heartbeat("new", generation + 1, None);
     shell.heartbeat("new", -1, None);
     assert_eq!(shell.group_type(), GroupType::Classic);
-    let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("a classic group") };
+    let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("expected a classic group") };
     assert_eq!(group.generation_id(), generation + 1);
     shell.advance(1);
-    let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("a classic group") };
+    let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("expected a classic group") };
     assert_eq!(group.state(), ClassicGroupState::PreparingRebalance);
     assert_eq!(shell.classic_heartbeat(&classic, generation + 1), ErrorCode::REBALANCE_IN_PROGRESS);
     let token = shell.classic_join(&eager(&classic));
@@ -177,7 +177,7 @@ fn invalid_classic_requests_to_a_consumer_group_are_rejected() {
     let mut shell = shell();
     shell.join("new", &["foo"]);
     assert_eq!(shell.classic_heartbeat("new", 1), ErrorCode::UNKNOWN_MEMBER_ID);
-    assert_eq!(shell.classic_heartbeat("nobody", 1), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(shell.classic_heartbeat("unknown-member", 1), ErrorCode::UNKNOWN_MEMBER_ID);
     let token = shell.classic_join(&eager(""));
     let joined = shell.take_join_response(token).unwrap();
     assert_eq!(shell.classic_heartbeat(&joined.member_id, 99), ErrorCode::ILLEGAL_GENERATION);
@@ -208,7 +208,7 @@ fn a_cooperative_classic_member_keeps_its_unrevoked_partitions() {
     assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
     let token = shell.classic_join(&cooperative(shell.partitions("foo", 0..4)));
     let joined = shell.take_join_response(token).expect("an immediate response");
-    assert_eq!(joined.generation_id, generation, "it must revoke partitions first");
+    assert_eq!(joined.generation_id, generation, "the member must revoke partitions first");
     let sync_response = shell.classic_sync(&joined, &[]);
     let kept = shell.assigned_partitions(&sync_response);
     assert_eq!(kept.len(), 2);
@@ -245,7 +245,7 @@ fn a_static_rejoin_with_the_classic_protocol_downgrades_without_a_rebalance() {
     assert_eq!(shell.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
     let sync_response = shell.classic_sync(&joined, &[]);
     assert_eq!((sync_response.error_code, shell.assigned_partitions(&sync_response)), (0, owned));
-    let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("a classic group") };
+    let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("expected a classic group") };
     assert_eq!((group.state(), group.members().len()), (ClassicGroupState::Stable, 2));
 }
 

@@ -1,4 +1,4 @@
-//! Tests of consumer groups, and their in-memory shell with a manual clock.
+//! Tests of consumer groups, and their in-memory harness with a manual clock.
 
 mod classic;
 mod commits;
@@ -47,7 +47,7 @@ struct Shell {
 }
 
 impl Shell {
-    /// Creates a shell with the assignment interval disabled.
+    /// Creates a harness with the assignment interval disabled.
     fn new(mut config: GroupConfig, topics: &[(&str, usize)]) -> Self {
         config.set_default("consumer.assignment.interval.ms", 0);
         let config = Rc::new(config);

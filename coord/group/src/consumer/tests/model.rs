@@ -47,7 +47,8 @@ enum Step {
     HeartbeatClassic(usize),
     /// A classic client leaves gracefully (true) or crashes.
     StopClassic(usize, bool),
-    /// A topic grows by this many partitions, or is deleted (0).
+    /// Adds the given number of partitions to a topic, creating it if necessary. A count of 0 deletes the
+    /// topic.
     Topic(usize, usize),
     /// Time advances, while all running clients apply assignments and send heartbeats on schedule.
     Wait(i64),
@@ -203,7 +204,7 @@ impl World {
         }
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
-                assert!(response.member_epoch >= client.epoch, "the epoch of {} went back", client.id);
+                assert!(response.member_epoch >= client.epoch, "the epoch of {} decreased", client.id);
                 client.epoch = response.member_epoch;
                 client.acked_subscription = Some(client.subscription.clone());
                 client.send_full_request = false;
@@ -272,7 +273,7 @@ impl World {
         let token = self.shell.classic_join(&params);
         let joined = self.shell.take_join_response(token).expect("a consumer group responds immediately");
         assert_eq!(joined.error_code, 0);
-        assert!(joined.generation_id >= client.generation_id, "the generation of {client:?} went back");
+        assert!(joined.generation_id >= client.generation_id, "the generation of {client:?} decreased");
         client.id = joined.member_id.to_string();
         client.generation_id = joined.generation_id;
         let sync_response = self.shell.classic_sync(&joined, &[]);
@@ -328,12 +329,12 @@ impl World {
             }
             assert!(
                 member.current.member_epoch <= group.assignment_epoch,
-                "{member_id} is ahead of the targets"
+                "{member_id} is ahead of the assignment epoch"
             );
         }
         assert!(group.assignment_epoch <= group.group_epoch);
         let epochs = (group.group_epoch, group.assignment_epoch);
-        assert!(epochs.0 >= self.epochs.0 && epochs.1 >= self.epochs.1, "epochs went back");
+        assert!(epochs.0 >= self.epochs.0 && epochs.1 >= self.epochs.1, "an epoch decreased");
         self.epochs = epochs;
     }
 

@@ -48,14 +48,14 @@ fn retention_starts_when_the_group_becomes_empty() {
 fn an_active_group_expires_only_offsets_of_unsubscribed_topics() {
     let mut harness = Harness::with_config(|config| config.offsets_retention_minutes = 60);
     let ids = harness.stable_group(1);
-    for topic in ["topic", "left behind"] {
+    for topic in ["topic", "unsubscribed"] {
         harness.commit(&Commit { topic, member_id: &ids[0], generation_id: 1, ..Commit::default() });
     }
     for _ in 0..600 {
         harness.advance(9_000);
         assert_eq!(harness.heartbeat(&ids[0]), ErrorCode::NONE);
     }
-    assert_eq!((harness.fetch("topic", 0), harness.fetch("left behind", 0)), (42, -1));
+    assert_eq!((harness.fetch("topic", 0), harness.fetch("unsubscribed", 0)), (42, -1));
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn offsets_of_deleted_topics_are_removed_but_later_commits_are_kept() {
         harness.commit(&Commit { partition, ..Commit::default() });
     }
     harness.commit(&Commit { topic: "stays", ..Commit::default() });
-    let output = harness.coordinator.on_topics_deleted(&["topic", "unheard of"]);
+    let output = harness.coordinator.on_topics_deleted(&["topic", "unknown"]);
     assert!(output.records.len() < 10_000, "more than one batch");
     harness.apply_output(output);
     harness.commit(&Commit { partition: 9_999, offset: 1, ..Commit::default() });
@@ -182,7 +182,7 @@ fn state_and_type_filters_are_case_insensitive() {
     assert_eq!(list(&["stable"], &[]), ["group"]);
     assert_eq!(list(&["Empty", "STABLE"], &["Classic"]), ["group", "simple"]);
     assert_eq!(list(&[], &["consumer"]), Vec::<String>::new());
-    assert_eq!(list(&["unheard of"], &[]), Vec::<String>::new());
+    assert_eq!(list(&["unknown"], &[]), Vec::<String>::new());
 }
 
 #[test]
@@ -219,5 +219,5 @@ fn a_wall_clock_jump_does_not_expire_offsets_immediately() {
     assert_eq!(harness.fetch("topic", 0), 42);
     harness.proven_ahead_ms = 2 * RETENTION_MS;
     harness.advance(CHECK_INTERVAL_MS);
-    assert_eq!(harness.fetch("topic", 0), -1, "the jump has been confirmed");
+    assert_eq!(harness.fetch("topic", 0), -1, "the jump has been validated");
 }

@@ -43,7 +43,7 @@ fn offsets_of_inputs_expire_only_once_the_group_is_empty() {
     assert_eq!(
         topics.map(|topic| h.fetch(topic, 0)),
         [42, 42, -1],
-        "retention counts from the last member's end"
+        "retention starts when the group becomes empty"
     );
     h.advance(15_000);
     assert_eq!(h.coordinator.group_count(), 0);

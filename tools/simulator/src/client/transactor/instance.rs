@@ -83,7 +83,7 @@ impl Instance {
     pub(crate) fn pending_work(&self) -> Option<String> {
         let is_busy = !self.is_terminated && !self.is_idle();
         let work = self.plan.as_ref().map(|plan| plan.work);
-        is_busy.then(|| format!("process {} is still at {:?} of {work:?}", self.number, self.tasks))
+        is_busy.then(|| format!("instance {} is still at {:?} of {work:?}", self.number, self.tasks))
     }
 
     pub(crate) fn tick(&mut self, env: &mut ClientEnv<'_>) {
@@ -111,7 +111,7 @@ impl Instance {
             self.base.needs_metadata = true;
             return;
         };
-        self.note(env, || format!("asks {to} for {task:?}"));
+        self.note(env, || format!("sends {task:?} to {to}"));
         self.base.send(to, task, request, env);
         if self.may_be_delayed(task) && env.random.one_in(60) {
             let (to, correlation_id, request) = env.requests.pop().expect("the request was just queued");
@@ -120,8 +120,8 @@ impl Instance {
         }
     }
 
-    /// Whether the request may be overtaken by later ones. The older transaction protocol does not tolerate
-    /// that with any broker: a late EndTxn ends the next transaction.
+    /// Whether later requests may overtake this one. The older transaction protocol cannot tolerate a delayed
+    /// offset commit or EndTxn, even on Kafka: a late EndTxn ends the next transaction.
     fn may_be_delayed(&self, task: Task) -> bool {
         let breaks_older_protocol = matches!(task, Task::CommitOffset | Task::SetBack | Task::End(_));
         self.config.has_epoch_per_transaction() || !breaks_older_protocol
@@ -253,12 +253,12 @@ impl Instance {
 
     /// Adds a line to the trace.
     fn note(&self, env: &mut ClientEnv<'_>, text: impl FnOnce() -> String) {
-        env.trace.note(|| format!("copier {}, process {}: {}", self.config.number, self.number, text()));
+        env.trace.note(|| format!("transactor {}, instance {}: {}", self.config.number, self.number, text()));
     }
 
     fn handle_response(&mut self, task: Task, response: &Response, env: &mut ClientEnv<'_>) {
         if !matches!(response, Response::FetchedCommitted(..)) {
-            self.note(env, || format!("{task:?} is answered with {response:?}"));
+            self.note(env, || format!("{task:?} returns {response:?}"));
         }
         match (task, response) {
             (Task::Begin(_), Response::Producer(Ok(producer))) => {

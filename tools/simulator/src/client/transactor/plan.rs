@@ -74,7 +74,7 @@ impl Plan {
             plan.writes.push(Write {
                 partition: output.id,
                 base_sequence,
-                bytes: builder.build().expect("no codec is involved"),
+                bytes: builder.build().expect("an uncompressed batch always builds"),
                 invoked_us: None,
                 is_written: false,
             });
