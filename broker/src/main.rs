@@ -35,7 +35,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// A core file would hold keys, passwords and records.
+/// Disables core dumps, which would contain keys, passwords and records.
 fn disable_core_dumps() {
     // SAFETY: the pointer is to a valid rlimit that the kernel only reads. Lowering a limit cannot fail.
     unsafe { libc::setrlimit(libc::RLIMIT_CORE, &libc::rlimit { rlim_cur: 0, rlim_max: 0 }) };
@@ -44,8 +44,9 @@ fn disable_core_dumps() {
     let _ = std::fs::write("/proc/self/coredump_filter", "0");
 }
 
-/// Libraries create files too, such as the objects of a `file://` bucket, and only the umask decides their
-/// mode. The operator's choice for the group stays, because nodes and backups may share files through it.
+/// Removes other users' access to new files. Only the umask controls the mode of files that libraries create,
+/// such as the objects of a `file://` bucket. The group bits are kept, because nodes and backups may share
+/// files through the group.
 fn restrict_umask() {
     const OTHERS: libc::mode_t = 0o007;
     // SAFETY: takes no pointers, and cannot fail.

@@ -5,8 +5,8 @@
 //!
 //! - deadlines, sessions, intervals and ages use [`MonotonicMs`];
 //! - stored or displayed timestamps (of records, commits and groups) use [`WallClockMs`];
-//! - deletion by stored timestamps (retention, compaction, offset expiry) requires a [`ProvenWallClockMs`].
-//!   It comes only from the [`ClockGuard`], and excludes recent jumps.
+//! - deletion by stored timestamps (retention, compaction, offset expiry) requires a
+//!   [`ValidatedWallClockMs`]. The broker gets it from the [`ClockGuard`], which excludes recent jumps.
 
 mod guard;
 

@@ -87,7 +87,8 @@ pub struct LogConfig {
     pub flush_ms: i64,
     /// `migration.source` is set: the log mirrors one in another cluster, and rejects writes from producers.
     pub is_mirror: bool,
-    /// Whether the log may use the space that `low_space_bytes` reserves, unless it is needed otherwise.
+    /// Whether appends may use the space that `low_space_bytes` reserves, unless that space is needed for
+    /// acknowledged data.
     pub uses_reserve: bool,
     /// Set if the topic is tiered.
     pub tiering: Option<Tiering>,

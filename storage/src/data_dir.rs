@@ -12,8 +12,8 @@ use std::{
 
 const LOGGER: &str = "storage::data_dir";
 
-/// A version of everything that nodes store and exchange. A directory has the lowest one that describes its
-/// contents.
+/// The version of the formats that nodes store and exchange. A data directory is marked with the lowest
+/// version that can read its contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FormatVersion(pub u32);
 
@@ -181,7 +181,8 @@ pub fn check(path: &Path) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// False if the format file has to be written.
+/// Returns whether the directory has a valid format file, or false if one must be written. Fails if the
+/// directory is unusable.
 fn has_format(path: &Path) -> Result<bool, DataDirError> {
     let io_error = |source| DataDirError::Io { path: path.to_owned(), source };
     let read = fs::read(path.join(FORMAT_FILE)).map(|bytes| parse_format(&String::from_utf8_lossy(&bytes)));
@@ -219,7 +220,8 @@ fn has_format(path: &Path) -> Result<bool, DataDirError> {
     }
 }
 
-/// Operators may keep the configuration, the broker's log output and the ready file in the data directory.
+/// Returns whether a file may be the configuration, the broker's log output or the ready file, which
+/// operators may keep in the data directory.
 fn is_configuration(name: &OsStr) -> bool {
     let extension = Path::new(name).extension().and_then(OsStr::to_str).unwrap_or_default();
     name != "meta.properties" && ["properties", "toml", "json", "log"].contains(&extension)

@@ -1,4 +1,5 @@
-//! One shard's data on disk. No sockets, no clock, no executor in a public signature except the real disk.
+//! One shard's data on disk. Opens no sockets, and only the real disk reads a clock or depends on an
+//! executor.
 //!
 //! | module | owns |
 //! |---|---|

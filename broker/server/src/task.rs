@@ -89,9 +89,9 @@ pub struct ShardTask {
     pub on_listening: Option<Hook>,
     /// Completes before the shard reports `Phase::Serving`.
     pub provision: Option<Hook>,
-    /// The phase that the main thread permits.
+    /// The lifecycle phase that the main thread has instructed the shards to enter.
     pub phases: watch::Receiver<Phase>,
-    /// Reports to the main thread.
+    /// The channel for reporting completed phases and failures to the main thread.
     pub events: mpsc::Sender<Event>,
 }
 
@@ -117,7 +117,7 @@ impl ShardTask {
         runtime::spawn(pulse.clone().run());
         // Startup and shutdown count as in-flight work, so that the watchdog wakes the shard if they stall.
         let starting = pulse.begin_work();
-        // A shard also writes to the other directories, when it moves a replica.
+        // Probe all directories, because a shard also writes to the others when it moves a replica.
         for path in info.data_dirs.paths().filter(|_| runtime::disk::uses_glommio(info.file_access)) {
             let probed = runtime::probe::disable_polled_io(path, id.0).await;
             probed.map_err(|source| Error::DataDir { path: path.to_owned(), source })?;
@@ -197,7 +197,8 @@ impl ShardTask {
         if is_first_of_directory {
             shard.finish_opening().await?;
         }
-        // Before any shard accepts clients, because their connections may move here.
+        // Open the network layer before any shard accepts clients, because their connections may move to this
+        // shard.
         let net = open_net(&shard, self.connection_count);
         if let Some(limits) = self.per_ip {
             shard.http.per_ip.get_or_init(|| Arc::clone(&limits));

@@ -1,7 +1,7 @@
 //! Turns `controller.quorum.bootstrap.servers` into a list of voters by querying each server for its node id.
 //!
-//! A controller responds to the queries of others while it runs its own. The result is stored in the data
-//! directory, so that later starts need only a majority.
+//! A controller responds to the queries of other nodes while it sends its own. The result is stored in the
+//! data directory, so that later starts need only a majority.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ const LOGGER: &str = "broker::process::bootstrap_servers";
 const FILE: &str = "controllers";
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// After this time, a node that is not bootstrapping a new quorum continues with a majority of the servers.
+/// The time after which a node that is not bootstrapping a new quorum continues with a majority of the
+/// servers.
 const MAJORITY_AFTER: Duration = Duration::from_secs(10);
 
 /// Sets `controller_quorum_voters`, unless it is configured. The data directory must be locked.

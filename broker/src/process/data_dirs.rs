@@ -22,7 +22,7 @@ const LOGGER: &str = "broker::process::data_dirs";
 pub(super) struct Locks(Vec<DataDir>);
 
 impl Locks {
-    /// When a broker last wrote to any of them.
+    /// Returns the time of the broker's last write to any of the directories.
     pub(crate) fn last_written(&self) -> Option<SystemTime> {
         self.0.iter().filter_map(DataDir::last_written).max()
     }
@@ -54,7 +54,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
             "is one of a node's extra_data_dirs; data_dir, or the first entry of log.dirs, must be the directory with metadata.log",
         ));
     }
-    // Before anything is written to what may be an empty mount point.
+    // Check before writing anything, because the primary directory may be an empty mount point.
     if read_list(primary)?.is_none()
         && let Some(marked) = extras.iter().find(|path| DirectoryMarker::exists_in(path))
     {
@@ -286,7 +286,7 @@ pub(super) fn record_failure(dirs: &DataDirs, position: usize, reason: &str) {
 
 fn read_list(primary: &Path) -> Result<Option<DirectoryList>, Error> {
     match DirectoryList::read(primary) {
-        // Opening the directory reports that.
+        // The directory itself is unusable, which is reported when it is opened.
         Err(_) if !primary.join(LIST_FILE).exists() => Ok(None),
         read => read.map_err(|error| unsuitable(primary, &format!("cannot be opened: {error}"))),
     }

@@ -20,7 +20,8 @@ use storage::error::DiskError;
 const CHECK_FILE: &str = "disk-check";
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const CHECKS_PER_TIMEOUT: u32 = 3;
-/// Time is counted in ticks, so that a suspended process does not mistake the pause for a hung write.
+/// The number of ticks in one timeout. Time is counted in ticks, so that a suspended process does not mistake
+/// the pause for a hung write.
 const TICKS_PER_TIMEOUT: u32 = 10;
 
 /// How long a check may take.
@@ -42,7 +43,7 @@ pub(super) fn write_check(directory: &Path) -> impl FnMut() -> Result<(), String
             let file = match &file {
                 Some(file) => file,
                 None => {
-                    // A backup may have a hard link to the old one.
+                    // Unlink the old file first, because a backup may have a hard link to it.
                     let _ = fs::remove_file(&path);
                     file.insert(File::create(&path)?)
                 }
@@ -119,8 +120,8 @@ fn spawn(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().name("disk-watch".to_owned()).spawn(work).map(drop)
 }
 
-/// Closes all network connections and stops listening. The kernel does that only when the last thread has
-/// exited, and one that waits for a hanging disk cannot. Clients and other nodes would wait for it.
+/// Closes all network connections and stops listening. The kernel does so only after the last thread has
+/// exited, which a thread blocked on a hung disk cannot do. Clients and other nodes would keep waiting.
 pub(super) fn disconnect() {
     let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let descriptors = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());

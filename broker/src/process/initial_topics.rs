@@ -14,7 +14,8 @@ const LOGGER: &str = "broker::process::initial_topics";
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Returns after one attempt for each topic. Those that need more brokers are retried in the background.
+/// Makes one attempt to create each topic. Topics that need more brokers or get a retriable error are retried
+/// in the background.
 pub(super) async fn create(shard: &Rc<Shard>) {
     for topic in shard.config().create_topics.0.iter().filter(|_| shard.config().process_roles.broker()) {
         let Err(reason) = attempt(shard, topic).await else { continue };
@@ -28,7 +29,7 @@ pub(super) async fn create(shard: &Rc<Shard>) {
     }
 }
 
-/// An error means that a retry may succeed.
+/// Creates a topic unless it exists. Returns an error only if a retry may succeed.
 async fn attempt(shard: &Rc<Shard>, topic: &InitialTopic) -> Result<(), String> {
     if shard.image().topic(&topic.name).is_some() {
         return Ok(());

@@ -34,8 +34,8 @@ impl IoPlan {
         Ok(IoPlan { event_loop, files, fallback_reasons })
     }
 
-    /// Probes the locked data directories. Shards write to each other's directories, so one without direct
-    /// I/O disables it for all.
+    /// Probes the locked data directories. Shards write to each other's directories, so direct I/O is
+    /// disabled everywhere if any directory does not support it.
     pub(crate) fn probe<'d>(
         &mut self,
         config: &Config,

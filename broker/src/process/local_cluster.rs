@@ -44,15 +44,15 @@ const LOGGER: &str = "broker::process::neighbours";
 
 const SECRET: &str = "secret";
 const MEMBERS: &str = "members";
-/// The subdirectory of the data directory that holds the copy.
+/// The subdirectory of the data directory that holds this member's copy of the shared files.
 const COPY: &str = "neighbours";
-/// A file in the copy with the chroot that the cluster was formed with.
+/// The file in that subdirectory that stores the chroot with which the cluster was formed.
 const CHROOT: &str = "chroot";
 /// A marker in a chroot's directory: its cluster was formed by release 0.2.0, at the root.
 const AT_ROOT: &str = "at-root";
 /// The port range for the internal listeners of new members.
 const PORTS: std::ops::Range<u16> = 20_000..29_000;
-/// More voters add no fault tolerance on one machine.
+/// The maximum number of voters. More would add no fault tolerance on one machine.
 const VOTERS_MAX: usize = 3;
 const ADD_VOTER_VERSION: i16 = 0;
 /// How often an observer checks whether it should become a voter.
@@ -64,7 +64,7 @@ pub struct LocalCluster {
     shared_dir: PathBuf,
     copy_dir: PathBuf,
     id: i32,
-    /// None for a member from release 0.2.0.
+    /// The cluster's chroot. `None` for a cluster that release 0.2.0 formed.
     chroot: Option<String>,
     chroot_registry: Option<PathBuf>,
     /// The lock on `node-ID`.
@@ -203,7 +203,8 @@ fn can_join(config: &Config) -> bool {
         && config.process_roles == ProcessRoles::default()
 }
 
-/// `zookeeper.connect` is no opt-in to an unauthenticated port, so a secured broker keeps it closed.
+/// Resolves an automatic `zookeeper_listen` to `port`. `zookeeper.connect` is not an opt-in to an
+/// unauthenticated port, so a secured broker opens it only if it has a security protocol.
 fn serve_zookeeper_at(config: &mut Config, port: u16) {
     if config.zookeeper_listen == ZookeeperListen::Auto {
         config.zookeeper_listen = match config.allows_anonymous_access()
@@ -231,8 +232,8 @@ fn ensure_private_dir(shared_dir: &Path, user: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// The port is stored, so it lies below the ephemeral range, in which any connection could take it before a
-/// start.
+/// Picks a free port for the internal listener. The port is reused across restarts, so it lies below the
+/// ephemeral range, where any outgoing connection could take it.
 fn free_port(members: &[Member]) -> io::Result<u16> {
     let is_free = |port: &u16| {
         members.iter().all(|member| member.address.port != *port)

@@ -3,7 +3,7 @@
 //! - `server`: the order of startup and shutdown; `preflight`: the checks before it; `summary`: what it
 //!   prints;
 //! - `bootstrap_servers`: finds the controllers' ids; `initial_topics`: creates configured topics;
-//! - `pending_users`: creates the users that the image's tools have recorded;
+//! - `pending_users`: creates the users that the container image's tools have recorded;
 //! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;
 //! - `io_backend`, `volume`: what the kernel and the file system allow;
 //! - `data_dirs`: opens the data directories, and records a disk failure;

@@ -36,7 +36,7 @@ pub(super) struct PendingUser {
     salted_password: Vec<u8>,
 }
 
-/// A missing file has no users.
+/// Reads and parses the file. A missing file yields no users.
 pub(super) fn read(file: &Path) -> Result<Vec<PendingUser>, String> {
     let users = match std::fs::read_to_string(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -75,7 +75,7 @@ fn parse_line(line: &str) -> Option<PendingUser> {
     })
 }
 
-/// Adds the users to those of a new cluster. They replace all configured credentials of the same name.
+/// Adds `pending` to the bootstrap users, replacing all configured credentials with the same user name.
 pub(super) fn add_to(bootstrap_users: &mut Vec<UserLine>, pending: Vec<PendingUser>) {
     bootstrap_users.retain(|line| pending.iter().all(|user| user.name != line.user));
     bootstrap_users.extend(pending.into_iter().map(
@@ -101,7 +101,7 @@ pub(super) async fn apply(shard: &Rc<Shard>) {
     });
 }
 
-/// An error means that a retry may succeed.
+/// Applies the `set` lines and deletes the file. Returns an error only if a retry may succeed.
 async fn attempt(shard: &Rc<Shard>, file: &Path) -> Result<(), String> {
     let path = file.to_owned();
     let users = shard.background.run(move || read(&path)).await?;

@@ -12,10 +12,10 @@ use crate::process::volume;
 
 const LOGGER: &str = "broker::process::plan";
 
-/// With a lower open file limit, a busy broker may have to reject connections.
+/// The open file limit below which a warning is logged, because a busy broker may have to reject connections.
 const OPEN_FILES_MIN: u64 = 16_384;
 
-/// By default, the broker uses the available memory divided by this.
+/// The divisor of the available memory that gives the default `memory` setting.
 const DEFAULT_MEMORY_DIVISOR: u64 = 2;
 
 /// The resources that the broker will use.
@@ -113,7 +113,7 @@ impl ShardPlacement {
         Ok(ShardPlacement { cores: cores.iter().copied().cycle().take(count).collect(), are_pinned })
     }
 
-    /// Every data directory needs a shard of its own.
+    /// Raises the shard count so that each data directory has a shard. Fails if an explicit count is too low.
     fn for_directories(self, config: &Config) -> Result<ShardPlacement, Error> {
         let directories = config.data_dirs().count();
         match config.shards {

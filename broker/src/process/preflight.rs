@@ -59,7 +59,7 @@ impl Problems {
 }
 
 impl Preflight {
-    /// Fails if there are any problems, including those that were found before.
+    /// Runs the checks. Fails if any of them fails, or if `problems` is not empty.
     pub fn new(config: &Config, mut problems: Problems) -> Result<Preflight, Error> {
         let (listeners, mut warnings) = (tls::all_listeners(config), Vec::new());
         let (io, plan) = (problems.record(IoPlan::new(config)), problems.record(ResourcePlan::new(config)));
@@ -100,7 +100,7 @@ impl Preflight {
         });
         let mut listener_tls = Vec::new();
         for listener in &listeners {
-            // An invalid setting of the listener is among the problems already.
+            // Ignore the error: an invalid listener setting has already been recorded.
             let listener_config = config.for_listener(&listener.name).ok();
             listener_tls.push(
                 listener_config.as_ref().and_then(|_| problems.record(tls::load(config, listener))).flatten(),
@@ -255,8 +255,8 @@ fn check_sasl(listener_config: &Config, listener: &Listener) -> Result<Option<St
     }))
 }
 
-/// Kafka refuses to start in this case. Earlier releases ignored the setting, so their directories have other
-/// ids.
+/// Returns a warning if the configured cluster id differs from the stored one. Kafka fails to start in this
+/// case, but earlier releases of this broker ignored the setting, so their directories have other ids.
 fn cluster_id_warning(config: &Config) -> Option<String> {
     let (configured, stored) =
         (config.cluster_id.as_ref()?.uuid, identity::read(&config.data_dir).ok()??.cluster_uuid()?);

@@ -22,7 +22,8 @@ pub(crate) fn write(path: &Path, info: &BrokerInfo) -> io::Result<()> {
     });
     let temp_path = path.with_extension("tmp");
     std::fs::write(&temp_path, format!("{content}\n"))?;
-    // It has no secrets, and its readers may be other users. Some file systems have no modes.
+    // The file has no secrets, and other users may need to read it. Ignore errors, because some file systems
+    // do not support modes.
     let _ = std::fs::set_permissions(&temp_path, Permissions::from_mode(0o644));
     std::fs::rename(&temp_path, path)
 }

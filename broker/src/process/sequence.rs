@@ -2,8 +2,9 @@
 //! mistake newer records for the remains of a crash, and copy retained batches over segments that have been
 //! compacted.
 //!
-//! A counter is stored in both, and advanced in `shards/` first. Neither a crash nor an atomic snapshot can
-//! therefore leave a lower one there. A missing or corrupt file proves nothing, and is written again.
+//! A counter is stored in both the data directory and `shards/`, and advanced in `shards/` first. Neither a
+//! crash nor an atomic snapshot can therefore leave `shards/` with the lower value. A missing or corrupt
+//! counter file is ignored and rewritten.
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -16,7 +17,8 @@ use storage::data_dir::write_file;
 const LOGGER: &str = "broker::process::data_dirs";
 
 const FILE_NAME: &str = "sequence";
-/// A snapshot from this long before a crash may go unnoticed.
+/// The interval between counter updates. A snapshot of `shards/` taken within this time before a crash may go
+/// undetected.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Fails if `shards/` is older than the rest of `directory`.
@@ -54,7 +56,7 @@ pub(super) fn keep_advancing(directories: Vec<PathBuf>) -> io::Result<()> {
     thread::Builder::new().name("sequence".to_owned()).spawn(work).map(drop)
 }
 
-/// `None` if `shards/` is behind.
+/// Returns the counter, or `None` if the value in `shards/` is lower than the data directory's.
 fn current(directory: &Path) -> Option<u64> {
     // Read in the reverse order of the writes, because `--check` may run concurrently with a broker.
     let outer = read(directory).unwrap_or(0);
@@ -67,7 +69,7 @@ fn read(parent: &Path) -> Option<u64> {
     text.lines().next()?.parse().ok().filter(|sequence| encode(*sequence) == text)
 }
 
-/// The second copy reveals corruption.
+/// Encodes the counter twice, so that corruption can be detected.
 fn encode(sequence: u64) -> String {
     format!("{sequence}\n{sequence}\n")
 }

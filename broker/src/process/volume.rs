@@ -9,9 +9,10 @@ use storage::store::reusable_journal_file_bytes;
 
 const LOGGER: &str = "broker::process::volume";
 
-/// The journals use at most the volume size divided by this, and so does the reserve.
+/// The divisor of the volume size that gives the default limit for the journals, and also for the free-space
+/// reserve.
 const VOLUME_DIVISOR: u64 = 8;
-/// Holds a batch of the default `message.max.bytes`.
+/// The minimum journal file size, which holds a batch of the default `message.max.bytes`.
 const JOURNAL_FILE_BYTES_MIN: u64 = 2 << 20;
 const JOURNAL_FILES_MIN: u64 = 4;
 

@@ -7,10 +7,11 @@ use super::{ProvenWallClockMs, WallClockMs};
 const PROBATION_MS_MIN: i64 = 30_000;
 const PROBATION_MS_MAX: i64 = 600_000;
 
-/// Drift up to this much between two readings is not a jump. It covers slewing, and that the two clocks are
-/// not read at the same instant.
+/// The largest drift between two readings that does not count as a jump. Allows for slewing, and for the
+/// delay between reading the two clocks.
 const TOLERANCE_MS: i64 = 2_000;
-/// Longer downtime is treated as a jump, because it cannot be distinguished from a wrong clock.
+/// The longest downtime that is trusted immediately. Longer downtime is treated as a jump, because it cannot
+/// be distinguished from a wrong clock.
 const DOWNTIME_MS_MAX: i64 = 3_600_000;
 
 /// Hides wall clock jumps from deletion until the clock has run steadily for a probation period.

@@ -144,15 +144,15 @@ pub trait Disk: Clone + 'static {
     async fn create_dir_all(&self, dir: &Path) -> DiskResult<()>;
     /// Sets the modification time of a file. Milliseconds since the epoch.
     async fn set_modified(&self, path: &Path, modified_ms: i64) -> DiskResult<()>;
-    /// Renames a file or directory, replacing a file at `to`, even a hard link to the same one. Durable after
-    /// [`Disk::sync_dir`] of both directories.
+    /// Renames a file or directory, replacing any file at `to`, even a hard link to the same inode. Durable
+    /// after [`Disk::sync_dir`] of both directories.
     async fn rename(&self, from: &Path, to: &Path) -> DiskResult<()>;
     /// Creates a hard link at `to`, which must not exist. Durable after [`Disk::sync_dir`].
     async fn hard_link(&self, from: &Path, to: &Path) -> DiskResult<()>;
     async fn remove(&self, path: &Path) -> DiskResult<()>;
     /// Removes a file, or a directory with its files, after a delay and incrementally, because freeing a lot
-    /// of space in one step can stall all other writes. The path must already be named as deleted, because it
-    /// may survive a crash.
+    /// of space in one step can stall all other writes. The path must already be renamed to mark it as
+    /// deleted, because it may survive a crash.
     async fn remove_in_background(&self, path: &Path) -> DiskResult<()>;
     /// Removes an empty directory.
     async fn remove_dir(&self, dir: &Path) -> DiskResult<()>;
@@ -192,7 +192,8 @@ pub trait DiskFile: 'static {
     /// Truncates the file, or extends it with zeros.
     async fn truncate(&self, len: u64) -> DiskResult<()>;
     async fn len(&self) -> DiskResult<u64>;
-    /// Whether the file has another hard link. That may belong to a backup, which writes must not modify.
+    /// Returns whether the file has another hard link. The link may belong to a backup, which writes must not
+    /// modify.
     async fn is_hard_linked(&self) -> DiskResult<bool>;
     /// Closes the file; dropping it does the same without waiting.
     async fn close(self) -> DiskResult<()>;

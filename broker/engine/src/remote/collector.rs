@@ -49,8 +49,8 @@ enum Job {
 struct JobState {
     due_ms: MonotonicMs,
     marked: BTreeSet<ObjectId>,
-    /// The topics that shared the partition's objects when they were marked. The restore points of a topic
-    /// added later may need them for longer.
+    /// The topics that shared the partition's objects at the time of the mark. A new member resets the mark,
+    /// because its restore points may need the objects for longer.
     members: BTreeSet<Uuid>,
     /// Whether the marked objects are garbage of the manifest's own generation.
     is_own_garbage: bool,
@@ -66,8 +66,8 @@ struct Listing {
     /// The highest number of a point that may have begun.
     next_point: u64,
     lease_epoch: u64,
-    /// `Some` while a takeover is reversible. True for a restore, whose new generations the predecessor never
-    /// referenced.
+    /// `Some` while a takeover is reversible: true for a restore, false for a reclaim. The previous owner
+    /// never referenced the generations created after a restore.
     takeover: Option<bool>,
 }
 
@@ -81,7 +81,7 @@ impl JobState {
     }
 }
 
-/// The tiered topics by [family](family_of), each with its number of partitions.
+/// The tiered topics by [clone family](family_of), each with its number of partitions.
 type TopicsByFamily = BTreeMap<u64, Vec<(Uuid, usize)>>;
 
 pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
@@ -302,12 +302,12 @@ async fn commit<H: RemoteHost>(
 pub(super) struct FamilySnapshot {
     pub id: TopicIdPartition,
     pub family: Family,
-    /// The chunks and pages that any manifest of the family lists.
+    /// The chunks and pages that any manifest of the clone family lists.
     pub listed: BTreeSet<ObjectId>,
 }
 
 impl FamilySnapshot {
-    /// Returns `None` while the objects needed by any topic of the family are unknown.
+    /// Returns `None` while the objects needed by any topic of the clone family are unknown.
     async fn load<H: RemoteHost>(
         host: &Rc<H>,
         topics: &TopicsByFamily,

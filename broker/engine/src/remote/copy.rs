@@ -9,8 +9,8 @@ use super::RemoteHost;
 use super::object_writer::ObjectWriter;
 use super::state::{TieringError, new_nonce};
 
-/// Uploads the intact batches of `chunk` below `end` as a new object of the manifest's writer. Returns the
-/// copy, unless it is empty, and the damage found.
+/// Uploads the intact batches of `chunk` below `end` as a new object, named for the manifest's current
+/// writer. Returns the copy, unless it is empty, and the damage found.
 pub(super) async fn upload_intact_part(
     host: &impl RemoteHost,
     (id, manifest): (TopicIdPartition, &Manifest),
@@ -41,8 +41,8 @@ pub(super) async fn upload_intact_part(
     Ok((Some(extent), damage))
 }
 
-/// Returns the manifest entry for a discovered chunk: the chunk itself if it needs no clipping, otherwise a
-/// copy of its offsets below `end`, or a placeholder if those are damaged.
+/// Returns the manifest entry for a discovered chunk: the chunk itself if it needs no truncation, otherwise a
+/// copy of its batches below `end`, or a placeholder if any of them is damaged. `None` if no batch remains.
 pub(super) async fn clip(
     host: &impl RemoteHost,
     (id, manifest): (TopicIdPartition, &Manifest),

@@ -15,7 +15,7 @@ use super::writer::ManifestWriter;
 use super::{RemoteHost, follower, probe, scrub};
 use crate::replication::replicas;
 
-/// The burst window of the rate limit.
+/// The burst window of the rate limit for verification reads.
 const BURST_MS: i64 = 300_000;
 pub(super) const RETRY_TICKS: i64 = 10;
 
@@ -63,8 +63,8 @@ pub(super) async fn evict_damaged<H: RemoteHost>(
     Ok(())
 }
 
-/// Returns whether a reassignment is waiting for chunk verification. It will delete the leader's log, whose
-/// uploaded records the new replicas did not copy.
+/// Returns whether chunk verification is due for a reassignment that removes this leader. The new replicas
+/// did not copy the uploaded records, so the chunks become their only copy.
 pub(super) fn is_handover_due<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> bool {
     replicas::awaits_verification(host, &writer.log.id())
         && host.now_ms() >= writer.next_verification_ms.get()

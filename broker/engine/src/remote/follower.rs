@@ -91,8 +91,8 @@ async fn current_manifest<H: RemoteHost>(
         .ok_or(TieringError::Outdated)
 }
 
-/// Allows the deletion of the local records below `end` that are below the log start or have intact chunks.
-/// Only the latter case needs the bucket.
+/// Allows the deletion of local records below `end`, provided that they are below the log start or their
+/// chunks are intact. Only chunk verification needs the bucket.
 async fn release_below<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,

@@ -30,7 +30,7 @@ pub(super) struct Health {
     backup_problem: RefCell<Option<String>>,
 }
 
-/// Describes the current tiered storage problem on this shard, if any.
+/// Returns the current tiered storage error of this shard, if any.
 pub fn problem(host: &impl RemoteHost) -> Option<String> {
     let image = host.image();
     if image.restoring().is_some() {
@@ -45,7 +45,7 @@ pub fn problem(host: &impl RemoteHost) -> Option<String> {
 }
 
 impl<H: Host> RemoteState<H> {
-    /// The part of [`problem`] that needs no metadata.
+    /// The checks of [`problem`] that need no metadata.
     pub(super) fn failure(&self, now_ms: MonotonicMs) -> Option<String> {
         if let Some(Err(error)) = &*self.probe_result.borrow() {
             return Some(error.to_string());

@@ -16,7 +16,7 @@ use super::backup::BackupError;
 
 /// How long a request waits for its job.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The idle timeout of a job's client.
+/// The time without a poll after which a job counts as abandoned.
 const IDLE_TIMEOUT_MS: i64 = 60_000;
 const RUNNING_MAX: usize = 4;
 

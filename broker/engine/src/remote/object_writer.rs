@@ -89,7 +89,7 @@ impl<'a, H: RemoteHost> ObjectWriter<'a, H> {
         Ok(())
     }
 
-    /// The part's memory is released when the bucket's client drops it.
+    /// Takes the buffered part. Its memory permit is released when the object store client drops the buffer.
     fn take_part(&mut self) -> Bytes {
         let (mut part, permit) = self.part.take().expect("a part is buffered");
         part.shrink_to_fit();

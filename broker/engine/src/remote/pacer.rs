@@ -11,7 +11,8 @@ use super::RemoteHost;
 /// The bytes that all uploads combined copy between two pauses. Allows about 100 MB/s.
 pub(super) const STEP_BYTES: usize = 64 << 10;
 const PAUSE: Duration = Duration::from_micros(500);
-/// After a burst of this length, uploads may be falling behind the producers, so they switch to large steps.
+/// The duration of continuous uploading after which `LARGE_STEP_BYTES` applies, because uploads may be
+/// falling behind the producers.
 const BURST_MS: i64 = 8_000;
 const LARGE_STEP_BYTES: usize = 2 << 20;
 /// The idle time that ends a burst.

@@ -25,7 +25,8 @@ pub(super) async fn chunks(
     Ok(chunks)
 }
 
-/// Writes new pages that list `chunks`. Any pages in `chunks` are unreadable ones, and are kept in position.
+/// Writes new pages that list `chunks`. `chunks` may include page extents that could not be read; these are
+/// passed through in order.
 pub(super) async fn write(
     host: &impl RemoteHost,
     id: TopicIdPartition,
@@ -67,7 +68,8 @@ pub(super) async fn shorten<H: RemoteHost>(
     writer.commit(host, |manifest| manifest.replace(old, new).map(|()| garbage)).await.map(drop)
 }
 
-/// Replaces consecutive chunks, inline or in pages, and advances the clean end.
+/// Replaces the consecutive chunks in `run`, inline or in pages, with `chunk`, and advances `clean_end`, the
+/// first dirty offset.
 pub(super) async fn replace<H: RemoteHost>(
     host: &Rc<H>,
     writer: &ManifestWriter<H::Disk>,
@@ -77,7 +79,7 @@ pub(super) async fn replace<H: RemoteHost>(
 ) -> Result<(), TieringError> {
     let _guard = writer.edit_lock.lock().await;
     let (manifest, id) = (writer.current().await?, writer.log.id());
-    // The catalog does not inspect pages, so it cannot detect a chunk from a fenced writer in one.
+    // Reject a fenced writer's chunk here, because the catalog does not inspect the contents of pages.
     if chunk.is_some_and(|chunk| chunk.object != manifest.object(chunk.object.nonce)) {
         return Err(TieringError::Outdated);
     }

@@ -91,8 +91,8 @@ pub(super) async fn check_bucket_identity(host: &impl RemoteHost) -> Result<(), 
     }
 }
 
-/// Fails if another cluster has taken over, or if a later state of this cluster has used the bucket. Returns
-/// the lease epochs.
+/// Fails if another cluster has taken over the backup, or if the bucket has a lease that this cluster's
+/// metadata lacks, which means that its disks are an outdated copy. Returns the lease epochs.
 pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64>, RemoteError> {
     let Some(backup) = host.image().backup().cloned() else { return Ok(Vec::new()) };
     let archive = host.remote().archive(backup.id)?;

@@ -39,7 +39,8 @@ pub(super) async fn sweep(
 ) -> Result<BTreeSet<ObjectId>, TieringError> {
     let (FamilySnapshot { id, family, listed }, remote) = (snapshot, host.remote());
     let (manifest, objects) = (family.manifests.get(id).ok_or(TieringError::Outdated)?, remote.objects(*id)?);
-    // Each generation is swept by one manifest: its writer, or else the first manifest that inherited it.
+    // Each generation is swept for one manifest: the manifest that created it, or else the first that
+    // inherited it.
     let sweeper = |generation: &u64| {
         let holders = family.manifests.iter().filter(|(_, other)| other.generations().contains(generation));
         holders.min_by_key(|(_, other)| other.generation != *generation).map(|(holder, _)| holder)

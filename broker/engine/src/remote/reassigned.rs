@@ -1,7 +1,8 @@
-//! Deletes the shard's [reassigned replicas](ReassignedReplica) once their chunks are verified, and keeps the
-//! others as strays.
+//! Deletes the shard's [reassigned replicas](ReassignedReplica) once their chunks are verified. A replica
+//! with a damaged chunk or of an unknown partition is kept as a stray.
 //!
-//! Verification reads all records, which costs as much as the new replicas would have copied without tiering.
+//! Verification reads all records, which is as much data as the new replicas would have copied without
+//! tiering.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,8 +38,8 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// Verifies and deletes the reassigned replicas. Returns the backoff in ms if one must be retried; its
-/// verification then resumes at its offset in `verified_ends`.
+/// Verifies and deletes the reassigned replicas. Returns the backoff in ms if any verification must be
+/// retried. `verified_ends` holds the offset at which each retry resumes.
 async fn release_all<H: RemoteHost>(
     host: &Rc<H>,
     verified_ends: &mut BTreeMap<PathBuf, Offset>,

@@ -1,9 +1,9 @@
 //! Rebuilds a partition's manifest before its leader opens it, if the catalog has lost it or is behind.
 //!
-//! The sources are the manifest that the leader still has in memory, the newest restore point, and the
-//! footers of later chunks. Offsets that none of them accounts for get a
-//! [placeholder](storage::remote::Extent::lost), so they are reported as missing instead of being skipped. A
-//! log that may have lost its end also gets the records that the point has in its packs.
+//! The sources are the leader's in-memory manifest, the newest restore point, and the footers of later
+//! chunks. Offsets that no source covers get a [placeholder](storage::remote::Extent::lost), so they are
+//! reported as missing instead of being skipped. If the log may have lost its tail, the records in the
+//! restore point's packs are recovered too.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -242,8 +242,8 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
         Ok(self.manifest)
     }
 
-    /// Returns the manifest of a saved log. While uploads are disabled, that manifest ends at the cut, so its
-    /// end is lowered to avoid hiding local records.
+    /// Returns the manifest of a log in the restore point. While uploads are disabled, that manifest ends at
+    /// the point's end offset, so its end is lowered to avoid hiding local records.
     fn saved_manifest(&self, saved: &SavedLog) -> Option<Manifest> {
         let (log, mut manifest) = (&self.writer.log, saved.manifest.clone()?);
         if manifest.last_epoch.is_none() && manifest.end <= log.offsets().log_end_offset {
@@ -263,8 +263,8 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
         self.generation = copy.generation;
     }
 
-    /// Searches the bucket when no manifest is available. Accepts the chunks only if no clone, predecessor or
-    /// earlier manifest can have written them.
+    /// Searches the bucket when no manifest is available. Accepts the chunks only if they cannot belong to a
+    /// clone, a previous owner of the backup or an earlier manifest.
     async fn discover_chunks(&mut self) -> Result<(Vec<FoundChunk>, Offset), TieringError> {
         let (id, local_start) = (self.writer.log.id(), self.writer.log.local_start_offset());
         let objects = self.host.remote().objects(id)?;

@@ -337,7 +337,7 @@ pub async fn accept_loss<H: RemoteHost>(host: Rc<H>, loss: LossRequest) -> Resul
         .iter()
         .find(|damage| damage.offsets == (loss.start..loss.end))
         .cloned();
-    // The range was removed with an earlier range of its chunk, or has been repaired.
+    // The range has been repaired, or its loss was accepted together with another range of the same chunk.
     let Some(damage) = damage else { return Ok(()) };
     let overlaps = |ranges: &Vec<Range<Offset>>| {
         ranges.iter().any(|range| range.start < loss.end && loss.start < range.end)

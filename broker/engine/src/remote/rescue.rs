@@ -1,5 +1,5 @@
-//! Repairs damaged chunks from a local log that is about to be discarded because it does not reach the tiered
-//! end.
+//! Repairs damaged chunks from a local log that is about to be discarded because it ends before the uploaded
+//! records do, or diverges from them.
 
 use std::ops::Range;
 use std::rc::Rc;

@@ -22,7 +22,7 @@ use super::{RemoteHost, collector, pages, probe, repair};
 
 const LOGGER: &str = "broker::remote";
 
-/// A shard lists about this many objects per tick, which is one request.
+/// The approximate number of objects that a shard lists per tick, which is one list request.
 const OBJECTS_PER_TICK: usize = 1_000;
 /// The maximum delay of the first pass, so that frequently restarted brokers also scrub.
 const FIRST_DELAY_MS: i64 = 600_000;
@@ -170,7 +170,7 @@ pub(super) async fn run_checks<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// Compares the partition's objects with its manifest, and repairs what it can.
+/// Compares the partition's objects with its manifest, and performs the automatic repairs.
 pub(super) async fn check<'a, H: RemoteHost>(
     host: &Rc<H>,
     writer: &'a ManifestWriter<H::Disk>,

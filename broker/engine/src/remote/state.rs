@@ -45,9 +45,9 @@ pub struct RemoteSettings {
     pub part_bytes: usize,
     /// The target size of a block within a chunk.
     pub block_bytes: usize,
-    /// The upload delay for records that fill at least one part.
+    /// The upload delay once the pending records fill at least one part.
     pub upload_interval_ms: i64,
-    /// The upload delay for smaller amounts.
+    /// The upload delay while the pending records are smaller than one part.
     pub upload_delay_max_ms: i64,
     /// The number of chunks moved to a page when a manifest has twice as many inline.
     pub recent_chunks: usize,
@@ -59,7 +59,7 @@ pub struct RemoteSettings {
     pub delete_delay_ms: i64,
     /// The interval between sweeps for orphaned objects.
     pub sweep_interval_ms: i64,
-    /// How long unlisted objects and a predecessor's objects are kept.
+    /// How long unlisted objects, and the objects of a previous owner of the backup, are kept.
     pub quarantine_ms: i64,
     /// This shard's read rate for verifying objects. 0 disables the scrub.
     pub scrub_bytes_per_second: u64,
@@ -165,7 +165,7 @@ pub struct RemoteState<H: Host> {
     pub(super) backup: super::backup::State<H::Disk>,
     pub(super) health: super::health::Health,
     pub(super) recovery: super::recovery::PointCache,
-    /// The time up to which eviction reads have consumed the scrub rate.
+    /// The state of the rate limiter for verification reads: the time until which their budget is spent.
     pub(super) eviction_reads_ms: Cell<Option<MonotonicMs>>,
     pub(super) rebuilds: super::jobs::Jobs<super::repair::RebuildPlan>,
     pub(super) recoveries: Semaphore,
@@ -329,7 +329,7 @@ pub(super) fn partition_name(log: &storage::PartitionLog<impl storage::disk::Dis
     format!("{}-{}", log.topic(), log.id().partition)
 }
 
-/// Returns the wall clock time that is safe to use for expiring data.
+/// Returns the validated wall clock time, which is safe to use for time-based deletion.
 pub(super) fn proven_now_ms(host: &impl super::RemoteHost) -> i64 {
     crate::coordinators::CoordinatorHost::<Catalog>::now(host).proven.0
 }
@@ -337,14 +337,15 @@ pub(super) fn proven_now_ms(host: &impl super::RemoteHost) -> i64 {
 /// The number of nonce bits that identify the owner.
 const OWNER_BITS: u32 = 24;
 
-/// Generates the nonce of a new object. The nonce identifies the owner, because two histories share a
-/// generation after a reclaim.
+/// Generates the nonce of a new object. The nonce identifies the backup owner, because after a reclaim two
+/// diverged copies of the cluster may have written to the same generation.
 pub(super) fn new_nonce(host: &impl super::RemoteHost) -> u64 {
     let owner = host.image().backup().map_or(0, |backup| backup.owner);
     owner << (u64::BITS - OWNER_BITS) | host.random_bits() >> OWNER_BITS
 }
 
-/// Returns whether the object can only have been written by this cluster's history.
+/// Returns whether the object was written by the current backup owner. Always true if the backup has never
+/// changed owner.
 pub(super) fn is_own_object(host: &impl super::RemoteHost, object: &ObjectId) -> bool {
     host.image().backup().is_none_or(|backup| {
         PointId::restores_of(backup.owner) == 0

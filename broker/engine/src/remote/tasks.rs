@@ -14,8 +14,8 @@ use super::{
     RemoteHost, backup, collector, eviction, health, probe, reassigned, recovery, retention, scrub, upload,
 };
 
-/// The number of consecutive failures expected during a failover or startup, which are not reported. Bucket
-/// errors are always reported.
+/// The number of consecutive failures that go unreported, because they are expected during a failover or
+/// startup. Bucket errors and divergence are always reported.
 const TOLERATED_FAILURES: u32 = 10;
 
 /// Starts tiered storage. The shard's logs must be open, with their leadership applied.

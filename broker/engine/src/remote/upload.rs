@@ -1,5 +1,5 @@
-//! Uploads the records at the tiered end as a chunk. It reads them through the log, because segments differ
-//! between replicas and recycled files hold old records.
+//! Uploads the records after the manifest's end as a chunk. Reads them through the log instead of copying
+//! segment files, because segments differ between replicas and recycled files hold old records.
 
 use std::ops::Range;
 use std::rc::Rc;

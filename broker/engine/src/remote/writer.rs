@@ -154,8 +154,8 @@ impl<D: Disk> ManifestWriter<D> {
         Ok(manifest)
     }
 
-    /// Reconciles the log with the bucket, which is authoritative after an unclean election. A log that lacks
-    /// the tiered end restarts there.
+    /// Reconciles the log with the bucket, which is authoritative after an unclean election. A log that does
+    /// not match the uploaded records is discarded and restarts at the manifest's end.
     async fn reconcile(
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
@@ -194,7 +194,8 @@ impl<D: Disk> ManifestWriter<D> {
         Ok(self.install(self.send(host, Command::Update(new, garbage)).await?.ok_or(TieringError::Outdated)?))
     }
 
-    /// Returns the open manifest, which matches the catalog's unless a later leader has opened it.
+    /// Returns the cached manifest if it is open. It matches the catalog unless a later leader has fenced
+    /// this writer.
     pub(crate) async fn current(&self) -> Result<Rc<Manifest>, TieringError> {
         if self.failures.get() > 0 && !self.is_open.get() {
             return Err(TieringError::Outdated);

@@ -49,7 +49,7 @@ pub(super) async fn run<H: ControllerHost>(shard: Rc<H>, settings: AutoRebalance
 }
 
 impl Balancer {
-    /// Plans and starts moves. Returns `None` if the node is not the active controller or cannot plan now.
+    /// Plans and starts moves. Returns `None` if the node is not the active controller or cannot plan yet.
     async fn tick<H: ControllerHost>(
         &mut self,
         shard: &Rc<H>,
@@ -75,7 +75,8 @@ impl Balancer {
         // Sizes are measured while no move is in progress. New moves are then deducted from the free space.
         let is_due = self.planned.is_empty() && now_ms >= self.next_plan_ms;
         let racks = controller.inspect(|image, _| (is_due && is_settled(image)).then(|| racks(image)))?;
-        // A new controller cannot wait for a long move before it replaces a dead broker.
+        // A new controller has no sizes yet. If a broker is dead, measure them without waiting for running
+        // moves.
         let is_urgent = is_due && self.usage.is_none() && !dead.is_empty();
         if racks.is_some() || is_urgent {
             self.next_plan_ms = now_ms + millis(settings.interval);

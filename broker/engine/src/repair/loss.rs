@@ -21,7 +21,7 @@ const LOGGER: &str = "broker::repair::accept";
 #[derive(Debug, Clone, Copy)]
 pub struct LossRequest {
     pub id: TopicIdPartition,
-    /// The first offset of a missing range, or the end of an incomplete log.
+    /// The first offset of a missing range, or the log end offset of a log that may have lost its tail.
     pub start: Offset,
     /// The end of the missing range.
     pub end: Offset,

@@ -51,8 +51,8 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
         self.unresponsive.borrow().union(&self.failed.borrow()).copied().collect()
     }
 
-    /// Reads `offsets` from one peer. Returns `None` if `from_leader` is set and the intact leader's log ends
-    /// before `offsets`.
+    /// Reads `offsets` from one peer. Returns `None` if `from_leader` is set, the peer is an undamaged
+    /// leader, and its log ends before `offsets`.
     async fn fetch_from(
         &self,
         peer: BrokerId,
@@ -114,8 +114,9 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
     }
 
     /// Returns whether the peer's records belong to this log's history. Two logs with the same leader epoch
-    /// at an offset are identical up to it. In a log copied after compaction, epochs begin later; it then
-    /// suffices that the records are committed on both replicas, or that replication has matched them.
+    /// at an offset are identical up to that offset. A log copied after compaction may record later epoch
+    /// start offsets, so it also suffices that the records are committed on both replicas, or that this log
+    /// is known to match the leader's.
     fn has_same_history(&self, response: &ReadReplicaResponse<'_>) -> bool {
         let next = Offset(response.next_offset);
         // A truncation may have been scheduled while the request was in flight.
@@ -137,7 +138,7 @@ impl<H: ControllerHost> RecordSource for Peers<'_, H> {
             return RepairFetch::Unavailable { until };
         };
         let mut peers: Vec<_> = state.replicas.iter().filter(|id| **id != self.shard.broker_id()).collect();
-        // Prefer the leader, because a compacted log is eventually aligned with the leader's.
+        // Prefer the leader, because a compacted log is eventually resynchronized with the leader's.
         peers.sort_by_key(|id| (**id != state.leader, !state.in_sync_replicas.contains(id)));
         let mut gap = None;
         for peer in peers {
@@ -227,7 +228,7 @@ async fn read(
         return ReadReplicaResponse { is_intact_leader: is_intact_leader(), ..out_of_range(offsets.end) };
     }
     let truncations = log.truncations();
-    // Read past `offsets`, because only a later batch proves that a gap extends to their end.
+    // Read past `offsets`, because only a later batch proves that a gap extends to `offsets.end`.
     let upper = log.offsets().durable_end_offset;
     let read = match log.read_for_replica(offsets.start, upper, READ_BYTES, true).await {
         // After a truncation, the reported epoch might not match the records read.

@@ -16,8 +16,8 @@ use crate::controller::commands::{self, submit_with_view};
 const LOGGER: &str = "broker::repair::report";
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
-/// Some changes come without a notification: retention removes a damaged segment, or a report that timed out
-/// takes effect late.
+/// The interval between polls for changes that have no notification: retention removes a damaged segment, or
+/// a report that timed out takes effect late.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of replicas in one request.
 const REPORTS_MAX: usize = 1000;
@@ -59,8 +59,8 @@ async fn send<H: ControllerHost>(shard: &Rc<H>, reports: Vec<Report>) -> Result<
     submit_with_view(shard, move |view| report_replicas(view, me, broker_epoch, &reports)).await
 }
 
-/// Returns the replicas whose condition differs from the metadata. Incomplete logs are detected only at
-/// startup.
+/// Returns the replicas whose condition differs from the metadata. A log is reported as incomplete at
+/// startup, and again if it is still eligible once another replica leads.
 fn pending_reports(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
     let (image, store, me) = (shard.image(), shard.store(), shard.broker_id());
     if image.format_version() < FormatVersion::V2 {

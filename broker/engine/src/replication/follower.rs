@@ -123,7 +123,7 @@ async fn handle_append<H: Host>(
     release::add_previous_epoch(hosted, &mut received);
     let ReceivedAppend { route, append, consumer_start_offset, batches, .. } = &received;
     let Some((spans, batches)) = parse_batches(batches) else {
-        // The frame arrived as it was sent, so a resend would not help. Without a reply, this partition falls
+        // The leader's own copy is corrupt, so a resend would not help. Without a reply, this partition falls
         // out of sync while the others on the link continue.
         broker_log::error!(
             partition = %hosted.id, leader = route.leader.0, offset = append.previous_end.0,
@@ -147,7 +147,8 @@ async fn handle_append<H: Host>(
     let mut effects = Vec::new();
     hosted.record_leader_contact(contact);
     if hosted.log.check_writable(&batches).is_err() {
-        // Only the reserve is left. The link stays up for internal topics and markers.
+        // Only the reserved disk space is left. The link stays up for internal topics and transaction
+        // markers.
         host.replicas().resend_when_writable(*route);
         // A message that leaves a gap stores nothing. Its reply makes the leader probe, and so stop
         // streaming.
@@ -372,8 +373,8 @@ async fn append_one<H: Host>(
     Err(ReadError::Deleted)
 }
 
-/// Removes a replica whose log no longer matches its state machine. A deleted or closing log is ignored, an
-/// offline log is reported, and any other error stops the broker.
+/// Removes a replica whose log no longer matches its state machine. The error is ignored if the log is
+/// deleted or closing, and logged if it is offline. Any other error stops the broker.
 fn fail_replica<H: Host>(host: &Rc<H>, hosted: &HostedReplica<H::Disk>, error: ReadError) {
     match error {
         ReadError::Deleted | ReadError::Storage(storage::StorageError::Closing) => {}

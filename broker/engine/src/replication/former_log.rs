@@ -1,8 +1,9 @@
 //! The former log of a replica that copies a compacted partition again (see `coord::replica`,
-//! `readded_replica`).
+//! `readded_replica`). `storage` keeps it as a `Stash`.
 //!
-//! It is kept until the new copy is as long, and restored if an unclean election makes the replica leader
-//! before then. It is only a fallback, so an error with it never stops replication.
+//! The former log is kept until the new copy reaches its end offset, and is restored if an unclean election
+//! makes the replica leader before then. It is only a fallback, so a failure to save, restore or delete it
+//! never stops replication.
 
 use std::rc::Rc;
 
@@ -63,8 +64,8 @@ pub(super) async fn reconcile<H: Host>(
     let Some(former) = hosted.log.stash().filter(|_| is_current(host, hosted)) else { return };
     let me = hosted.replica.borrow().config().broker_id;
     let was_unclean = state.last_unclean_epoch > former.leader_epoch;
-    // Such records come from a later leader, or from an older release that led the partition here and ignored
-    // the former log.
+    // Records with a later epoch come from a later leader, or from an older release that led the partition
+    // here and ignored the former log.
     let has_new_records = hosted.log.latest_leader_epoch() > Some(former.leader_epoch);
     if was_unclean
         && state.leader == me

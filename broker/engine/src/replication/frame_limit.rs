@@ -7,7 +7,7 @@
 use broker_transport::cluster::FrameLimits;
 use storage::MonotonicMs;
 
-/// Frames up to this size are never suspected of exceeding the limit.
+/// The largest frame size that is never suspected of exceeding the follower's limit.
 const NORMAL_FRAME_BYTES: usize = 2 << 20;
 /// The time after which a suspect frame size is tried again.
 pub(super) const SUSPECT_EXPIRY_MS: i64 = 60_000;

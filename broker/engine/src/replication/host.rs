@@ -65,8 +65,8 @@ pub trait Host: Sized + 'static {
     /// Spawns a task and starts it immediately.
     fn spawn(&self, task: LocalBoxFuture<'static, ()>);
 
-    /// Returns on which sides a replication throttle is configured for this partition and follower. It
-    /// applies only while the follower is out of sync.
+    /// Returns whether the leader-side and follower-side replication throttles are configured for this
+    /// partition and follower. They apply only while the follower is out of sync.
     fn throttled_sides(&self, id: &TopicIdPartition, follower: BrokerId) -> ThrottleSides<bool>;
 
     /// Returns this shard's throttled rates for `follower`, in bytes per second. 0 means unlimited. Called

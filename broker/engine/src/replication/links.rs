@@ -17,7 +17,7 @@ use super::{Outbox, replicas};
 
 const LOGGER: &str = "broker::replication::links";
 
-/// A link that stays up this long counts as healthy, and resets the reconnect backoff.
+/// The uptime after which a link counts as healthy, which resets the reconnect backoff.
 const STABLE_LINK_MS: i64 = 5_000;
 /// The tick interval of replicas with pending timeouts.
 pub const TICK: Duration = Duration::from_millis(100);
@@ -91,8 +91,8 @@ pub struct InboundLink<L> {
     link: Rc<L>,
     replies: RefCell<Vec<PartitionReply>>,
     stored_bytes: Cell<u64>,
-    /// The amount of credit that is returned in a frame of its own. Smaller amounts are piggybacked on the
-    /// next commit's replies.
+    /// The flow control credit at which a frame is sent even without replies. Smaller amounts are piggybacked
+    /// on the next commit's replies.
     credit_threshold_bytes: u64,
     signal: Rc<WakeSignal>,
     is_closed_locally: Cell<bool>,
@@ -143,8 +143,8 @@ impl<L: ReplicaLink> InboundLink<L> {
 }
 
 /// Runs the follower's side of a link, dispatching appends to the shards that own the partitions.
-/// `link_number` must exceed that of every link that this node accepted earlier. Returns whether the leader
-/// closed the link.
+/// `link_number` must increase with each link that this node accepts. Returns whether the leader closed the
+/// link or its connection failed.
 pub async fn serve_leader<H: LinkedHost>(host: Rc<H>, link: Rc<H::Link>, link_number: u64) -> bool {
     let inbound = Rc::new(InboundLink {
         link: Rc::clone(&link),

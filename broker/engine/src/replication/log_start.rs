@@ -1,7 +1,7 @@
-//! Replicates the log start offset: the shell around `coord::replica`'s `log_start`.
+//! Replicates the log start offset: the I/O layer around `coord::replica`'s `log_start`.
 //!
-//! Releases before format version 2 reject the followers' reports, so until then the offset is sent but not
-//! confirmed.
+//! Below format version 2, followers receive the offset but do not confirm it, because older leaders reject
+//! such replies.
 
 use std::rc::Rc;
 
@@ -47,7 +47,8 @@ pub fn on_records_deleted<H: Host>(
 pub(super) fn require_on_followers<H: Host>(host: &Rc<H>, hosted: &Rc<HostedReplica<H::Disk>>) {
     if is_confirmation_enabled(&**host) && matches!(hosted.replica.borrow().role(), Role::Leader { .. }) {
         let start = hosted.log.local_start_offset();
-        // Until a tiered log has its manifest, everything below the local start may be deleted.
+        // Until a tiered log has its manifest, assume that all records below the local start offset were
+        // deleted.
         let deleted_end = hosted.log.exact_log_start_offset().unwrap_or(start);
         step(host, hosted, |replica, _, effects| replica.require_log_start(start, deleted_end, effects));
     }

@@ -27,13 +27,13 @@ use uuid::Uuid;
 
 const KIND_APPENDS: u8 = 1;
 const KIND_REPLIES: u8 = 2;
-/// The kind and the partition count.
+/// The size of an appends frame's header: kind (1) and partition count (4).
 const APPENDS_HEADER_BYTES: usize = 5;
 /// The per-partition overhead of an appends frame.
 pub(crate) const PARTITION_HEADER_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 4 + 8 * 4 + 4;
-/// The partition index and length before each seed.
+/// The size of a seed's header: partition index (4) and length (4).
 pub(crate) const SEED_HEADER_BYTES: usize = 8;
-/// The kind, the stored bytes and the partition count.
+/// The size of a replies frame's header: kind (1), stored bytes (8) and partition count (4).
 const REPLIES_HEADER_BYTES: usize = 13;
 const REPLY_BYTES_MIN: usize = 16 + 4 + 8 + 4 + 1;
 const REPLY_BYTES_MAX: usize = REPLY_BYTES_MIN + 17;

@@ -1,5 +1,5 @@
-//! Replication: the shell around [`coord::replica`]. It performs the I/O for each
-//! [`coord::replica::Replica`], and owns the logs, links and waiting producers.
+//! Replication: the I/O layer around [`coord::replica`]. It drives each [`coord::replica::Replica`], and owns
+//! the logs, links and waiting producers.
 //!
 //! - `host`: the interface to the shard, which unit tests and the simulator also implement;
 //! - [`replicas`]: a shard's replicas; delivers their inputs and applies their effects;

@@ -55,7 +55,8 @@ const OVERSIZED_RETRY_MS: i64 = SUSPECT_EXPIRY_MS;
 
 /// How often the throttled rates are recomputed, because the number of senders that share them changes.
 const RATES_REFRESH_MS: i64 = 1_000;
-/// Enough for a few thousand producers.
+/// The maximum encoded size of a seed, the initial state of a restarted tiered log. Enough for a few thousand
+/// producers.
 const SEED_BYTES_MAX: usize = 1 << 20;
 
 /// A FIFO queue of distinct partitions.
@@ -427,7 +428,8 @@ impl Outbox {
         let local_start = hosted.log.local_start_offset();
         let consumer_start_offset = match log_start::is_confirmation_enabled(&**host) {
             true => local_start,
-            // Older releases apply it to records that they have not compared yet.
+            // Older followers apply this offset to records that they have not yet matched against the
+            // leader's log.
             false => local_start.min(append.high_watermark),
         };
         let from = append.previous_end;

@@ -17,7 +17,7 @@ use super::replicas::{send_replies, step};
 /// Tracks which records a follower may delete.
 #[derive(Default)]
 pub(super) struct ReleaseState {
-    /// The offset below which the leader has no local records.
+    /// The end offset of the records whose chunks must be verified. The leader has no local records below it.
     requested_end: Cell<Offset>,
     verified_end: Cell<Offset>,
     /// A leader epoch, and the offset below which this log matches that epoch's leader.
@@ -59,8 +59,8 @@ fn divergence(log: &LogPositions, epochs: &[EpochEntry], start: Offset) -> Optio
     })
 }
 
-/// Returns how far the log start may advance toward the leader's `start`. The leader resends it until the
-/// follower confirms it.
+/// Returns how far the log start offset may advance toward the leader's `start`. The leader resends `start`
+/// until the follower confirms it.
 pub(super) fn permitted_start<D: Disk>(hosted: &HostedReplica<D>, start: Offset) -> Offset {
     if start <= hosted.log.local_start_offset() && !is_pending(hosted)
         || hosted.log.config().tiering.is_none()
@@ -76,9 +76,9 @@ fn is_pending<D: Disk>(hosted: &HostedReplica<D>) -> bool {
     hosted.replica.borrow().log().start() > hosted.log.local_start_offset()
 }
 
-/// A leader's message from the start of its log lacks the previous epoch, so a follower that ends there would
-/// restart. If the seed shows that their logs match, it continues instead, and stays in sync without the
-/// bucket.
+/// Fills in a message's previous epoch from its seed, if the follower's log ends at that offset and epoch. A
+/// message from the start of the leader's log has no previous epoch, which would make the follower discard
+/// its log. With the epoch, the follower stays in sync without accessing the bucket.
 pub(super) fn add_previous_epoch<D: Disk>(hosted: &HostedReplica<D>, received: &mut ReceivedAppend) {
     let Some(last) = received.seed.as_ref().and_then(|seed| seed.epochs.last()) else { return };
     let (replica, append) = (hosted.replica.borrow(), &mut received.append);
@@ -103,9 +103,8 @@ pub(super) fn defers_restart<D: Disk>(
     let mut trial = hosted.replica.borrow().clone();
     let outcome = trial.on_append(received.route.leader, &received.append, spans, &mut Vec::new());
     let AppendOutcome::Store { restart_at: Some(start), .. } = outcome else { return false };
-    // Records that the leader has replaced are not worth keeping, and must never be uploaded.
-    // Without a common epoch all are kept, and none is uploaded: an unclean election may have replaced
-    // committed ones too.
+    // Divergent records need not be kept, and must never be uploaded. Without a common epoch, all records are
+    // kept and none is uploaded, because an unclean election may have replaced committed records too.
     let diverges_at = divergence(hosted.replica.borrow().log(), &seed.epochs, start);
     record_match(hosted, received.append.leader_epoch, diverges_at.unwrap_or(Offset::ZERO));
     let end = diverges_at.unwrap_or(start).min(hosted.log.offsets().log_end_offset);

@@ -33,9 +33,10 @@ pub struct Replicas<D: Disk> {
     /// `None` until the broker is registered. No replica starts before that.
     config: Cell<Option<ReplicaConfig>>,
     table: RefCell<AHashMap<TopicIdPartition, Rc<HostedReplica<D>>>>,
-    /// Replicas that cannot start yet, with the states that they have missed.
+    /// Replicas that cannot start yet, with the partition states queued for them.
     starting: RefCell<BTreeMap<TopicIdPartition, Vec<PartitionState>>>,
-    /// Removed replicas whose last operation on the log is still in progress.
+    /// The partitions whose replica must not start, because a removed replica is still operating on the log
+    /// or a `PauseGuard` exists.
     stopping: RefCell<BTreeSet<TopicIdPartition>>,
     outboxes: RefCell<BTreeMap<BrokerId, Rc<Outbox>>>,
     /// The replicas that have pending timeouts.
@@ -462,7 +463,7 @@ pub fn on_alter_rejected<H: Host>(
     }
 }
 
-/// Ticks the replicas that have pending timeouts. A settled replica is not ticked again until its next
+/// Ticks the replicas that have pending timeouts. A quiescent replica is not ticked again until its next
 /// activity.
 pub fn tick<H: Host>(host: &Rc<H>) {
     let replicas = host.replicas();

@@ -3,8 +3,8 @@
 //! A leader is stale in two cases:
 //!
 //! - A follower reports a later leader epoch.
-//! - Its broker can reach neither an active controller nor some member of the ISR. It may have been fenced
-//!   without knowing, and could not commit even if no other leader was elected.
+//! - No active controller is reachable, and at least one ISR member is unreachable too. The broker may have
+//!   been fenced, and could not commit even if no other leader was elected.
 //!
 //! Clients then get NOT_LEADER_OR_FOLLOWER and look for the new leader. Committed records remain readable. If
 //! only the controllers are unavailable, leaders that reach their followers keep working.

@@ -177,8 +177,7 @@ struct Cluster {
     sizes: FrameSizes,
     /// Runs tasks one step at a time, which simulates slow disks and lets crashes interrupt operations.
     is_slow: bool,
-    /// While this broker is out of sync, its partition states show a reassignment adding it to a compacted
-    /// topic.
+    /// The broker that a reassignment is adding to a compacted topic, for as long as it is out of sync.
     adding_compacted: Option<BrokerId>,
 }
 
@@ -732,7 +731,7 @@ fn a_restarted_follower_catches_up_from_segments_with_a_rate_limit_set() {
         .iter()
         .map(|node| node.process.as_ref().unwrap().host.store.stats().cold_reads)
         .sum();
-    assert!(cold_reads > 0, "the follower was served from segments");
+    assert!(cold_reads > 0, "the follower must be served from segments");
 }
 
 #[test]
@@ -819,7 +818,7 @@ fn a_late_message_from_a_former_leader_does_not_redirect_replies() {
     cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
     cluster.transfer_frame(0, 1, false);
     cluster.apply_actions(false);
-    let late = cluster.next_frame(0, 2).expect("the batch");
+    let late = cluster.next_frame(0, 2).expect("a frame must be ready");
     let full = full_disk_of_broker_0();
     let moved = move_leaders_off_full_disks(cluster.view(), &full).records;
     cluster.replay(moved);
@@ -840,7 +839,7 @@ fn a_late_message_from_a_former_leader_does_not_redirect_replies() {
         }
         cluster.nodes[2].process.as_mut().unwrap().pool.try_run_one();
     }
-    assert!(bytes_in() > before, "the batch arrived from the new leader");
+    assert!(bytes_in() > before, "the batch must arrive from the new leader");
     cluster.receive_frame(0, 2, late);
     cluster.is_slow = false;
     cluster.settle();
@@ -875,7 +874,7 @@ fn a_late_message_on_a_broken_link_does_not_redirect_replies() {
     let mut cluster = Cluster::new(7, "1");
     cluster.settle();
     cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
-    let late = cluster.next_frame(0, 2).expect("the batch");
+    let late = cluster.next_frame(0, 2).expect("a frame must be ready");
     cluster.open_link(BrokerId(0), BrokerId(2));
     cluster.transfer_frame(0, 2, false);
     cluster.apply_actions(false);
@@ -903,7 +902,7 @@ fn readers_on_a_follower_are_woken_by_commits_and_leader_changes() {
     cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
     cluster.settle();
     assert_eq!(signal.wait().now_or_never(), Some(()));
-    assert_eq!(log.offsets().high_watermark, Offset(1), "without any further record");
+    assert_eq!(log.offsets().high_watermark, Offset(1), "the high watermark must arrive without another batch");
 
     log.subscribe(&signal);
     assert_eq!(signal.wait().now_or_never(), None);

@@ -169,8 +169,8 @@ fn epoch_before<D: Disk>(log: &PartitionLog<D>, offset: Offset) -> i32 {
     log.epoch_of_record(Offset(offset.0 - 1)).map_or(-1, |epoch| epoch.0)
 }
 
-/// Compares and appends without yielding. The returned future waits until all possibly acknowledged records
-/// are committed, and then reads the log.
+/// Performs the compare-and-set append without yielding. The returned future waits until all records that may
+/// have been acknowledged are committed, and then reads the log.
 fn start_request<H: SchemaHost>(
     host: &Rc<H>,
     request: SchemaLogRequest<'static>,
@@ -232,8 +232,8 @@ fn start_request<H: SchemaHost>(
         } else if log.offsets().high_watermark < end {
             host.store().all_durable().await.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
         }
-        // A restore point cuts this log first. The other logs must not get records with a newer schema id
-        // until they are cut too.
+        // A restore point records this log's end offset before those of the data logs. Delay the response
+        // until the pause ends, so that no record in the point uses a schema id that the point lacks.
         host.transactions().coordinators.wait_until_resumed().await;
         if log.offsets().high_watermark < end {
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);

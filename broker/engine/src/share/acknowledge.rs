@@ -11,7 +11,8 @@ use storage::TopicIdPartition;
 use super::ShareHost;
 use crate::node::share_sessions::Holder;
 
-/// franz-go abandons its session if a response arrives 5 s after the request's maximum wait.
+/// The maximum wait for acknowledgements to become durable. franz-go abandons its session if a response
+/// arrives 5 s after the request's maximum wait.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Applies acknowledgements immediately. The future completes when they are durable. After a timeout, they

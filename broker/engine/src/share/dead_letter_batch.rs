@@ -21,8 +21,8 @@ const HEADERS: [&str; 6] = [
     "__dlq.errors.delivery.count",
     "__dlq.errors.message",
 ];
-/// Marks a dead letter that lacks a part of its record, so that it is not mistaken for a tombstone. The value
-/// is the cause.
+/// The header of a dead letter that lacks part of its source record, so that it is not mistaken for a
+/// tombstone. The header's value is the cause.
 const INCOMPLETE: &str = "__dlq.errors.incomplete";
 /// Upper bounds on the encoding overhead of a record and of a header, in bytes.
 const RECORD_OVERHEAD: usize = 24;
@@ -34,7 +34,7 @@ pub(super) struct DeadLetters {
     pub partition: i32,
     /// The offset ranges to dead-letter, each with its delivery count and cause.
     pub due: Vec<(Range<i64>, i16, ArchiveCause)>,
-    /// Retention has deleted the due records below this offset.
+    /// The start offset of `read`. Retention has deleted the due records below it.
     pub read_from: i64,
     pub read: ReadOutcome,
     /// The aborted transactions in `read`, complete below `last_stable_offset`.

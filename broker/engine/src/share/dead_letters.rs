@@ -63,7 +63,8 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         }
         host.sleep(backoff).await;
         backoff = (2 * backoff).min(RETRY_BACKOFF_MAX);
-        // A reset may have made the records available again.
+        // Force a state write before retrying, to detect an offset reset that has made the records available
+        // again.
         let write = queue.update(&*host, SharePartition::force_write).unwrap_or(0);
         queue.written.wait_until(|| queue.confirmed_write.get() >= write || queue.is_closed.get()).await;
     }

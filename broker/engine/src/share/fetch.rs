@@ -1,5 +1,5 @@
-//! One shard's part of a ShareFetch. It reads first, and then locks what is still available. The stored
-//! batches are sent without a copy.
+//! One shard's part of a ShareFetch. It reads batches first, and then acquires the records that are still
+//! available. The stored batches are sent without a copy.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -38,9 +38,9 @@ const DOWNLOAD_WAIT: Duration = Duration::from_millis(100);
 pub struct Delivery {
     /// The locked records.
     pub acquired: Vec<AcquiredRange>,
-    /// The batches that contain them.
+    /// The batches that contain the acquired records.
     pub slices: Few<Bytes>,
-    /// Identifies the load of the share partition. Locks do not outlive it.
+    /// The fencing token of the loaded share partition. Acquisition locks do not survive a reload.
     pub token: i64,
 }
 
@@ -219,8 +219,8 @@ impl ShareFetch {
     }
 }
 
-/// Loads a partition that a session has added. This resolves `latest` even if no fetch has capacity for its
-/// records yet.
+/// Loads a partition that a session has added. This resolves the `latest` offset reset strategy even if no
+/// fetch has capacity for the partition's records yet.
 pub fn preload<H: ShareHost>(host: &Rc<H>, holder: &Holder, led: LeaderPartition) {
     // A fetch reports the error.
     let _ = attach(host, holder, led);

@@ -1,5 +1,5 @@
-//! Share partitions on their leaders: the shell around [`coord::share`]. A loaded share partition is called a
-//! queue.
+//! Share partitions on their leaders: the I/O layer around [`coord::share`]. A loaded share partition is
+//! called a queue.
 //!
 //! - [`fetch`]: acquires records and waits for them; [`acknowledge`]: acknowledgements and session close;
 //! - `queues`: a shard's queues and their metrics; `queue`: one queue; `tasks`: its loading, timers and state

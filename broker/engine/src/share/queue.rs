@@ -21,10 +21,10 @@ use crate::node::share_sessions::Holder;
 /// The estimated memory of a queue with its tasks, and of each of its sessions.
 const QUEUE_BYTES: usize = 8 << 10;
 const HOLDER_BYTES: usize = 96;
-/// The limit on unfinished records while the shard's queues exceed their memory.
+/// The limit on a queue's in-flight records while the shard's queues are at their memory limit.
 const UNFINISHED_WHEN_FULL: i64 = 100;
-/// Fetches are woken one at a time. If the woken fetch does not acquire records within this time, the next is
-/// woken.
+/// The time that a woken fetch has to acquire records before the next one is woken. Fetches are woken one at
+/// a time.
 const HANDOFF_MS: i64 = 5;
 
 pub(super) struct Queue<D: Disk> {
@@ -38,19 +38,21 @@ pub(super) struct Queue<D: Disk> {
     /// The fencing token of the loaded state.
     pub token: Cell<i64>,
     pub is_closed: Cell<bool>,
-    /// Nothing is delivered while acknowledgements cannot be stored.
+    /// Whether the last state write failed. No records are delivered while acknowledgements cannot be stored.
     pub is_write_failing: Cell<bool>,
     /// Whether the last read found nothing below the end of the log. Cleared when the timer task next runs.
     pub last_read_was_empty: Cell<bool>,
-    /// For each session, its [assignment](Holder::assignment_version) and the write that proves that no reset
-    /// preceded the assignment.
+    /// For each session, its [assignment version](Holder::assignment_version) and the number of the state
+    /// write that must be durable before it may acquire records. That write detects an offset reset made
+    /// before the assignment.
     holders: RefCell<BTreeMap<HolderId, (usize, u64)>>,
     waiters: RefCell<VecDeque<Weak<WakeSignal>>>,
     /// The deadline for the last woken fetch to acquire records.
     pub handoff_until: Cell<Option<MonotonicMs>>,
     /// Serializes the reads of fetches.
     pub read_lock: tokio::sync::Mutex<()>,
-    /// The last durable write. Outlives `core` for the sake of pending acknowledgements.
+    /// The number of the last durable state write. Kept outside `core`, because pending acknowledgements read
+    /// it after the queue is closed.
     pub confirmed_write: Cell<u64>,
     /// Notified when a write succeeds or the queue is closed.
     pub written: Notify,
@@ -58,7 +60,7 @@ pub(super) struct Queue<D: Disk> {
     pub timer: Rc<WakeSignal>,
     /// When the timer task wakes next.
     pub timer_at: Cell<MonotonicMs>,
-    /// The metadata offset and the memory state that the configs were derived from.
+    /// The metadata offset and the value of `Queues::is_full` when the config was last computed.
     configured_for: Cell<Option<(i64, bool)>>,
     bytes: Cell<usize>,
 }

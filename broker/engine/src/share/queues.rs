@@ -18,9 +18,9 @@ use crate::data::partitions::LeaderPartition;
 use crate::node::share_sessions::Holder;
 
 const LOGGER: &str = "broker::share";
-/// Queues may use 1/N of a shard's memory.
+/// The divisor of a shard's memory that gives the memory limit of its queues.
 const MEMORY_FRACTION: u64 = 16;
-/// Dead letters in flight may use 1/N of a shard's memory.
+/// The divisor of a shard's memory that gives the budget for dead letters in flight.
 const DEAD_LETTER_MEMORY_FRACTION: u64 = 64;
 
 type GroupQueues<D> = BTreeMap<TopicIdPartition, Rc<Queue<D>>>;
@@ -30,7 +30,8 @@ pub struct Queues<D: Disk> {
     groups: RefCell<BTreeMap<Arc<str>, GroupQueues<D>>>,
     pub(super) bytes: Cell<usize>,
     bytes_max: usize,
-    /// Separate from the request budget, so that a slow dead-letter topic does not stall other clients.
+    /// The memory for dead letters in flight. Separate from the request budget, so that a slow dead-letter
+    /// topic does not stall other clients.
     pub(super) dead_letter_budget: Budget,
     pub(super) events: [Counter; Event::NAMES.len()],
     pub(super) dead_letters: Counter,

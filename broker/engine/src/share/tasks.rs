@@ -39,7 +39,7 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         });
         match loaded {
             Ok(state) => break state,
-            // Any client can name a group that does not exist.
+            // Not reported as a failure, because any client can name a group that does not exist.
             Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::FENCED_LEADER_EPOCH) => {}
             Err(code) => report_failure(&*host, &queue, code),
         }

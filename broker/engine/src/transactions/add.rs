@@ -19,7 +19,8 @@ use protocol::messages::add_partitions_to_txn::{
 use super::host::TransactionHost;
 use super::request::request;
 
-/// A leader adds a partition only on behalf of clients that use version 2 of the transaction protocol.
+/// The transaction protocol version of requests from partition leaders. A leader adds a partition only on
+/// behalf of clients that use version 2.
 const LEADER_TRANSACTION_VERSION: i16 = 2;
 
 /// Handles a request of version 4 or later: adds partitions to each transaction, or only verifies that they

@@ -98,8 +98,8 @@ pub async fn high_watermarks<H: TransactionHost>(
     list_offsets(host, partitions, LATEST).await
 }
 
-/// Counts the unfinished records of this shard's share groups that are below the log start offset. A group
-/// skips them only when it fetches.
+/// Counts the records below the log start offset that this shard's share groups have neither acknowledged nor
+/// archived. A group skips them only when it fetches.
 pub async fn deleted_unfinished<H: TransactionHost>(host: &Rc<H>) -> Lags {
     let for_each_state = |visit: &mut dyn FnMut(&str, TopicIdPartition, &ShareState)| {
         for partition in <H as CoordinatorHost<GroupCoordinator>>::coordinators(host).partitions() {

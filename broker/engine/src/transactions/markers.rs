@@ -193,7 +193,7 @@ fn parse_response(response: WriteTxnMarkersResponse<'_>) -> MarkerOutcome {
     outcome
 }
 
-/// Reports the partitions that no longer need the marker to the coordinator, through `callback`.
+/// Notifies the coordinator, through `callback`, that `partitions` no longer need the marker.
 fn report<H: TransactionHost>(
     host: &Rc<H>,
     sender: CoordinatorId,

@@ -1,5 +1,6 @@
-//! Transaction requests between nodes: Kafka requests and responses without the length prefix, over dedicated
-//! links ([`crate::links::rpc`]). Group coordinators also use them to request end offsets.
+//! Transaction requests between nodes: Kafka requests and responses without the length prefix, over RPC links
+//! ([`crate::links::rpc`]). Consumer lag, share groups, tiered storage and the schema registry use the same
+//! links.
 
 use std::rc::Rc;
 

@@ -30,10 +30,11 @@ pub async fn request<H: TransactionHost>(
     request_as(host, None, transactional_id, request).await
 }
 
-/// Like [`request`], for a principal that may use its reserve if transactional ids have reached their memory
-/// limit.
+/// Like [`request`], on behalf of `principal`, which may use its memory reserve if transactional ids have
+/// reached their memory limit.
 ///
 /// # Errors
+///
 /// Returns the error code for the client if the coordinator is unavailable or rejects the request.
 pub async fn request_as<H: TransactionHost>(
     host: &Rc<H>,

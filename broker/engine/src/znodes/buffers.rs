@@ -21,7 +21,7 @@ const LIMIT_BYTES_MIN: usize = 64 << 20;
 pub struct Buffers {
     limit_bytes: Cell<usize>,
     used_bytes: Cell<usize>,
-    /// Includes connections that are closed and still sending.
+    /// The connections by id, including closed ones that are still sending.
     connections: RefCell<BTreeMap<ConnectionId, Weak<ZnodeConnection>>>,
 }
 

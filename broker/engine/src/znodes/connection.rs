@@ -17,7 +17,7 @@ use storage::WakeSignal;
 
 use super::buffers::Buffers;
 
-/// The low bits of a connection id, which number the connection within its shard.
+/// The number of low bits of a connection id that hold its sequence number within the shard.
 const NUMBER_BITS: u32 = 48;
 
 /// The send backlog at which a connection is closed. Watch events keep accumulating for a client that does

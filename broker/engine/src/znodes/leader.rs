@@ -163,8 +163,8 @@ fn for_each_frame(mut frames: &[u8], mut visit: impl FnMut(&[u8])) {
     }
 }
 
-/// Confirms the responses of an applied decision, and flushes them unless a batch of decisions is in
-/// progress.
+/// Releases the responses of an applied decision for delivery, and sends them unless a batch of decisions is
+/// in progress.
 pub fn on_decision_applied<H: ZnodeHost>(
     host: &Rc<H>,
     partition: &Partition<H, ZnodeCoordinator>,

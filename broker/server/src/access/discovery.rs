@@ -35,7 +35,8 @@ const LOGGER: &str = "broker::security::authorize::discovery";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
-/// Bounds the wait for bootstrap users, which a controller of an older release never requests.
+/// The maximum wait for the bootstrap users to be created. A controller of an older release never requests
+/// them.
 const BOOTSTRAP_USERS_TIMEOUT: Duration = Duration::from_secs(10);
 const DESCRIBE_ACLS_VERSION: i16 = 3;
 const DESCRIBE_CONFIGS_VERSION: i16 = 4;
@@ -127,7 +128,7 @@ pub async fn wait_for_bootstrap_users(shard: &Shard) {
     }
 }
 
-/// The running brokers whose current settings are not recorded, with their epochs.
+/// Returns the unfenced brokers whose current settings are not recorded, with their epochs.
 fn unrecorded_brokers(image: &MetadataImage) -> Vec<(BrokerId, i64)> {
     let missing = image.brokers().filter(|broker| !broker.fenced && needs_record(image, broker));
     missing.map(|broker| (broker.id, broker.broker_epoch)).collect()

@@ -123,8 +123,8 @@ pub fn session(shard: &Shard, connection: &Connection) -> Option<Arc<Session>> {
     Some(session)
 }
 
-/// Maps each spelling of a subject, because rules written for Kafka or for an earlier release may match only
-/// one of them.
+/// Returns the principal of a certificate. Maps each string form of the subject, because rules written for
+/// Kafka or for an earlier release may match only one of them.
 pub(super) fn certificate_principal(subject: &Subject, mapping: &SubjectMapping) -> Option<Principal> {
     let names = subject.spellings().map(|spelling| mapping.name(spelling).filter(|name| !name.is_empty()));
     Principal::user_with_aliases(names.iter().flatten().map(String::as_str))
@@ -338,7 +338,8 @@ fn parse_plain(message: &[u8]) -> Result<plain::Login<'_>, LoginError> {
     Ok(login)
 }
 
-/// PLAIN with the users of `sasl.jaas.config`. As in Kafka, there are no others on such a listener.
+/// Authenticates a PLAIN message against the users of `sasl.jaas.config`. As in Kafka, such a listener
+/// accepts no other PLAIN users.
 pub(super) fn jaas_login(users: &secrets::Users, message: &[u8]) -> Result<Step, LoginError> {
     let login = parse_plain(message)?;
     let (user, expected) = (login.user.to_owned(), users.0.get(login.user).map(Password::reveal));
@@ -348,7 +349,7 @@ pub(super) fn jaas_login(users: &secrets::Users, message: &[u8]) -> Result<Step,
     }
 }
 
-/// PLAIN with the cluster's SCRAM users, on the listener with this index.
+/// Authenticates a PLAIN message against the cluster's SCRAM users. `listener` is the listener's index.
 pub(super) async fn plain_login(
     shard: &Rc<Shard>,
     listener: usize,

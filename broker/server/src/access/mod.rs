@@ -1,7 +1,8 @@
 //! Access control on a running shard.
 //!
 //! - `login`: the SASL exchange, with `passwords`, `kerberos` and delegation `tokens`;
-//! - `discovery`: the active controller learns the authorizer settings of other nodes;
+//! - `http`: authentication of HTTP clients;
+//! - `discovery`: the active controller collects the authorizer settings of other nodes;
 //! - `reload`: picks up changed certificates and keys.
 
 pub mod discovery;

@@ -38,8 +38,8 @@ fn user_credentials(
         .collect()
 }
 
-/// Whether the password is valid on a listener at the moment when this returns. Hashing takes milliseconds,
-/// so it runs on a background thread.
+/// Returns whether the password is valid on a listener, given the credentials that are current on return.
+/// Hashing takes milliseconds, so it runs on a background thread.
 pub(super) async fn is_valid(
     shard: &Shard,
     listener: usize,

@@ -23,13 +23,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Fingerprints of the files as they were last read, whether or not they were valid.
 struct WatchedFiles {
     listeners: Vec<(ListenerId, Listener, Fingerprint)>,
-    /// None before the first check.
+    /// The fingerprint of the JWKS file. `None` before the first poll.
     key_set: Option<Fingerprint>,
 }
 
 impl WatchedFiles {
-    /// Reloads the changed files. Listeners are independent, so that an invalid file of one does not delay
-    /// the CRL of another.
+    /// Reloads the changed files. Listeners are reloaded independently, so that one listener's invalid file
+    /// does not block another's CRL update.
     fn reload(
         &mut self,
         info: &BrokerInfo,

@@ -83,8 +83,9 @@ fn route(
     Ok(execute(call))
 }
 
-/// Until the first broker registers, a controller-only node cannot know whether the cluster will be secured.
-/// It denies changes from other hosts, because a password set now would remain valid in the secured cluster.
+/// Selects the authorizer rules for a request. Until the first broker registers, a controller-only node
+/// cannot know whether the cluster will be secured. It then allows only super users to make changes from
+/// other hosts, because a password set now would remain valid in the secured cluster.
 fn rules_for(shard: &Shard, connection: &Connection, api: &ApiSpec) -> RulesSource {
     if api.handled_by == HandledBy::Broker || api.only_describes() {
         return RulesSource::Local;

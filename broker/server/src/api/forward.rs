@@ -135,7 +135,8 @@ fn has_cluster_permissions(call: &Call) -> bool {
     required.all(|permission| call.is_visible(permission.operation, ResourceType::Cluster, CLUSTER_NAME))
 }
 
-/// Clients need no permission for tokens of their own (KIP-373).
+/// Returns whether the client may create a token for the requested owner. A client's own tokens need no
+/// permission (KIP-373).
 fn may_create_token(call: &Call) -> Result<bool, FatalRequestError> {
     let request: messages::CreateDelegationTokenRequest<'_> = call.decode()?;
     let Some(name) = request.owner_principal_name.as_deref().filter(|name| !name.is_empty()) else {
@@ -148,8 +149,8 @@ fn may_create_token(call: &Call) -> Result<bool, FatalRequestError> {
     }))
 }
 
-/// Sends the original request, or `rewritten` in the given version, and lets `complete` amend the response.
-/// The controller's throttle time applies to the client's connection.
+/// Sends the original request, or `rewritten` in the given version, and passes the response to
+/// `amend_response`. The controller's throttle time applies to the client's connection.
 async fn forward<'q, Q: Request<'q>>(
     call: &Call,
     rewritten: Option<(&Q, i16)>,

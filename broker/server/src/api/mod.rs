@@ -3,9 +3,9 @@
 //!
 //! - `table`: the supported requests with their versions, handlers and required ACLs; clients see this list;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
-//! - `operator`, `operator_links`: requests from the console, of this node and of others;
+//! - `operator`, `operator_links`: requests from the web console of this node and of other nodes;
 //! - `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`,
-//!   `remote`, `telemetry`: the handlers.
+//!   `remote`, `schemas`, `telemetry`: the handlers.
 
 mod cluster;
 mod config;

@@ -1,5 +1,5 @@
-//! Requests without a client connection, such as those of this or another node's console. They are authorized
-//! and forwarded like any client's.
+//! Requests without a client connection: the node's internal requests, and requests from the web console of
+//! any node. They are authorized and forwarded like client requests.
 
 use std::rc::Rc;
 use std::sync::Arc;

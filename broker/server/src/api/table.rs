@@ -64,7 +64,7 @@ supported_apis! {
     DescribeGroups 0..=6 by groups::describe_groups on Broker needs [Group Describe];
     /// Groups of all types.
     ListGroups 0..=5 by groups::list_groups on Broker needs [Cluster Describe, Group Describe];
-    /// After v0, SASL messages are sent without request headers.
+    /// A v0 handshake is followed by SASL messages without request headers.
     SaslHandshake 0..=1 by security::sasl_handshake on AnyNode needs [];
     /// Unsupported versions also get a response (KIP-511).
     ApiVersions 0..=5 by cluster::api_versions on AnyNode needs [];
@@ -152,7 +152,8 @@ supported_apis! {
     ConsumerGroupHeartbeat 0..=1 by groups::consumer_group_heartbeat on Broker needs [Group Read, Topic Describe];
     /// KIP-848 groups; classic groups use DescribeGroups.
     ConsumerGroupDescribe 0..=1 by groups::consumer_group_describe on Broker needs [Group Describe, Topic Describe];
-    /// KIP-714. This and the next are offered only with `client_metrics_enable`.
+    /// KIP-714. Both telemetry APIs are advertised only with `client_metrics_enable` and at least one
+    /// subscription.
     GetTelemetrySubscriptions 0..=0 by telemetry::get_telemetry_subscriptions on Broker needs [];
     /// Gauges and sums in OpenTelemetry's format.
     PushTelemetry 0..=0 by telemetry::push_telemetry on Broker needs [];
@@ -160,7 +161,7 @@ supported_apis! {
     ListConfigResources 0..=1 by config::list_config_resources on Broker needs [Cluster DescribeConfigs];
     /// Admin clients fall back to Metadata without it.
     DescribeTopicPartitions 0..=0 by topics::describe_topic_partitions on Broker needs [Topic Describe];
-    /// KIP-932. Version 0 of this and the next three was Kafka 4.0's early access.
+    /// KIP-932. Version 0 of the share APIs with keys 76 to 79 was Kafka 4.0's early access.
     ShareGroupHeartbeat 1..=1 by share::share_group_heartbeat on Broker needs [Group Read, Topic Describe];
     /// Members and their assignments.
     ShareGroupDescribe 1..=1 by share::share_group_describe on Broker needs [Group Describe, Topic Describe];
@@ -194,7 +195,7 @@ supported_apis! {
     VerifyLog 0..=0 by repair::verify_log on Broker needs [Cluster Alter];
     /// Must be sent to the leader.
     AcceptLogLoss 0..=0 by repair::accept_log_loss on Broker needs [Cluster Alter];
-    /// Fills missing offsets of a tiered log from chunks that it does not list.
+    /// Fills missing offsets of a tiered log from chunks that its manifest does not list.
     RebuildLog 0..=0 by repair::rebuild_log on Broker needs [Cluster Alter];
     /// Lists the restore points in the bucket.
     ListRestorePoints 0..=0 by remote::list_restore_points on Broker needs [Cluster Describe];
@@ -208,7 +209,7 @@ supported_apis! {
     VerifyRestorePoint 0..=0 by remote::verify_restore_point on Broker needs [Cluster Alter];
     /// Used by `brokerctl topic restore`.
     RestoreTopic 0..=0 by remote::restore_topic on ActiveController needs [Cluster Alter];
-    /// Reverses a takeover.
+    /// Makes this cluster the owner of its backup again.
     ReclaimBackup 0..=0 by remote::reclaim_backup on ActiveController needs [Cluster Alter];
     /// Lists the objects that the cluster does not reference.
     ListQuarantine 0..=0 by remote::list_quarantine on Broker needs [Cluster Describe];

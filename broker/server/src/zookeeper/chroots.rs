@@ -1,12 +1,12 @@
 //! Several local clusters behind one ZooKeeper port: `zookeeper.connect=localhost:2181/a` and
 //! `localhost:2181/b`.
 //!
-//! Only one broker can hold the port. Each broker also listens on a private port, and registers that in a
-//! shared directory: a file whose name is the port, whose content is the chroot, and which is locked while
-//! the broker runs. The holder forwards requests under another cluster's chroot through a session of their
-//! own, one at a time. That session ends with the connection, so clients cannot resume their sessions while
-//! there is another cluster. A `multi` that spans clusters is rejected, because no tree could apply it
-//! atomically.
+//! Only one broker can bind the port. Each broker also listens on a private port, and registers it in a
+//! shared directory with a file that is named after the port, contains the chroot, and is locked while the
+//! broker runs. The broker with the shared port forwards requests under another cluster's chroot one at a
+//! time, through a separate session with that cluster. That session ends with the connection, so clients
+//! cannot resume their sessions while another cluster is running. A `multi` that spans clusters is rejected,
+//! because no tree could apply it atomically.
 
 use std::cell::RefCell;
 use std::cmp::Ordering;
@@ -37,10 +37,10 @@ const LOGGER: &str = "broker::znodes::chroots";
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RECEIVE_BYTES: usize = 4 << 10;
-/// Credentials beyond this size are not replayed to other clusters.
+/// The size of `Router::preamble` beyond which further credentials are not replayed to other clusters.
 const PREAMBLE_BYTES_MAX: usize = 64 << 10;
 
-/// Registers a private port for as long as the file is open.
+/// Registers a private port for as long as the returned file is open.
 pub fn register(directory: &Path, port: u16, chroot: &str) -> io::Result<File> {
     fs::create_dir_all(directory)?;
     let path = directory.join(port.to_string());
@@ -52,10 +52,11 @@ pub fn register(directory: &Path, port: u16, chroot: &str) -> io::Result<File> {
 
 /// One connection's routes to the other clusters.
 pub(super) struct Router {
-    /// The private port for each chroot; none for this cluster's own.
+    /// The private port for each chroot. `None` for this cluster's chroot.
     ports: BTreeMap<String, Option<u16>>,
     sessions: BTreeMap<u16, Rc<RefCell<TcpStream>>>,
-    /// The connect request and the credentials so far, with which each session begins.
+    /// The connect request and the auth requests received so far, replayed at the start of each forwarding
+    /// session.
     preamble: Vec<u8>,
     client: Rc<Client>,
 }
@@ -63,7 +64,7 @@ pub(super) struct Router {
 /// Receives the responses and events of all clusters.
 struct Client {
     front: Rc<ZnodeConnection>,
-    /// The mounts to add to the response of the outstanding request.
+    /// The other clusters' chroots to add to the response of the outstanding request.
     mounts: RefCell<Option<Mounts>>,
 }
 
@@ -144,7 +145,7 @@ impl Router {
         Ok(true)
     }
 
-    /// The private port of the cluster that has this path; none for this cluster.
+    /// Returns the private port of the cluster that owns `path`, or `None` for this cluster.
     fn owner(&self, path: &str) -> Option<u16> {
         self.ports.iter().rfind(|(chroot, _)| path::is_within(path, chroot)).and_then(|(_, port)| *port)
     }
@@ -158,7 +159,7 @@ impl Router {
         names.into_iter().map(str::to_owned).collect()
     }
 
-    /// The response to a `multi` that spans clusters.
+    /// Returns the error response if `request` is a `multi` that spans clusters.
     fn rejection(&self, xid: i32, request: &Request<'_>) -> Option<Vec<u8>> {
         let (Request::Multi(ops) | Request::MultiRead(ops)) = request else { return None };
         let first = ops.first()?.path();

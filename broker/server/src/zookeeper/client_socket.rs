@@ -16,11 +16,10 @@ use bytes::Bytes;
 /// The maximum size of one read.
 const RECEIVE_BYTES: usize = 64 << 10;
 const RECEIVE_BYTES_MIN: usize = 4 << 10;
-/// The connection is closed when its unsent TLS records exceed this size, which means that the client is not
-/// reading.
+/// The size of unsent TLS records above which the connection is closed, because the client is not reading.
 const ENCRYPTED_BYTES_MAX: usize = 1 << 20;
 
-/// Shared by the tasks that receive and send.
+/// A client's socket and TLS state, shared by the receive and send tasks.
 pub(super) struct ClientSocket {
     pub stream: Rc<RefCell<TcpStream>>,
     pub front: Rc<ZnodeConnection>,
@@ -43,8 +42,8 @@ impl ClientSocket {
         self.tls.as_ref()?.borrow().certificate().map(<[u8]>::to_vec)
     }
 
-    /// Appends the next plaintext to `buffer`, which is nothing during a TLS handshake. Returns false if the
-    /// connection is closed. TLS errors have the kind `InvalidData`.
+    /// Appends the next plaintext to `buffer`; a TLS handshake yields none. Returns false if the connection
+    /// is closed. TLS errors have the kind `InvalidData`.
     pub(crate) async fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
         let reserve_bytes = buffer.len().clamp(RECEIVE_BYTES_MIN, RECEIVE_BYTES);
         let Some(tls) = &self.tls else { return receive(&self.stream, buffer, reserve_bytes).await };

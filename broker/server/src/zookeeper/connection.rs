@@ -32,9 +32,9 @@ const LOGGER: &str = "broker::znodes::connection";
 
 /// The limit on in-flight requests per connection.
 const IN_FLIGHT_MAX: usize = 1_000;
-/// The limit on their total size. A single larger request is allowed.
+/// The limit on the total size of a connection's in-flight requests. A single larger request is allowed.
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
-/// Reading pauses when more than this is queued for sending.
+/// The send queue size above which reading pauses.
 const OUTGOING_BYTES_MAX: usize = 4 << 20;
 /// The time limit for sending the connect request or a four-letter word, and for completing a required login.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,8 +67,8 @@ pub(crate) enum Upstream {
 }
 
 impl Upstream {
-    /// Connects to the tree. The metadata names a failed leader until that is fenced, so a failed dial is
-    /// retried.
+    /// Connects to the tree. The metadata keeps naming a failed leader until it is fenced, so failed
+    /// connection attempts are retried.
     pub(crate) async fn connect(shard: &Rc<Shard>, timeout: Duration) -> Option<Self> {
         let started = Instant::now();
         let remaining = || timeout.checked_sub(started.elapsed()).filter(|_| !*shard.is_draining.borrow());

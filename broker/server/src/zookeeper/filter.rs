@@ -106,7 +106,7 @@ impl RequestFilter {
         };
         let is_denied = self.awaits_login()
             && !matches!(kind, OpCode::PING | OpCode::CLOSE | OpCode::AUTH | OpCode::SASL);
-        // Responses that do not come from the tree must not overtake those that do.
+        // Responses generated here or by another cluster must not overtake the tree's pending responses.
         while (is_denied || kind == OpCode::SASL || self.router.is_some())
             && self.front.pending_requests.get() > 0
             && !self.front.is_closing.get()
@@ -141,7 +141,8 @@ impl RequestFilter {
     }
 
     fn identify(&self, identity: Identity) {
-        // An earlier release would close the relay link, and with it other clients' connections.
+        // An earlier release would close the relay link on this event, which disconnects all clients that
+        // share it.
         if matches!(self.upstream, Upstream::Node(_))
             && self.shard.image().format_version() == FormatVersion::V1
         {

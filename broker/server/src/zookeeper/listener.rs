@@ -47,8 +47,8 @@ pub fn bind_sockets(config: &Config, shards: usize) -> Result<Option<Listeners>,
 /// The interval between attempts to bind a port that is in use.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps trying to bind an implicit port that was in use at startup, so that this broker serves its clients
-/// once the current holder stops. Runs on one shard.
+/// Keeps trying to bind a default port that was in use at startup, so that this broker serves ZooKeeper
+/// clients once the port is free. Runs on one shard.
 pub async fn bind_when_free(shard: Rc<Shard>) {
     let Some((address, false)) = shard.config().zookeeper_address() else { return };
     while shard.broker.zookeeper_address.get().is_none() && !shard.is_closing.get() {
@@ -81,8 +81,8 @@ pub fn listen(shard: &Rc<Shard>, socket: StdListener) -> io::Result<()> {
     listen_as(shard, socket, false)
 }
 
-/// Listens for [other local clusters](super::chroots) that share the ZooKeeper port, for as long as the file
-/// is open.
+/// Listens on a private port for [other local clusters](super::chroots) that share the ZooKeeper port. The
+/// port stays registered for as long as the returned file is open.
 pub fn listen_privately(shard: &Rc<Shard>, registry: &Path) -> io::Result<File> {
     let socket = StdListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = socket.local_addr()?.port();

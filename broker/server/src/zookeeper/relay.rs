@@ -49,7 +49,7 @@ const AUTHENTICATED: u8 = 4;
 const RESPONSE_HEADER_BYTES: usize = 13;
 /// The maximum payload of one link frame. Larger deliveries are split.
 const CHUNK_BYTES: usize = 512 << 10;
-/// A link is closed when its queued responses and events exceed this size.
+/// The size of queued responses and events above which a link is closed.
 const QUEUED_BYTES_MAX: usize = 128 << 20;
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -1,5 +1,5 @@
-//! ZooKeeper's four-letter words. Those about the tree are forwarded to its host; the others are handled
-//! locally.
+//! ZooKeeper's four-letter words. Commands that report on the tree are forwarded to its leader; the rest are
+//! handled locally.
 
 use std::rc::Rc;
 

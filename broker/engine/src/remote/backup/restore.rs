@@ -72,8 +72,8 @@ fn plan(chosen: ChosenPoint, point: &Point, image: &MetadataImage) -> RestorePla
     }
 }
 
-/// Returns whether clients have stored znodes. The topic alone proves nothing, because opening a session also
-/// creates it. Must not be called while a round is in progress.
+/// Returns whether clients have stored znodes. The existence of `__znodes` is not sufficient, because opening
+/// a session also creates it. Must not be called while a restore point round is in progress.
 pub(super) async fn has_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<bool, TieringError> {
     if host.image().topic(coord::names::ZNODES_TOPIC).is_none() {
         return Ok(false);
@@ -152,7 +152,7 @@ pub async fn restore<H: RemoteHost>(
         );
         return Err(BackupError(protocol::ErrorCode::KAFKA_STORAGE_ERROR, text));
     }
-    // This cluster's collectors have marked the point's objects for deletion.
+    // This cluster's garbage collectors may already have marked the point's objects for deletion.
     if host.image().backup().is_some_and(|own| own.id == archive.id) {
         return Err(BackupError::invalid(
             "A cluster cannot restore its own backup. Start the nodes with empty data directories.",
@@ -169,14 +169,16 @@ pub async fn restore<H: RemoteHost>(
             archive.points().await?.kept.into_iter().max_by_key(|newest| newest.time_ms).unwrap_or(id);
         takeover::check_stopped(&*host, &points::describe(archive, newest).await?, point.interval_ms)?;
     }
-    // A failed attempt may still write its claim, which must not exceed the claim of a later attempt.
+    // A failed attempt may still write its ownership claim, whose owner number must not exceed a later
+    // attempt's.
     let confirm = |image: &MetadataImage| {
         check_restorable(image).map(|()| Decision {
             records: vec![MetadataRecord::NoOp],
             reply: image.cluster_id().as_u128() as u32,
         })
     };
-    // Read the highest claim first, so that a former controller cannot derive its claim from its successor's.
+    // Read the highest claim before confirming leadership, so that a former controller cannot derive its
+    // owner number from its successor's claim.
     let lowest = archive.next_owner(id.owner).await?;
     let owner = lowest.saturating_add(submit(&host, move |image, _| confirm(image)).await?.into());
     takeover::write_cluster_info(&*host, archive, owner, true).await?;

@@ -1,8 +1,9 @@
 //! The controller's side of a round, which creates one restore point.
 //!
-//! The round pauses the transaction coordinators, cuts the offsets and znode logs, and then cuts the data
-//! logs. Committed offsets are therefore never ahead of the records, and a committing transaction has all of
-//! its records. An entry in the metadata log then proves that no leader changed during the round.
+//! The round pauses the transaction coordinators, *cuts* (records the high watermarks of) the offsets and
+//! znode logs, and then cuts the data logs. Committed offsets are therefore never ahead of the records, and a
+//! committing transaction has all of its records. An entry in the metadata log then proves that no leader
+//! changed during the round.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -28,11 +29,12 @@ use crate::remote::{RemoteHost, collector, probe, quarantine};
 
 const LOGGER: &str = "broker::remote";
 
-/// The initial time limit for pausing the coordinators. Doubles with each attempt.
+/// The initial time limit for pausing the coordinators. Doubles with each retry, up to
+/// `ATTEMPTS_BEFORE_PARTIAL` times.
 const PAUSE_MS: u32 = 100;
 /// The number of failed attempts after which a partial point is accepted.
 pub(super) const ATTEMPTS_BEFORE_PARTIAL: u32 = 4;
-/// The batch size for deleting expired points.
+/// The number of expired points that must accumulate before they are deleted.
 const EXPIRED_POINTS_BATCH: usize = 4;
 
 /// Runs one round and writes its restore point.
@@ -45,7 +47,7 @@ pub(super) async fn run<H: RemoteHost>(
     let archive = remote.archive(backup.id)?;
     let (_, points) = lease::check(host, backup).await?;
     let (token, brokers) = (host.random_bits(), active_brokers(&**host));
-    // Also opens the links, which would take too long during the pause.
+    // `Prepare` also opens the links to the brokers, which would take too long during the pause.
     let prepared = join_all(brokers.iter().map(async |node| match probe::check_shared(&**host, &[*node]) {
         Ok(()) => send_step(host, *node, token, &Step::Prepare).await,
         Err(error) => Report::failed(error),
@@ -66,7 +68,7 @@ pub(super) async fn run<H: RemoteHost>(
     if !prepared.iter().filter(|report| report.error.is_none()).all(has_same_key) {
         return Err(TieringError::Step("the nodes have different keys in restore_point_key_file".to_owned()));
     }
-    // A partial point falls back on the same owner's earlier points. If only a predecessor has a complete
+    // A partial point falls back on the same owner's earlier points. If only a previous owner has a complete
     // point, that point is preferable to a partial one.
     let has_fallback = points.at(i64::MAX, false).is_none_or(|id| id.owner == owner);
     let allows_partial = attempt >= ATTEMPTS_BEFORE_PARTIAL && has_fallback;
@@ -226,7 +228,7 @@ fn check_complete(
     Ok(missed)
 }
 
-/// See [`Point::uncut`].
+/// Returns the untiered user partitions whose current leaders reported no end offset. See [`Point::uncut`].
 fn find_uncut(image: &MetadataImage, report: &Report) -> Vec<TopicIdPartition> {
     let (reported, mut uncut) = (report.logs.iter().collect::<BTreeSet<_>>(), Vec::new());
     for topic in image.topics().filter(|topic| !topic.is_internal() && !topic.is_tiered()) {

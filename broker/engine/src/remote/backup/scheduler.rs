@@ -44,7 +44,8 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
         }
         let has_backup = host.image().backup().is_some();
         match Box::pin(save(&host, attempt)).await {
-            // The first point follows the first lease.
+            // The backup was just created. Stay due, so that the first point is written once the lease is
+            // acquired.
             Ok(()) if !has_backup && host.image().backup().is_some() => attempt = 0,
             Ok(()) => {
                 (due_ms, attempt) = (start_ms + (settings.listing_interval_ms() - settings.tick_ms / 2), 0)
@@ -60,7 +61,8 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// A cluster that waits for a restore must not add a backup of its own.
+/// Returns whether the cluster has a backup or may have data for one. An empty cluster may be waiting for a
+/// restore, and must not create its own backup.
 fn needs_backup(image: &MetadataImage) -> bool {
     image.backup().is_some()
         || [REMOTE_LOGS_TOPIC, ZNODES_TOPIC, SCHEMAS_TOPIC].iter().any(|name| image.topic(name).is_some())
@@ -88,8 +90,8 @@ async fn save<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), TieringEr
     }
 }
 
-/// Writes the claim before the metadata record, so that a bucket without the claim is known to be the wrong
-/// one.
+/// Creates the cluster's backup. Writes the ownership claim before the metadata record, so that a missing
+/// claim indicates the wrong bucket.
 async fn create_backup<H: RemoteHost>(host: &Rc<H>) -> Result<(), TieringError> {
     crate::remote::probe::check_shared(&**host, &[])?;
     let backup = Backup {

@@ -29,7 +29,7 @@ pub(in crate::remote) struct Tail<'a> {
 /// The outcome of [`Tail::upload`].
 #[derive(Default)]
 pub(in crate::remote) struct UploadedTail {
-    /// Chunks, and placeholders for damaged pieces.
+    /// The uploaded chunks, and placeholders for offset ranges whose pack data is damaged.
     pub entries: Vec<FoundChunk>,
     /// The leader epochs of the first and the last batch from the packs.
     pub epochs: Option<(LeaderEpoch, LeaderEpoch)>,
@@ -78,8 +78,8 @@ impl<H: RemoteHost> ChunkUploader<'_, H> {
 }
 
 impl Tail<'_> {
-    /// Uploads the records after the end of `manifest`, as objects of the manifest's writer. `last_chunk` is
-    /// the manifest's last chunk.
+    /// Uploads the records after the end of `manifest` as chunks, named for the manifest's current writer.
+    /// `last_chunk` is the manifest's last chunk.
     ///
     /// As in a restore, an open transaction is committed if its commit was already decided, and aborted
     /// otherwise. The markers use `marker_epoch`, or else the epoch of the last record.
@@ -158,8 +158,8 @@ impl Tail<'_> {
     }
 }
 
-/// Aborts the open transactions of a recovered partition, so that producers cannot commit records that it has
-/// aborted or lost. Does not wait for unavailable coordinators.
+/// Aborts the open transactions of a recovered partition, so that producers cannot commit records that were
+/// aborted or lost in the recovery. Does not wait for unavailable coordinators.
 pub(in crate::remote) async fn abort_transactions<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition) {
     let report =
         steps::broadcast_step(host, &steps::active_brokers(&**host), 0, Step::AbortTransactions(id)).await;

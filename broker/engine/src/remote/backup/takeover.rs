@@ -1,8 +1,8 @@
 //! Takeover of a backup, by a restore or by `cluster reclaim`.
 //!
-//! The new owner keeps the points of earlier owners for `remote_quarantine_ms`. Chunks that those points may
-//! need are not deleted in the meantime, so a predecessor can reclaim the backup, and its topics can be
-//! restored.
+//! The new owner keeps the points of earlier owners (*predecessors*) for `remote_quarantine_ms`. Chunks that
+//! those points may need are not deleted in the meantime, so a predecessor can reclaim the backup, and its
+//! topics can be restored.
 
 use std::rc::Rc;
 
@@ -25,7 +25,7 @@ pub struct ReclaimPlan {
     pub is_takeover: bool,
     /// The newest point of the cluster that the reclaim fences, if any.
     pub fenced_point: Option<ChosenPoint>,
-    /// The tiered topics in that point that are unknown to this cluster.
+    /// The tiered topics in `fenced_point` that are unknown to this cluster.
     pub unknown_topics: Vec<String>,
     /// Whether this cluster's points have already been deleted, and possibly some of its chunks too.
     pub is_late: bool,
@@ -122,6 +122,7 @@ pub(super) async fn expire_predecessors<H: RemoteHost>(
     points: &Points,
 ) -> Result<(), TieringError> {
     let archive = host.remote().archive(backup.id)?;
+    // The first owner, whose number fits in 32 bits, has no predecessors.
     if backup.owner >> 32 == 0 {
         return Ok(());
     }

@@ -1,8 +1,9 @@
 //! Restores one topic from a restore point into the running cluster. Like a clone, it gets a new id and
 //! shares the original's chunks.
 //!
-//! The restore imports the manifests and then checks that the point is still retained. A collector lists the
-//! points before it reads the catalog, so at least one of the two observes the other.
+//! The restore imports the manifests and then checks that the point is still retained. The garbage collector
+//! lists the points before it reads the catalog, so either it sees the manifests or the restore sees that the
+//! point has expired.
 
 use std::rc::Rc;
 

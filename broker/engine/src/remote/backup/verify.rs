@@ -21,12 +21,13 @@ use crate::remote::{RemoteHost, scrub};
 const CONCURRENT_LISTINGS_MAX: usize = 32;
 /// The number of partitions that are read concurrently.
 const CONCURRENT_READS_MAX: usize = 4;
-/// Limits the size of a response.
+/// The maximum number of findings per verification, which limits the size of the response.
 const FINDINGS_MAX: usize = 10_000;
-/// Packs are replaced within hours, so a daily scrub would miss them.
+/// The maximum interval between pack scrubs. Packs are replaced within hours, so a daily scrub would miss
+/// them.
 const PACK_SCRUB_INTERVAL_MS: i64 = 3_600_000;
 
-/// A pack that still cannot be read after this delay counts as damaged.
+/// The delay before a failed pack read is retried. If the retry fails too, the pack counts as damaged.
 const RETRY_TICKS: i64 = 5;
 const SCRUB_SUBJECT: &str = "scrubbing the newest restore point";
 
@@ -60,7 +61,7 @@ pub struct Verification {
 pub(super) enum Depth<'a> {
     /// Checks that the objects exist with the expected sizes, and that indexes and pages are intact.
     Listing,
-    /// Also reads the records: all of them, or only those in the given chunks.
+    /// Also reads the records. A set of chunks, if given, restricts the reads to those chunks.
     Contents(&'a Progress, Option<&'a BTreeSet<ObjectId>>),
 }
 

@@ -49,7 +49,7 @@ fn cluster_during_copy_from(start: Offset) -> (Cluster, Vec<u8>) {
         cluster.transfer_frame(0, ADDED, false);
         cluster.apply_actions(false);
     }
-    assert!((1..BATCHES as i64).contains(&log_end(&cluster, ADDED).0), "the copy is incomplete");
+    assert!((1..BATCHES as i64).contains(&log_end(&cluster, ADDED).0), "the copy must be incomplete");
     (cluster, former)
 }
 
@@ -82,7 +82,7 @@ fn the_former_log_is_restored_whenever_the_power_fails() {
         }
         assert_eq!(log(&cluster, ADDED).stash(), None);
         if !was_interrupted {
-            return assert!(operations > 10, "the restore was interrupted at many points");
+            return assert!(operations > 10, "the restore must be interrupted at many points");
         }
     }
 }

@@ -11,8 +11,8 @@ fn follower(cluster: &Cluster) -> Rc<TestHost> {
     cluster.nodes[FOLLOWER].process.as_ref().unwrap().host.clone()
 }
 
-/// Returns a cluster whose follower has received a batch and waits for journal space until the sender is
-/// dropped.
+/// Returns a cluster whose follower has received a batch and is blocked on journal space. Dropping the
+/// returned sender unblocks it.
 fn cluster_with_stalled_follower() -> (Cluster, oneshot::Sender<()>) {
     let mut cluster = Cluster::new(1, "1");
     cluster.settle();

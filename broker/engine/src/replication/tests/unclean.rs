@@ -25,8 +25,8 @@ enum Deletion {
 #[derive(Debug, Clone, Copy)]
 struct Case {
     deletion: Deletion,
-    /// Without a restart, the replica is not notified of the deletion, as happens while it is busy or
-    /// retention is still processing other partitions.
+    /// Whether the follower restarts after the deletion. Otherwise its state machine is not notified of the
+    /// deletion, as happens while the replica is busy or retention is still processing other partitions.
     restarts: bool,
     /// The number of batches that the new leader appends before it contacts the follower.
     batches_before: i32,
@@ -136,7 +136,7 @@ fn run(case: Case) {
         (offsets.high_watermark, offsets.log_end_offset)
     };
     for follower in [0, FOLLOWER] {
-        assert_eq!(offsets(follower), offsets(ELECTED), "{case:?}: node {follower} keeps no lost record");
+        assert_eq!(offsets(follower), offsets(ELECTED), "{case:?}: node {follower} must not keep lost records");
     }
     append_batches(&mut cluster, ELECTED, 2, case.records_per_batch);
     cluster.settle();

@@ -54,7 +54,7 @@ fn check(shard: &Shard, request: &ApiVersionsRequest<'_>) -> Result<(), ErrorCod
         (None, -1) => Ok(()),
         (None, _) | (_, -1) => Err(ErrorCode::INVALID_REQUEST),
         (Some(cluster_id), node_id) => {
-            // Nodes of one cluster may spell its id differently.
+            // Compare the UUIDs, because nodes of one cluster may format its id differently.
             let is_same_cluster = ClusterId::read(cluster_id)
                 .is_ok_and(|requested| requested.uuid == shard.image().cluster_id());
             (is_same_cluster && node_id == shard.broker_id().0)
@@ -66,7 +66,8 @@ fn check(shard: &Shard, request: &ApiVersionsRequest<'_>) -> Result<(), ErrorCod
 
 /// Builds the response with the APIs that this node currently serves.
 fn node_response(call: &Call, error: ErrorCode, version: i16) -> ApiVersionsResponse<'static> {
-    // librdkafka logs a line as soon as telemetry is advertised, and all clients poll.
+    // Advertise telemetry only if there is a subscription: otherwise librdkafka logs a line, and all clients
+    // poll needlessly.
     let has_subscriptions = call.shard.image().subscriptions().next().is_some();
     let is_served = |api: &ApiSpec| {
         is_served_here(&call.shard, api)
@@ -76,7 +77,7 @@ fn node_response(call: &Call, error: ErrorCode, version: i16) -> ApiVersionsResp
     response(error, &call.shard.image(), version, is_served)
 }
 
-/// Clients before version 4 fail on a feature whose minimum level is 0 (KAFKA-17011).
+/// The first version that lists features whose minimum level is 0. Older clients fail on them (KAFKA-17011).
 const FIRST_VERSION_WITH_LEVEL_0: i16 = 4;
 
 fn response(

@@ -86,8 +86,8 @@ fn brokers<'i>(
         .collect()
 }
 
-/// Describes this controller. A client needs no other, because requests are forwarded to the active one. The
-/// client endpoints of the other controllers are not in the metadata.
+/// Describes this controller. Clients need only one, because requests are forwarded to the active controller.
+/// The client endpoints of the other controllers are not in the metadata.
 fn this_controller(call: &Call) -> DescribeClusterBroker<'_> {
     let advertised = &call.local_listener().advertised;
     DescribeClusterBroker {

@@ -14,7 +14,7 @@ use super::add_raft_voter::{check_cluster_id, error_and_message};
 use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
-/// The request has no timeout field.
+/// The timeout of the voter change. The request has no timeout field.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Responds when the voter has been removed or the change has failed.

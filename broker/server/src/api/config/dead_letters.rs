@@ -1,5 +1,5 @@
-//! Authorizes changes to where a share group's records are copied, and records the [owner](DeadLetterOwner)
-//! whose permissions each copy needs.
+//! Authorizes changes to a share group's dead-letter configs, and records the [owner](DeadLetterOwner): the
+//! principal whose permissions are checked when records are copied to the dead-letter topic.
 
 use coord::config::group::dead_letter_owner::{DEAD_LETTER_OWNER, DeadLetterOwner};
 use coord::config::group::share::{COPY_RECORDS, DEAD_LETTER_TOPIC, RECORD_TTL};
@@ -12,14 +12,16 @@ use storage::data_dir::FormatVersion;
 use super::configs::ResourceError;
 use crate::api::call::Call;
 
-/// Checks an edit of a group's configs. If it names a dead-letter topic, the owner changes in the same edit.
+/// Authorizes an edit of a group's configs. If the edit sets or clears the dead-letter topic, adds the
+/// matching owner change to it.
 pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Result<(), ResourceError> {
     if new_value(edit, DEAD_LETTER_OWNER).is_some() {
         return Err((ErrorCode::INVALID_CONFIG, format!("Unknown group config name: {DEAD_LETTER_OWNER}")));
     }
-    // Such a client could grant itself any permission.
+    // A client with ALTER on the cluster could grant itself any permission.
     let is_unrestricted = call.is_visible(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
-    // Before the owner can be stored, a deployment script must still be able to repeat its configs.
+    // Below format version 3 no owner can be stored, but a deployment script must still be able to reapply
+    // unchanged configs.
     let (image, name) = (call.shard.image(), DEAD_LETTER_OWNER.to_owned());
     let configs = image.group_configs(group);
     if image.format_version() < FormatVersion::V3
@@ -43,7 +45,8 @@ pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Resu
     Ok(())
 }
 
-/// The value that an edit gives a config: empty if it deletes the config, `None` if it does not mention it.
+/// Returns the value that an edit assigns to a config: empty for a deletion, `None` if the edit omits the
+/// config.
 fn new_value<'e>(edit: &'e ConfigEdit, name: &str) -> Option<&'e str> {
     let value = match edit {
         ConfigEdit::Replace(configs) => configs.iter().find(|(config, _)| config == name)?.1.as_deref(),
@@ -55,7 +58,7 @@ fn new_value<'e>(edit: &'e ConfigEdit, name: &str) -> Option<&'e str> {
     Some(value.unwrap_or_default().trim())
 }
 
-/// Whether an edit gives no new value to a config that decides what is copied.
+/// Returns whether an edit keeps the current value of each dead-letter config that it mentions.
 fn is_unchanged<'c>(edit: &ConfigEdit, current: &dyn Fn(&str) -> Option<&'c str>) -> bool {
     [DEAD_LETTER_TOPIC, COPY_RECORDS, RECORD_TTL]
         .into_iter()
@@ -82,7 +85,8 @@ fn new_owner(call: &Call, group: &str, topic: &str) -> Result<DeadLetterOwner, R
     Ok(DeadLetterOwner { principal: call.session.principal.clone(), host: call.session.client_address })
 }
 
-/// Only the owner may widen what is copied with its permissions.
+/// Rejects an incremental edit by a non-owner that sets `COPY_RECORDS` or `RECORD_TTL`, because it could copy
+/// more data with the owner's permissions.
 fn check_scope(call: &Call, group: &str, edit: &ConfigEdit) -> Result<(), ResourceError> {
     let is_set = |name: &&str| new_value(edit, name).is_some_and(|value| !value.is_empty());
     let (ConfigEdit::Incremental(_), Some(name)) =

@@ -97,7 +97,8 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     call.respond(&response)
 }
 
-/// Version 0 has no config source, only `is_default`: whether the value is not set for this resource.
+/// Sets `is_default` on the configs that the resource does not override. Version 0 has this flag instead of a
+/// config source.
 fn mark_defaults(result: &mut DescribeConfigsResult<'_>) {
     let is_topic = result.resource_type == ConfigResourceType::Topic.wire();
     for config in &mut result.configs {
@@ -122,7 +123,7 @@ struct ConfigDescriber<'a> {
     authorize: &'a dyn Fn(i8, &str) -> Result<(), ErrorCode>,
     image: &'a MetadataImage,
     node_id: i32,
-    /// May be empty if the request has no broker resource.
+    /// This broker's settings. Empty if the request has no broker resource.
     settings: Vec<BrokerSetting>,
     /// The dynamic cluster-wide defaults.
     cluster_settings: Vec<BrokerSetting>,

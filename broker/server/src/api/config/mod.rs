@@ -1,5 +1,5 @@
 //! Requests that describe and alter configs. `configs` has the shared code; `loggers` handles BROKER_LOGGER
-//! resources; `dead_letters` authorizes the group configs that copy records.
+//! resources; `dead_letters` authorizes changes to a share group's dead-letter configs.
 
 pub(crate) mod alter_configs;
 pub(crate) mod configs;

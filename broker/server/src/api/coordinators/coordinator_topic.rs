@@ -141,8 +141,8 @@ fn offsets_topic(config: &Config, brokers: usize) -> NewTopic {
 
 /// Creates the topic that `topic_for` returns for the cluster's number of brokers.
 ///
-/// Brokers that are down count, and so do registrations that this node has not applied yet. The active
-/// controller adds replicas when more brokers join.
+/// The count includes brokers that are down, and the metadata is synced first so that it includes recent
+/// registrations. The active controller adds replicas when more brokers join.
 async fn create(shard: &Rc<Shard>, topic_for: fn(&Config, usize) -> NewTopic) -> Result<(), ErrorCode> {
     controller::commands::sync_metadata(shard, controller::control::CONTROLLER_TIMEOUT)
         .await

@@ -12,7 +12,7 @@ use protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
-/// Before this version the name of the protocol was not nullable.
+/// The first version in which the protocol name is nullable.
 const FIRST_VERSION_WITH_NULL_PROTOCOL: i16 = 7;
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {

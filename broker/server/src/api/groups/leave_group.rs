@@ -11,7 +11,7 @@ use protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, Mem
 use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
-/// From this version on several members may leave with one request.
+/// The first version in which one request can remove several members.
 const FIRST_VERSION_WITH_MEMBERS: i16 = 3;
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {

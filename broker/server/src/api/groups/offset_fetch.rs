@@ -17,12 +17,12 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest};
 use broker_shard::api::offsets::topic_ids::TopicNames;
 
-/// From this version on there may be several groups.
+/// The first version that can request several groups.
 const FIRST_VERSION_WITH_GROUPS: i16 = 8;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
-/// Before this version there was no error for the whole request.
+/// The first version with a top-level error code.
 const FIRST_VERSION_WITH_ERROR: i16 = 2;
-/// From this version on, clients retry on `UNSTABLE_OFFSET_COMMIT`.
+/// The first version whose clients retry on `UNSTABLE_OFFSET_COMMIT`.
 const FIRST_VERSION_WITH_UNSTABLE: i16 = 7;
 const INVALID_OFFSET: i64 = -1;
 /// `RD_KAFKA_OFFSET_STORED`, librdkafka's sentinel for "start at the committed offset".

@@ -12,7 +12,7 @@ use protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
 
-/// From this version on, the request includes the protocol type and name.
+/// The first version whose request includes the protocol type and name.
 const FIRST_VERSION_WITH_PROTOCOL: i16 = 5;
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {

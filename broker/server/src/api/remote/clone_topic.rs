@@ -24,7 +24,8 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     })
 }
 
-/// A clone reveals its source's records and configs.
+/// Authorizes a clone. It exposes the source's records and configs, so it needs READ and DESCRIBE_CONFIGS on
+/// the source, as well as CREATE and WRITE on the new topic.
 pub(crate) fn authorize(call: &Call, request: &CloneTopicRequest<'_>) -> Result<(), ErrorCode> {
     call.authorize(Operation::Read, ResourceType::Topic, &request.source)?;
     call.authorize(Operation::DescribeConfigs, ResourceType::Topic, &request.source)?;

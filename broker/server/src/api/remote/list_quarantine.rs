@@ -7,7 +7,6 @@ use protocol::messages::list_quarantine::{ListQuarantineRequest, ListQuarantineR
 
 use crate::api::call::{Call, HandlerResult};
 
-/// Lists the bucket.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ListQuarantineRequest<'_> = call.decode()?;
     call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {

@@ -1,4 +1,4 @@
-//! ListRestorePoints (key 20032): the points in this broker's bucket.
+//! ListRestorePoints (key 20032): the restore points in this broker's bucket.
 
 use broker_engine::remote::backup::{BackupError, list_points};
 use coord::security::Operation;
@@ -8,7 +8,6 @@ use protocol::messages::list_restore_points::{
 
 use crate::api::call::{Call, HandlerResult};
 
-/// Lists the bucket.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let _: ListRestorePointsRequest<'_> = call.decode()?;
     call.respond(&match list(&call).await {

@@ -18,7 +18,8 @@ fn denied(code: ErrorCode) -> BackupError {
     BackupError(code, code.message().to_owned())
 }
 
-/// The topic, partition, start offset and end offset of a finding.
+/// Returns the topic, partition, start offset and end offset of a verification finding, or null and -1 if
+/// they are unknown.
 fn finding_range(finding: &Finding) -> (Option<Cow<'static, str>>, i32, i64, i64) {
     match &finding.records {
         Some((topic, partition, offsets)) => {

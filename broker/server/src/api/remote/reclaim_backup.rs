@@ -1,4 +1,5 @@
-//! ReclaimBackup (key 20038): makes the cluster the current owner of its objects again.
+//! ReclaimBackup (key 20038): makes the cluster the owner of its backup again, after a takeover or a rollback
+//! of its disks.
 
 use std::rc::Rc;
 
@@ -9,7 +10,7 @@ use protocol::messages::{ReclaimBackupRequest, ReclaimBackupResponse};
 
 use crate::api::call::{Call, HandlerResult};
 
-/// Responds when the claim is in the bucket and in the metadata.
+/// Responds when the ownership claim is in the bucket and in the metadata.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ReclaimBackupRequest<'_> = call.decode()?;
     call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {

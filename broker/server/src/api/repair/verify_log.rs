@@ -12,7 +12,7 @@ use super::{RepairRequestError, authorized_partition, error_fields};
 use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
-/// Added to the offsets of chunks, so that they follow all segments.
+/// The value added to chunk offsets in `from_offset` and `next_offset`, so that chunks follow all segments.
 const CHUNK_OFFSET_BASE: i64 = 1 << 62;
 
 /// Responds when the segment is verified.

@@ -17,11 +17,12 @@ use crate::api::call::{Call, HandlerResult};
 use crate::api::coordinators::coordinator_topic::create_schemas_topic;
 use crate::shard::Shard;
 
-/// Short, because callers retry and abandoned attempts would accumulate.
+/// The timeout for syncing the metadata. Short, because callers retry and abandoned attempts would
+/// accumulate.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The log reveals all subjects, so reading it requires ALTER on the cluster, which could grant access to
-/// them anyway.
+/// Requires ALTER on the cluster, because the log reveals all subjects. A client with that permission could
+/// grant itself access to them anyway.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: SchemaLogRequest<'_> = call.decode()?;
     let outcome = match call.authorize_cluster(Operation::Alter) {

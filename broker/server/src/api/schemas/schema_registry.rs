@@ -8,7 +8,7 @@ use protocol::messages::{SchemaRegistryRequest, SchemaRegistryResponse};
 use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::shard::http::{RegistryCall, RegistryJob};
 
-/// The registry checks the permissions.
+/// Passes the request to the registry, which authorizes it.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: SchemaRegistryRequest<'_> = call.decode()?;
     let forwarded = RegistryCall {

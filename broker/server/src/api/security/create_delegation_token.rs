@@ -49,7 +49,8 @@ async fn create(
         None | Some("") => requester.clone(),
         Some(name) => tokens::principal(request.owner_principal_type.as_deref().unwrap_or_default(), name)?,
     };
-    // The requester's aliases stay with its token, whichever spelling the request uses.
+    // If the owner is the requester under any of its aliases, use the requester's principal, so that the
+    // token keeps all aliases.
     let owner = if requester.is(owner.as_str()) { requester.clone() } else { owner };
     if owner != requester {
         call.authorize(Operation::CreateTokens, ResourceType::User, owner.as_str())?;

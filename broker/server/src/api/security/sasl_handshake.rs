@@ -9,7 +9,8 @@ use crate::access::login;
 use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::net::DispatchOutcome;
 
-/// Before this version the mechanism's messages follow without headers.
+/// The first version that wraps SASL messages in SaslAuthenticate. Earlier ones send them without request
+/// headers.
 const FIRST_VERSION_WITH_AUTHENTICATE: i16 = 1;
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {

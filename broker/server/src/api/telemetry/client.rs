@@ -9,7 +9,7 @@ use uuid::Uuid;
 use crate::api::call::Call;
 use crate::client_metrics::InstanceInfo;
 
-/// Longer client ids and principals are truncated in labels.
+/// The length to which client ids and principals are truncated in metric labels.
 const LABEL_BYTES_MAX: usize = 256;
 
 /// The metrics that the matching subscriptions request from client instance `id`.

@@ -8,7 +8,7 @@ use protocol::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscript
 use super::client;
 use crate::api::call::{Call, HandlerResult};
 
-/// In Kafka's order of preference.
+/// The accepted compression types, in Kafka's order of preference.
 const CODECS: [Compression; 4] =
     [Compression::Zstd, Compression::Lz4, Compression::Gzip, Compression::Snappy];
 

@@ -18,7 +18,7 @@ use protocol::messages::create_partitions::{
 
 use crate::api::call::{Call, HandlerResult};
 
-/// From this version on, requests over the controller mutation quota are rejected (KIP-599).
+/// The first version in which requests over the controller mutation quota are rejected (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 3;
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {

@@ -21,8 +21,8 @@ use protocol::messages::create_topics::{
 
 use crate::api::call::{Call, HandlerResult};
 
-/// From this version on, requests over the controller mutation quota are rejected (KIP-599). Older clients
-/// would treat the error as fatal.
+/// The first version in which requests over the controller mutation quota are rejected (KIP-599). Older
+/// clients would treat the error as fatal.
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 6;
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::api::call::{Call, HandlerResult};
 
-/// From this version on, requests over the controller mutation quota are rejected (KIP-599).
+/// The first version in which requests over the controller mutation quota are rejected (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 5;
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {
@@ -96,7 +96,7 @@ pub(crate) fn take_denied(
     request.topics.retain(|topic| match (&topic.name, topic.topic_id.is_nil()) {
         (Some(name), true) => is_allowed(TopicSelector::Name(name.to_string())),
         (None, false) => is_allowed(TopicSelector::Id(topic.topic_id)),
-        // Invalid: it selects nothing.
+        // The entry is invalid, and `selectors` rejects it.
         _ => true,
     });
     denied

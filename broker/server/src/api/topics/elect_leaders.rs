@@ -17,7 +17,7 @@ use protocol::messages::elect_leaders::{
 
 use crate::api::call::{Call, HandlerResult};
 
-/// Before this version there was no error for the whole request.
+/// The first version with a top-level error code.
 const FIRST_VERSION_WITH_ERROR: i16 = 1;
 
 /// Submits all elections as one controller command.

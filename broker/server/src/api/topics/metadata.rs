@@ -54,8 +54,8 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
                 false
             }
         });
-        // Topics over the quota stay unknown, so the client retries. Its connection also carries records, and
-        // is not throttled.
+        // Topics over the quota stay unknown, so the client retries. The connection is not throttled, because
+        // it also carries produce and fetch requests.
         if let Some(quota) = call.mutation_quota(0) {
             let partitions = call.shard.config().num_partitions.unsigned_abs() as usize;
             let admission = quota.charge(&call.shard, vec![partitions; missing.len()]).await;
@@ -70,8 +70,8 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     let builder = ResponseBuilder { call: &call, image: &image, request: &request, failures: &failures };
     let outcome = call.respond(&builder.response(controller_id))?;
     Ok(match outcome {
-        // The metadata may be stale. Clients query the least loaded broker, which an isolated one tends to
-        // be. Closing the connection makes them try another.
+        // The metadata may be stale. Clients query the least loaded broker, which is often the isolated one.
+        // Closing the connection makes them try another.
         DispatchOutcome::Respond(segments) if is_isolated(&call.shard, &image) => {
             let reason = "this broker cannot reach any other broker or the active controller".to_owned();
             DispatchOutcome::RespondAndClose(segments, reason)

@@ -17,10 +17,10 @@ use crate::api::old_versions::producer_fenced;
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;
 
-/// From this version on, a fenced producer gets PRODUCER_FENCED.
+/// The first version in which a fenced producer gets PRODUCER_FENCED.
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 4;
 
-/// Responds with an id from this shard's block, or with the transaction coordinator's result.
+/// Responds with an id from this shard's producer id block, or with the transaction coordinator's result.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: InitProducerIdRequest<'_> = call.decode()?;
     let result = match request.transactional_id.as_deref() {

@@ -60,7 +60,7 @@ fn describe<R>(
         kind,
         values,
         is_dynamic: name == "max.connections",
-        documentation: "What it does.".to_owned(),
+        documentation: "Example docs.".to_owned(),
     };
     let text = str::to_owned;
     let settings = vec![
