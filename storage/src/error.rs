@@ -51,7 +51,7 @@ impl DiskError {
         self.kind() == io::ErrorKind::NotFound
     }
 
-    /// Whether the file system has no hard links.
+    /// Whether creating a hard link failed because the file system does not support it.
     pub fn is_unsupported_link(&self) -> bool {
         let codes = [libc::EPERM, libc::EOPNOTSUPP, libc::ENOSYS, libc::EXDEV].map(Some);
         matches!(self.op, DiskOperation::Other("link")) && codes.contains(&self.source.raw_os_error())
@@ -59,7 +59,7 @@ impl DiskError {
 
     /// Whether the device could not read the data.
     pub fn is_unreadable(&self) -> bool {
-        // XFS and Btrfs report a failed checksum as one of the last two.
+        // XFS and Btrfs report a failed checksum as EBADMSG or EUCLEAN.
         let codes = [libc::EIO, libc::EBADMSG, libc::EUCLEAN].map(Some);
         matches!(self.op, DiskOperation::Other("read")) && codes.contains(&self.source.raw_os_error())
     }
@@ -98,7 +98,7 @@ pub enum JournalError {
     Closed,
 }
 
-/// Any failure of this crate.
+/// The general error type of the storage layer.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StorageError {
     #[error(transparent)]

@@ -13,8 +13,8 @@ pub enum PlantedBug {
     AckBeforeSync,
     /// The high watermark is computed over the committed ISR, ignoring proposed members.
     CommitWithoutProposed,
-    /// A new follower truncates to its high watermark (Kafka before KIP-101). Implemented in the replica's
-    /// shell, because the core cannot do it.
+    /// A new follower truncates to its high watermark (Kafka before KIP-101). Implemented in the engine,
+    /// because the replica state machine cannot do it.
     TruncateToHighWatermark,
     /// A follower accepts batches from a former leader.
     StaleLeaderAccepted,
@@ -39,13 +39,13 @@ pub enum PlantedBug {
     /// A restarted replica follows the leader from stale metadata, although its log has a later epoch.
     RestartForgetsEpoch,
     /// A leader does not report its epoch before the first append in it, so consumers at the log end treat
-    /// their positions as lost (KIP-320). Implemented in the replica's shell.
+    /// their positions as lost (KIP-320). Implemented in the engine.
     QuietEpochUnknown,
-    /// The shell acknowledges a batch to the producer as soon as the leader has appended it.
+    /// The engine acknowledges a batch to the producer as soon as the leader has appended it.
     AnsweredBeforeCommit,
-    /// The shell sends frames that exceed the follower's limit.
+    /// The engine sends frames that exceed the follower's limit.
     FrameTooLarge,
-    /// The shell lets a coordinator serve requests without loading its partition.
+    /// The engine lets a coordinator serve requests without loading its partition.
     LeadershipNotLoaded,
     /// A streams group grants a task that its previous owner has not revoked yet.
     TaskGrantedBeforeRevoked,
@@ -55,11 +55,11 @@ pub enum PlantedBug {
     ShareAckBeforeDurable,
     /// A stale leader keeps its share partitions, and the coordinator accepts its writes.
     ShareWriterNotFenced,
-    /// A new leader treats records that were locked as finished.
+    /// A new share-partition leader treats records that were acquired but not acknowledged as complete.
     ShareHoleTakenForGap,
-    /// An update lacks the earlier ones, which compaction removes.
+    /// A share-partition state update omits the earlier updates, which compaction removes.
     ShareUpdateNotCumulative,
-    /// A record is archived although its dead letter is not durable.
+    /// A record is archived before its copy in the dead-letter topic is durable.
     ArchivedBeforeDeadLetter,
     /// Markers are sent before the transaction's outcome is committed.
     MarkerBeforePrepare,
@@ -105,7 +105,8 @@ pub enum PlantedBug {
     ExpiredWithoutCommit,
     /// A client that reconnects and restores its watches gets no events for the changes that it missed.
     WatchesNotCompared,
-    /// A sequential name counts the existing children, instead of all that were ever created.
+    /// A sequential znode is numbered by the current child count, instead of the number of children ever
+    /// created.
     NameByChildren,
     /// The operations before the failed one in a `multi` take effect.
     HalfMulti,
@@ -143,9 +144,10 @@ pub enum PlantedBug {
     CloneReferenceIgnored,
     /// An object is deleted although a restore point refers to it.
     PointReferenceIgnored,
-    /// A restore point cuts the data before the committed offsets.
+    /// A restore point captures the data logs before the committed consumer offsets.
     DataCutBeforeOffsets,
-    /// During the cuts, transaction coordinators hold back their markers but not their responses.
+    /// While a restore point captures the logs, transaction coordinators hold back their markers but not
+    /// their responses.
     OnlyCommitsPaused,
     /// A cluster continues to delete objects after another was restored from it.
     OldOwnerDeletes,

@@ -38,7 +38,7 @@ const GROUP_HEADER_BYTES: usize = 24;
 const GROWTH_BYTES: u64 = if cfg!(test) { 16 * 1024 } else { 256 * 1024 };
 /// A rewritten log is divided into groups of about this size.
 const REWRITE_GROUP_BYTES: usize = 1 << 20;
-/// Larger groups are rejected, so that the length field cannot overflow.
+/// The maximum size of a group, which keeps the length field from overflowing.
 const MAX_GROUP_BYTES: usize = 1 << 30;
 
 /// A small durable log of opaque records, with a single writer.
@@ -277,7 +277,7 @@ fn padded_buffer<D: Disk>(disk: &D, bytes: &[u8]) -> FrozenBuf {
     buffer.freeze()
 }
 
-/// Compares whole blocks first, because most of a preallocated file is zeros.
+/// Strips trailing zeros. Compares whole blocks first, because most of a preallocated file is zeros.
 fn without_trailing_zeros(bytes: &[u8]) -> &[u8] {
     let zero_blocks = bytes.rchunks_exact(BLOCK).take_while(|block| **block == [0; BLOCK]).count();
     let rest = &bytes[..bytes.len() - zero_blocks * BLOCK];

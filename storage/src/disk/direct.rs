@@ -193,7 +193,7 @@ fn sync_directory(dir: &Path) -> io::Result<()> {
     open_with_retry(|| std::fs::File::open(dir))?.sync_all()
 }
 
-/// Uses several threads, so that uncached directories and inodes are read concurrently.
+/// Scans `dirs` on several threads, so that uncached directories and inodes are read concurrently.
 fn scan_in_parallel(dirs: &[PathBuf], file: &str) -> DiskResult<Vec<DirScan>> {
     let part = dirs.len().div_ceil(SCAN_THREADS).max(1);
     std::thread::scope(|scope| {
@@ -268,7 +268,8 @@ fn scan_dir(dir: &Path, file: &str) -> DiskResult<DirScan> {
     Ok(DirScan { files, content })
 }
 
-/// `rename(2)` does nothing if both names are links to one file.
+/// Renames `from` to `to`. If both are links to one file, removes `from`, because `rename(2)` would do
+/// nothing.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     use std::os::unix::fs::MetadataExt;
     let inode = |path| std::fs::symlink_metadata(path).ok().map(|found| (found.dev(), found.ino()));

@@ -120,7 +120,7 @@ impl DiskFile for DirectFile {
             }
         };
         match reserved {
-            // NFSv3, and the shared folders of some virtual machines.
+            // fallocate(2) is unsupported on NFSv3 and on the shared folders of some virtual machines.
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
                 sys::extend(self.descriptor(), len)
             }

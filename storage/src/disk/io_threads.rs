@@ -15,7 +15,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Jobs start in the order of submission. Dropping the pool waits for all of them.
+/// A thread pool whose jobs start in submission order. Dropping the pool waits for all jobs.
 pub(super) struct IoThreads {
     shared: Arc<Shared>,
     threads_max: usize,

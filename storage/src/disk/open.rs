@@ -21,7 +21,8 @@ use std::{
 
 const LOGGER: &str = "storage::disk::open";
 
-/// Owner only: the metadata log, journals and segments hold credentials and clients' data.
+/// The permissions of new files. Owner only, because the metadata log, journals and segments hold credentials
+/// and client data.
 pub(super) const FILE_MODE: u32 = 0o600;
 const PROC_SELF_FD: &str = "/proc/self/fd";
 

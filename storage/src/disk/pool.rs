@@ -22,7 +22,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
-/// Up to this size, every size class has enough free buffers that substituting a larger one gains nothing.
+/// The largest size class that reuses only exact matches. Small classes have enough free buffers that
+/// substituting a larger one gains nothing.
 const SMALL_BYTES: usize = 64 * 1024;
 
 /// The size of a buffer that large commits share. It consists of huge pages, which are faster to pin for
@@ -41,7 +42,7 @@ pub struct BufferPool {
 struct PoolInner {
     max_free_bytes: usize,
     free: Mutex<FreeList>,
-    /// `None` if the thread could not be spawned.
+    /// The thread that prefaults spare chunks. `None` if it could not be spawned.
     prefault: OnceLock<Option<IdleThread>>,
 }
 
@@ -423,7 +424,7 @@ mod tests {
             thread.join().expect("the slice holds the written bytes");
         }
         assert_eq!(pool.free_bytes(), 0, "one slice still holds the buffer");
-        std::thread::spawn(move || drop(last)).join().expect("drops");
+        std::thread::spawn(move || drop(last)).join().expect("dropping a slice does not panic");
         assert_eq!(pool.free_bytes(), 64 * 1024);
         let reused = pool.alloc(64 * 1024);
         assert_eq!(pool.free_bytes(), 0, "the buffer was used again");

@@ -18,7 +18,7 @@ impl IdleThread {
         Ok(IdleThread(sender))
     }
 
-    /// Drops `job` if another is still waiting.
+    /// Queues `job`, or drops it if another job is already queued.
     pub(crate) fn offer(&self, job: impl FnOnce() + Send + 'static) {
         drop(self.0.try_send(Box::new(job)));
     }

@@ -109,7 +109,7 @@ struct Inode {
     durable: Vec<u8>,
     /// The content that reads return: `durable` with `unsynced` applied.
     current: Vec<u8>,
-    /// Oldest first. An entry is removed when it and all earlier ones are durable.
+    /// The pending changes, oldest first. An entry is removed when it and all earlier entries are durable.
     unsynced: Vec<PendingChange>,
     modified_ms: i64,
 }
@@ -117,7 +117,7 @@ struct Inode {
 struct PendingChange {
     id: u64,
     change: Change,
-    /// The write has returned, so a sync that starts now covers it.
+    /// Whether the write has completed, so that a sync that starts now covers it.
     returned: bool,
     /// Written with O_DSYNC or synced, but queued behind an older change that is not durable.
     durable: bool,
@@ -163,7 +163,7 @@ impl Change {
     }
 }
 
-/// `Vec::resize` writes one byte at a time in an unoptimized build.
+/// Like `Vec::resize`, which is avoided because it writes one byte at a time in an unoptimized build.
 fn set_len(content: &mut Vec<u8>, len: usize) {
     content.truncate(len);
     content.extend_from_slice(&vec![0; len - content.len()]);

@@ -22,7 +22,8 @@ use std::{
     sync::Arc,
 };
 
-/// The queue depth of one shard, for O_DSYNC writes and for other operations each.
+/// The maximum number of threads, and thus the queue depth, in each of a shard's `commits` and `background`
+/// pools.
 const THREADS_MAX: usize = 16;
 /// Synced writes of at least this size are evicted from the page cache immediately. The shard has its own
 /// cache, and reusing these pages costs far less than touching new ones.
@@ -67,7 +68,8 @@ impl FileAccess {
 pub(super) struct Threads {
     /// A single thread, so that namespace operations and truncations stay in order.
     pub ordered: IoThreads,
-    /// Producers wait for O_DSYNC writes, so these do not queue behind background I/O.
+    /// The pool for O_DSYNC files. Producers wait for their writes, which must not queue behind background
+    /// I/O.
     commits: IoThreads,
     background: IoThreads,
     access: FileAccess,
@@ -158,7 +160,7 @@ impl ThreadedFile {
         self.threads.ordered.run(move || file.set_len(len)).await
     }
 
-    /// Closing a deleted file frees its blocks, which can take long.
+    /// Closes the file on an I/O thread, because closing a deleted file frees its blocks, which can be slow.
     pub(crate) async fn close(self) {
         let Self { file, threads, .. } = self;
         threads.background.run(move || drop(file)).await;

@@ -19,7 +19,8 @@ const CRC_OFFSET: usize = CRC_START - 4;
 /// lookup.
 static SHIFTS: [[u32; 256]; 4] = shifts();
 
-/// Below this, reading the payload again is faster than two multiplications.
+/// The minimum payload size for combining checksums. Below it, rereading the payload is faster than two
+/// multiplications.
 const COMBINE_BYTES_MIN: usize = 2048;
 
 /// Returns the CRC-32C of a payload. If the payload is a batch, its stored checksum must be valid.
@@ -41,7 +42,7 @@ fn combine(a: u32, b: u32, b_bytes: u32) -> u32 {
     digits.fold(a, |shifted, (digit, shifts)| multiply(shifted, shifts[usize::from(digit)])) ^ b
 }
 
-/// The product of two polynomials modulo the polynomial.
+/// The product of two polynomials modulo `POLYNOMIAL`.
 const fn multiply(a: u32, mut b: u32) -> u32 {
     let (mut product, mut bit) = (0, u32::BITS);
     // Use masks, because branches on these bits are unpredictable.

@@ -42,13 +42,15 @@ pub(super) struct SealedCommit<F> {
     entries_checksum: u32,
 }
 
-/// A commit that follows one of this size takes its buffer from a chunk.
+/// The minimum size of a large commit. While any recent commit was large, new commits take their buffers from
+/// a chunk.
 const LARGE_COMMIT_BYTES: usize = 32 << 10;
 /// A chunk is used until fewer bytes than this remain.
 const CHUNK_REMAINDER_BYTES_MIN: usize = 256 << 10;
 /// A commit up to this size is cached as a copy without its padding, and its buffer is reused immediately.
 /// Separate aligned buffers would touch several times as many new pages.
 const PACKED_COMMIT_BYTES_MAX: usize = 8 << 10;
+/// The size of each shared buffer that small commits are packed into.
 const PACK_BYTES: usize = 64 << 10;
 /// The size of a commit buffer until there are recent sizes to predict from.
 const INITIAL_BUFFER_BYTES: usize = 16 * 1024;

@@ -169,7 +169,7 @@ pub(super) struct CommitHeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Parsed<T> {
     Valid(T),
-    /// Intact, but in a newer format version.
+    /// Intact, but in an unsupported format version.
     Newer(u32),
     Invalid,
 }

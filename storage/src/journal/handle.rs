@@ -326,8 +326,8 @@ impl<D: Disk> Journal<D> {
         state.ring.oldest_full_file(state.released)
     }
 
-    /// Zero-filling saves a file system metadata commit on each write to a new file, but doubles the bytes
-    /// written to a file that is used only once.
+    /// Sets whether new files are zero-filled. Zero-filling saves a file system metadata commit on each write
+    /// to a new file, but doubles the bytes written to a file that is used only once.
     pub fn set_zero_fills(&self, zero_fills: bool) {
         self.inner.state.borrow_mut().zero_fills = zero_fills;
     }

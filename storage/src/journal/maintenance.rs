@@ -105,7 +105,7 @@ pub(super) async fn recycle<D: Disk>(
             disk.remove(&old.path).await?;
         }
         disk.sync_dir(dir).await?;
-        return Ok(retired.replacement.take().expect("made above"));
+        return Ok(retired.replacement.take().expect("created above"));
     }
     let path = file_path(dir, seq);
     disk.rename(&old.path, &path).await?;

@@ -10,19 +10,22 @@ use std::time::Duration;
 use crate::window::{Sampler, Window};
 
 pub(crate) const COMMITS_IN_FLIGHT_MAX: usize = 2;
-/// On a faster disk, the gain is not worth the CPU time of twice the commits.
+/// The minimum commit latency for pipelining. On a faster disk, the gain is not worth the CPU time of twice
+/// as many commits.
 const LATENCY_MIN: Duration = Duration::from_micros(750);
-/// Larger commits are slow because of their size.
+/// The largest commit that is pipelined. Larger commits are slow because of their size, not the disk's
+/// latency.
 const COMMIT_BYTES_MAX: usize = 64 << 10;
 
 /// Whether two synced commits may be in flight.
 #[derive(Clone, Debug)]
 pub enum Pipelining {
-    /// Required for buffered files: a writeback error is reported to only one of two concurrent syncs.
+    /// Disabled. Required for buffered files, because a writeback error is reported to only one of two
+    /// concurrent syncs.
     Off,
-    /// While the disk's latency is high, and does not rise with the second commit.
+    /// Enabled while the disk's latency is high and does not rise with a second commit in flight.
     Adaptive(Arc<Window>),
-    /// For tests.
+    /// Enabled unconditionally, for tests.
     Always,
 }
 
@@ -42,12 +45,13 @@ impl Pipeline {
         }
     }
 
-    /// The delay between the start of a commit of `bytes` and that of the next. `None` if they must not
-    /// overlap.
+    /// The minimum delay from the start of a commit of `bytes` to the start of the next commit. `None` if
+    /// they must not overlap.
     pub(crate) fn stagger(&self, bytes: usize) -> Option<Duration> {
         match self {
             Pipeline::Off => None,
-            // Less than half, because there is no timer: the first append after the delay starts the commit.
+            // Use less than half the latency, because there is no timer: the first append after the delay
+            // starts the commit.
             Pipeline::Adaptive(sampler) => {
                 (sampler.size() > 1 && is_latency_bound(sampler, bytes)).then(|| sampler.baseline() * 2 / 5)
             }

@@ -69,7 +69,7 @@ impl<F> RetiredFile<F> {
 }
 
 pub(super) struct Ring<F> {
-    /// Oldest first. If `has_current`, the last file accepts commits.
+    /// The files that hold commits, oldest first. If `has_current`, the last file accepts commits.
     used: VecDeque<UsedFile<F>>,
     has_current: bool,
     ready: VecDeque<Rc<RingFile<F>>>,
@@ -132,7 +132,7 @@ impl<F> Ring<F> {
             });
             self.has_current = true;
         }
-        let current = self.used.back().expect("a current file was found or made");
+        let current = self.used.back().expect("a current file exists");
         Some((current.file.clone(), current.tail, (current.file.bytes - current.tail) as usize))
     }
 
@@ -154,7 +154,7 @@ impl<F> Ring<F> {
 
     /// Advances the tail of the current file past a sealed commit.
     pub(crate) fn on_sealed(&mut self, seq: CommitSeq, file_seq: FileSeq, bytes: usize) {
-        let current = self.used.back_mut().expect("a commit was placed in it");
+        let current = self.used.back_mut().expect("the open commit has a file");
         assert_eq!(current.file.seq, file_seq, "commits are sealed in the order of their placement");
         current.tail += bytes as u64;
         current.last = seq;
@@ -165,7 +165,7 @@ impl<F> Ring<F> {
     pub(crate) fn release(&mut self, released: CommitSeq) {
         let full_files = |ring: &Self| ring.used.len() - usize::from(ring.has_current);
         while full_files(self) > 0 && self.used[0].last <= released {
-            let used = self.used.pop_front().expect("there is a complete file");
+            let used = self.used.pop_front().expect("a full file exists");
             self.retired.push_back(RetiredFile::new(used.file, used.is_damaged));
         }
     }

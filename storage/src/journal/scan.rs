@@ -64,7 +64,8 @@ pub struct ScannedCommit {
     pub file_seq: FileSeq,
     /// The entries, in append order.
     pub entries: Vec<ScannedEntry>,
-    /// The intact entries of partitions that have lost an earlier one. They can only be salvaged.
+    /// The intact entries of partitions that have lost an earlier entry. They can be salvaged, but not
+    /// replayed.
     pub after_damage: Vec<ScannedEntry>,
     /// The whole commit, which entry locations are relative to. Pins the larger read buffer that it is a
     /// slice of.
@@ -75,7 +76,7 @@ pub struct ScannedCommit {
 #[derive(Clone, Debug)]
 pub struct ScannedEntry {
     pub header: EntryHeader,
-    /// Pins the larger read buffer that it is a slice of.
+    /// A slice of a larger read buffer, which it pins.
     pub payload: Bytes,
     /// The location of the payload in the commit.
     pub location: Location,
@@ -90,6 +91,7 @@ pub struct Scan<D: Disk> {
     /// The partitions with a damaged entry, each with the first affected commit.
     damaged_partitions: BTreeMap<TopicIdPartition, CommitSeq>,
     end_offsets: BTreeMap<TopicIdPartition, Offset>,
+    /// The journal id and its newest generation.
     journal: Option<(Uuid, u64)>,
     released: CommitSeq,
     last: CommitSeq,

@@ -74,7 +74,7 @@ impl Progress {
         assert!(seq > self.durable.get(), "commit {seq} is confirmed after {}", self.durable.get());
         assert!(
             self.close_reason.borrow().is_none(),
-            "commit {seq} is confirmed after the journal has ended"
+            "commit {seq} is confirmed after the journal was closed"
         );
         self.durable.set(seq);
         self.wake_through(seq);

@@ -198,8 +198,8 @@ impl<D: Disk> LogInner<D> {
         state.segments.iter().any(|s| (s.base_offset, s.revision) == (segment.base_offset, segment.revision))
     }
 
-    /// Loads the entries of a closed segment that has some and ends at `end`: from the cache, from the index
-    /// file, or from the batches if that file is corrupt.
+    /// Loads the aborted transactions of a closed segment that ends at `end` and has `has_aborted` set: from
+    /// the cache, from the index file, or from the batches if that file is missing or corrupt.
     pub(crate) async fn load_txn_index(
         &self,
         segment: &SegmentMeta,
@@ -443,7 +443,7 @@ mod tests {
         };
         assert_eq!(overlapping(0, 1), (vec![0], true));
         assert_eq!(overlapping(0, 8), (vec![2, 7, 0], true));
-        assert_eq!(overlapping(6, 7), (vec![0], true), "an end is exclusive");
+        assert_eq!(overlapping(6, 7), (vec![0], true), "the end offset is exclusive");
         assert_eq!(overlapping(9, 21), (vec![7, 0], true));
         assert_eq!(overlapping(21, 30), (vec![], true));
         assert_eq!(overlapping(35, 100), (vec![30], false));

@@ -8,8 +8,8 @@ use super::state::LogFields;
 use crate::Offset;
 use crate::disk::Disk;
 
-/// A log's position in a restore point. Until it is dropped, no compaction of the log starts, and no chunk
-/// includes a later record or transaction outcome.
+/// A log's end offset in a restore point. While a `Cut` exists, no compaction of the log starts, and no
+/// uploaded chunk includes a later record or transaction outcome.
 #[derive(Debug)]
 pub struct Cut {
     /// The high watermark when the cut was taken.
@@ -25,7 +25,7 @@ impl Cut {
 }
 
 impl LogFields {
-    /// Set while the log has a [`Cut`].
+    /// The offset below which records may be uploaded in chunks. `None` unless the log has a [`Cut`].
     pub(crate) fn upload_limit(&self) -> Option<Offset> {
         Some(self.tier.as_ref()?.upload_limit.upgrade()?.get())
     }
@@ -45,8 +45,8 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().upload_limit().is_some()
     }
 
-    /// Compaction and repair have not used or changed any record from this offset on, since the first cut of
-    /// this leadership.
+    /// The end of the offset range that compaction or repair has used or changed since this leader took its
+    /// first cut.
     pub fn rewritten_below(&self) -> Offset {
         self.inner.state.borrow().tier.as_ref().map_or(Offset::ZERO, |tier| tier.rewritten_below)
     }

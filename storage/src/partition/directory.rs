@@ -198,7 +198,8 @@ pub(crate) async fn remove_directory<D: Disk>(
     let parent = directory.parent().expect("a partition's directory has a parent").to_owned();
     let name = directory.file_name().and_then(|n| n.to_str()).unwrap_or("partition");
     let suffix = format!(".{}{DELETED_SUFFIX}", topic_id.simple());
-    // The end of the name has the partition number, which keeps the result unique.
+    // An overlong name is shortened at the front, because the partition number at its end keeps the result
+    // unique.
     let excess = (name.len() + suffix.len()).saturating_sub(libc::NAME_MAX as usize);
     let deleted_dir = parent.join(format!("{}{suffix}", name.get(excess..).unwrap_or_default()));
     let moved = match disk.rename(directory, &deleted_dir).await {
@@ -212,7 +213,7 @@ pub(crate) async fn remove_directory<D: Disk>(
     match moved {
         Ok(()) => {}
         Err(error) if error.is_not_found() => return Ok(()),
-        // The longer name can need a new block.
+        // The longer name may need a new directory block, so on a full disk remove the directory in place.
         Err(error) if error.is_out_of_space() => {
             remove_now(disk, directory).await?;
             return Ok(disk.sync_dir(&parent).await?);

@@ -76,7 +76,7 @@ pub enum AppendError {
     )]
     TooManyProducers {
         producer_id: ProducerId,
-        /// Producer entries that the shard keeps, over all of its partitions.
+        /// The maximum number of producer entries across all partitions of the shard.
         limit: usize,
     },
     /// The topic is being copied from another cluster.
@@ -95,8 +95,8 @@ pub enum AppendError {
         /// The coordinator epoch of the producer's last marker.
         current: i32,
     },
-    /// The store currently rejects appends because of low space, a failed disk, a migration, or a lagging
-    /// flusher.
+    /// The store currently rejects appends because of low space, a failed disk, a change in the number of
+    /// shards, or a lagging flusher.
     #[error(transparent)]
     NotWritable(#[from] StorageError),
 }
@@ -143,7 +143,7 @@ pub enum ReadError {
     /// The partition's data is damaged.
     #[error("the partition is offline: {0}")]
     Offline(Rc<str>),
-    /// This replica has lost these records.
+    /// This replica has lost the records from `first` to `last`.
     #[error(
         "the records at offsets {first} to {last} are missing from this replica; see 'brokerctl log repair'"
     )]

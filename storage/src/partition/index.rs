@@ -72,7 +72,8 @@ pub struct IndexLookup {
     pub likely_target: Option<(u64, Offset)>,
 }
 
-/// With the default `index.interval.bytes`, entries at least this far apart imply a large batch.
+/// The distance between two index entries that implies a large batch, given the default
+/// `index.interval.bytes`.
 const LARGE_STEP_BYTES: u64 = 8192;
 
 /// The first offset of the batch that begins with `bytes`.
@@ -114,8 +115,8 @@ impl SegmentIndex {
         Self { indexed_from: from, last_indexed_end: from, ..Self::default() }
     }
 
-    /// The file position from which batches are indexed; anything but 0 means that the part before is
-    /// unknown.
+    /// The file position from which batches are indexed. If nonzero, the earlier part of the index has not
+    /// been loaded.
     pub fn indexed_from(&self) -> u64 {
         self.indexed_from
     }
@@ -141,8 +142,8 @@ impl SegmentIndex {
         self.times.shrink_to_fit();
     }
 
-    /// Records an appended batch, and adds an entry if it starts at least `interval` bytes after the last
-    /// one.
+    /// Records an appended batch, and adds an entry if the batch starts at least `interval` bytes after the
+    /// last indexed batch.
     pub fn add_batch(&mut self, segment_base: Offset, batch: IndexedBatch, interval: u64) {
         debug_assert!(batch.last_offset >= segment_base);
         let relative_offset = (batch.last_offset.0 - segment_base.0) as u32;
@@ -161,8 +162,9 @@ impl SegmentIndex {
         }
     }
 
-    /// Returns a batch boundary at which a read of about `bytes` from `position` can end: the last known one
-    /// within `bytes`, or else the next. Returns `None` if that one is too far away.
+    /// Returns a batch boundary at which a read of about `bytes` from `position` can end: the last indexed
+    /// boundary within `bytes`, or else the next boundary. Returns `None` if the next boundary is more than 8
+    /// MiB away.
     pub fn piece_end(&self, position: u64, bytes: u64, segment_bytes: u64) -> Option<u64> {
         const DISTANCE_BYTES_MAX: u64 = 8 << 20;
         if segment_bytes <= position + bytes {
@@ -177,8 +179,8 @@ impl SegmentIndex {
         (next - position <= DISTANCE_BYTES_MAX).then_some(next)
     }
 
-    /// Position of the last indexed batch that starts at or before `offset`; the start of the indexed part
-    /// when there is none.
+    /// The position of the last index entry whose offset is at or below `offset`, or the start of the indexed
+    /// part if there is none.
     pub fn position_floor(&self, segment_base: Offset, offset: Offset) -> u64 {
         let relative = offset.0.saturating_sub(segment_base.0).clamp(0, u32::MAX as i64) as u32;
         let next = self.offsets.partition_point(|e| e.relative_offset <= relative);
@@ -195,7 +197,7 @@ impl SegmentIndex {
         };
         let floor = next.checked_sub(1).and_then(entry_at);
         let position = floor.map_or(self.indexed_from, |(position, _)| position);
-        // Otherwise, the batch at `position` is the target.
+        // Unless `offset` is past the floor entry, the batch at `position` is the target.
         let is_past_floor = floor.map_or(segment_base, |(_, entry_offset)| entry_offset) < offset;
         let likely_target =
             entry_at(next).filter(|(next, _)| is_past_floor && next - position >= LARGE_STEP_BYTES);

@@ -182,7 +182,7 @@ mod tests {
         // The leaders of epochs 3 and 4 appended nothing either.
         assert_eq!([0, 2, 3, 4, 5].map(end_of), [(0, 10), (2, 50), (2, 50), (2, 50), (5, 50)].map(Some));
         assert_eq!(client_lookup(&stored, 5, 0)(6), None);
-        assert_eq!(stored, cache(&[(0, 0), (2, 10)]), "replicas do not see it");
+        assert_eq!(stored, cache(&[(0, 0), (2, 10)]), "the stored cache is unchanged");
 
         // Everything was deleted.
         let mut stored = stored;

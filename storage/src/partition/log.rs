@@ -111,7 +111,7 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.id
     }
 
-    /// Whether both are handles of one open log. A partition that is reopened has another.
+    /// Whether both handles refer to the same log instance. Reopening a partition creates a new instance.
     pub fn is_same(&self, other: &Self) -> bool {
         Rc::ptr_eq(&self.inner, &other.inner)
     }
@@ -136,8 +136,8 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow_mut().advance_high_watermark(to)
     }
 
-    /// Registers a signal that fires once when high watermark or last stable offset advance next, or when the
-    /// log is deleted or goes offline.
+    /// Registers a signal that fires once, when the high watermark or the last stable offset next advances,
+    /// or when the log is deleted or goes offline.
     pub fn subscribe(&self, signal: &Rc<WakeSignal>) {
         self.inner.state.borrow_mut().subscribe(signal);
     }
@@ -195,7 +195,8 @@ impl<D: Disk> PartitionLog<D> {
     /// Checks that clients can rely on the log's offsets.
     ///
     /// # Errors
-    /// The log is offline, or has lost its end.
+    /// The log is deleted, offline, incomplete (its tail may be lost), or still being loaded from tiered
+    /// storage.
     pub fn check_readable(&self) -> Result<(), crate::ReadError> {
         let state = self.inner.state.borrow();
         state.check_read(state.log_start)
@@ -253,10 +254,10 @@ pub struct ActiveProducer {
     pub last_sequence: i32,
     /// The offset of the producer's last record or marker.
     pub last_offset: Offset,
-    /// The timestamp of that record or marker.
+    /// The timestamp of the producer's last record or marker.
     pub last_timestamp_ms: i64,
-    /// Epoch of the coordinator that sent its last marker.
+    /// The coordinator epoch of the producer's last marker.
     pub coordinator_epoch: Option<i32>,
-    /// The first offset of its open transaction, clamped to the log start.
+    /// The first offset of the producer's open transaction, clamped to the log start offset.
     pub transaction_start: Option<Offset>,
 }

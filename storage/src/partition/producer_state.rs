@@ -112,16 +112,16 @@ impl BatchMetadata {
 pub struct ProducerEntry {
     pub producer_id: ProducerId,
     pub producer_epoch: i16,
-    /// The last batches in that epoch, oldest first, at most [`BATCHES_TO_RETAIN`]. Empty after a marker with
-    /// a new epoch.
+    /// The most recent batches in `producer_epoch`, oldest first, at most [`BATCHES_TO_RETAIN`]. Empty after
+    /// a marker with a new epoch.
     pub batches: VecDeque<BatchMetadata>,
     /// The offset of the producer's last record or marker.
     pub last_offset: Offset,
-    /// The timestamp of that record or marker.
+    /// The timestamp of the producer's last record or marker.
     pub last_timestamp_ms: i64,
-    /// Epoch of the coordinator that sent its last marker.
+    /// The coordinator epoch of the producer's last marker.
     pub coordinator_epoch: Option<i32>,
-    /// First offset of its open transaction.
+    /// The first offset of the producer's open transaction.
     pub transaction_start: Option<Offset>,
 }
 
@@ -190,7 +190,7 @@ impl ProducerEntry {
 pub enum SequenceCheck {
     /// The batch continues the sequence.
     Append,
-    /// The batch is a duplicate of this one.
+    /// The batch is a duplicate. Holds the metadata of the original.
     Duplicate(BatchMetadata),
     /// The batch's epoch is older than `current` (`INVALID_PRODUCER_EPOCH`).
     StaleEpoch {
@@ -201,8 +201,8 @@ pub enum SequenceCheck {
     OutOfOrder { expected: i32 },
 }
 
-/// The producers of one partition. Clients choose their ids, so inserting one must be cheap in any order.
-/// Boxed, because most partitions have only a few.
+/// The producer entries of one partition. Clients choose the producer ids, so insertion must be cheap in any
+/// order. Entries are boxed, because most partitions have only a few.
 #[derive(Debug, Clone, Default)]
 pub struct ProducerStates {
     by_id: BTreeMap<ProducerId, Box<TrackedProducer>>,
@@ -306,9 +306,8 @@ impl ProducerStates {
     /// Removes the batches from `end` on. Returns the sorted ids of the producers that this removes entirely,
     /// although they may have older batches in the log.
     ///
-    /// A remaining producer may end up with fewer retained batches. That is harmless: it retries only its
-    /// last unacknowledged batches, at most [`BATCHES_TO_RETAIN`], and the removed ones are the newest of
-    /// those.
+    /// A remaining producer may end up with fewer retained batches. That is harmless: a producer retries at
+    /// most its last [`BATCHES_TO_RETAIN`] batches, and the truncated batches count toward that limit.
     pub fn truncate(&mut self, end: Offset) -> Vec<ProducerId> {
         let mut removed = Vec::new();
         self.by_id.retain(|_, tracked| {
@@ -508,7 +507,7 @@ mod tests {
         assert_eq!(log.states.expire(MonotonicMs(5_000), 100), 0, "the records' old timestamps do not count");
         assert_eq!(log.states.expire(MonotonicMs(5_099), 100), 0);
         log.try_append(0, 1, 1);
-        assert_eq!(log.states.expire(MonotonicMs(5_100), 100), 0, "it has appended");
+        assert_eq!(log.states.expire(MonotonicMs(5_100), 100), 0, "an append resets the idle time");
         assert_eq!(log.states.expire(MonotonicMs(5_199), 100), 0);
         assert_eq!(log.states.expire(MonotonicMs(5_200), 100), 1);
         assert!(log.states.is_empty());

@@ -17,9 +17,9 @@ use protocol::records::CheckedBatch;
 /// The result of a follower append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaAppend {
-    /// Offset of its first record.
+    /// The offset of the batch's first record.
     pub base_offset: Offset,
-    /// Offset after its last record.
+    /// The offset after the batch's last record.
     pub end_offset: Offset,
     /// The batch is durable when this commit is.
     pub commit: CommitSeq,
@@ -146,7 +146,8 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().first_batch_offset()
     }
 
-    /// Changes whenever records that were read may have been replaced.
+    /// The number of truncations and repairs. A change means that records read earlier may have been
+    /// replaced.
     pub fn truncations(&self) -> u64 {
         self.inner.state.borrow().truncations
     }

@@ -33,7 +33,7 @@ pub struct SegmentMeta {
     /// The broker's wall-clock time at the first append. After a restart, the same as `modified_ms`.
     pub created_ms: i64,
     /// The broker's wall-clock time at the last append. After a restart, the file's modification time, which
-    /// is set to this value where it matters.
+    /// is set to this value if the records have no timestamps.
     pub modified_ms: i64,
     /// Whether the file had another hard link, from a backup, when the store was opened. Such a file is never
     /// appended to.
@@ -41,14 +41,14 @@ pub struct SegmentMeta {
     /// Whether the segment has a transaction index file. The file's contents are ignored for the active
     /// segment.
     pub has_aborted: bool,
-    /// The CRC-32C of that file, if it is known.
+    /// The CRC-32C of the transaction index file, if known.
     pub aborted_crc: Option<u32>,
-    /// Whether the file is damaged. Such a file is never appended to.
+    /// Whether the segment file is damaged. Such a file is never appended to.
     pub is_corrupt: bool,
     /// While a swap is prepared: the size of the file after the swap, or 0 if it is merged into an earlier
     /// one.
     pub size_after_swap: Option<u64>,
-    /// Distinguishes the files that had this name during the life of the process, because compaction replaces
+    /// Distinguishes the files that have had this name since startup, because compaction and repair replace
     /// files.
     pub revision: u64,
 }
@@ -98,9 +98,8 @@ impl SegmentMeta {
 /// The properties of the next batch that the roll policy needs.
 #[derive(Debug, Clone, Copy)]
 pub struct NextBatch {
-    /// Offset of its last record.
     pub last_offset: Offset,
-    /// Its size in bytes.
+    /// The batch size in bytes.
     pub size: u32,
     /// The largest timestamp in milliseconds, or -1 if there is none.
     pub max_timestamp: i64,

@@ -85,7 +85,7 @@ pub(crate) struct ChangeFlags {
 pub(crate) struct LogFields {
     pub config: Rc<LogConfig>,
     pub availability: Availability,
-    /// The local start. Consumers of a tiered log can read from `visible_start` on.
+    /// The local log start offset. Consumers of a tiered log can read from `visible_start` on.
     pub log_start: Offset,
     /// The leader epoch, if this broker leads the partition according to the metadata.
     pub leadership_epoch: Option<LeaderEpoch>,
@@ -108,7 +108,7 @@ pub(crate) struct LogFields {
     /// None in a log without transactions.
     pub transactions: Option<Box<Transactions>>,
     pub tail: Tail,
-    /// In order of offset; the last one is active. Empty until the first flush.
+    /// The segments in offset order; the last one is active. Empty until the first flush.
     pub segments: Vec<SegmentMeta>,
     /// Index of the active segment, possibly only of its later part.
     pub active_index: SegmentIndex,
@@ -128,7 +128,7 @@ pub(crate) struct LogFields {
     pub deleted_segments: u64,
     /// The number of deleted segments whose files were recycled.
     pub recycled_files: u64,
-    /// The reason why compaction skips this log until the next restart, if it does.
+    /// If set, the reason why compaction skips this log until a repair or the next restart.
     pub uncleanable: Option<Rc<str>>,
     /// The records that may be written but not synced.
     pub unsynced: UnsyncedRecords,
@@ -152,7 +152,8 @@ pub(crate) struct LogFields {
     pub backlog: Backlog,
     /// The state of the journal bypass, if it was used recently.
     pub large_batches: Option<Box<LargeBatches>>,
-    /// From this offset on, every offset has a record, except for the missing ranges in `damage`.
+    /// The offset below which gaps are allowed. From here on, every offset has a record, except for the
+    /// missing ranges in `damage`.
     pub gaps_below: Offset,
     /// The value assumed for `gaps_below` after loading a checkpoint of format version 1, which does not
     /// record it.

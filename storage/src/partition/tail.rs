@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 /// A batch in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TailBatch {
-    /// Offset of its first record.
+    /// The offset of the batch's first record.
     pub base_offset: Offset,
-    /// Sequence of the commit that holds it.
+    /// The sequence number of the commit that holds the batch.
     pub commit: u64,
     /// The largest timestamp, in milliseconds.
     pub max_timestamp: i64,
-    /// Offset of its last record minus `base_offset`.
+    /// The offset of the batch's last record minus `base_offset`.
     pub last_offset_delta: u32,
     /// The byte position in the commit buffer, or a value from [`own_buffer_location`].
     pub location: u32,
@@ -53,12 +53,11 @@ impl TailBatch {
         i64::from(self.appended_s) * 1000
     }
 
-    /// Offset of its last record.
     pub fn last_offset(&self) -> Offset {
         Offset(self.base_offset.0 + self.last_offset_delta as i64)
     }
 
-    /// Offset after its last record.
+    /// The offset after the batch's last record.
     pub fn end_offset(&self) -> Offset {
         Offset(self.last_offset().0 + 1)
     }
@@ -113,7 +112,7 @@ impl Tail {
         self.iter_from(offset).len()
     }
 
-    /// Offset after the last batch that `commit` or an older one holds.
+    /// The end offset of the last batch in the commits up to `commit`.
     pub(crate) fn end_of_commit(&self, commit: u64) -> Option<Offset> {
         let next = self.count_earlier(|batch| batch.commit <= commit);
         Some(self.batches.get(next.checked_sub(1)?)?.end_offset())

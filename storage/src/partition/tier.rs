@@ -25,14 +25,15 @@ pub(crate) struct Tier {
     pub manifest: Option<Rc<Manifest>>,
     /// Whether the manifest was needed since the last `take_manifest_demand`.
     pub is_manifest_needed: bool,
-    /// Local retention waits for the records below this offset to be uploaded.
+    /// The offset below which records must be uploaded without delay, for local retention or
+    /// `require_upload`.
     pub needed_end: Offset,
-    /// The end of the segment that local retention waits to evict.
+    /// The end offset of the segment that is due for eviction under local retention.
     pub due_end: Offset,
     /// Set during an eviction: the chunks below this offset have just been verified.
     pub verified_end: Offset,
-    /// The log was elected uncleanly, and may lack records that the bucket has. It serves nothing until that
-    /// is checked.
+    /// Whether this leader was elected uncleanly and may lack records that the bucket has. The log serves no
+    /// requests until it has been compared with the catalog.
     pub is_unverified: bool,
     pub cursors: Cursors,
     /// Whether the log is being filled from a restore point, during which it serves no requests.
@@ -49,7 +50,8 @@ impl LogFields {
         manifest.filter(|manifest| manifest.tiering_epoch == self.config.tiering_epoch)
     }
 
-    /// The log start offset for consumers. While it is unknown it is 0, so that none of them skips records.
+    /// The log start offset for consumers. For a tiered log, 0 until the manifest is loaded, so that no
+    /// consumer skips records.
     pub(crate) fn visible_start(&self) -> Offset {
         match self.config.tiering.is_some() && !self.config.planted.has(PlantedBug::EvictionMovesLogStart) {
             true => self.manifest().map_or(Offset::ZERO, |manifest| manifest.log_start.min(self.log_start)),
@@ -79,8 +81,8 @@ impl<D: Disk> LogInner<D> {
         let Some(tiering) = &config.tiering else { return decide(input, config) };
         let (is_leader, is_low) = (state.leadership_epoch.is_some(), self.is_low_on_space());
         let is_deleted = input.first_end <= state.log_start;
-        // The segment has values that compaction has erased from the bucket. That does not justify an early
-        // upload of the active segment.
+        // Evict a segment that still has records which compaction has removed from the bucket. The active
+        // segment is not uploaded early for this reason.
         let has_erased = config.cleanup_compact
             && input.first.base_offset < state.log_start
             && (!input.first_is_active
@@ -99,7 +101,7 @@ impl<D: Disk> LogInner<D> {
         {
             return decision;
         }
-        // Followers wait for the leader's local start.
+        // Unless space is low, followers evict only when the leader's local log start offset advances.
         *due_end = (is_leader || is_low).then_some(input.first_end);
         RetentionDecision::Keep
     }
@@ -108,7 +110,8 @@ impl<D: Disk> LogInner<D> {
     pub(super) fn mark_eviction_due(&self, end: Offset) {
         let mut state = self.state.borrow_mut();
         let tier = state.tier_mut();
-        // Otherwise each eviction would cause the next upload immediately, however small.
+        // Do not request an upload during an eviction, or each eviction would trigger the next upload
+        // immediately, however small.
         if tier.verified_end == Offset::ZERO {
             tier.needed_end = tier.needed_end.max(end);
         }
@@ -206,7 +209,7 @@ impl<D: Disk> PartitionLog<D> {
         end <= state.log_start || end <= state.log_end && (last_epoch.is_none() || last_epoch == epoch)
     }
 
-    /// Below this offset every transaction has its marker, whether or not that is replicated.
+    /// The offset below which every transaction has a marker, replicated or not.
     pub fn decided_end(&self) -> Offset {
         let state = self.inner.state.borrow();
         state
@@ -216,7 +219,7 @@ impl<D: Disk> PartitionLog<D> {
             .unwrap_or(state.log_end)
     }
 
-    /// Whether a batch was appended after a gap.
+    /// Whether the local log may have offset gaps above its start.
     pub fn has_gaps(&self) -> bool {
         let state = self.inner.state.borrow();
         state.gaps_below > state.log_start
@@ -231,12 +234,13 @@ impl<D: Disk> PartitionLog<D> {
         is_needed.then(|| Seed::at(start, state.leader_epochs.entries(), state.producers.clone(), max_bytes))
     }
 
-    /// Local retention waits for the records below this offset to be uploaded.
+    /// The offset below which records must be uploaded without delay, for local retention or
+    /// `require_upload`.
     pub fn needed_tiered_end(&self) -> Offset {
         self.inner.state.borrow().tier.as_ref().map_or(Offset::ZERO, |tier| tier.needed_end)
     }
 
-    /// The offsets that local retention waits to evict, once the manifest has them all.
+    /// The offsets that are due for eviction under local retention, once all of them are uploaded.
     pub fn due_eviction(&self) -> Option<Range<Offset>> {
         let state = self.inner.state.borrow();
         let (end, tiered_end) = (state.tier.as_ref()?.due_end, state.manifest()?.end);
@@ -248,8 +252,8 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow_mut().tier_mut().due_end = Offset::ZERO;
     }
 
-    /// The end of the local segments that `retention.ms` and `retention.bytes` would delete if the log had no
-    /// others.
+    /// The end offset of the local segments that `retention.ms` and `retention.bytes` would delete, ignoring
+    /// the log's remote data.
     pub async fn expired_end(&self, now_ms: i64) -> Result<Offset, ReadError> {
         let mut last_loaded = None;
         loop {
@@ -369,13 +373,13 @@ impl<D: Disk> ShardStore<D> {
         retained
     }
 
-    /// Records that a restore has left a gap for records whose pack is damaged. Consumers stop there until
-    /// `log repair`.
+    /// Marks `offsets` as missing, because a restore could not read their pack. Consumers stop there until
+    /// `brokerctl log repair` is run.
     pub async fn mark_missing(&self, log: &PartitionLog<D>, offsets: Range<Offset>) -> Result<(), ReadError> {
         self.checkpoint_log(&log.inner, |state| state.mark_missing(offsets)).await
     }
 
-    /// The logs that are tiered, or whose remote data awaits deletion.
+    /// The logs that are or have been tiered. The remote data of the latter may still await deletion.
     pub fn tiered_logs(&self) -> Vec<PartitionLog<D>> {
         let logs = self.shared.logs.borrow();
         logs.iter()
@@ -385,7 +389,8 @@ impl<D: Disk> ShardStore<D> {
             .collect()
     }
 
-    /// Waits until one of the [tiered logs](Self::tiered_logs) is added, or changes its config or leader.
+    /// Waits until one of the [tiered logs](Self::tiered_logs) is added, changes its config or leader, or
+    /// needs an upload or an eviction.
     pub async fn tiered_logs_changed(&self) {
         self.shared.tiering_changed.wait().await;
     }

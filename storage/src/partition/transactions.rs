@@ -86,7 +86,7 @@ impl UndoEntry {
 pub(crate) struct Transactions {
     /// The transactions without a marker below the high watermark, by first offset.
     unstable: BTreeMap<Offset, UnstableTransaction>,
-    /// In order of offset; none is below the high watermark.
+    /// The undo entries in offset order, all at or above the high watermark.
     undo: VecDeque<UndoEntry>,
     /// The aborted transactions whose markers are in the active segment or not yet flushed, in marker order.
     aborted: Vec<AbortedTxnEntry>,
@@ -97,7 +97,7 @@ enum UnstableTransaction {
     Open {
         producer_id: ProducerId,
         /// The wall-clock time of the first append. After a restart, the timestamp of the transaction's last
-        /// batch before it.
+        /// recovered batch.
         since_ms: i64,
     },
     Ended,

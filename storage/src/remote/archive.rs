@@ -1,4 +1,5 @@
-//! A backup in the bucket: the restore points of a cluster and of its predecessors.
+//! A backup in the bucket: the restore points of a cluster, and of the clusters whose backup it has taken
+//! over.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,8 @@ use super::{
 };
 use crate::TopicIdPartition;
 
-/// Nearly all of a point is the metadata snapshot, with about 100 bytes for each partition.
+/// The maximum size of an encoded restore point. Nearly all of it is the metadata snapshot, with about 100
+/// bytes per partition.
 const POINT_BYTES_MAX: usize = 128 << 20;
 
 const CONCURRENT_REQUESTS: usize = 8;
@@ -33,8 +35,8 @@ pub struct PackSizes(BTreeMap<String, u64>);
 pub struct SavedLogs {
     /// The logs according to the intact pack indexes.
     pub logs: BTreeMap<TopicIdPartition, SavedLog>,
-    /// One error per pack without a readable index. The logs of those packs' shards may be absent, or end too
-    /// early.
+    /// One error per pack without a readable index. The logs saved in such a pack may be absent from `logs`,
+    /// or end too early.
     pub lost_packs: Vec<RemoteError>,
     /// The pack sizes to pass to [`Archive::read`].
     pub sizes: PackSizes,

@@ -2,7 +2,7 @@
 //! is reused only to upload the records of a damaged chunk again:
 //!
 //! ```text
-//! chunks/<family>/<partition>/<generation>/<writer>-<nonce>
+//! chunks/<clone family>/<partition>/<generation>/<writer>-<nonce>
 //! owners/<backup>-<owner>
 //! clusters/<backup>/<owner>-<time>
 //! leases/<backup>/<owner>-<epoch>
@@ -45,7 +45,8 @@ pub enum RemoteError {
          if that was a mistake, run 'brokerctl cluster reclaim'"
     )]
     Superseded(String),
-    /// The named object was written by a later state of the cluster than the one on its disks.
+    /// The named object is newer than the cluster's state on disk, as when the cluster was started from a
+    /// copy of its disks.
     #[error(
         "the bucket is newer than this cluster's disks (see {0}), so uploads and deletions have stopped; if this is a copy \
          of a running cluster, stop it, otherwise run 'brokerctl cluster reclaim'"
@@ -100,7 +101,8 @@ pub trait Bucket {
     fn put(&self, name: &str, bytes: Bytes) -> Pending<()>;
     /// Starts to write an object in parts.
     fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>>;
-    /// Reads consecutive pieces with one request. Each has an allocation of its own.
+    /// Reads consecutive byte ranges of the given `lengths` with one request. Each range gets its own
+    /// allocation.
     fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>>;
     /// The last components of the names under `directory`, each with the size of its object.
     fn list_sizes(&self, directory: &str) -> Pending<Vec<(String, u64)>>;
@@ -116,7 +118,7 @@ pub trait Bucket {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// The names of the directories in `directory`. They may be empty.
+    /// The names of the subdirectories of `directory`, which may contain no objects.
     fn list_directories(&self, directory: &str) -> Pending<Vec<String>>;
 
     /// Deletes the objects, complete or not. Missing objects are ignored.
@@ -150,7 +152,7 @@ pub struct ObjectId {
 }
 wire_struct!(ObjectId: generation, writer, nonce);
 
-/// The half of its id that a topic shares with its clones.
+/// The id of a clone family (a topic and its clones): the high 64 bits of the topic id, which they all share.
 pub fn family_of(topic_id: uuid::Uuid) -> u64 {
     topic_id.as_u64_pair().0
 }

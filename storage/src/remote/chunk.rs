@@ -12,7 +12,7 @@ use super::{Extent, ObjectId};
 use crate::aborted::AbortedTxnEntry;
 use crate::{LeaderEpoch, Offset, wire_struct};
 
-/// Limits the size of a footer.
+/// The number of abort markers at which a chunk is full. Limits the size of its footer.
 const ABORTS_MAX: usize = 16_384;
 
 /// A run of whole batches with one checksum.
@@ -21,7 +21,7 @@ pub(crate) struct Block {
     pub position: u64,
     pub bytes: u32,
     pub crc: u32,
-    /// The offset after its last record.
+    /// The offset after the block's last record.
     pub end: Offset,
     pub max_timestamp: i64,
 }

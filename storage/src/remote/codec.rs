@@ -1,7 +1,7 @@
 //! The encoding of tiered storage's objects, catalog records and messages.
 //!
 //! ```text
-//! document = magic 4 bytes, version u16 (1), value, CRC-32C of all that u32
+//! document = magic 4 bytes, version u16 (1), value, CRC-32C of the preceding bytes u32
 //! ```
 //! Integers are big-endian, a bool is one byte, a list is a u32 count and its elements, and an option is a
 //! bool and its value. A struct is its fields in the order of its [`wire_struct!`](crate::wire_struct), and

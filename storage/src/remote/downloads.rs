@@ -314,8 +314,8 @@ impl Reader {
         cached().unwrap_or(Poll::Pending).map_ok(drop)
     }
 
-    /// Requests the first `window` bytes of `offsets`. A quarter of the memory is left to readers that are
-    /// waiting.
+    /// Requests the first `window` bytes of `offsets`. Read-ahead leaves a quarter of the block cache for
+    /// blocked readers.
     pub(crate) fn read_ahead(&self, mut offsets: Range<Offset>, window: usize) {
         let limit = self.downloads.blocks.borrow().limit / 4 * 3;
         let mut remaining = window.min(limit);
@@ -327,7 +327,8 @@ impl Reader {
             let Poll::Ready(Ok(chunk)) = self.chunk(offsets.start) else { return };
             let start = std::mem::replace(&mut offsets.start, chunk.end);
             if !offsets.is_empty() {
-                // Otherwise the window would drain for one round trip at the end of each chunk.
+                // Prefetch the next footer, or the window would drain for one round trip at the end of each
+                // chunk.
                 let _ = self.footer(offsets.start);
             }
             let Poll::Ready(Ok(footer)) = self.footer(start) else {

@@ -30,7 +30,7 @@ pub struct RemoteDamage {
 pub struct Inventory {
     /// The manifest's chunks and its unreadable pages, in offset order.
     pub chunks: Vec<Extent>,
-    /// The entries of `chunks` that are missing, have the wrong size, or are unreadable pages.
+    /// The entries of `chunks` that are missing, too short, or unreadable pages.
     pub damage: Vec<RemoteDamage>,
     /// The objects in the manifest's generations that it does not list, with their sizes.
     pub unlisted: BTreeMap<ObjectId, u64>,
@@ -161,7 +161,7 @@ impl Objects<'_> {
         Ok(damage)
     }
 
-    /// `None` for a block that fails its checksum.
+    /// Reads consecutive blocks with one request. A block that fails its checksum yields `None`.
     async fn read_blocks(&self, chunk: &Extent, blocks: &[Block]) -> Result<Vec<Option<Bytes>>, RemoteError> {
         let lengths = blocks.iter().map(|block| block.bytes as usize).collect();
         let read = self.bucket.read(&chunk.object.name(self.id), blocks[0].position, lengths).await?;

@@ -57,7 +57,7 @@ impl Extent {
         u64::from(self.index_bytes) + if self.is_page { 0 } else { self.bytes }
     }
 
-    /// The age of its newest record.
+    /// The age of the extent's newest record, or of its upload if no record has a timestamp.
     pub fn age_ms(&self, now_ms: i64) -> i64 {
         now_ms.saturating_sub(if self.max_timestamp >= 0 { self.max_timestamp } else { self.created_ms })
     }
@@ -102,8 +102,8 @@ pub struct Manifest {
     pub tiering_epoch: u64,
     /// The epoch of the leader that last opened the manifest; `UNKNOWN` if none has.
     pub leader_epoch: LeaderEpoch,
-    /// Incremented whenever the manifest is opened. Only the current writer can change the manifest, and it
-    /// can add only its own objects.
+    /// The current writer's fencing token, incremented whenever a leader opens the manifest. Only the current
+    /// writer can change the manifest, and it can add only its own objects.
     pub writer: u64,
     /// Incremented on every change.
     pub revision: u64,
@@ -111,11 +111,13 @@ pub struct Manifest {
     pub log_start: Offset,
     /// The tiered end: every record below it is in the bucket, or deleted.
     pub end: Offset,
-    /// The leader epoch of the record before `end`, unless that was deleted instead of uploaded.
+    /// The leader epoch of the record before `end`. `None` if that record was deleted without being uploaded,
+    /// or its chunk is lost.
     pub last_epoch: Option<LeaderEpoch>,
     /// The offset below which the log is compacted.
     pub clean_end: Offset,
-    /// Pages, then chunks. From `log_start` on, only compaction and `log repair` leave gaps between them.
+    /// The extents in offset order: pages first, then chunks. From `log_start` on, only compaction and
+    /// `brokerctl log repair` leave gaps between them.
     pub extents: Vec<Extent>,
 }
 wire_struct!(Manifest: generation, ancestors, tiering_epoch, leader_epoch, writer, revision, log_start, end, last_epoch, clean_end, extents);
@@ -169,7 +171,7 @@ impl Manifest {
             || self.end == other.end && (self.log_start > other.log_start || self.clean_end > other.clean_end)
     }
 
-    /// A new manifest with the same records.
+    /// Returns a manifest of a new `generation` that inherits this manifest's objects.
     pub fn descendant(&self, generation: u64) -> Self {
         Manifest {
             generation,

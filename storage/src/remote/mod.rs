@@ -7,13 +7,13 @@
 //! | `manifest` | which objects hold which offsets of a partition |
 //! | `chunk` | an object with batches, and its footer |
 //! | `downloads`, `cache` | non-blocking reads, read-ahead, and the download cache |
-//! | `point`, `pack`, `archive` | restore points, the packs with their untiered records, and access to both |
-//! | `owners` | which cluster may delete |
+//! | `point`, `pack`, `backup_store` | restore points, the packs with their untiered records, and access to both |
+//! | `owners` | which cluster may delete a backup's objects |
 //! | `inventory`, `markers` | which objects of a partition are damaged or unlisted |
 //! | `rebuild`, `transactions` | a manifest's entries from chunk footers, and from packs |
 //!
-//! A log stores nothing about its remote part. Its own start is the *local start*, and the catalog
-//! (`coord::remote`) has the rest.
+//! A log persists nothing about its remote part. It stores only its local log start offset, the *local
+//! start*; the catalog (`coord::remote`) stores the manifest.
 
 mod archive;
 mod bucket;

@@ -1,12 +1,13 @@
 //! Ownership of a backup, which determines the cluster that may delete its objects.
 //!
-//! Only the *owner* with the highest claim may delete. An owner lists the points, then the owners, then
-//! deletes. A restore adds an owner, then checks that its point is still kept. So at least one of the two
-//! detects the other.
+//! Each cluster that takes over a backup writes a *claim* with a higher *owner* id, and only the highest
+//! owner may delete. Before deleting, an owner lists the restore points and then the claims. A restore writes
+//! its claim and then checks that its restore point has not expired. If a deletion and a restore race, at
+//! least one therefore detects the other.
 //!
-//! A copy of a cluster's disks has the same owner. The owner therefore keeps raising a *lease epoch*, first
-//! in its metadata and then in the bucket. A copy finds a higher epoch than its own, and never raises it
-//! again.
+//! A cluster started from a copy of the disks has the same owner id. The owner therefore increments a *lease
+//! epoch* periodically, first in its metadata and then in the bucket. A stale copy finds a higher epoch in
+//! the bucket than in its metadata, and stops renewing the lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,7 @@ fn parse_pair(file: &str) -> Option<(u64, u64)> {
     u64::from_str_radix(first, 16).ok().zip(u64::from_str_radix(second, 16).ok())
 }
 
-/// The highest owner of each backup in the bucket.
+/// Maps the id of each backup in the bucket to its highest owner id.
 pub async fn backups(bucket: &dyn Bucket) -> Result<BTreeMap<u64, u64>, RemoteError> {
     let claims: BTreeSet<_> = bucket.list(OWNERS).await?.iter().filter_map(|file| parse_pair(file)).collect();
     Ok(claims.into_iter().collect())
@@ -61,7 +62,8 @@ impl Archive<'_> {
         format!("{}/{owner:016x}-{epoch:016x}", self.directory("leases"))
     }
 
-    /// The lowest owner that follows both the highest claim and `at_least`. A cluster adds 32 random bits.
+    /// The base of the next owner id, which is above both the highest claim and `at_least`. The caller fills
+    /// its low 32 bits with random bits.
     pub async fn next_owner(&self, at_least: u64) -> Result<u64, RemoteError> {
         let highest =
             backups(self.bucket).await?.get(&self.id).map_or(at_least, |known| at_least.max(*known));

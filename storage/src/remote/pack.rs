@@ -3,8 +3,8 @@
 //!
 //! Since release 0.4.0 a copy of the index follows, which is read if the first is corrupt.
 //!
-//! A log's *base* entry has all its records that are in no chunk, and later entries continue it. An unchanged
-//! log has no entry.
+//! A log's *base* entry holds all its records that are not yet in chunks, and later entries are incremental.
+//! An unchanged log has no entry.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,7 +29,7 @@ pub struct PackId {
 wire_struct!(PackId: owner, sequence, nonce, index_position, index_bytes);
 
 impl PackId {
-    /// The size of its object, without the copy of the index.
+    /// The size of the pack's object, without the second copy of the index.
     pub fn bytes(&self) -> u64 {
         self.index_position + u64::from(self.index_bytes)
     }
@@ -51,7 +51,7 @@ pub struct Piece {
     pub crc: u32,
     /// See [`Bucket::encrypt`](super::Bucket::encrypt).
     pub is_encrypted: bool,
-    /// The offset after its last record.
+    /// The offset after the piece's last record.
     pub end: Offset,
 }
 wire_struct!(Piece: position, bytes, crc, is_encrypted, end);
@@ -78,7 +78,7 @@ pub struct PackEntry {
     pub manifest: Option<Manifest>,
     /// The first offset.
     pub start: Offset,
-    /// The exclusive end offset at which the restore point cut the log.
+    /// The log's exclusive end offset in the restore point.
     pub end: Offset,
     /// The records in `start..end`.
     pub pieces: Vec<Piece>,
@@ -106,7 +106,7 @@ pub struct SavedLog {
     pub manifest: Option<Manifest>,
     /// The first offset that comes from packs.
     pub start: Offset,
-    /// The exclusive end offset at which the restore point cut the log.
+    /// The log's exclusive end offset in the restore point.
     pub end: Offset,
     /// The records in `start..end`. The first piece may begin earlier.
     pub pieces: Vec<(PackId, Piece)>,

@@ -19,13 +19,15 @@ pub struct PointId {
     pub owner: u64,
     /// Increases with the point's offset in the owner's metadata log.
     pub sequence: u64,
-    /// One more than the owner's highest number when its round began.
+    /// The round number: one more than the highest `number` among the owner's restore points when this
+    /// point's round began.
     pub number: u64,
-    /// The sequence of the owner's oldest point that is kept, which is complete; 0 until there is one.
+    /// The `sequence` of the owner's oldest unexpired restore point, which is always a complete one. 0 until
+    /// such a point exists.
     pub oldest_kept: u64,
-    /// The time at which the logs were cut.
+    /// The time at which the logs' end offsets were captured.
     pub time_ms: i64,
-    /// Whether all logs were cut and saved.
+    /// Whether all logs were captured and saved.
     pub is_complete: bool,
 }
 wire_struct!(PointId: owner, sequence, number, oldest_kept, time_ms, is_complete);
@@ -79,7 +81,7 @@ pub struct Discarded {
 
 wire_struct!(Discarded: id, generation);
 
-/// The state of a cluster at one moment.
+/// A consistent snapshot of a cluster's metadata and logs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Point {
     pub id: PointId,
@@ -140,20 +142,20 @@ impl Points {
         Points { expired: own(&self.expired), kept: own(&self.kept) }
     }
 
-    /// Whether another owner has kept points. These preserve the objects that it needs to reverse the
-    /// takeover.
+    /// Whether an owner other than `owner` has unexpired restore points. They preserve the objects that the
+    /// other owner needs to reverse the takeover.
     pub fn has_predecessor(&self, owner: u64) -> bool {
         self.kept.iter().any(|id| id.owner != owner)
     }
 
-    /// An earlier owner that continued to write points after `owner` took over at `since_ms`, as after a
-    /// drill on a copy of the bucket.
+    /// An earlier owner that continued to write restore points after `owner` took over at `since_ms`, as
+    /// after a disaster recovery drill on a copy of the bucket.
     pub fn rival_of(&self, owner: u64, since_ms: i64) -> Option<u64> {
         let since_ms = self.for_owner(owner).kept.iter().map(|id| id.time_ms).fold(since_ms, i64::min);
         self.kept.iter().rfind(|id| id.owner < owner && id.time_ms > since_ms).map(|id| id.owner)
     }
 
-    /// The number for a round that begins now. No round in progress has a higher one.
+    /// The `number` for a restore point round that begins now. No round in progress has a higher number.
     pub fn next_number(&self, owner: u64) -> u64 {
         self.kept
             .iter()
@@ -164,7 +166,8 @@ impl Points {
             .saturating_add(1)
     }
 
-    /// The owner's point before which all points have expired, including those that have yet to appear.
+    /// The owner's expiry horizon: every earlier restore point has expired, even if its upload has not
+    /// completed yet.
     pub fn horizon(&self, owner: u64) -> Option<PointId> {
         let first = *self.kept.iter().find(|id| id.owner == owner)?;
         self.kept.iter().any(|id| (id.owner, id.oldest_kept) == (owner, first.sequence)).then_some(first)
@@ -178,7 +181,8 @@ impl Points {
             .unwrap_or(0)
     }
 
-    /// The newest point that is not later than `time_ms`, of the last owner that has one.
+    /// The newest unexpired restore point at or before `time_ms`, from the latest owner that has such a
+    /// point.
     pub fn at(&self, time_ms: i64, allows_partial: bool) -> Option<PointId> {
         self.kept.iter().rfind(|id| id.time_ms <= time_ms && (id.is_complete || allows_partial)).copied()
     }

@@ -20,16 +20,17 @@ const CONCURRENT_REQUESTS: usize = 4;
 /// A chunk as described by its own footer and batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundChunk {
-    /// Starts at the base offset of the first batch, unless the chunk is clipped.
+    /// The chunk's manifest entry. It starts at the base offset of the first batch, unless `needs_truncation`
+    /// is set.
     pub extent: Extent,
-    /// The leader epoch of its last batch.
+    /// The leader epoch of the chunk's last batch.
     pub last_epoch: LeaderEpoch,
-    /// Whether [`cover`] has moved its start past some batches. A manifest must list a copy without those.
+    /// Whether [`cover`] has moved the extent's start past the chunk's first batches. The manifest must then
+    /// list a copy of the chunk without those batches.
     pub is_clipped: bool,
 }
 
 impl FoundChunk {
-    /// Creates an unclipped chunk.
     pub fn new(extent: Extent, last_epoch: LeaderEpoch) -> Self {
         FoundChunk { extent, last_epoch, is_clipped: false }
     }
@@ -69,7 +70,8 @@ impl Objects<'_> {
         Ok(found)
     }
 
-    /// `None` for a page.
+    /// Reconstructs a chunk's manifest entry from its footer and its first and last blocks. Returns `None`
+    /// for a page.
     async fn identify_one(
         &self,
         object: ObjectId,

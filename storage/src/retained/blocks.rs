@@ -2,8 +2,8 @@
 //! itself.
 //!
 //! A partition's batches are scattered over a file, and reading them one by one exhausts a volume's IOPS long
-//! before its bandwidth. If many partitions are being read near one file, as in a catch-up read of a topic,
-//! it is read in whole blocks instead, once for all of them.
+//! before its bandwidth. If many partitions are being read from the same or neighboring files, as in a
+//! catch-up read of a topic, each file is instead read once in whole blocks, which the readers share.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,7 +16,7 @@ use crate::clock::MonotonicMs;
 use crate::types::TopicIdPartition;
 
 pub(super) const BLOCK_BYTES: u64 = 256 << 10;
-/// Blocks are read if one in this many of a file's partitions has a reader nearby.
+/// The maximum ratio of a file's partitions to nearby readers at which the file is read in whole blocks.
 const PARTITIONS_PER_READER_MAX: usize = 4;
 /// Readers and blocks expire after this time without a read.
 const IDLE_MS: i64 = 5_000;
@@ -29,7 +29,8 @@ pub(super) type BlockRead = Shared<LocalBoxFuture<'static, Bytes>>;
 pub(super) struct BlockCache {
     capacity_bytes: u64,
     blocks: BTreeMap<BlockKey, BlockRead>,
-    /// Oldest first. Readers move forward, so that is also the order in which blocks become useless.
+    /// The eviction order, oldest first. Readers move forward, so the oldest blocks are the first to become
+    /// useless.
     order: VecDeque<BlockKey>,
     used_ms: MonotonicMs,
     /// The file that each partition was last read from, and when.

@@ -57,7 +57,7 @@ pub(crate) struct Retained<D: Disk> {
     damaged: RefCell<Vec<FileNumber>>,
     /// Whether [`UNVERIFIED_FILE`] exists.
     is_unverified: Cell<bool>,
-    /// The spans that were copied with damage before their logs were open.
+    /// The spans whose copy hit damaged data before their logs were open.
     pub failed_copies: RefCell<Vec<(TopicIdPartition, SegmentPosition)>>,
     /// Least recently used first.
     open_files: RefCell<Vec<OpenFile<D>>>,
@@ -150,7 +150,7 @@ impl<D: Disk> Retained<D> {
         Ok(files.filter(|file| !has_data(*file) || self.damaged.borrow().contains(file)).collect())
     }
 
-    /// The start of each segment's first span that may be lost.
+    /// For each segment that may have lost a span, the start of the first such span.
     pub(crate) async fn suspects(&self) -> DiskResult<Vec<(TopicIdPartition, SegmentPosition)>> {
         let mut suspects = self.failed_copies.borrow().clone();
         for file in self.orphaned_indexes().await? {
@@ -162,7 +162,8 @@ impl<D: Disk> Retained<D> {
         Ok(suspects)
     }
 
-    /// Call this once a checkpoint records the damage found among the [suspects](Self::suspects).
+    /// Removes the orphaned indexes. Call this once a checkpoint records the damage found in the [suspect
+    /// spans](Self::suspect_spans).
     pub(crate) async fn remove_orphaned_indexes(&self) -> DiskResult<()> {
         for file in self.orphaned_indexes().await? {
             self.remove_index(file).await?;
@@ -332,11 +333,12 @@ impl<D: Disk> Retained<D> {
         }
         Ok(PreparedFile {
             file,
-            spans: format::parse_index(&self.name(), file, &index).expect("it was just encoded"),
+            spans: format::parse_index(&self.name(), file, &index).expect("the index was just encoded"),
         })
     }
 
-    /// Makes the file durable, and adds its spans. An error is fatal: the next start may find them.
+    /// Makes the file durable, and adds its spans. An error is fatal, because the next startup may still load
+    /// the spans.
     pub(crate) async fn commit(&self, PreparedFile { file, spans }: PreparedFile) -> DiskResult<()> {
         self.disk.sync_dir(&self.directory).await?;
         self.table.borrow_mut().add(file, spans, self.now_ms.get());
@@ -475,7 +477,7 @@ impl<D: Disk> Retained<D> {
         self.disk.sync_dir(directory).await
     }
 
-    /// Lists a partition's spans in its directory, so that tools find them in the
+    /// Writes the list of a partition's spans to its directory, so that tools can find them in the
     /// [preserved](Self::link_into) files.
     pub(crate) async fn list_kept_spans(
         &self,

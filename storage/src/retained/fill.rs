@@ -2,8 +2,8 @@
 
 use crate::disk::{BLOCK, Disk, DiskFile, DiskResult, block_align};
 
-/// Writes `bytes` at `position`, and leaves the rest of the first and the last block as it is. The file grows
-/// no further than their end. Nothing else may write to the file meanwhile.
+/// Writes `bytes` at `position`, preserving the rest of the first and last blocks. The file does not grow
+/// beyond the end of `bytes`. The caller must prevent concurrent writes to the file.
 pub(crate) async fn fill<D: Disk>(disk: &D, file: &D::File, position: u64, bytes: &[u8]) -> DiskResult<()> {
     let lead = (position % BLOCK as u64) as usize;
     let (start, end) = (position - lead as u64, lead + bytes.len());

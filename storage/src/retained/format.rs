@@ -35,11 +35,11 @@
 //!   8   8  last file
 //!  16  16  topic id, or zero for all partitions
 //!  32   4  partition
-//!  36  12  from this segment (8) and position (4)
-//!  48  12  to this one, exclusively
+//!  36  12  start: segment (8) and position (4)
+//!  48  12  exclusive end: segment (8) and position (4)
 //! ```
 //!
-//! A partition that is set aside with holes has a text file `kept-spans`, which lists its spans in `strays/`:
+//! A partition that is moved to `strays/` with holes has a text file `kept-spans`, which lists its spans:
 //!
 //! ```text
 //! retained.<generation>.<shard> <file> <segment> <position> <length>
@@ -56,7 +56,7 @@ use super::table::{FileNumber, SegmentPosition, Span};
 use crate::types::{Offset, PartitionId, TopicIdPartition};
 
 pub(super) const DIRECTORY: &str = "retained";
-/// Two copies, because the loss of a tombstone would bring back a span over other records.
+/// The two copies of the tombstone log. A lost tombstone would revive a span that overlays other records.
 pub(super) const TOMBSTONE_FILES: [&str; 2] = ["tombstones", "tombstones.copy"];
 pub(super) const LOST_SUFFIX: &str = ".lost";
 pub(super) const UNVERIFIED_FILE: &str = "unverified";
@@ -203,8 +203,8 @@ pub(crate) struct NewSpan {
     pub extents: Vec<Extent>,
 }
 
-/// Identifies a shard and its generation. Only that shard accepts its indexes, because no other has their
-/// tombstones.
+/// Identifies a shard and its generation. A shard accepts only its own indexes, because it lacks the
+/// tombstones of other shards.
 pub(super) fn owner_name(shard_dir: &Path) -> String {
     let from_end = |index| shard_dir.iter().nth_back(index).unwrap_or_default().display();
     format!("{DIRECTORY}.{}.{}", from_end(1), from_end(0))

@@ -5,13 +5,13 @@
 //! one *extent*. Sizes, positions and indexes of segments are the same as without holes, and `SegmentReader`
 //! returns the same bytes. *Draining* copies spans into their holes.
 //!
-//! - A span exists from the moment that its file's name is durable. It is a synced write to the segment for
-//!   all other purposes, including recovery.
-//! - A span ends when it has been copied and synced, or when its segment no longer has these bytes. A
-//!   *tombstone* records that, and is durable before anything else is written to the same place: see
+//! - A span exists once its file's name is durable. For all other purposes, including recovery, it counts as
+//!   a synced write to the segment.
+//! - A span ends when it has been copied and synced, or when its bytes are removed from the segment. A
+//!   *tombstone* records the end, and is durable before that segment range is written again: see
 //!   `Retained::sync_tombstones`.
-//! - A file is deleted when all of its spans have ended. If one could not be copied, or they are unknown, the
-//!   file stays in `strays/`.
+//! - A file is deleted when all of its spans have ended. If a span could not be copied, or the file's spans
+//!   are unknown, the file is kept in `strays/`.
 //! - The partial block at the end of a closed segment is never a hole, so draining does not change the length
 //!   of its file.
 //!

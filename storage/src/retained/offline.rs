@@ -120,7 +120,7 @@ impl Read for SegmentFile {
                 if self.loaded.as_ref().is_none_or(|(loaded, _)| *loaded != index) {
                     self.loaded = Some((index, self.read_span(index)));
                 }
-                let (_, bytes) = self.loaded.as_ref().expect("it was just loaded");
+                let (_, bytes) = self.loaded.as_ref().expect("the span was just loaded");
                 (&bytes[(self.position - start) as usize..]).read(target)?
             }
             Some(start) => {

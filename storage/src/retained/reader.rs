@@ -1,7 +1,7 @@
 //! Reads a segment through its spans.
 //!
-//! Bytes that a retained file has lost are read from the segment, which may have them from an interrupted
-//! drain. Otherwise the batch's checksum fails, and the segment is repaired like any other.
+//! If a retained file is damaged, the bytes are read from the segment, which may have them from an
+//! interrupted drain. If it does not, the batch's checksum fails and the segment is repaired as usual.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -180,8 +180,8 @@ impl<D: Disk> Retained<D> {
         Ok(self.table().files().contains_key(&span.file).then_some(is_intact))
     }
 
-    /// Overwrites those bytes of `target` that can be read from the retained file. Returns whether that is
-    /// all of them.
+    /// Overwrites the bytes of `target` that can be read from the retained file. Returns whether all could be
+    /// read.
     async fn overlay(
         &self,
         span: &Span,
@@ -233,7 +233,7 @@ impl<D: Disk> Retained<D> {
         Ok(is_intact)
     }
 
-    /// `range` is within one block.
+    /// Reads `range`, which must lie within one block, from the block cache if possible.
     async fn read_range(
         &self,
         file: (FileNumber, FileKind),

@@ -12,8 +12,8 @@ use crate::types::{Offset, TopicIdPartition};
 const ERASE_DELAY_MS: i64 = 15 * 60_000;
 /// The drain delay once most of a file is dead. Retention often deletes the rest in the meantime.
 const RECLAIM_DELAY_MS: i64 = 60_000;
-/// The age at which any file is drained, because it also holds batches that were copied, such as those of
-/// compacted topics.
+/// The age at which a file is drained in any case, because it also holds stale copies of flushed batches, for
+/// example of compacted topics.
 const AGE_MAX_MS: i64 = 24 * 3_600_000;
 
 /// The sequence number of a retained file within its shard.
@@ -160,7 +160,7 @@ impl SpanTable {
     }
 
     pub(super) fn remove_file(&mut self, file: FileNumber) {
-        assert!(self.files.remove(&file).is_some_and(|it| it.spans == 0), "file {file} is needed");
+        assert!(self.files.remove(&file).is_some_and(|it| it.spans == 0), "file {file} is unknown or still has spans");
     }
 
     /// The spans of a log that overlap `positions`, in order.

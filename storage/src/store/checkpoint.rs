@@ -116,11 +116,12 @@ pub(crate) struct Checkpoints {
     pub is_clean: bool,
     /// Whether the file had records. A store writes some before it accepts any data.
     pub were_found: bool,
-    /// See [`RecordBuilder::put_guard`].
+    /// Whether the downgrade guard is present; see [`RecordBuilder::put_guard`].
     pub has_guard: bool,
-    /// Whether the journal shows that records are missing. Any log may then have had data.
+    /// Whether the journal shows that checkpoint records are missing. A log without a checkpoint may then
+    /// have had data.
     pub are_lost: bool,
-    /// See [`covers_record`].
+    /// The last journal commit that the checkpoints cover; see [`covers_record`].
     pub covered: Option<u64>,
 }
 
@@ -248,8 +249,8 @@ pub(crate) fn in_use_record() -> Vec<u8> {
     vec![KIND_IN_USE]
 }
 
-/// The record that lets the journal be released up to `commit`. A journal that was released further shows
-/// that later records are lost.
+/// The record stating that the checkpoints cover the journal up to `commit`. If recovery finds the journal
+/// released beyond that commit, later checkpoint records were lost.
 pub(crate) fn covers_record(commit: u64) -> Vec<u8> {
     [&[KIND_COVERS][..], &commit.to_le_bytes()].concat()
 }
@@ -454,8 +455,8 @@ mod tests {
         assert!(!checkpoints.is_clean);
     }
 
-    /// A log with an open transaction, one that was aborted just now, and a producer of which only the marker
-    /// is known.
+    /// A checkpoint with one open transaction, and one recently aborted transaction whose producer has a
+    /// marker but no retained batches.
     fn with_transactions(end: i64) -> PartitionCheckpoint {
         let plain = checkpoint(end);
         let open = ProducerEntry {
@@ -504,7 +505,7 @@ mod tests {
             &[1, 0, 2],
             &batch.repeat(2),
         ];
-        assert_eq!(b.finish(), expected.concat(), "older versions read it");
+        assert_eq!(b.finish(), expected.concat(), "the encoding is readable by older versions");
         let mut b = RecordBuilder::new();
         b.put(&id(1), &with_transactions(10));
         b.put(&id(2), &checkpoint(5));

@@ -22,7 +22,7 @@ use std::{
 
 const LOGGER: &str = "storage::store::checkpoint_log";
 
-/// Smaller logs are not worth rewriting.
+/// The size below which the log is not worth rewriting.
 const REWRITE_BYTES_MIN: u64 = 1 << 20;
 /// A rewrite groups partitions into records of about this size.
 const REWRITE_RECORD_BYTES: usize = 256 << 10;
@@ -41,7 +41,7 @@ pub(crate) struct CheckpointLog<D: Disk> {
 
 impl<D: Disk> CheckpointLog<D> {
     /// Opens the checkpoints in `dir`, which must exist, and reads them. From format version 2 on, a corrupt
-    /// file is set aside and counts as missing.
+    /// file is quarantined and treated as missing.
     pub(crate) async fn open(
         disk: &D,
         dir: &Path,
@@ -157,7 +157,7 @@ fn decode(path: &Path, records: &[Bytes]) -> Result<Checkpoints, StorageError> {
 /// Returns the checkpoint records of all partitions, followed by `last`.
 fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, covered: u64, last: Vec<u8>) -> Vec<Vec<u8>> {
     let covers = |commit| (shared.format_version.get() >= FormatVersion::V2).then(|| covers_record(commit));
-    // If the file loses the later records, this one lets recovery detect it.
+    // A leading coverage record lets recovery detect the loss of the later records.
     let mut records = Vec::from_iter(covers(0));
     let mut record = RecordBuilder::new();
     if has_guard {
@@ -182,7 +182,7 @@ fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, covered: u64, last: Ve
     if !record.is_empty() {
         records.push(record.finish());
     }
-    // In format version 1 the journal is released without a record of it.
+    // Format version 1 releases the journal without a coverage record, so `covered` may lag after an upgrade.
     records.extend(covers(covered.max(shared.released.get())));
     records.push(last);
     records

@@ -17,11 +17,13 @@ pub enum TopicStatus {
     /// The partition exists. If it is not assigned to this broker, it has been reassigned, and its local data
     /// may be deleted.
     Live,
-    /// The partition is tiered, and assigned to other brokers only. Its data waits in `reassigned/`.
+    /// The partition is tiered, and assigned to other brokers only. Its data is kept in `reassigned/` until
+    /// its chunks are verified.
     Tiered,
     /// The deletion of the topic is recorded, so the data may be deleted.
     Deleted,
-    /// The metadata does not account for it. Its data is moved to `strays/`, and never deleted.
+    /// The partition is unknown to the metadata. Its data is moved to `strays/`, where only an operator
+    /// deletes it.
     Unknown,
 }
 
@@ -77,7 +79,8 @@ pub struct StoreConfig {
     /// The I/O limits shared with the other shards on the disk. With `None`, the shard has its own.
     pub device: Option<Arc<Device>>,
     pub journal: JournalConfig,
-    /// The durability of acknowledged appends, unless a topic config overrides it.
+    /// The minimum durability of acknowledged appends. A topic's `flush.messages` and `flush.ms` can force a
+    /// sync.
     pub durability: Durability,
     /// The size limit of the tail cache.
     pub cache_bytes: usize,
@@ -88,13 +91,13 @@ pub struct StoreConfig {
     pub large_batch_bytes: usize,
     /// A log is busy while, on average, this much of its data is waiting for the disk.
     pub busy_log_bytes: u64,
-    /// How smaller batches are written only once.
+    /// How batches below `large_batch_bytes` avoid being written twice.
     pub journal_bypass: JournalBypass,
     /// The disk always counts as saturated, and any file is worth retaining. For tests.
     pub retains_eagerly: bool,
     /// A log keeps one deleted segment file for recycling per segment that it filled within this time.
     pub recycle_ms: i64,
-    /// Smaller files are not recycled.
+    /// The minimum size of a segment file that is recycled.
     pub recycle_min_bytes: u64,
     /// A flush round with at least this many logs syncs the whole file system, where supported, instead of
     /// each segment.
@@ -111,7 +114,7 @@ pub struct StoreConfig {
     /// Data that has been in the journal this long is flushed even if the space is not needed.
     pub idle_flush_ms: i64,
     /// The directory in which recovery saves the journaled batches of partitions that are not assigned to the
-    /// store. With `None`, `topic_status` decides whether they are dropped or set aside.
+    /// store. With `None`, `topic_status` decides whether they are dropped or preserved.
     pub strays: Option<PathBuf>,
     /// Whether an earlier start opened all shards, so that absent checkpoints must have been lost.
     pub was_opened: bool,
@@ -131,7 +134,7 @@ pub struct StoreConfig {
 
 impl StoreConfig {
     /// The defaults for shard `shard` of `shards`. Every topic status is `Unknown`, so the data of unassigned
-    /// partitions is set aside.
+    /// partitions is moved to `strays/`.
     pub fn new(data_dir: impl Into<PathBuf>, shard: u32, shards: u32, new_journal_id: Uuid) -> Self {
         Self {
             data_dir: data_dir.into(),
@@ -167,8 +170,8 @@ impl StoreConfig {
 
 impl StoreConfig {
     /// The number of logs that may be written or opened concurrently, given that up to `useful_max` would
-    /// help. Each needs up to three files, and a log that holds one must not wait for another that the other
-    /// logs hold.
+    /// help. Each log needs up to three file descriptors, so too many logs could deadlock waiting for each
+    /// other's descriptors.
     pub(crate) fn log_concurrency(&self, useful_max: usize) -> usize {
         useful_max.min(self.max_open_files / 4).max(LOG_CONCURRENCY_MIN)
     }

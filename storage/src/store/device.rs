@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 /// The bytes of background reads, and of writes, that one shard may have in flight during commits when the
 /// window has size 1.
 pub(super) const WINDOW_BYTES_MIN: usize = 256 << 10;
-/// Enough to keep a disk busy.
+/// The maximum bytes of background I/O that one shard has in flight, which is enough to saturate a disk.
 pub(super) const WINDOW_BYTES_MAX: usize = 4 << 20;
 
 /// The limits of one disk.
@@ -35,7 +35,7 @@ pub struct Device {
     pub(super) reservations: Arc<VolumeReservations>,
     /// Multiplies the limits on background I/O, unless they are configured.
     pub(super) window: Arc<Window>,
-    /// Each background operation holds a clone while it waits.
+    /// Counts the waiting background operations: each holds a clone while it waits.
     pub(super) waiters: Arc<()>,
     /// The commits that each shard may have in flight.
     commits: Arc<Window>,

@@ -96,7 +96,8 @@ impl DiskGates {
 
     /// Waits until the flusher, compaction or repair may write `bytes` to a segment.
     pub(crate) async fn write(&self, bytes: usize) -> IoPermit<'_> {
-        // Under pressure, writes ignore the window, and would make a high latency its baseline.
+        // Under pressure, writes ignore the window. They do not count as waiters, or their high latency would
+        // become the window's baseline.
         let _waiting = (!self.is_under_pressure.get()).then(|| Arc::clone(&self.device.waiters));
         let shard = self.writes.acquire(bytes).await;
         let device =

@@ -91,8 +91,8 @@ impl<D: Disk> ShardStore<D> {
         &self.shared.disk
     }
 
-    /// Abandons a copy in this store's data directory. It is set aside rather than deleted if its partition
-    /// is unknown to the metadata, because the original may be gone.
+    /// Abandons a copy in this store's data directory. If its partition is unknown to the metadata, the copy
+    /// is moved to `strays/` instead of being deleted, because the original may be gone.
     ///
     /// # Errors
     /// [`StorageError::Disk`].
@@ -167,7 +167,7 @@ impl<D: Disk> ShardStore<D> {
     }
 }
 
-/// `None` if the file is missing or corrupt.
+/// Reads the checkpoint of a staged log. Returns `None` if the file is missing or corrupt.
 async fn read_handover<D: Disk>(
     disk: &D,
     staged: &Path,

@@ -28,7 +28,7 @@ const PIECE_BYTES: u64 = 256 << 10;
 /// Why a log cannot be moved.
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
-    /// The log is deleted, offline or damaged, or has records set aside.
+    /// The log is deleted, offline or damaged, or has a stash.
     #[error("the replica is deleted or damaged")]
     Unsuitable,
     #[error("the move was cancelled")]
@@ -106,7 +106,7 @@ impl<D: Disk> LogMove<D> {
     }
 
     /// Copies the durable data that has changed, and returns the number of bytes. After each piece it calls
-    /// `pace` with the size of that piece and the segment bytes copied so far; `false` cancels the move.
+    /// `throttle` with the size of that piece and the segment bytes copied so far; `false` cancels the move.
     ///
     /// # Errors
     /// See [`MoveError`].
@@ -142,7 +142,7 @@ impl<D: Disk> LogMove<D> {
         let handover = partial.join(HANDOVER_FILE);
         write_file(disk, &handover, &encode_file(&handover, &[record.finish()])?).await?;
         disk.rename(&partial, &self.path(true)).await?;
-        Ok(disk.sync_dir(partial.parent().expect("it is in moves/")).await?)
+        Ok(disk.sync_dir(partial.parent().expect("a staged log has a parent directory")).await?)
     }
 
     async fn copy_changes(

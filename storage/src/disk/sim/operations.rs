@@ -251,7 +251,7 @@ impl Disk for SimDisk {
     }
 }
 
-/// Renames a directory and its contents. Like all simulated directory operations, this is durable
+/// Renames a directory and its contents. Like creating or removing a simulated directory, this is durable
 /// immediately.
 fn rename_dir(state: &mut State, from: &Path, to: &Path) -> io::Result<()> {
     if state.is_full && to.as_os_str().len() > from.as_os_str().len() {

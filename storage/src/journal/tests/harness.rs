@@ -104,7 +104,7 @@ impl Model {
             return Err(format!("released up to {}, requested {}", scan.released(), self.released));
         }
         if scan.last() < self.guaranteed {
-            return Err(format!("ends at {}, acknowledged was {}", scan.last(), self.guaranteed));
+            return Err(format!("ends at {}, but {} was acknowledged", scan.last(), self.guaranteed));
         }
         self.appended.retain(|entry| entry.commit <= scan.last());
         let expected: Vec<_> =

@@ -100,7 +100,7 @@ fn a_full_ring_rejects_appends_until_a_file_is_released() {
         }
         let pressure = journal.pressure();
         assert_eq!((pressure.utilization(), pressure.oldest_unreleased), (1.0, CommitSeq(1)));
-        let oldest = pressure.oldest_file_last.expect("a complete file");
+        let oldest = pressure.oldest_file_last.expect("a full file");
         release(&journal, &shared, oldest);
         while journal.pressure().used_files == 4 || append_one().is_err() {
             yield_now().await;
@@ -203,7 +203,7 @@ fn thousands_of_waiters_are_woken_even_if_some_were_dropped() {
         }
         waiters.truncate(20_000);
         assert!(join_all(waiters).await.iter().all(Result::is_ok));
-        journal.durable(CommitSeq::NONE).await.expect("always true");
+        journal.durable(CommitSeq::NONE).await.expect("CommitSeq::NONE is always durable");
     })
     .expect("invariants hold");
 }
@@ -363,7 +363,7 @@ fn an_out_of_space_error_while_syncing_a_recycled_file_is_fatal() {
             }
         }
         settle().await;
-        // Commits use O_DSYNC, so the next sync is that of a recycled file.
+        // Commits use O_DSYNC, so the next explicit sync is for a recycled file.
         failing.fill_up_after(SimOp::Sync, 0);
         release(&journal, &shared, journal.durable_end());
         settle().await;
@@ -449,7 +449,7 @@ fn recycling_is_retried_after_the_header_write_runs_out_of_space() {
             release(&journal, &shared, journal.durable_end());
             settle().await;
             assert_eq!(file_count(&journal), before.0);
-            assert_ne!(journal_files(&full_disk), before.1, "they have new names and old headers");
+            assert_ne!(journal_files(&full_disk), before.1, "the files have new names and old headers");
             if is_crash {
                 return;
             }

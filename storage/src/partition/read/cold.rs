@@ -36,7 +36,7 @@ use crate::types::Offset;
 
 /// The maximum size of a read without read-ahead, unless a single batch is larger.
 const RANDOM_READ_BYTES_MAX: usize = 2 << 20;
-/// The minimum size of such a read. Smaller reads cost the same.
+/// The minimum size of a read without read-ahead. Smaller reads cost the same.
 const RANDOM_READ_BYTES_MIN: usize = 64 << 10;
 /// The read size for finding a batch header from the preceding index entry.
 const HEADER_SEARCH_BYTES: u64 = 8 << 10;
@@ -230,9 +230,9 @@ impl<D: Disk> LogInner<D> {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// The size of the batch at `from`, if it is a large one that exceeds `max_bytes` and is only in a
-    /// segment. Otherwise 0, also after an error, which the read will report. A reader that takes at least
-    /// one batch reserves this much memory first.
+    /// Returns the size of the batch at `from` if that batch is large, exceeds `max_bytes`, and must be read
+    /// from a segment. Returns 0 otherwise, and on an error, which the subsequent read reports. A caller that
+    /// reads with `at_least_one` reserves this much memory first.
     pub async fn oversized_batch_bytes(&self, from: Offset, max_bytes: usize) -> usize {
         let (log, from) = (&*self.inner, self.skip_remote_gap(from));
         if self.is_in_memory(from) || self.is_remote(from) {
@@ -284,9 +284,9 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         self.log.files_changed_since(self.swaps)
     }
 
-    /// The size of the batch with offset `from`, if it is a large one that exceeds `max_bytes`. Uses
-    /// `known_position` or the index. Reads only the header, because a fetch returns at most one such batch
-    /// across all its partitions.
+    /// Returns the size of the batch that contains `from`, if that batch is large and exceeds `max_bytes`.
+    /// Uses `known_position` or the index. Reads only the header, because a fetch returns at most one
+    /// oversized batch across all its partitions.
     async fn oversized_batch_bytes(
         &self,
         known_position: Option<u64>,

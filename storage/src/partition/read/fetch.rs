@@ -1,4 +1,5 @@
-//! The read path: from the tail cache if possible, otherwise from segment files (`read_cold`).
+//! The read path: from the tail cache if possible, otherwise from segment files (`read_cold`) or tiered
+//! storage.
 //!
 //! A disk read holds no lock, so rolls, retention, eviction, deletion and compaction run concurrently, and
 //! the read is validated afterwards. It is retried if a file of the log was swapped, truncated or recycled,
@@ -141,7 +142,8 @@ impl<D: Disk> PartitionLog<D> {
         at_least_one: bool,
     ) -> Result<ReadOutcome, ReadError> {
         let (requested, from) = (from, self.skip_remote_gap(from));
-        // No record would move the consumer's position across the gap.
+        // No readable record follows the gap, so return placeholder batches that advance the consumer's
+        // position.
         if requested < upper && upper <= from {
             return Ok(ReadOutcome::placeholders(requested, upper));
         }
@@ -154,8 +156,9 @@ impl<D: Disk> PartitionLog<D> {
         if may_be_compacted { Box::pin(self.skip_placeholders(read, params)).await } else { Ok(read) }
     }
 
-    /// Placeholders are for replicas: some clients stall or crash on empty batches. A consumer gets them only
-    /// if nothing else would move its position to `upper`.
+    /// Removes empty placeholder batches from a consumer's read. They exist for replicas, and some clients
+    /// stall or crash on them. A consumer receives them only if no other batch would advance its position to
+    /// `upper`.
     async fn skip_placeholders(
         &self,
         mut read: ReadOutcome,
@@ -402,7 +405,8 @@ impl<D: Disk> LogInner<D> {
         ))
     }
 
-    /// Opens a segment for background work. Bypasses the cache of open files, which may hold a deleted one.
+    /// Opens a segment for background work. Bypasses the cache of open files, which may still hold a deleted
+    /// file.
     pub(crate) async fn open_uncached(&self, base_offset: Offset) -> DiskResult<SegmentReader<D>> {
         let file = self.shared.disk.open(&self.segment_file(base_offset, "log"), OpenMode::READ).await?;
         Ok(self.reader(Rc::new(file), base_offset).in_background())

@@ -34,7 +34,7 @@ impl<D: Disk> PartitionLog<D> {
         if is_in_gap { state.log_start } else { offset }
     }
 
-    /// `Pending` until there is a manifest that reaches `end`.
+    /// Returns a reader for the bucket. `Pending` until a manifest that reaches `end` is loaded.
     fn reader(&self, end: Offset) -> Poll<Result<Reader, ReadError>> {
         self.check_readable()?;
         let downloads = self.inner.shared.downloads.borrow().clone().ok_or(RemoteError::NoBucket)?;
@@ -46,7 +46,8 @@ impl<D: Disk> PartitionLog<D> {
         Poll::Ready(Ok(Reader { downloads, id: self.id(), manifest: Rc::clone(manifest) }))
     }
 
-    /// Requests the batch with `offset` and those after it. `Ready` once the first has arrived.
+    /// Starts downloading the batch that contains `offset`, with read-ahead. `Ready` once that batch is
+    /// available.
     fn download(&self, offset: Offset) -> Poll<Result<Reader, ReadError>> {
         let reader = ready!(self.reader(offset.next()))?;
         let arrived = reader.demand(offset)?;
@@ -92,7 +93,9 @@ impl<D: Disk> PartitionLog<D> {
         Ok(reader.peek(from..upper, cap, true).bytes.min(cap))
     }
 
-    /// Fails, retriably, if the records were read from a segment that has been deleted since.
+    /// Returns the aborted transactions that overlap `from..next_offset`, from cached chunk footers. Fails
+    /// with a retriable error if the manifest or a footer is not loaded, as when the records were read from a
+    /// local segment that has since been deleted.
     pub(crate) fn remote_aborted_between(
         &self,
         from: Offset,
@@ -104,8 +107,8 @@ impl<D: Disk> PartitionLog<D> {
         Ok(reader.aborted(from..next_offset).ok_or(RemoteError::NoManifest)?)
     }
 
-    /// The first record that is only in the bucket and has at least this timestamp. Later records may be
-    /// found, too.
+    /// Searches the chunks below the local log start offset for the first record with at least `timestamp`.
+    /// The result may lie above that offset if a chunk spans it.
     pub(super) async fn remote_offset_for_timestamp(
         &self,
         timestamp: i64,

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 const CHUNK_BYTES: usize = 512 * 1024;
 /// The upper bound on a batch's size, which protects against a corrupt length field.
 pub(crate) const MAX_BATCH_BYTES: usize = 1 << 30;
-/// A larger batch is read into memory only after its checksum has confirmed its length.
+/// The largest batch that is read into memory before its checksum has confirmed its length.
 const UNVERIFIED_BYTES_MAX: usize = 32 << 20;
 
 /// Why a scan ended.
@@ -76,8 +76,8 @@ pub(crate) async fn scan_batches<D: Disk>(
     Ok(ScanResult { position, end: ScanEnd::Complete })
 }
 
-/// Whether memory may be allocated for the batch at `position`, whose header gives this `size`. One corrupt
-/// byte there could otherwise cost as much memory as the segment has bytes.
+/// Whether memory may be allocated for the batch at `position`, whose header declares `size` bytes. Without
+/// this check, a corrupt length field could cause an allocation as large as the segment.
 pub(crate) async fn may_allocate<D: Disk>(
     file: &SegmentReader<D>,
     position: u64,

@@ -86,8 +86,9 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Format version 1 does not record which segments have a transaction index. Those that have lost their
-    /// other indexes may have lost it, too: each gets an empty one, which is rebuilt when it is needed.
+    /// Creates an empty transaction index, which is rebuilt on demand, for each closed segment that has
+    /// neither a transaction index nor an offset index. Format version 1 does not record which segments have
+    /// a transaction index, so it may have been lost with the other indexes.
     pub(super) async fn mark_txn_indexes_for_rebuild(
         &self,
         closed: &mut [SegmentMeta],
@@ -243,8 +244,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Whether a later leader's batches have replaced some that `checkpoint` describes, and continue beyond
-    /// its end. Replication cannot detect that, because the log ends in the right epoch.
+    /// Whether batches covered by `checkpoint` were replaced by a later leader's batches that extend past the
+    /// checkpoint. Replication cannot detect this, because the log ends in the correct epoch.
     pub(crate) async fn was_truncated_after(
         &self,
         checkpoint: &PartitionCheckpoint,
@@ -270,7 +271,7 @@ impl<D: Disk> LogInner<D> {
         Ok(scanned.await.is_ok_and(|scanned| scanned.end == ScanEnd::Stopped))
     }
 
-    /// Records that acknowledged records may have been lost after the end of the log.
+    /// Records that acknowledged records may be missing from the log's tail.
     pub(crate) fn mark_incomplete(&self, reason: &str) {
         let mut state = self.state.borrow_mut();
         tracing::error!(

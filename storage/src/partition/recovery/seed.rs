@@ -1,8 +1,9 @@
-//! The leader epochs and producers of the records that a new replica leaves in the bucket (KIP-1023).
+//! The seed of a new replica: the leader epochs and producer state of the tiered records that it does not
+//! copy (KIP-1023).
 //!
-//! The leader derives a seed from its live state, so replication never needs the bucket. It omits what the
-//! replica will learn from the batches that it copies. No transaction is open in it: those that began below
-//! the tiered end have committed markers.
+//! The leader derives a seed from its live state, so replication never needs the bucket. A seed omits the
+//! state that the replica rebuilds from the batches it copies. It has no open transactions, because the
+//! marker of every transaction that began below the tiered end offset is already committed.
 
 use crate::partition::leader_epoch::EpochEntry;
 use crate::partition::producer_state::{BatchMetadata, ProducerEntry, ProducerStates};

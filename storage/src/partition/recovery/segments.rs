@@ -31,7 +31,8 @@ pub(crate) struct RecoveryFindings {
     large_batches: BTreeMap<Offset, [u8; 8]>,
     /// Whether the active segment's file has trailing data after its last valid batch.
     is_untrimmed: bool,
-    /// Whether there may be spans outside the log.
+    /// Whether the log has spans in retained journal files, which may need trimming to the recovered
+    /// segments.
     has_spans: bool,
     /// Segments that do not continue the log.
     strays: Vec<Offset>,
@@ -39,8 +40,8 @@ pub(crate) struct RecoveryFindings {
     unsynced: Vec<Offset>,
 }
 
-/// Smaller batches are not compared with the summaries in the journal, which bounds the memory use of
-/// recovery.
+/// The minimum size of a batch that is compared with its summary in the journal. Skipping smaller batches
+/// bounds the memory use of recovery.
 const SUMMARY_BATCH_BYTES_MIN: usize = 4096;
 
 /// The inputs to a log's recovery, besides its checkpoint and files.
@@ -49,7 +50,7 @@ pub(crate) struct RecoveryHints {
     /// From this offset on, the journal contains all batches, and a
     /// [recycled](crate::partition::write::recycle) segment may contain stale data.
     pub proven_end: Option<Offset>,
-    /// The journal has nothing from this offset on.
+    /// An exclusive upper bound on the log's offsets in the journal.
     pub journal_end: Offset,
     /// The journal has the log from offset 0, so a gap between segments is a lost file even without a
     /// checkpoint.
@@ -60,12 +61,12 @@ pub(crate) struct RecoveryHints {
 /// How a log was last closed, which determines what data after its checkpoint means.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ShutdownKind {
-    /// Such data is expected.
+    /// An unclean shutdown. Data after the checkpoint is expected.
     #[default]
     Crash,
-    /// The segments were trimmed, so such data shows that the checkpoint is stale.
+    /// The segments were trimmed, so data after the checkpoint shows that the checkpoint is stale.
     Clean,
-    /// The log was copied from another directory, and such data is not part of it.
+    /// The log was copied from another directory. Data after the checkpoint is not part of the log.
     Handover,
 }
 
@@ -186,7 +187,8 @@ impl<D: Disk> LogInner<D> {
             || segments.iter().any(|segment| segment.size > 0);
         let mut is_stale =
             has_grown && shutdown == ShutdownKind::Clean && checkpoint.is_some() && records_integrity;
-        // Retention and compaction may have left gaps since. A replica fetches these records again instead.
+        // Retention and compaction may have left gaps since a stale checkpoint. A replicated log still
+        // rejects gaps, because it can fetch the records again.
         let is_dense = is_trusted && (!is_stale || self.state.borrow().can_reset());
         // Scan the segments created after the checkpoint, or all of them if there is no checkpoint.
         let mut partly_read = None;
@@ -322,8 +324,8 @@ impl<D: Disk> LogInner<D> {
     /// Recovers the valid batches after the known end of the active segment, and schedules the rest of the
     /// file for trimming. Returns their size, and whether they reach the end of the file.
     ///
-    /// With `is_dense`, batches must continue the log without a gap, as they do unless compacted. Batches
-    /// from `limit` on are ignored.
+    /// With `forbids_gaps`, batches must have contiguous offsets, as they do unless compacted. Batches from
+    /// `limit` on are ignored.
     pub(super) async fn recover_active_tail(
         &self,
         file_bytes: u64,

@@ -1,6 +1,6 @@
 //! The stash: a copy of a log that is kept while the log is dropped and replicated again.
 //!
-//! Each segment and transaction index gets a hard link whose name ends in `.stash`. The marker file
+//! Each segment and transaction index gets a hard link whose name ends in `.aside`. The marker file
 //! `<end offset>.<leader epoch>.aside` indicates that the stash is complete: it is created last and removed
 //! first. It holds a checkpoint record of the log, followed by its CRC-32C as a little-endian u32. Older
 //! releases ignore these files.

@@ -31,15 +31,16 @@ pub(super) const WRONG_EPOCH: &str = "the batch has a wrong leader epoch";
 pub(crate) struct Damage {
     /// Offsets whose records this replica has lost. Sorted, disjoint and not adjacent.
     pub missing: Vec<Range<Offset>>,
-    /// The segments below this offset must be replaced with the leader's. Set when a compacted log has taken
-    /// records from another replica, which may have retained or removed different tombstones.
+    /// The segments below this offset must be replaced with the leader's. Set when a compacted log is stale,
+    /// or was repaired with records from another replica, which may have retained or removed different
+    /// tombstones.
     pub mixed_below: Offset,
-    /// Acknowledged records may have followed the end of the log.
+    /// Whether acknowledged records may be missing from the log's tail.
     pub is_incomplete: bool,
 }
 
 impl Damage {
-    /// Adds offsets to the missing ones.
+    /// Adds `range` to the missing offsets.
     pub(crate) fn add(&mut self, range: Range<Offset>) {
         let first = self.missing.partition_point(|existing| existing.end < range.start);
         let last = self.missing.partition_point(|existing| existing.start <= range.end);
@@ -50,7 +51,7 @@ impl Damage {
         self.missing.splice(first..last, (!merged.is_empty()).then_some(merged));
     }
 
-    /// Removes offsets from the missing ones.
+    /// Removes `range` from the missing offsets.
     pub(crate) fn remove(&mut self, range: Range<Offset>) {
         let remainder = |existing: &Range<Offset>| {
             [existing.start..existing.end.min(range.start), existing.start.max(range.end)..existing.end]
@@ -84,9 +85,9 @@ pub struct LogDamage {
     pub missing: Vec<Range<Offset>>,
     /// The offsets of segments with damage whose extent is not known yet.
     pub corrupt: Vec<Range<Offset>>,
-    /// Acknowledged records may have followed the end of the log.
+    /// Whether acknowledged records may be missing from the log's tail.
     pub is_incomplete: bool,
-    /// A compacted log has all records, but has yet to be aligned with its leader's.
+    /// Whether segments of a compacted log must be replaced with the leader's.
     pub is_mixed: bool,
 }
 
@@ -99,7 +100,7 @@ impl LogFields {
             || self.needs_checkpoint_for_repair()
     }
 
-    /// Whether a restart might forget a corrupt segment, or that one was repaired.
+    /// Whether a checkpoint is needed to persist a corrupt flag or a completed repair.
     pub(crate) fn needs_checkpoint_for_repair(&self) -> bool {
         self.corrupt_segments > 0 || self.has_unrecorded_repair
     }
@@ -130,7 +131,8 @@ impl LogFields {
         }
     }
 
-    /// The reason to reject client reads and appends, if the log is incomplete.
+    /// The reason to reject client reads and appends, if the log is incomplete or is being loaded from tiered
+    /// storage.
     pub(crate) fn incomplete_reason(&self) -> Option<Rc<str>> {
         if self.is_unverified() {
             return Some("it is being loaded from tiered storage".into());

@@ -33,7 +33,7 @@ const LOGGER: &str = "storage::partition::damaged_files";
 pub(crate) const SALVAGED_SUFFIX: &str = "salvaged";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
 const LOST_SUFFIX: &str = ".lost";
-/// How many versions of one segment are kept.
+/// The maximum number of quarantined versions of one segment.
 const KEPT_VERSIONS_MAX: usize = 16;
 
 /// Whether a file holds batches salvaged from the journal.

@@ -188,8 +188,8 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         Ok(bytes.into())
     }
 
-    /// The position of the first intact batch after the damage at the current one; the segment's size if
-    /// there is none.
+    /// Returns the position of the first intact batch after the damage at `self.position`, or the segment's
+    /// size if there is none.
     async fn find_next_batch(&self) -> Result<u64, StorageError> {
         // Records can contain anything, even batches, so try the damaged batch's length field before
         // searching.
@@ -218,7 +218,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         Ok(self.size)
     }
 
-    /// Whether the batch at `next` continues the offsets of the damaged one with this header. If not, the
+    /// Whether the batch at `next` continues the offsets of the damaged batch that has `header`. If not, the
     /// length field may be corrupt.
     async fn follows_directly(&self, header: &[u8], next: u64) -> Result<bool, StorageError> {
         let damaged = BatchHeader::ref_from_prefix(header).map(|(header, _)| header.last_offset_delta.get());

@@ -80,7 +80,8 @@ impl<D: Disk> ShardStore<D> {
         self.align_with_leader(log, source).await
     }
 
-    /// Replaces the segments of a mixed log with the leader's records, in order, once it has no other damage.
+    /// Replaces the segments below `resync_below` with the leader's records, in order, once the log has no
+    /// other damage.
     async fn align_with_leader(
         &self,
         log: &Rc<LogInner<D>>,
@@ -111,8 +112,8 @@ impl<D: Disk> ShardStore<D> {
         self.keep_mixed(&PartitionLog { inner: log.clone() }).await
     }
 
-    /// Schedules the alignment of a stale compacted log with its leader's, because other replicas may have
-    /// removed the tombstones of keys that it still has. Does nothing for other logs.
+    /// Schedules a resync of a stale compacted log with the leader, because other replicas may have removed
+    /// the tombstones of keys that this log still has. Does nothing for other logs.
     ///
     /// # Errors
     /// The log cannot be flushed, or the checkpoint cannot be written.
@@ -134,7 +135,8 @@ impl<D: Disk> ShardStore<D> {
         .await
     }
 
-    /// Accepts a mixed log unchanged, because the other replicas now follow it.
+    /// Clears the log's pending resync, because the resync is complete or the other replicas now follow this
+    /// log.
     ///
     /// # Errors
     /// The checkpoint cannot be written.
@@ -282,7 +284,8 @@ pub(crate) struct RepairOutcome {
     pub missing: Vec<Range<Offset>>,
     /// The end of the last gap that is not damage.
     pub gaps_below: Offset,
-    /// Whether the new file includes another replica's records, and either log may have been compacted.
+    /// Whether the log is compacted and the new file includes another replica's records, so that it must be
+    /// resynced with the leader.
     pub is_mixed: bool,
 }
 
@@ -407,8 +410,8 @@ impl<'a, D: Disk> SegmentRewrite<'a, D> {
         Ok(true)
     }
 
-    /// Copies the local batches beyond the leader's end. Only replication may remove them, because a later
-    /// leader may have them. Returns false if they are damaged.
+    /// Copies the local batches beyond the leader's log end offset. Only replication may truncate such
+    /// batches, because a later leader may have them. Returns false if they are damaged.
     async fn copy_local_remainder(&mut self, segment: &SegmentMeta) -> Result<bool, ReadError> {
         let mut local =
             IntactBatches::open(self.log, segment, segment.base_offset..self.remaining.end).await?;

@@ -65,8 +65,8 @@ impl<D: Disk> PartitionLog<D> {
             }
             match problem.filter(|_| is_current()) {
                 Some(problem) => log.mark_corrupt(segment.base_offset, &problem),
-                // A damaged index is rebuilt. If that needs a damaged segment, readers try again after its
-                // repair.
+                // Loading rebuilds a damaged transaction index. If the rebuild needs a damaged segment,
+                // readers retry after that segment is repaired.
                 None if is_current() && is_closed && segment.has_aborted => {
                     drop(log.load_txn_index(&segment, offsets.end).await)
                 }

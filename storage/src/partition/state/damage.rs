@@ -68,7 +68,7 @@ impl LogState {
 
     /// Records that the repaired segment with these offsets has replaced the damaged one.
     pub(crate) fn complete_repair(&mut self, outcome: &RepairOutcome, offsets: Range<Offset>) {
-        // The other replica may have compacted them with any committed record.
+        // The source replica may have compacted these records against any committed record.
         self.mark_rewritten(self.log.high_watermark);
         let log = &mut self.log;
         log.damage.remove(offsets);

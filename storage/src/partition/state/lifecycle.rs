@@ -72,7 +72,7 @@ impl LogState {
             ..checkpoint.clone()
         });
         let (active, file) =
-            checkpoint.active.zip(segments.pop()).expect("it was checked when it was loaded");
+            checkpoint.active.zip(segments.pop()).expect("the stash was validated when it was loaded");
         self.restore_segments(segments, active, &file);
         self.log.committed_end = self.log.high_watermark;
         self.raise_high_watermark_to_log_start();

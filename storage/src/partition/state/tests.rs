@@ -38,7 +38,7 @@ fn the_high_watermark_waits_for_the_local_sync() {
     assert_eq!(state.high_watermark, Offset(0), "nothing is committed yet");
     assert!(state.advance_high_watermark(Offset(30)));
     assert_eq!(state.high_watermark, Offset(10));
-    assert!(!state.advance_high_watermark(Offset(20)), "it never moves back");
+    assert!(!state.advance_high_watermark(Offset(20)), "the high watermark never moves back");
     state.advance_durable_end(Offset(30));
     assert_eq!(state.high_watermark, Offset(30));
 }

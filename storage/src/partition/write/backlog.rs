@@ -1,7 +1,7 @@
 //! Detects busy logs: those whose average backlog justifies a synced write of their own. No I/O.
 
-/// The average batch must be at least the threshold divided by this, because each batch costs a buffer and a
-/// journal entry on either path.
+/// The maximum ratio of the backlog threshold to the mean batch size for a busy log. Smaller batches gain
+/// little, because each costs a buffer and a journal entry on either path.
 const BATCHES_PER_THRESHOLD_MAX: u64 = 8;
 /// The moving averages give a new sample a weight of `1 / SMOOTHING`.
 const SMOOTHING: u64 = 8;

@@ -129,7 +129,7 @@ impl<D: Disk> LogInner<D> {
         loop {
             let step = self.next_step(WriteMode::Flush, up_to);
             if matches!(step, WriteStep::Write(_) | WriteStep::WriteAligned(..)) {
-                let active = self.state.borrow().segments.last().expect("a roll has opened it").base_offset;
+                let active = self.state.borrow().segments.last().expect("a roll has opened a segment").base_offset;
                 *unsynced = Some(self.segment_for_writing(active).await?);
             }
             last_block = match step {
@@ -451,7 +451,8 @@ impl<D: Disk> LogInner<D> {
         if surplus_bytes > 0 {
             let file = self.segment_for_writing(active.base_offset).await?;
             self.trim(&file, &active).await?;
-            // After a clean shutdown, more than padding would show that the checkpoint is stale.
+            // After a clean shutdown, recovery treats trailing data beyond the padding as a sign of a stale
+            // checkpoint.
             if surplus_bytes >= BLOCK as u64 {
                 file.sync_data().await?;
             }

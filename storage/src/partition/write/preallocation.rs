@@ -11,13 +11,13 @@ use crate::partition::segment::SegmentMeta;
 use crate::partition::state::LogState;
 use crate::store::reservations::Purpose;
 
-/// The flusher does not preallocate smaller segments.
+/// The segment size from which the flusher preallocates space.
 const PREALLOCATION_THRESHOLD_BYTES: u64 = 4 << 20;
 const STEP_BYTES_MIN: u64 = 4 << 20;
 const STEP_BYTES_MAX: u64 = 64 << 20;
 
-/// The step in which a segment that must hold `needed` bytes is preallocated: about its size, or that of the
-/// segment before it.
+/// The preallocation step for a segment that must hold `needed` bytes: roughly the larger of `needed` and the
+/// previous segment's size, within the step limits.
 fn reserve_step(segments: &[SegmentMeta], needed: u64) -> u64 {
     let previous = segments.iter().nth_back(1).map_or(0, |segment| segment.size);
     needed.max(previous).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX).next_power_of_two()
@@ -101,8 +101,8 @@ impl<D: Disk> LogInner<D> {
         reserve_step(&state.segments, needed).min(self.shared.reservations.step_bytes_max())
     }
 
-    /// Extends the active segment's file to `target` bytes, if the limits allow that. Returns whether it is
-    /// that long now.
+    /// Extends the active segment's file to `target` bytes, if the limits allow. Returns whether the file now
+    /// has that length.
     async fn extend_active_file(
         &self,
         allocate: impl AsyncFn(u64) -> Result<(), StorageError>,
@@ -130,8 +130,7 @@ impl<D: Disk> LogInner<D> {
         Ok(true)
     }
 
-    /// Releases about `bytes_max` of the reservation, or all of it if that is less. Returns the bytes
-    /// released.
+    /// Releases up to about `bytes_max` of the preallocated space. Returns the number of bytes released.
     ///
     /// Only the last step is synced: shutdown then has nothing to trim, and recovery expects no excess data.
     pub(crate) async fn release_reserved(
@@ -148,7 +147,7 @@ impl<D: Disk> LogInner<D> {
             let to = (from - bytes) / BLOCK as u64 * BLOCK as u64;
             // From here on, no large batch is planned into the released space.
             state.on_reservation_released(to);
-            (*state.segments.last().expect("it has a reservation"), from, to)
+            (*state.segments.last().expect("a log with a reservation has an active segment"), from, to)
         };
         let _counted = self.shared.reservations.keep_counting(from - to);
         let trimmed = async {

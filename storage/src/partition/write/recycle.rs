@@ -25,8 +25,8 @@ pub(crate) const RECYCLED_MARKER_FILE: &str = "recycled";
 const FREE_SPACE_FACTOR: u64 = 4;
 
 impl<D: Disk> LogInner<D> {
-    /// Whether the log will soon need a file like that of this deleted segment, and the volume has space for
-    /// it.
+    /// Whether the log will soon need a spare file of this deleted segment's size, and the volume has space
+    /// to keep it.
     pub(crate) fn wants_spare(&self, segment: &SegmentMeta) -> bool {
         self.is_recyclable(segment)
             && self.shared.spares.borrow().needs_spare(self.index)

@@ -263,7 +263,7 @@ impl<D: Disk> ShardStore<D> {
         shared.retained.discard(log.id, SegmentPosition::end_of(&plan.segments)..SegmentPosition::MAX);
         shared.retained.sync_tombstones().await?;
         for segment in old_segments[kept..].iter().rev() {
-            assert!(kept == 0 || segment.base_offset >= plan.end, "{}: the segment is in the log", log.id);
+            assert!(kept == 0 || segment.base_offset >= plan.end, "{}: a removed segment starts below the new log end", log.id);
             remove_segment(&shared.disk, &log.directory(), segment.base_offset).await?;
         }
         if let Some(active) = plan.segments.last_mut().filter(|_| plan.is_last_shorter) {

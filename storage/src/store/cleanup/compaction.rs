@@ -16,7 +16,8 @@ impl<D: Disk> ShardStore<D> {
     ///
     /// Returns early when the store is closed. Dropping the future is like a crash: nothing is lost.
     ///
-    /// A log whose files are damaged or unreadable is marked as uncleanable and skipped from then on.
+    /// A log whose files are damaged or unreadable is marked as uncleanable, and skipped until a repair or
+    /// restart.
     ///
     /// # Errors
     /// The disk is full, or the store has failed. Segments that were already compacted stay so, and the rest

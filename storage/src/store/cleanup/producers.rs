@@ -44,7 +44,8 @@ const REJECTIONS_MAX: usize = 16_384;
 /// A shard's count of producer entries, and its recently rejected producers.
 #[derive(Debug)]
 pub(crate) struct ProducerLimit {
-    /// Exact after each check. In between, truncations and deleted partitions are not accounted for.
+    /// The number of producer entries. Exact after each check; in between, truncations and deleted partitions
+    /// are not accounted for.
     count: Cell<usize>,
     /// The count after the last eviction. Open transactions can keep it above the target.
     count_after_eviction: Cell<usize>,
@@ -200,8 +201,8 @@ impl<D: Disk> Shared<D> {
         self.producers.count.set(logs.iter().flatten().map(|log| log.state.borrow().producers.len()).sum());
     }
 
-    /// Evicts down to one and a half times the limit if there are twice as many entries. No log's state may
-    /// be borrowed.
+    /// Evicts entries down to 1.5 times the limit once their count reaches twice the limit. No log's state
+    /// may be borrowed.
     pub(crate) fn evict_excess_producers(&self) {
         let limit = self.config.max_producers;
         let target = limit.saturating_add(limit / 2);

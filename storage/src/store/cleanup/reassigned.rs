@@ -1,8 +1,8 @@
-//! Replicas of tiered partitions that were reassigned to other brokers. The new replicas skip what is
-//! uploaded, so such a replica has the last copy of the records of a damaged chunk. It waits in
+//! Former replicas of tiered partitions that were reassigned to other brokers. New replicas do not copy
+//! uploaded records, so a former replica may hold the last copy of a damaged chunk's records. It is kept in
 //! `reassigned/<topic id>-<partition>.<number>` until its chunks are verified.
 //!
-//! Each shard picks numbers that are congruent to its index, and handles only those.
+//! Each shard creates and handles only the directories whose number modulo the shard count is its index.
 
 use super::strays;
 use crate::disk::{Disk, ScannedFile};
@@ -34,8 +34,9 @@ impl ReassignedReplica {
         self.files.is_empty()
     }
 
-    /// The tiered offsets that the replica may hold. Its last file is not read: the end is bounded by the
-    /// later chunks that add up to the size of the largest file.
+    /// The tiered offsets that the replica may hold. To avoid reading the last file, the end is an upper
+    /// bound: it includes the chunks after that file's base offset until their total size reaches the size of
+    /// the largest file.
     pub fn offsets_in(&self, manifest: &Manifest) -> Range<Offset> {
         let bases = || self.files.iter().map(|(base, _)| (*base).max(manifest.log_start));
         let (Some(start), Some(last)) = (bases().min(), bases().max()) else {
@@ -92,7 +93,7 @@ impl<D: Disk> Shared<D> {
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// Creates `reassigned/` in advance, so that a replica can leave a full disk.
+    /// Creates `reassigned/` in advance, so that a replica can be moved there when the disk is full.
     ///
     /// # Errors
     /// [`StorageError::Disk`].
@@ -127,7 +128,7 @@ impl<D: Disk> ShardStore<D> {
             .collect())
     }
 
-    /// Returns when a replica has been added to the [reassigned ones](Self::reassigned_replicas).
+    /// Waits until a replica is added to the [reassigned replicas](Self::reassigned_replicas).
     pub async fn replica_reassigned(&self) {
         self.shared.replica_reassigned.wait().await;
     }

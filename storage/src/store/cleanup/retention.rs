@@ -142,7 +142,7 @@ impl<D: Disk> ShardStore<D> {
             if log.retention_decision(now_ms) != RetentionDecision::DeleteFirst(reason) {
                 return Ok(false);
             }
-            // Their writer may also have closed the segment meanwhile.
+            // The large-batch writer may also have rolled the segment during the wait for the lock.
             if log.state.borrow().segments.len() == 1 {
                 log.roll().await?;
             }
@@ -168,7 +168,7 @@ impl<D: Disk> ShardStore<D> {
             let mut state = log.state.borrow_mut();
             assert!(
                 state.segments[1].base_offset <= state.log_start,
-                "{}: the segment is in the log",
+                "{}: the segment still has records above the log start offset",
                 log.id
             );
             state.remove_first_segment()

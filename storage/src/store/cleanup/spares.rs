@@ -52,7 +52,7 @@ impl Spares {
         self.by_log.values().flat_map(|spares| &spares.files).map(|file| file.bytes).sum()
     }
 
-    /// Takes a file of the log that has the most.
+    /// Takes a spare file from the log with the most spare files.
     pub(crate) fn take_any(&mut self) -> Option<(LogIndex, Spare)> {
         let (log, spares) = self.by_log.iter_mut().max_by_key(|(_, spares)| spares.files.len())?;
         Some((*log, spares.files.pop_front()?))

@@ -26,8 +26,8 @@ pub struct StrayReport {
     pub unidentified: Vec<String>,
 }
 
-/// Removes the directories of deleted topics and the remains of earlier deletions, and sets aside the
-/// directories of unknown partitions. `status` is called with a directory's name and topic id. Directories
+/// Removes the directories of deleted topics and the remains of earlier deletions, and moves the directories
+/// of unknown partitions to `strays/`. `status` is called with a directory's name and topic id. Directories
 /// with the name of an assigned partition are left to its store. Call it once per data directory at startup,
 /// before the shards' stores open.
 ///
@@ -180,7 +180,7 @@ pub(super) async fn set_aside_as<D: Disk>(
     disk.rename(directory, &target).await?;
     tracing::warn!(target: LOGGER, path = %target.display(), "set aside a partition directory that is not assigned to this broker");
     sync_moves(disk, data_dir, &parent).await?;
-    Ok(disk.sync_dir(directory.parent().expect("it is in the data directory")).await?)
+    Ok(disk.sync_dir(directory.parent().expect("a partition directory has a parent")).await?)
 }
 
 async fn sync_moves<D: Disk>(disk: &D, data_dir: &Path, target: &Path) -> Result<(), StorageError> {

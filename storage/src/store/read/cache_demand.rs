@@ -18,7 +18,7 @@ pub(crate) struct CacheDemand {
 }
 
 impl CacheDemand {
-    /// Records a read of a batch after which the shard has appended `lag_bytes`.
+    /// Records a read that lags the shard's latest append by `lag_bytes`.
     pub(crate) fn record_read(&mut self, lag_bytes: usize) {
         self.lag_bytes[0] = self.lag_bytes[0].max(lag_bytes);
     }

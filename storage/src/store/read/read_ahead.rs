@@ -46,7 +46,7 @@ pub(crate) struct PieceContent {
 }
 
 impl PieceContent {
-    /// Verifies the checksums once for all readers, and usually before the first one waits for them.
+    /// Verifies the checksums once for all readers, usually before any reader needs the piece.
     pub(crate) fn verify(bytes: Bytes) -> Self {
         let intact =
             iter_batches(&bytes).map_while(|batch| batch.ok().filter(|batch| batch.check_crc().is_ok()));
@@ -281,7 +281,7 @@ mod tests {
         }
         assert_eq!(r.window_bytes_max(MonotonicMs(0)), 1 << 20);
         r.put_reader(reader(2, 0), MonotonicMs(IDLE_MS));
-        assert_eq!(r.window_bytes_max(MonotonicMs(IDLE_MS)), WINDOW_BYTES_MAX, "seven have stopped");
+        assert_eq!(r.window_bytes_max(MonotonicMs(IDLE_MS)), WINDOW_BYTES_MAX, "seven readers are idle");
     }
 
     #[test]

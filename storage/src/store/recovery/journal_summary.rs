@@ -24,9 +24,9 @@ pub(crate) struct JournalSummary {
 pub(crate) struct Deletion {
     /// Entries up to this commit belong to the deleted log.
     pub commit: CommitSeq,
-    /// Whether a later commit references a large batch. If so, the deletion was completed, the directory and
-    /// the checkpoint belong to the new log, and the journal alone cannot restore it. Otherwise they may
-    /// belong to either log, and the journal holds all of the new one.
+    /// Whether a later commit references a large batch. If so, the deletion completed, the directory and
+    /// checkpoint belong to the new log, and the journal alone cannot restore that log. If not, the files may
+    /// belong to either log, but the journal holds the whole new log.
     pub keeps_files: bool,
 }
 

@@ -117,7 +117,8 @@ impl Layout {
         remove_tree(disk, &directory).await
     }
 
-    /// Removes what an interrupted migration to more shards has left in this generation.
+    /// Removes the surplus shard directories that an interrupted migration to more shards left in this
+    /// generation.
     pub(crate) async fn remove_surplus<D: Disk>(
         &self,
         disk: &D,

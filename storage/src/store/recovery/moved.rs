@@ -59,8 +59,8 @@ impl<D: Disk> ShardStore<D> {
         let mut last = None;
         for id in moved.keys() {
             assert!((self.shared.config.topic_status)(*id).is_live(), "{id} was not reassigned");
-            // The journals of a migration are new. A commit in one would show that the migration has
-            // finished.
+            // Write no commit during a migration: a commit in a new journal would indicate that the migration
+            // has finished.
             if !self.shared.flags.migrating.get() {
                 last = Some(self.journal_deletion(id, Offset::ZERO, LeaderEpoch::default()).await?);
             }

@@ -73,7 +73,7 @@ pub(crate) async fn is_journal_lost<D: Disk>(
     }
 }
 
-/// Whether a shard's checkpoints are missing, or end before what its journal has released.
+/// Whether a shard's checkpoints are missing, or do not cover all commits that its journal has released.
 pub(crate) fn are_checkpoints_lost<D: Disk>(
     checkpoints: &Checkpoints,
     journal: &Scan<D>,
@@ -116,8 +116,8 @@ pub(crate) async fn recover_logs<D: Disk>(
     Ok(with_salvaged)
 }
 
-/// Marks all logs as incomplete. Without the journal, nothing shows whether the checkpoints have lost their
-/// end, too.
+/// Marks all logs as incomplete. Without the journal, the loss of the latest checkpoint records cannot be
+/// ruled out either.
 pub(crate) async fn recover_without_journal<D: Disk>(
     shared: &Shared<D>,
     checkpoints: &Checkpoints,
@@ -152,8 +152,8 @@ fn has_salvaged(found: &Option<DirScan>) -> bool {
     found.iter().flat_map(|found| &found.files).any(|file| is_salvaged(&file.name))
 }
 
-/// Sets aside the salvaged batches of logs that have batches in the journal. Either the journal still holds
-/// the salvaged ones too, or an older release, which ignores these files, has reused their offsets.
+/// Quarantines the salvaged files of logs that have batches in the journal. Either the journal still holds
+/// the salvaged batches, or an older release, which ignores salvaged files, has reused their offsets.
 async fn set_aside_superseded<D: Disk>(
     scanned: &mut [ScannedLog<D>],
     scans: &mut [&mut Scan<D>],
@@ -254,7 +254,8 @@ async fn recover_scanned<D: Disk>(
     group_sync::sync_recovered(shared, &unsynced).await.map(|()| with_salvaged)
 }
 
-/// Removes the directory of a deleted log. Returns it instead if it does not belong to that log.
+/// Removes the directory of a deleted log. If the directory has another or no topic id, keeps it and returns
+/// its listing.
 async fn discard<D: Disk>(
     log: &LogInner<D>,
     found: Option<DirScan>,
@@ -275,7 +276,7 @@ pub(crate) struct Replay<'a, D: Disk> {
     report: &'a mut RecoveryReport,
     /// The sequence number of the commit being applied. During a migration, it counts across all journals.
     sequence: u64,
-    /// The number of that commit in its own journal.
+    /// The sequence number of the commit being applied, within its own journal.
     commit: u64,
     /// The last commit that the replay has flushed to segments, if it has flushed any.
     flushed: Option<u64>,
@@ -448,8 +449,9 @@ impl<'a, D: Disk> Replay<'a, D> {
         Ok(())
     }
 
-    /// The replica that has this batch's offset in an earlier leader epoch. Only the checkpoints record a
-    /// truncation, so they have lost one, and describe records that are gone.
+    /// Returns the entry's log if that log has the batch's offset in an earlier leader epoch. The log must
+    /// then have been truncated. Only checkpoints record truncations, so the checkpoint is stale and
+    /// describes removed records.
     fn contradicted_by(&self, entry: &ScannedEntry) -> Option<Rc<LogInner<D>>> {
         let header = &entry.header;
         let log = self.shared.log_by_id(&header.partition).filter(|_| header.kind.is_batch())?;

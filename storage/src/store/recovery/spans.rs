@@ -1,5 +1,5 @@
-//! Recovery of spans that no log of the store can use: those of an earlier number of shards, of unassigned
-//! partitions, and of lost files.
+//! Recovery of spans that the store's logs cannot use directly: spans from an earlier shard layout, of
+//! unassigned partitions, or in lost files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -59,7 +59,8 @@ impl<D: Disk> Shared<D> {
         self.copy_spans(old, &logs.iter().map(|log| log.id).collect::<Vec<_>>(), &targets).await
     }
 
-    /// Fails unless the spans of all old shards fit. Their files stay until the last one is copied.
+    /// Fails unless the disk has space to copy the spans of all old shards. The retained files are freed only
+    /// after the last span is copied.
     pub(crate) async fn check_space_to_migrate(&self, bytes: u64) -> Result<(), StorageError> {
         if bytes == 0 {
             return Ok(());
@@ -105,7 +106,7 @@ impl<D: Disk> Shared<D> {
         Ok(lost)
     }
 
-    /// Only a scrub finds the holes of files whose spans are unknown.
+    /// Schedules a scrub if any file's spans are unknown, because nothing else can find the resulting holes.
     pub(crate) async fn require_scrub_if_damaged(&self, retained: &Retained<D>) -> Result<(), StorageError> {
         if retained.is_unverified() || !retained.damaged_files().is_empty() {
             self.retained.mark_unverified().await?;
@@ -113,9 +114,9 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// Moves the files whose spans are unknown to `strays/`, and links the indexes of `lost` ones there,
-    /// because an operator may find the files again. On a full disk, this needs the space that trimming the
-    /// segments frees.
+    /// Moves the files whose spans are unknown to `strays/`. Also links the indexes of the `lost` files
+    /// there, because an operator may recover those files. On a full disk, this needs the space that trimming
+    /// the segments frees.
     pub(crate) async fn quarantine_unusable_files(
         &self,
         retained: &Retained<D>,
@@ -125,7 +126,7 @@ impl<D: Disk> Shared<D> {
         for &file in lost {
             self.quarantine_retained(retained, file).await?;
         }
-        // All new shards read the files of an old one.
+        // All new shards read an old shard's files, so only shard 0 quarantines them.
         for file in retained.damaged_files().into_iter().filter(|_| !is_migrating || self.config.shard == 0) {
             self.quarantine_retained(retained, file).await?;
             if !is_migrating {
@@ -135,8 +136,8 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// Copies the spans of preserved unassigned partitions into their directories, and discards those of
-    /// deleted ones. Call it after recovering the logs, which may set some aside.
+    /// Copies the spans of preserved unassigned partitions into their directories, and discards the spans of
+    /// deleted partitions. Call it after log recovery, which may move directories to `strays/`.
     pub(crate) async fn resolve_unassigned_spans(&self, retained: &Retained<D>) -> Result<(), StorageError> {
         let (config, is_migrating) = (&self.config, self.flags.migrating.get());
         let mut unassigned = retained.table().partitions();
@@ -177,7 +178,7 @@ impl<D: Disk> Shared<D> {
             .into_iter()
             .chain(kept)
             .for_each(|id| retained.discard(id, SegmentPosition::MIN..SegmentPosition::MAX));
-        // Other shards are reading the files of an old one.
+        // During a migration, other shards are still reading the old shard's files.
         if is_migrating { Ok(()) } else { retained.try_sync_tombstones().await }
     }
 

@@ -15,9 +15,9 @@
 //! Unlike in Kafka, tombstones and markers are not removed while a replica is out of sync, because that
 //! replica would keep the deleted key or the open transaction forever.
 //!
-//! The first batch of a leader epoch is also retained as an empty batch, so that a replica that copies the
-//! log finds the start of the epoch. As leader, it would otherwise accept a follower's uncommitted records of
-//! the previous epoch within the gap.
+//! The first batch of a leader epoch is also retained, even if empty, so that a replica that copies the log
+//! finds the start of the epoch. If elected leader, that replica would otherwise accept a follower's
+//! uncommitted records of the previous epoch within the gap.
 //!
 //! The `transactions` module has the rules for transactional batches.
 
@@ -49,7 +49,7 @@ pub struct CleanStats {
     pub records_read: u64,
     pub records_kept: u64,
     pub tombstones_removed: u64,
-    /// Records without a key removed.
+    /// The number of records removed because they had no key.
     pub keyless_removed: u64,
     /// Bytes of batches read in both phases.
     pub bytes_read: u64,
@@ -167,7 +167,8 @@ impl FilterRules {
     }
 }
 
-/// The offsets of a producer whose batches are retained, so that its state can be rebuilt from the log.
+/// A producer's last offsets. The batches at these offsets are retained, so that the producer state can be
+/// rebuilt from the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastRecord {
     /// The offset of the last record that has a sequence number, if known.
@@ -181,7 +182,7 @@ pub struct LastRecord {
 pub struct FilterResult {
     /// The concatenated batches.
     pub bytes: Vec<u8>,
-    /// Their index data, with positions relative to the start of `bytes`.
+    /// The index data of each batch, with positions relative to the start of `bytes`.
     pub batches: Vec<IndexedBatch>,
     /// Whether `bytes` equals the input.
     pub is_unchanged: bool,

@@ -60,7 +60,7 @@ pub struct CleanReport {
     pub map_bytes: usize,
     /// The number of segments before and after cleaning.
     pub segments: (usize, usize),
-    /// The size of those segments before and after cleaning.
+    /// The total size of the cleaned segments before and after cleaning.
     pub bytes: (u64, u64),
     pub stats: CleanStats,
 }
@@ -186,7 +186,8 @@ impl LogState {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Excludes the log from compaction until the next restart, so that it does not block other logs.
+    /// Excludes the log from compaction until a repair or the next restart, so that it does not block other
+    /// logs.
     pub(crate) fn mark_uncleanable(&self, reason: String) {
         let partition = format!("{}-{}", self.topic, self.id.partition);
         tracing::error!(target: LOGGER, partition, why = reason, "cannot compact the log; skipping it until the next start");

@@ -69,7 +69,7 @@ pub fn dirty_segments(input: &CompactionInput<'_>) -> Range<usize> {
 }
 
 /// Computes the cleanable range. `min.compaction.lag.ms` requires the largest timestamp of each dirty
-/// segment, and `max.compaction.lag.ms` the first. An unknown timestamp counts as recent.
+/// segment, and `max.compaction.lag.ms` its first timestamp. An unknown timestamp counts as recent.
 pub fn cleanable_range(input: &CompactionInput<'_>, config: &LogConfig) -> CleanableRange {
     let first_dirty = first_dirty(input);
     let dirty = dirty_segments(input);

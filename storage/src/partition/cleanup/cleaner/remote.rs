@@ -1,7 +1,8 @@
 //! Compaction of chunks, by the rules of the [local cleaner](crate::partition::cleanup::cleaner).
 //!
-//! A pass maps the keys of the dirty chunks, then rewrites all chunks up to there, oldest first. Replicas
-//! take producers and leader epochs from seeds, so no empty batches are left for them.
+//! A pass builds the offset map of the dirty chunks, and then rewrites all chunks up to the end of the mapped
+//! range, oldest first. New replicas get producer state and leader epochs from a `Seed`, so no empty batches
+//! are retained to preserve that state.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::remote::codec::FormatError;
 use crate::remote::{ChunkBuilder, Downloads, Extent, Footer, Manifest, RemoteError};
 use crate::{LogConfig, Offset, TopicIdPartition};
 
+/// The number of blocks downloaded per request.
 const REQUEST_BLOCKS: usize = 4;
 const CONCURRENT_REQUESTS: usize = 4;
 
@@ -35,7 +37,8 @@ pub fn due_for_compaction<'a>(
     let dirty = &dirty[..dirty.iter().take_while(is_old_enough).count()];
     let [clean_bytes, dirty_bytes] =
         [clean, dirty].map(|chunks| chunks.iter().map(|chunk| chunk.bytes as f64).sum::<f64>());
-    // The chunk's oldest record may have spent the other half of the lag waiting for the upload.
+    // Use half of `max.compaction.lag.ms`: the chunk's oldest record may have spent the other half waiting
+    // for its upload.
     let is_due = dirty.first()?.age_ms(now_ms) >= config.max_compaction_lag_ms / 2
         || dirty_bytes >= config.min_cleanable_dirty_ratio * (clean_bytes + dirty_bytes);
     is_due.then(|| &chunks[..clean.len() + dirty.len()])
@@ -50,7 +53,7 @@ pub struct Compactor<'a, H> {
     pub config: &'a LogConfig,
 }
 
-/// The state of a pass between two chunks.
+/// The state that a pass carries from one chunk to the next.
 pub struct Rewrite {
     rules: FilterRules,
     filter_state: FilterState,
@@ -76,7 +79,7 @@ impl<H: CleanerHost> Compactor<'_, H> {
         RemoteError::Corrupt(chunk.object.name(self.id), FormatError::Content)
     }
 
-    /// Maps the keys at the `dirty` offsets until the map is full.
+    /// Builds the offset map of the `dirty` offsets, stopping early if the map fills up.
     pub async fn map_keys(
         &self,
         chunks: &[Extent],
@@ -139,13 +142,14 @@ impl<H: CleanerHost> Compactor<'_, H> {
 }
 
 impl Rewrite {
-    /// Below this offset the log is clean after the pass.
+    /// The offset below which the log is clean after the pass.
     pub fn end(&self) -> Offset {
         self.rules.map_end
     }
 
-    /// Starts the next chunk. Aborted batches can remain only in the last one. In a clone, the markers listed
-    /// in an earlier footer may be those of its source.
+    /// Starts the next input chunk. Aborted batches can survive only in the last chunk of the pass. Aborted
+    /// transactions from earlier footers are dropped, because in a cloned topic their markers may belong to
+    /// the source topic.
     fn start_chunk(&mut self, chunk_end: Offset, aborted: &[AbortedTxnEntry], config: &LogConfig) {
         let end = self.end();
         self.rules.aborted_ranges = Arc::new(AbortedRanges::new(aborted, config.planted));
@@ -153,8 +157,8 @@ impl Rewrite {
             aborted.iter().copied().filter(|entry| chunk_end >= end && entry.marker_offset >= end).collect();
     }
 
-    /// The last batch of the pass is retained with its records, so that consumers reach the end of the log.
-    /// Some clients fail on an empty batch.
+    /// Filters one block and drops empty batches, on which some clients fail. If the last batch of the pass
+    /// would become empty, it keeps its records, so that consumers reach the end of the log.
     fn filter(&mut self, block: &Bytes) -> Result<Bytes, BadBatch> {
         let (filtered, mut kept) = (filter(&self.rules, &mut self.filter_state, block)?, Vec::new());
         self.filter_state.take_aborted_with_batches();

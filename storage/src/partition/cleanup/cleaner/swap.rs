@@ -37,7 +37,7 @@ const CLEANED_SUFFIX: &str = "log.cleaned";
 const SWAP_SUFFIX: &str = "swap";
 const CLEANED_ABORTED_SUFFIX: &str = "txnindex.cleaned";
 
-/// A segment that was made by compaction or repair.
+/// A segment produced by compaction or repair.
 pub(crate) struct NewSegment {
     /// The complete, synced temporary file.
     pub path: PathBuf,
@@ -305,8 +305,8 @@ mod tests {
         assert_eq!(cleaned_name(Offset(12)), "00000000000000000012.log.cleaned");
     }
 
-    /// Returns the file names after the recovery of a directory with these files. The `full` ones have one
-    /// block.
+    /// Returns the file names that remain after recovering a directory. The files in `empty` have no data,
+    /// and the files in `full` have one block.
     fn files_after_recovery(empty: &[&str], full: &[&str]) -> Vec<String> {
         block_on(async {
             let disk = SimDisk::new(1);

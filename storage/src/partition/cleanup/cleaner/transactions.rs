@@ -57,7 +57,8 @@ pub struct FilterState {
 }
 
 impl FilterState {
-    /// Whether records of an earlier leader epoch precede the batch, or once may have.
+    /// Whether the batch is the first of a new leader epoch. False at offset 0, which no earlier epoch can
+    /// precede.
     pub fn begins_epoch(&mut self, batch: &BatchView<'_>) -> bool {
         std::mem::replace(&mut self.leader_epoch, batch.leader_epoch()) < batch.leader_epoch()
             && batch.base_offset() > 0

@@ -115,7 +115,7 @@ fn a_filtered_batch_keeps_offsets_sequences_epoch_codec_and_timestamps() {
     assert_eq!((kept.base_sequence(), kept.last_sequence(), kept.leader_epoch()), (40, 43, 3));
     assert_eq!((kept.producer_id(), kept.producer_epoch()), (5, 2));
     assert_eq!(kept.compression(), Ok(Compression::Gzip));
-    assert_eq!(kept.max_timestamp(), 102, "the largest timestamp is that of the records left");
+    assert_eq!(kept.max_timestamp(), 102, "the max timestamp covers only the retained records");
     let payload = decompress(&kept, 1000).unwrap();
     let record = RecordIter::new(&kept, &payload).next().unwrap().unwrap();
     assert_eq!((record.offset, record.timestamp), (12, 102));
@@ -187,7 +187,7 @@ fn keyless_records_are_removed_and_unmapped_records_are_retained() {
     r.map_end = Offset(2);
     let filtered = run(&r, &input);
     let kept: Vec<_> = records(&filtered.bytes).iter().map(|(offset, ..)| *offset).collect();
-    assert_eq!(kept, [2, 3], "offset 1 has a successor, 2 and 3 are beyond the map");
+    assert_eq!(kept, [2, 3], "offset 1 is superseded, 2 and 3 are beyond the map");
     assert_eq!(filtered.stats.keyless_removed, 1);
     assert_eq!(BatchView::parse(&filtered.bytes).unwrap().delete_horizon_ms(), None);
 }
