@@ -13,14 +13,15 @@
 //! | [`znode`] | `coord-znode` | ZooKeeper's tree of znodes, its sessions and watches |
 //! | [`transaction`] | | the transaction coordinator |
 //! | [`share`] | | share partitions: locks, acknowledgements and retries of a queue's records |
-//! | [`remote`] | | the catalog of tiered storage, and the steps of restore points |
+//! | [`remote`] | | the catalog of tiered storage, and the protocol for creating restore points |
 //! | [`recovery`] | | rebuilding the quorum from one node's log after a majority is lost |
 //! | [`client_metrics`] | | the metrics requested from a client, and the admission of its pushes |
 //!
 //! This crate opens no sockets or files, reads no clock and generates no random numbers: time and randomness
-//! are arguments. Every change has the same three steps. A function *decides* (reads the image, and returns
-//! records and the reply to send once they are durable), the shell *records* them in the metadata log, and
-//! the image *replays* them. Loading after a restart consists only of the last step.
+//! are arguments. Every metadata change has three steps. A function *decides* (reads the image, and returns
+//! records and the reply to send once they are durable), the caller (`broker_engine`) *records* them in the
+//! metadata log, and the image *replays* them. Coordinators do the same with their internal topics. Loading
+//! after a restart consists only of the last step.
 
 pub mod client_metrics;
 pub mod recovery;

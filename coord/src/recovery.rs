@@ -16,7 +16,7 @@ use crate::quorum::journal::{EntryKind, JournalSnapshot, Vote};
 use crate::quorum::{JournalRecord, LogPosition, Members, RecoveredState};
 use crate::types::{BrokerId, LeaderEpoch};
 
-/// The bits of a log index above these count the recoveries.
+/// The number of low bits of a log index that count entries. The higher bits count recoveries.
 const INDEX_BITS: u32 = 40;
 const TERM_JUMP: u64 = 1 << 20;
 
@@ -53,8 +53,8 @@ pub struct Survivor {
     pub members: Members,
     /// The metadata as of `last`.
     pub image: MetadataImage,
-    /// The reason why the entry after `last` cannot be applied: a leader that was restored from a backup has
-    /// appended to a history that it did not have.
+    /// The replay error of the entry after `last`, if any. It occurs if a leader that was restored from a
+    /// backup appended an entry that conflicts with this log.
     pub conflict: Option<String>,
     term: u64,
 }

@@ -1,4 +1,4 @@
-//! Finds how much I/O a disk can have in flight without delaying commits. It reads no clock.
+//! An adaptive limit on the I/O that a disk can have in flight without delaying commits. Reads no clock.
 //!
 //! A disk that serves one request at a time, or has reached its IOPS limit, delays a commit by everything in
 //! flight. A network volume or an SSD serves many at once. So a window doubles while there is demand for it,
@@ -31,7 +31,7 @@ pub struct Window {
 struct History {
     /// The size that last delayed commits, and the backoff that followed.
     failure: Option<(usize, usize)>,
-    /// Samples with demand until the window may grow.
+    /// The number of samples with demand that must pass before the window may grow.
     hold: usize,
     /// Consecutive samples without demand.
     unused: usize,
@@ -102,7 +102,7 @@ impl Sampler {
         self.window.size.load(Relaxed)
     }
 
-    /// The last median at size 1, or zero.
+    /// The last median commit latency at window size 1, or zero.
     pub(crate) fn baseline(&self) -> Duration {
         self.baseline
     }

@@ -20,7 +20,8 @@ pub struct Now {
     pub monotonic: MonotonicMs,
     /// The clock for timestamps in records. May jump backwards.
     pub wall: WallClockMs,
-    /// The clock for the expiration of committed offsets.
+    /// The clock for time-based deletion, such as offset expiration and record TTLs: the wall clock,
+    /// validated against the monotonic clock so that a forward jump takes effect only after a delay.
     pub proven: ProvenWallClockMs,
 }
 

@@ -52,7 +52,7 @@ pub enum CoordError {
     /// No such controller is known (CONTROLLER_ID_NOT_REGISTERED).
     #[error("Controller ID {0} is not currently registered")]
     ControllerIdNotRegistered(i32),
-    /// The broker's epoch is not that of its current registration (STALE_BROKER_EPOCH).
+    /// The broker epoch does not match the current registration (STALE_BROKER_EPOCH).
     #[error("Expected broker epoch {expected}, but got broker epoch {got}.")]
     StaleBrokerEpoch {
         /// The epoch of the current registration.
@@ -115,7 +115,7 @@ pub enum CoordError {
     /// All producer ids have been allocated (UNKNOWN_SERVER_ERROR).
     #[error("Exhausted all producerIds as the next block's end producerId has exceeded the int64 type limit")]
     ProducerIdsExhausted,
-    /// Topics cannot change during a restore.
+    /// Topics cannot change during a restore (LEADER_NOT_AVAILABLE).
     #[error("The cluster is being restored from its bucket.")]
     Restoring,
     /// A voter's data directory differs from the one it registered (INVALID_VOTER_KEY).

@@ -10,7 +10,7 @@
 //! | [`security`] | access control lists, the authorizer, users and quotas |
 //! | [`coordinator`] | the interface between a coordinator and its host |
 //! | [`timers`] | an ordered set of deadlines |
-//! | [`reserve`] | memory beyond a full pool, for the principals that did not fill it |
+//! | [`reserve`] | a per-principal allowance beyond the limit of a full memory pool |
 
 pub mod codec;
 pub mod config;

@@ -14,7 +14,7 @@ pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 pub const ZNODES_TOPIC: &str = "__znodes";
 /// The catalog of tiered storage.
 pub const REMOTE_LOGS_TOPIC: &str = "__remote_logs";
-/// The log of the schema registry. The name avoids those that other registries are commonly given.
+/// The log of the schema registry. The name avoids the topic names that other registries commonly use.
 pub const SCHEMAS_TOPIC: &str = "__broker_schemas";
 /// The default topic of other schema registries.
 pub const FOREIGN_SCHEMAS_TOPIC: &str = "_schemas";
@@ -34,7 +34,7 @@ pub fn is_internal(name: &str) -> bool {
     )
 }
 
-/// Whether only the broker may create the topic, because it depends on its configs.
+/// Whether only the broker may create the topic, which requires specific configs.
 pub fn is_reserved(name: &str) -> bool {
     matches!(name, ZNODES_TOPIC | REMOTE_LOGS_TOPIC | SCHEMAS_TOPIC)
 }

@@ -27,10 +27,10 @@ pub struct Demand<'a> {
     /// The pool's usage before the request.
     pub used: usize,
     pub limit: usize,
-    /// The size up to which this request needs no reserve.
+    /// The pool usage up to which this request is admitted without the reserve.
     pub admitted_up_to: usize,
-    /// The size beyond which the reserve is not available. It bounds the pool over restarts, each of which
-    /// renews the reserve.
+    /// The pool usage beyond which the reserve is not available. It bounds the pool across restarts, each of
+    /// which renews the reserve.
     pub size_max: usize,
     /// The group that will hold the memory, if its releases are credited.
     pub group_id: Option<&'a str>,
@@ -72,12 +72,13 @@ struct GroupCharge {
 }
 
 impl Reserve {
-    /// Whether the demand fits in the pool or in the principal's allowance. If so, it is counted. Anonymous
+    /// Whether the request fits in the pool or in the principal's allowance. If so, it is charged. Anonymous
     /// clients have no allowance.
     ///
-    /// `usage` returns the size of the demand's group, which is used to credit the principal for memory that
-    /// the group has released. It may return `None` if it was already called for this request, and is not
-    /// called while the pool is less than half full.
+    /// `usage` returns the size of the request's group, which is used to credit the principal for memory that
+    /// the group has released. It may return `None` if it was already called for the same client request, and
+    /// is not called unless the pool would be at least half full. called while the pool is less than half
+    /// full.
     pub fn admits(
         &self,
         principal: Option<&Principal>,
@@ -181,7 +182,7 @@ mod tests {
     fn principals_that_did_not_fill_the_pool_share_a_bounded_reserve() {
         let mut pool = Pool::default();
         assert_eq!((pool.fill("greedy"), pool.fill("ANONYMOUS")), (LIMIT, 0));
-        // Existing entries grow without a demand.
+        // Existing entries grow without an admission check.
         pool.used += LIMIT / 2;
         let added: Vec<usize> = (0..9).map(|number| pool.fill(&number.to_string())).collect();
         assert_eq!((&added[..8], added[8]), (&[ALLOWANCE; 8][..], 0));

@@ -1,23 +1,23 @@
-//! The metadata of the cluster's archive and of a restore in progress.
+//! The metadata of the cluster's backup and of a restore in progress.
 
 use bytes::Bytes;
 use storage::remote::PointId;
 use storage::remote::codec::Document;
 use storage::wire_struct;
 
-/// The cluster's [archive](storage::remote::Archive). The cluster id cannot identify it, because an empty
-/// successor may have the same id.
+/// The identity and state of the cluster's [backup](storage::remote::Archive). The cluster id cannot identify
+/// a backup, because an empty replacement cluster may have the same id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
-    /// The archive's id.
     pub id: u64,
-    /// This cluster's id among the archive's owners.
+    /// This cluster's id among the backup's successive owners.
     pub owner: u64,
-    /// Increases with each lease, and has random bits so that copies of the cluster's disks diverge. A
-    /// restore point's sequence number is this plus its metadata offset. It is 0 from a takeover until the
-    /// first lease.
+    /// The epoch of the backup lease. It increases with each lease, and has random bits so that copies of the
+    /// cluster's disks diverge. It is 0 from a takeover until the first lease. A restore point's sequence
+    /// number is the lease epoch plus the point's metadata offset.
     pub lease_epoch: u64,
-    /// While this is set, only the catalog's partitions serve requests.
+    /// The restore in progress, during which only the partitions of the tiered storage catalog serve
+    /// requests.
     pub restoring: Option<Restoring>,
 }
 wire_struct!(Backup: id, owner, lease_epoch, restoring);
@@ -30,7 +30,7 @@ impl Document for Backup {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restoring {
     pub point: PointId,
-    /// Replaces the secret of ZooKeeper sessions, so that none can be resumed.
+    /// The new secret for ZooKeeper sessions, which prevents earlier sessions from being resumed.
     pub session_secret: Bytes,
 }
 wire_struct!(Restoring: point, session_secret);

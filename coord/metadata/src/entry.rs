@@ -81,9 +81,9 @@ const DIRECTORIES_PARTITION_VERSION: u8 = 4;
 const DIRECTORIES_BROKER_VERSION: u8 = 2;
 /// The registration version that adds directory paths.
 const PATHS_BROKER_VERSION: u8 = 3;
-/// kind + version + body length
+/// The encoded size of an empty record: kind (1), version (1) and body length (4).
 const MIN_RECORD_BYTES: usize = 6;
-/// leader, two epochs, two list lengths
+/// The minimum encoded size of a partition: the leader, two epochs and two list lengths.
 const MIN_PARTITION_BYTES: usize = 20;
 
 impl MetadataRecord {

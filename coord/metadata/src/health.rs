@@ -199,8 +199,8 @@ impl ReplicaCounts {
         }
     }
 
-    /// The size of the ISR that the leader requires. Replicas that are being added count only in format
-    /// version 1, where the controller may be of a release that keeps eligible leaders on that assumption.
+    /// The ISR size that the leader requires. Adding replicas count only in format version 1, where the
+    /// controller may run an older release that counts them when it tracks eligible leaders.
     pub fn effective_min_insync_replicas(self) -> usize {
         let uncounted = if self.format >= FormatVersion::V2 { self.adding } else { 0 };
         self.min_insync_replicas.min(self.replicas.saturating_sub(uncounted))
@@ -270,11 +270,11 @@ impl AddAssign for PartitionProblems {
 #[derive(Debug, Clone, Copy)]
 pub struct Member {
     pub id: i32,
-    /// Whether it is a voter or an observer.
+    /// `true` for a voter, `false` for an observer.
     pub is_voter: bool,
     /// Whether the member has responded to the leader recently.
     pub is_responding: bool,
-    /// Whether it has committed entries that the leader lacks.
+    /// Whether the member has committed entries that the leader lacks.
     pub has_diverged: bool,
 }
 

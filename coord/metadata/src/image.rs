@@ -146,7 +146,7 @@ pub struct MetadataImage {
     resource_configs: BTreeMap<(ConfigResourceType, String), BTreeMap<String, String>>,
     /// Shared between copies of an image, like topics.
     security: Arc<SecurityImage>,
-    /// Shared too. Disjoint from `topics`.
+    /// Shared between copies of an image. Disjoint from `topics`.
     deletions: Arc<Deletions>,
     lineage: Arc<Lineage>,
     backup: Option<super::Backup>,
@@ -263,7 +263,7 @@ impl MetadataImage {
         &self.security
     }
 
-    /// The cluster's restore points in the bucket.
+    /// The identity and state of the cluster's backup, if it has one.
     pub fn backup(&self) -> Option<&super::Backup> {
         self.backup.as_ref()
     }
@@ -313,12 +313,12 @@ impl MetadataImage {
         self.deletions.iter()
     }
 
-    /// The latest tenures of controllers, oldest first. They are recorded from format version 3 on.
+    /// The recent history of active controllers, oldest first. Recorded from format version 3 on.
     pub fn tenures(&self) -> impl Iterator<Item = Tenure> {
         self.lineage.tenures()
     }
 
-    /// Whether its tenures show that this image does not continue the history of `earlier`.
+    /// Whether the history of active controllers proves that this image lacks records that `earlier` has.
     pub fn lacks_records_of(&self, earlier: &MetadataImage) -> bool {
         self.lineage.lacks(self.next_offset, &earlier.lineage, earlier.next_offset)
     }

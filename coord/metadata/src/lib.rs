@@ -2,7 +2,7 @@
 //!
 //! - [`image`]: [`MetadataImage`], the current state, which only `replay` changes;
 //! - [`partition`]: [`PartitionImage`], one partition's state, and the rules for leader and ISR changes;
-//! - [`deletions`]: the ids of deleted topics; [`lineage`]: the controllers that have written the records;
+//! - [`deletions`]: the ids of deleted topics; [`lineage`]: the history of active controllers;
 //! - [`record`]: [`MetadataRecord`], and the table of record types;
 //! - [`entry`]: the binary format of log entries;
 //! - [`decide`]: pure functions from (image, command) to (records, reply);

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 /// The maximum number of tenures that an image retains. Each takes 16 bytes in a snapshot.
 const TENURES_MAX: usize = 1_000;
 
-/// The records that one active controller has written.
+/// The period in which one active controller wrote the metadata log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tenure {
     /// The metadata offset of the first record.

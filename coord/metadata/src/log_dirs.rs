@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::partition::PartitionImage;
 use super::slots::shard_of;
 
-/// Stands for the directory with the metadata log. A broker cannot run without it.
+/// The id that denotes the directory with the metadata log. A broker cannot run without that directory.
 pub const PRIMARY_DIRECTORY: Uuid = Uuid::nil();
 
 /// The directories of a broker. The primary one has no id here.
@@ -51,7 +51,8 @@ impl LogDirs {
         position.checked_sub(1).map_or(PRIMARY_DIRECTORY, |index| self.online[index])
     }
 
-    /// Whether the broker no longer knows the directory: an operator has replaced it, or the whole broker.
+    /// Whether the directory is neither online nor offline, because an operator has replaced it or the whole
+    /// broker.
     pub fn is_lost(&self, directory: Uuid) -> bool {
         self.position(directory).is_none() && !self.offline.contains(&directory)
     }

@@ -2,9 +2,10 @@
 //!
 //! Each transition returns the state that a
 //! [`PartitionChange`](super::record::MetadataRecord::PartitionChange) record would install, with the next
-//! partition epoch, and the next leader epoch if the leader changed. They maintain one invariant (KIP-966,
-//! Kafka's `PartitionChangeBuilder`): every member of the ISR and every eligible leader replica has all
-//! committed records on disk, so an election among them loses nothing.
+//! partition epoch, and the next leader epoch if the leader changed. Transitions maintain one invariant
+//! (KIP-966, Kafka's `PartitionChangeBuilder`): every ISR member and eligible leader replica has all
+//! committed records on disk, unless it is in `damaged_replicas`. Electing an intact one therefore loses
+//! nothing.
 
 use coord_base::error::CoordError;
 use coord_base::types::{BrokerId, LeaderEpoch};
@@ -26,12 +27,13 @@ pub struct PartitionImage {
     pub partition_epoch: i32,
     /// Brokers that hold the partition; the first is the preferred leader.
     pub replicas: Box<[BrokerId]>,
-    /// The replicas that have everything which was acknowledged with acks=all.
+    /// The replicas that have all records acknowledged with acks=all, unless they are in `damaged_replicas`.
     pub in_sync_replicas: Box<[BrokerId]>,
-    /// Replicas that left the ISR when that put or kept it below `min.insync.replicas`, so nothing has been
-    /// committed without them (KIP-966).
+    /// Replicas whose removal left the ISR below `min.insync.replicas`. Nothing has been committed since
+    /// (KIP-966).
     pub eligible_leader_replicas: Box<[BrokerId]>,
-    /// Replicas that were eligible until they lost data. Only an unclean election considers them (KIP-966).
+    /// Replicas that were in sync or eligible until they lost data. Only an unclean election considers them
+    /// (KIP-966).
     pub last_known_eligible_leader_replicas: Box<[BrokerId]>,
     /// Replicas that a reassignment adds (KIP-455); part of `replicas`.
     pub adding_replicas: Box<[BrokerId]>,
@@ -84,13 +86,13 @@ impl PartitionImage {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
-    /// The replica count without those that a reassignment is adding. `min.insync.replicas` is capped at
-    /// this.
+    /// The replica count, excluding adding replicas. It caps `min.insync.replicas`.
     pub fn replication_factor(&self) -> usize {
         self.replicas.len() - self.adding_replicas.len()
     }
 
-    /// The in-sync and the eligible leader replicas: each has every committed record.
+    /// The in-sync and the eligible leader replicas. Each has every committed record, unless it is in
+    /// `damaged_replicas`.
     pub fn complete_replicas(&self) -> impl Iterator<Item = BrokerId> {
         self.in_sync_replicas.iter().chain(&self.eligible_leader_replicas).copied()
     }
@@ -163,7 +165,8 @@ impl PartitionImage {
         self.apply_change(self.finish_reassignment(change), rules, BrokerId::NONE)
     }
 
-    /// Whether there is no intact replica that a new one could be copied from.
+    /// Whether the partition has complete replicas but all are damaged, so that a new replica has no source
+    /// to copy from.
     pub fn has_only_damaged_copies(&self) -> bool {
         let mut complete = self.in_sync_replicas.iter().chain(&self.eligible_leader_replicas).peekable();
         complete.peek().is_some() && complete.all(|id| self.damaged_replicas.contains(id))
@@ -277,11 +280,11 @@ impl PartitionImage {
         PartitionImage { leader_epoch: LeaderEpoch(self.leader_epoch.0 + 1), ..next }
     }
 
-    /// Recomputes the eligible leader replicas after the rules have changed, and raises the partition epoch
-    /// to notify the leader.
+    /// Recomputes the leader and the eligible leader replicas after a change of `min.insync.replicas` or of a
+    /// replica's directory, and raises the partition epoch to notify the leader.
     pub fn reevaluated(&self, rules: &PartitionRules<'_>) -> PartitionImage {
         self.apply_change(self.unchanged(), rules, BrokerId::NONE)
-            .expect("a change of rules counts as a change")
+            .expect("a reevaluation counts as a change")
     }
 
     /// Starts a reassignment to `target` (KIP-455). The new replicas are added, and the old ones are removed
@@ -441,7 +444,7 @@ impl PartitionImage {
         Some(next)
     }
 
-    /// Checks the invariants of a state. Called when it is decided and when it is replayed.
+    /// Checks the invariants of a state. Asserted on each transition and, in debug builds, on replay.
     pub(super) fn check_invariants(&self) -> Result<(), &'static str> {
         let has = |list: &[BrokerId], id: &BrokerId| list.contains(id);
         let are_replicas = |part: &[BrokerId]| part.iter().all(|id| has(&self.replicas, id));
@@ -483,7 +486,8 @@ impl PartitionImage {
         self.leader.is_some() && next.in_sync_replicas.contains(&self.leader)
     }
 
-    /// Prefers intact replicas, and then the last known eligible ones, which lack the fewest records.
+    /// Selects the leader of an unclean election. Prefers intact replicas, and then the last known eligible
+    /// ones, which were complete before they lost data.
     fn unclean_candidate(&self, can_lead: impl Fn(BrokerId) -> bool) -> BrokerId {
         let rank = |id: &BrokerId| {
             (self.damaged_replicas.contains(id), !self.last_known_eligible_leader_replicas.contains(id))

@@ -24,29 +24,29 @@ pub enum MetadataRecord {
     },
     /// A broker has started or restarted.
     RegisterBroker(BrokerRegistration),
-    /// A broker was removed permanently.
+    /// Permanently removes the registration with `broker_epoch`.
     UnregisterBroker { broker_id: BrokerId, broker_epoch: i64 },
-    /// A broker has been fenced or unfenced.
+    /// Fences or unfences the registration with `broker_epoch`.
     BrokerFencing { broker_id: BrokerId, broker_epoch: i64, fenced: bool },
     /// A topic was created, with its initial configs and partitions.
     Topic {
         topic_id: Uuid,
         name: Arc<str>,
-        /// Configs that differ from the defaults, sorted by name.
+        /// The topic's config overrides, sorted by name.
         configs: Vec<(String, String)>,
         /// Partitions 0 and up.
         partitions: Vec<Arc<PartitionImage>>,
     },
     /// A topic was deleted with all its partitions and configs.
     RemoveTopic { topic_id: Uuid },
-    /// These topics were deleted earlier: before a snapshot, or in the cluster that this one was restored
-    /// from. Ids of existing topics are ignored. Requires format version 3.
+    /// Lists topics that were deleted before a snapshot, or in the source cluster of a restore. Ids of
+    /// existing topics are ignored. Requires format version 3.
     DeletedTopics {
         /// Oldest first.
         topic_ids: Vec<Uuid>,
     },
-    /// These controllers have written the next records. A controller's first entry has its own tenure.
-    /// Requires format version 3.
+    /// Extends the history of active controllers. A newly active controller adds itself in its first entry; a
+    /// snapshot lists the retained history. Requires format version 3.
     Tenures {
         /// Oldest first.
         tenures: Vec<super::lineage::Tenure>,
@@ -77,11 +77,12 @@ pub enum MetadataRecord {
     ProducerIds {
         /// The broker that may use the ids below `next_producer_id`.
         broker_id: BrokerId,
+        /// The epoch of that broker's registration.
         broker_epoch: i64,
         /// The first unallocated id.
         next_producer_id: i64,
     },
-    /// The cluster has a backup in the bucket, or a restore begins or ends.
+    /// Sets the cluster's backup and restore state.
     Backup(super::Backup),
     /// A feature's finalized level.
     FeatureLevel {
@@ -90,7 +91,7 @@ pub enum MetadataRecord {
         /// The level; 0 removes the feature.
         level: i16,
     },
-    /// The end of a snapshot: the image is that of the log before this offset.
+    /// Ends a snapshot that covers all records below `next_offset`.
     SnapshotEnd {
         /// The offset that the next record of the log gets.
         next_offset: i64,

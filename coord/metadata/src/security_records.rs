@@ -7,7 +7,7 @@
 //!                               | unless removed: salt bytes | iterations u32 | stored_key bytes | server_key bytes
 //! kind 17 ClientQuota        := entity | key string | is_removed bool | unless removed: value f64
 //! entity                     := user, client id and address, each: 0 u8 (absent) or 1 (the default) or 2 | name string
-//! kind 18 DelegationToken    := id string | owner string | requester string | list of (renewer string) | issued i64 | expires i64 | ends i64
+//! kind 18 DelegationToken    := id string | owner string | requester string | list of (renewer string) | issued i64 | expires i64 | max i64
 //!                               | is_removed bool
 //! bytes                      := length u32 | bytes
 //! ```

@@ -16,8 +16,8 @@ pub struct Slots {
     /// The default slot, also for replicas that are added later. Replicas that share a slot replicate from
     /// core to core.
     pub shared: u32,
-    /// Brokers that have several directories, or on which the shared slot would have left the topic
-    /// unbalanced.
+    /// Per-broker overrides of `shared`, for brokers that have several directories, or on which the shared
+    /// slot would have left the topic unbalanced.
     pub exceptions: Box<[(BrokerId, u32)]>,
 }
 
@@ -38,7 +38,7 @@ pub fn shard_of(id: &TopicIdPartition, slots: Option<&Slots>, broker: BrokerId, 
     }
 }
 
-/// Part of the data format: never change it.
+/// The shard of a partition without slots. This hash is part of the data format and must never change.
 fn hashed_shard(id: &TopicIdPartition, shards: usize) -> usize {
     let (high, low) = id.topic_id.as_u64_pair();
     let hash = mix(mix(high ^ mix(low)).wrapping_add(id.partition.0 as u32 as u64));

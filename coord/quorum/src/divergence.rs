@@ -1,8 +1,8 @@
 //! Detects a leader that lacks entries which this node has committed.
 //!
-//! Raft rules that out as long as no voter loses state. A voter that is rolled back to a backup does, and can
-//! then elect a leader together with a lagging voter. The `raft` crate assumes that committed entries match,
-//! and would acknowledge them without comparing.
+//! Raft rules that out as long as no voter loses state. A voter that is rolled back to a backup has lost
+//! state, and can then elect a leader together with a lagging voter. The `raft` crate assumes that committed
+//! entries match, and would acknowledge them without comparing.
 
 use std::cmp::Ordering;
 

@@ -60,7 +60,7 @@ pub struct JournalSnapshot {
     pub position: LogPosition,
     /// The members at that point.
     pub members: Members,
-    /// The image, as the shell encoded it.
+    /// The metadata image, encoded by the caller.
     pub data: Bytes,
 }
 

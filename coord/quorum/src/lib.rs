@@ -12,10 +12,10 @@
 //!
 //! The `raft` crate implements the algorithm and is not exposed. It runs with pre-vote (a partitioned
 //! controller does not disrupt the others when it rejoins) and check-quorum (a leader without contact to a
-//! majority steps down). The shell supplies time as ticks. An unconfigured controller is a quorum of one: it
+//! majority steps down). The caller supplies time as ticks. An unconfigured controller is a quorum of one: it
 //! elects itself immediately, and an entry is committed once it is on the local disk.
 //!
-//! Entries are replicated while they are being written. The shell makes each [`Persist`] durable and reports
+//! Entries are replicated while they are being written. The caller makes each [`Persist`] durable and reports
 //! that, in order, with [`QuorumNode::on_persisted`]; messages that depend on the write are held until then.
 //! `raft` draws election timeouts from a thread-local RNG. To keep simulations deterministic, they are
 //! replaced after every input by a function of (seed, node, term, role).

@@ -1,7 +1,7 @@
 //! The in-memory log that backs `raft`'s `Storage`: one snapshot and the entries after it.
 //!
-//! The metadata log is small: the snapshot is the cluster's metadata, and entries are dropped when the shell
-//! takes a new one.
+//! The metadata log is small: the snapshot is the cluster's metadata, and entries are dropped when the caller
+//! takes a new snapshot.
 
 use std::cell::Cell;
 
@@ -46,7 +46,8 @@ pub(super) fn to_raft_entry(entry: &LogEntry) -> Entry {
     let mut raft_entry = Entry { term, index, ..Entry::default() };
     match entry.kind {
         EntryKind::Data => raft_entry.data = entry.data.clone(),
-        // `raft`'s encoding of a membership change is never read: this crate's is in the context.
+        // A membership change is stored in `context`, in this crate's encoding. `raft`'s own encoding is
+        // never read.
         EntryKind::MemberChange => {
             raft_entry.set_entry_type(EntryType::EntryConfChangeV2);
             raft_entry.context = entry.data.clone();

@@ -47,10 +47,10 @@ pub struct MemberStatus {
     pub matched: u64,
     /// Whether the member has responded to the leader recently.
     pub is_active: bool,
-    /// Whether it has committed entries that the leader lacks, and has therefore stopped following.
+    /// Whether the member has committed entries that the leader lacks, and has therefore stopped following.
     pub has_diverged: bool,
-    /// Whether it has reported the last membership change as committed. Until then it would hold an election
-    /// among the former voters.
+    /// Whether the member has reported the last membership change as committed. Until then it would hold an
+    /// election among the former voters.
     pub has_current_membership: bool,
 }
 

@@ -9,8 +9,8 @@
 //!            | entries list | snapshot bool, then the snapshot
 //! ```
 //!
-//! The context of an append is the index u64 and the checksum u64 of the last entry up to `index` that is not
-//! empty, or only the index of the snapshot if there is no such entry after it.
+//! In `MsgAppend`, `context` holds the index (u64) and checksum (u64) of the last non-empty entry at or below
+//! `index`. If none follows the snapshot, it holds only the snapshot's index.
 
 use coord_base::codec::{Reader, RecordError, Writer};
 use coord_base::types::BrokerId;
@@ -25,7 +25,7 @@ use super::log::{broker_id, from_raft_entry, from_raft_snapshot, raft_id, to_raf
 use super::output::QuorumSnapshot;
 
 const VERSION: u8 = 1;
-/// A position, a kind and a length.
+/// The encoded size of an empty entry: position (16), kind (1) and length (4).
 const MIN_ENTRY_BYTES: usize = 21;
 
 /// The message types sent between nodes, indexed by wire id. Proposals are not among them: commands are
@@ -90,8 +90,8 @@ impl QuorumMessage {
         broker_id(self.raft.from)
     }
 
-    /// Whether the message carries a snapshot. The shell must report its delivery to the sender with
-    /// [`QuorumNode::report_snapshot`](super::QuorumNode::report_snapshot).
+    /// Whether the message carries a snapshot. The caller must report the success or failure of the transfer
+    /// to the sending node, with [`QuorumNode::report_snapshot`](super::QuorumNode::report_snapshot).
     pub fn is_snapshot(&self) -> bool {
         self.raft.get_msg_type() == MessageType::MsgSnapshot
     }

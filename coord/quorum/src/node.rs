@@ -75,7 +75,7 @@ struct PendingMessages {
     messages: Vec<QuorumMessage>,
 }
 
-/// A member of the quorum. After every input, the shell must process [`QuorumNode::output`].
+/// A member of the quorum. After every input, the caller must process [`QuorumNode::output`].
 pub struct QuorumNode {
     config: QuorumConfig,
     raft: RawNode<Log>,
@@ -106,7 +106,7 @@ pub struct QuorumNode {
 }
 
 impl QuorumNode {
-    /// Creates a node from its recovered journal. The shell starts from the snapshot's image; later entries
+    /// Creates a node from its recovered journal. The caller starts from the snapshot's image; later entries
     /// are output as committed again.
     pub fn new(config: QuorumConfig, recovered: &RecoveredState) -> Result<Self, QuorumError> {
         let log = Log::new(recovered);
@@ -226,12 +226,12 @@ impl QuorumNode {
             MessageType::MsgTimeoutNow if self.is_restoring() => {}
             _ if is_vote_request
                 && divergence::excludes_committed(&self.raft.raft.raft_log, remote_commit) => {}
-            // A rolled-back voter has voted twice. The leader without a majority steps down, and then notices
-            // the other history.
+            // Two leaders in one term: a rolled-back voter has voted twice. The leader without a majority
+            // steps down, and then detects the divergence.
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
                 if message.term == self.term() && self.has_other_leader_than(message.from) => {}
-            // A deposed leader may have other entries, and acknowledgements from a previous disk of this
-            // node.
+            // Only leaders of the current term or later are verified. A deposed leader may have different
+            // entries, and acknowledgements from a previous disk of this node.
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
                 if message.term >= self.term() =>
             {
@@ -246,8 +246,8 @@ impl QuorumNode {
             MessageType::MsgHeartbeatResponse
                 if self.is_leader() && message.term == self.term() && message.commit > self.last_index() =>
             {
-                // The member has committed more than this log holds. It notices that once it has an entry to
-                // compare.
+                // The member has committed more entries than this log holds. Append an empty entry, so that
+                // the member has one to compare and detects the divergence.
                 let _ = self.raft.propose(Vec::new(), Vec::new());
                 self.step(message);
             }
@@ -256,7 +256,8 @@ impl QuorumNode {
         Ok(())
     }
 
-    /// `raft` never clears a learner's leader, so that leader counts only within the election timeout.
+    /// Whether the current leader is a node other than `node`. `raft` never clears a learner's leader, so a
+    /// leader counts only within the election timeout.
     fn has_other_leader_than(&self, node: u64) -> bool {
         let raft = &self.raft.raft;
         ![INVALID_ID, node].contains(&raft.leader_id) && raft.election_elapsed < self.config.election_ticks
@@ -450,7 +451,7 @@ impl QuorumNode {
 
     // ---- outputs
 
-    /// Takes all pending work for the shell.
+    /// Takes all pending work for the caller.
     pub fn output(&mut self) -> Output {
         let mut output = Output::default();
         output.persist.extend(self.rewrite.take());
@@ -549,8 +550,8 @@ impl QuorumNode {
             let mut data = Bytes::new();
             if entry.get_entry_type() == EntryType::EntryNormal {
                 data = entry.data.clone();
-                // Otherwise a leader that has lost the entry could overwrite it after a restart. A quorum of
-                // one has no such leader.
+                // Persist the commit index, or a leader that has lost the entry could overwrite it after a
+                // restart. A quorum of one has no such leader.
                 self.must_persist_commit |= !data.is_empty() && self.members.voters != [self.config.node_id];
             } else {
                 let change = decode_change(&entry.context).expect("only well-formed changes are proposed");
@@ -585,7 +586,6 @@ impl QuorumNode {
         broker_id(self.raft.raft.leader_id)
     }
 
-    /// The current term.
     pub fn term(&self) -> u64 {
         self.raft.raft.term
     }

@@ -1,4 +1,4 @@
-//! The output of a quorum node: work for the controller's shell.
+//! The output of a quorum node: work that the caller must perform.
 
 use bytes::Bytes;
 use coord_base::types::BrokerId;
@@ -29,7 +29,7 @@ pub struct CommittedEntry {
 pub struct QuorumSnapshot {
     /// The last entry that the snapshot covers.
     pub position: LogPosition,
-    /// The image, as the shell encoded it.
+    /// The metadata image, encoded by the caller.
     pub data: Bytes,
 }
 
@@ -43,7 +43,7 @@ pub struct Persist {
     pub records: Vec<JournalRecord>,
 }
 
-/// Work that the shell must process before it takes the next output. It applies the snapshot before the
+/// Work that the caller must process before it takes the next output. The snapshot must be applied before the
 /// entries; the rest may be done in any order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Output {
@@ -69,7 +69,7 @@ pub struct Output {
 pub struct ConfirmedRead {
     /// The number that the call returned.
     pub number: u64,
-    /// No leader had committed a later entry before the call.
+    /// The read index: no later entry was committed before the call.
     pub index: u64,
 }
 

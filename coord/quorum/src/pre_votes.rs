@@ -3,8 +3,9 @@
 //!
 //! A node that has not followed a leader since its start cannot know that its disk is current, so its
 //! pre-vote is *unverified*. A candidate that needs such a vote, its own included, first waits for the
-//! responses of the other voters. If one rejects it, the candidate gives up the round, so that this voter can
-//! win. Both are bounded, which keeps Raft's liveness.
+//! responses of the other voters. If a voter rejects the candidate, the candidate yields the round, so that
+//! this voter can win. The wait and the number of yielded rounds are bounded, which preserves Raft's
+//! liveness.
 
 use std::collections::BTreeSet;
 

@@ -40,7 +40,7 @@ impl Follower {
     }
 }
 
-/// The action that the shell must take for the batches of an [`Append`].
+/// The action that the caller must take for the batches of an [`Append`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AppendOutcome {
     /// Store nothing: the message has another leader epoch or does not match the log. On a mismatch, the
@@ -143,8 +143,8 @@ pub(super) fn match_log(
         return restart;
     }
     match batches.first() {
-        // The leader no longer knows the epoch before its first batch, but a match of that batch proves the
-        // same.
+        // The leader no longer has the epoch before its first batch, but a match of that batch also proves
+        // that the logs agree.
         Some(first) if contains_batch(log, first) => {
             LogMatch::Match(plan_append(log, verified_end, append, batches, match_end))
         }
@@ -154,7 +154,7 @@ pub(super) fn match_log(
     }
 }
 
-/// Responds as an empty log would, and drops the log once the leader sends from the start of its own.
+/// Matches as an empty log would, and discards the local log once the leader sends from its log start offset.
 pub(super) fn replace_log(append: &Append, batches: &[BatchSpan]) -> LogMatch {
     match append.previous_end == append.log_start_offset {
         true => LogMatch::Match(AppendPlan::restart(append, batches)),

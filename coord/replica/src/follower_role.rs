@@ -12,7 +12,7 @@ use super::partition::{Effect, Replica, State};
 use super::readded_replica;
 
 impl Replica {
-    /// Handles a leader's append. The replica's state already reflects the outcome, so the shell must apply
+    /// Handles a leader's append. The replica's state already reflects the outcome, so the caller must apply
     /// it before the next input, or stop.
     pub fn on_append(
         &mut self,

@@ -27,8 +27,8 @@ pub enum AlterPartitionError {
 #[derive(Debug, Clone)]
 pub(super) struct PendingProposal {
     pub(super) proposal: AlterPartition,
-    /// The replicas that this or an earlier proposal for the same partition epoch adds. Any copy may still be
-    /// accepted.
+    /// The replicas added by this or an earlier proposal for the same partition epoch. The controller may
+    /// still accept any of those proposals.
     pub(super) additions: Vec<BrokerId>,
     pub(super) sent_ms: MonotonicMs,
 }

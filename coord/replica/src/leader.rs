@@ -18,12 +18,13 @@ pub(super) struct Leader {
     /// The log start offset that followers need to join the ISR. It is lower in a tiered log, whose followers
     /// may keep uploaded records.
     pub(super) deleted_end: Offset,
-    /// The records below it are in the bucket, so a new replica need not copy them (KIP-1023).
+    /// The offset below which records are in tiered storage, so that a new replica need not copy them
+    /// (KIP-1023).
     pub(super) tiered_end: Offset,
-    /// See [`PartitionState::successors`](super::PartitionState::successors). Empty once the chunks are
-    /// verified.
+    /// See [`PartitionState::replacement_replicas`](super::PartitionState::replacement_replicas). Empty once
+    /// the remote chunks are verified.
     pub(super) successors: Vec<BrokerId>,
-    /// A successor has caught up and waits for the chunks to be verified.
+    /// Whether a replacement replica has caught up and is waiting for the remote chunks to be verified.
     pub(super) awaits_verification: bool,
 }
 

@@ -60,9 +60,9 @@ impl Replica {
     }
 
     /// Returns the next message for a follower, or `None` if there is nothing to send. The message counts as
-    /// sent, and the shell must follow up with [`Replica::on_sent`].
+    /// sent, and the caller must follow up with [`Replica::on_sent`] or `on_send_failed`.
     ///
-    /// The shell attaches any number of batches from [`Append::previous_end`] on. If
+    /// The caller attaches any number of batches from [`Append::previous_end`] on. If
     /// [`Append::previous_epoch`] is unknown, it must attach at least one, provided that the log has one.
     pub fn next_append(&mut self, to: BrokerId) -> Option<Append> {
         let State::Leader(leader) = &mut self.state else { return None };
@@ -116,12 +116,13 @@ impl Replica {
         }
     }
 
-    /// Whether one of the [successors](super::PartitionState::successors) waits to join the ISR.
+    /// Whether a [replacement replica](super::PartitionState::replacement_replicas) is waiting for chunk
+    /// verification to join the ISR.
     pub fn awaits_verification(&self) -> bool {
         matches!(&self.state, State::Leader(leader) if leader.awaits_verification)
     }
 
-    /// Reports that the chunks of this leader's local records are intact.
+    /// Reports that the remote copy of this leader's local records is intact.
     pub fn on_chunks_verified(&mut self, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
         if let State::Leader(leader) = &mut self.state {
             (leader.successors, leader.awaits_verification) = (Vec::new(), false);

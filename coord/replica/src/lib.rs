@@ -7,18 +7,17 @@
 //! | `isr` | the committed ISR and pending proposals to change it |
 //! | `follower_role`, `follower` | a follower's input handlers; its state and log matching |
 //! | `readded_replica` | compacted logs that may date from an earlier assignment |
-//! | `unclean_election` | logs that an unclean election may have left with lost records |
+//! | `unclean_election` | truncation of records that were lost in an unclean election |
 //! | `log_start` | replication of the log start offset |
 //! | `positions` | the log's epochs and its start, end and durable end offsets |
 //! | [`state`] | the partition state published by the controller |
 //! | `selector` | the preferred read replica for a consumer |
 //! | [`message`] | the messages between leader and follower |
 //!
-//! This crate never touches records. The shell around a [`Replica`] owns the log and the connections. It
-//! reports events (a message, an append, a completed sync, a new partition state, a tick), performs the
-//! resulting [`Effect`]s, and reads batches from the offset that [`Replica::next_append`] returns.
-//! Replication is push-based: the leader sends appends immediately, without waiting for replies or for its
-//! own sync.
+//! This crate never touches records. The caller of a [`Replica`] owns the log and the connections. It reports
+//! events (a message, an append, a completed sync, a new partition state, a tick), performs the resulting
+//! [`Effect`]s, and reads batches from the offset that [`Replica::next_append`] returns. Replication is
+//! push-based: the leader sends appends immediately, without waiting for replies or for its own sync.
 //!
 //! # Why committed records are not lost
 //! A record is committed when every member of the *maximal* ISR (the committed ISR plus the replicas that the

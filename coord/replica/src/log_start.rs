@@ -2,8 +2,8 @@
 //! leader change.
 //!
 //! Every [`Append`](super::Append) carries the leader's log start offset, and a follower reports its own once
-//! that is durable. A deletion is complete when the maximal ISR has it, and a replica joins the ISR only with
-//! it.
+//! that is durable. A deletion is complete when the whole maximal ISR has reported the new offset, and a
+//! replica must report the offset before it joins the ISR.
 
 use coord_base::types::LeaderEpoch;
 use storage::Offset;
@@ -11,7 +11,7 @@ use storage::Offset;
 use super::message::ReplyBody;
 use super::partition::{Effect, Replica, State};
 
-/// Below every high watermark, so that a message is due.
+/// A sentinel for `high_watermark_sent` that is below every high watermark, and so forces a message.
 const NOTHING_SENT: Offset = Offset(-1);
 
 impl Replica {

@@ -32,7 +32,7 @@ pub struct ReplicaConfig {
     pub planted: Planted,
 }
 
-/// An action for the shell to perform.
+/// An action for the caller to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// A message is due for a follower: call [`Replica::next_append`] when its channel has capacity.
@@ -352,8 +352,8 @@ impl Replica {
         self.assert_invariants();
     }
 
-    /// Implements [`PlantedBug::TruncateToHighWatermark`]. The shell calls it when the replica becomes a
-    /// follower. Returns the new log end if the log was truncated.
+    /// Implements [`PlantedBug::TruncateToHighWatermark`]. Called when the replica becomes a follower.
+    /// Returns the new log end if the log was truncated.
     pub fn truncate_to_high_watermark(&mut self) -> Option<Offset> {
         let is_planted = self.config.planted.has(PlantedBug::TruncateToHighWatermark);
         let truncates = is_planted && self.high_watermark < self.log.end();
@@ -384,7 +384,7 @@ mod tests {
         assert_eq!(
             replica.high_watermark(),
             Offset(0),
-            "nothing of the leader's own log counts as durable yet"
+            "the leader's log is not durable yet"
         );
         replica.on_channel_opened(BrokerId(2), &mut Vec::new());
         assert_eq!(replica.next_message(BrokerId(2)).map(|next| next.from), Some(Offset(2)));

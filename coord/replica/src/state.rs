@@ -9,8 +9,8 @@ pub struct ReplicaBroker {
     pub id: BrokerId,
     /// The epoch of its registration; -1 if it has none.
     pub broker_epoch: i64,
-    /// Whether the replica may join the ISR: its broker is registered, unfenced and not shutting down, and
-    /// the replica is not damaged.
+    /// Whether the replica may join the ISR: its broker is registered, unfenced and not shutting down, its
+    /// directory is online, and it is neither suspended nor damaged.
     pub is_active: bool,
 }
 
@@ -25,7 +25,7 @@ pub struct PartitionState {
     pub replicas: Vec<ReplicaBroker>,
     /// The members of `replicas` that are in sync.
     pub in_sync_replicas: Vec<BrokerId>,
-    /// The other members that have every committed record (KIP-966).
+    /// The replicas outside the ISR that are eligible for a clean election (KIP-966).
     pub eligible_leader_replicas: Vec<BrokerId>,
     /// `min.insync.replicas` of the topic, at most the number of replicas. It comes with the state so that
     /// leader and controller cannot disagree about it for the same partition epoch.
@@ -35,17 +35,17 @@ pub struct PartitionState {
     /// A reassignment is adding this broker's replica of a compacted topic, and it is neither in the ISR nor
     /// an eligible leader.
     pub is_adding_compacted: bool,
-    /// The replicas that a reassignment adds to a tiered partition, if it removes the leader. They skip the
-    /// uploaded records, so they join the ISR only after the leader has verified the chunks of those that it
-    /// is about to delete.
+    /// The adding replicas of a tiered partition whose leader is being removed. They do not copy uploaded
+    /// records, so they join the ISR only after the leader has verified the remote copy of the records that
+    /// it will delete.
     pub successors: Vec<BrokerId>,
     /// The broker may have missed earlier states: it has just started, or has loaded a metadata snapshot.
     pub follows_gap: bool,
 }
 
 impl PartitionState {
-    /// Builds the state of `partition`. `broker` returns a registered broker's epoch and whether it is
-    /// active.
+    /// Builds the state of `partition`. `broker` returns a registered broker's epoch and whether its replica
+    /// is available.
     pub fn new(
         partition: &PartitionImage,
         min_insync_replicas: usize,
@@ -79,7 +79,8 @@ impl PartitionState {
         self.replicas.iter().find(|replica| replica.id == id)
     }
 
-    /// Whether the broker's replica has every committed record: it is in the ISR, or an eligible leader.
+    /// Whether the broker's replica is in the ISR or an eligible leader. Unless damaged, such a replica has
+    /// every committed record.
     pub fn is_eligible(&self, id: BrokerId) -> bool {
         self.in_sync_replicas.contains(&id) || self.eligible_leader_replicas.contains(&id)
     }

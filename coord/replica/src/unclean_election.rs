@@ -16,7 +16,7 @@ use super::state::PartitionState;
 
 impl Replica {
     /// Updates `unverified_since` from a newer state. An unclean election leaves only the new leader
-    /// eligible, so the log of any replica that is eligible now has been verified since.
+    /// complete, so the log of any replica that is complete now has been verified since.
     pub(super) fn update_unverified_since(&mut self, state: &PartitionState) {
         self.unverified_since = match state.is_eligible(self.config.broker_id) {
             true => LeaderEpoch::UNKNOWN,

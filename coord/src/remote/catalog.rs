@@ -1,7 +1,7 @@
-//! Stores manifests, and fences their writers.
+//! The tiered storage catalog, which stores manifests and fences their writers.
 //!
-//! A leader opens the manifest, and then changes it by compare-and-set. After any failure it opens it again,
-//! which also fences its own commands that are still in flight.
+//! A leader opens the manifest, and then changes it by compare-and-set. After any failure it reopens the
+//! manifest, which also fences the leader's own in-flight commands.
 //!
 //! The catalog is an index of the bucket. It can be damaged or rolled back, so a missing entry means unknown,
 //! not deleted.
@@ -21,7 +21,7 @@ use crate::planted::{Planted, PlantedBug};
 /// The manifest after a command.
 pub type CatalogReply = Result<Option<Manifest>, ErrorCode>;
 
-/// The catalog entries for one partition of a topic, its clones and its restored copies.
+/// The catalog entries for one partition of a clone family: a topic, its clones and its restored copies.
 #[derive(Debug, Clone, Default)]
 pub struct Family {
     /// The manifests that have not been removed.
@@ -147,8 +147,8 @@ impl Catalog {
         }
     }
 
-    /// Drops the manifest of a clone or topic restore that has failed. It has only borrowed the objects of
-    /// its ancestors.
+    /// Drops the manifest of a failed clone or topic restore, unless a leader has opened it. The objects that
+    /// it shares with its ancestors are kept.
     pub fn abandon(&self, id: TopicIdPartition, token: ReplyToken) -> OutputOf<Self> {
         let unopened =
             self.manifests.get(&id).filter(|existing| existing.leader_epoch == storage::LeaderEpoch::UNKNOWN);
@@ -171,8 +171,9 @@ impl Catalog {
     }
 }
 
-/// The manifest of a clone or restore may be of a later tiering epoch than the configs that were copied with
-/// it.
+/// Whether `new` may open `old`: neither the leader epoch nor the tiering epoch may decrease. An unopened
+/// manifest of a clone or restore is exempt, because its tiering epoch may exceed the one in the copied
+/// configs.
 fn may_open(new: &Manifest, old: &Manifest) -> bool {
     old.leader_epoch == storage::LeaderEpoch::UNKNOWN
         || new.leader_epoch >= old.leader_epoch && new.tiering_epoch >= old.tiering_epoch

@@ -19,19 +19,21 @@ use crate::coordinator::CoordinatorRecord;
 pub enum Command {
     /// Reads the manifest.
     Describe,
-    /// Makes the leader of this manifest's epoch the writer. The other fields are used if the partition has
-    /// no manifest, or one of a lower tiering epoch.
+    /// Registers the leader of the given manifest's `leader_epoch` as the writer, fencing the previous one.
+    /// The whole manifest is stored if the partition has none, or one with a lower tiering epoch.
     Open(Manifest),
-    /// Stores the next revision, which no longer refers to these objects.
+    /// `Update(manifest, garbage)`: stores the next revision of the manifest, and schedules deletion of the
+    /// `garbage` objects, which it no longer references.
     Update(Manifest, Vec<ObjectId>),
-    /// Deletes this manifest with all its objects.
+    /// Removes the manifest if it equals the given one, and schedules deletion of its objects.
     Remove(Manifest),
-    /// Copies the manifest to this topic of the same family, with this generation. The reply is the copy.
+    /// `Clone(topic_id, generation)`: copies the manifest to the clone `topic_id`, with a new `generation`.
+    /// The clone must be in the source's clone family. The reply is the copy.
     Clone(uuid::Uuid, u64),
-    /// Stores this manifest from a restore point, unless the partition has one.
+    /// Stores a manifest from a restore point, unless the partition already has one.
     Import(Manifest),
-    /// Deletes the unreferenced objects of this generation, which the cluster of a restore point had yet to
-    /// delete.
+    /// Schedules deletion of a generation's unreferenced objects, which was pending in the source cluster
+    /// when the restore point was taken.
     Discard(u64),
 }
 storage::wire_enum!(Command: 0 Describe, 1 Open(new), 2 Update(new, garbage), 3 Remove(known), 4 Clone(topic, generation), 5 Import(new), 6 Discard(generation));
@@ -40,13 +42,13 @@ impl Document for Command {
     const MAGIC: [u8; 4] = *b"CMND";
 }
 
-/// Identifies the manifest change that produced the garbage.
+/// Identifies the manifest change or the discarded generation that produced the garbage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GarbageKey {
     pub id: TopicIdPartition,
-    /// The manifest's generation.
+    /// The generation of the manifest, or the discarded generation.
     pub generation: u64,
-    /// The manifest's revision before the change.
+    /// The manifest's revision before the change; `u64::MAX` for `Command::Discard`.
     pub revision: u64,
 }
 wire_struct!(GarbageKey: id, generation, revision);
@@ -54,9 +56,9 @@ wire_struct!(GarbageKey: id, generation, revision);
 /// Objects that await deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Garbage {
-    /// Objects that the manifest has dropped. Other manifests of its family may still refer to them.
+    /// Objects that the manifest has dropped. Other manifests of its clone family may still reference them.
     pub objects: Vec<ObjectId>,
-    /// The generations of a removed manifest.
+    /// The generations of a removed manifest, or a discarded generation.
     pub generations: Vec<u64>,
 }
 wire_struct!(Garbage: objects, generations);

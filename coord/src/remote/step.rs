@@ -11,23 +11,25 @@ use uuid::Uuid;
 pub enum Step {
     /// Begins a round, and reports the broker's settings.
     Prepare,
-    /// Transaction coordinators hold back responses and markers for at most this many milliseconds.
+    /// Makes transaction coordinators hold back responses and markers, for at most the given number of
+    /// milliseconds.
     Pause(u32),
-    /// Fixes the end offsets (the *cuts*) that the restore point includes of the group and znode logs.
+    /// Captures the end offsets (*cuts*) of the group and znode logs for the restore point.
     CutInternal,
-    /// Fixes the cuts of the other topics.
+    /// Captures the end offsets of the other logs.
     CutData,
     /// Ends the pause, and fails if it has expired.
     Resume,
-    /// Saves the logs up to their cuts.
+    /// Uploads the logs as packs, up to the captured end offsets.
     Pack(PackRequest),
     /// Ends a round that has failed.
     Abandon,
-    /// Restores the replicas, once the metadata has reached this offset.
+    /// Restores the replicas' logs, once the metadata has reached the given offset.
     Fill(i64),
-    /// Uploads the stable records of this topic.
+    /// Uploads the stable records of the given topic.
     Flush(Uuid),
-    /// Aborts the open transactions that have written to this partition, which has lost the tail of its log.
+    /// Aborts the open transactions that have written to the given partition, which has lost the tail of its
+    /// log.
     AbortTransactions(TopicIdPartition),
 }
 wire_enum!(Step: 0 Prepare, 1 Pause(ms), 2 CutInternal, 3 CutData, 4 Resume, 5 Pack(order), 6 Abandon, 7 Fill(offset), 8 Flush(topic), 9 AbortTransactions(id));
@@ -39,15 +41,16 @@ impl Document for Step {
 /// The parameters of [`Step::Pack`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackRequest {
-    /// See [`Backup`](crate::metadata::Backup).
+    /// The id of the [`Backup`](crate::metadata::Backup).
     pub backup: u64,
-    /// See `Backup`.
+    /// This cluster's id among the backup's owners.
     pub owner: u64,
     /// The sequence number of the restore point.
     pub sequence: u64,
     /// The offset of the restore point's metadata snapshot.
     pub metadata_offset: i64,
-    /// No earlier pack may be used: the owner has no points, or a pack is damaged.
+    /// Whether earlier packs must not be reused, because the owner has no restore points or a pack is
+    /// damaged.
     pub starts_over: bool,
 }
 wire_struct!(PackRequest: backup, owner, sequence, metadata_offset, starts_over);

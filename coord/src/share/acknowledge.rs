@@ -8,7 +8,7 @@ use storage::MonotonicMs;
 use super::window::{Event, HolderId, SharePartition, Slot};
 use crate::group::share::state::ArchiveCause;
 
-/// The limit on parsed runs, which exceeds the number that a window can have.
+/// The maximum number of parsed runs. It exceeds the number of runs that the in-flight records can form.
 const RUNS_MAX: usize = 1 << 15;
 
 /// The type of an acknowledgement, numbered as on the wire.

@@ -9,13 +9,14 @@ use super::window::{Event, HolderId, SharePartition, Slot};
 use crate::coordinator::Now;
 use crate::group::share::state::ArchiveCause;
 
-/// Rounding up to the end of a batch exceeds the limit on unfinished records by at most this many.
+/// The maximum number of records by which batch alignment may exceed `max_in_flight`.
 const OVERSHOOT_MAX: i64 = 4_096;
-/// The delivery delay follows the wall clock, which may jump, so it is checked again after this time.
+/// The maximum interval between checks of the delivery delay, which follows the wall clock and so may jump.
 const DELAY_CHECK_MS: i64 = 10_000;
-/// The interval for rechecking a batch that has expired only according to an unproven wall clock.
+/// The interval for rechecking a batch that has expired by the wall clock while the validated clock lags.
 const EXPIRY_CHECK_MS: i64 = 500;
-/// The proven clock is updated periodically. Waiting for that would stall a queue whose backlog is as old as
+/// The maximum lag of the validated clock (`Now::validated`) at which batches still expire by the wall clock.
+/// That clock is updated only periodically, and waiting for it would stall a queue whose backlog is as old as
 /// its TTL.
 const PROVEN_CLOCK_LAG_MS: i64 = 60_000;
 
@@ -28,7 +29,7 @@ pub struct FetchBudget {
     pub records: i64,
     /// Whether `records` is a strict limit, and not rounded up to the end of a batch (KIP-1206).
     pub is_strict: bool,
-    /// A range of this length is not extended by the next batch.
+    /// The target record count of an acquired range. Ignored if `is_strict`.
     pub batch_size: i64,
     /// Whether the fetch has acquired nothing so far.
     pub is_first: bool,
@@ -51,8 +52,8 @@ pub struct AcquiredRange {
 }
 
 impl SharePartition {
-    /// How many records above the window may be acquired. Only unfinished ones count, so a slow record does
-    /// not stall the partition.
+    /// The number of records beyond the share-partition end offset that may be acquired. Acknowledged and
+    /// archived records do not count against the limit, so a slow record does not stall the partition.
     fn capacity(&self) -> i64 {
         if self.delayed_until.is_some() { 0 } else { self.config.max_unfinished - self.unfinished }
     }
@@ -69,7 +70,8 @@ impl SharePartition {
         Some(run).filter(|run| !run.is_empty() && run.start >= offsets.start && !self.config.is_paused)
     }
 
-    /// The available runs within `offsets`, including the part above the window, with their delivery counts.
+    /// The available runs within `offsets`, including records beyond the share-partition end offset, with
+    /// their delivery counts.
     fn available(&self, offsets: Range<i64>) -> Vec<(Range<i64>, i16)> {
         let above = offsets.contains(&self.slots.end()).then(|| (self.slots.end()..offsets.end, 0));
         let within = self.slots.within(offsets).filter_map(|(range, slot)| match slot {
@@ -79,14 +81,14 @@ impl SharePartition {
         within.chain(above).collect()
     }
 
-    /// Finishes offsets that have nothing to deliver: gaps, control batches and aborted records.
+    /// Archives offsets that have nothing to deliver: gaps, control batches and aborted records.
     pub fn skip(&mut self, offsets: Range<i64>) {
         for (range, _) in self.available(offsets) {
             self.set(range, Slot::Finished);
         }
     }
 
-    /// Finishes the available records below the log start offset.
+    /// Archives the available records below the log start offset.
     pub fn skip_deleted(&mut self, log_start_offset: i64) {
         for (range, _) in self.available(0..log_start_offset) {
             self.count(Event::Deleted, &range);
@@ -105,8 +107,8 @@ impl SharePartition {
         let is_expired = self.config.ttl_ms > 0
             && batch.timestamp_ms >= 0
             && now.wall.0.saturating_sub(batch.timestamp_ms) > self.config.ttl_ms;
-        // After a long outage or a jump of the clock, neither delivering nor dropping the batch is known to
-        // be right.
+        // After a long outage or a clock jump the expiry is uncertain, so neither deliver nor drop the batch
+        // yet.
         if is_expired && now.wall.0 - now.proven.0 > PROVEN_CLOCK_LAG_MS {
             self.delay(batch.offsets.start, now.monotonic + EXPIRY_CHECK_MS);
             return false;
@@ -155,7 +157,8 @@ impl SharePartition {
         self.delayed_until = Some((from.min(earlier.0), until.min(earlier.1)));
     }
 
-    /// How many records of a batch may enter the window.
+    /// The maximum number of a batch's records that may become in-flight. Starts the delivery delay if the
+    /// batch is too recent.
     fn admit(&mut self, batch: &Batch, budget: &FetchBudget, now: Now) -> i64 {
         let early_ms = batch.timestamp_ms.saturating_add(self.config.delay_ms).saturating_sub(now.wall.0);
         if self.config.delay_ms > 0 && early_ms > 0 {
@@ -167,9 +170,9 @@ impl SharePartition {
         }
     }
 
-    /// How many records of a run the fetch takes. Records that keep failing go out in ever smaller groups,
-    /// and alone on their last delivery, so that a poison record does not use up the deliveries of its
-    /// neighbors.
+    /// Returns the number of records of a run that the fetch acquires, and charges them to `budget`. Records
+    /// that keep failing are delivered in ever smaller groups, and alone on their last attempt, so that a
+    /// poison record does not exhaust the delivery attempts of its neighbors.
     fn take(&self, length: i64, deliveries: i16, budget: &mut FetchBudget) -> i64 {
         let limit = self.config.delivery_limit;
         let halvings = deliveries - (limit - limit / 2).max(2) + 1;

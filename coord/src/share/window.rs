@@ -1,4 +1,5 @@
-//! The records from a share partition's start offset to the last one that was read.
+//! The in-flight window of a share partition: the state of each record between its start and end offsets
+//! (KIP-932).
 
 use std::ops::Range;
 
@@ -34,6 +35,7 @@ pub(super) enum Slot {
         cause: ArchiveCause,
         write: u64,
     },
+    /// Acknowledged or archived.
     Finished,
 }
 
@@ -60,7 +62,7 @@ pub enum Event {
     Exhausted,
     /// Older than the TTL.
     Expired,
-    /// Deleted from the log before it was finished.
+    /// Deleted from the log before it was acknowledged or archived.
     Deleted,
 }
 
@@ -76,7 +78,7 @@ pub struct SharePartition {
     pub(super) config: ShareConfig,
     pub(super) slots: Ranges<Slot>,
     pub(super) unfinished: i64,
-    /// No record from this offset on is due before this time.
+    /// The first delayed offset, and the time until which records from that offset on are not delivered.
     pub(super) delayed_until: Option<(i64, MonotonicMs)>,
     /// The changes for the next write.
     changes: Option<Ranges<Progress>>,
@@ -136,7 +138,7 @@ impl SharePartition {
         (self.config, self.delayed_until) = (config, None);
     }
 
-    /// The number of records in the window that are not finished.
+    /// The number of records in the window that are neither acknowledged nor archived.
     pub fn unfinished(&self) -> i64 {
         self.unfinished
     }
@@ -155,8 +157,8 @@ impl SharePartition {
         self.events[event as usize] += (range.end - range.start) as u64;
     }
 
-    /// Performs every state transition of records. `range` must be unfinished, and begin within the window or
-    /// at its end.
+    /// Sets the state of `range`, which must contain no finished record, and must begin within the window or
+    /// at its end. All state transitions go through this method.
     pub(super) fn set(&mut self, range: Range<i64>, slot: Slot) {
         let progress = match slot {
             Slot::Available { .. } | Slot::Acquired { .. } => None,
@@ -258,7 +260,7 @@ impl SharePartition {
         })
     }
 
-    /// Finishes a range from [`dead_letters`](Self::dead_letters) once its dead letters are durable.
+    /// Archives a range from [`dead_letters`](Self::dead_letters) once its dead letters are durable.
     pub fn archive(&mut self, range: Range<i64>) {
         self.set(range, Slot::Finished);
     }
@@ -274,12 +276,12 @@ impl SharePartition {
         self.next_write
     }
 
-    /// The write after which all changes so far are durable.
+    /// The number of the write that makes all changes so far durable.
     pub fn last_write(&self) -> u64 {
         self.next_write - u64::from(self.changes.is_none())
     }
 
-    /// All writes up to this one are durable.
+    /// The number of the last durable write.
     pub fn durable_write(&self) -> u64 {
         self.durable_write
     }

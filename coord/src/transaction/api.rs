@@ -66,7 +66,7 @@ pub enum TransactionReply {
     NeedsProducerId,
 }
 
-/// A commit or abort marker for the partition leaders to write. The shell reports completion with
+/// A commit or abort marker for the partition leaders to write. The caller reports completion with
 /// [`TransactionCoordinator::on_markers_written`](super::TransactionCoordinator::on_markers_written).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Marker {

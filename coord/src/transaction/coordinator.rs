@@ -45,7 +45,7 @@ pub(super) struct Entry {
     pub pending_markers: Partitions,
     /// Requests that wait for the transaction to complete, with their deadlines.
     pub waiters: Vec<(ReplyToken, Request, MonotonicMs)>,
-    /// Whether a partition has seen a later epoch of the producer than the markers have.
+    /// Whether a partition rejected the marker because it has seen a later producer epoch.
     pub is_superseded: bool,
 }
 
@@ -176,10 +176,10 @@ impl TransactionCoordinator {
         if deadline_ms <= self.now.monotonic {
             return Output::reply(token, TransactionReply::Rejected(ErrorCode::CONCURRENT_TRANSACTIONS));
         }
-        let entry = self.ids.get_mut(&id).expect("its transaction is about to end");
+        let entry = self.ids.get_mut(&id).expect("the id has an unfinished transaction");
         entry.waiters.push((token, request, deadline_ms));
         let earliest =
-            entry.waiters.iter().map(|(.., deadline_ms)| *deadline_ms).min().expect("one was just added");
+            entry.waiters.iter().map(|(.., deadline_ms)| *deadline_ms).min().expect("a waiter was just added");
         self.timers.schedule(Timer::Waiters(id), earliest);
         Output::default()
     }

@@ -61,8 +61,8 @@ impl TransactionCoordinator {
         Output::reply(token, reply)
     }
 
-    /// Returns `Some(true)` for the stored producer, `Some(false)` for its id and epoch of one transaction
-    /// ago, and `None` otherwise.
+    /// Returns `Some(true)` if `producer` has the stored id and epoch, `Some(false)` if it has the id and
+    /// epoch from before the last bump, and `None` otherwise.
     fn is_current(&self, stored: &Transaction, producer: Producer) -> Option<bool> {
         let is_last_epoch_of_previous_id = producer.id == stored.previous_producer_id
             && producer.epoch >= LAST_EPOCH

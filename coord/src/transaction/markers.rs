@@ -125,8 +125,8 @@ impl TransactionCoordinator {
             transactional_id: id.to_owned(),
             producer: transaction.producer,
             is_commit,
-            // No epoch is higher than the reserved one, so its markers must also end batches of the same
-            // epoch, as those of version 0 do.
+            // No epoch is higher than the reserved one, so its markers use version 0, which also ends batches
+            // of the same epoch.
             version: if transaction.producer.epoch > LAST_EPOCH { 0 } else { transaction.version },
             partitions,
         })

@@ -15,8 +15,8 @@
 //! | [`queries`] | DescribeTransactions, ListTransactions |
 //!
 //! The state of an id changes when its record is appended, so there is no separate pending state. Replies and
-//! markers are sent once that record is committed. Requests that arrive while markers are in flight wait
-//! until the transaction is complete.
+//! markers are sent once that record is committed. While markers are in flight, requests other than
+//! verification wait until the transaction is complete.
 
 pub mod api;
 mod check;

@@ -17,7 +17,7 @@ const KEY_VERSION: i16 = 0;
 /// next producer ids for epoch exhaustion.
 const VALUE_VERSIONS: [i16; 2] = [0, 1];
 /// The tagged field of version 1 that holds [`Transaction::last_producer_epoch`] as an int16. Kafka keeps
-/// that in memory only, and skips the tag as earlier releases do.
+/// that epoch in memory only. Kafka and earlier releases of this broker skip the tag.
 const LAST_PRODUCER_EPOCH_TAG: u32 = 100;
 
 /// An error in decoding a `__transaction_state` record.

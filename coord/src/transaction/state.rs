@@ -72,7 +72,7 @@ impl TransactionState {
 /// The persistent state of one transactional id, stored as a single record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// The current producer id and epoch. While a transaction is prepared, those of its markers.
+    /// The current producer id and epoch. A prepared transaction's markers carry these values.
     pub producer: Producer,
     /// The previous producer id, whose epochs were exhausted, or -1.
     pub previous_producer_id: i64,

@@ -246,7 +246,7 @@ impl AclCache {
 
     /// Drops a reference to an ACL.
     pub fn release(&mut self, list: &AclList) {
-        let nodes = self.ref_counts.get(list).expect("every node's ACL was shared");
+        let nodes = self.ref_counts.get(list).expect("every node's ACL is interned");
         nodes.set(nodes.get() - 1);
         if nodes.get() == 0 {
             self.bytes -= shared_bytes(list);
@@ -263,7 +263,7 @@ impl AclCache {
     pub(super) fn check(&self, in_tree: &BTreeMap<AclList, usize>) {
         let counts: BTreeMap<AclList, usize> =
             self.ref_counts.iter().map(|(list, nodes)| (Rc::clone(list), nodes.get())).collect();
-        assert_eq!(&counts, in_tree, "shared ACLs, and those in the tree");
+        assert_eq!(&counts, in_tree, "ACL reference counts differ from the tree");
         assert_eq!(
             self.bytes,
             counts.keys().map(|list| shared_bytes(list)).sum::<usize>(),

@@ -57,12 +57,12 @@ impl ZnodeCoordinator {
         let indexed: BTreeMap<i64, BTreeSet<String>> = owners
             .map(|(id, session)| (*id, session.ephemeral.iter().map(ToString::to_string).collect()))
             .collect();
-        assert_eq!(indexed, ephemeral, "ephemeral nodes by session, and in the tree");
+        assert_eq!(indexed, ephemeral, "the index of ephemeral nodes differs from the tree");
         let indexed: BTreeSet<String> = self.expirable.iter().map(ToString::to_string).collect();
-        assert_eq!(indexed, expiring, "containers and TTL nodes in the index, and in the tree");
+        assert_eq!(indexed, expiring, "the index of container and TTL nodes differs from the tree");
         assert!(
             expiring.is_empty() || self.timers.deadline_ms(&Timer::Sweep).is_some(),
-            "containers and TTL nodes never expire"
+            "container or TTL nodes exist, but no sweep is scheduled"
         );
         assert_eq!(self.indexed_bytes, indexed_bytes, "bytes of indexed paths");
         self.acls.check(&lists);

@@ -141,7 +141,7 @@ pub struct ZnodeCoordinator {
     pub(super) expirable: BTreeSet<Rc<str>>,
     /// The cluster's metadata as virtual znodes.
     pub(super) view: View,
-    /// Admin requests for the shell to execute.
+    /// Admin requests for the caller to execute.
     pub(super) admin_requests: Vec<(ConnectionId, AdminRequest)>,
     /// The offset that the next record gets.
     next_offset: i64,
@@ -331,7 +331,7 @@ impl ZnodeCoordinator {
         self.outbox.push_close(connection, 0);
     }
 
-    /// Sends an event to the watchers of a node that may read it.
+    /// Sends an event to each watcher that has the READ permission on the node.
     fn fire_watches(&mut self, path: &str, kind: EventKind, zxid: i64, acl: &[Acl<'_>]) {
         let watchers = self.watches.fire(path, kind);
         if watchers.is_empty() {

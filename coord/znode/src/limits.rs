@@ -73,9 +73,9 @@ impl ZnodeCoordinator {
         own_bytes <= OWN_IDENTITY_BYTES || self.identity_bytes <= self.settings.memory_bytes
     }
 
-    /// Closes a connection that has more than its share queued while the queues are full. Nothing queued is
-    /// sent: a later response would hide the lost events from the client, which otherwise finds them when it
-    /// sets its watches again.
+    /// Closes a connection that exceeds `OWN_QUEUED_BYTES` while the outbox is over its limit. Its queued
+    /// frames are discarded: a later response would hide the lost events from the client, which otherwise
+    /// recovers them when it restores its watches.
     pub(super) fn close_if_backlogged(&mut self, connection: ConnectionId) {
         if self.outbox.bytes() > QUEUED_BYTES_MIN.max(self.settings.memory_bytes)
             && self.outbox.bytes_for(connection) > OWN_QUEUED_BYTES

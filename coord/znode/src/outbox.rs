@@ -194,7 +194,8 @@ impl Outbox {
         !self.waiting.is_empty()
     }
 
-    /// Panics unless exactly the uncommitted queues wait, and the counters agree.
+    /// Asserts that `waiting` indexes exactly the queues, that their first items are uncommitted, and that
+    /// the byte counts match.
     pub(super) fn check(&self) {
         let mut fronts = BTreeSet::new();
         for (connection, queue) in &self.queues {

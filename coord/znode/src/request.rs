@@ -243,8 +243,8 @@ impl ZnodeCoordinator {
         Output::default()
     }
 
-    /// Responds with the result of a client's admin request. Returns the frames deferred in the meantime,
-    /// which the shell must resubmit.
+    /// Responds with the result of a client's admin request. Returns the frames that were deferred behind it,
+    /// which the caller must resubmit.
     pub fn on_admin_response(
         &mut self,
         connection: ConnectionId,

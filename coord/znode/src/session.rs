@@ -39,7 +39,7 @@ fn delete_batch<'p>(draft: &mut Draft<'_>, paths: impl Iterator<Item = &'p Rc<st
 /// Derives a session's password from the stored secret, so that any leader can verify it.
 fn password(secret: &[u8; SECRET_BYTES], session: i64) -> [u8; PASSWORD_BYTES] {
     let mac = hmac_sha256(secret, &[&session.to_be_bytes()]);
-    mac[..PASSWORD_BYTES].try_into().expect("a digest is longer")
+    mac[..PASSWORD_BYTES].try_into().expect("the MAC is at least as long as a password")
 }
 
 /// Compares in constant time.
@@ -178,8 +178,8 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// The stored secret is replaced when no session depends on it, so that a leaked secret does not stay
-    /// valid forever.
+    /// The secret for session passwords. The stored secret is replaced when no session depends on it, so that
+    /// a leaked secret does not stay valid forever.
     fn secret(&self) -> &[u8; SECRET_BYTES] {
         self.secret.as_ref().filter(|_| !self.sessions.is_empty()).unwrap_or(&self.spare_secret)
     }
@@ -249,7 +249,8 @@ impl ZnodeCoordinator {
     /// Removes emptied containers and expired TTL nodes.
     pub(super) fn sweep(&mut self) -> Output {
         let zxid = self.begin();
-        // Use the proven clock, so that a forward jump of the wall clock deletes nothing.
+        // Use the validated clock, so that a forward jump of the wall clock does not expire nodes
+        // immediately.
         let now_ms = self.now.proven.0;
         // Skip nodes that were just restored, whose children may be about to be imported.
         let restored: BTreeSet<i64> =

@@ -25,16 +25,18 @@ use tokio::sync::watch;
 
 const LOGGER: &str = "storage::store::shard_store";
 
-/// Reservations are granted up to this fraction of the unused space.
+/// Reservations are granted up to the unused space divided by this value.
 const LIMIT_FRACTION: u64 = 4;
-/// Above this fraction, they are released down to the limit.
+/// Once reservations exceed the unused space divided by this value, they are released down to the limit.
 const EXCESS_FRACTION: u64 = 3;
-/// Spare files are kept only up to this fraction, which leaves space for preallocation.
+/// Spare files are kept only up to the unused space divided by this value, which leaves space for
+/// preallocation.
 const SPARE_FRACTION: u64 = 5;
-/// The preallocation steps of all logs add up to this fraction. A log holds at most two steps.
+/// The preallocation steps of all logs add up to the unused space divided by this value. A log holds at most
+/// two steps.
 const STEPS_FRACTION: u64 = 16;
 const STEP_BYTES_MIN: u64 = 1 << 20;
-/// A reservation is idle if its log has not used [`PROGRESS_FRACTION`] of it in this time.
+/// A reservation is idle if its log has used at most 1/[`PROGRESS_DIVISOR`] of it in this time.
 const IDLE_MS: i64 = 60_000;
 const PROGRESS_FRACTION: u64 = 16;
 /// Idle space that a shard releases per tick. Freeing much in one call can delay commits.
@@ -90,15 +92,16 @@ pub(crate) struct Reservations {
     in_flight_bytes: Cell<u64>,
     /// The volume's unused space at the last measurement. Zero during recovery.
     unused_bytes: Cell<u64>,
-    /// Whether producers would be rejected by the last measurement.
+    /// Whether the last measurement found too little space to accept produce requests.
     is_short_of_space: Cell<bool>,
-    /// Set by a measurement, so that waking the loop is cheap.
+    /// Whether a measurement has requested a release. A flag keeps the wakeup check of the release loop
+    /// cheap.
     is_release_requested: Cell<bool>,
     /// The tick in which idle space was last released.
     idle_released_ms: Cell<Option<MonotonicMs>>,
 }
 
-/// Keeps space in the sum while a file operation changes it.
+/// A guard that keeps space counted as reserved during a file operation.
 pub(crate) struct InFlight<'a> {
     reservations: &'a Reservations,
     bytes: u64,

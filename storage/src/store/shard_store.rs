@@ -195,8 +195,8 @@ impl<D: Disk> ShardStore<D> {
         checkpoint_log.set_covered(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
         shared.retained.remove_orphaned_indexes().await?;
-        // The marker of a failed start also survives a loss of the checkpoints, and a run of an older
-        // release.
+        // A lost-journal marker may remain from a failed start, even after a loss of the checkpoints or a run
+        // of an older release.
         if has_lost_journal || has_lost_checkpoints || format_version < FormatVersion::V2 {
             match disk.remove(&lost_marker).await {
                 Ok(()) => disk.sync_dir(&dir.join("journal")).await?,
@@ -300,7 +300,7 @@ impl<D: Disk> ShardStore<D> {
     /// `reassigned/` if it is [tiered](TopicStatus::Tiered). Nothing may append to it any more.
     ///
     /// # Errors
-    /// [`StorageError::Disk`], [`StorageError::Journal`]: the next start sets aside what is left.
+    /// [`StorageError::Disk`], [`StorageError::Journal`]: the next start moves any remaining files.
     pub async fn set_aside_partition(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
         let Some(log) = self.shared.log_by_id(id) else { return Ok(()) };
         {

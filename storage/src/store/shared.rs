@@ -127,7 +127,7 @@ pub(crate) struct Shared<D: Disk> {
     pub released: Cell<u64>,
     /// The monotonic time of the last tick.
     pub now_ms: Cell<MonotonicMs>,
-    /// The wall-clock time for compaction, as of the last tick.
+    /// The validated wall-clock time as of the last tick, used for compaction.
     pub proven_ms: Cell<ProvenWallClockMs>,
     /// `producer.id.expiration.ms`, which can change while the store runs.
     pub producer_expiration_ms: Cell<i64>,
@@ -165,11 +165,11 @@ pub(crate) struct Shared<D: Disk> {
     pub freeze_notify: Notify,
     /// Wakes the tasks that wait for a log's write lock.
     pub write_lock_released: Notify,
-    /// Partitions that recovery has found in the journal, and that other brokers hold now.
+    /// Partitions that recovery found in the journal, but that have been reassigned to other brokers.
     pub moved: RefCell<BTreeSet<TopicIdPartition>>,
-    /// The directories in `strays/` when they were last counted.
+    /// The number of directories in `strays/` at the last scan.
     pub stray_partitions: Cell<usize>,
-    /// Set if the broker has a bucket.
+    /// The downloads from tiered storage. `None` if the broker has no bucket.
     pub downloads: RefCell<Option<Rc<crate::remote::Downloads>>>,
     pub tiering_changed: Rc<crate::WakeSignal>,
     /// See [`ShardStore::replica_reassigned`](crate::ShardStore::replica_reassigned).
@@ -252,7 +252,7 @@ impl<D: Disk> Shared<D> {
     pub(crate) fn reserve_log_index(&self) -> LogIndex {
         let mut logs = self.logs.borrow_mut();
         logs.push(None);
-        u32::try_from(logs.len() - 1).expect("fewer than 2^32 partitions in the life of a process")
+        u32::try_from(logs.len() - 1).expect("fewer than 2^32 partitions in the lifetime of a process")
     }
 
     /// Stores a log in its reserved slot.
@@ -332,8 +332,8 @@ impl<D: Disk> Shared<D> {
         self.retained.changed.notify_all();
     }
 
-    /// Wakes tiered storage if `config` concerns it. Called when a log is created, or its config or leader
-    /// changes.
+    /// Wakes tiered storage if the topic is or was tiered. Called when a log is created, or its config or
+    /// leader changes.
     pub(crate) fn notify_tiering(&self, config: &crate::LogConfig) {
         if config.was_ever_tiered() {
             self.tiering_changed.wake();

@@ -11,10 +11,10 @@ use std::{cell::Cell, pin::pin, rc::Rc};
 
 const LOGGER: &str = "storage::store::shard_store";
 
-/// Between two measurements, the shards of a disk together use at most twice this fraction of
-/// `low_space_bytes`.
+/// The measurement interval, summed over the shards of a disk, is `low_space_bytes` divided by this value.
+/// Appends block after twice the interval.
 const RESERVE_FRACTION: u64 = 8;
-/// This fraction of the space above `low_space_bytes` applies instead, if it is larger.
+/// The space above `low_space_bytes` divided by this value is the interval instead, if it is larger.
 const HEADROOM_FRACTION: u64 = 64;
 const INTERVAL_BYTES_MIN: u64 = 256 << 10;
 /// How long appends wait for the release of reservations. A stalled shard must not block the others.

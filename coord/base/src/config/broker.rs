@@ -12,9 +12,9 @@ use super::throttle::{FOLLOWER_RATE, LEADER_RATE};
 use super::topic::TOPIC_CONFIGS;
 use crate::error::CoordError;
 
-/// Limits the copying of replicas between a broker's directories.
+/// The config that limits the rate of replica moves between a broker's log directories.
 pub const LOG_DIR_MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-/// The directories of one broker that get no new replicas.
+/// The config that lists the log directories of a broker that get no new replicas.
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const LONG_MAX: &str = "9223372036854775807";
 
@@ -224,7 +224,7 @@ pub fn topic_default_names() -> impl Iterator<Item = &'static str> {
     TOPIC_CONFIGS.iter().flat_map(|definition| definition.synonyms).map(|synonym| synonym.name)
 }
 
-/// Whether `synonym` is dynamic. Only a config's first synonym, which has the finest unit, is.
+/// Whether `synonym` is dynamic, which holds only for a config's first synonym (the finest unit).
 pub fn is_dynamic(definition: &ConfigDefinition, synonym: &ServerSynonym) -> bool {
     definition.synonyms.first() == Some(synonym)
 }

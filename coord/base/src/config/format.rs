@@ -20,7 +20,7 @@ const NEW_PREFIXES: [&str; 11] = [
     "schema.",
 ];
 
-/// The group configs of release 0.2.0, with the only value that it accepts, if it is restricted.
+/// The group configs of release 0.2.0. `Some` holds the only value which that release accepts.
 const OLD_GROUP_CONFIGS: [(&str, Option<&str>); 10] = [
     ("consumer.heartbeat.interval.ms", None),
     ("consumer.session.timeout.ms", None),

@@ -13,7 +13,7 @@
 //! - [`resolve`]: the effective values of a topic's configs, with their sources;
 //! - `log_config`: the same values as storage's typed `LogConfig`.
 //!
-//! A topic config either takes effect or is rejected when it is set: none is silently ignored.
+//! A topic config is either honored or rejected when it is set: none is silently ignored.
 
 pub mod broker;
 pub mod client_metrics;

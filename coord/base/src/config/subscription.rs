@@ -85,7 +85,7 @@ impl Subscription {
     }
 }
 
-/// As in Kafka, the last pattern of a repeated selector wins.
+/// Parses the `match` config. As in Kafka, the last pattern of a repeated selector wins.
 fn parse_patterns(list: &str) -> Result<Vec<(Selector, NamePattern)>, CoordError> {
     let illegal = |text: &str, reason: &str| {
         CoordError::InvalidConfig(format!("Illegal client matching pattern {text}: {reason}"))

@@ -14,7 +14,7 @@ use super::principal::Principal;
 
 /// The maximum number of cached resource names. Further names are authorized on every request.
 const NAMES_MAX: usize = 64;
-/// Longer names are not cached: group ids and transactional ids may have any length.
+/// The maximum length of a cached name. Group ids and transactional ids may have any length.
 const NAME_BYTES_MAX: usize = 256;
 
 /// The operations that one client has been allowed.
@@ -81,7 +81,8 @@ impl AuthorizationCache {
     }
 }
 
-/// Kafka's operation ids are below 16, and its resource type ids below 8.
+/// The bit for a resource type and operation. Kafka's operation ids are below 16, and its resource type ids
+/// below 8.
 fn bit(request: AccessRequest<'_>) -> u128 {
     1 << (request.resource_type.wire() * 16 + request.operation.wire())
 }

@@ -237,7 +237,7 @@ mod tests {
     fn a_topic_without_acls_is_open_if_so_configured() {
         let acls = acls(&["ALLOW READ TOPIC LITERAL t"]);
         let rules = Rules { allow_everyone_if_no_acl_found: true, ..Rules::default() };
-        let principal = Principal::user("stranger");
+        let principal = Principal::user("unknown");
         let requester = Requester { principal: &principal, host: HOST };
         let request =
             |name| AccessRequest { operation: Operation::Read, resource_type: ResourceType::Topic, name };

@@ -26,7 +26,7 @@ impl Decoy {
         let model = model(credentials, key, user);
         let fallback = credentials.for_user(model).next().map(|(_, credential)| credential);
         let exact = credentials.get(model, mechanism);
-        // Mechanisms that share a salt in the model share one in the decoy.
+        // Mechanisms that share a salt for the template user also share one in the decoy.
         let same_salt =
             exact.and_then(|exact| credentials.for_user(model).find(|(_, other)| other.salt == exact.salt));
         let label = same_salt.map_or(mechanism, |(first, _)| first);
@@ -44,8 +44,8 @@ impl Decoy {
         Decoy { salt: expand(random.as_bytes(), SALT_BYTES), iterations: ITERATIONS_MIN }
     }
 
-    /// The hashes that make a failed PLAIN login of an unknown user take as long as that of a real one, if
-    /// the credentials of `mechanisms` are checked. Each is a mechanism and an iteration count.
+    /// The hashes to compute so that a failed PLAIN login takes as long for an unknown user as for a real
+    /// user whose credentials for `mechanisms` are checked. Each is a mechanism and an iteration count.
     pub fn cost(
         credentials: &Credentials,
         key: &[u8],
@@ -64,7 +64,8 @@ impl Decoy {
     }
 }
 
-/// The user to imitate. One that lacks only a mechanism imitates itself.
+/// The real user whose credentials the decoy imitates. An existing user that lacks the requested mechanism is
+/// its own template.
 fn model<'a>(credentials: &'a Credentials, key: &[u8], user: &'a str) -> &'a str {
     let nearest = credentials.nearest_user(&Mechanism::Sha256.hmac(key, b"model"), user);
     nearest.filter(|_| credentials.for_user(user).next().is_none()).unwrap_or(user)
@@ -161,11 +162,11 @@ mod tests {
     fn a_decoy_depends_on_the_key_and_not_on_other_users_passwords() {
         let mut credentials = Credentials::default();
         add(&mut credentials, "bob", [&[0xf1; 20], &[0xf2; 20]], 4096);
-        let before = decoys(&credentials, "nobody");
+        let before = decoys(&credentials, "unknown");
         add(&mut credentials, "bob", [&[0xf3; 20], &[0xf4; 20]], 4096);
         add(&mut credentials, "alice", [&[0xf5; 20], &[0xf6; 20]], 4096);
-        assert_eq!(decoys(&credentials, "nobody"), before);
-        assert_ne!(decoys(&credentials, "nobody else"), before);
-        assert_ne!(Decoy::for_user(&credentials, b"other", "nobody", Mechanism::Sha256), before[0]);
+        assert_eq!(decoys(&credentials, "unknown"), before);
+        assert_ne!(decoys(&credentials, "other-unknown"), before);
+        assert_ne!(Decoy::for_user(&credentials, b"other", "unknown", Mechanism::Sha256), before[0]);
     }
 }

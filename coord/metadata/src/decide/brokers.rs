@@ -22,7 +22,8 @@ pub struct RegisterBroker {
     pub rack: Option<String>,
     /// The advertised listeners.
     pub endpoints: Vec<Endpoint>,
-    /// Whether the broker stays fenced until it has caught up with the metadata. A single node need not.
+    /// Whether the broker stays fenced until it has caught up with the metadata. A standalone node can start
+    /// unfenced.
     pub fenced: bool,
     /// The number of shards; 0 if not reported.
     pub shards: usize,

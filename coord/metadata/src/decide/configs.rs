@@ -224,7 +224,7 @@ fn existing_topic<'i>(
     image.topic(name).map(AsRef::as_ref).ok_or_else(missing)
 }
 
-/// The empty name stands for all brokers.
+/// Checks that `name` is the id of a registered broker, or empty, which selects all brokers.
 fn check_broker(image: &MetadataImage, name: &str) -> Result<(), CoordError> {
     if name.is_empty() {
         return Ok(());
@@ -238,7 +238,8 @@ fn check_broker(image: &MetadataImage, name: &str) -> Result<(), CoordError> {
     }
 }
 
-/// An unchanged value is not checked again: it may name a directory that the broker no longer has.
+/// Validates a change of `cordoned.log.dirs`. An unchanged value is not checked again: it may name a
+/// directory that the broker no longer has.
 fn check_cordoned(
     image: &MetadataImage,
     name: &str,

@@ -1,4 +1,4 @@
-//! Grows the internal topics with the cluster.
+//! Raises the replication factor of internal topics as the cluster grows.
 //!
 //! A topic grows by one replica per partition at a time, and only on brokers that are up and not `full`: in
 //! format version 1 a replica that is being added counts toward the effective `min.insync.replicas`.
@@ -57,7 +57,8 @@ fn grow(
     }
     let mut records = Vec::new();
     let mut grown = topic.clone();
-    // With one replica more than this, the topic still survives the loss of a broker.
+    // Cap the minimum ISR at the current factor, so that the grown topic still tolerates the loss of a
+    // broker.
     let min_insync_replicas = spec.min_insync_replicas.unwrap_or(0).min(factor);
     let is_raised = min_insync_replicas > view.with_rules(topic, None, |rules, _| rules.min_insync_replicas);
     if is_raised {

@@ -45,7 +45,8 @@ impl DirectoryChooser {
     }
 }
 
-/// Gives a directory to each replica that `records` add to an existing partition. Applies to every decision.
+/// Assigns a directory to each replica that `records` add to an existing partition. Applied to every
+/// decision.
 pub fn place_added_replicas(image: &MetadataImage, records: &mut [MetadataRecord]) {
     let mut chooser = DirectoryChooser::default();
     for record in records {
@@ -103,11 +104,10 @@ pub fn reconcile_directories(view: ClusterView<'_>, broker: BrokerId) -> Decisio
     Decision { records, reply: () }
 }
 
-/// One of the two steps of a move (SetReplicaDirectory): suspends a replica where it is, or resumes it in a
-/// directory that has all its data.
+/// Performs one of the two steps of a move (SetReplicaDirectory): suspends a replica in its current
+/// directory, or resumes it in a directory that has all its data.
 ///
-/// It is a compare-and-set on `partition_epoch`, so a delayed request cannot switch to a copy that is
-/// outdated by now.
+/// The step is a compare-and-set on `partition_epoch`, so a delayed request cannot switch to a stale copy.
 pub fn set_replica_directory(
     view: ClusterView<'_>,
     broker_epoch: i64,

@@ -19,7 +19,7 @@ use crate::slots::SlotAssigner;
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 /// The cluster's partition limit per registered broker. Every node keeps all partitions in memory.
 const MAX_PARTITIONS_PER_BROKER: usize = 100_000;
-/// Linux's limit, which the longest topic name reaches at 100,000 partitions.
+/// The maximum length of a file name on Linux, which the longest topic name reaches at 100,000 partitions.
 const FILE_NAME_BYTES_MAX: usize = 255;
 
 /// Partitions to add to a topic.
@@ -204,8 +204,9 @@ pub(super) fn new_partitions(
         .collect()
 }
 
-/// A new partition with too few in-sync replicas commits nothing, so its other replicas are eligible leaders.
-/// Without the brokers' defaults `min.insync.replicas` can only be underestimated, which is safe.
+/// Marks the other replicas of a new partition as eligible leaders if its ISR is below `min.insync.replicas`,
+/// because it then commits nothing. Broker defaults are ignored, which can only underestimate the minimum,
+/// and is safe.
 pub(super) fn with_eligible_leaders(
     mut partitions: Vec<PartitionImage>,
     configs: &BTreeMap<String, String>,

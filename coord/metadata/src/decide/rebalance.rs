@@ -37,13 +37,13 @@ pub fn placement(image: &MetadataImage) -> Vec<PartitionPlacement> {
     placements.collect()
 }
 
-/// Whether no reassignment is making progress, so that a plan starts from where the replicas will stay.
+/// Whether no reassignment is copying data, so that a new plan starts from a stable placement.
 pub fn is_settled(image: &MetadataImage) -> bool {
     ongoing_count(image) == 0
 }
 
-/// Starts the next of the `planned` moves. Those of partitions that have changed since the plan was made are
-/// dropped.
+/// Starts the next of the `planned` moves. A move is dropped if its partition has no leader or has changed
+/// since the plan was made.
 pub fn start_moves(view: ClusterView<'_>, planned: &mut VecDeque<Move>, moves_max: usize) -> Decision<()> {
     let mut records = Vec::new();
     let available_moves = moves_max.saturating_sub(ongoing_count(view.image));

@@ -40,7 +40,8 @@ pub(super) struct PendingBrokerStatus {
 }
 
 impl ClusterView<'_> {
-    /// Calls `run` with the partition rules of `topic`. `pending` overrides a broker's status in the image.
+    /// Calls `run` with the transition context of `topic`. `pending` overrides a broker's status in the
+    /// image.
     pub(super) fn with_rules<R>(
         &self,
         topic: &TopicImage,

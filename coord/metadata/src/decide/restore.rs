@@ -17,7 +17,8 @@ use crate::{Backup, MetadataImage, MetadataRecord, PartitionImage, Restoring, To
 /// The amount by which a restore or a quorum recovery raises leader and partition epochs, to exceed all lost
 /// ones.
 pub const EPOCH_JUMP: i32 = 1 << 16;
-/// The same for producer ids and metadata offsets, from which broker epochs are taken.
+/// The amount by which a restore or a quorum recovery raises producer ids and metadata offsets, from which
+/// broker epochs are taken.
 pub const ID_JUMP: i64 = 1 << 32;
 
 /// Topics that clients create while they wait for the restore, which replaces them. The caller checks that
@@ -53,10 +54,10 @@ pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
     Err(CoordError::InvalidRequest(problem))
 }
 
-/// Begins to restore `point` of the backup with this id, which `owner` has claimed.
+/// Begins to restore `point` from backup `id`, which `owner` has claimed.
 ///
 /// The cluster's users are deleted: they come from `bootstrap_users_file`, which may have users and passwords
-/// that the saved cluster had revoked. Only `requester` stays, so that the restore cannot lock out its
+/// that the source cluster had revoked. Only `requester` is kept, so that the restore cannot lock out its
 /// operator.
 pub fn begin_restore(
     image: &MetadataImage,
@@ -95,8 +96,8 @@ pub fn begin_restore(
     Ok(Decision { records, reply: () })
 }
 
-/// Restores some records of a snapshot; safe to repeat. The cluster keeps its nodes, their own configs, its
-/// features and the passwords that [`begin_restore`] has left.
+/// Restores a batch of records from a restore point's metadata snapshot. Idempotent. The cluster keeps its
+/// nodes, per-broker configs and features, and the credentials that [`begin_restore`] did not delete.
 pub fn restore_metadata(
     image: &MetadataImage,
     saved: Vec<MetadataRecord>,
@@ -139,7 +140,8 @@ pub fn restore_metadata(
     Ok(Decision { records, reply: () })
 }
 
-/// The record that creates `topic` on this cluster's brokers, with as many of its replicas as they can hold.
+/// Returns the record that creates `topic` in this cluster, with the replication factor capped at the number
+/// of brokers.
 pub(super) fn place_topic(
     image: &MetadataImage,
     topic: &TopicImage,

@@ -29,7 +29,7 @@ pub struct TieringRules {
 }
 
 impl TieringRules {
-    /// With a bucket and unlimited retention.
+    /// Allows tiering, with unlimited retention and no compaction by default.
     pub const ALLOWED: Self =
         TieringRules { is_allowed: true, retention_ms: -1, retention_bytes: -1, compacts: false };
 }
@@ -77,7 +77,8 @@ pub(super) fn check_configs(
     } else {
         return [("ms", rules.retention_ms), ("bytes", rules.retention_bytes)]
             .into_iter()
-            // A topic that `remote_tier_all_topics` has tiered may have such limits already.
+            // Skip limits that were already invalid, as they can be in a topic that `remote_tier_all_topics`
+            // has tiered.
             .filter(|unit| !was_tiered || check_limits(current, *unit).is_ok())
             .try_for_each(|unit| check_limits(requested, unit))
             .map_err(CoordError::InvalidConfig);
@@ -85,7 +86,8 @@ pub(super) fn check_configs(
     Err(CoordError::InvalidConfig(problem.to_owned()))
 }
 
-/// A default of `local.retention.*` may exceed the topic's retention: the smaller limit applies.
+/// Checks the local retention and the copy lag in `unit` against the total retention. The broker default of
+/// `local.retention.*` is not checked: the smaller limit applies.
 fn check_limits(configs: &Configs, (unit, default_total): (&str, i64)) -> Result<(), String> {
     let number = |name: &str| configs.get(&format!("{name}.{unit}"))?.trim().parse::<i64>().ok();
     let limit = |value: i64| if value < 0 { i64::MAX } else { value };
@@ -128,8 +130,9 @@ pub fn check_clonable(source: &TopicImage) -> Result<(), CoordError> {
     })
 }
 
-/// Creates a topic like `source`, whose manifests are in the catalog and have records of epochs before
-/// `epoch`. As after an unclean election, its leaders start their logs at the tiered end.
+/// Creates a clone of `source`. The clone's manifests must already be in the catalog, and hold only leader
+/// epochs below `epoch`. As after an unclean election, its leaders start their logs at the end of the tiered
+/// records.
 pub fn clone_topic(
     image: &MetadataImage,
     source: &TopicImage,

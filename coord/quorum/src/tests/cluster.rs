@@ -207,7 +207,7 @@ impl Cluster {
         if [self.isolated, self.frozen].iter().flatten().any(|id| *id == from || *id == to) {
             return;
         }
-        let message = QuorumMessage::decode(&bytes).expect("it was encoded here");
+        let message = QuorumMessage::decode(&bytes).expect("a valid message");
         let is_snapshot = message.is_snapshot();
         match self.receive(to, from, message) {
             Err(MessageError::Diverged(_) | MessageError::LostEntries { .. }) if self.may_diverge => {}

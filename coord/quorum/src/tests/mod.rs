@@ -23,7 +23,7 @@ fn a_single_controller_leads_at_its_first_tick_and_commits_synced_entries() {
     cluster.sync(A);
     assert!(cluster.node(A).is_active_leader());
     let position = cluster.propose(A, 1).unwrap();
-    assert!(cluster.applied(A) < position.index, "it is not on disk yet");
+    assert!(cluster.applied(A) < position.index, "the entry is not synced yet");
     cluster.sync(A);
     assert_eq!(cluster.applied(A), position.index);
     assert_eq!(cluster.image(A), [1]);
@@ -116,7 +116,7 @@ fn a_leader_reported_down_is_replaced_within_a_few_ticks() {
         let leaders = others.iter().filter(|id| cluster.node(**id).is_active_leader()).count();
         // If both campaign in the same tick, a later round decides.
         let is_tie = others.iter().all(|id| !cluster.node(*id).leader().is_some());
-        assert!(leaders == 1 || is_tie, "seed {seed}: {leaders} lead");
+        assert!(leaders == 1 || is_tie, "seed {seed}: {leaders} leaders");
         assert!(others.contains(&cluster.elect()));
     }
 }
@@ -245,7 +245,7 @@ fn a_controller_does_not_campaign_before_a_received_snapshot_is_durable() {
             break;
         }
     }
-    assert_eq!(cluster.image(lagging).len(), 5, "it has the snapshot, in memory");
+    assert_eq!(cluster.image(lagging).len(), 5, "the snapshot is applied in memory");
     (0..60).for_each(|_| cluster.tick(lagging));
     cluster.settle(20);
     assert_eq!(cluster.image(lagging), cluster.image(leader));

@@ -13,7 +13,7 @@ pub(super) const COVERED_BUGS: [PlantedBug; 2] =
 /// Three nodes that have applied the initial state: node 0 leads and all are in sync.
 fn world(planted: Planted) -> World {
     let mut world = World::new(3, 2, planted);
-    (0..3).for_each(|node| world.apply_next_state(node).expect("nothing can be wrong yet"));
+    (0..3).for_each(|node| world.apply_next_state(node).expect("the initial state is valid"));
     world.network.clear();
     world
 }

@@ -95,10 +95,10 @@ impl Oracle {
     /// watermark.
     pub(super) fn check_settled(&self, controller: &Controller, nodes: &[Node]) -> Result<(), String> {
         if controller.partition.in_sync_replicas.len() != nodes.len() {
-            return Err(format!("not all are in sync in the end: {:?}", controller.partition));
+            return Err(format!("the final ISR is incomplete: {:?}", controller.partition));
         }
         for node in nodes {
-            let replica = node.replica.as_ref().ok_or("a node is down in the end")?;
+            let replica = node.replica.as_ref().ok_or("a node is down after recovery")?;
             let ends = (replica.log().end(), replica.log().durable_end(), replica.high_watermark());
             let end = self.committed_end();
             if ends != (end, end, end) {

@@ -58,7 +58,7 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-/// Bugs that need consumers or the shell, which only the simulator has.
+/// Bugs that need consumers or the engine, which only the simulator has.
 const SIMULATOR_ONLY_BUGS: [PlantedBug; 4] = [
     PlantedBug::QuietEpochUnknown,
     PlantedBug::AnsweredBeforeCommit,

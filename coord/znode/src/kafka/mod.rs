@@ -34,7 +34,7 @@ const ROOTS: [&str; 7] =
 /// The security protocol ids of SASL_PLAINTEXT and SASL_SSL.
 const SASL_PROTOCOLS: [i16; 2] = [2, 3];
 
-/// The roots that applications share with Kafka, each with the children that are Kafka's.
+/// The top-level znodes that applications share with Kafka, each with the children reserved for Kafka.
 const SHARED: [(&str, &[&str]); 5] = [
     ("admin", &["delete_topics", "preferred_replica_election", "reassign_partitions"]),
     ("brokers", &["ids", "seqid", "topics"]),

@@ -11,7 +11,7 @@ use protocol::zookeeper::{CreateMode, ErrorCode, Op, OpCode, Reply};
 use super::read::DEFAULT;
 use super::{View, json, quotas};
 
-/// A metadata change for the shell to request from the controller. The result goes to
+/// A metadata change for the caller to request from the controller. The result goes to
 /// [`super::super::ZnodeCoordinator::on_admin_response`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum AdminRequest {
@@ -133,7 +133,8 @@ impl View {
         }
     }
 
-    /// Internal topics belong to their coordinators. The visible ones may only be reassigned and throttled.
+    /// Whether `request` makes a forbidden change to an internal topic. Internal topics may be reassigned and
+    /// throttled, except for `__znodes`. Leader elections are always allowed.
     fn alters_internal_topic(&self, request: &AdminRequest) -> bool {
         match request {
             AdminRequest::CreateTopic { topic, .. }

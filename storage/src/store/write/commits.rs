@@ -54,7 +54,7 @@ impl<D: Disk> Shared<D> {
         self.durable.set(commit.0);
         let replicated = self.advance_durable_ends(commit);
 
-        // 3. Notify replication of the other logs: followers acknowledge, and leaders count their own
+        // 3. Report the durable ends of replicated logs: followers acknowledge, and leaders count their own
         //    replica.
         if !replicated.is_empty() {
             self.notify_observer(CommitEvent::Durable(&replicated));

@@ -135,8 +135,9 @@ impl<D: Disk> Shared<D> {
             .find(|file| self.has_all_logs(*file))
     }
 
-    /// A copy takes extra space until its retained file is deleted. It may use the reserve, and so cause
-    /// producers to be rejected, only if it frees much space, is overdue, or producers are already rejected.
+    /// Whether the disk has space to drain `file`. A copy takes extra space until its retained file is
+    /// deleted. It may use the reserve, and so cause producers to be rejected, only if it frees much space,
+    /// is overdue, or producers are already rejected.
     fn has_space_to_drain(&self, file: &FileUsage) -> bool {
         let reserve = self.config.low_space_bytes;
         let may_use_reserve = file.is_mostly_dead()
@@ -171,7 +172,8 @@ impl<D: Disk> Shared<D> {
         self.has_spare_bandwidth() || self.is_overdue(file)
     }
 
-    /// False while a log is being removed, whose spans will end with it.
+    /// Whether every log with a span in `file` is in the store. False during the removal of a log, which
+    /// discards its spans.
     fn has_all_logs(&self, file: FileNumber) -> bool {
         self.retained.table().spans_in(file).iter().all(|(id, _)| self.by_id.borrow().contains_key(id))
     }
@@ -195,8 +197,8 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// Copies a span and syncs the segment, unless the span ends meanwhile. If that loses any bytes, the
-    /// retained file is kept in `strays/`.
+    /// Copies a span and syncs the segment. Stops early if the span is removed concurrently. If any bytes are
+    /// corrupt or cannot be copied, the retained file is kept in `strays/`.
     pub(crate) async fn copy_span(
         &self,
         retained: &Retained<D>,
@@ -314,8 +316,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Like [`drain`](Self::drain), for a log that is about to be set aside. On a full disk, it keeps the
-    /// retained files in `strays/` instead.
+    /// Like [`drain`](Self::drain), for a log whose directory is about to be moved out of the store. On a
+    /// full disk, keeps the retained files in `strays/` instead.
     pub(crate) async fn preserve_spans(&self) -> Result<(), StorageError> {
         match self.drain(SegmentPosition::MIN..SegmentPosition::MAX).await {
             Err(error) if error.is_out_of_space() => {

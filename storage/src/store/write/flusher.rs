@@ -31,7 +31,8 @@ pub(super) const MANY_LOGS_THRESHOLD: f64 = 1.0 / 3.0;
 /// Replaces `MANY_LOGS_THRESHOLD` for logs that have no files yet: creating the files takes longer than a
 /// flush.
 const NEW_LOGS_THRESHOLD: f64 = 0.05;
-/// A log without files counts as this many in a round: a commit waits behind the sync of all its new inodes.
+/// The weight of a log without files in a round's log limit: a commit waits behind the sync of all its new
+/// inodes.
 const NEW_LOG_WEIGHT: usize = 4;
 /// The number of partitions that are written and synced concurrently.
 pub(super) const FLUSH_CONCURRENCY: usize = 32;
@@ -128,7 +129,7 @@ impl<D: Disk> Shared<D> {
 pub(crate) enum Round {
     /// Copies the durable commits up to `up_to`, for at most `logs_max` logs.
     Copy { up_to: u64, logs_max: usize },
-    /// [Retains](super::retain) the oldest journal file, and copies what cannot stay in it.
+    /// [Retains](super::retain) the oldest journal file, and copies the batches that cannot be retained.
     Retain,
 }
 

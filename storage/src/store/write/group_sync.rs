@@ -9,8 +9,8 @@
 //! The write locks of a group are acquired in one step without waiting, and busy logs are skipped. Waiting
 //! could deadlock: a commit may be waiting for a large batch of one log
 //! ([`large_batches`](super::large_batches)), while the writer of another waits for that commit. The locks
-//! are released when everything is durable, because the next writer assumes that all data below the end of
-//! the segment is.
+//! are held until the sync completes, because the next writer assumes that all data below the end of the
+//! segment is durable.
 
 use super::flusher::{FLUSH_CONCURRENCY, for_each};
 use crate::disk::{Disk, DiskFile, FsOperation};

@@ -10,7 +10,7 @@ use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::store::shared::Shared;
 
-/// A pause lasts this many times as long as the creation before it.
+/// The ratio of a pause to the duration of the preceding log creation.
 const PAUSE_FACTOR: u32 = 6;
 /// How many logs the creation may lag behind its schedule, as after a large commit.
 const LAG_LOGS_MAX: usize = 16;

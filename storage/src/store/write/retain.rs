@@ -21,7 +21,8 @@ use crate::wake::yield_now;
 
 const LOGGER: &str = "storage::store::retain";
 
-/// Recovery reads the index of each retained file, so these limits bound the startup time.
+/// The maximum numbers of retained files and spans. Recovery reads the index of each retained file, so these
+/// limits bound the startup time.
 const FILES_MAX: usize = 4096;
 const SPANS_MAX: usize = 1 << 20;
 /// One span is allowed per this many bytes of cache. A span takes about a sixteenth of that.
@@ -118,7 +119,7 @@ impl<D: Disk> Shared<D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// The next batches of the log, as far as they are in `file` and belong in the active segment.
+    /// Plans a span of the log's next unwritten batches that are in `file` and fit in the active segment.
     fn plan_span(&self, file: &FullFile) -> Option<(NewSpan, Vec<(TailBatch, Bytes)>)> {
         let (state, cache) = (self.state.borrow(), self.shared.cache.borrow());
         let is_direct = state.large_batches.as_ref().is_some_and(|large| !large.is_idle());
@@ -147,7 +148,7 @@ impl<D: Disk> LogInner<D> {
             active.add_batch(batch.size, batch.max_timestamp, batch.appended_ms());
             extents.push(Extent::new(position + batch.location, batch.size));
             batches
-                .push((*batch, cache.slice(batch.commit, batch.location, batch.size).expect("it is pinned")));
+                .push((*batch, cache.slice(batch.commit, batch.location, batch.size).expect("unflushed commits are pinned")));
         }
         (!batches.is_empty()).then_some((NewSpan { partition: self.id, start, extents }, batches))
     }

@@ -87,12 +87,11 @@ pub struct GroupConfig {
     pub offsets_retention_check_interval_ms: i64,
     /// `offset.metadata.max.bytes`: the maximum size of a committed offset's metadata.
     pub offset_metadata_max_bytes: i32,
-    /// `offsets.commit.timeout.ms`: how long a commit may wait to become durable, in ms. Read by the shell.
+    /// `offsets.commit.timeout.ms`: how long a commit may wait to become durable, in ms. Currently unused.
     pub offsets_commit_timeout_ms: i32,
-    /// `offsets.topic.num.partitions`: partitions of `__consumer_offsets`. Read by the shell.
+    /// `offsets.topic.num.partitions`: the partition count of `__consumer_offsets`.
     pub offsets_topic_num_partitions: i32,
-    /// `offsets.topic.segment.bytes`: size of the segments of `__consumer_offsets`, in bytes. Read by the
-    /// shell.
+    /// `offsets.topic.segment.bytes`: the segment size of `__consumer_offsets`.
     pub offsets_topic_segment_bytes: i32,
     /// A planted bug, used to verify that tests detect it. Not a config.
     pub planted: Planted,

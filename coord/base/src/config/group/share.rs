@@ -14,7 +14,7 @@ const OFFSET_RESET: &str = "share.auto.offset.reset";
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// The group config that puts keys and values into dead letters.
 pub const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
-/// The group config that turns old records into dead letters.
+/// The group config for the age at which a record expires instead of being delivered.
 pub const RECORD_TTL: &str = "share.record.ttl.ms";
 /// The topic config that allows dead letters.
 pub const DEAD_LETTERS_ENABLED: &str = "errors.deadletterqueue.group.enable";
@@ -41,7 +41,7 @@ impl OffsetReset {
     }
 }
 
-/// One group's values. [`crate::config::group`] documents them.
+/// The effective configs of one share group. See [`crate::config::group`] for their documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareConfig {
     /// `share.auto.offset.reset`

@@ -153,7 +153,7 @@ fn replicas_that_leave_an_isr_below_the_minimum_stay_eligible_leaders() {
     assert!(state.in_sync_replicas.is_empty());
     assert_eq!(ids(&state.eligible_leader_replicas), [1, 2], "broker 0 left while the ISR was large enough");
     cluster.start(BROKERS[0], true);
-    assert_eq!(cluster.state().leader, BrokerId::NONE, "it may lack what was committed after it had left");
+    assert_eq!(cluster.state().leader, BrokerId::NONE, "broker 0 may lack records committed after it left the ISR");
     cluster.start(BROKERS[2], true);
     let state = cluster.state();
     assert_eq!((state.leader, ids(&state.in_sync_replicas)), (BROKERS[2], vec![2]));
@@ -346,7 +346,7 @@ fn changing_the_effective_min_isr_raises_the_partition_epoch() {
     cluster.fence(BROKERS[2]);
     assert_eq!(ids(&cluster.state().eligible_leader_replicas), [2]);
     let state = set(&mut cluster, "2");
-    assert!(state.eligible_leader_replicas.is_empty(), "the leader commits without it from now on");
+    assert!(state.eligible_leader_replicas.is_empty(), "the leader commits without broker 2 from now on");
     assert_eq!((state.partition_epoch, state.leader_epoch), (epoch + 3, LeaderEpoch(0)));
 }
 

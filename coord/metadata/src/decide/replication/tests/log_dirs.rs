@@ -7,7 +7,7 @@ const DISK: Uuid = Uuid::from_u128(7);
 const LEADER: BrokerId = BROKERS[0];
 
 impl Cluster {
-    /// The leader has a second directory, to which its replica has not moved yet.
+    /// Creates a cluster whose leader has a second directory, to which its replica has not moved yet.
     fn with_disk() -> Self {
         let mut cluster = Cluster::new("2");
         cluster
@@ -42,7 +42,7 @@ impl Cluster {
         self.step(self.state().partition_epoch, self.state().directory_of(LEADER), true).unwrap();
     }
 
-    /// The replica on `DISK` is the only complete one.
+    /// Creates a cluster whose only in-sync replica is on `DISK`.
     fn alone_on_disk() -> Self {
         let mut cluster = Cluster::with_disk();
         cluster.fence(BROKERS[1]);
@@ -58,7 +58,7 @@ impl Cluster {
 fn a_suspended_replica_is_out_of_the_isr_until_it_is_resumed() {
     let mut cluster = Cluster::with_disk();
     let before = cluster.state();
-    assert!(cluster.step(before.partition_epoch, DISK, false).is_err(), "its log is not sealed");
+    assert!(cluster.step(before.partition_epoch, DISK, false).is_err(), "the replica is not suspended");
     cluster.suspend();
     let suspended = cluster.state();
     assert_eq!((suspended.leader, ids(&suspended.in_sync_replicas)), (BROKERS[1], vec![1, 2]));
